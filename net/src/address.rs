@@ -15,6 +15,9 @@ use twostep_crypto::Party;
 
 use crate::queue::WakeUp;
 
+/// The longest host name (RFC 1035), with its last dot. Bytes.
+const HOST_BYTES_MAX: usize = 254;
+
 /// The address of a peer in a configuration: "10.0.0.1:27100" or "node-0.example:27100".
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Address {
@@ -62,7 +65,9 @@ impl FromStr for Address {
         }
         let odd = |c: char| c.is_whitespace() || c.is_control() || ",/:[]".contains(c);
         match text.rsplit_once(':') {
-            Some((host, port)) if !host.is_empty() && !host.contains(odd) => {
+            Some((host, port))
+                if (1..=HOST_BYTES_MAX).contains(&host.len()) && !host.contains(odd) =>
+            {
                 let host = host.to_owned();
                 port.parse().ok().map(|port| Address::Name { host, port })
             }

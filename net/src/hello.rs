@@ -50,7 +50,7 @@ pub(crate) struct Local {
     pub directory: Box<dyn Directory + Send>,
 }
 
-/// Lists who may connect.
+/// Lists who may connect, and what all others may know.
 pub trait Directory {
     fn public(&self, party: Party) -> Option<PublicIdentity>;
 
@@ -58,6 +58,14 @@ pub trait Directory {
     fn open_to_clients(&self) -> bool {
         false
     }
+
+    /// A [page](crate::public_pages) that anybody may read.
+    fn page(&self, _number: u32) -> Option<Arc<[u8]>> {
+        None
+    }
+
+    /// The reader of a page brings a note. Anybody may have written it.
+    fn on_note(&self, _note: &[u8]) {}
 }
 
 impl<F: Fn(Party) -> Option<PublicIdentity>> Directory for F {

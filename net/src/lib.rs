@@ -18,6 +18,7 @@
 //!   loop without sockets.
 //! * [`packet`]: framing and MACs. [`link`]: one authenticated peer. Neither does I/O. [`refusal`]:
 //!   why links end.
+//! * [`public_pages`]: what a node shows to parties that have no link.
 //! * `cookie`: what a stranger must return before we spend anything on it.
 //! * `reassembly`: fragments of large messages on a stream. On datagrams: `replay` (counters
 //!   already received), `fragments` (incomplete messages), `retransmission` (missing fragments) and
@@ -50,6 +51,7 @@ mod outbox;
 pub mod packet;
 mod poller;
 pub mod pool;
+pub mod public_pages;
 pub mod queue;
 pub mod reactor;
 mod reassembly;

@@ -125,6 +125,8 @@ enum State {
         nonce: [u8; 16],
         claimed: Option<Party>,
     },
+    /// We accepted, and the peer reads public pages. It never gets a link.
+    Reading,
     /// We have the keys. The peer has not proved yet that it has them.
     Proving {
         dialled: bool,
@@ -298,7 +300,7 @@ impl Link {
                     .sealer
                     .push_packet(&mut self.outbox.bytes, PacketKind::Refuse, &body);
             }
-            State::Dialled { .. } | State::Accepted { .. } => {
+            State::Dialled { .. } | State::Accepted { .. } | State::Reading => {
                 push_plain_refusal(&mut self.outbox.bytes, 0, &body);
             }
             State::Ended { .. } => return,
@@ -319,7 +321,13 @@ impl Link {
             State::Dialled { expects, .. } => Some(*expects),
             State::Proving { session, .. } | State::Up(session) => Some(session.peer.party),
             State::Accepted { claimed: party, .. } | State::Ended { party } => *party,
+            State::Reading => None,
         }
+    }
+
+    /// Whether the peer only reads public pages.
+    pub fn is_reader(&self) -> bool {
+        matches!(self.state, State::Reading)
     }
 
     fn end(&mut self) {

@@ -12,9 +12,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::net::SocketAddr;
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use twostep_crypto::{ClientId, MacKey, Party, SplitMix};
+use twostep_crypto::{ClientId, Identity, MacKey, Party, SplitMix};
 
 use crate::address::Lookups;
 use crate::choice::OpenedDriver;
@@ -129,6 +130,11 @@ impl Net {
 
     pub fn me(&self) -> Party {
         self.local.me
+    }
+
+    /// New links prove these keys. Those that are up stay.
+    pub fn set_identity(&mut self, identity: Arc<Identity>) {
+        self.local.identity = identity;
     }
 
     /// Random, drawn when the process started. It lets peers tell a restart from a reconnect.

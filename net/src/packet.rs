@@ -78,10 +78,14 @@ pub enum PacketKind {
     Cookie = 7,
     /// Names missing parts of large messages. Datagrams only.
     RequestMissing = 8,
+    /// Asks for a part of a [public page](crate::public_pages), in place of a Hello.
+    AskPage = 9,
+    /// That part.
+    Page = 10,
 }
 
 impl PacketKind {
-    const ALL: [PacketKind; 9] = [
+    const ALL: [PacketKind; 11] = [
         PacketKind::Data,
         PacketKind::Hello,
         PacketKind::Proof,
@@ -91,6 +95,8 @@ impl PacketKind {
         PacketKind::Gapped,
         PacketKind::Cookie,
         PacketKind::RequestMissing,
+        PacketKind::AskPage,
+        PacketKind::Page,
     ];
 
     /// The kind with this number in a header, if our version knows it.

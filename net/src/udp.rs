@@ -39,6 +39,7 @@ use crate::driver::{Driver, Event, Key, Syscalls};
 use crate::hello::{DATAGRAM_HELLO_BYTES, MAGIC, cookie_packet, nonce_and_cookie};
 use crate::packet::{Header, PacketKind};
 use crate::poller::Poller;
+use crate::public_pages::is_question;
 use crate::queue::WakeUp;
 use mmsg::{DatagramRun, RUNS_MAX};
 use packets::{cannot_cut, is_packet, plan, read_packets};
@@ -316,10 +317,11 @@ impl Driver for UdpDriver {
     }
 }
 
-/// Whether a datagram looks like a Hello. It must be as long as ours, so that no answer exceeds it.
+/// Whether a datagram looks like a Hello, or asks for a page. It must be as long as our Hello, so
+/// that no answer exceeds it.
 fn is_hello(datagram: &[u8]) -> bool {
     datagram.len() >= DATAGRAM_HELLO_BYTES && is_packet(datagram) && {
         let header = Header::read(datagram);
-        header.tag == MAGIC && header.kind == PacketKind::Hello as u16
+        header.tag == MAGIC && header.kind == PacketKind::Hello as u16 || is_question(datagram)
     }
 }

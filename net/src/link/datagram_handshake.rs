@@ -105,6 +105,9 @@ impl Link {
         packet: &'a [u8],
         header: Header,
     ) -> Result<Step<'a>, LinkError> {
+        if self.show_page(local, packet) {
+            return Ok(Step::Handshake(packet.len()));
+        }
         let stray = Ok(Step::Stray(packet.len()));
         let Some(datagrams) = &mut self.datagrams else {
             unreachable!("asked for a link of datagrams only")
@@ -131,6 +134,7 @@ impl Link {
                 let refused = read_refusal(&packet[HEADER_BYTES..], false);
                 Ok(Step::RefusedUs(refused))
             }
+            State::Reading if header.kind == PacketKind::Close as u16 => Ok(Step::Closed),
             _ if unkeyed && refuses => stray,
             State::Accepted { .. } if unkeyed => self.on_hello(local, packet, header),
             State::Proving { .. } if unkeyed => {

@@ -221,9 +221,10 @@ impl Link {
                 self.end();
                 Ok(Step::Closed)
             }
-            Some(PacketKind::Hello | PacketKind::Cookie) | None => {
-                Err(LinkError::unexpected("data", header.kind))
-            }
+            Some(
+                PacketKind::Hello | PacketKind::Cookie | PacketKind::AskPage | PacketKind::Page,
+            )
+            | None => Err(LinkError::unexpected("data", header.kind)),
         }
     }
 

@@ -3,8 +3,9 @@
 use twostep_crypto::{PROTOCOL_VERSION, Party, link_keys};
 
 use super::{Link, PeerIdentity, Session, State, Step};
-use crate::hello::{HELLO_BYTES, Hello, Local, MAGIC, key_nonce};
+use crate::hello::{Hello, Local, MAGIC, key_nonce};
 use crate::packet::{HEADER_BYTES, Header, Opener, PacketKind, PacketLimits, Sealer, split};
+use crate::public_pages::{self, QUESTION_BYTES_MAX};
 use crate::reassembly::Reassembly;
 use crate::refusal::{DETAIL_BYTES_MAX, LinkError, read_refusal};
 
@@ -18,6 +19,9 @@ impl Link {
         let Some(packet) = handshake_packet(bytes)? else {
             return Ok(Step::Incomplete);
         };
+        if self.show_page(local, packet) {
+            return Ok(Step::Handshake(packet.len()));
+        }
         let header = Header::read(packet);
         if header.kind == PacketKind::Refuse as u16 {
             // The peer may have sealed it with a key that we lack, perhaps for the very reason that
@@ -71,8 +75,26 @@ impl Link {
                 self.go_up();
                 Ok(Step::Up(packet.len()))
             }
+            State::Reading => Err(LinkError::unexpected("a question", header.kind)),
             State::Up(_) | State::Ended { .. } => Ok(Step::Incomplete),
         }
+    }
+
+    /// Answers the packet if it asks for a public page. Returns whether it does.
+    pub(super) fn show_page(&mut self, local: &Local, packet: &[u8]) -> bool {
+        let may_ask = matches!(self.state, State::Accepted { .. } | State::Reading);
+        if !may_ask || !public_pages::is_question(packet) {
+            return false;
+        }
+        self.state = State::Reading;
+        // A reader sends no credit: its next question shows that it has room.
+        self.forget_under_way();
+        // One answer at a time: a peer that does not read them costs no memory.
+        if self.outbox.pending() == 0 {
+            let datagrams = self.datagrams.is_some();
+            public_pages::answer(packet, &*local.directory, datagrams, &mut self.outbox.bytes);
+        }
+        true
     }
 
     /// The peer has proved that it has the key.
@@ -97,8 +119,11 @@ pub(super) fn push_plain_refusal(out: &mut Vec<u8>, counter: u64, body: &[u8]) {
 
 /// The first packet of `bytes`. Before the handshake is complete only small packets are valid.
 fn handshake_packet(bytes: &[u8]) -> Result<Option<&[u8]>, LinkError> {
-    split(bytes, HELLO_BYTES.max(HEADER_BYTES + 2 + DETAIL_BYTES_MAX))
-        .map_err(|_| LinkError::not_twostep())
+    split(
+        bytes,
+        QUESTION_BYTES_MAX.max(HEADER_BYTES + 2 + DETAIL_BYTES_MAX),
+    )
+    .map_err(|_| LinkError::not_twostep())
 }
 
 /// Reads the Hello of a peer that we dialled as `expects`.

@@ -205,6 +205,10 @@ impl Net {
 
     /// Refuses the peer: counts it, tells it why, and leaves it time to read the reason.
     pub(crate) fn refuse(&mut self, link: LinkId, error: &LinkError) {
+        if self.is_reader(link) {
+            // Its time is over, or its place is needed. That is nobody's fault.
+            return self.drop_connection(link, LinkDown::ClosedHere);
+        }
         self.counters.refused[error.reason as usize] += 1;
         let may_linger = self.lingering.len() < self.limits.half_open_max;
         let end = self.now + LINGER;
@@ -328,9 +332,14 @@ impl Net {
             self.failed(party, link, words);
         }
         // `peers` shows failed attempts. A callback for each would only fill logs.
-        if !reached_nobody {
+        if !reached_nobody && !self.is_reader(link) {
             self.downs.push_back((link, end, why));
         }
+    }
+
+    fn is_reader(&self, link: LinkId) -> bool {
+        let connection = self.connection(link);
+        connection.is_some_and(|connection| connection.link.is_reader())
     }
 
     pub(super) fn client_left(&mut self, client: ClientId) {

@@ -62,7 +62,7 @@ impl Net {
         }
         peer.state.dialled = Some(address);
         peer.backoff = Backoff::new();
-        if peer.state.link.is_none() && matches!(peer.dial, Dial::Idle | Dial::LookUp(_)) {
+        if peer.state.link.is_none() && !matches!(peer.dial, Dial::Under(_)) {
             self.dial_at(party, now);
         }
     }

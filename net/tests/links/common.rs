@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 use twostep_crypto::{ClusterId, Epoch, Identity, NodeId, Party, PublicIdentity, Scope};
 use twostep_net::queue::{self, Receiver, Sender};
 use twostep_net::{
-    Counters, Limits, LinkDown, LinkId, Net, Reactor, ReactorConfig, RemoteEnd, SendOutcome,
-    Service,
+    Counters, Directory, Limits, LinkDown, LinkId, Net, Reactor, ReactorConfig, RemoteEnd,
+    SendOutcome, Service,
 };
 
 /// How long a test waits for an expected event.
@@ -43,6 +43,23 @@ pub fn directory(party: Party) -> Option<PublicIdentity> {
             .map(identity)
             .map(|identity| identity.public())
             .find(|public| party == Party::Client(public.client_id())),
+    }
+}
+
+/// The public page with this number has as many bytes.
+pub fn page(number: u32) -> Vec<u8> {
+    (0..251).cycle().take(number as usize).collect()
+}
+
+struct WithPages;
+
+impl Directory for WithPages {
+    fn public(&self, party: Party) -> Option<PublicIdentity> {
+        directory(party)
+    }
+
+    fn page(&self, number: u32) -> Option<Arc<[u8]>> {
+        Some(page(number).into())
     }
 }
 
@@ -174,7 +191,7 @@ impl Setup {
 
     pub fn reactor(&self) -> Reactor {
         let (scope, identity) = (scope(self.cluster), identity(self.seed));
-        Reactor::new(self.config, scope, identity, self.me, directory).unwrap()
+        Reactor::new(self.config, scope, identity, self.me, WithPages).unwrap()
     }
 
     pub fn start(self) -> Loop {

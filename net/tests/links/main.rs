@@ -5,6 +5,7 @@ mod common;
 mod hostile;
 mod lanes;
 mod loopback;
+mod public_pages;
 mod test_server;
 
 use twostep_net::{DriverChoice, ReactorConfig};

@@ -4,6 +4,8 @@
 mod common;
 #[path = "../links/loopback.rs"]
 mod loopback;
+#[path = "../links/public_pages.rs"]
+mod public_pages;
 mod retransmission;
 mod strangers;
 #[path = "../links/test_server.rs"]

@@ -9,6 +9,8 @@ mod hostile;
 mod lanes;
 #[path = "../links/loopback.rs"]
 mod loopback;
+#[path = "../links/public_pages.rs"]
+mod public_pages;
 #[path = "../links/test_server.rs"]
 mod test_server;
 
