@@ -26,6 +26,8 @@ pub struct ClientEntry {
     pub public: PublicIdentity,
     /// The operator trusts it not to lie. In mode L its tags are enough.
     pub trusted: bool,
+    /// It may ask questions, and no operation of it is executed.
+    pub read_only: bool,
     /// The most open sessions of this client, if that is fewer than the cluster allows each one.
     pub sessions_max: Option<u32>,
 }
@@ -36,6 +38,7 @@ impl ClientEntry {
         ClientEntry {
             public,
             trusted: false,
+            read_only: false,
             sessions_max: None,
         }
     }
@@ -43,18 +46,19 @@ impl ClientEntry {
     /// Appends [`CLIENT_BYTES`] bytes.
     pub fn write(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.public.to_bytes());
-        out.push(u8::from(self.trusted));
+        out.push(u8::from(self.trusted) | u8::from(self.read_only) << 1);
         out.extend_from_slice(&self.sessions_max.unwrap_or(0).to_le_bytes());
     }
 
     /// Decodes an entry. Each has one encoding.
     pub fn read(bytes: &[u8; CLIENT_BYTES]) -> Option<ClientEntry> {
         let (public, rest) = bytes.split_first_chunk::<64>()?;
-        let (&trusted, sessions_max) = rest.split_first()?;
+        let (&flags, sessions_max) = rest.split_first()?;
         let sessions_max = u32::from_le_bytes(sessions_max.try_into().ok()?);
-        (trusted <= 1).then_some(ClientEntry {
+        (flags <= 3).then_some(ClientEntry {
             public: PublicIdentity::from_bytes(public).ok()?,
-            trusted: trusted == 1,
+            trusted: flags & 1 != 0,
+            read_only: flags & 2 != 0,
             sessions_max: (sessions_max > 0).then_some(sessions_max),
         })
     }
@@ -100,6 +104,11 @@ impl ClientDirectory {
     /// A client that may send requests.
     pub fn get(&self, client: ClientId) -> Option<&ClientEntry> {
         self.clients.get(&client)
+    }
+
+    /// Whether this client may only ask questions.
+    pub fn is_read_only(&self, client: ClientId) -> bool {
+        self.get(client).is_some_and(|entry| entry.read_only)
     }
 
     /// All clients, ascending by id.
@@ -222,6 +231,7 @@ mod tests {
         let mut directory = ClientDirectory::new([entry(1), entry(2)]);
         directory.set(ClientEntry {
             trusted: true,
+            read_only: true,
             sessions_max: Some(3),
             ..entry(3)
         });

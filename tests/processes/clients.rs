@@ -47,6 +47,20 @@ fn an_admin_takes_the_place_of_another_one() {
     assert!(!after.contains(&gone.to_string()), "{after}");
 }
 
+#[test]
+fn a_reader_changes_nothing() {
+    let testnet = Testnet::running(4, "");
+    let (folder, keys) = keygen(&testnet);
+    testnet.answer("put a 1");
+    administer(&testnet, 0, &format!("clients add {keys} --read-only")).ok();
+    testnet
+        .call(&folder, "put a 2")
+        .refused("whether this client may write");
+    assert_eq!(testnet.call(&folder, "get a --fresh").ok().stdout, "1\n");
+    administer(&testnet, 0, &format!("clients add {keys}")).ok();
+    testnet.call(&folder, "put a 2").ok();
+}
+
 /// Nodes 4 and 5 do not execute requests: they get the list from others.
 #[test]
 fn a_client_comes_and_goes_while_the_cluster_runs() {

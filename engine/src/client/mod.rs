@@ -81,7 +81,9 @@ pub enum Rejection {
     #[error("the session has executed another operation under this number")]
     SeqReused,
     /// The cluster has dropped the session.
-    #[error("the cluster dropped the session, by age or to make room; open another one")]
+    #[error(
+        "the cluster dropped the session, by age or to make room; open another one. If this happens again, ask an admin whether this client may write"
+    )]
     SessionLapsed,
     /// The session was closed before the client sent the request.
     #[error("the session was closed before the client sent the request")]

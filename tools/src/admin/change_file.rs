@@ -29,6 +29,8 @@ enum ChangeEntry {
     AddClient {
         keys: PublicIdentity,
         trusted: bool,
+        #[serde(default)]
+        read_only: bool,
         #[serde(skip_serializing_if = "Option::is_none")]
         sessions: Option<u32>,
     },
@@ -64,10 +66,12 @@ pub fn read(path: &Path, folder: &ClientFolder) -> Result<SignedChange> {
         ChangeEntry::AddClient {
             keys,
             trusted,
+            read_only,
             sessions,
         } => Change::SetClient(Box::new(ClientEntry {
             public: keys,
             trusted,
+            read_only,
             sessions_max: sessions,
         })),
         ChangeEntry::RevokeClient(client) => Change::RevokeClient(client),
@@ -99,6 +103,7 @@ pub fn write(path: &Path, signed: &SignedChange, folder: &ClientFolder) -> Resul
         Change::SetClient(entry) => ChangeEntry::AddClient {
             keys: entry.public,
             trusted: entry.trusted,
+            read_only: entry.read_only,
             sessions: entry.sessions_max,
         },
         Change::RevokeClient(client) => ChangeEntry::RevokeClient(*client),

@@ -11,6 +11,7 @@ use twostep_engine::configuration::Configuration;
 use twostep_engine::message::admin::Change;
 use twostep_engine::types::NodeId;
 
+use super::members::show_change;
 use super::{How, page, propose};
 use crate::connection::Connection;
 
@@ -26,6 +27,9 @@ pub enum ClientsCommand {
         /// In mode lean: the nodes need not check its signatures. If it lies, it can stop the order
         #[arg(long)]
         trusted: bool,
+        /// It may read (`client get --fresh`, `--stale`), and change nothing
+        #[arg(long)]
+        read_only: bool,
         /// The most sessions that it may have open, if that is fewer than the cluster allows
         #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
         sessions: Option<u32>,
@@ -51,18 +55,22 @@ pub fn run(what: &ClientsCommand, connection: &Connection) -> Result<ExitCode> {
         ClientsCommand::Add {
             keys,
             trusted,
+            read_only,
             sessions,
             how,
         } => {
             let entry = ClientEntry {
                 public: *keys,
                 trusted: *trusted,
+                read_only: *read_only,
                 sessions_max: *sessions,
             };
             (Change::SetClient(Box::new(entry)), how)
         }
         ClientsCommand::Revoke { client, how } => (Change::RevokeClient(*client), how),
     };
+    show_change(&connection.folder()?.cluster, &change)?;
+    how.ask_at_terminal()?;
     propose(connection, how, async |_, _| Ok(change))
 }
 
@@ -86,9 +94,10 @@ async fn list(session: &Session, now: &Configuration) -> Result<ExitCode> {
             let node = nodes.find(own);
             let node = node.map_or_else(String::new, |node| format!("  node {node}"));
             let trusted = if entry.trusted { "  trusted" } else { "" };
+            let read_only = if entry.read_only { "  read-only" } else { "" };
             let sessions = entry.sessions_max;
             let sessions = sessions.map_or_else(String::new, |max| format!("  {max} sessions"));
-            print_line!("{id}{admin}{node}{trusted}{sessions}");
+            print_line!("{id}{admin}{node}{trusted}{read_only}{sessions}");
         }
     }
 }

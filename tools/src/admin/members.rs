@@ -199,6 +199,9 @@ pub fn show_change(file: &ClusterFile, change: &Change) -> Result<()> {
             if entry.trusted {
                 print_notice!("  the nodes trust it: if it lies, it can stop the order");
             }
+            if entry.read_only {
+                print_notice!("  it may only read");
+            }
             if let Some(sessions) = entry.sessions_max {
                 print_notice!("  it may have {sessions} sessions");
             }
@@ -207,7 +210,7 @@ pub fn show_change(file: &ClusterFile, change: &Change) -> Result<()> {
             print_notice!("  client {client} may use the cluster no more");
         }
         Change::Withdraw => {
-            print_notice!("  the change of the nodes that is under way is taken back")
+            print_notice!("  the change of the nodes that is under way is taken back");
         }
         Change::NextEpoch(bytes) => {
             let next = Successor::parse(bytes).map_err(|why| anyhow!(why))?;

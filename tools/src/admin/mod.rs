@@ -31,8 +31,8 @@ use twostep_net::Address;
 
 use self::change_file::{read, write};
 use self::clients::ClientsCommand;
-pub use self::members::in_words;
 use self::members::{Edit, NewNode, Setting};
+pub use self::members::{confirm, in_words};
 use self::new::NewArgs;
 use crate::connection::Connection;
 
@@ -134,9 +134,19 @@ pub struct How {
     /// Write the signed change into this file, for other admins to sign
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
-    /// Do not ask before a change of the nodes
+    /// Do not ask before the change
     #[arg(long)]
     yes: bool,
+}
+
+impl How {
+    /// Asks a person before a change that is easy to take back. Scripts need no `--yes` for it.
+    fn ask_at_terminal(&self) -> Result<()> {
+        if self.yes || !io::stdin().is_terminal() {
+            return Ok(());
+        }
+        confirm()
+    }
 }
 
 pub fn run(args: &ClusterArgs) -> Result<ExitCode> {
@@ -160,7 +170,7 @@ pub fn run(args: &ClusterArgs) -> Result<ExitCode> {
             print_notice!("you sign change {}:", signed.numbered.number);
             members::show_change(&folder.cluster, &signed.numbered.change)?;
             if io::stdin().is_terminal() {
-                members::confirm()?;
+                confirm()?;
             }
             sign(&mut signed, &folder);
             return write(change, &signed, &folder);

@@ -119,7 +119,7 @@ impl LocalCluster {
         };
         match change {
             NodeChange::Rekey => {
-                arguments.extend(newcomers.iter().map(|(_, keys)| keys.to_string()))
+                arguments.extend(newcomers.iter().map(|(_, keys)| keys.to_string()));
             }
             NodeChange::F2 | NodeChange::CrashToFab => {
                 arguments.extend(members.flat_map(|member| ["--add".to_owned(), member]));

@@ -252,8 +252,13 @@ impl<S: StateMachine> Executor<S> {
     fn execute_requests(&mut self, decree: Decree, time: Timestamp, batch: &Batch) {
         let mut index = 0;
         for bundle in batch.bundles() {
+            let read_only = self.registry.clients().is_read_only(bundle.client);
             for request in bundle.requests() {
                 match request.kind {
+                    // This ends its session, so the refusal also holds if the client may write later.
+                    RequestKind::Operation if read_only => {
+                        self.close(bundle.client, &request, decree);
+                    }
                     RequestKind::Open => {
                         self.open(bundle.client, &request, SessionId { decree, index });
                     }

@@ -131,12 +131,13 @@ impl<S: StateMachine> Executor<S> {
         let mut last: BTreeMap<SessionId, Seq> = BTreeMap::new();
         let mut bundles = batch.bundles();
         let all_new = bundles.all(|bundle| {
-            bundle.requests().all(|request| {
-                let (session, seq) = (request.session, request.seq);
-                request.kind == RequestKind::Operation
-                    && !self.sessions.settled(bundle.client, session, seq)
-                    && last.insert(session, seq).is_none_or(|before| before < seq)
-            })
+            !self.clients().is_read_only(bundle.client)
+                && bundle.requests().all(|request| {
+                    let (session, seq) = (request.session, request.seq);
+                    request.kind == RequestKind::Operation
+                        && !self.sessions.settled(bundle.client, session, seq)
+                        && last.insert(session, seq).is_none_or(|before| before < seq)
+                })
         });
         all_new
             && !last.is_empty()

@@ -140,6 +140,28 @@ fn nothing_of_a_revoked_client_is_executed() {
 }
 
 #[test]
+fn an_operation_that_a_reader_sent_is_never_executed() {
+    let mut cluster = Cluster::new();
+    let (state, mut put) = (cluster.executor.machine().digest(), Vec::new());
+    let (key, value) = (b"k", b"v");
+    Operation::Put { key, value }.encode(&mut put);
+    for (number, read_only) in [(1, true), (2, false)] {
+        let entry = ClientEntry {
+            read_only,
+            ..ClientEntry::new(identity(CLIENT).public())
+        };
+        cluster.change(number, &Change::SetClient(Box::new(entry)), &[50, 51]);
+        let operations = [(client_id(CLIENT), &[call(id(1, 1), 1, &put)][..])];
+        let next = cluster.executor.executed().next();
+        cluster
+            .executor
+            .execute_tentatively(next, &batch(&cluster.configuration, &operations));
+        cluster.execute(CLIENT, call(id(1, 1), 1, &put));
+        assert_eq!(cluster.executor.machine().digest(), state);
+    }
+}
+
+#[test]
 fn a_client_that_is_no_admin_changes_nothing() {
     let mut cluster = Cluster::new();
     let list = AdminRequest::ListClients {
