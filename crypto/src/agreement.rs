@@ -129,7 +129,8 @@ fn static_key(
 type End = (Party, PublicIdentity, [u8; 16]);
 
 fn shared_secret(me: &Identity, peer: &PublicIdentity) -> Result<Zeroizing<[u8; 32]>, WeakKey> {
-    if me.public().agree == peer.agree {
+    // A peer that copies only our agreement key cannot compute the secret. It must not stop us.
+    if me.public() == *peer {
         return Err(WeakKey::OwnIdentity);
     }
     exchange(me.agreement(), peer.agree)

@@ -73,6 +73,9 @@ contexts! {
     Tentative = "tentative",
     Change = "change",
     Clients = "clients",
+    NextSeed = "next seed",
+    Renewal = "renewal",
+    Announcement = "announcement",
 }
 
 /// The digest of `bytes` without a cluster: only for [`Context::Configuration`],

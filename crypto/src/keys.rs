@@ -106,6 +106,12 @@ impl Identity {
         }
     }
 
+    /// The keys that follow these. They do not reveal these, but these reveal them.
+    #[must_use]
+    pub fn renewed(&self) -> Identity {
+        Identity::from_seed(digest_unscoped(Context::NextSeed, &*self.seed).0)
+    }
+
     pub fn public(&self) -> PublicIdentity {
         self.public
     }
@@ -138,13 +144,22 @@ impl Identity {
             let _ = fs::remove_file(path);
             return Err(io_error(path, "write the file", source));
         }
-        let folder = match path.parent() {
-            Some(folder) if folder != Path::new("") => folder,
-            _ => Path::new("."),
-        };
-        File::open(folder)
-            .and_then(|folder| folder.sync_all())
-            .map_err(|source| io_error(folder, "make the folder entry durable", source))
+        sync_folder_of(path)
+    }
+
+    /// Puts this identity in the place of the one in a file. After a power cut the file has one of
+    /// the two.
+    pub fn replace(&self, path: &Path) -> Result<(), KeyError> {
+        // Behind a symbolic link the old keys would stay.
+        let found = fs::canonicalize(path);
+        let path = &found.map_err(|source| io_error(path, "find the file", source))?;
+        let unfinished = path.with_added_extension("new");
+        // A power cut may have left one. If it cannot be removed, `save` fails.
+        let _ = fs::remove_file(&unfinished);
+        self.save(&unfinished)?;
+        fs::rename(&unfinished, path)
+            .map_err(|source| io_error(path, "replace the file", source))?;
+        sync_folder_of(path)
     }
 
     /// Reads an identity file.
@@ -243,6 +258,12 @@ impl PublicIdentity {
         })
     }
 
+    /// Whether a secret can be shared with the owner: the agreement key has no small order.
+    pub fn can_agree(&self) -> bool {
+        let any = StaticSecret::from([1; 32]);
+        any.diffie_hellman(&self.agree.into()).was_contributory()
+    }
+
     /// The first 16 bytes of the keys' digest, the same in every cluster.
     pub fn client_id(&self) -> ClientId {
         let digest = digest_unscoped(Context::Client, &self.to_bytes());
@@ -260,6 +281,16 @@ const FILE_BYTES_MAX: usize = 512;
 fn field<'a>(line: Option<&'a str>, name: &str) -> Option<&'a str> {
     let (key, value) = line?.split_once('=')?;
     (key.trim() == name).then_some(value.trim())
+}
+
+fn sync_folder_of(path: &Path) -> Result<(), KeyError> {
+    let folder = match path.parent() {
+        Some(folder) if folder != Path::new("") => folder,
+        _ => Path::new("."),
+    };
+    File::open(folder)
+        .and_then(|folder| folder.sync_all())
+        .map_err(|source| io_error(folder, "make the folder entry durable", source))
 }
 
 fn io_error(path: &Path, doing: &'static str, source: io::Error) -> KeyError {

@@ -49,6 +49,9 @@
 //! | [`Context::Clients`] | `clients` | the list of clients |
 //! | [`Context::Request`] | `request` | signed; clients' retries |
 //! | [`Context::Hello`] | `hello` | the first packet of a link |
+//! | [`Context::Renewal`] | `renewal` | signed; a node's keys for the next epoch |
+//! | [`Context::Announcement`] | `announcement` | signed; a node's address and versions |
+//! | [`Context::NextSeed`] | `next seed` | unscoped; [`Identity::renewed`] |
 //! | [`Context::SigningSeed`] | `signing seed` | unscoped; [`Identity`] |
 //! | [`Context::AgreementSeed`] | `agreement seed` | unscoped; [`Identity`] |
 //!

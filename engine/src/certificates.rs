@@ -8,13 +8,14 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Debug;
+use std::sync::Arc;
 
 use twostep_crypto::{Scope, Signable, Signature, Signed, SigningKey, VerifyingKey, verify_batch};
 
 use crate::configuration::Configuration;
 use crate::machine::Refusal;
 use crate::machine::signature_counts::{Checked, SignatureCounts};
-use crate::message::{Checkpoint, SignedCheckpoint, SignedSnapshot, Snapshot};
+use crate::message::{Birth, Checkpoint, SignedCheckpoint, SignedSnapshot, Snapshot};
 use crate::quorum::FaultModel;
 use crate::types::{Decree, NodeId, NodeSet, Party};
 
@@ -31,6 +32,10 @@ pub trait Statement: Copy + Debug + PartialEq {
     /// Whether one certificate may hold both statements.
     fn agrees_with(&self, other: &Self) -> bool;
     fn counter(counts: &mut SignatureCounts) -> &mut u64;
+    /// Whether parties without a link must believe it. Then learners sign it in mode C, too.
+    fn is_public(_content: &Self::Content) -> bool {
+        false
+    }
 }
 
 impl Statement for SignedCheckpoint {
@@ -60,6 +65,10 @@ impl Statement for SignedCheckpoint {
 
     fn counter(counts: &mut SignatureCounts) -> &mut u64 {
         &mut counts.checkpoints
+    }
+
+    fn is_public(checkpoint: &Checkpoint) -> bool {
+        checkpoint.ending.is_at(checkpoint.decree)
     }
 }
 
@@ -130,7 +139,7 @@ impl<S: Statement> CertificateVerifier<S> {
 
     /// Signs for a learner of this node.
     pub fn sign(&self, content: S::Content, learner: NodeId, key: &SigningKey) -> Signature {
-        if !self.signed {
+        if !self.signed && !S::is_public(&content) {
             return Signature([0; 64]);
         }
         let signed = key.sign(&self.scope, Party::Node(learner), content);
@@ -166,7 +175,8 @@ impl<S: Statement> CertificateVerifier<S> {
 
     /// The learners whose signatures are valid.
     fn verify(&self, statements: &[S]) -> NodeSet {
-        if !self.signed {
+        let is_public = |statement: &S| S::is_public(&statement.signed().content);
+        if !self.signed && !statements.iter().any(is_public) {
             return statements.iter().map(S::learner).collect();
         }
         let mut remembered = self.remembered.borrow_mut();
@@ -192,6 +202,20 @@ impl<S: Statement> CertificateVerifier<S> {
         }
         valid
     }
+}
+
+/// The next epoch, if this birth proves the end of the present one.
+pub fn prove_birth(now: &Configuration, birth: &Birth) -> Option<Configuration> {
+    if birth.epoch != now.epoch() || !birth.is_consistent() {
+        return None;
+    }
+    let (quorum, every) = (now.quorums().checkpoint, now.limits().checkpoint_every);
+    let claims: Vec<SignedCheckpoint> = birth.certificate.claims().collect();
+    CertificateVerifier::new(now, quorum, every)
+        .prove(&claims)
+        .ok()?;
+    now.succeed(&birth.successor, birth.origin(), Arc::clone(now.clients()))
+        .ok()
 }
 
 /// Collects statements until a quorum of them agrees. The owner bounds the decrees.

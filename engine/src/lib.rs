@@ -55,6 +55,7 @@ mod certificates;
 pub mod client;
 pub mod clients;
 pub mod configuration;
+pub mod discovery;
 pub mod disk;
 pub mod execution;
 pub mod guide;

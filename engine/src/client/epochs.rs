@@ -8,9 +8,9 @@ use std::sync::{Arc, PoisonError, RwLock};
 use twostep_crypto::PublicIdentity;
 use twostep_net::{Address, Net, dials};
 
-use crate::certificates::CertificateVerifier;
+use crate::certificates::prove_birth;
 use crate::configuration::{Configuration, Successor};
-use crate::message::{Birth, SignedCheckpoint};
+use crate::message::Birth;
 use crate::types::{NodeId, NodeSet, Party, Regency};
 
 /// The cluster in one epoch, as a client knows it.
@@ -42,16 +42,7 @@ impl Cluster {
 
     /// The cluster after this birth, if that proves the end of the epoch.
     pub fn succeed(&self, birth: &Birth) -> Option<Cluster> {
-        let now = &self.configuration;
-        let (quorum, every) = (now.quorums().checkpoint, now.limits().checkpoint_every);
-        let verifier = CertificateVerifier::<SignedCheckpoint>::new(now, quorum, every);
-        let claims: Vec<SignedCheckpoint> = birth.certificate.claims().collect();
-        if birth.epoch != now.epoch() || !birth.is_consistent() || verifier.prove(&claims).is_err()
-        {
-            return None;
-        }
-        let next = now.succeed(&birth.successor, birth.origin(), Arc::clone(now.clients()));
-        let configuration = Arc::new(next.ok()?);
+        let configuration = Arc::new(prove_birth(&self.configuration, birth)?);
         let addresses = addresses(&birth.successor).ok()?;
         let numbered: Vec<_> = (0..=u16::MAX).map(NodeId).zip(addresses).collect();
         Some(Cluster {
@@ -103,20 +94,21 @@ pub(crate) fn change_links(
     nodes: &[(NodeId, Address)],
     wanted: NodeSet,
 ) {
-    let key = |configuration: &Configuration, node| {
-        let member = configuration.member(node);
-        member.map(|member| member.public)
-    };
     for node in before.nodes().iter() {
-        if !wanted.contains(node) || key(before, node) != key(after, node) {
+        if !wanted.contains(node) || !after.stayed().contains(node) {
             net.undial(Party::Node(node));
             if let Some(link) = net.link_to(node) {
                 net.close(link);
             }
         }
     }
+    dial(net, nodes, wanted);
+}
+
+/// Dials the nodes among `wanted` that this party has to dial. Links that are up stay.
+pub(crate) fn dial(net: &mut Net, nodes: &[(NodeId, Address)], wanted: NodeSet) {
     for (node, address) in nodes {
-        if wanted.contains(*node) && dials(me, Party::Node(*node)) {
+        if wanted.contains(*node) && dials(net.me(), Party::Node(*node)) {
             net.dial(Party::Node(*node), address.clone());
         }
     }

@@ -20,15 +20,16 @@ use twostep_crypto::Identity;
 use twostep_net::pool::Pool;
 use twostep_net::{
     Address, Carrier, DriverChoice, Idle, Limits, LinkDown, LinkId, Net, NetError, Reactor,
-    ReactorConfig, RemoteEnd, Service, WakeUp,
+    ReactorConfig, Refusal, RemoteEnd, Service, WakeUp,
 };
 
-use super::epochs::{Cluster, NodeKeys, change_links};
+use super::epochs::{Cluster, NodeKeys, change_links, dial};
 use super::silence::Silence;
 use super::{
     CallOutcome, ClientCore, ClientEffects, ClientSetup, OpenError, ReadOutcome, SessionHandle,
 };
 use crate::configuration::Configuration;
+use crate::discovery::Discovery;
 use crate::message::encoder::MessageEncoder;
 use crate::message::wire::{self, Bounds};
 use crate::message::{Birth, Message};
@@ -135,6 +136,7 @@ pub struct ClientLoop {
     identity: Arc<Identity>,
     cluster: Cluster,
     keys: NodeKeys,
+    discovery: Discovery,
     started: Instant,
     outgoing_hook: Option<Box<dyn OutgoingHook>>,
 }
@@ -163,12 +165,16 @@ impl ClientLoop {
         let random = u128::from_le_bytes(reactor.net().boot());
         setup.seed ^= u64::try_from(random >> 64).expect("half of 128 bits");
         let core = ClientCore::new(setup);
-        for (node, address) in nodes {
-            if core.contacts().contains(*node) {
-                reactor.net().dial(Party::Node(*node), address.clone());
-            }
-        }
+        dial(reactor.net(), nodes, core.contacts());
+        let transport = tuning.carrier.transport;
         Ok(ClientLoop {
+            discovery: Discovery::new(
+                &configuration,
+                nodes.to_vec(),
+                None,
+                transport,
+                reactor.waker(),
+            ),
             reactor,
             core,
             identity,
@@ -203,6 +209,7 @@ impl ClientLoop {
             identity: &self.identity,
             cluster: &mut self.cluster,
             keys: &self.keys,
+            discovery: &mut self.discovery,
             // No message to a client carries a body, so the pool can be empty.
             pool: Pool::new(0),
             started: self.started,
@@ -228,6 +235,7 @@ struct ClientHost<'a> {
     identity: &'a Arc<Identity>,
     cluster: &'a mut Cluster,
     keys: &'a NodeKeys,
+    discovery: &'a mut Discovery,
     bounds: Bounds,
     pool: Pool,
     started: Instant,
@@ -260,6 +268,22 @@ impl ClientHost<'_> {
         (self.core, sink)
     }
 
+    /// Looks for nodes without a link, and follows what it finds.
+    fn discover(&mut self, net: &mut Net, now: Time) {
+        while let Some(news) = self.discovery.next_news() {
+            for birth in &news.births {
+                self.on_birth(net, now, birth);
+            }
+            for announcement in news.announcements {
+                self.is_news |= self.discovery.on_announcement(announcement);
+            }
+            self.cluster.nodes = self.discovery.addresses();
+            dial(net, &self.cluster.nodes, self.core.contacts());
+        }
+        let missing = self.core.contacts().minus(self.core.links());
+        self.discovery.on_turn(now, !missing.is_empty());
+    }
+
     /// A node shows that the epoch has ended.
     fn on_birth(&mut self, net: &mut Net, now: Time, birth: &Birth) {
         let Some(next) = self.cluster.succeed(birth) else {
@@ -269,6 +293,7 @@ impl ClientHost<'_> {
         let identity = Arc::clone(self.identity);
         let before = std::mem::replace(self.cluster, next.clone());
         self.is_news = true;
+        self.discovery.enter(configuration, next.nodes.clone());
         let entered = self.core.enter(Arc::clone(configuration), identity, now);
         if let Err(error) = entered {
             // It is a new node that has waited for this epoch.
@@ -328,6 +353,11 @@ impl Service for ClientHost<'_> {
 
     fn link_down(&mut self, net: &mut Net, _link: LinkId, end: RemoteEnd, why: &LinkDown) {
         tracing::debug!("{end}: {why}");
+        if let LinkDown::Refused(refused) | LinkDown::RefusedUs(refused) = why
+            && matches!(refused.reason, Refusal::UnknownKey | Refusal::WrongParty)
+        {
+            self.discovery.hurry(self.time(net.now()));
+        }
         let RemoteEnd::Proved(Party::Node(node)) = end else {
             return;
         };
@@ -340,6 +370,7 @@ impl Service for ClientHost<'_> {
     fn turn(&mut self, net: &mut Net, now: Instant) {
         let now = self.time(now);
         self.now = now;
+        self.discover(net, now);
         self.application.turn(&mut ClientTurn {
             core: self.core,
             now,
@@ -382,6 +413,7 @@ impl Service for ClientHost<'_> {
         let hook = self.outgoing_hook.as_ref();
         let flood = hook.map(|_| self.now + FLOOD_EVERY);
         let deadline = earlier(self.core.deadline(), self.application.deadline(self.core));
+        let deadline = earlier(deadline, self.discovery.deadline());
         let deadline = earlier(earlier(deadline, self.silence.deadline()), flood)?;
         Some(self.started + Duration::from_nanos(deadline.0))
     }

@@ -54,8 +54,8 @@ pub enum ConnectError {
     #[error(transparent)]
     Net(#[from] NetError),
     #[error(
-        "cannot reach f+1 proposers and f+1 learners in time: {}. If other nodes have taken their places, copy the epoch-* \
-         folders from the folder of a client that still works",
+        "cannot reach f+1 proposers and f+1 learners in time: {}. If other nodes have taken their places, no address in this \
+         folder leads to a member: run `twostep join FOLDER --from ADDRESS` with the address of one",
         listed(.0)
     )]
     Unreachable(Vec<(NodeId, String)>),

@@ -9,6 +9,7 @@ mod admission;
 mod leaders;
 mod limits;
 mod member;
+mod renewal;
 mod successor;
 mod tuning;
 
@@ -22,6 +23,7 @@ pub use self::admission::Admission;
 pub use self::leaders::Leaders;
 pub use self::limits::Limits;
 pub use self::member::{Member, Roles};
+pub use self::renewal::Renewal;
 pub use self::successor::{Origin, Successor};
 pub use self::tuning::{READ_LEASE, Tuning};
 use crate::clients::{Admins, ClientDirectory, ClientEntry};
@@ -47,6 +49,7 @@ pub struct Configuration {
     quorums: Quorums,
     cluster: ClusterId,
     nodes: NodeSet,
+    stayed: NodeSet,
     acceptors: NodeSet,
     learners: NodeSet,
     proposers: Vec<NodeId>,
@@ -153,6 +156,7 @@ impl Configuration {
             quorums,
             cluster: ClusterId([0; 32]),
             nodes,
+            stayed: NodeSet::EMPTY,
             acceptors,
             learners,
             proposers,
@@ -196,7 +200,7 @@ impl Configuration {
     ) -> Result<Configuration, ConfigurationError> {
         let wrong = |what: String| ConfigurationError::Successor(what);
         let digest = Successor::digest(successor);
-        let successor = Successor::parse(successor).map_err(wrong)?;
+        let mut successor = Successor::parse(successor).map_err(wrong)?;
         for (node, member) in self.members.iter().enumerate() {
             let found = successor.find(&member.public);
             if found.is_some_and(|found| usize::from(found.0) != node) {
@@ -204,6 +208,8 @@ impl Configuration {
                 return Err(wrong(what));
             }
         }
+        let stayed = successor.staying(self);
+        successor.renew_keys(self).map_err(wrong)?;
         if successor.addresses.len() != successor.members.len() {
             return Err(wrong("each member needs one address".to_owned()));
         }
@@ -227,6 +233,7 @@ impl Configuration {
             successor.admission,
             self.nonce,
         )?;
+        next.stayed = stayed;
         let leaders = Leaders::new(&next.proposers, first_leader);
         next.leaders = leaders.ok_or_else(|| wrong(format!("node {first_leader} cannot lead")))?;
         let mut bytes = self.cluster.0.to_vec();
@@ -340,6 +347,11 @@ impl Configuration {
     /// Every node.
     pub fn nodes(&self) -> NodeSet {
         self.nodes
+    }
+
+    /// The nodes that were members in the epoch before, too. They may have [renewed](Renewal) their keys.
+    pub fn stayed(&self) -> NodeSet {
+        self.stayed
     }
 
     /// The acceptors and proposers, ascending: the order of the tags in a client's authenticator.

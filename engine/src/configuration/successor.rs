@@ -6,9 +6,10 @@ use twostep_crypto::{Context, PublicIdentity, digest_unscoped};
 use super::Configuration;
 use super::admission::Admission;
 use super::member::{Member, Roles};
+use super::renewal::Renewal;
 use crate::clients::Admins;
 use crate::quorum::FaultModel;
-use crate::types::{Decree, Digest, NodeId, NodeSet};
+use crate::types::{Decree, Digest, NODES_MAX, NodeId, NodeSet};
 
 /// What an admin proposes, and what follows when this epoch has ended. Clients and limits stay.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -20,8 +21,11 @@ pub struct Successor {
     pub f: usize,
     /// How clients prove their requests.
     pub admission: Admission,
-    /// All members, by [`NodeId`]. A node that stays keeps its number.
+    /// All members, by [`NodeId`]. A node that stays has its present number and keys here.
     pub members: Vec<Member>,
+    /// The keys that nodes who stay use from then on. A node that offered none keeps its keys.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub renewals: Vec<Renewal>,
     /// Where each of them listens, by [`NodeId`].
     pub addresses: Vec<String>,
     /// Leads the first regency: the present leader, if it stays.
@@ -39,6 +43,7 @@ impl Successor {
             f: now.f(),
             admission: now.admission(),
             members: now.members().to_vec(),
+            renewals: Vec::new(),
             addresses,
             first_leader: leader,
             admins: None,
@@ -76,6 +81,45 @@ impl Successor {
             let other = other.and_then(|(other, _)| u16::try_from(other).ok());
             self.first_leader = other.map_or(node, NodeId);
         }
+    }
+
+    /// The present nodes that are members of the next epoch, too.
+    pub fn staying(&self, now: &Configuration) -> NodeSet {
+        let stays = |node: &NodeId| {
+            now.member(*node)
+                .is_some_and(|one| self.find(&one.public) == Some(*node))
+        };
+        now.nodes().iter().filter(stays).collect()
+    }
+
+    /// Gives the members their renewed keys. The error names keys that cannot be used.
+    pub(super) fn renew_keys(&mut self, now: &Configuration) -> Result<(), String> {
+        if self.members.len() > NODES_MAX {
+            return Err(format!("a cluster has at most {NODES_MAX} nodes"));
+        }
+        let (scope, stay) = (now.scope(), self.staying(now));
+        for (node, member) in (0..=u16::MAX).map(NodeId).zip(&mut self.members) {
+            let renewal = self.renewals.iter().find(|renewal| renewal.node == node);
+            match renewal {
+                Some(renewal)
+                    if stay.contains(node) && renewal.is_valid(&scope, &member.public) =>
+                {
+                    member.public = renewal.public;
+                }
+                Some(_) => {
+                    return Err(format!(
+                        "node {node} did not offer these keys in this epoch; make the change again"
+                    ));
+                }
+                None if stay.contains(node) || member.public.can_agree() => {}
+                None => {
+                    return Err(format!(
+                        "the keys of node {node} are unusable; copy them again from `twostep keygen`"
+                    ));
+                }
+            }
+        }
+        Ok(())
     }
 
     /// How many learners must stay, so that enough correct ones have the state: f′+1 certify it, and the liars of

@@ -12,8 +12,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use files::{Crate, File, crates};
 
 /// Files of the engine that host the protocol: they have the files, sockets, clocks and threads.
-const HOSTS: [&str; 8] = [
+const HOSTS: [&str; 9] = [
     "node",
+    "discovery",
     "journal",
     "disk",
     "client/epochs.rs",

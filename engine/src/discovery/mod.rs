@@ -1,0 +1,195 @@
+//! Finds the cluster again when keys or addresses have changed (protocol.md section 9).
+//!
+//! A link needs the present keys and address of its other end. So a node or client that misses a
+//! link reads the [public pages](twostep_net::public_pages) at all addresses that it knows.
+//!
+//! | it finds | it checks | then |
+//! |---|---|---|
+//! | births | each certificate, with the keys of the epoch before | it enters these epochs |
+//! | announcements | the signature of the node | it dials the node at the address in the newest one |
+//!
+//! A node brings its own announcement along, because the others may not know where to ask for it.
+//!
+//! *Cost.* Nothing while all links are up. Otherwise one short connection to each node after a
+//! pause that doubles up to 4 s. Threads of their own read the pages, so the loop never waits.
+
+#![deny(missing_docs)]
+
+mod announcement;
+pub(crate) mod pages;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::time::Duration;
+use std::{io, thread};
+
+use twostep_net::{Address, Transport, WakeUp};
+
+pub use self::announcement::{Announcement, SignedAnnouncement};
+pub use self::pages::News;
+use crate::configuration::Configuration;
+use crate::types::{NodeId, Time};
+
+const PAUSE_MIN: Duration = Duration::from_millis(250);
+const PAUSE_MAX: Duration = Duration::from_secs(4);
+
+type Answer = (Address, io::Result<News>);
+
+/// Where the nodes of the present epoch are, and the search for those that are missing.
+pub(crate) struct Discovery {
+    transport: Transport,
+    waker: WakeUp,
+    configuration: Arc<Configuration>,
+    /// The addresses that the epoch names.
+    named: Vec<(NodeId, Address)>,
+    announcements: BTreeMap<NodeId, SignedAnnouncement>,
+    /// The node that searches. None for a client.
+    me: Option<NodeId>,
+    /// Who showed the last births. All nodes of an epoch in between may be gone.
+    guide: Option<Address>,
+    asked: Vec<Address>,
+    answers: (Sender<Answer>, Receiver<Answer>),
+    /// When to ask next. None while nobody is missing.
+    due: Option<Time>,
+    pause: Duration,
+}
+
+impl Discovery {
+    pub fn new(
+        configuration: &Arc<Configuration>,
+        named: Vec<(NodeId, Address)>,
+        me: Option<NodeId>,
+        transport: Transport,
+        waker: WakeUp,
+    ) -> Discovery {
+        Discovery {
+            transport,
+            waker,
+            configuration: Arc::clone(configuration),
+            named,
+            announcements: BTreeMap::new(),
+            me,
+            guide: None,
+            asked: Vec::new(),
+            answers: channel(),
+            due: None,
+            pause: PAUSE_MIN,
+        }
+    }
+
+    /// Another epoch has begun.
+    pub fn enter(&mut self, configuration: &Arc<Configuration>, named: Vec<(NodeId, Address)>) {
+        (self.configuration, self.named) = (Arc::clone(configuration), named);
+        self.announcements.clear();
+        (self.due, self.pause) = (None, PAUSE_MIN);
+    }
+
+    /// Where to dial each node.
+    pub fn addresses(&self) -> Vec<(NodeId, Address)> {
+        let present = |(node, named): &(NodeId, Address)| {
+            let moved = self
+                .announcements
+                .get(node)
+                .and_then(|one| one.content.moved_to());
+            (*node, moved.unwrap_or_else(|| named.clone()))
+        };
+        self.named.iter().map(present).collect()
+    }
+
+    /// The newest announcement of each node that made one.
+    pub fn announcements(&self) -> &BTreeMap<NodeId, SignedAnnouncement> {
+        &self.announcements
+    }
+
+    /// Keeps an announcement if it is newer and valid in this epoch. Returns whether it is.
+    pub fn on_announcement(&mut self, signed: SignedAnnouncement) -> bool {
+        let Announcement { node, number, .. } = signed.content;
+        let known = self.announcements.get(&node);
+        let counts = known.is_none_or(|known| known.content.number < number)
+            && signed.is_valid(&self.configuration);
+        if counts {
+            self.announcements.insert(node, signed);
+        }
+        counts
+    }
+
+    /// Asks all nodes if one has been missing for a while.
+    pub fn on_turn(&mut self, now: Time, is_missing: bool) {
+        if !is_missing {
+            (self.due, self.pause) = (None, PAUSE_MIN);
+        } else if *self.due.get_or_insert(now + self.pause) <= now {
+            self.pause = PAUSE_MAX.min(self.pause * 2);
+            self.due = Some(now + self.pause);
+            let is_other =
+                |node: NodeId| Some(node) != self.me && self.configuration.nodes().contains(node);
+            let others = self
+                .addresses()
+                .into_iter()
+                .filter(|(node, _)| is_other(*node));
+            let addresses: Vec<Address> = others
+                .map(|(_, address)| address)
+                .chain(self.guide.clone())
+                .collect();
+            addresses.into_iter().for_each(|address| self.ask(address));
+        }
+    }
+
+    /// A node showed other keys than expected, so the cluster may have changed. Shortens the pause.
+    pub fn hurry(&mut self, now: Time) {
+        let has_asked = self.pause > PAUSE_MIN;
+        let soon = if has_asked { now + PAUSE_MIN } else { now };
+        self.due = Some(self.due.map_or(soon, |due| due.min(soon)));
+    }
+
+    /// When [`on_turn`](Self::on_turn) has work.
+    pub fn deadline(&self) -> Option<Time> {
+        self.due
+    }
+
+    /// The next answer. Its births begin with the end of the present epoch.
+    pub fn next_news(&mut self) -> Option<News> {
+        while !self.asked.is_empty() {
+            let (address, answer) = self.answers.1.try_recv().ok()?;
+            self.asked.retain(|asked| *asked != address);
+            match answer {
+                Ok(mut news) => {
+                    news.births
+                        .retain(|birth| birth.epoch >= self.configuration.epoch());
+                    if !news.births.is_empty() {
+                        self.guide = Some(address);
+                    }
+                    return Some(news);
+                }
+                Err(error) => tracing::debug!("no news from {address}: {error}"),
+            }
+        }
+        None
+    }
+
+    fn ask(&mut self, address: Address) {
+        if self.asked.contains(&address) {
+            return;
+        }
+        let own = self.me.and_then(|me| self.announcements.get(&me));
+        let mut note = own
+            .and_then(|own| serde_json::to_vec(own).ok())
+            .unwrap_or_default();
+        let (known, transport) = (Arc::clone(&self.configuration), self.transport);
+        let (at, answers, waker) = (address.clone(), self.answers.0.clone(), self.waker.clone());
+        let thread = thread::Builder::new().name("discovery".to_owned());
+        let started = thread.spawn(move || {
+            let page = |page| pages::read_page(&at, transport, page, &std::mem::take(&mut note));
+            let news = News::read(&known, page);
+            // The loop may have ended meanwhile.
+            let _ = answers.send((at, news));
+            waker.wake();
+        });
+        // Without a thread, the next round tries again.
+        if started.is_ok() {
+            self.asked.push(address);
+        }
+    }
+}
