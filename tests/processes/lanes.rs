@@ -1,7 +1,8 @@
 //! Nodes with several lanes: the same order and the same status, and clear errors where lanes
 //! cannot be used.
 
-use crate::support::{Testnet, dev, eventually, run};
+use crate::members::{change, under_load};
+use crate::support::{PATIENCE, Testnet, dev, end_of, eventually, run};
 
 #[test]
 fn learners_agree_with_any_number_of_lanes() {
@@ -49,6 +50,23 @@ fn a_node_with_lanes_counts_faults_and_reconnects_like_others() {
     testnet.answer("put hello again");
     testnet.start(3, "");
     testnet.wait_equal(3);
+}
+
+#[test]
+fn nodes_with_lanes_go_on_in_the_next_epoch() {
+    let mut testnet = Testnet::running(6, "--lanes 2 --window 32 --checkpoint-every 8");
+    under_load(&mut testnet, |testnet| {
+        // Each of the two lanes has to dial one of the new nodes.
+        for old in [1, 2] {
+            let (new, member) = testnet.newcomer();
+            change(testnet, &format!("replace {old} {member}"));
+            end_of(testnet.take(old), PATIENCE).ok();
+            testnet.wait_until(new, "is ready", |status| status["ready"] == true);
+        }
+    });
+    for node in [3, 6, 7] {
+        testnet.wait_equal(node);
+    }
 }
 
 #[test]

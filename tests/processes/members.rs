@@ -9,7 +9,7 @@ use crate::support::{
 };
 
 /// Changes the cluster while a client of the first epoch works, and checks that it notices nothing.
-fn under_load(testnet: &mut Testnet, change: impl FnOnce(&mut Testnet)) {
+pub fn under_load(testnet: &mut Testnet, change: impl FnOnce(&mut Testnet)) {
     let client = testnet.client(0);
     let load = format!(
         "bench --json --cluster {} --for 6s --rate 300 --clients 2",
@@ -27,7 +27,7 @@ fn under_load(testnet: &mut Testnet, change: impl FnOnce(&mut Testnet)) {
     assert_eq!(testnet.call(&admin, "get before").ok().stdout, "1\n");
 }
 
-fn change(testnet: &Testnet, arguments: &str) -> String {
+pub fn change(testnet: &Testnet, arguments: &str) -> String {
     let done = administer(testnet, 0, &format!("{arguments} --yes --timeout 20s"));
     done.ok().stdout.clone()
 }

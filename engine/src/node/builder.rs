@@ -215,6 +215,15 @@ impl NodeBuilder {
             disk_faults,
             clock,
         };
+        let succession = EpochResources {
+            identity,
+            options: options.clone(),
+            directory,
+            waker,
+            can_undo: executor.can_undo(),
+            snapshots: None,
+            ended: None,
+        };
         let work: Box<dyn FnOnce() -> Result<(), NodeError>> = if options.lanes == 1 {
             let mut reactor = reactors.remove(0);
             let mut encoder = MessageEncoder::default();
@@ -229,14 +238,7 @@ impl NodeBuilder {
                 encoder,
                 control,
                 refusal_lines: LineLimit::new(now),
-                succession: EpochResources {
-                    identity,
-                    options: options.clone(),
-                    directory,
-                    waker,
-                    snapshots: None,
-                    ended: None,
-                },
+                succession,
             };
             Box::new(move || {
                 reactor.run(&mut single)?;
@@ -253,7 +255,7 @@ impl NodeBuilder {
                 snapshots: Some(snapshots),
                 precheck,
                 control,
-                options: options.clone(),
+                succession,
                 lanes: reactors.iter().map(Reactor::waker).collect(),
                 sleeper,
             });

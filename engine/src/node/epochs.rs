@@ -45,6 +45,8 @@ pub(super) struct EpochResources {
     pub options: NodeOptions,
     pub directory: Arc<LinkDirectory>,
     pub waker: WakeUp,
+    /// Whether the state machine can execute decrees before they are decided.
+    pub can_undo: bool,
     /// Ends with the epoch.
     pub snapshots: Option<SnapshotsThread>,
     /// Why the node ends, if it does.

@@ -11,6 +11,7 @@ use twostep_net::{ClockOffset, NetError, Reactor, dials, free_address};
 use super::descriptors::{self, LinkPlaces};
 use super::{ClusterFile, NodeError, NodeOptions};
 use crate::client::host::{LoopTuning, reactor_config};
+use crate::clients::ClientDirectory;
 use crate::configuration::Configuration;
 use crate::protocol::client_auth::verifier::RequestVerifier;
 use crate::types::{NodeId, Party};
@@ -100,6 +101,12 @@ impl LinkDirectory {
     pub fn enter(&self, configuration: &Arc<Configuration>, verifier: Arc<RequestVerifier>) {
         let mut present = self.0.write().unwrap_or_else(PoisonError::into_inner);
         *present = (Arc::clone(configuration), verifier);
+    }
+
+    /// The newest list of clients that this node knows, even if it executes nothing.
+    pub fn clients(&self) -> Arc<ClientDirectory> {
+        let present = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        present.1.directory()
     }
 
     fn public(&self, party: Party) -> Option<PublicIdentity> {

@@ -76,6 +76,7 @@ pub mod file;
 pub mod folder;
 mod journal_room;
 mod lanes;
+mod link_change;
 mod links;
 mod newcomer;
 mod refused_time;

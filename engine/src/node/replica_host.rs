@@ -199,7 +199,7 @@ impl ReplicaHost {
     }
 
     /// A message of another epoch came. If its sender is behind, it gets the births that it missed.
-    fn on_other_epoch(&mut self, links: &mut impl Links, now: Time, from: Party, epoch: u16) {
+    pub fn on_other_epoch(&mut self, links: &mut impl Links, now: Time, from: Party, epoch: u16) {
         let behind = wire::short(self.epoch()).wrapping_sub(epoch) % (1 << 15);
         let recent = |at: &Time| now.since(*at) < BIRTHS_EVERY;
         if behind >= 1 << 14 || self.told.get(&from).is_some_and(recent) {

@@ -5,6 +5,7 @@
 //! end of the turn, in as few packets per link as possible. [`super::replica_host`] has what both
 //! kinds of node share.
 
+use std::sync::Arc;
 use std::time::Instant;
 
 use tracing::{debug, info, warn};
@@ -14,15 +15,19 @@ use super::control::{Answer, Request};
 use super::effects::{ClientLinks, LoopLinks};
 use super::epochs::EpochResources;
 use super::faults::{ControlPort, FAULTS_FORBIDDEN, set_fault};
+use super::link_change::LinkChange;
 use super::replica_host::{Execution, LineLimit, ReplicaHost};
 use super::report::{ExecutionReport, LinksReport};
 use super::snapshots::{FromSnapshots, Snapshots};
+use super::succession::{EpochExecution, EpochLinks};
+use crate::configuration::Configuration;
 use crate::execution::executor::{Executed, Executor};
 use crate::execution::state_machine::StateMachine;
 use crate::machine::{Input, Question};
 use crate::message::batch::Batch;
 use crate::message::encoder::MessageEncoder;
-use crate::types::{Decree, NodeId, Party, Timestamp};
+use crate::protocol::client_auth::verifier::RequestVerifier;
+use crate::types::{ClientId, Decree, NodeId, Party, Timestamp};
 
 /// Serves the links of a node with one lane.
 pub(super) struct SingleLoop<S: StateMachine> {
@@ -61,6 +66,29 @@ impl<S: StateMachine> Execution for LocalExecution<S> {
 
     fn wake_at(&self) -> Option<Timestamp> {
         self.executor.wake_at()
+    }
+}
+
+impl<S: StateMachine> EpochExecution for LocalExecution<S> {
+    fn enter(
+        &mut self,
+        configuration: &Arc<Configuration>,
+        verifier: Arc<RequestVerifier>,
+        snapshots: Snapshots,
+    ) {
+        self.executor.enter(configuration, Some(verifier));
+        self.snapshots = Some(snapshots);
+    }
+}
+
+impl EpochLinks for LoopLinks<'_> {
+    fn clients(&self) -> Vec<ClientId> {
+        self.clients.clients().collect()
+    }
+
+    fn enter(&mut self, change: LinkChange, host: &ReplicaHost) {
+        change.apply(self.net);
+        self.encoder.enter(host.epoch());
     }
 }
 
@@ -191,11 +219,12 @@ impl<S: StateMachine> Service for SingleLoop<S> {
         }
         self.host.end_turn(links, &mut self.execution, time);
         self.host.flush_journal();
+        self.succession
+            .succeed(&mut self.host, links, &mut self.execution, time);
         while let Some(pending) = self.control.requests.receive() {
             let answer = self.answer(net, &pending.request);
             pending.respond(answer);
         }
-        self.succeed(net);
         if self.host.readiness_changed(now) {
             self.host.log_readiness(now, net.peers());
         }

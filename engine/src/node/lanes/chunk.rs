@@ -36,6 +36,7 @@ enum Arrival {
     Up { link: LinkId, party: Party },
     Down { link: LinkId, party: Party },
     Report,
+    Entered,
 }
 
 #[derive(Debug)]
@@ -50,6 +51,8 @@ pub(super) enum Item<'a> {
     Down { link: LinkId, party: Party },
     /// The report of the lane for this round.
     Report(u64, Box<LinksReport>),
+    /// The lane has entered the next epoch.
+    Entered,
 }
 
 impl Chunk {
@@ -84,6 +87,10 @@ impl Chunk {
     pub fn push_report(&mut self, round: u64, report: LinksReport) {
         self.arrivals.push(Arrival::Report);
         self.reports.push((round, report));
+    }
+
+    pub fn push_entered(&mut self) {
+        self.arrivals.push(Arrival::Entered);
     }
 
     /// Takes everything out, in order.
@@ -131,6 +138,7 @@ impl<'a> Iterator for Items<'a> {
             ),
             Arrival::Up { link, party } => Item::Up { link, party },
             Arrival::Down { link, party } => Item::Down { link, party },
+            Arrival::Entered => Item::Entered,
             Arrival::Report => {
                 let report = self.reports.next();
                 let (round, report) = report.expect("one was pushed with its arrival");

@@ -6,6 +6,9 @@
 //! of decrees ahead of execution, and the order loop keeps at most [`QUESTIONS_MAX`] questions
 //! open. The replica asks at most [`ASKED_MAX`] queries of clients at a time. So neither queue can
 //! overflow.
+//!
+//! Each epoch has queues of its own. The last task of an epoch hands over those of the next one. So
+//! a replica never gets an outcome that was meant for the one before it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -14,6 +17,7 @@ use std::time::Instant;
 use twostep_net::{Sleeper, WakeUp, queue};
 
 use super::outcome::ExecutionOutcome;
+use crate::configuration::Configuration;
 use crate::execution::executor::{Executed, Executor};
 use crate::execution::state_machine::StateMachine;
 use crate::machine::{Input, Question, Replies};
@@ -23,6 +27,8 @@ use crate::node::refused_time::thread_time;
 use crate::node::replica_host::Execution;
 use crate::node::report::ExecutionReport;
 use crate::node::snapshots::{FromSnapshots, Install, SnapshotWork, Snapshots};
+use crate::node::succession::EpochExecution;
+use crate::protocol::client_auth::verifier::RequestVerifier;
 use crate::protocol::reads::ASKED_MAX;
 use crate::types::{Decree, Timestamp};
 
@@ -32,13 +38,33 @@ const QUESTIONS_MAX: usize = 1024;
 const REPORTS_MAX: usize = 1;
 /// Snapshots that may wait for installation: the replica receives one at a time.
 const INSTALLS_MAX: usize = 1;
+/// The task that ends an epoch.
+const ENTERS_MAX: usize = 1;
 
-#[derive(Debug)]
 enum Task {
     Execute(Decree, Batch),
     Answer(Question),
     Install(Install),
     Report { digests: bool },
+    Enter(Arc<Configuration>, Arc<RequestVerifier>, Box<Queues>),
+}
+
+/// The execution loop's ends of the queues of one epoch.
+struct Queues {
+    tasks: queue::Receiver<Task>,
+    outcomes: queue::Sender<ExecutionOutcome>,
+    /// Replies that were sent, for reuse.
+    spent: queue::Receiver<Replies>,
+    images: Option<queue::Sender<SnapshotWork>>,
+}
+
+/// What connects the two loops through all epochs.
+#[derive(Clone)]
+struct Signals {
+    execution: WakeUp,
+    order: WakeUp,
+    /// When the state machine wants a decree. 0 if it does not.
+    wake_at: Arc<AtomicU64>,
 }
 
 /// Makes the execution loop, and the order loop's end of it.
@@ -50,44 +76,58 @@ pub(super) fn execution_loop<S: StateMachine>(
     order: WakeUp,
     stopping: Arc<AtomicBool>,
 ) -> (ExecutionLoop<S>, RemoteExecution) {
-    let window = usize::try_from(window).expect("a window is small");
-    let room = window + QUESTIONS_MAX + ASKED_MAX + REPORTS_MAX + INSTALLS_MAX;
-    let (tasks, to_do) = queue::bounded(room, sleeper.waker());
-    let (outcomes, done) = queue::bounded(room, order);
-    // Nothing waits for replies that come back.
-    let (back, spent) = queue::bounded(room, WakeUp::new(|| {}));
     let wake_at = Arc::new(AtomicU64::new(wake_of(&executor)));
+    let signals = Signals {
+        execution: sleeper.waker(),
+        order,
+        wake_at: Arc::clone(&wake_at),
+    };
+    let (queues, remote) = connect(signals, snapshots, window);
     let execution = ExecutionLoop {
         executor,
-        wake_at: Arc::clone(&wake_at),
+        queues,
+        wake_at,
+        sleeper,
+        stopping,
+    };
+    (execution, remote)
+}
+
+/// Makes the queues of one epoch.
+fn connect(
+    signals: Signals,
+    snapshots: Option<Snapshots>,
+    window: u64,
+) -> (Queues, RemoteExecution) {
+    let window = usize::try_from(window).expect("a window is small");
+    let room = window + QUESTIONS_MAX + ASKED_MAX + REPORTS_MAX + INSTALLS_MAX + ENTERS_MAX;
+    let (tasks, to_do) = queue::bounded(room, signals.execution.clone());
+    let (outcomes, done) = queue::bounded(room, signals.order.clone());
+    // Nothing waits for replies that come back.
+    let (back, spent) = queue::bounded(room, WakeUp::new(|| {}));
+    let queues = Queues {
         tasks: to_do,
         outcomes,
         spent,
         images: snapshots.as_ref().map(Snapshots::images),
-        sleeper,
-        stopping,
     };
     let remote = RemoteExecution {
         tasks,
         outcomes: done,
         spent: back,
-        wake_at,
+        signals,
         snapshots,
         questions: 0,
         questions_dropped: 0,
-        reporting: false,
+        reporting: None,
     };
-    (execution, remote)
+    (queues, remote)
 }
 
 pub(super) struct ExecutionLoop<S: StateMachine> {
     executor: Executor<S>,
-    tasks: queue::Receiver<Task>,
-    outcomes: queue::Sender<ExecutionOutcome>,
-    /// Replies that were sent, for reuse.
-    spent: queue::Receiver<Replies>,
+    queues: Queues,
     wake_at: Arc<AtomicU64>,
-    images: Option<queue::Sender<SnapshotWork>>,
     sleeper: Sleeper,
     stopping: Arc<AtomicBool>,
 }
@@ -116,7 +156,7 @@ impl<S: StateMachine> ExecutionLoop<S> {
     /// Does all tasks that wait. Returns whether there were any.
     pub fn turn(&mut self) -> bool {
         let mut worked = false;
-        while let Some(task) = self.tasks.receive() {
+        while let Some(task) = self.queues.tasks.receive() {
             worked = true;
             let outcome = self.perform(task);
             if self.executor.trouble().is_some() {
@@ -124,28 +164,26 @@ impl<S: StateMachine> ExecutionLoop<S> {
             }
             let wake_at = wake_of(&self.executor);
             self.wake_at.store(wake_at, Ordering::Relaxed);
-            match self.outcomes.send(outcome) {
-                Ok(()) => {}
-                Err(queue::SendError::Full(_)) => {
+            match outcome.map(|outcome| self.queues.outcomes.send(outcome)) {
+                Some(Err(queue::SendError::Full(_))) => {
                     unreachable!("there is room for the outcomes of all tasks that may be open")
                 }
-                // The node is ending.
-                Err(queue::SendError::Closed(_)) => return worked,
+                Some(Err(_)) if self.stopping.load(Ordering::Acquire) => return worked,
+                // If the queue is closed, the order loop has begun the next epoch.
+                _ => {}
             }
         }
         worked
     }
 
-    fn perform(&mut self, task: Task) -> ExecutionOutcome {
-        match task {
+    fn perform(&mut self, task: Task) -> Option<ExecutionOutcome> {
+        Some(match task {
             Task::Execute(decree, batch) => {
                 let begun = Instant::now();
-                let Ok(executed) = self.executor.try_execute(decree, &batch) else {
-                    return ExecutionOutcome::Nothing;
-                };
+                let executed = self.executor.try_execute(decree, &batch).ok()?;
                 let (results, imaged, epoch) = (executed.results, executed.imaged, executed.epoch);
-                let spare = self.spent.receive().unwrap_or_default();
-                if let Some(images) = &self.images
+                let spare = self.queues.spent.receive().unwrap_or_default();
+                if let Some(images) = &self.queues.images
                     && let Some(image) = self.executor.take_image()
                 {
                     // If there is no room, this learner signs no snapshot of this state.
@@ -173,7 +211,12 @@ impl<S: StateMachine> ExecutionLoop<S> {
                 let cpu_us = u64::try_from(thread_time().as_micros()).unwrap_or(u64::MAX);
                 ExecutionOutcome::Report(ExecutionReport::of(&mut self.executor, digests), cpu_us)
             }
-        }
+            Task::Enter(configuration, verifier, queues) => {
+                self.executor.enter(&configuration, Some(verifier));
+                self.queues = *queues;
+                return None;
+            }
+        })
     }
 }
 
@@ -182,12 +225,12 @@ pub(super) struct RemoteExecution {
     tasks: queue::Sender<Task>,
     outcomes: queue::Receiver<ExecutionOutcome>,
     spent: queue::Sender<Replies>,
-    /// When the state machine wants a decree. 0 if it does not.
-    wake_at: Arc<AtomicU64>,
+    signals: Signals,
     snapshots: Option<Snapshots>,
     questions: usize,
     questions_dropped: u64,
-    reporting: bool,
+    /// If a report is under way: whether it has digests.
+    reporting: Option<bool>,
 }
 
 impl RemoteExecution {
@@ -198,7 +241,7 @@ impl RemoteExecution {
             | ExecutionOutcome::Tentative { .. }
             | ExecutionOutcome::Settled { .. }
             | ExecutionOutcome::Nothing => self.questions -= 1,
-            ExecutionOutcome::Report(..) => self.reporting = false,
+            ExecutionOutcome::Report(..) => self.reporting = None,
             ExecutionOutcome::Executed { .. }
             | ExecutionOutcome::Answered { .. }
             | ExecutionOutcome::Snapshot(..) => {}
@@ -231,13 +274,13 @@ impl RemoteExecution {
 
     /// Whether a report is under way: there is no room for a second one.
     pub fn is_reporting(&self) -> bool {
-        self.reporting
+        self.reporting.is_some()
     }
 
     /// Asks for a report; one at a time.
     pub fn ask_report(&mut self, digests: bool) {
-        assert!(!self.reporting, "one report at a time");
-        self.reporting = true;
+        assert!(!self.is_reporting(), "one report at a time");
+        self.reporting = Some(digests);
         self.put(Task::Report { digests });
     }
 
@@ -277,8 +320,30 @@ impl Execution for RemoteExecution {
     }
 
     fn wake_at(&self) -> Option<Timestamp> {
-        let at = Timestamp(self.wake_at.load(Ordering::Relaxed));
+        let at = Timestamp(self.signals.wake_at.load(Ordering::Relaxed));
         (at != Timestamp::NONE).then_some(at)
+    }
+}
+
+impl EpochExecution for RemoteExecution {
+    fn enter(
+        &mut self,
+        configuration: &Arc<Configuration>,
+        verifier: Arc<RequestVerifier>,
+        snapshots: Snapshots,
+    ) {
+        let window = configuration.limits().window;
+        let (queues, next) = connect(self.signals.clone(), Some(snapshots), window);
+        let mut before = std::mem::replace(self, next);
+        before.put(Task::Enter(
+            Arc::clone(configuration),
+            verifier,
+            Box::new(queues),
+        ));
+        self.questions_dropped = before.questions_dropped;
+        if let Some(digests) = before.reporting {
+            self.ask_report(digests);
+        }
     }
 }
 

@@ -16,6 +16,7 @@ use crate::message::wire::{self, Bounds};
 use crate::node::control::Fault;
 use crate::node::effects::ClientLinks;
 use crate::node::faults::set_fault;
+use crate::node::link_change::LinkChange;
 use crate::node::refused_time::thread_time;
 use crate::node::replica_host::LineLimit;
 use crate::node::report::LinksReport;
@@ -34,6 +35,18 @@ pub(super) enum LaneCommand {
     Report(u64),
     Fault(Fault),
     Heal,
+    /// Go on in the next epoch.
+    Enter(Box<LaneEpoch>),
+}
+
+/// What a lane needs of the next epoch.
+#[derive(Debug)]
+pub(super) struct LaneEpoch {
+    pub epoch: u16,
+    pub precheck: Precheck,
+    pub bounds: Bounds,
+    pub pool: Pool,
+    pub links: LinkChange,
 }
 
 /// How far the order has come, for all lanes to read. A lane may read the two numbers at different
@@ -146,6 +159,13 @@ impl Lane {
         self.hand_over();
     }
 
+    fn enter(&mut self, net: &mut Net, next: LaneEpoch) {
+        next.links.apply(net);
+        (self.epoch, self.precheck) = (next.epoch, next.precheck);
+        (self.bounds, self.pool) = (next.bounds, next.pool);
+        self.state.chunk.push_entered();
+    }
+
     fn send(&self, net: &mut Net, output: &Output) {
         for (to, message) in output.messages() {
             match to {
@@ -242,6 +262,7 @@ impl Service for Lane {
                 }
                 LaneCommand::Fault(fault) => set_fault(net, &fault),
                 LaneCommand::Heal => net.faults().clear(),
+                LaneCommand::Enter(next) => self.enter(net, *next),
             }
         }
     }
@@ -255,6 +276,7 @@ impl Service for Lane {
     }
 
     fn stopping(&self) -> bool {
-        self.stopping.load(Ordering::Acquire)
+        // A node that leaves the cluster still shows the birth to its clients.
+        self.stopping.load(Ordering::Acquire) && self.from_order.is_empty()
     }
 }

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | outputs | lost, as on a slow link; the protocol retransmits |
 //! | pauses of clients | lost; the next refused message repeats them |
-//! | closes, reports, faults, the end of faults | kept, and tried again in every turn, before new outputs |
+//! | epochs, closes, reports, faults, the end of faults | kept, and tried again in every turn, before new outputs |
 //!
 //! Nothing retransmits the second kind. A lost request for a report would stop `status` for ever,
 //! and a lost close would leave two links to one node. A lane that takes a command out of a full
@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use twostep_net::{LinkId, queue};
 
-use super::lane::LaneCommand;
+use super::lane::{LaneCommand, LaneEpoch};
 use super::output::Output;
 use crate::node::control::Fault;
 use crate::types::ClientId;
@@ -27,7 +27,7 @@ const FAULTS_MAX: usize = 64;
 pub(super) struct LaneSender {
     commands: queue::Sender<LaneCommand>,
     /// Oldest first. Bounded: one report, a close for each link to a node, [`FAULTS_MAX`] faults,
-    /// one end of faults.
+    /// one end of faults, and the epochs that admins began meanwhile.
     kept: VecDeque<LaneCommand>,
 }
 
@@ -48,6 +48,11 @@ impl LaneSender {
     /// Makes the lane read nothing from a client for a time.
     pub fn pause(&self, client: ClientId, time: Duration) {
         let _ = self.commands.send(LaneCommand::Pause(client, time));
+    }
+
+    /// Makes the lane go on in the next epoch.
+    pub fn enter(&mut self, epoch: LaneEpoch) {
+        self.send(LaneCommand::Enter(Box::new(epoch)));
     }
 
     /// Makes the lane close a link.

@@ -28,6 +28,9 @@
 //! room for all tasks that can be open. A loop wakes another one only if that one sleeps
 //! ([`twostep_net::queue`]).
 //!
+//! *Epochs.* The order loop begins the next epoch, and tells the other loops through their queues.
+//! It waits for none of them; see [`epoch_links`].
+//!
 //! *Results do not depend on N.* A lane adds nothing to a message but the outcome of checks that
 //! are functions of the message ([`crate::protocol::client_auth::prechecked`]). So the order loop
 //! is a function of its arrival log: its inputs in their order. The test of this module replays one
@@ -39,6 +42,7 @@
 //! node is faster if it has cores for N + 2 busy threads. Below three cores per node, use one lane.
 
 mod chunk;
+mod epoch_links;
 mod execution;
 mod lane;
 mod lane_sender;
@@ -55,20 +59,22 @@ use std::thread::{self, JoinHandle};
 
 use twostep_net::{Reactor, Sleeper, WakeUp, pin, queue};
 
+use self::epoch_links::{LaneHandle, LaneLag};
 use self::execution::{ExecutionLoop, execution_loop};
 use self::lane::{Lane, LaneState, SharedHorizon};
 use self::lane_sender::LaneSender;
-use self::order::{LaneHandle, OrderLoop};
+use self::order::OrderLoop;
 use self::output::{LinkTable, Outputs};
 use self::status_collector::StatusCollector;
 use crate::execution::executor::Executor;
 use crate::execution::state_machine::StateMachine;
 use crate::message::wire;
 use crate::node::NodeError;
+use crate::node::epochs::EpochResources;
 use crate::node::faults::ControlPort;
 use crate::node::replica_host::{LineLimit, ReplicaHost};
 use crate::node::snapshots::Snapshots;
-use crate::node::tunables::{Cores, NodeOptions};
+use crate::node::tunables::Cores;
 use crate::protocol::client_auth::prechecked::Precheck;
 
 /// Chunks of a lane that may wait for the order loop.
@@ -84,7 +90,7 @@ pub(super) struct LoopsPlan<S: StateMachine> {
     pub snapshots: Option<Snapshots>,
     pub precheck: Precheck,
     pub control: ControlPort,
-    pub options: NodeOptions,
+    pub succession: EpochResources,
     pub lanes: Vec<WakeUp>,
     pub sleeper: Sleeper,
 }
@@ -129,10 +135,11 @@ impl<S: StateMachine + 'static> Loops<S> {
                 chunks,
                 spent: back,
                 sender: LaneSender::new(commands),
+                lag: LaneLag::default(),
             });
         }
         let window = host.identification.cluster.configuration.limits().window;
-        let execution_sleeper = Sleeper::new(plan.options.idle());
+        let execution_sleeper = Sleeper::new(plan.succession.options.idle());
         wakers.extend([order_waker.clone(), execution_sleeper.waker()]);
         let (execution, remote) = execution_loop(
             plan.executor,
@@ -146,7 +153,7 @@ impl<S: StateMachine + 'static> Loops<S> {
         outputs.epoch = host.epoch();
         let order = OrderLoop {
             host,
-            options: plan.options,
+            succession: plan.succession,
             execution: remote,
             table: LinkTable::new(handles.len()),
             lanes: handles,
@@ -194,16 +201,14 @@ impl<S: StateMachine + 'static> Loops<S> {
             order_core.map_or(Ok(()), pin)?;
             Ok(())
         })();
-        if started.is_ok() {
-            order.run();
-        }
+        let ordered = started.and_then(|()| order.run());
         drop(end);
         let ended = running.into_iter().map(|thread| match thread.join() {
             Ok(outcome) => outcome,
             Err(panic) => std::panic::resume_unwind(panic),
         });
         let ended: Result<(), NodeError> = ended.collect::<Vec<_>>().into_iter().collect();
-        started.and(ended)
+        ordered.and(ended)
     }
 }
 

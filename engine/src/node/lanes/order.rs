@@ -6,43 +6,33 @@
 //! log. The same log gives the same order, whichever lanes made the chunks.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use tracing::{info, warn};
-use twostep_net::{Clock, Sleeper, queue};
+use twostep_net::{Clock, Sleeper};
 
 use super::chunk::{Chunk, Item};
+use super::epoch_links::{LaneHandle, LaneLinks};
 use super::execution::RemoteExecution;
 use super::lane::SharedHorizon;
-use super::lane_sender::LaneSender;
 use super::outcome::ExecutionOutcome;
 use super::output::{LinkTable, Outputs};
 use super::status_collector::{CollectedReports, Purpose, ROUND_TIME_MAX, StatusCollector};
 use crate::machine::Input;
-use crate::message::Birth;
+use crate::message::wire;
 use crate::node::NodeError;
 use crate::node::control::{Answer, PendingRequest, Request};
+use crate::node::epochs::EpochResources;
 use crate::node::faults::{ControlPort, FAULTS_FORBIDDEN};
-use crate::node::file::FileError;
 use crate::node::refused_time::thread_time;
-use crate::node::replica_host::{Identification, ReplicaHost};
+use crate::node::replica_host::ReplicaHost;
 use crate::node::report::ExecutionReport;
 use crate::node::stages::Stage;
-use crate::node::tunables::NodeOptions;
-use crate::protocol::DiskHistory;
-use crate::types::{ClientId, NodeId, Party, Time};
-
-/// The order loop's ends of the queues of one lane.
-pub(super) struct LaneHandle {
-    pub chunks: queue::Receiver<Chunk>,
-    pub spent: queue::Sender<Chunk>,
-    pub sender: LaneSender,
-}
+use crate::types::{ClientId, Epoch, NodeId, Party, Time};
 
 pub(super) struct OrderLoop {
     pub host: ReplicaHost,
-    pub options: NodeOptions,
+    pub succession: EpochResources,
     pub execution: RemoteExecution,
     pub lanes: Vec<LaneHandle>,
     pub table: LinkTable,
@@ -58,11 +48,14 @@ pub(super) struct OrderLoop {
 
 impl OrderLoop {
     /// Works until the node ends.
-    pub fn run(mut self) {
+    pub fn run(mut self) -> Result<(), NodeError> {
         let mut clock = Clock::new(self.control.clock.clone());
         let mut now = clock.read();
         while !self.control.is_stopping() {
             let worked = self.turn(now);
+            if let Some(ended) = self.succession.ended.take() {
+                return ended;
+            }
             let waiting = self.lanes.iter().any(|lane| !lane.chunks.is_empty());
             let more = self.execution.has_outcome() || (waiting && self.host.takes_messages());
             if !more {
@@ -73,6 +66,7 @@ impl OrderLoop {
             }
             now = clock.read();
         }
+        Ok(())
     }
 
     /// Takes one turn. Returns whether there was work.
@@ -101,7 +95,17 @@ impl OrderLoop {
     /// Takes a chunk of a lane, the next entries of the arrival log, and empties it.
     pub fn take(&mut self, lane: usize, chunk: &mut Chunk, time: Time) {
         for item in chunk.drain() {
+            let lag = &mut self.lanes[lane].lag;
             match item {
+                Item::Entered => lag.on_entered(),
+                Item::Bytes { from, .. } if lag.is_replaced(from) => {}
+                Item::Prechecked(message) if lag.epochs() > 0 => {
+                    let epoch = Epoch(self.host.epoch().0.saturating_sub(lag.epochs()));
+                    let from = message.with_plain(|from, _| from);
+                    let links = &mut self.outputs.router(&self.table);
+                    self.host
+                        .on_other_epoch(links, time, from, wire::short(epoch));
+                }
                 Item::Bytes { from, bytes } => {
                     let links = &mut self.outputs.router(&self.table);
                     self.host
@@ -199,15 +203,17 @@ impl OrderLoop {
         }
         self.host.end_turn(links, &mut self.execution, time);
         self.host.flush_journal();
-        if let Some(ended) = self.host.outbox.ended.take() {
-            self.end_epoch(ended.birth);
-        }
-        if let Some((output, lanes)) = self.outputs.take() {
-            for lane in (0..self.lanes.len()).filter(|lane| lanes & (1 << lane) != 0) {
-                let taken = self.lanes[lane].sender.output(&output);
-                self.dropped += u64::from(!taken);
-            }
-        }
+        let links = &mut LaneLinks {
+            lanes: &mut self.lanes,
+            table: &self.table,
+            outputs: &mut self.outputs,
+            dropped: &mut self.dropped,
+        };
+        // The others wait for the last messages of an epoch, and a new journal takes several syncs.
+        links.flush();
+        self.succession
+            .succeed(&mut self.host, links, &mut self.execution, time);
+        links.flush();
         self.horizon.publish(self.host.machine.replica().horizon());
         while let Some(pending) = self.control.requests.receive() {
             self.answer(pending, time);
@@ -216,30 +222,6 @@ impl OrderLoop {
             self.collector.ask_readiness();
         }
         self.collect(now);
-    }
-
-    /// A node with several lanes begins the next epoch when it starts again.
-    fn end_epoch(&mut self, birth: Birth) {
-        match self.prepare_epoch(birth) {
-            Ok(()) => warn!("the epoch is over: start this node again, and it begins the next one"),
-            Err(error) => {
-                warn!("the epoch is over, and this node cannot begin the next one: {error}");
-            }
-        }
-        self.control.stopping.store(true, Ordering::Release);
-    }
-
-    fn prepare_epoch(&mut self, birth: Birth) -> Result<(), NodeError> {
-        let Identification { node, cluster, .. } = &self.host.identification;
-        let now = &cluster.configuration;
-        let next = cluster.succeed(&birth, Arc::clone(now.clients()));
-        let next = next.map_err(|why| FileError::whole(&cluster.path, why))?;
-        let own = now.member(*node).expect("this node is a member");
-        let node = next.find(&own.public)?;
-        let born = self.host.machine.replica().disk_history() != DiskHistory::LostDisk;
-        let epochs = &mut self.host.epochs;
-        epochs.begin(birth, &next, node, &self.options, born)?;
-        Ok(())
     }
 
     fn answer(&mut self, pending: PendingRequest, now: Time) {

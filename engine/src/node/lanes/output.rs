@@ -141,6 +141,11 @@ impl LinkTable {
         }
     }
 
+    /// All clients with a link.
+    pub fn clients(&self) -> impl Iterator<Item = ClientId> + '_ {
+        self.client_links.keys().copied()
+    }
+
     /// The lanes that have links for this message, one bit each.
     fn lanes(&self, to: To) -> u64 {
         let bit = |lane: usize| 1 << lane;

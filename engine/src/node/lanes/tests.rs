@@ -28,8 +28,9 @@ use crate::message::batch::{BundleWriter, Request, RequestKind};
 use crate::message::wire::encode;
 use crate::node::control::{self, Answer, Fault, PendingRequest, REQUESTS_MAX};
 use crate::node::effects::Links;
-use crate::node::epochs::Epochs;
+use crate::node::epochs::{EpochResources, Epochs};
 use crate::node::faults::ControlPort;
+use crate::node::links::LinkDirectory;
 use crate::node::replica_host::{Identification, ReplicaHost};
 use crate::node::report::LinksReport;
 use crate::node::single_loop::LocalExecution;
@@ -39,7 +40,7 @@ use crate::protocol::client_auth::prechecked::Precheck;
 use crate::protocol::client_auth::verifier::RequestVerifier;
 use crate::protocol::{DiskHistory, Replica, Setup};
 use crate::quorum::FaultModel;
-use crate::types::{Decree, Digest, NodeId, Party, Seq, SessionId};
+use crate::types::{Decree, Digest, NodeId, NodeSet, Party, Seq, SessionId};
 
 const NODES: u16 = 6;
 const ROUNDS: u64 = 60;
@@ -117,6 +118,23 @@ impl Cluster {
             snapshots: None,
         };
         (host, local, precheck)
+    }
+
+    fn succession(&self, node: u16) -> EpochResources {
+        let file = node_folder(self.folder.path(), NodeId(node)).join("config.toml");
+        let config = NodeConfig::load(&file, &[]).unwrap();
+        let (configuration, identity) = (&config.cluster.configuration, config.identity);
+        let verifier = RequestVerifier::new(configuration, NodeId(node), Arc::clone(&identity));
+        let directory = LinkDirectory::new(configuration, Arc::new(verifier.unwrap()));
+        EpochResources {
+            identity,
+            options: config.options,
+            directory: Arc::new(directory),
+            waker: WakeUp::new(|| {}),
+            can_undo: false,
+            snapshots: None,
+            ended: None,
+        }
     }
 
     fn client(&self, client: usize) -> TestClient {
@@ -297,7 +315,7 @@ fn loops(
             disk_faults: None,
             clock: ClockOffset::default(),
         },
-        options: NodeOptions::default(),
+        succession: cluster.succession(node),
         lanes: (0..lanes).map(|_| WakeUp::new(|| {})).collect(),
         sleeper: Sleeper::new(Idle::default()),
     });
@@ -559,4 +577,22 @@ fn a_loop_that_does_not_report_fails_only_one_round() {
     for answer in asked {
         assert_eq!(client_links(&answer), 3);
     }
+}
+
+#[test]
+fn a_replaced_node_is_not_heard_until_its_lane_has_closed_the_link() {
+    let cluster = Cluster::new();
+    let (Loops { mut order, .. }, _asking) = loops(&cluster, 0, 2);
+    let time = order.host.time(cluster.start);
+    order.lanes[1].lag.on_epoch(NodeSet::one(NodeId(2)));
+    // The host counts each of these empty messages that it gets.
+    let mut chunk = Chunk::default();
+    chunk.push_bytes(Party::Node(NodeId(2)), &[]);
+    chunk.push_bytes(Party::Node(NodeId(3)), &[]);
+    order.take(1, &mut chunk, time);
+    assert_eq!(order.host.outbox.refused, 1);
+    chunk.push_entered();
+    chunk.push_bytes(Party::Node(NodeId(2)), &[]);
+    order.take(1, &mut chunk, time);
+    assert_eq!(order.host.outbox.refused, 2);
 }
