@@ -271,6 +271,11 @@ impl Link {
         self.outbox.bytes_max = send_bytes_max;
     }
 
+    /// Lets at least this many bytes wait to be sent.
+    pub fn widen_queue(&mut self, send_bytes: usize) {
+        self.outbox.bytes_max = self.outbox.bytes_max.max(send_bytes);
+    }
+
     pub fn queued_bytes(&self) -> usize {
         self.outbox.pending()
     }

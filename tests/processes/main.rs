@@ -19,6 +19,7 @@ mod full_disks;
 mod greedy;
 mod lanes;
 mod lies;
+mod limits;
 mod links;
 mod logs;
 mod members;

@@ -207,7 +207,8 @@ impl Configuration {
         if successor.addresses.len() != successor.members.len() {
             return Err(wrong("each member needs one address".to_owned()));
         }
-        let (limits, first_leader) = (self.limits, successor.first_leader);
+        let limits = successor.limits.unwrap_or(self.limits);
+        let first_leader = successor.first_leader;
         let admins = match successor.admins {
             // Nobody could ever change the cluster again.
             Some(admins) if admins.needed == 0 => {

@@ -5,12 +5,13 @@ use twostep_crypto::{Context, PublicIdentity, digest_unscoped};
 
 use super::Configuration;
 use super::admission::Admission;
+use super::limits::Limits;
 use super::member::{Member, Roles};
 use crate::clients::Admins;
 use crate::quorum::FaultModel;
 use crate::types::{Decree, Digest, NodeId, NodeSet};
 
-/// What an admin proposes, and what follows when this epoch has ended. Clients and limits stay.
+/// What an admin proposes, and what follows when this epoch has ended. Clients stay.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Successor {
@@ -29,6 +30,9 @@ pub struct Successor {
     /// Who may change the cluster from then on. None if that does not change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub admins: Option<Admins>,
+    /// All limits from then on. None if they do not change.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub limits: Option<Limits>,
 }
 
 impl Successor {
@@ -42,6 +46,7 @@ impl Successor {
             addresses,
             first_leader: leader,
             admins: None,
+            limits: None,
         }
     }
 

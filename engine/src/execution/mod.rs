@@ -5,6 +5,7 @@ pub mod executor;
 pub mod key_value;
 pub mod null;
 mod registry;
+pub mod safe_change;
 pub mod session;
 pub mod snapshot;
 pub mod state_machine;

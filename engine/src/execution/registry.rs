@@ -13,6 +13,7 @@ use twostep_crypto::Scope;
 use crate::clients::{Admins, CLIENT_BYTES, ClientDirectory, ClientEntry};
 use crate::configuration::{Configuration, Origin};
 use crate::execution::epoch_plan::EpochPlan;
+use crate::execution::safe_change;
 use crate::message::EpochDecision;
 use crate::message::admin::{AdminReply, AdminRequest, Change, ChangeRefused, SignedChange};
 use crate::protocol::client_auth::verifier::RequestVerifier;
@@ -275,6 +276,7 @@ impl Registry {
         let now = &self.configuration;
         let possible = now.succeed(&successor, origin, Arc::clone(&self.clients));
         let possible = possible.map_err(|_| ChangeRefused::Successor)?;
+        safe_change::check(now, &possible).map_err(|_| ChangeRefused::Unsafe)?;
         let mut clients = (*self.clients).clone();
         let admins = possible.admins().identities.iter();
         admins.for_each(|admin| clients.set(ClientEntry::new(*admin)));

@@ -146,6 +146,10 @@ pub enum ChangeRefused {
     Over,
     #[error("no change that is under way makes this node a member")]
     NotPlanned,
+    #[error(
+        "the change lowers a setting that can only grow, or its limits could stop the cluster; make it again with `twostep cluster set`, which names the setting"
+    )]
+    Unsafe,
 }
 
 impl Signable for NumberedChange {
@@ -354,6 +358,7 @@ impl ChangeRefused {
             ChangeRefused::Over => (10, 0),
             ChangeRefused::NotPlanned => (11, 0),
             ChangeRefused::Learners { needed } => (12, needed),
+            ChangeRefused::Unsafe => (13, 0),
         }
     }
 
@@ -372,6 +377,7 @@ impl ChangeRefused {
             10 => ChangeRefused::Over,
             11 => ChangeRefused::NotPlanned,
             12 => ChangeRefused::Learners { needed: number },
+            13 => ChangeRefused::Unsafe,
             _ => return None,
         })
     }

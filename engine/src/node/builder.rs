@@ -94,12 +94,14 @@ impl NodeBuilder {
             node,
             cluster,
             identity,
-            options,
+            options: configured,
             epochs,
             clusters,
         } = self.config;
         let lock = folder::lock(&folder)?;
         let configuration = Arc::clone(&cluster.configuration);
+        configured.log_unfit(&configuration);
+        let options = configured.fitted(&configuration);
         let clock = ClockOffset::default();
         clock.set_ms(options.clock_offset_ms);
         let verifier = RequestVerifier::new(&configuration, node, Arc::clone(&identity));
@@ -134,7 +136,7 @@ impl NodeBuilder {
         let tentative = cluster.tentative && can_undo(&mut *state_machine);
         let mut executor = Executor::new(&clusters[0].configuration, state_machine);
         if durable.is_some() {
-            epochs.replay(&clusters, &identity, &options, &mut executor)?;
+            epochs.replay(&clusters, &identity, &configured, &mut executor)?;
         } else if !epochs.is_first() {
             executor.enter(&configuration, None);
         }
@@ -217,7 +219,7 @@ impl NodeBuilder {
         };
         let succession = EpochResources {
             identity,
-            options: options.clone(),
+            options: configured,
             directory,
             waker,
             can_undo: executor.can_undo(),

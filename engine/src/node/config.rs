@@ -118,6 +118,7 @@ impl NodeConfig {
         };
         files
             .options
+            .fitted(&cluster.configuration)
             .check(cluster.configuration.limits())
             .map_err(|what| FileError::whole(path, what))?;
         Ok(NodeConfig {

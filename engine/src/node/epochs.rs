@@ -42,6 +42,7 @@ const BIRTH_FILE: &str = "birth";
 /// What a running node needs to begin another epoch.
 pub(super) struct EpochResources {
     pub identity: Arc<Identity>,
+    /// As the operator set them. Each epoch fits them to its limits.
     pub options: NodeOptions,
     pub directory: Arc<LinkDirectory>,
     pub waker: WakeUp,
@@ -235,7 +236,7 @@ impl Epochs {
                     cluster: cluster.path.clone(),
                     source,
                 })?),
-                tuning: options.tuning(),
+                tuning: options.fitted(configuration).tuning(),
                 pool: Pool::new(options.pool_bytes),
                 disk_history: durable.disk_history,
             };

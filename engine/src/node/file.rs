@@ -91,8 +91,8 @@ pub(super) fn unknown_name(kind: &str, wrong: &str, known: &[&str]) -> String {
     format!("unknown {kind} `{wrong}`{hint}")
 }
 
-/// As [`unknown_name`], with all known keys.
-pub(super) fn unknown_key(wrong: &str, known: &[&str]) -> String {
+/// Says that a key is unknown, with the nearest known key and all others.
+pub fn unknown_key(wrong: &str, known: &[&str]) -> String {
     let what = unknown_name("key", wrong, known);
     format!("{what} (known: {})", known.join(", "))
 }

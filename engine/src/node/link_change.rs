@@ -7,6 +7,7 @@ use twostep_net::{Address, Net};
 use super::ClusterFile;
 use crate::client::epochs::change_links;
 use crate::configuration::Configuration;
+use crate::message::wire::Bounds;
 use crate::types::{NodeId, NodeSet, Party};
 
 #[derive(Clone, Debug)]
@@ -44,6 +45,7 @@ impl LinkChange {
     }
 
     pub fn apply(&self, net: &mut Net) {
+        net.allow_client_messages(Bounds::of(&self.after).client_message_bytes_max());
         let others = self.after.nodes().minus(NodeSet::one(self.me));
         let me = Party::Node(self.me);
         change_links(net, me, &self.before, &self.after, &self.addresses, others);

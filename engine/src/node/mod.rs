@@ -73,6 +73,7 @@ mod effects;
 mod epochs;
 mod faults;
 pub mod file;
+mod fitted_options;
 pub mod folder;
 mod journal_room;
 mod lanes;

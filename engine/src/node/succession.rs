@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use tracing::{info, warn};
 use twostep_crypto::WeakKey;
+use twostep_net::pool::Pool;
 
 use super::durable::{self, Durable};
 use super::effects::Links;
@@ -93,6 +94,10 @@ impl EpochResources {
             self.ended = Some(Ok(()));
             return Ok(());
         };
+        if configuration.limits() != before.configuration.limits() {
+            self.options.log_unfit(&configuration);
+            host.pool = Pool::new(self.options.fitted(&configuration).pool_bytes);
+        }
         let weak = |source| NodeError::Client {
             cluster: cluster.path.clone(),
             source,
@@ -151,7 +156,7 @@ impl EpochResources {
             tuning: Tuning {
                 tentative: cluster.tentative && self.can_undo,
                 read_lease: cluster.read_lease.then_some(READ_LEASE),
-                ..self.options.tuning()
+                ..self.options.fitted(configuration).tuning()
             },
             pool: host.pool.clone(),
             disk_history,
@@ -167,7 +172,7 @@ impl EpochResources {
         after: &ClusterFile,
         birth: Birth,
     ) -> Result<Snapshots, NodeError> {
-        let EpochResources { options, waker, .. } = &*self;
+        let (options, waker) = (&self.options.fitted(&after.configuration), &self.waker);
         let (configuration, epochs) = (&after.configuration, &mut host.epochs);
         let (before, old) = (&host.identification.cluster, epochs.newest());
         let born = host.machine.replica().disk_history() != DiskHistory::LostDisk;

@@ -189,7 +189,7 @@ impl NodeOptions {
 
 impl NodeOptions {
     /// Without room for what piles up between snapshots, a journal would fill up for ever.
-    fn check_quota(&self, limits: &Limits) -> Result<(), String> {
+    pub(super) fn check_quota(&self, limits: &Limits) -> Result<(), String> {
         let quota = self.journal_quota_bytes;
         let segment = journal_room::segment_bytes(self.journal_segment_bytes, quota);
         let needed = |limits: &Limits| journal_room::bytes_max(limits, segment);

@@ -90,6 +90,17 @@ impl Liveness {
 }
 
 impl Net {
+    /// Gives all present and future links of clients room for a message of this length.
+    pub fn allow_client_messages(&mut self, message_bytes: usize) {
+        self.limits.client_message_bytes_max = message_bytes;
+        let send_bytes = self.limits.packet.wire_bytes_max(message_bytes);
+        for slot in &mut self.slots {
+            if let SlotUse::Connection(connection) = &mut slot.socket {
+                connection.link.widen_queue(send_bytes);
+            }
+        }
+    }
+
     pub(crate) fn is_listener(&self, key: Key) -> bool {
         let slot = self.slots.get(key.0 as usize);
         slot.is_some_and(|slot| matches!(slot.socket, SlotUse::Listener))

@@ -7,18 +7,18 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail};
-use clap::ValueEnum;
 use twostep_crypto::{ClientId, PublicIdentity};
 use twostep_engine::client::{Cluster, Session};
 use twostep_engine::clients::Admins;
 use twostep_engine::configuration::{Configuration, Origin, Successor};
+use twostep_engine::execution::safe_change;
 use twostep_engine::message::admin::{AdminReply, AdminRequest, Change};
 use twostep_engine::node::{ClusterFile, roles_in_words};
 use twostep_engine::quorum::FaultModel;
 use twostep_engine::types::{Decree, Digest, NodeId, NodeSet};
 use twostep_net::Address;
 
-use crate::arguments::Mode;
+use super::settings::{self, Setting};
 use crate::connection::Connection;
 
 /// How long nodes may take to say whether they have the state.
@@ -67,28 +67,6 @@ impl FromStr for NewNode {
     }
 }
 
-/// `f=2` or `mode=fab`.
-#[derive(Clone, Copy)]
-pub enum Setting {
-    Faults(usize),
-    Mode(FaultModel),
-}
-
-impl FromStr for Setting {
-    type Err = String;
-    fn from_str(text: &str) -> Result<Setting, String> {
-        let known = "expected f=NUMBER, mode=fab, mode=lean or mode=crash";
-        match text.split_once('=') {
-            Some(("f", value)) => value.parse().map(Setting::Faults).map_err(|_| known.into()),
-            Some(("mode", value)) => {
-                let mode = Mode::from_str(value, false).map_err(|_| known)?;
-                Ok(Setting::Mode(mode.into()))
-            }
-            _ => Err(known.to_owned()),
-        }
-    }
-}
-
 /// Prints the nodes of a cluster, and those for which a change waits.
 pub async fn show_all(cluster: &Cluster, session: &Session) -> Result<ExitCode> {
     let shown = show(cluster);
@@ -124,6 +102,7 @@ pub fn show(cluster: &Cluster) -> ExitCode {
             roles_in_words(member.roles)
         );
     }
+    settings::show(now);
     ExitCode::SUCCESS
 }
 
@@ -183,6 +162,7 @@ pub fn plan(cluster: &Cluster, edit: &Edit, yes: bool) -> Result<Change> {
     let bytes = next.to_bytes();
     let after = now.succeed(&bytes, ORIGIN, Arc::clone(now.clients()));
     let after = after.context("the cluster cannot change like this")?;
+    safe_change::check(now, &after)?;
     explain(cluster, &after, &next);
     if !yes {
         confirm()?;
@@ -213,6 +193,7 @@ pub fn show_change(file: &ClusterFile, change: &Change) -> Result<()> {
             let next = Successor::parse(bytes).map_err(|why| anyhow!(why))?;
             let now = &file.configuration;
             let after = now.succeed(bytes, ORIGIN, Arc::clone(now.clients()))?;
+            safe_change::check(now, &after)?;
             explain(&Cluster::new(now, &file.nodes()), &after, &next);
         }
     }
@@ -270,10 +251,7 @@ pub fn successor(cluster: &Cluster, edit: &Edit) -> Result<Successor> {
         Edit::Set(settings, new) => {
             add = new;
             for setting in settings {
-                match setting {
-                    Setting::Faults(f) => next.f = *f,
-                    Setting::Mode(mode) => next.model = *mode,
-                }
+                setting.apply(now, &mut next)?;
             }
         }
     }
@@ -293,6 +271,7 @@ pub fn successor(cluster: &Cluster, edit: &Edit) -> Result<Successor> {
 fn explain(cluster: &Cluster, after: &Configuration, next: &Successor) {
     let now = &cluster.configuration;
     print_notice!("now:   {}\nafter: {}", in_words(now), in_words(after));
+    settings::explain(now, after);
     let mut new = 0;
     for node in now.nodes().union(after.nodes()).iter() {
         let (before, then) = (now.member(node), after.member(node));

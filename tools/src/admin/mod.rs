@@ -10,6 +10,7 @@ mod change_file;
 mod clients;
 mod members;
 mod new;
+mod settings;
 
 use std::io::{self, IsTerminal};
 use std::path::PathBuf;
@@ -32,8 +33,9 @@ use twostep_net::Address;
 use self::change_file::{read, write};
 use self::clients::ClientsCommand;
 pub use self::members::in_words;
-use self::members::{Edit, NewNode, Setting};
+use self::members::{Edit, NewNode};
 use self::new::NewArgs;
+use self::settings::Setting;
 use crate::connection::Connection;
 
 #[derive(Args)]
@@ -90,9 +92,9 @@ enum ClusterCommand {
         #[command(flatten)]
         how: How,
     },
-    /// Change the number of faults that the cluster bears, or the fault model
+    /// Change the number of faults that the cluster bears, the fault model or limits
     Set {
-        /// f=2, mode=fab, mode=lean or mode=crash
+        /// f=2, mode=fab|lean|crash, or any limit of the cluster file, such as window=512
         #[arg(required = true, value_name = "KEY=VALUE")]
         settings: Vec<Setting>,
         /// A node that joins at the same time

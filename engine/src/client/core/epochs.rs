@@ -29,6 +29,8 @@ impl ClientCore {
             mut newest,
             matching,
             tentative,
+            request_bytes_max,
+            reply_bytes_max,
             ..
         } = ClientCore::new(ClientSetup {
             keys: AuthenticatorKeys::derive(&configuration, &identity)?,
@@ -43,6 +45,7 @@ impl ClientCore {
         (self.reply_quorum, self.links) = (reply_quorum, NodeSet::EMPTY);
         (self.belief, self.newest) = (belief, newest);
         (self.matching, self.tentative) = (matching, tentative);
+        (self.request_bytes_max, self.reply_bytes_max) = (request_bytes_max, reply_bytes_max);
         self.served_at = None;
         self.reads.begin_again();
         self.retransmit_all(now);

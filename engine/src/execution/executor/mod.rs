@@ -443,6 +443,15 @@ impl<S: StateMachine> Executor<S> {
 
     /// Goes on in the next epoch, after the last decree of the present one.
     pub fn enter(&mut self, configuration: &Configuration, verifier: Option<Arc<RequestVerifier>>) {
+        self.undo_tentative();
+        // No learner of this epoch would sign an image of the one before.
+        self.image = None;
+        self.limits = *configuration.limits();
+        self.reply_bytes_max = self.limits.reply_bytes_max as usize;
+        self.decree_reply_bytes_max = self.limits.decree_reply_bytes_max as usize;
+        self.budget = ReplyBudget::new(self.decree_reply_bytes_max);
+        self.replies_bytes_max = Bounds::of(configuration).replies_bytes_max();
+        self.sessions.set_limits(&self.limits);
         self.scope = configuration.scope();
         self.first_image = first_checkpoint(configuration);
         self.registry.enter(configuration, verifier);

@@ -52,6 +52,7 @@ mod fingerprint;
 mod history;
 mod image;
 mod lapsed;
+mod limits;
 mod recency;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -219,6 +219,26 @@ fn decision(cluster: &mut Cluster, client: u8, request: &AdminRequest) -> Option
 }
 
 #[test]
+fn learners_refuse_limits_that_the_cluster_cannot_take_over() {
+    let edits: [fn(&mut Limits); 6] = [
+        |limits| limits.request_bytes_max -= 1,
+        |limits| limits.reply_bytes_max -= 1,
+        |limits| limits.body_bytes_max -= 1,
+        |limits| limits.body_bytes_max = 8 << 20,
+        |limits| limits.session_decrees = 1,
+        |limits| limits.clock_error_max_us = u64::MAX,
+    ];
+    let mut cluster = Cluster::new();
+    let now = cluster.configuration.clone();
+    for edit in edits {
+        let mut next = Successor::of(&now, vec![String::new(); 3], NodeId(0));
+        edit(next.limits.insert(*now.limits()));
+        let reply = cluster.change(1, &Change::NextEpoch(next.to_bytes()), &[50, 51]);
+        assert_eq!(reply, refused(ChangeRefused::Unsafe), "{next:?}");
+    }
+}
+
+#[test]
 fn enough_nodes_that_know_the_state_stay() {
     let mut cluster = Cluster::new();
     let Change::NextEpoch(one) = successor(&cluster, 70) else {

@@ -1,0 +1,89 @@
+//! The `KEY=VALUE` arguments of `cluster set`.
+
+use std::collections::BTreeMap;
+use std::str::FromStr;
+
+use anyhow::{Context, Result};
+use clap::ValueEnum;
+use serde_json::json;
+use twostep_engine::configuration::{Configuration, Limits, Successor};
+use twostep_engine::node::file::unknown_key;
+use twostep_engine::quorum::FaultModel;
+
+use crate::arguments::Mode;
+
+/// The keys that are no limits.
+const KEYS: &[&str] = &["f", "mode"];
+
+/// For example `f=2`, `mode=fab` or `window=512`.
+#[derive(Clone)]
+pub enum Setting {
+    Faults(usize),
+    Mode(FaultModel),
+    Limit(String, u64),
+}
+
+impl FromStr for Setting {
+    type Err = String;
+    fn from_str(text: &str) -> Result<Setting, String> {
+        let form = "expected KEY=VALUE, such as f=2, mode=fab or window=512";
+        let (key, value) = text.split_once('=').ok_or(form)?;
+        let no_number = |error| format!("expected {key}=NUMBER: {error}");
+        let limits = by_name(&Limits::default());
+        Ok(match key {
+            "f" => Setting::Faults(value.parse().map_err(no_number)?),
+            "mode" => {
+                let known = "expected mode=fab, mode=lean or mode=crash";
+                Setting::Mode(Mode::from_str(value, false).map_err(|_| known)?.into())
+            }
+            _ if limits.contains_key(key) => {
+                Setting::Limit(key.to_owned(), value.parse().map_err(no_number)?)
+            }
+            _ => {
+                let mut known = KEYS.to_vec();
+                known.extend(limits.keys().map(String::as_str));
+                return Err(unknown_key(key, &known));
+            }
+        })
+    }
+}
+
+impl Setting {
+    pub fn apply(&self, now: &Configuration, next: &mut Successor) -> Result<()> {
+        match self {
+            Setting::Faults(f) => next.f = *f,
+            Setting::Mode(mode) => next.model = *mode,
+            Setting::Limit(name, value) => {
+                let mut limits = by_name(next.limits.as_ref().unwrap_or(now.limits()));
+                limits.insert(name.clone(), *value);
+                let limits = serde_json::from_value(json!(limits));
+                next.limits = Some(limits.with_context(|| format!("choose a smaller {name}"))?);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Prints the limits that differ from their defaults.
+pub fn show(now: &Configuration) {
+    for (name, _, value) in differences(&Limits::default(), now.limits()) {
+        print_line!("  {name} = {value}");
+    }
+}
+
+/// Says which settings a change alters.
+pub fn explain(now: &Configuration, after: &Configuration) {
+    for (name, before, then) in differences(now.limits(), after.limits()) {
+        print_notice!("  {name} changes from {before} to {then}");
+    }
+}
+
+fn differences(one: &Limits, other: &Limits) -> impl Iterator<Item = (String, u64, u64)> {
+    let pairs = by_name(one).into_iter().zip(by_name(other).into_values());
+    pairs.filter_map(|((name, one), other)| (one != other).then_some((name, one, other)))
+}
+
+/// The limits by their names in the cluster file.
+fn by_name(limits: &Limits) -> BTreeMap<String, u64> {
+    serde_json::from_value(json!(limits)).expect("each limit is a number")
+}
