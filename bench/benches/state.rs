@@ -22,6 +22,7 @@ const CONTEXT: Context = Context {
     session: SessionId::NONE,
     seq: Seq(1),
     reply_bytes_max: usize::MAX,
+    release: 0,
 };
 
 /// Random keys, so that consecutive operations are not neighbours in the file.

@@ -29,3 +29,4 @@ mod starts;
 mod states;
 mod support;
 mod udp;
+mod upgrades;

@@ -56,6 +56,7 @@ impl NodeFactory for Nodes {
             session: SessionId::NONE,
             seq: Seq(0),
             reply_bytes_max: usize::MAX,
+            release: 0,
         };
         let (mut store, mut put) = (KeyValue::new(), Vec::new());
         let (key, value) = (b"lease", b"");

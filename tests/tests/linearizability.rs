@@ -25,6 +25,7 @@ const CONTEXT: Context = Context {
     session: SessionId::NONE,
     seq: Seq(1),
     reply_bytes_max: usize::MAX,
+    release: 0,
 };
 
 fn bytes_of(operation: &Operation<'_>) -> Vec<u8> {

@@ -81,7 +81,9 @@ fn join(args: &NodeArgs, newcomer: Newcomer) -> Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_time()
         .build()?;
-    Ok(runtime.block_on(newcomer.join())?)
+    // The state machines of this program have had only one release.
+    let release = 0;
+    Ok(runtime.block_on(newcomer.join(release))?)
 }
 
 fn start_log(filter: &str) -> Result<Log> {

@@ -11,6 +11,7 @@ mod limits;
 mod member;
 mod successor;
 mod tuning;
+mod version;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -24,6 +25,7 @@ pub use self::limits::Limits;
 pub use self::member::{Member, Roles};
 pub use self::successor::{Origin, Successor};
 pub use self::tuning::{READ_LEASE, Tuning};
+pub use self::version::{Outdated, PROTOCOL_VERSION};
 use crate::clients::{Admins, ClientDirectory, ClientEntry};
 use crate::quorum::{FaultModel, QuorumError, Quorums};
 use crate::types::{ClusterId, Decree, Epoch, NODES_MAX, NodeId, NodeSet, Regency};
@@ -34,6 +36,8 @@ pub struct Configuration {
     model: FaultModel,
     f: usize,
     epoch: Epoch,
+    version: u32,
+    release: u32,
     /// Where this epoch begins. None in the first one.
     origin: Option<Origin>,
     /// The scope of the links, which stay from epoch to epoch.
@@ -142,6 +146,8 @@ impl Configuration {
             model,
             f,
             epoch: Epoch(0),
+            version: version::FIRST_VERSION,
+            release: 0,
             origin: None,
             shared_scope: None,
             members,
@@ -236,6 +242,8 @@ impl Configuration {
         bytes.extend_from_slice(&digest.0);
         next.cluster = ClusterId(digest_unscoped(Context::Configuration, &bytes).0);
         next.epoch = Epoch(self.epoch.0 + 1);
+        next.version = successor.version.unwrap_or(self.version);
+        next.release = successor.release.unwrap_or(self.release);
         (next.origin, next.shared_scope) = (Some(origin), Some(self.shared_scope()));
         (next.clients, next.admins) = (clients, admins);
         Ok(next)
@@ -254,6 +262,21 @@ impl Configuration {
     /// The number of this epoch.
     pub fn epoch(&self) -> Epoch {
         self.epoch
+    }
+
+    /// The protocol version of this epoch.
+    pub fn version(&self) -> u32 {
+        self.version
+    }
+
+    /// The release of the application in this epoch. 0 in the first one.
+    pub fn release(&self) -> u32 {
+        self.release
+    }
+
+    /// Checks that this program can take part, with a state machine of `own_release`.
+    pub fn check_spoken(&self, own_release: u32) -> Result<(), Outdated> {
+        Outdated::check(self.version, self.release, own_release)
     }
 
     /// The scope of links and of admins' signatures. All epochs share it.

@@ -33,6 +33,12 @@ pub struct Successor {
     /// All limits from then on. None if they do not change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limits: Option<Limits>,
+    /// The protocol version from then on. None if it does not change.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub version: Option<u32>,
+    /// The release of the application from then on. None if it does not change.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub release: Option<u32>,
 }
 
 impl Successor {
@@ -47,6 +53,8 @@ impl Successor {
             first_leader: leader,
             admins: None,
             limits: None,
+            version: None,
+            release: None,
         }
     }
 

@@ -42,6 +42,9 @@ pub enum UnsafeChange {
 
 /// Checks that `next` can take over what the cluster has made under `now`.
 pub fn check(now: &Configuration, next: &Configuration) -> Result<(), UnsafeChange> {
+    let why = "an older program may not understand what a newer one has stored";
+    grows("version", now.version(), next.version(), why)?;
+    grows("release", now.release(), next.release(), why)?;
     check_limits(now.limits(), next.limits())?;
     let needed = Bounds::of(next).message_bytes_max();
     let limit = Bounds::of(now).message_bytes_max().max(LINK_MESSAGE_BYTES);

@@ -31,6 +31,9 @@ pub struct Context {
     /// The longest reply that the client can get. Bytes. A state machine should refuse what it
     /// could store and never return.
     pub reply_bytes_max: usize,
+    /// The release of the application that the cluster runs in this decree: 0, until admins raise
+    /// it. It is never above [`StateMachine::release`].
+    pub release: u32,
 }
 
 /// A replicated state machine.
@@ -43,6 +46,13 @@ pub trait StateMachine: Send {
     /// Answer a malformed operation with a reply that says so. It is ordered and cannot be refused
     /// any more, and a panic stops every learner at the same operation, at each start.
     fn execute(&mut self, context: &Context, operation: &[u8], reply: &mut Vec<u8>);
+
+    /// The newest release of the application that this code has. Raise it when an operation gets
+    /// another effect or reply, and keep the old behaviour while [`Context::release`] is lower. Then
+    /// old and new programs agree during an upgrade. A node stops before an epoch of a newer release.
+    fn release(&self) -> u32 {
+        0
+    }
 
     /// A decree begins, at this agreed time. Its operations follow, if it has any. Do what is due, but
     /// only a bounded amount: all learners wait for it. This must not panic.
@@ -106,6 +116,9 @@ pub trait Undo {
 impl StateMachine for Box<dyn StateMachine> {
     fn execute(&mut self, context: &Context, operation: &[u8], reply: &mut Vec<u8>) {
         (**self).execute(context, operation, reply);
+    }
+    fn release(&self) -> u32 {
+        (**self).release()
     }
     fn begin(&mut self, time: Timestamp) {
         (**self).begin(time);

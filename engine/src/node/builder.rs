@@ -133,6 +133,8 @@ impl NodeBuilder {
         let disk_faults = durable.as_ref().and_then(|durable| durable.faults.clone());
         let place = StatePlace::new(&folder, disk_faults.as_ref(), &options);
         let mut state_machine = make(&place)?;
+        let release = state_machine.release();
+        configuration.check_spoken(release)?;
         let tentative = cluster.tentative && can_undo(&mut *state_machine);
         let mut executor = Executor::new(&clusters[0].configuration, state_machine);
         if durable.is_some() {
@@ -223,6 +225,7 @@ impl NodeBuilder {
             directory,
             waker,
             can_undo: executor.can_undo(),
+            release,
             snapshots: None,
             ended: None,
         };

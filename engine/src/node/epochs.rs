@@ -48,6 +48,8 @@ pub(super) struct EpochResources {
     pub waker: WakeUp,
     /// Whether the state machine can execute decrees before they are decided.
     pub can_undo: bool,
+    /// The newest release that the state machine has.
+    pub release: u32,
     /// Ends with the epoch.
     pub snapshots: Option<SnapshotsThread>,
     /// Why the node ends, if it does.

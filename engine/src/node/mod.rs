@@ -57,6 +57,7 @@ use tracing::info;
 use twostep_crypto::WeakKey;
 use twostep_net::{NetError, WakeUp};
 
+use crate::configuration::Outdated;
 use crate::execution::state_machine::StateTrouble;
 use crate::journal::{JournalError, start_without};
 use crate::protocol::RestoreError;
@@ -126,6 +127,8 @@ pub enum NodeError {
     Net(#[from] NetError),
     #[error(transparent)]
     State(#[from] StateTrouble),
+    #[error(transparent)]
+    Outdated(#[from] Outdated),
     #[error("cannot start a thread: {0}")]
     Thread(std::io::Error),
     #[error("{cluster}: a client's public key cannot be used: {source}", cluster = cluster.display())]

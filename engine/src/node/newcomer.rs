@@ -20,7 +20,7 @@ use super::epochs::Epochs;
 use super::tunables::{Durability, NodeOptions};
 use super::{ClientFolder, NodeError};
 use crate::client::{AdminError, Client, Cluster, ConnectError};
-use crate::configuration::Successor;
+use crate::configuration::{Configuration, Outdated, Successor};
 use crate::message::admin::{AdminReply, AdminRequest};
 
 /// How long one attempt to connect takes.
@@ -50,10 +50,11 @@ impl Newcomer {
     }
 
     /// Waits until an epoch begins with this node as a member. Then the node's file is good for a start.
+    /// `release` is [that of its state machine](crate::execution::state_machine::StateMachine::release).
     ///
     /// # Errors
     /// If no change under way names this node, or if its folder cannot be written.
-    pub async fn join(self) -> Result<(), NodeError> {
+    pub async fn join(self, release: u32) -> Result<(), NodeError> {
         let NodeFiles {
             folder,
             cluster,
@@ -85,7 +86,9 @@ impl Newcomer {
         let cluster = loop {
             let session = client.session().await.map_err(|error| failed(&error))?;
             let next = session.administer(&AdminRequest::ShowNext).await;
-            match can_listen(next.ok().as_ref(), &own, &options, transport) {
+            let (now, next) = (client.cluster().configuration, next.ok());
+            let speaks = can_speak(&now, next.as_ref(), release);
+            match speaks.and_then(|()| can_listen(next.as_ref(), &own, &options, transport)) {
                 Err(why) => warn!("not ready yet: {why}"),
                 Ok(()) => match session.administer(&AdminRequest::Ready).await {
                     Ok(_) => info!("ready: waiting for the end of the epoch"),
@@ -119,6 +122,27 @@ impl Newcomer {
         );
         Ok(())
     }
+}
+
+/// Whether this program speaks the protocol version and the release of the next epoch.
+fn can_speak(
+    now: &Configuration,
+    next: Option<&AdminReply>,
+    own_release: u32,
+) -> Result<(), String> {
+    let Some(AdminReply::Next { successor, .. }) = next else {
+        return Err("the cluster has not said what its next epoch needs".to_owned());
+    };
+    let checked = if successor.is_empty() {
+        now.check_spoken(own_release)
+    } else {
+        let next = Successor::parse(successor).map_err(|why| {
+            format!("cannot read the next epoch: {why}; start this node with a newer program")
+        })?;
+        let version = next.version.unwrap_or(now.version());
+        Outdated::check(version, next.release.unwrap_or(now.release()), own_release)
+    };
+    checked.map_err(|outdated| outdated.to_string())
 }
 
 /// Whether this node could listen at the address that the next epoch gives it. Otherwise the epoch would begin without it.

@@ -94,6 +94,8 @@ impl EpochResources {
             self.ended = Some(Ok(()));
             return Ok(());
         };
+        // The folder stays in the old epoch: only a program that speaks the new one writes its files.
+        configuration.check_spoken(self.release)?;
         if configuration.limits() != before.configuration.limits() {
             self.options.log_unfit(&configuration);
             host.pool = Pool::new(self.options.fitted(&configuration).pool_bytes);

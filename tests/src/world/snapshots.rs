@@ -125,6 +125,7 @@ impl World<'_> {
             session: SessionId::NONE,
             seq: Seq(0),
             reply_bytes_max: usize::MAX,
+            release: 0,
         };
         for (counter, _) in self.history.counters() {
             let operation = workload::increment(counter);

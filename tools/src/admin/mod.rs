@@ -92,9 +92,9 @@ enum ClusterCommand {
         #[command(flatten)]
         how: How,
     },
-    /// Change the number of faults that the cluster bears, the fault model or limits
+    /// Change the number of faults that the cluster bears, the fault model, limits or versions
     Set {
-        /// f=2, mode=fab|lean|crash, or any limit of the cluster file, such as window=512
+        /// f=2, mode=fab|lean|crash, version=N, release=N, or any limit of the cluster file, such as window=512
         #[arg(required = true, value_name = "KEY=VALUE")]
         settings: Vec<Setting>,
         /// A node that joins at the same time

@@ -13,13 +13,15 @@ use twostep_engine::quorum::FaultModel;
 use crate::arguments::Mode;
 
 /// The keys that are no limits.
-const KEYS: &[&str] = &["f", "mode"];
+const KEYS: &[&str] = &["f", "mode", "version", "release"];
 
 /// For example `f=2`, `mode=fab` or `window=512`.
 #[derive(Clone)]
 pub enum Setting {
     Faults(usize),
     Mode(FaultModel),
+    Version(u32),
+    Release(u32),
     Limit(String, u64),
 }
 
@@ -32,6 +34,8 @@ impl FromStr for Setting {
         let limits = by_name(&Limits::default());
         Ok(match key {
             "f" => Setting::Faults(value.parse().map_err(no_number)?),
+            "version" => Setting::Version(value.parse().map_err(no_number)?),
+            "release" => Setting::Release(value.parse().map_err(no_number)?),
             "mode" => {
                 let known = "expected mode=fab, mode=lean or mode=crash";
                 Setting::Mode(Mode::from_str(value, false).map_err(|_| known)?.into())
@@ -53,6 +57,8 @@ impl Setting {
         match self {
             Setting::Faults(f) => next.f = *f,
             Setting::Mode(mode) => next.model = *mode,
+            Setting::Version(version) => next.version = Some(*version),
+            Setting::Release(release) => next.release = Some(*release),
             Setting::Limit(name, value) => {
                 let mut limits = by_name(next.limits.as_ref().unwrap_or(now.limits()));
                 limits.insert(name.clone(), *value);
@@ -64,8 +70,10 @@ impl Setting {
     }
 }
 
-/// Prints the limits that differ from their defaults.
+/// Prints the version, the release, and the limits that differ from their defaults.
 pub fn show(now: &Configuration) {
+    print_line!("  version = {}", now.version());
+    print_line!("  release = {}", now.release());
     for (name, _, value) in differences(&Limits::default(), now.limits()) {
         print_line!("  {name} = {value}");
     }
@@ -73,6 +81,14 @@ pub fn show(now: &Configuration) {
 
 /// Says which settings a change alters.
 pub fn explain(now: &Configuration, after: &Configuration) {
+    for (name, before, then) in [
+        ("version", now.version(), after.version()),
+        ("release", now.release(), after.release()),
+    ] {
+        if before != then {
+            print_notice!("  {name} changes from {before} to {then}: older programs cannot return");
+        }
+    }
     for (name, before, then) in differences(now.limits(), after.limits()) {
         print_notice!("  {name} changes from {before} to {then}");
     }

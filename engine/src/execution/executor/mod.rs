@@ -93,6 +93,7 @@ pub struct Executor<S: StateMachine> {
     registry: Registry,
     scope: Scope,
     limits: Limits,
+    release: u32,
     reply_bytes_max: usize,
     decree_reply_bytes_max: usize,
     budget: ReplyBudget,
@@ -137,6 +138,7 @@ impl<S: StateMachine> Executor<S> {
             registry: Registry::new(configuration),
             scope: configuration.scope(),
             limits: *configuration.limits(),
+            release: configuration.release(),
             reply_bytes_max: configuration.limits().reply_bytes_max as usize,
             decree_reply_bytes_max: configuration.limits().decree_reply_bytes_max as usize,
             budget: ReplyBudget::new(configuration.limits().decree_reply_bytes_max as usize),
@@ -446,6 +448,7 @@ impl<S: StateMachine> Executor<S> {
         self.undo_tentative();
         // No learner of this epoch would sign an image of the one before.
         self.image = None;
+        self.release = configuration.release();
         self.limits = *configuration.limits();
         self.reply_bytes_max = self.limits.reply_bytes_max as usize;
         self.decree_reply_bytes_max = self.limits.decree_reply_bytes_max as usize;
@@ -552,6 +555,7 @@ impl<S: StateMachine> Executor<S> {
             session: request.session,
             seq: request.seq,
             reply_bytes_max: self.reply_bytes_max,
+            release: self.release,
         }
     }
 

@@ -12,6 +12,7 @@ pub(super) const CONTEXT: Context = Context {
     session: SessionId::NONE,
     seq: Seq(1),
     reply_bytes_max: 4 << 20,
+    release: 0,
 };
 
 pub(crate) fn run(store: &mut impl StateMachine, operation: &Operation<'_>) -> Vec<u8> {

@@ -132,6 +132,7 @@ impl Cluster {
             directory: Arc::new(directory),
             waker: WakeUp::new(|| {}),
             can_undo: false,
+            release: 0,
             snapshots: None,
             ended: None,
         }

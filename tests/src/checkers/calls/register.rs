@@ -208,6 +208,7 @@ mod tests {
             session: SessionId::NONE,
             seq: Seq(1),
             reply_bytes_max: usize::MAX,
+            release: 0,
         };
         let key = b"k".as_slice();
         let texts = "word 5 05 0 -0 +7 007 -12 - 1e3 \

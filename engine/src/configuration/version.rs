@@ -1,0 +1,39 @@
+//! The protocol version and the application's release of an epoch (protocol.md section 9).
+
+use thiserror::Error;
+
+/// The newest protocol version that this program speaks. It speaks all earlier ones, too.
+pub const PROTOCOL_VERSION: u32 = 1;
+/// The version of every first epoch. It never changes, because cluster ids do not include it.
+pub(super) const FIRST_VERSION: u32 = 1;
+
+/// An epoch needs a newer program.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[error(
+    "the cluster needs {what} {needed}, and this program speaks at most {what} {spoken}; \
+     start this node with a newer program"
+)]
+pub struct Outdated {
+    what: &'static str,
+    needed: u32,
+    spoken: u32,
+}
+
+impl Outdated {
+    /// Checks that this program speaks `version` and `release`. Its state machine has `own_release`.
+    pub fn check(version: u32, release: u32, own_release: u32) -> Result<(), Outdated> {
+        for (what, needed, spoken) in [
+            ("protocol version", version, PROTOCOL_VERSION),
+            ("release", release, own_release),
+        ] {
+            if needed > spoken {
+                return Err(Outdated {
+                    what,
+                    needed,
+                    spoken,
+                });
+            }
+        }
+        Ok(())
+    }
+}
