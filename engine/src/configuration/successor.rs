@@ -5,13 +5,14 @@ use twostep_crypto::{Context, PublicIdentity, digest_unscoped};
 
 use super::Configuration;
 use super::admission::Admission;
+use super::limits::Limits;
 use super::member::{Member, Roles};
 use super::renewal::Renewal;
 use crate::clients::Admins;
 use crate::quorum::FaultModel;
 use crate::types::{Decree, Digest, NODES_MAX, NodeId, NodeSet};
 
-/// What an admin proposes, and what follows when this epoch has ended. Clients and limits stay.
+/// What an admin proposes, and what follows when this epoch has ended. Clients stay.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Successor {
@@ -33,6 +34,15 @@ pub struct Successor {
     /// Who may change the cluster from then on. None if that does not change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub admins: Option<Admins>,
+    /// All limits from then on. None if they do not change.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub limits: Option<Limits>,
+    /// The protocol version from then on. None if it does not change.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub version: Option<u32>,
+    /// The release of the application from then on. None if it does not change.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub release: Option<u32>,
 }
 
 impl Successor {
@@ -47,6 +57,9 @@ impl Successor {
             addresses,
             first_leader: leader,
             admins: None,
+            limits: None,
+            version: None,
+            release: None,
         }
     }
 

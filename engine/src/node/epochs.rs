@@ -42,11 +42,14 @@ const BIRTH_FILE: &str = "birth";
 /// What a running node needs to begin another epoch.
 pub(super) struct EpochResources {
     pub identity: Arc<Identity>,
+    /// As the operator set them. Each epoch fits them to its limits.
     pub options: NodeOptions,
     pub directory: Arc<LinkDirectory>,
     pub waker: WakeUp,
     /// Whether the state machine can execute decrees before they are decided.
     pub can_undo: bool,
+    /// The newest release that the state machine has.
+    pub release: u32,
     /// Ends with the epoch.
     pub snapshots: Option<SnapshotsThread>,
     /// Why the node ends, if it does.
@@ -235,7 +238,7 @@ impl Epochs {
                     cluster: cluster.path.clone(),
                     source,
                 })?),
-                tuning: options.tuning(),
+                tuning: options.fitted(configuration).tuning(),
                 pool: Pool::new(options.pool_bytes),
                 disk_history: durable.disk_history,
             };

@@ -10,6 +10,7 @@ mod change_file;
 mod clients;
 mod members;
 mod new;
+mod settings;
 
 use std::io::{self, IsTerminal};
 use std::path::PathBuf;
@@ -31,9 +32,10 @@ use twostep_net::Address;
 
 use self::change_file::{read, write};
 use self::clients::ClientsCommand;
-use self::members::{Edit, NewNode, Setting};
+use self::members::{Edit, NewNode};
 pub use self::members::{confirm, in_words};
 use self::new::NewArgs;
+use self::settings::Setting;
 use crate::connection::Connection;
 
 #[derive(Args)]
@@ -90,9 +92,9 @@ enum ClusterCommand {
         #[command(flatten)]
         how: How,
     },
-    /// Change the number of faults that the cluster bears, or the fault model
+    /// Change the number of faults that the cluster bears, the fault model, limits or versions
     Set {
-        /// f=2, mode=fab, mode=lean or mode=crash
+        /// f=2, mode=fab|lean|crash, version=N, release=N, or any limit of the cluster file, such as window=512
         #[arg(required = true, value_name = "KEY=VALUE")]
         settings: Vec<Setting>,
         /// A node that joins at the same time
