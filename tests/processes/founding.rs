@@ -37,7 +37,7 @@ fn organisations_form_a_cluster_from_public_keys() {
                 .trim()
                 .to_owned()
         };
-        let (node, admin) = (keys("node --node"), keys("admin"));
+        let (node, admin) = (keys("node --node"), keys("admin --admin"));
         let host = place + 2;
         write!(
             found,

@@ -10,6 +10,7 @@ mod clients;
 mod clocks;
 mod command;
 mod dev;
+mod discovery;
 mod drivers;
 mod durable;
 mod faults;

@@ -2,22 +2,29 @@
 
 use std::fmt::Write;
 use std::net::TcpListener;
+use std::thread;
+use std::time::Duration;
+
+use rustix::process::Signal;
 
 use crate::clients::{administer, keygen};
 use crate::support::{
-    PATIENCE, Testnet, assert_clean, base_port, client, end_of, eventually, twostep,
+    PATIENCE, Testnet, assert_clean, base_port, client, end_of, eventually, run, signal, twostep,
 };
 
 /// Changes the cluster while a client of the first epoch works, and checks that it notices nothing.
 pub fn under_load(testnet: &mut Testnet, change: impl FnOnce(&mut Testnet)) {
     let client = testnet.client(0);
     let load = format!(
-        "bench --json --cluster {} --for 6s --rate 300 --clients 2",
+        "bench --json --cluster {} --for 120s --rate 300 --clients 2",
         client.display()
     );
     let load = twostep(&load).spawn().unwrap();
     testnet.answer("put before 1");
     change(testnet);
+    // The load must still be served after the last change.
+    thread::sleep(Duration::from_millis(500));
+    signal(&load, Signal::INT);
     let ended = end_of(load, PATIENCE);
     let report = ended.ok().json();
     assert_clean(&report);
@@ -43,9 +50,8 @@ fn a_new_node_takes_the_place_of_a_dead_one() {
         testnet.wait_equal(new);
         // The old one is no member any more.
         testnet.start(2, "");
-        eventually("the old node is refused", || {
-            testnet.log(0).contains("node 2 is up").then_some(())
-        });
+        end_of(testnet.take(2), PATIENCE).ok();
+        assert!(testnet.log(2).contains("it is no member any more"));
     });
     // Each node goes on in the epoch that it was in.
     let (first, new) = (testnet.status(0).unwrap(), testnet.status(6).unwrap());
@@ -100,17 +106,26 @@ fn a_removed_node_leaves_a_place_for_another_one() {
 
 #[test]
 fn all_nodes_are_replaced_one_by_one() {
-    let mut testnet = Testnet::running(4, "");
+    let mut testnet = Testnet::running(6, "");
+    let mut last = String::new();
     under_load(&mut testnet, |testnet| {
-        for old in 0..4 {
+        for old in 0..6 {
             let (new, member) = testnet.newcomer();
             change(testnet, &format!("replace {old} {member}"));
             testnet.wait_until(new, "is ready", |status| status["ready"] == true);
             testnet.kill(old);
+            last = member;
         }
     });
-    let lost = client(&testnet.client(0), "1s", "get before");
-    lost.refused("other nodes have taken their places");
+    let folder = testnet.client(0);
+    client(&folder, "1s", "get before").refused("twostep join FOLDER --from ADDRESS");
+    let (address, _) = last.split_once(',').unwrap();
+    run(twostep(&format!(
+        "join {} --from {address}",
+        folder.display()
+    )))
+    .ok();
+    assert_eq!(testnet.answer("get before"), "1\n");
 }
 
 /// Once the epoch began without its new node, which could not listen. Then it counted among the faulty ones.

@@ -276,6 +276,12 @@ impl Testnet {
         (node, format!("127.0.0.1:{port},{keys}"))
     }
 
+    /// Makes a process of the test the next node. Returns its number here.
+    pub fn adopt(&mut self, process: Child) -> usize {
+        self.nodes.push(Some(process));
+        self.nodes.len() - 1
+    }
+
     /// Starts a new node that logs to `log`.
     pub fn start_with_log(&mut self, node: usize, log: impl Into<Stdio>) {
         let mut command = self.node_command(node, "--first-start");

@@ -113,6 +113,7 @@ fn an_old_program_neither_enters_nor_joins_a_newer_epoch() {
     let mut testnet = Testnet::running(4, SHORT);
     let mut nodes = Vec::new();
     nodes.extend((0..3).map(|node| NewProgram::replace(&mut testnet, node)));
+    administer(&testnet, 0, "set release=1 --yes").refused("the program of node 3 knows only");
     testnet.kill(3);
     change(&testnet, "set release=1");
     run(testnet.node_command(3, "")).refused("the cluster needs release 1");

@@ -46,6 +46,11 @@ impl Tunables {
                 "--listen (or TWOSTEP_LISTEN) is for one node; the cluster file has the addresses of all nodes"
             );
         }
+        if options.advertise.is_some() {
+            bail!(
+                "--advertise (or TWOSTEP_ADVERTISE) is for one node that has moved; pass it to `twostep node`"
+            );
+        }
         Ok(options)
     }
 }

@@ -1,28 +1,81 @@
-//! `twostep join`: takes a folder with new keys into a new cluster.
+//! `twostep join`: takes a folder with keys into a cluster, a new one or one that runs.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use anyhow::Result;
-use clap::Args;
-use twostep_engine::node::{ClusterFile, testnet};
+use anyhow::{Result, bail};
+use clap::{ArgGroup, Args};
+use twostep_crypto::ClusterId;
+use twostep_engine::node::config::CONFIG_FILE;
+use twostep_engine::node::{ClusterFile, RemoteCluster, testnet};
+use twostep_net::Address;
 
-use crate::admin::in_words;
+use crate::admin::{confirm, in_words};
+use crate::node::{self, NodeArgs};
 
 #[derive(Args)]
+#[command(group(ArgGroup::new("source").required(true).args(["cluster", "from"])))]
 pub struct JoinArgs {
     /// The folder that `twostep keygen` made
     dir: PathBuf,
-    /// The file of the new cluster, that `twostep cluster new` wrote
+    /// The file of a new cluster, that `twostep cluster new` wrote
     #[arg(long, value_name = "FILE")]
-    cluster: PathBuf,
+    cluster: Option<PathBuf>,
+    /// The address of any node of a running cluster. If the folder is that of a node, the node then
+    /// runs: it waits until an admin adds it, and serves
+    #[arg(long, value_name = "ADDRESS")]
+    from: Option<Address>,
+    /// The id that `twostep cluster show` prints. Without it, the command asks you to compare it
+    #[arg(long, value_name = "ID", conflicts_with = "cluster")]
+    id: Option<ClusterId>,
+    /// Believe the node at this address. Use it only on a network that you trust
+    #[arg(long, conflicts_with = "cluster")]
+    yes: bool,
+}
+
+pub fn run(args: &JoinArgs) -> Result<ExitCode> {
+    match (&args.cluster, &args.from) {
+        (Some(file), _) => join_new(&args.dir, file),
+        (None, Some(address)) => join_running(args, address),
+        (None, None) => unreachable!("clap demands one of them"),
+    }
+}
+
+fn join_running(args: &JoinArgs, address: &Address) -> Result<ExitCode> {
+    let remote = RemoteCluster::fetch(&args.dir, address)?;
+    let now = remote.configuration();
+    let id = now.shared_scope().cluster();
+    print_line!("cluster {id}, epoch {}: {}", now.epoch(), in_words(now));
+    match args.id {
+        Some(wanted) if wanted != id => {
+            bail!("{address} belongs to another cluster than {wanted}; check the address")
+        }
+        None if !remote.is_proved() && !args.yes => {
+            print_notice!(
+                "Compare this id with the one that `twostep cluster show` prints for an admin, or pass it with --id"
+            );
+            confirm()?;
+        }
+        _ => {}
+    }
+    remote.keep()?;
+    let (dir, config) = (args.dir.display(), args.dir.join(CONFIG_FILE));
+    if !config.exists() {
+        print_notice!("{dir} knows the present nodes. Use it with --cluster {dir}");
+        return Ok(ExitCode::SUCCESS);
+    }
+    print_notice!(
+        "The node runs now. Next time start it with:\n  twostep node --config {}",
+        config.display()
+    );
+    node::run(&NodeArgs::of(config))
 }
 
 /// Puts the cluster file into the folder. A node gets its journal.
-pub fn run(args: &JoinArgs) -> Result<ExitCode> {
-    let node = testnet::join(&args.dir, &args.cluster)?;
-    let dir = args.dir.display();
-    let cluster = ClusterFile::load(&args.cluster)?;
+fn join_new(dir: &Path, file: &Path) -> Result<ExitCode> {
+    let node = testnet::join(dir, file)?;
+    let dir = dir.display();
+    let cluster = ClusterFile::load(file)?;
     let configuration = &cluster.configuration;
     print_line!(
         "cluster {}: {}",

@@ -15,12 +15,15 @@ use crate::arguments::Tunables;
 pub struct KeygenArgs {
     /// The folder of the new client or node
     dir: PathBuf,
-    /// The cluster file of any node or client of a running cluster. Leave it out for a new cluster
+    /// The cluster file of any node or client of a running cluster. Without it, `twostep join` is the next step
     #[arg(long, value_name = "FILE")]
     cluster: Option<PathBuf>,
     /// Make the folder of a node
     #[arg(long)]
     node: bool,
+    /// Make the folder of an admin: a client that may sign changes of the cluster
+    #[arg(long, conflicts_with = "node")]
+    admin: bool,
     #[command(flatten)]
     tunables: Tunables,
 }
@@ -42,10 +45,13 @@ pub fn run(args: &KeygenArgs) -> Result<ExitCode> {
     let config = config.display();
     match (&args.cluster, args.node) {
         (None, _) => print_notice!(
-            "These are the public keys for a new cluster: `twostep cluster new` needs them. With the file that it writes:\n  twostep join {dir} --cluster cluster.toml"
+            "These are the public keys. For a new cluster, `twostep cluster new` needs them. With the file that it writes:\n  twostep join {dir} --cluster cluster.toml\nFor a cluster that runs, an admin needs them. With the address of any node:\n  twostep join {dir} --from ADDRESS"
         ),
         (Some(_), true) => print_notice!(
             "Start the node. It waits until an admin adds it:\n  twostep node --config {config}\n  twostep cluster add ADDRESS,{public} --cluster DIR/admin-0\nor lets it take the place of node N:\n  twostep cluster replace N ADDRESS,{public} --cluster DIR/admin-0"
+        ),
+        (Some(_), false) if args.admin => print_notice!(
+            "The present admins let this one in:\n  twostep cluster admins --add {public} --cluster DIR/admin-0"
         ),
         (Some(_), false) => print_notice!(
             "client {} has its keys in {dir}. An admin lets it in:\n  twostep cluster clients add {public} --cluster DIR/admin-0",

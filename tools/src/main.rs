@@ -77,9 +77,9 @@ enum What {
     Lead(lead::LeadArgs),
     /// Look at a running cluster and change it, as one of its admins
     Cluster(admin::ClusterArgs),
-    /// Take new keys into a new cluster
+    /// Take a folder with keys into a cluster: a new one, or one that runs
     Join(join::JoinArgs),
-    /// Make the keys of a new client or node
+    /// Make the keys of a new client, node or admin
     Keygen(keygen::KeygenArgs),
     /// Run one operation of the key-value store
     Client(client::ClientArgs),

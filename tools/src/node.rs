@@ -28,7 +28,7 @@ use crate::process::EXIT_ADDRESS_IN_USE;
 /// How long a node may take to end after its parent did.
 const ORPHAN_ENDS_WITHIN: Duration = Duration::from_secs(3);
 
-#[derive(Args)]
+#[derive(Args, Default)]
 pub struct NodeArgs {
     /// The node's configuration file. Its folder also has the keys, the cluster file, a lock and
     /// the control socket
@@ -50,6 +50,16 @@ pub struct NodeArgs {
     misbehave: Option<String>,
     #[command(flatten)]
     tunables: Tunables,
+}
+
+impl NodeArgs {
+    /// The node of this file, without flags.
+    pub fn of(config: PathBuf) -> NodeArgs {
+        NodeArgs {
+            config,
+            ..NodeArgs::default()
+        }
+    }
 }
 
 /// Runs the node until a signal or the end of its parent.

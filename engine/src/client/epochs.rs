@@ -88,7 +88,6 @@ impl NodeKeys {
 /// Closes the links to nodes that are no members any more, and dials the new ones among `wanted`.
 pub(crate) fn change_links(
     net: &mut Net,
-    me: Party,
     before: &Configuration,
     after: &Configuration,
     nodes: &[(NodeId, Address)],

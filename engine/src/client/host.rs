@@ -301,9 +301,14 @@ impl ClientHost<'_> {
             return;
         }
         self.keys.enter(configuration);
-        let (me, contacts) = (Party::Client(self.core.client()), self.core.contacts());
-        let after = (configuration, &next.nodes[..]);
-        change_links(net, me, &before.configuration, after.0, after.1, contacts);
+        let contacts = self.core.contacts();
+        change_links(
+            net,
+            &before.configuration,
+            configuration,
+            &next.nodes,
+            contacts,
+        );
         let linked = contacts.iter().filter(|node| net.link_to(*node).is_some());
         linked.for_each(|node| self.core.link_up(node));
         self.encoder.enter(configuration.epoch());

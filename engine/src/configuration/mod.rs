@@ -338,6 +338,12 @@ impl Configuration {
         member.filter(|member| member.is_present())
     }
 
+    /// The member with these keys.
+    pub fn find(&self, public: &PublicIdentity) -> Option<NodeId> {
+        let owns = |node: &NodeId| self.members[usize::from(node.0)].public == *public;
+        self.nodes.iter().find(owns)
+    }
+
     /// The shared limits.
     pub fn limits(&self) -> &Limits {
         &self.limits

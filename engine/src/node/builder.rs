@@ -11,10 +11,11 @@ use twostep_net::{ClockOffset, Reactor, Sleeper, queue};
 use super::control;
 use super::durable::{self, Durable, StatePlace};
 use super::effects::ClientLinks;
-use super::epochs::{EpochResources, Epochs};
+use super::epochs::{EpochResources, Epochs, destroy_old_keys};
 use super::faults::ControlPort;
 use super::lanes::{Loops, LoopsPlan};
 use super::links::LinkDirectory;
+use super::node_discovery::{NodeDiscovery, announcement};
 use super::replica_host::{Hosted, Identification, LineLimit, ReplicaHost};
 use super::single_loop::{LocalExecution, SingleLoop};
 use super::snapshots::Snapshots;
@@ -94,11 +95,15 @@ impl NodeBuilder {
             node,
             cluster,
             identity,
+            identity_path,
             options: configured,
             epochs,
             clusters,
         } = self.config;
         let lock = folder::lock(&folder)?;
+        if !epochs.is_first() {
+            destroy_old_keys(&identity_path, &identity);
+        }
         let configuration = Arc::clone(&cluster.configuration);
         configured.log_unfit(&configuration);
         let options = configured.fitted(&configuration);
@@ -219,7 +224,15 @@ impl NodeBuilder {
             disk_faults,
             clock,
         };
+        let own = announcement(
+            node,
+            options.advertise.as_ref(),
+            executor.machine().release(),
+        );
+        let (births, pages) = (host.epochs.since(0), Arc::clone(&directory.pages));
         let succession = EpochResources {
+            discovery: NodeDiscovery::new(&clusters, births, own, &identity, pages, waker.clone()),
+            identity_path,
             identity,
             options: configured,
             directory,

@@ -68,9 +68,7 @@ impl ClientFolder {
         fs::write(folder.join(CLUSTER_FILE), text).map_err(cannot_write(folder))?;
         let first = ClusterFile::load(&folder.join(CLUSTER_FILE))?;
         let mut created = ClientFolder::new(folder, first, Arc::new(identity))?;
-        // The folder may have the births already.
-        let known = created.cluster.configuration.epoch().0;
-        created.follow(before.since(known))?;
+        created.follow(before.since(0))?;
         Ok(created)
     }
 
@@ -105,7 +103,8 @@ impl ClientFolder {
 
     /// Keeps the births that a client of this folder has seen, so that the next one knows the present nodes.
     pub fn follow(&mut self, births: &[Birth]) -> Result<(), ClientFolderError> {
-        for birth in births {
+        let known = self.cluster.configuration.epoch();
+        for birth in births.iter().filter(|birth| birth.epoch >= known) {
             let clients = Arc::clone(self.cluster.configuration.clients());
             let next = self.cluster.succeed(birth, clients);
             self.cluster = next.map_err(|why| FileError::whole(&self.cluster.path, why))?;
@@ -133,7 +132,7 @@ impl ClientFolder {
     }
 }
 
-fn cannot_write(folder: &Path) -> impl FnOnce(io::Error) -> FolderError {
+pub(super) fn cannot_write(folder: &Path) -> impl FnOnce(io::Error) -> FolderError {
     let path = folder.to_owned();
     move |source| FolderError::Io {
         path,

@@ -151,8 +151,12 @@ impl ClusterFile {
     /// Reads and checks a cluster file. Refuses one that was changed since its cluster id was
     /// computed.
     pub fn load(path: &Path) -> Result<ClusterFile, FileError> {
-        let text = file::read(path)?;
-        let document: Document = file::parse(path, &text)?;
+        ClusterFile::parse(path, &file::read(path)?)
+    }
+
+    /// Checks the text of a cluster file. Errors name `path`.
+    pub(super) fn parse(path: &Path, text: &str) -> Result<ClusterFile, FileError> {
+        let document: Document = file::parse(path, text)?;
         let wrong = |what: String| FileError::whole(path, what);
         let carrier = document.carrier().map_err(wrong)?;
         check_tentative(document.tentative, document.mode).map_err(wrong)?;

@@ -34,6 +34,7 @@ pub struct NodeConfig {
     pub cluster: ClusterFile,
     pub identity: Arc<Identity>,
     pub options: NodeOptions,
+    pub(super) identity_path: PathBuf,
     pub(super) epochs: Epochs,
     /// By epoch. The last one is the present one.
     pub(super) clusters: Vec<ClusterFile>,
@@ -51,7 +52,8 @@ pub enum ConfigError {
     Setting { source_name: String, what: String },
     #[error(
         "identity {identity}: its public identity {found} is not the one of node {node} in {cluster}; \
-         use the identity that was made with this cluster, or correct `node` in {config}"
+         use the identity that was made with this cluster, or correct `node` in {config}. If the folder has lost \
+         its epoch-* folders, fetch them with `twostep join FOLDER --from ADDRESS`"
     )]
     Foreign {
         identity: PathBuf,
@@ -110,12 +112,15 @@ impl NodeConfig {
     pub fn load(path: &Path, overrides: &[Override]) -> Result<NodeConfig, ConfigError> {
         let files = NodeFiles::load(path, overrides)?;
         let (epochs, clusters) = Epochs::load(&files.folder, files.cluster.clone())?;
-        let cluster = clusters.last().expect("there is the first epoch").clone();
-        let node = if epochs.is_first() {
-            files.first_number(path)?
+        let mut cluster = clusters.last().expect("there is the first epoch").clone();
+        let (node, identity) = if epochs.is_first() {
+            (files.first_number(path)?, Arc::clone(&files.identity))
         } else {
-            cluster.find(&files.identity.public())?
+            cluster.find_renewed(&files.identity)?
         };
+        if let Some(address) = &files.options.advertise {
+            cluster.addresses[usize::from(node.0)] = address.clone();
+        }
         files
             .options
             .fitted(&cluster.configuration)
@@ -125,7 +130,8 @@ impl NodeConfig {
             folder: files.folder,
             node,
             cluster,
-            identity: files.identity,
+            identity,
+            identity_path: files.identity_path,
             options: files.options,
             epochs,
             clusters,

@@ -21,15 +21,17 @@ use twostep_net::pool::Pool;
 use super::durable::{self, Durable, JOURNAL_FOLDER, SNAPSHOTS_FOLDER};
 use super::folder::{self, FolderError};
 use super::links::LinkDirectory;
+use super::node_discovery::NodeDiscovery;
 use super::snapshots::SnapshotsThread;
 use super::tunables::{Durability, NodeOptions};
 use super::{ClusterFile, NodeError};
 use crate::client::epochs::addresses;
 use crate::clients::ClientDirectory;
+use crate::configuration::Configuration;
+use crate::discovery::pages::{decode_birth, encode_birth};
 use crate::execution::executor::Executor;
 use crate::execution::state_machine::StateMachine;
-use crate::message::wire::{self, Bounds};
-use crate::message::{Birth, Message};
+use crate::message::Birth;
 use crate::node::file::FileError;
 use crate::protocol::Setup;
 use crate::protocol::client_auth::verifier::RequestVerifier;
@@ -42,6 +44,8 @@ const BIRTH_FILE: &str = "birth";
 /// What a running node needs to begin another epoch.
 pub(super) struct EpochResources {
     pub identity: Arc<Identity>,
+    pub identity_path: PathBuf,
+    pub discovery: NodeDiscovery,
     /// As the operator set them. Each epoch fits them to its limits.
     pub options: NodeOptions,
     pub directory: Arc<LinkDirectory>,
@@ -86,15 +90,14 @@ impl Epochs {
                 }
             };
             let present = clusters.last().expect("there is the first one");
-            let bounds = Bounds::of(&present.configuration);
-            let Ok(Message::Birth(birth)) = wire::decode(&bytes, &Pool::new(0), &bounds) else {
+            let Some(birth) = decode_birth(&bytes, &present.configuration) else {
                 let what = "this is no birth of an epoch; restore the folder from its backup";
                 return Err(FileError::whole(&path, what));
             };
             let clients = Arc::clone(present.configuration.clients());
             let next = present.succeed(&birth, clients);
             clusters.push(next.map_err(|why| FileError::whole(&path, why))?);
-            epochs.births.push(*birth);
+            epochs.births.push(birth);
         }
     }
 
@@ -167,9 +170,7 @@ impl Epochs {
     pub fn add(&mut self, birth: Birth) -> Result<(), FolderError> {
         let folder = self.folder_of(self.births.len() + 1);
         let path = folder.join(BIRTH_FILE);
-        let mut bytes = Vec::new();
-        let message = Message::Birth(Box::new(birth.clone()));
-        wire::encode(&message, &mut bytes);
+        let bytes = encode_birth(&birth);
         let write = || {
             fs::create_dir_all(&folder)?;
             // A birth is there in full, or not at all.
@@ -201,22 +202,26 @@ impl Epochs {
         executor: &mut Executor<S>,
     ) -> Result<(), NodeError> {
         let present = self.births.len();
+        // The keys of earlier epochs are gone. Their replicas send nothing, so any keys will do.
+        let node = clusters[present].find(&identity.public())?;
         let open = |epoch: usize| {
-            let configuration = &clusters[epoch].configuration;
-            let node = clusters[epoch].find(&identity.public())?;
-            let durable = Durable::open(&self.folder_of(epoch), configuration, node, options)?;
-            Ok::<_, NodeError>((durable, node))
+            Durable::open(
+                &self.folder_of(epoch),
+                &clusters[epoch].configuration,
+                node,
+                options,
+            )
         };
         // The epoch with the newest snapshot. A node that joined later has no journals from before.
         let mut first = present;
         while first > 0 {
-            let (durable, _) = open(first)?;
+            let durable = open(first)?;
             let mut manager = durable.snapshot_manager(&clusters[first].configuration);
             if manager.newest().is_some() {
                 self.drop_before(first);
                 break;
             }
-            if clusters[first - 1].find(&identity.public()).is_err() {
+            if !clusters[first].configuration.stayed().contains(node) {
                 first = present;
                 break;
             }
@@ -227,7 +232,7 @@ impl Epochs {
             if epoch > 0 {
                 executor.enter(configuration, None);
             }
-            let (durable, node) = open(epoch)?;
+            let durable = open(epoch)?;
             let mut manager = durable.snapshot_manager(configuration);
             let verifier = RequestVerifier::new(configuration, node, Arc::clone(identity));
             let setup = Setup {
@@ -256,6 +261,26 @@ impl Epochs {
     }
 }
 
+/// The keys of a member of this epoch, if they are these or follow from them.
+pub(super) fn present_keys(now: &Configuration, identity: &Arc<Identity>) -> Option<Arc<Identity>> {
+    let renew = |keys: &Arc<Identity>| Some(Arc::new(keys.renewed()));
+    let renewed = std::iter::successors(Some(Arc::clone(identity)), renew);
+    // A node renews its keys at most once in each epoch.
+    let mut possible = renewed.take(now.epoch().0 as usize + 1);
+    possible.find(|keys| now.find(&keys.public()).is_some())
+}
+
+/// Puts the present keys in the place of those of an epoch that is over. With enough old keys, a
+/// thief could show another history to a client that was away.
+pub(super) fn destroy_old_keys(path: &Path, present: &Identity) {
+    let is_present = Identity::load(path).is_ok_and(|kept| kept.public() == present.public());
+    if !is_present && let Err(error) = present.replace(path) {
+        warn!(
+            "cannot destroy the keys of earlier epochs: {error}; let the node write there, and start it again"
+        );
+    }
+}
+
 fn cannot(path: &Path, doing: &'static str) -> impl FnOnce(io::Error) -> FolderError {
     let path = path.to_owned();
     move |source| FolderError::Io {
@@ -268,19 +293,23 @@ fn cannot(path: &Path, doing: &'static str) -> impl FnOnce(io::Error) -> FolderE
 impl ClusterFile {
     /// The member with these keys.
     pub(super) fn find(&self, public: &PublicIdentity) -> Result<NodeId, FileError> {
-        let nodes = self.configuration.nodes();
-        let own = |node: &NodeId| {
-            let member = self.configuration.member(*node);
-            member.is_some_and(|member| member.public == *public)
-        };
-        let found = nodes.iter().find(own);
-        found.ok_or_else(|| {
+        self.configuration.find(public).ok_or_else(|| {
             let epoch = self.configuration.epoch();
             let what = format!(
                 "epoch {epoch} of the cluster has no node with the keys {public}: it was removed, or no admin has added it yet"
             );
             FileError::whole(&self.path, what)
         })
+    }
+
+    /// The member whose keys are these or follow from them, and its present keys.
+    pub(super) fn find_renewed(
+        &self,
+        identity: &Arc<Identity>,
+    ) -> Result<(NodeId, Arc<Identity>), FileError> {
+        let keys = present_keys(&self.configuration, identity);
+        let keys = keys.unwrap_or_else(|| Arc::clone(identity));
+        Ok((self.find(&keys.public())?, keys))
     }
 
     /// The cluster after this birth. `clients`: those of that moment. The error says what is wrong.

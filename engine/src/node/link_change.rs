@@ -2,17 +2,19 @@
 
 use std::sync::Arc;
 
+use twostep_crypto::Identity;
 use twostep_net::{Address, Net};
 
 use super::ClusterFile;
-use crate::client::epochs::change_links;
+use crate::client::epochs::{change_links, dial};
 use crate::configuration::Configuration;
 use crate::message::wire::Bounds;
-use crate::types::{NodeId, NodeSet, Party};
+use crate::types::{NodeId, NodeSet};
 
 #[derive(Clone, Debug)]
 pub(super) struct LinkChange {
     me: NodeId,
+    identity: Arc<Identity>,
     before: Arc<Configuration>,
     after: Arc<Configuration>,
     /// The nodes that this loop may dial.
@@ -20,9 +22,15 @@ pub(super) struct LinkChange {
 }
 
 impl LinkChange {
-    pub fn new(me: NodeId, before: &ClusterFile, after: &ClusterFile) -> LinkChange {
+    pub fn new(
+        me: NodeId,
+        identity: &Arc<Identity>,
+        before: &ClusterFile,
+        after: &ClusterFile,
+    ) -> LinkChange {
         LinkChange {
             me,
+            identity: Arc::clone(identity),
             before: Arc::clone(&before.configuration),
             after: Arc::clone(&after.configuration),
             addresses: after.nodes(),
@@ -39,15 +47,20 @@ impl LinkChange {
 
     /// The nodes whose links of the old epoch prove nothing in the new one.
     pub fn replaced(&self) -> NodeSet {
-        let keys = |epoch: &Configuration, node| epoch.member(node).map(|member| member.public);
-        let differs = |node: &NodeId| keys(&self.before, *node) != keys(&self.after, *node);
-        self.before.nodes().iter().filter(differs).collect()
+        self.before.nodes().minus(self.after.stayed())
     }
 
     pub fn apply(&self, net: &mut Net) {
         net.allow_client_messages(Bounds::of(&self.after).client_message_bytes_max());
         let others = self.after.nodes().minus(NodeSet::one(self.me));
-        let me = Party::Node(self.me);
-        change_links(net, me, &self.before, &self.after, &self.addresses, others);
+        net.set_identity(Arc::clone(&self.identity));
+        change_links(net, &self.before, &self.after, &self.addresses, others);
     }
+}
+
+/// Gives other addresses to the nodes that this loop dials. Links that are up stay.
+pub(super) fn redial(net: &mut Net, addresses: &[(NodeId, Address)]) {
+    let dialled = net.peers().filter(|peer| peer.dialled.is_some());
+    let dialled = dialled.filter_map(|peer| peer.party.node()).collect();
+    dial(net, addresses, dialled);
 }

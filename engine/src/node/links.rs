@@ -6,9 +6,10 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use twostep_crypto::{Identity, PublicIdentity};
-use twostep_net::{ClockOffset, NetError, Reactor, dials, free_address};
+use twostep_net::{ClockOffset, Directory, NetError, Reactor, dials, free_address};
 
 use super::descriptors::{self, LinkPlaces};
+use super::public_pages::PublicPages;
 use super::{ClusterFile, NodeError, NodeOptions};
 use crate::client::host::{LoopTuning, reactor_config};
 use crate::clients::ClientDirectory;
@@ -50,7 +51,7 @@ pub(super) fn open(
             cluster.configuration.shared_scope(),
             Arc::clone(identity),
             Party::Node(node),
-            listed(directory),
+            SharedDirectory(Arc::clone(directory)),
         )?;
         reactor.move_clock(clock.clone());
         reactors.push(reactor);
@@ -87,30 +88,37 @@ fn listen(reactors: &mut [Reactor], wanted: SocketAddr) -> Result<SocketAddr, Ne
 
 /// Who may be at the other end of a link: the present members and clients.
 #[derive(Debug)]
-pub(super) struct LinkDirectory(RwLock<(Arc<Configuration>, Arc<RequestVerifier>)>);
+pub(super) struct LinkDirectory {
+    present: RwLock<(Arc<Configuration>, Arc<RequestVerifier>)>,
+    /// What all others may know.
+    pub pages: Arc<PublicPages>,
+}
 
 impl LinkDirectory {
     pub fn new(
         configuration: &Arc<Configuration>,
         verifier: Arc<RequestVerifier>,
     ) -> LinkDirectory {
-        LinkDirectory(RwLock::new((Arc::clone(configuration), verifier)))
+        LinkDirectory {
+            present: RwLock::new((Arc::clone(configuration), verifier)),
+            pages: Arc::default(),
+        }
     }
 
     /// Another epoch has begun.
     pub fn enter(&self, configuration: &Arc<Configuration>, verifier: Arc<RequestVerifier>) {
-        let mut present = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let mut present = self.present.write().unwrap_or_else(PoisonError::into_inner);
         *present = (Arc::clone(configuration), verifier);
     }
 
     /// The newest list of clients that this node knows, even if it executes nothing.
     pub fn clients(&self) -> Arc<ClientDirectory> {
-        let present = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let present = self.present.read().unwrap_or_else(PoisonError::into_inner);
         present.1.directory()
     }
 
     fn public(&self, party: Party) -> Option<PublicIdentity> {
-        let present = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let present = self.present.read().unwrap_or_else(PoisonError::into_inner);
         let (configuration, verifier) = &*present;
         match party {
             Party::Node(node) => Some(configuration.member(node)?.public),
@@ -119,7 +127,19 @@ impl LinkDirectory {
     }
 }
 
-fn listed(directory: &Arc<LinkDirectory>) -> impl Fn(Party) -> Option<PublicIdentity> + 'static {
-    let directory = Arc::clone(directory);
-    move |party| directory.public(party)
+/// The directory of one loop.
+struct SharedDirectory(Arc<LinkDirectory>);
+
+impl Directory for SharedDirectory {
+    fn public(&self, party: Party) -> Option<PublicIdentity> {
+        self.0.public(party)
+    }
+
+    fn page(&self, number: u32) -> Option<Arc<[u8]>> {
+        self.0.pages.get(number)
+    }
+
+    fn on_note(&self, note: &[u8]) {
+        self.0.pages.on_note(note);
+    }
 }

@@ -54,7 +54,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use thiserror::Error;
 use tracing::info;
-use twostep_crypto::WeakKey;
+use twostep_crypto::{KeyError, WeakKey};
 use twostep_net::{NetError, WakeUp};
 
 use crate::configuration::Outdated;
@@ -81,7 +81,10 @@ mod lanes;
 mod link_change;
 mod links;
 mod newcomer;
+mod node_discovery;
+mod public_pages;
 mod refused_time;
+mod remote_cluster;
 mod replica_host;
 mod report;
 mod settings;
@@ -101,6 +104,7 @@ pub use cluster::{ClusterFile, roles_in_words};
 pub use config::NodeConfig;
 pub use durable::StatePlace;
 pub use newcomer::Newcomer;
+pub use remote_cluster::{FetchError, RemoteCluster};
 pub use replica_host::Hosted;
 pub use report::cpu_seconds;
 pub use status::NodeStatus;
@@ -123,6 +127,8 @@ pub enum NodeError {
     Restore { journal: PathBuf, why: RestoreError },
     #[error(transparent)]
     Address(#[from] file::FileError),
+    #[error(transparent)]
+    Keys(#[from] KeyError),
     #[error(transparent)]
     Net(#[from] NetError),
     #[error(transparent)]

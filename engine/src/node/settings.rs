@@ -3,7 +3,7 @@
 use std::fmt::{self, Display};
 use std::net::SocketAddr;
 
-use twostep_net::DriverChoice;
+use twostep_net::{Address, DriverChoice};
 
 use crate::disk::faults::DiskFaults;
 
@@ -79,6 +79,7 @@ plain_settings! {
     bool: "true or false";
     String: "text";
     SocketAddr: "an address such as 127.0.0.1:27100";
+    Address: "an address such as 10.0.0.7:27100 or node-2.example:27100";
     DriverChoice: "auto, mio or uring";
 }
 

@@ -9,13 +9,13 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use tracing::{debug, info, warn};
-use twostep_net::{LinkDown, LinkId, Net, RemoteEnd, Service};
+use twostep_net::{Address, LinkDown, LinkId, Net, RemoteEnd, Service};
 
 use super::control::{Answer, Request};
 use super::effects::{ClientLinks, LoopLinks};
 use super::epochs::EpochResources;
 use super::faults::{ControlPort, FAULTS_FORBIDDEN, set_fault};
-use super::link_change::LinkChange;
+use super::link_change::{LinkChange, redial};
 use super::replica_host::{Execution, LineLimit, ReplicaHost};
 use super::report::{ExecutionReport, LinksReport};
 use super::snapshots::{FromSnapshots, Snapshots};
@@ -84,6 +84,10 @@ impl<S: StateMachine> EpochExecution for LocalExecution<S> {
 impl EpochLinks for LoopLinks<'_> {
     fn clients(&self) -> Vec<ClientId> {
         self.clients.clients().collect()
+    }
+
+    fn redial(&mut self, addresses: &[(NodeId, Address)]) {
+        redial(self.net, addresses);
     }
 
     fn enter(&mut self, change: LinkChange, host: &ReplicaHost) {

@@ -9,12 +9,13 @@
 use std::sync::Arc;
 
 use tracing::{info, warn};
-use twostep_crypto::WeakKey;
+use twostep_crypto::{Identity, WeakKey};
+use twostep_net::Address;
 use twostep_net::pool::Pool;
 
 use super::durable::{self, Durable};
 use super::effects::Links;
-use super::epochs::EpochResources;
+use super::epochs::{EpochResources, destroy_old_keys};
 use super::file::FileError;
 use super::link_change::LinkChange;
 use super::replica_host::{Execution, Identification, ReplicaHost};
@@ -24,12 +25,12 @@ use super::{ClusterFile, NodeError};
 use crate::configuration::{Configuration, READ_LEASE, Tuning};
 use crate::execution::snapshot::{MemoryStore, SnapshotManager};
 use crate::journal::Recorder;
-use crate::machine::{EpochEnd, To};
+use crate::machine::{EpochEnd, Input, To};
 use crate::message::wire::Bounds;
 use crate::message::{Birth, Message};
 use crate::protocol::client_auth::verifier::RequestVerifier;
 use crate::protocol::{DiskHistory, Replica, Setup};
-use crate::types::{ClientId, NodeId, NodeSet, Time};
+use crate::types::{ClientId, NodeId, NodeSet, Party, Time};
 
 /// Links that go on in the next epoch.
 pub(super) trait EpochLinks: Links {
@@ -38,6 +39,9 @@ pub(super) trait EpochLinks: Links {
 
     /// Changes the links. All further messages belong to the epoch that `host` has just begun.
     fn enter(&mut self, change: LinkChange, host: &ReplicaHost);
+
+    /// Dials the nodes at these addresses from now on.
+    fn redial(&mut self, addresses: &[(NodeId, Address)]);
 }
 
 /// A state machine that goes on in the next epoch.
@@ -60,6 +64,7 @@ impl EpochResources {
         execution: &mut impl EpochExecution,
         now: Time,
     ) {
+        self.discover(host, links, execution, now);
         let Some(ended) = host.outbox.ended.take() else {
             return;
         };
@@ -68,6 +73,42 @@ impl EpochResources {
         }
         if self.ended.is_none() {
             host.end_turn(links, execution, now);
+            host.flush_journal();
+        }
+    }
+
+    /// Acts on what the nodes without a link say.
+    fn discover(
+        &mut self,
+        host: &mut ReplicaHost,
+        links: &mut impl EpochLinks,
+        execution: &mut impl Execution,
+        now: Time,
+    ) {
+        let is_missing = || !host.machine.replica().readiness(now).missing.is_empty();
+        let Some(found) = self.discovery.poll(now, is_missing) else {
+            return;
+        };
+        if let Some(addresses) = found.addresses {
+            links.redial(&addresses);
+            for (node, address) in addresses {
+                let known = &mut host.identification.cluster.addresses[usize::from(node.0)];
+                if std::mem::replace(known, address) != *known {
+                    info!("node {node} is at {known} now");
+                }
+            }
+        }
+        for (node, birth) in found.ahead {
+            // A birth proves itself. The node that showed it may have no number in this epoch.
+            let from = Party::Node(host.identification.node);
+            let message = Message::Birth(Box::new(birth));
+            for input in [
+                Input::Ahead(node),
+                Input::Message { from, message },
+                Input::Tick,
+            ] {
+                host.step(links, execution, now, input);
+            }
             host.flush_journal();
         }
     }
@@ -89,7 +130,9 @@ impl EpochResources {
         send_birth(links, &host.identification, &birth);
         let configuration = Arc::clone(&cluster.configuration);
         let epoch = configuration.epoch();
-        let Ok(node) = cluster.find(&self.identity.public()) else {
+        let Ok((node, identity)) = cluster.find_renewed(&self.identity) else {
+            host.epochs.add(birth)?;
+            destroy_old_keys(&self.identity_path, &Identity::generate()?);
             info!("epoch {epoch} begins without node {me}: it is no member any more, and ends");
             self.ended = Some(Ok(()));
             return Ok(());
@@ -100,6 +143,7 @@ impl EpochResources {
             self.options.log_unfit(&configuration);
             host.pool = Pool::new(self.options.fitted(&configuration).pool_bytes);
         }
+        self.identity = identity;
         let weak = |source| NodeError::Client {
             cluster: cluster.path.clone(),
             source,
@@ -116,12 +160,16 @@ impl EpochResources {
             replica.ask_witnesses();
         }
         let snapshots = self.renew_disk(host, node, &cluster, birth)?;
+        // Only now is the birth durable. Before, a restart would need the old keys.
+        destroy_old_keys(&self.identity_path, &self.identity);
+        let births = host.epochs.since(before.configuration.epoch().0);
+        self.discovery.enter(&cluster, births, &self.identity);
         execution.enter(&configuration, Arc::clone(&verifier), snapshots);
         host.outbox.begin_epoch();
         host.bounds = Bounds::of(&configuration);
         host.replace_machine(Box::new(replica));
         self.directory.enter(&configuration, verifier);
-        let change = LinkChange::new(node, &before, &cluster);
+        let change = LinkChange::new(node, &self.identity, &before, &cluster);
         (host.identification.cluster, host.identification.node) = (cluster, node);
         links.enter(change, host);
         info!(

@@ -5,7 +5,7 @@ use std::fmt::Display;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use twostep_net::{DriverChoice, Idle};
+use twostep_net::{Address, DriverChoice, Idle};
 
 use super::journal_room;
 use super::settings::Setting;
@@ -49,6 +49,7 @@ macro_rules! tunables {
 
 tunables! {
     listen: Option<SocketAddr> = None, "ADDR", "Address to listen on for peers and clients. Set it if the node cannot bind its address in the cluster file, for example behind NAT";
+    advertise: Option<Address> = None, "ADDR", "Address at which the others reach this node, in place of the one that the cluster knows. Set it after the node has moved: it listens there, and tells all nodes and clients";
     t0_ms: u64 = 0, "MS", "Unit of all time-outs and retransmissions, about ten round trips. 0 measures it, which suits any network. Set it only to make tests repeatable";
     in_flight: u64 = 16, "DECREES", "Decrees that the leader proposes ahead of the acknowledgements of f+1 learners. Raise it on networks with long round trips";
     waiting_bundles: usize = 16_384, "BUNDLES", "Bundles that may wait at the leader. Further clients get the answer `busy`. Raise it for more clients at a time";

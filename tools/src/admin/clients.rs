@@ -9,7 +9,6 @@ use twostep_engine::client::Session;
 use twostep_engine::clients::ClientEntry;
 use twostep_engine::configuration::Configuration;
 use twostep_engine::message::admin::Change;
-use twostep_engine::types::NodeId;
 
 use super::members::show_change;
 use super::{How, page, propose};
@@ -86,12 +85,7 @@ async fn list(session: &Session, now: &Configuration) -> Result<ExitCode> {
             let id = entry.public.client_id();
             let admin = now.admins().get(id).map_or("", |_| "  admin");
             // New nodes reach the cluster as clients at first.
-            let mut nodes = now.nodes().iter();
-            let own = |node: &NodeId| {
-                now.member(*node)
-                    .is_some_and(|one| one.public == entry.public)
-            };
-            let node = nodes.find(own);
+            let node = now.find(&entry.public);
             let node = node.map_or_else(String::new, |node| format!("  node {node}"));
             let trusted = if entry.trusted { "  trusted" } else { "" };
             let read_only = if entry.read_only { "  read-only" } else { "" };

@@ -19,6 +19,7 @@ use twostep_engine::types::{Decree, Digest, NodeId, NodeSet};
 use twostep_net::Address;
 
 use super::settings::{self, Setting};
+use super::survey::Survey;
 use crate::connection::Connection;
 
 /// How long nodes may take to say whether they have the state.
@@ -68,8 +69,16 @@ impl FromStr for NewNode {
 }
 
 /// Prints the nodes of a cluster, and those for which a change waits.
-pub async fn show_all(cluster: &Cluster, session: &Session) -> Result<ExitCode> {
-    let shown = show(cluster);
+pub async fn show_all(survey: &Survey, session: &Session) -> Result<ExitCode> {
+    let (shown, now) = (show(&survey.cluster), &survey.cluster.configuration);
+    print_line!("cluster {}", now.shared_scope().cluster());
+    for node in now
+        .nodes()
+        .iter()
+        .filter(|node| !survey.has_answered(*node))
+    {
+        print_line!("node {node} does not answer");
+    }
     let next = session.administer(&AdminRequest::ShowNext).await?;
     if let AdminReply::Next { successor, absent } = next
         && let Ok(next) = Successor::parse(&successor)
@@ -157,17 +166,27 @@ pub fn wait_for_state(
 }
 
 /// Plans the change, shows what it means, and asks unless `yes`.
-pub fn plan(cluster: &Cluster, edit: &Edit, yes: bool) -> Result<Change> {
-    let (now, next) = (&cluster.configuration, successor(cluster, edit)?);
+pub fn plan(survey: &Survey, edit: &Edit, yes: bool) -> Result<Change> {
+    let cluster = &survey.cluster;
+    let mut next = successor(cluster, edit)?;
+    survey.renew(&mut next);
     let bytes = next.to_bytes();
-    let after = now.succeed(&bytes, ORIGIN, Arc::clone(now.clients()));
-    let after = after.context("the cluster cannot change like this")?;
-    safe_change::check(now, &after)?;
+    let after = check(survey, &bytes)?;
     explain(cluster, &after, &next);
     if !yes {
         confirm()?;
     }
     Ok(Change::NextEpoch(bytes))
+}
+
+/// The epoch that an encoded successor defines, if the nodes can run it.
+pub fn check(survey: &Survey, successor: &[u8]) -> Result<Configuration> {
+    let now = &survey.cluster.configuration;
+    let after = now.succeed(successor, ORIGIN, Arc::clone(now.clients()));
+    let after = after.context("the cluster cannot change like this")?;
+    safe_change::check(now, &after)?;
+    survey.check(&after)?;
+    Ok(after)
 }
 
 /// Says what an admin is about to sign.
@@ -275,33 +294,10 @@ fn explain(cluster: &Cluster, after: &Configuration, next: &Successor) {
     let now = &cluster.configuration;
     print_notice!("now:   {}\nafter: {}", in_words(now), in_words(after));
     settings::explain(now, after);
-    let mut new = 0;
     for node in now.nodes().union(after.nodes()).iter() {
-        let (before, then) = (now.member(node), after.member(node));
-        if before == then {
-            let address = &next.addresses[usize::from(node.0)];
-            if *address != address_of(cluster, node) {
-                print_notice!("  node {node}  moves to {address}");
-            }
-            continue;
-        }
-        let keys = |member: Option<&twostep_engine::configuration::Member>| {
-            member.map(|member| member.public)
-        };
-        if before.is_some() && keys(before) != keys(then) {
-            print_notice!("  node {node}  {}  leaves", address_of(cluster, node));
-        }
-        if let Some(member) = then {
-            let joins = keys(before) != keys(then);
-            new += usize::from(joins);
-            let address = &next.addresses[usize::from(node.0)];
-            let what = if joins { "joins as" } else { "becomes" };
-            print_notice!(
-                "  node {node}  {address}  {what} {}",
-                roles_in_words(member.roles)
-            );
-        }
+        explain_node(node, cluster, after, next);
     }
+    let new = after.nodes().minus(after.stayed()).len();
     if now.admins() != after.admins() {
         let Admins { identities, needed } = &**after.admins();
         let all = identities.len();
@@ -313,6 +309,39 @@ fn explain(cluster: &Cluster, after: &Configuration, next: &Successor) {
     if new > 0 {
         let left = after.f().saturating_sub(new);
         print_notice!("Until the new nodes have the state, the cluster bears {left} other faults");
+    }
+}
+
+fn explain_node(node: NodeId, cluster: &Cluster, after: &Configuration, next: &Successor) {
+    let (before, old_address) = (
+        cluster.configuration.member(node),
+        address_of(cluster, node),
+    );
+    let stays = after.stayed().contains(node);
+    if before.is_some() && !stays {
+        print_notice!("  node {node}  {old_address}  leaves");
+    }
+    let Some(then) = after.member(node) else {
+        return;
+    };
+    let (address, roles) = (
+        &next.addresses[usize::from(node.0)],
+        roles_in_words(then.roles),
+    );
+    let Some(before) = before.filter(|_| stays) else {
+        return print_notice!(
+            "  node {node}  {address}  joins as {roles}, with the keys {}",
+            then.public
+        );
+    };
+    if *address != old_address {
+        print_notice!("  node {node}  moves to {address}");
+    }
+    if before.roles != then.roles {
+        print_notice!("  node {node}  {address}  becomes {roles}");
+    }
+    if before.public == then.public {
+        print_notice!("  node {node}  {address}  did not answer, so it keeps its old keys");
     }
 }
 

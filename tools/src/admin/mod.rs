@@ -11,6 +11,7 @@ mod clients;
 mod members;
 mod new;
 mod settings;
+mod survey;
 
 use std::io::{self, IsTerminal};
 use std::path::PathBuf;
@@ -36,6 +37,7 @@ use self::members::{Edit, NewNode};
 pub use self::members::{confirm, in_words};
 use self::new::NewArgs;
 use self::settings::Setting;
+use self::survey::Survey;
 use crate::connection::Connection;
 
 #[derive(Args)]
@@ -83,7 +85,7 @@ enum ClusterCommand {
         #[command(flatten)]
         how: How,
     },
-    /// Tell the cluster that a node has another address. You need not if a host name stays the same
+    /// Write down another address of a node for good. `node --advertise` needs no admin
     Move {
         node: u16,
         /// Where the node listens from now on
@@ -157,7 +159,7 @@ pub fn run(args: &ClusterArgs) -> Result<ExitCode> {
         ClusterCommand::New(args) => return new::run(args),
         ClusterCommand::Show => {
             return connection.with_session(async |client, session| {
-                members::show_all(&client.cluster(), session).await
+                members::show_all(&survey(connection, client)?, session).await
             });
         }
         ClusterCommand::Clients(what) => return clients::run(what, connection),
@@ -184,6 +186,10 @@ pub fn run(args: &ClusterArgs) -> Result<ExitCode> {
                 members::wait_for_state(connection, next)?;
             }
             return connection.with_session(async |client, session| {
+                if let Change::NextEpoch(bytes) = &signed.numbered.change {
+                    // Days may have passed since the first admin asked the nodes.
+                    members::check(&survey(connection, client)?, bytes)?;
+                }
                 submit(client, session, signed, connection.timeout).await
             });
         }
@@ -225,8 +231,13 @@ pub fn run(args: &ClusterArgs) -> Result<ExitCode> {
     };
     members::wait_for_state(connection, |cluster| members::successor(cluster, &edit))?;
     propose(connection, how, async |client, _| {
-        members::plan(&client.cluster(), &edit, how.yes)
+        members::plan(&survey(connection, client)?, &edit, how.yes)
     })
+}
+
+fn survey(connection: &Connection, client: &Client) -> Result<Survey> {
+    let transport = connection.folder()?.cluster.carrier.transport;
+    Ok(Survey::take(client.cluster(), transport))
 }
 
 /// Signs the change that `make` returns. Writes it for other admins, or lets the cluster make it.

@@ -207,10 +207,8 @@ impl LocalCluster {
             self.cpu_gone_s += node.cpu_s();
         }
         for (mut process, keys) in change.newcomers {
-            let mut nodes = present.nodes().iter();
-            let own = |node: &NodeId| present.member(*node).is_some_and(|one| one.public == keys);
-            process.id = nodes
-                .find(own)
+            process.id = present
+                .find(&keys)
                 .ok_or_else(|| anyhow!("a new node is no member"))?;
             self.nodes.push(process);
         }

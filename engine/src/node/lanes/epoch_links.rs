@@ -4,7 +4,7 @@
 //! that mark, the lane checked requests by the old rules, and still had links to replaced nodes.
 //! Such a node could speak under the number of its successor. So the order loop takes neither.
 
-use twostep_net::queue;
+use twostep_net::{Address, queue};
 
 use super::chunk::Chunk;
 use super::lane::LaneEpoch;
@@ -16,7 +16,7 @@ use crate::node::effects::Links;
 use crate::node::link_change::LinkChange;
 use crate::node::replica_host::ReplicaHost;
 use crate::node::succession::EpochLinks;
-use crate::types::{ClientId, NodeSet, Party};
+use crate::types::{ClientId, NodeId, NodeSet, Party};
 
 /// The order loop's ends of the queues of one lane.
 pub(super) struct LaneHandle {
@@ -91,6 +91,12 @@ impl Links for LaneLinks<'_> {
 impl EpochLinks for LaneLinks<'_> {
     fn clients(&self) -> Vec<ClientId> {
         self.table.clients().collect()
+    }
+
+    fn redial(&mut self, addresses: &[(NodeId, Address)]) {
+        for lane in &mut *self.lanes {
+            lane.sender.redial(addresses);
+        }
     }
 
     fn enter(&mut self, change: LinkChange, host: &ReplicaHost) {

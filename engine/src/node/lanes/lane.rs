@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use tracing::{debug, info};
 use twostep_net::pool::Pool;
-use twostep_net::{LinkDown, LinkId, Net, RemoteEnd, SendOutcome, Service, queue};
+use twostep_net::{Address, LinkDown, LinkId, Net, RemoteEnd, SendOutcome, Service, queue};
 
 use super::chunk::Chunk;
 use super::output::Output;
@@ -16,12 +16,12 @@ use crate::message::wire::{self, Bounds};
 use crate::node::control::Fault;
 use crate::node::effects::ClientLinks;
 use crate::node::faults::set_fault;
-use crate::node::link_change::LinkChange;
+use crate::node::link_change::{LinkChange, redial};
 use crate::node::refused_time::thread_time;
 use crate::node::replica_host::LineLimit;
 use crate::node::report::LinksReport;
 use crate::protocol::client_auth::prechecked::{Horizon, Precheck};
-use crate::types::{ClientId, Decree, NodeSet, Party, Regency};
+use crate::types::{ClientId, Decree, NodeId, NodeSet, Party, Regency};
 
 #[derive(Debug)]
 pub(super) enum LaneCommand {
@@ -35,6 +35,8 @@ pub(super) enum LaneCommand {
     Report(u64),
     Fault(Fault),
     Heal,
+    /// Dial the nodes at these addresses.
+    Redial(Vec<(NodeId, Address)>),
     /// Go on in the next epoch.
     Enter(Box<LaneEpoch>),
 }
@@ -261,6 +263,7 @@ impl Service for Lane {
                     self.send_report(round, report);
                 }
                 LaneCommand::Fault(fault) => set_fault(net, &fault),
+                LaneCommand::Redial(addresses) => redial(net, &addresses),
                 LaneCommand::Heal => net.faults().clear(),
                 LaneCommand::Enter(next) => self.enter(net, *next),
             }

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | outputs | lost, as on a slow link; the protocol retransmits |
 //! | pauses of clients | lost; the next refused message repeats them |
-//! | epochs, closes, reports, faults, the end of faults | kept, and tried again in every turn, before new outputs |
+//! | epochs, addresses, closes, reports, faults, the end of faults | kept, and tried again in every turn, before new outputs |
 //!
 //! Nothing retransmits the second kind. A lost request for a report would stop `status` for ever,
 //! and a lost close would leave two links to one node. A lane that takes a command out of a full
@@ -14,12 +14,12 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use twostep_net::{LinkId, queue};
+use twostep_net::{Address, LinkId, queue};
 
 use super::lane::{LaneCommand, LaneEpoch};
 use super::output::Output;
 use crate::node::control::Fault;
-use crate::types::ClientId;
+use crate::types::{ClientId, NodeId};
 
 /// Faults that may be kept for a lane; the node refuses further ones.
 const FAULTS_MAX: usize = 64;
@@ -27,7 +27,7 @@ const FAULTS_MAX: usize = 64;
 pub(super) struct LaneSender {
     commands: queue::Sender<LaneCommand>,
     /// Oldest first. Bounded: one report, a close for each link to a node, [`FAULTS_MAX`] faults,
-    /// one end of faults, and the epochs that admins began meanwhile.
+    /// one end of faults, one list of addresses, and the epochs that admins began meanwhile.
     kept: VecDeque<LaneCommand>,
 }
 
@@ -53,6 +53,13 @@ impl LaneSender {
     /// Makes the lane go on in the next epoch.
     pub fn enter(&mut self, epoch: LaneEpoch) {
         self.send(LaneCommand::Enter(Box::new(epoch)));
+    }
+
+    /// Gives the lane the addresses of all nodes, in place of older ones.
+    pub fn redial(&mut self, addresses: &[(NodeId, Address)]) {
+        self.kept
+            .retain(|command| !matches!(command, LaneCommand::Redial(_)));
+        self.send(LaneCommand::Redial(addresses.to_vec()));
     }
 
     /// Makes the lane close a link.

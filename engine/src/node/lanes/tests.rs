@@ -31,6 +31,7 @@ use crate::node::effects::Links;
 use crate::node::epochs::{EpochResources, Epochs};
 use crate::node::faults::ControlPort;
 use crate::node::links::LinkDirectory;
+use crate::node::node_discovery::{NodeDiscovery, announcement};
 use crate::node::replica_host::{Identification, ReplicaHost};
 use crate::node::report::LinksReport;
 use crate::node::single_loop::LocalExecution;
@@ -126,7 +127,17 @@ impl Cluster {
         let (configuration, identity) = (&config.cluster.configuration, config.identity);
         let verifier = RequestVerifier::new(configuration, NodeId(node), Arc::clone(&identity));
         let directory = LinkDirectory::new(configuration, Arc::new(verifier.unwrap()));
+        let own = announcement(NodeId(node), None, 0);
         EpochResources {
+            discovery: NodeDiscovery::new(
+                &config.clusters,
+                &[],
+                own,
+                &identity,
+                Arc::default(),
+                WakeUp::new(|| {}),
+            ),
+            identity_path: config.identity_path,
             identity,
             options: config.options,
             directory: Arc::new(directory),

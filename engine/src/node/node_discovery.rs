@@ -1,0 +1,147 @@
+//! A node's part in [`crate::discovery`]: it keeps its public pages up to date, and looks for
+//! missing nodes.
+
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use twostep_crypto::Identity;
+use twostep_net::{Address, WakeUp};
+
+use super::cluster::ClusterFile;
+use super::public_pages::PublicPages;
+use crate::configuration::{Configuration, PROTOCOL_VERSION, Renewal};
+use crate::discovery::pages::{
+    CLUSTER_FILE_PAGE, FIRST_BIRTH_PAGE, NODE_PAGE, NodePage, encode_birth,
+};
+use crate::discovery::{Announcement, Discovery, SignedAnnouncement};
+use crate::message::Birth;
+use crate::types::{NodeId, Time};
+
+/// How often the node looks at notes, at answers, and at who is missing.
+const POLL_EVERY: Duration = Duration::from_millis(100);
+
+pub(super) struct NodeDiscovery {
+    discovery: Discovery,
+    pages: Arc<PublicPages>,
+    configuration: Arc<Configuration>,
+    identity: Arc<Identity>,
+    own: Announcement,
+    poll_at: Time,
+}
+
+/// What the host has to act on.
+#[derive(Default)]
+pub(super) struct Discovered {
+    /// Nodes of later epochs, each with the end of the present one.
+    pub ahead: Vec<(NodeId, Birth)>,
+    /// All addresses, if one has changed.
+    pub addresses: Option<Vec<(NodeId, Address)>>,
+}
+
+/// What a node that starts now says about itself.
+pub(super) fn announcement(node: NodeId, address: Option<&Address>, release: u32) -> Announcement {
+    let clock = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    Announcement {
+        node,
+        number: u64::try_from(clock.as_millis()).unwrap_or(0),
+        address: address.map(Address::to_string),
+        version: PROTOCOL_VERSION,
+        release,
+    }
+}
+
+impl NodeDiscovery {
+    /// `clusters`: all epochs, the present one last. `births`: how the others ended.
+    pub fn new(
+        clusters: &[ClusterFile],
+        births: &[Birth],
+        own: Announcement,
+        identity: &Arc<Identity>,
+        pages: Arc<PublicPages>,
+        waker: WakeUp,
+    ) -> NodeDiscovery {
+        let now = clusters.last().expect("there is the first epoch");
+        pages.set(CLUSTER_FILE_PAGE, clusters[0].text().into_bytes());
+        let (me, transport) = (Some(own.node), now.carrier.transport);
+        let mut made = NodeDiscovery {
+            discovery: Discovery::new(&now.configuration, now.nodes(), me, transport, waker),
+            pages,
+            configuration: Arc::clone(&now.configuration),
+            identity: Arc::clone(identity),
+            own,
+            poll_at: Time(0),
+        };
+        made.enter(now, births, identity);
+        made
+    }
+
+    /// These births have begun the epoch `now`.
+    pub fn enter(&mut self, now: &ClusterFile, births: &[Birth], identity: &Arc<Identity>) {
+        for birth in births {
+            self.pages
+                .set(FIRST_BIRTH_PAGE + birth.epoch.0, encode_birth(birth));
+        }
+        self.configuration = Arc::clone(&now.configuration);
+        self.identity = Arc::clone(identity);
+        self.discovery.enter(&now.configuration, now.nodes());
+        self.publish();
+    }
+
+    /// Does what is due. `is_missing`: whether some node does not take part.
+    pub fn poll(&mut self, now: Time, is_missing: impl FnOnce() -> bool) -> Option<Discovered> {
+        if now < self.poll_at {
+            return None;
+        }
+        self.poll_at = now + POLL_EVERY;
+        self.discovery.on_turn(now, is_missing());
+        let notes = self.pages.take_notes().into_iter();
+        let mut heard: Vec<SignedAnnouncement> = notes
+            .filter_map(|note| serde_json::from_slice(&note).ok())
+            .collect();
+        let mut found = Discovered::default();
+        while let Some(news) = self.discovery.next_news() {
+            match news.births.into_iter().next() {
+                Some(birth) => found.ahead.push((news.renewal.node, birth)),
+                None => heard.extend(news.announcements),
+            }
+        }
+        if !heard.is_empty() {
+            found.addresses = self.on_announcements(heard);
+        }
+        Some(found)
+    }
+
+    /// Returns all addresses if one has changed.
+    fn on_announcements(
+        &mut self,
+        heard: Vec<SignedAnnouncement>,
+    ) -> Option<Vec<(NodeId, Address)>> {
+        let (before, mut is_new) = (self.discovery.addresses(), false);
+        for announcement in heard {
+            is_new |= self.discovery.on_announcement(announcement);
+        }
+        if is_new {
+            self.publish();
+        }
+        Some(self.discovery.addresses()).filter(|after| *after != before)
+    }
+
+    fn publish(&mut self) {
+        let (now, me) = (&self.configuration, self.own.node);
+        if let Some(known) = self.discovery.announcements().get(&me)
+            && known.content != self.own
+        {
+            // It is of an earlier start, whose clock was ahead.
+            self.own.number = known.content.number.saturating_add(1);
+        }
+        self.discovery
+            .on_announcement(self.own.clone().sign(now, &self.identity));
+        let page = NodePage {
+            epoch: now.epoch().0,
+            renewal: Renewal::new(&now.scope(), me, &self.identity),
+            announcements: self.discovery.announcements().values().cloned().collect(),
+        };
+        let page = serde_json::to_vec(&page).expect("a page has a form in JSON");
+        self.pages.set(NODE_PAGE, page);
+    }
+}
