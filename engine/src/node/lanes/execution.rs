@@ -164,11 +164,12 @@ impl<S: StateMachine> ExecutionLoop<S> {
             }
             let wake_at = wake_of(&self.executor);
             self.wake_at.store(wake_at, Ordering::Relaxed);
-            match outcome.map(|outcome| self.queues.outcomes.send(outcome)) {
-                Some(Err(queue::SendError::Full(_))) => {
+            let Some(outcome) = outcome else { continue };
+            match self.queues.outcomes.send(outcome) {
+                Err(queue::SendError::Full(_)) => {
                     unreachable!("there is room for the outcomes of all tasks that may be open")
                 }
-                Some(Err(_)) if self.stopping.load(Ordering::Acquire) => return worked,
+                Err(_) if self.stopping.load(Ordering::Acquire) => return worked,
                 // If the queue is closed, the order loop has begun the next epoch.
                 _ => {}
             }
