@@ -197,7 +197,6 @@ pub fn define(
             journal_room::fit(plan.limits, quota, segment)
         }
     };
-    plan.options.check(&limits).map_err(TestnetError::Options)?;
     let clients = clients
         .iter()
         .enumerate()
@@ -222,6 +221,7 @@ pub fn define(
         nonce,
     )?;
     let configuration = configuration.with_clients(ClientDirectory::new(clients), admins)?;
+    plan.options.check(&limits).map_err(TestnetError::Options)?;
     Ok(ClusterFile {
         path: PathBuf::from(CLUSTER_FILE),
         configuration: Arc::new(configuration),
