@@ -11,14 +11,17 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use twostep_crypto::Identity;
 use twostep_engine::client::call_history;
 use twostep_engine::client::{
     CallOutcome, ClientCore, ClientEffects, ClientSetup, ClientTuning, Cluster, OpenError,
     ReadOutcome, SessionHandle,
 };
 use twostep_engine::configuration::Configuration;
+use twostep_engine::message::admin::AdminRequest;
 use twostep_engine::message::batch::Bundle;
 use twostep_engine::message::{Birth, Message};
+use twostep_engine::quorum::FaultModel;
 use twostep_engine::types::{ClientId, Decree, NodeId, NodeSet, Seq, SessionId, Time};
 use twostep_net::pool::Pool;
 
@@ -38,6 +41,9 @@ pub struct SimClient {
     core: ClientCore,
     load: ClientLoad,
     place: usize,
+    identity: Arc<Identity>,
+    /// Whether it has ended for good.
+    pub gone: bool,
     random: Random,
     /// None if the client is there from the start, with all links.
     visit: Option<Visit>,
@@ -207,10 +213,42 @@ impl SimClient {
         pool: &Pool,
         seed: u64,
     ) -> SimClient {
-        let mut random = Random::fork(seed, &format!("client {place}"));
         let identity = client_identity(place);
+        SimClient::with_identity(configuration, load, place, identity, strategy, pool, seed)
+    }
+
+    /// The client with which a new node says that it is ready.
+    pub fn newcomer(
+        configuration: &Arc<Configuration>,
+        load: ClientLoad,
+        identity: Arc<Identity>,
+        pool: &Pool,
+        seed: u64,
+    ) -> SimClient {
+        let load = ClientLoad {
+            sessions: 1,
+            late_max: None,
+            ..load
+        };
+        SimClient {
+            busy: false,
+            change: Some(AdminRequest::Ready.to_bytes()),
+            ..SimClient::with_identity(configuration, load, 0, identity, None, pool, seed)
+        }
+    }
+
+    fn with_identity(
+        configuration: &Arc<Configuration>,
+        load: ClientLoad,
+        place: usize,
+        identity: Arc<Identity>,
+        strategy: Option<&str>,
+        pool: &Pool,
+        seed: u64,
+    ) -> SimClient {
+        let mut random = Random::fork(seed, &format!("client {place}"));
         let hook = strategy.map(|name| ClientSendHook::new(name, place, configuration, &identity));
-        let mut core = new_core(configuration, &load, place, random.word());
+        let mut core = new_core(configuration, &load, place, &identity, random.word());
         let visit = load.late_max.map(|late_max| {
             let nodes = configuration.nodes();
             Visit::draw(&mut random, Time(0), nodes, late_max)
@@ -225,6 +263,8 @@ impl SimClient {
             core,
             load,
             place,
+            identity,
+            gone: false,
             random,
             visit,
             sessions: BTreeMap::new(),
@@ -258,7 +298,7 @@ impl SimClient {
     }
 
     pub fn epoch(&self) -> usize {
-        self.cluster.births.len()
+        self.cluster.configuration.epoch().0 as usize
     }
 
     /// Sends a request of an admin at its next turn.
@@ -272,10 +312,15 @@ impl SimClient {
             return;
         };
         self.fx.configuration = Arc::clone(&next.configuration);
-        let (configuration, links) = (Arc::clone(&next.configuration), self.core.links());
+        let configuration = Arc::clone(&next.configuration);
+        let before = self.cluster.configuration.nodes();
+        let links = configuration.nodes().minus(before.minus(self.core.links()));
+        if let Some(visit) = &mut self.visit {
+            visit.enter(now, configuration.nodes());
+        }
         let entered = self
             .core
-            .enter(configuration, client_identity(self.place), now);
+            .enter(configuration, Arc::clone(&self.identity), now);
         entered.expect("the simulator's keys are sound");
         links.iter().for_each(|node| self.core.link_up(node));
         self.cluster = next;
@@ -366,7 +411,7 @@ impl SimClient {
 
     /// When it needs its next turn.
     pub fn deadline(&self, now: Time) -> Option<Time> {
-        let wants_call = self.busy || self.asked > 0;
+        let wants_call = self.busy || self.asked > 0 || self.change.is_some();
         let sessions = self.sessions.iter().filter(|_| wants_call);
         let can_call = sessions.filter(|(handle, session)| self.can_call(**handle, session));
         let call = can_call
@@ -393,7 +438,15 @@ impl SimClient {
             let late_max = self.load.late_max.expect("it visits");
             *visit = Visit::draw(&mut self.random, now, nodes, late_max);
             let seed = self.random.word();
-            self.core = new_core(&self.fx.configuration, &self.load, self.place, seed);
+            self.core = new_core(
+                &self.fx.configuration,
+                &self.load,
+                self.place,
+                &self.identity,
+                seed,
+            );
+            let unanswered = std::mem::take(&mut self.changes).into_values().next_back();
+            self.change = self.change.take().or(unanswered);
             self.sessions.clear();
             self.reads.clear();
             self.fx.answers.clear();
@@ -543,9 +596,10 @@ fn new_core(
     configuration: &Arc<Configuration>,
     load: &ClientLoad,
     place: usize,
+    identity: &Arc<Identity>,
     seed: u64,
 ) -> ClientCore {
-    let setup = ClientSetup::new(Arc::clone(configuration), client_identity(place), seed);
+    let setup = ClientSetup::new(Arc::clone(configuration), Arc::clone(identity), seed);
     let mut setup = setup.expect("the simulator's keys are sound");
     setup.tuning = ClientTuning {
         retry: load.retry,
@@ -553,7 +607,7 @@ fn new_core(
         deadline: load.deadline,
         signed: false,
         trusted: is_trusted(place),
-        read_lease: load.read_lease,
+        read_lease: load.read_lease && configuration.model() == FaultModel::Crash,
         sessions_max: u32::try_from(load.sessions).expect("few sessions"),
         window: load.pipeline,
     };

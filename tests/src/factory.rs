@@ -19,6 +19,13 @@ pub trait NodeFactory {
         with_rules(setup, Standard)
     }
 
+    /// A learner that enters its epoch without the state.
+    fn without_state(&self, setup: Setup) -> Box<dyn Machine> {
+        let mut replica = replica(setup);
+        replica.begin_without_state();
+        Box::new(replica)
+    }
+
     fn restored(&self, restart: Restart<'_>) -> Result<Box<dyn Machine>, RestoreError> {
         restart.with_rules(Standard)
     }

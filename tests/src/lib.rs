@@ -9,6 +9,7 @@
 //! |---|---|
 //! | [`scenario`] | what a seed draws: topology, window, links, disks, faults, clients |
 //! | [`world`], [`node`], [`client`] | the event loop, a node in it, a client in it |
+//! | [`membership`] | the members of an epoch, and how a seed draws the next ones |
 //! | [`factory`] | how a world makes its nodes |
 //! | [`byzantine`] | Byzantine nodes: named strategies around real replicas |
 //! | [`network`], [`disk`], [`snapshot_disk`], [`random`] | virtual links, virtual disks, and the only source of chance |
@@ -30,6 +31,7 @@ pub mod client;
 pub mod describe;
 pub mod disk;
 pub mod factory;
+pub mod membership;
 pub mod mutants;
 pub mod network;
 pub mod node;

@@ -49,6 +49,8 @@ pub struct SeedReport {
     pub archived: u64,
     /// Reads that were answered without an order, and those that had to be ordered.
     pub reads: [u64; 2],
+    /// Changes of the cluster, by kind.
+    pub changes: BTreeMap<String, u64>,
     pub lies: BTreeMap<&'static str, Lies>,
     /// The property that was violated, and how.
     pub violation: Option<String>,
@@ -77,6 +79,8 @@ pub struct SimReport {
     pub recovery_per_mille_max: u64,
     /// Reads that were answered without an order, and those that had to be ordered, in all seeds.
     pub reads: [u64; 2],
+    /// Changes of the cluster in all seeds, by kind.
+    pub changes: BTreeMap<String, u64>,
     pub strategies: BTreeMap<&'static str, Played>,
     /// The first [`FAILURES_MAX`] seeds that violated or stalled.
     pub failures: Vec<SeedReport>,
@@ -250,6 +254,9 @@ impl Totals {
         for (sum, reads) in sum.reads.iter_mut().zip(seed.reads) {
             *sum += reads;
         }
+        for (kind, count) in &seed.changes {
+            *sum.changes.entry(kind.clone()).or_default() += count;
+        }
         for (name, lies) in &seed.lies {
             let played = sum.strategies.entry(name).or_default();
             played.seeds += 1;
@@ -305,10 +312,12 @@ fn run_phases(world: &mut World<'_>, on_step: OnStep<'_>) -> Result<Recovery, Fa
     let limit = world.scenario.tuning.t0 * FAULTS_T0_MAX;
     run_until(world, limit, on_step, enough, |world| {
         format!(
-            "{} operations committed, checkpoint {} certified, {} delivered",
+            "{} operations committed, checkpoint {} certified, {} delivered; behind epoch {}: {:?}",
             world.committed,
             world.certified,
-            world.decrees()
+            world.decrees(),
+            world.configuration().epoch(),
+            world.behind()
         )
     })?;
 
@@ -418,6 +427,7 @@ fn report(world: &World<'_>, seed: u64, result: Result<Recovery, Failure>) -> Se
         snapshots_installed: world.snapshots_installed,
         archived: world.archived,
         reads: world.reads(),
+        changes: world.change_counts(),
         lies: world.lies(),
         violation,
         stall,

@@ -6,6 +6,7 @@
 mod byzantine;
 mod clients;
 mod clocks;
+mod epochs;
 mod links;
 mod restarts;
 
@@ -17,6 +18,7 @@ use twostep_engine::quorum::FaultModel;
 use twostep_engine::types::{NodeId, NodeSet, Time};
 
 pub use self::clients::{ClientLoad, Gullible};
+pub use self::epochs::EpochChanges;
 use crate::byzantine::clients::ByzantineClient;
 use crate::byzantine::nodes::ByzantineNode;
 use crate::disk::{DiskFate, SyncProfile};
@@ -49,8 +51,7 @@ pub struct SimOptions {
     /// Clients come late and over few links, go, and come back. The session tables hold hardly more
     /// than they use.
     pub visits: bool,
-    /// Up to three epochs end.
-    pub epochs: bool,
+    pub epochs: EpochChanges,
 }
 
 /// The faults besides crashes.
@@ -132,6 +133,10 @@ pub struct Scenario {
     pub topology: Topology,
     /// Whether 2f+1 nodes learn, and not 3f+1.
     pub few_learners: bool,
+    /// How many nodes wait outside the cluster. Their numbers follow those of the first members.
+    pub spares: usize,
+    /// The number of members, once a later epoch has begun.
+    pub members: Option<usize>,
     pub limits: Limits,
     pub tuning: Tuning,
     /// The links until they heal.
@@ -185,6 +190,8 @@ pub enum FaultKind {
     Corrupt { node: NodeId },
     /// An admin lets the epoch end, and the next one begin with the same members.
     Renew,
+    /// An admin asks for other members, roles, f or another fault model.
+    Reconfigure,
     /// The wall clocks of all correct nodes are set forward by this time, or back. Nanoseconds.
     Clocks { by_ns: i64 },
     /// The operator lets another node lead.
@@ -200,6 +207,12 @@ pub enum FaultKind {
         fault: LeaderFault,
         lasting: Duration,
     },
+}
+
+impl FaultKind {
+    pub fn ends_epoch(self) -> bool {
+        matches!(self, FaultKind::Renew | FaultKind::Reconfigure)
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -243,15 +256,16 @@ impl Scenario {
             scenario.faults.retain(|fault| !damages(fault));
         }
         scenario.tuning.tentative = options.tentative;
+        let epochs = &mut Random::fork(seed, "epochs");
+        if options.epochs == EpochChanges::All {
+            scenario.shrink_window(epochs);
+            scenario.add_spares(options.faults, epochs);
+        }
         scenario.draw_clocks(&mut Random::fork(seed, "clocks"));
-        if options.epochs {
-            let random = &mut Random::fork(seed, "epochs");
-            for _ in 0..random.between(1, 3) {
-                let at = random.below(OPERATIONS_MIN);
-                let what = FaultKind::Renew;
-                scenario.faults.push(Fault { at, what });
-            }
-            scenario.faults.sort_by_key(|fault| fault.at);
+        match options.epochs {
+            EpochChanges::None => {}
+            EpochChanges::Renewals => scenario.add_ends(FaultKind::Renew, epochs),
+            EpochChanges::All => scenario.add_ends(FaultKind::Reconfigure, epochs),
         }
         if model == FaultModel::Crash && Random::fork(seed, "lease").chance(500) {
             scenario.clients.read_lease = true;
@@ -340,6 +354,8 @@ impl Scenario {
             f,
             topology,
             few_learners: false,
+            spares: 0,
+            members: None,
             limits: Limits::default(),
             tuning: Tuning {
                 t0,
@@ -423,7 +439,11 @@ impl Scenario {
 /// Draws the magnitude of W first. Small windows, which often wait for checkpoints, are then as
 /// frequent as large ones.
 fn limits(random: &mut Random) -> Limits {
-    let base = 8 << random.below(5);
+    limits_from(8 << random.below(5), random)
+}
+
+/// Limits with a window of `base` to twice as many decrees.
+fn limits_from(base: u64, random: &mut Random) -> Limits {
     let window = random.between(base, base * 2);
     let checkpoint_every = random.between((window / 8).max(1), window / 2);
     let snapshot_every = checkpoint_every * random.between(1, 8);

@@ -35,6 +35,13 @@ impl Visit {
         }
     }
 
+    /// An epoch begins with these nodes. Links to new ones come up at once.
+    pub fn enter(&mut self, now: Time, nodes: NodeSet) {
+        self.links_at.retain(|(node, _)| nodes.contains(*node));
+        let new = nodes.minus(self.links_at.iter().map(|(node, _)| *node).collect());
+        self.links_at.extend(new.iter().map(|node| (node, now)));
+    }
+
     /// The nodes with a link to the client, if these are up.
     pub fn links(&self, now: Time, up: NodeSet) -> NodeSet {
         let linked = self.links_at.iter().filter(|(_, at)| *at <= now);

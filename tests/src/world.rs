@@ -9,6 +9,7 @@
 //! It runs in one thread, and a run depends only on its scenario and seed. Two runs are equal if
 //! their [`World::trace_hash`] is.
 
+mod admin;
 mod archive;
 mod clients;
 mod clocks;
@@ -34,6 +35,7 @@ use twostep_engine::protocol::DiskHistory;
 use twostep_engine::types::{ClientId, Decree, Digest, NodeId, NodeSet, Regency, Time};
 use twostep_net::pool::{Body, Pool};
 
+use self::admin::Admin;
 pub use self::clocks::CLOCKS_BEGIN;
 use self::clocks::Clocks;
 use self::epochs::Epochs;
@@ -46,13 +48,14 @@ use crate::checkers::{Finding, Violation};
 use crate::client::{ClientAction, SimClient, is_trusted};
 use crate::disk::Disk;
 use crate::factory::NodeFactory;
+use crate::membership::Membership;
 use crate::network::{End, Network};
 use crate::node::{Effect, SimNode};
 use crate::random::Random;
 use crate::scale::model::{ClientPart, Volume};
-use crate::scenario::{Fault, FaultKind, Scenario};
+use crate::scenario::{Fault, Scenario};
 use crate::snapshot_disk::SnapshotDisk;
-use crate::topology::{Classes, PerNode, client_identity, configuration_of};
+use crate::topology::{PerNode, client_identity, configuration_of, node_id};
 use crate::trace::Trace;
 
 /// A machine with more ticks than this at one time never rests.
@@ -65,6 +68,7 @@ pub struct World<'f> {
     /// That of the newest epoch.
     configuration: Arc<Configuration>,
     epochs: Epochs,
+    admin: Admin,
     bounds: Bounds,
     pool: Pool,
     pub now: Time,
@@ -160,15 +164,16 @@ impl<'f> World<'f> {
             ..ClientEntry::new(client_identity(place).public())
         });
         let clients = ClientDirectory::new(entries);
-        let renews = |fault: &Fault| fault.what == FaultKind::Renew;
-        let admins = scenario.faults.iter().find(|fault| renews(fault));
-        let admins = admins.map_or_else(Admins::default, |_| Admins {
+        let ends = scenario.faults.iter().any(|fault| fault.what.ends_epoch());
+        let admins = (ends || scenario.spares > 0).then(|| Admins {
             identities: vec![client_identity(0).public()],
             needed: 1,
         });
-        let configuration = configuration.and_then(|one| one.with_clients(clients, admins));
+        let configuration =
+            configuration.and_then(|one| one.with_clients(clients, admins.unwrap_or_default()));
         let configuration = Arc::new(configuration.expect("a scenario's numbers fit each other"));
-        let (classes, byzantine) = (Classes::of(model, f), factory.byzantine());
+        let (nodes, byzantine) = (roles.len() + scenario.spares, factory.byzantine());
+        let first = Membership { model, f, roles };
         let pool = Pool::default();
         let client = |place| {
             let strategy = scenario.strategy_of(place);
@@ -190,6 +195,7 @@ impl<'f> World<'f> {
         let mut world = World {
             factory,
             epochs: Epochs::new(&configuration),
+            admin: Admin::new(&scenario, seed),
             bounds: Bounds::of(&configuration),
             now: Time(0),
             queue: Queue::default(),
@@ -198,7 +204,7 @@ impl<'f> World<'f> {
             turns_at: vec![None; clients.len()],
             client_places: places.map(|(place, client)| (client.id(), place)).collect(),
             clients,
-            clocks: Clocks::new(&scenario.clocks, roles.len()),
+            clocks: Clocks::new(&scenario.clocks, nodes),
             network: Network::new(scenario.links, Random::fork(seed, "network")),
             execution_random: Random::fork(seed, "execution"),
             snapshot_random: Random::fork(seed, "keeping"),
@@ -208,8 +214,8 @@ impl<'f> World<'f> {
             stuck_journals: 0,
             ticks_at_once: 0,
             trace: Trace::new(keep_lines),
-            order: OrderChecker::new(roles.len()),
-            statements: StatementChecker::new(&roles, classes, scenario.limits.window, byzantine),
+            order: OrderChecker::new(nodes),
+            statements: StatementChecker::new(&first, nodes, scenario.limits.window, byzantine),
             history,
             states: BTreeMap::new(),
             corrupted: NodeSet::EMPTY,
@@ -231,14 +237,17 @@ impl<'f> World<'f> {
             pool,
             scenario,
         };
-        for id in world.configuration.nodes().iter() {
-            let setup = world.setup(id, 0, DiskHistory::Fresh);
+        for id in (0..nodes).map(node_id) {
             let mut executor = factory.executor(&world.configuration);
-            executor.inform(Arc::clone(&setup.verifier));
+            let machine = world.configuration.member(id).map(|_| {
+                let setup = world.setup(id, 0, DiskHistory::Fresh);
+                executor.inform(Arc::clone(&setup.verifier));
+                factory.machine(setup)
+            });
             let random = Random::fork(seed, &format!("disk {}", id.0));
             let snapshot_disk = SnapshotDisk::default();
             let node = SimNode {
-                machine: Some(factory.machine(setup)),
+                machine,
                 executor: Some(executor),
                 snapshots: SnapshotManager::new(
                     &world.configuration,
@@ -262,6 +271,8 @@ impl<'f> World<'f> {
                 faulty: false,
             };
             world.nodes.0.push(node);
+        }
+        for id in first.nodes().iter() {
             world.schedule_tick(id, Time(0));
         }
         for client in 0..world.clients.len() {
@@ -329,6 +340,10 @@ impl<'f> World<'f> {
                 bytes,
             } => match to {
                 _ if self.is_void(from, to, runs) => Ok(()),
+                End::Node(node) if self.epochs.waiting.contains(node) => {
+                    self.join(node);
+                    Ok(())
+                }
                 _ if !self.is_of_epoch(from, to, epoch, &bytes) => Ok(()),
                 End::Node(node) if self.scenario.scale.is_some() => {
                     self.receive(from, node, volume, bytes);

@@ -5,7 +5,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use twostep_engine::quorum::FaultModel;
 use twostep_tests::runner::run_seed;
-use twostep_tests::scenario::{Faults, SimOptions};
+use twostep_tests::scenario::{EpochChanges, Faults, SimOptions};
 use twostep_tests::testing::run_clean;
 use twostep_tests::topology::Topology;
 
@@ -125,7 +125,7 @@ fn clients_may_come_and_go() {
 #[test]
 fn the_order_goes_on_in_the_next_epoch() {
     let options = |model, f| SimOptions {
-        epochs: true,
+        epochs: EpochChanges::Renewals,
         ..SimOptions::of(model, f)
     };
     for model in [FaultModel::Fab, FaultModel::Lean, FaultModel::Crash] {

@@ -13,7 +13,7 @@ use twostep_tests::byzantine::STRATEGIES;
 use twostep_tests::byzantine::clients::CLIENT_STRATEGIES;
 use twostep_tests::mutants::{self, MUTANTS, Mutant};
 use twostep_tests::runner::{SeedReport, SimReport, run_range, run_seed, trace};
-use twostep_tests::scenario::{Faults, SimOptions};
+use twostep_tests::scenario::{EpochChanges, Faults, SimOptions};
 use twostep_tests::topology::Topology;
 
 use crate::arguments::{LearnersFlag, Mode, TentativeFlag};
@@ -62,7 +62,7 @@ pub struct SimArgs {
     /// Let clients come late, go and come back, with room for few sessions
     #[arg(long)]
     visits: bool,
-    /// Let up to three epochs end while the other faults strike
+    /// Change members, roles, f and the mode up to three times while the other faults strike
     #[arg(long)]
     epochs: bool,
     /// Let a node lie by this strategy in every seed, such as `slow-leader`; implies `--faults all`
@@ -165,7 +165,11 @@ pub fn run(args: &SimArgs) -> Result<ExitCode> {
         strategy: args.strategy,
         archives: args.archives,
         visits: args.visits,
-        epochs: args.epochs,
+        epochs: if args.epochs {
+            EpochChanges::All
+        } else {
+            EpochChanges::None
+        },
         tentative: args.tentative.checked(model.unwrap_or(FaultModel::Fab))?,
     };
     match args.seed {
@@ -298,6 +302,13 @@ fn print_report(report: &SimReport, took: Duration) {
         report.checkpoints.min,
         report.checkpoints.median
     );
+    if !report.changes.is_empty() {
+        let counts = report.changes.iter();
+        let counts: Vec<String> = counts
+            .map(|(kind, count)| format!("{kind} {}", grouped(*count)))
+            .collect();
+        print_line!("changes: {}", counts.join(", "));
+    }
 }
 
 fn seed_line(args: &SimArgs, report: &SeedReport) -> String {
@@ -327,8 +338,9 @@ fn seed_line(args: &SimArgs, report: &SeedReport) -> String {
             Some(TopologyFlag::Separate) => " --topology separate",
             None => "",
         };
+        let epochs = if args.epochs { " --epochs" } else { "" };
         format!(
-            "\n  see it: twostep sim{mode}{f}{topology}{faults} --seed {} --trace",
+            "\n  see it: twostep sim{mode}{f}{topology}{faults}{epochs} --seed {} --trace",
             report.seed
         )
     };

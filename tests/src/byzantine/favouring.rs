@@ -110,7 +110,7 @@ impl Strategy for Favourer {
 /// Who gets proposals: all acceptors but f correct ones, and the favourite.
 fn receivers(ctx: &Context<'_>) -> NodeSet {
     let configuration = &ctx.node.configuration;
-    let members = ctx.collusion.members;
+    let members = super::common(ctx.collusion.members, configuration.nodes());
     let correct = configuration.acceptors().minus(members);
     let some = correct.len() - configuration.f();
     let some: NodeSet = correct.iter().take(some).collect();

@@ -10,7 +10,7 @@ use twostep_engine::types::{NodeId, NodeSet};
 use super::by_name;
 use super::collusion::{Collusion, Lies};
 use super::replica::ByzantineReplica;
-use crate::factory::{NodeFactory, replica};
+use crate::factory::{Honest, NodeFactory, replica};
 use crate::random::Random;
 
 /// A node and the names of the strategies that it plays, in the order in which they see a message.
@@ -53,25 +53,40 @@ impl ByzantineNodes {
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
     }
-}
 
-impl NodeFactory for ByzantineNodes {
-    fn machine(&self, setup: Setup) -> Box<dyn Machine> {
-        let Some(node) = self.nodes.iter().find(|one| one.node == setup.me) else {
-            return Box::new(replica(setup));
-        };
-        let strategies = node.strategies.iter().map(|name| {
+    /// None for a correct node. In later epochs a liar plays the strategies that fit its roles.
+    fn liar(&self, setup: &Setup) -> Option<ByzantineReplica> {
+        let node = self.nodes.iter().find(|one| one.node == setup.me)?;
+        let roles = setup.configuration.member(setup.me)?.roles;
+        let first = setup.configuration.origin().is_none();
+        let strategies = node.strategies.iter().filter_map(|name| {
             let entry = by_name(name).expect("scenarios name strategies that exist");
-            (entry.name, (entry.make)())
+            (first || (entry.fits)(&roles)).then(|| (entry.name, (entry.make)()))
         });
         let random = Random::fork(self.seed, &format!("liar {}", setup.me.0));
         let collusion = Arc::clone(&self.collusion);
-        Box::new(ByzantineReplica::new(
-            setup,
+        Some(ByzantineReplica::new(
+            setup.clone(),
             strategies.collect(),
             collusion,
             random,
         ))
+    }
+}
+
+impl NodeFactory for ByzantineNodes {
+    fn machine(&self, setup: Setup) -> Box<dyn Machine> {
+        match self.liar(&setup) {
+            Some(liar) => Box::new(liar),
+            None => Box::new(replica(setup)),
+        }
+    }
+
+    fn without_state(&self, setup: Setup) -> Box<dyn Machine> {
+        match self.liar(&setup) {
+            Some(liar) => Box::new(liar.without_state()),
+            None => Honest.without_state(setup),
+        }
     }
 
     fn byzantine(&self) -> NodeSet {

@@ -312,6 +312,12 @@ impl ByzantineReplica {
         replica
     }
 
+    /// The replica inside enters its epoch without the state.
+    pub fn without_state(mut self) -> ByzantineReplica {
+        self.inner.begin_without_state();
+        self
+    }
+
     /// Wraps a replica, which stays correct until [`ByzantineReplica::play`].
     pub fn around(
         inner: Replica,

@@ -36,6 +36,8 @@ pub struct HistoryChecker {
     delivered: Decree,
     /// Replies that clients believe although no learner has delivered their decree yet.
     early: Vec<(ClientId, Decree, Counter, i64)>,
+    /// The admin requests that were executed, until the world takes them.
+    pub admin_requests: Vec<(ClientId, Vec<u8>)>,
 }
 
 #[derive(Debug)]
@@ -61,6 +63,7 @@ impl HistoryChecker {
             results: BTreeMap::new(),
             delivered: Decree::NONE,
             early: Vec::new(),
+            admin_requests: Vec::new(),
         }
     }
 
@@ -164,6 +167,10 @@ impl HistoryChecker {
                         };
                         if !session.executed.insert(request.seq) {
                             continue;
+                        }
+                        if request.kind == RequestKind::Admin {
+                            let bytes = request.operation.to_vec();
+                            self.admin_requests.push((bundle.client, bytes));
                         }
                         self.events += 1;
                         session.last = self.events;

@@ -12,10 +12,12 @@
 //! | chosen | every delivered value has a learn quorum of durable votes | [`statements`] |
 //! | durability | a node sends only what rests on durable records | [`statements`] |
 //! | agreed time | it is the same everywhere, rises, and is at most D ahead of correct clocks | `world/clocks.rs` |
+//! | ending | checkpoints and births name the end that follows from the order | [`endings`] |
 //! | I3′ | no vote while another value is choosable in a lower regency | [`anchor`] |
 
 pub mod anchor;
 pub mod calls;
+pub mod endings;
 pub mod history;
 pub mod order;
 pub mod statements;
@@ -48,6 +50,8 @@ pub enum Property {
     Divergence,
     /// Learners disagree on the time of a decree, or it does not follow the correct clocks.
     AgreedTime,
+    /// A checkpoint or birth names another end of the epoch than the order does.
+    Ending,
     /// A node sent bytes that are no message, or never rests.
     Conduct,
 }

@@ -10,7 +10,9 @@ use twostep_engine::message::{Message, SignedCheckpoint, Snapshot};
 use twostep_engine::types::{Decree, Digest, NodeId, NodeSet, RecordSeq, Regency, Value};
 
 use super::anchor::{Electorate, Votes};
+use super::endings::EndingChecker;
 use super::{Finding, Property, found};
+use crate::membership::Membership;
 use crate::topology::{Classes, PerNode, node_id};
 
 #[derive(Clone, Debug, Default)]
@@ -37,6 +39,9 @@ pub struct StatementChecker {
     byzantine: NodeSet,
     /// By epoch.
     electorates: Vec<Electorate>,
+    /// By epoch and node.
+    roles: Vec<Vec<Roles>>,
+    pub endings: EndingChecker,
     /// Each with the epoch of the first vote.
     votes: BTreeMap<Decree, (usize, Votes)>,
     /// Nodes whose state is corrupt. Their results prove nothing.
@@ -53,35 +58,54 @@ pub struct StatementChecker {
 impl StatementChecker {
     /// The `byzantine` nodes may send anything.
     pub fn new(
-        roles: &[Roles],
-        classes: Classes,
+        first: &Membership,
+        nodes: usize,
         window: u64,
         byzantine: NodeSet,
     ) -> StatementChecker {
-        let nodes = (0..roles.len()).filter(|node| roles[*node].acceptor);
-        let (liars, correct): (Vec<NodeId>, Vec<NodeId>) = nodes
-            .map(node_id)
-            .partition(|node| byzantine.contains(*node));
-        let electorate = Electorate {
-            promised: correct.into_iter().map(|node| (node, Regency(0))).collect(),
-            byzantine: liars.len(),
-            learn: classes.learn,
-        };
-        let state = |roles: &Roles| NodeState {
-            roles: *roles,
-            ..NodeState::default()
-        };
-        StatementChecker {
-            nodes: PerNode(roles.iter().map(state).collect()),
+        let mut checker = StatementChecker {
+            nodes: PerNode(vec![NodeState::default(); nodes]),
             window,
             byzantine,
-            electorates: vec![electorate],
+            electorates: Vec::new(),
+            roles: Vec::new(),
+            endings: EndingChecker::default(),
             votes: BTreeMap::new(),
             corrupt: NodeSet::EMPTY,
             corrupt_results: BTreeMap::new(),
             snapshots: BTreeMap::new(),
             checkpoints: BTreeMap::new(),
+        };
+        checker.add_epoch(first);
+        for node in first.nodes().iter() {
+            checker.joined(node, 0, Decree::NONE);
         }
+        checker
+    }
+
+    /// Each epoch has its own acceptors and its own quorum.
+    pub fn add_epoch(&mut self, members: &Membership) {
+        let roles = &members.roles;
+        let nodes = (0..roles.len()).filter(|node| roles[*node].acceptor);
+        let (liars, correct): (Vec<NodeId>, Vec<NodeId>) = nodes
+            .map(node_id)
+            .partition(|node| self.byzantine.contains(*node));
+        self.electorates.push(Electorate {
+            promised: correct.into_iter().map(|node| (node, Regency(0))).collect(),
+            byzantine: liars.len(),
+            learn: Classes::of(members.model, members.f).learn,
+        });
+        self.roles.push(roles.clone());
+    }
+
+    /// A node takes its roles in the epoch that begins after `base`.
+    pub fn joined(&mut self, node: NodeId, epoch: usize, base: Decree) {
+        let state = &mut self.nodes[node];
+        state.roles = self.roles[epoch][usize::from(node.0)];
+        (state.epoch, state.low) = (epoch, base);
+        // The birth proves the order up to there.
+        state.learned = state.learned.max(base);
+        state.learned_above.retain(|above| *above > base);
     }
 
     pub fn stored(&mut self, node: NodeId, seq: RecordSeq, record: &Record) {
@@ -139,8 +163,6 @@ impl StatementChecker {
     pub fn lost_disk(&mut self, node: NodeId) {
         let state = &mut self.nodes[node];
         *state = NodeState {
-            roles: state.roles,
-            epoch: 0,
             ever_proposed: std::mem::take(&mut state.ever_proposed),
             lost_disk: true,
             ..NodeState::default()
@@ -170,19 +192,9 @@ impl StatementChecker {
             );
             return found(Property::Durability, what);
         }
-        // The birth proves the order up to there.
-        state.learned = state.learned.max(base);
-        state.learned_above.retain(|above| *above > base);
         let before = state.epoch;
-        state.epoch += 1;
-        (state.low, state.lost_disk) = (base, lost_disk);
-        if self.electorates.len() == state.epoch {
-            let mut next = self.electorates[before].clone();
-            next.promised
-                .values_mut()
-                .for_each(|promised| *promised = Regency(0));
-            self.electorates.push(next);
-        }
+        state.lost_disk = lost_disk;
+        self.joined(node, before + 1, base);
         // It votes no more in the old one.
         self.promise_in(before, node, Regency(u64::MAX));
         Ok(())
@@ -369,6 +381,7 @@ impl StatementChecker {
         let checkpoint = &signed.checkpoint;
         let (decree, results) = (checkpoint.decree, checkpoint.results);
         self.check_learned(node, "Checkpoint", decree)?;
+        self.endings.signed(node, checkpoint)?;
         // A node that knows that it diverged signs no results.
         if results == Digest::ZERO {
             return Ok(());

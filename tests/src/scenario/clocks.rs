@@ -28,7 +28,9 @@ impl Scenario {
                 correct
             }
         };
-        self.clocks = (0..self.roles().len()).map(&mut offset).collect();
+        self.clocks = (0..self.roles().len() + self.spares)
+            .map(&mut offset)
+            .collect();
         if random.chance(200) {
             let at = random.below(OPERATIONS_MIN);
             let by_ns = *random.pick(&[-HOUR_NS, -far, far, HOUR_NS]);

@@ -36,7 +36,7 @@ impl Scenario {
 
     /// How long a node or client takes to send this many calls to all others.
     pub fn sending(&self, calls: usize) -> Duration {
-        let nodes = self.roles().len();
+        let nodes = self.members.unwrap_or_else(|| self.roles().len());
         let bytes = request_bytes(workload::put(0, VALUE_BYTES_MAX).len()) * calls * nodes;
         let rate = self.links.rate;
         rate.map_or(Duration::ZERO, |rate| {

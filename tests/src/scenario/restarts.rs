@@ -29,11 +29,7 @@ pub(super) fn add(scenario: &mut Scenario, random: &mut Random) {
     if random.chance(500) {
         for _ in 0..random.between(1, 6) {
             let node = any_node(random);
-            let what = FaultKind::Crash {
-                node,
-                fate: *random.pick(&FATES),
-                rejoin_after: Some(pause(random, t0)),
-            };
+            let what = restart(node, t0, random);
             let at = random.below(OPERATIONS_MIN);
             faults.extend(is_correct(node).then_some(Fault { at, what }));
         }
@@ -84,6 +80,15 @@ pub(super) fn add(scenario: &mut Scenario, random: &mut Random) {
         }
     }
     faults.sort_by_key(|fault| fault.at);
+}
+
+/// A node stops, and restarts with its disk.
+pub(super) fn restart(node: NodeId, t0: Duration, random: &mut Random) -> FaultKind {
+    FaultKind::Crash {
+        node,
+        fate: *random.pick(&FATES),
+        rejoin_after: Some(pause(random, t0)),
+    }
 }
 
 /// How long a node is down: often too short for others to notice.

@@ -17,7 +17,7 @@ use crate::trace::TraceEvent;
 impl World<'_> {
     /// Starts or stops the workload of all clients.
     pub fn set_clients_busy(&mut self, busy: bool) {
-        for client in 0..self.clients.len() {
+        for client in 0..self.scenario.clients.count {
             self.clients[client].busy = busy;
             self.schedule_turn(client, self.now);
         }
@@ -62,13 +62,13 @@ impl World<'_> {
 
     pub(super) fn client_turn(&mut self, client: usize) -> Result<(), Finding> {
         // An earlier turn replaces a later one, which is then void.
-        if self.turns_at[client] != Some(self.now) {
+        if self.turns_at[client] != Some(self.now) || self.clients[client].gone {
             return Ok(());
         }
         self.turns_at[client] = None;
         self.trace
             .event_of(TraceEvent::ClientTurn, client as u64, &[]);
-        let nodes = self.configuration.nodes().iter();
+        let nodes = self.epochs.members.iter();
         let up = nodes.filter(|node| self.nodes[*node].machine.is_some());
         self.clients[client].turn(self.now, up.collect());
         self.apply_actions(client)

@@ -116,7 +116,7 @@ impl World<'_> {
         if before.is_some_and(|(_, before)| *before >= time) {
             return found(Property::AgreedTime, format!("it stands still at {decree}"));
         }
-        let correct = self.configuration.nodes().minus(self.byzantine);
+        let correct = self.epochs.members.minus(self.byzantine);
         let ahead = correct
             .iter()
             .map(|node| self.clocks.clocks[node].ahead_max);

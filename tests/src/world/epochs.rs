@@ -1,29 +1,29 @@
-//! Epochs in a world: an admin lets the cluster begin anew with the same members, while all other faults strike.
+//! Epochs in a world: nodes go on, join and leave, while all other faults strike.
 //!
 //! Each message belongs to the epoch of its sender. If its receiver is in another one, the one of them that is behind
 //! gets the births that it missed.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use twostep_engine::configuration::{Configuration, Successor};
+use twostep_engine::configuration::Configuration;
 use twostep_engine::execution::executor::Executor;
 use twostep_engine::execution::key_value::KeyValue;
 use twostep_engine::execution::snapshot::SnapshotManager;
 use twostep_engine::machine::{EpochEnd, JournalState};
-use twostep_engine::message::admin::{AdminRequest, Change, NumberedChange, SignedChange};
 use twostep_engine::message::batch::Batch;
+use twostep_engine::message::wire::Bounds;
 use twostep_engine::message::{Birth, Message, wire};
 use twostep_engine::protocol::DiskHistory;
 use twostep_engine::types::{Decree, NodeId, NodeSet};
-use twostep_net::pool::Body;
+use twostep_net::pool::{Body, Pool};
 
 use super::World;
 use crate::checkers::{Finding, Property, found};
-use crate::factory::replica;
+use crate::membership::Membership;
 use crate::network::End;
 use crate::scale::model::ClientPart;
 use crate::snapshot_disk::SnapshotDisk;
-use crate::topology::client_identity;
 use crate::trace::TraceEvent;
 
 /// What a world remembers of its epochs.
@@ -32,8 +32,10 @@ pub(super) struct Epochs {
     pub clusters: Vec<Arc<Configuration>>,
     /// By epoch: how it ended.
     births: Vec<(Birth, Body)>,
-    /// How many ends the admin asked for.
-    pub asked: usize,
+    /// The members of all epochs so far.
+    pub members: NodeSet,
+    /// New members that have not heard of their epoch yet.
+    pub waiting: NodeSet,
     /// The order from decree 1 on, for nodes that restart in a later epoch.
     pub log: Vec<Batch>,
 }
@@ -43,13 +45,56 @@ impl Epochs {
         Epochs {
             clusters: vec![Arc::clone(first)],
             births: Vec::new(),
-            asked: 0,
+            members: first.nodes(),
+            waiting: NodeSet::EMPTY,
             log: Vec::new(),
         }
+    }
+
+    /// The epoch in which a node became a member.
+    pub fn first_of(&self, node: NodeId) -> usize {
+        let first = self
+            .clusters
+            .iter()
+            .position(|one| one.nodes().contains(node));
+        first.expect("only members run")
+    }
+
+    /// Whether these bytes are the end of another epoch than this one.
+    pub fn is_other_birth(&self, epoch: usize, bytes: &Body, pool: &Pool) -> bool {
+        self.clusters.iter().any(|cluster| {
+            let message = wire::decode(bytes, pool, &Bounds::of(cluster));
+            matches!(message, Ok(Message::Birth(birth)) if birth.epoch.0 as usize != epoch)
+        })
     }
 }
 
 impl World<'_> {
+    /// How often each kind of change happened.
+    pub fn change_counts(&self) -> BTreeMap<String, u64> {
+        let endings = &self.statements.endings;
+        let mut counts = BTreeMap::from([
+            ("replaced".to_owned(), endings.replaced),
+            ("withdrawn".to_owned(), endings.withdrawn),
+        ]);
+        for pair in self.epochs.clusters.windows(2) {
+            let (old, new) = (Membership::of(&pair[0]), Membership::of(&pair[1]));
+            for kind in old.differences(&new, self.byzantine) {
+                *counts.entry(kind).or_default() += 1;
+            }
+        }
+        counts.retain(|_, count| *count > 0);
+        counts
+    }
+
+    /// The epoch of a node, and the number of records in its journal there. None if it is down.
+    pub fn journal_of(&self, node: NodeId) -> Option<(usize, usize)> {
+        let host = &self.nodes[node];
+        host.machine
+            .as_ref()
+            .map(|_| (host.epoch, host.disk.records.len()))
+    }
+
     pub(super) fn cluster_of(&self, node: NodeId) -> &Arc<Configuration> {
         &self.epochs.clusters[self.nodes[node].epoch]
     }
@@ -61,50 +106,37 @@ impl World<'_> {
         }
     }
 
-    /// Whether an epoch that the admin ended goes on at some node, or a learner lacks the state of the next one.
-    pub(super) fn changes(&self) -> bool {
-        let up = |node: &NodeId| {
-            let host = &self.nodes[*node];
-            self.is_correct(*node) && (host.epoch < self.epochs.asked || host.lacks_state)
-        };
-        // While all are down, none is correct.
-        let nobody_began = self.epochs.clusters.len() <= self.epochs.asked;
-        nobody_began || self.configuration.nodes().iter().any(|node| up(&node))
+    /// Whether a change is under way, or a correct node has not followed the last one.
+    pub fn changes(&self) -> bool {
+        self.admin.is_busy() || self.statements.endings.plan.is_some() || !self.behind().is_empty()
     }
 
-    /// Lets client 0, who is the admin, end the epoch. False if the last change is still under way.
-    pub(super) fn renew(&mut self) -> bool {
-        if self.changes() {
-            return false;
-        }
-        let now = &self.configuration;
-        let addresses = now.members().iter().map(|_| "127.0.0.1:1".to_owned());
-        let next = Successor::of(now, addresses.collect(), self.leader());
-        let nodes = now
-            .nodes()
-            .iter()
-            .filter(|node| self.nodes[*node].executor.is_some());
-        let changes = nodes.map(|node| self.executor(node).clients().changes());
-        let numbered = NumberedChange {
-            number: changes.max().unwrap_or(0) + 1,
-            change: Change::NextEpoch(next.to_bytes()),
-        };
-        let signature = numbered.sign(&now.shared_scope(), &client_identity(0));
-        let request = AdminRequest::Change(SignedChange {
-            numbered,
-            signatures: vec![signature],
-        });
-        self.epochs.asked += 1;
-        self.clients[0].administer(request.to_bytes());
-        self.schedule_turn(0, self.now);
-        true
+    /// The correct nodes that are in an older epoch, or lack their state.
+    pub fn behind(&self) -> NodeSet {
+        let behind = |node: &NodeId| self.is_correct(*node) && self.is_behind(*node);
+        self.epochs.members.iter().filter(behind).collect()
+    }
+
+    pub(super) fn is_behind(&self, node: NodeId) -> bool {
+        let host = &self.nodes[node];
+        let runs =
+            self.epochs.waiting.contains(node) || self.cluster_of(node).nodes().contains(node);
+        runs && (host.epoch < self.epochs.births.len() || host.lacks_state)
     }
 
     /// Whether a message belongs to the epoch of its receiver. If not, the one that is behind gets the births.
     pub(super) fn is_of_epoch(&mut self, from: End, to: End, epoch: usize, bytes: &Body) -> bool {
         let present = self.epoch_of(to);
+        let members = self.epochs.clusters[present].nodes();
+        let is_there = |end| match end {
+            End::Node(node) => members.contains(node),
+            End::Client(client) => !self.clients[client].gone,
+        };
+        if !is_there(to) {
+            return false;
+        }
         if epoch == present || wire::shows_birth(bytes) {
-            return true;
+            return matches!(from, End::Client(_)) || is_there(from);
         }
         let (behind, ahead, since) = if epoch < present {
             (from, to, epoch)
@@ -140,21 +172,15 @@ impl World<'_> {
                 return found(Property::Agreement, what);
             }
             Some(_) => {}
-            None => {
-                let now = &self.epochs.clusters[before];
-                let clients = Arc::clone(now.clients());
-                let cluster = now.succeed(&birth.successor, birth.origin(), clients);
-                self.configuration = Arc::new(cluster.expect("the members stay"));
-                self.epochs.clusters.push(Arc::clone(&self.configuration));
-                self.regencies.clear();
-                self.scratch.clear();
-                wire::encode(&Message::Birth(Box::new(birth.clone())), &mut self.scratch);
-                let bytes = self.pool.copy(&self.scratch);
-                self.epochs.births.push((birth, bytes));
-            }
+            None => self.add_epoch(birth)?,
         }
         let bytes = self.epochs.births[before].1.clone();
-        for other in self.configuration.nodes().minus(NodeSet::one(node)).iter() {
+        for other in self
+            .cluster_of(node)
+            .nodes()
+            .minus(NodeSet::one(node))
+            .iter()
+        {
             self.send(End::Node(node), End::Node(other), &bytes, ClientPart::None);
         }
         for client in 0..self.clients.len() {
@@ -174,21 +200,63 @@ impl World<'_> {
         };
         let learns = cluster.learners().contains(node);
         let lacks_state = learns && !has_state;
-        self.clocks.restart(node);
         self.statements.entered(
             node,
             durable,
             cluster.base(),
-            !lacks_state,
+            learns && has_state,
             history == DiskHistory::LostDisk,
         )?;
-        let setup = self.setup(node, next, history);
+        if cluster.nodes().contains(node) {
+            self.begin_epoch(node, history, lacks_state);
+        } else {
+            self.trace
+                .line(|| format!("n{} is no member any more", node.0));
+            self.nodes[node].machine = None;
+        }
+        Ok(())
+    }
+
+    /// A new node hears that its epoch has begun.
+    pub(super) fn join(&mut self, node: NodeId) {
+        let epoch = self.epochs.first_of(node);
+        self.trace
+            .line(|| format!("n{} joins epoch {epoch}", node.0));
+        self.epochs.waiting.remove(node);
+        self.nodes[node].epoch = epoch;
+        let cluster = &self.epochs.clusters[epoch];
+        self.statements.joined(node, epoch, cluster.base());
+        self.begin_epoch(node, DiskHistory::Fresh, cluster.learners().contains(node));
+    }
+
+    fn add_epoch(&mut self, birth: Birth) -> Result<(), Finding> {
+        self.statements.endings.born(&birth)?;
+        let now = &self.configuration;
+        let next = now.succeed(&birth.successor, birth.origin(), Arc::clone(now.clients()));
+        let next = Arc::new(next.expect("the admin asks for consistent epochs"));
+        self.statements.add_epoch(&Membership::of(&next));
+        self.scenario.members = Some(next.nodes().len());
+        self.regencies.clear();
+        self.scratch.clear();
+        wire::encode(&Message::Birth(Box::new(birth.clone())), &mut self.scratch);
+        let epochs = &mut self.epochs;
+        epochs.births.push((birth, self.pool.copy(&self.scratch)));
+        epochs.waiting = epochs.waiting.union(next.nodes().minus(epochs.members));
+        epochs.members = epochs.members.union(next.nodes());
+        epochs.clusters.push(Arc::clone(&next));
+        (self.bounds, self.configuration) = (Bounds::of(&next), next);
+        Ok(())
+    }
+
+    /// Gives a node a new machine, a new journal and room for new snapshots.
+    fn begin_epoch(&mut self, node: NodeId, history: DiskHistory, lacks_state: bool) {
+        let cluster = Arc::clone(self.cluster_of(node));
+        self.clocks.restart(node);
+        let setup = self.setup(node, self.nodes[node].epoch, history);
         let mut executor = self.take_executor(node);
         executor.enter(&cluster, Some(Arc::clone(&setup.verifier)));
         let machine = if lacks_state {
-            let mut replica = replica(setup);
-            replica.begin_without_state();
-            Box::new(replica)
+            self.factory.without_state(setup)
         } else {
             self.factory.machine(setup)
         };
@@ -202,8 +270,7 @@ impl World<'_> {
         host.held_snapshots.clear();
         host.backlog.clear();
         (host.tick_at, host.low) = (None, cluster.base());
-        self.schedule_tick(node, now);
-        Ok(())
+        self.schedule_tick(node, self.now);
     }
 
     /// Brings the executor of a node that restarts to the beginning of its epoch, if it had a state then.

@@ -18,9 +18,11 @@ use crate::checkers::{Finding, Property, Violation};
 use crate::describe;
 use crate::disk::DiskFate;
 use crate::factory::Restart;
+use crate::membership::Membership;
 use crate::network::{Cut, End, Slow};
 use crate::scale::model::ClientPart;
 use crate::scenario::{FaultKind, LeaderFault};
+use crate::topology::node_id;
 use crate::trace::TraceEvent;
 
 impl World<'_> {
@@ -117,12 +119,12 @@ impl World<'_> {
     pub(super) fn inject_faults(&mut self) -> Result<(), Finding> {
         while let Some(fault) = self.faults.first().copied()
             && fault.at <= self.committed
-            && (fault.what != FaultKind::Renew || self.renew())
+            && !self.must_wait(fault.what)
         {
             self.faults.remove(0);
             match fault.what {
-                // The admin has asked for it.
-                FaultKind::Renew => {}
+                FaultKind::Renew => self.renew(),
+                FaultKind::Reconfigure => self.draw_change(),
                 FaultKind::Crash {
                     node,
                     fate,
@@ -143,7 +145,7 @@ impl World<'_> {
                     }
                 }
                 FaultKind::Blackout { fate, after } => {
-                    for node in self.configuration.nodes().minus(self.byzantine).iter() {
+                    for node in self.epochs.members.minus(self.byzantine).iter() {
                         self.crash_and_restart(node, fate, Some(after))?;
                     }
                 }
@@ -160,7 +162,8 @@ impl World<'_> {
                     self.cut(from, to, lasting);
                 }
                 FaultKind::Clocks { by_ns } => {
-                    for node in self.configuration.nodes().minus(self.byzantine).iter() {
+                    let all: NodeSet = (0..self.nodes.0.len()).map(node_id).collect();
+                    for node in all.minus(self.byzantine).iter() {
                         self.set_clock(node, by_ns);
                     }
                 }
@@ -262,11 +265,23 @@ impl World<'_> {
         Ok(())
     }
 
-    /// Whether fewer than f other nodes are faulty now.
+    /// Whether fewer than f other nodes are faulty now. During a change that must hold for both
+    /// epochs, and f+1 other correct learners must bring the state into the next one.
     fn tolerates_one_more(&self, node: NodeId) -> bool {
-        let others = self.configuration.nodes().minus(NodeSet::one(node));
-        let faulty = |other: &NodeId| !self.is_correct(*other);
-        others.iter().filter(faulty).count() < self.scenario.f
+        let correct = |nodes: NodeSet| {
+            nodes
+                .iter()
+                .filter(|other| *other != node && self.is_correct(*other))
+                .count()
+        };
+        let bears = |one: &Membership| one.nodes().len() - correct(one.nodes()) <= one.f;
+        match &self.admin.between[..] {
+            [before, after] if self.changes() => {
+                let new = after.learners().minus(before.learners());
+                bears(before) && bears(after) && correct(after.learners().minus(new)) > after.f
+            }
+            _ => bears(&Membership::of(&self.configuration)),
+        }
     }
 
     /// Stops a node, unless it is down already.
@@ -297,8 +312,10 @@ impl World<'_> {
         let left = host.disk.crash(self.now, fate);
         if fate == DiskFate::AllLost {
             host.disk_history = DiskHistory::LostDisk;
-            // It finds the first cluster file, and nothing of later epochs.
-            (host.epoch, host.lacks_state) = (0, false);
+            // It finds the cluster file with which it began, and nothing of later epochs.
+            host.epoch = self.epochs.first_of(node);
+            let learns = self.epochs.clusters[host.epoch].learners().contains(node);
+            host.lacks_state = learns && host.epoch > 0;
         }
         host.machine = None;
         host.backlog.clear();
@@ -323,8 +340,11 @@ impl World<'_> {
                 node.0
             )
         });
-        if disk_history == DiskHistory::LostDisk && records.is_empty() && host.epoch == 0 {
+        let first = self.epochs.first_of(node);
+        if disk_history == DiskHistory::LostDisk && records.is_empty() && host.epoch == first {
             self.statements.lost_disk(node);
+            self.statements
+                .joined(node, first, self.epochs.clusters[first].base());
         }
         self.order.restarted(node);
         let lacks_state = host.lacks_state;
@@ -335,7 +355,7 @@ impl World<'_> {
         let verifier = Arc::clone(&setup.verifier);
         let rejoined = |record: &Record| matches!(record, Record::Rejoined { .. });
         let faulty = disk_history == DiskHistory::LostDisk && !records.iter().any(rejoined);
-        let mut finding = None;
+        let (factory, mut finding) = (self.factory, None);
         let execute = &mut |decree: Decree, batch: &Batch| {
             if decree != executor.executed().next() {
                 // The node entered the epoch without a state.
@@ -359,16 +379,14 @@ impl World<'_> {
             let delivered = self.order.deliver(node, decree, batch).and_then(|first| {
                 // The same holds if all stopped between storing the decree and delivering it.
                 if first {
-                    self.epochs.log.push(batch.clone());
-                    self.retried.ordered(batch);
-                    self.history.apply(decree, batch)?;
+                    self.on_ordered(decree, batch)?;
                 }
                 self.history.executed(node, decree, results)
             });
             finding = finding.take().or(delivered.err());
             (results, imaged)
         };
-        let restored = self.factory.restored(Restart {
+        let restored = factory.restored(Restart {
             setup,
             base,
             records,

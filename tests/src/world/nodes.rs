@@ -7,8 +7,10 @@ use twostep_engine::execution::key_value::KeyValue;
 use twostep_engine::machine::{Event, Input, JournalState, Question, To};
 use twostep_engine::message::batch::{Batch, Bundle};
 use twostep_engine::message::record::Record;
+use twostep_engine::message::wire::Bounds;
 use twostep_engine::message::{Message, wire};
 use twostep_engine::protocol::{DiskHistory, Setup};
+use twostep_engine::quorum::FaultModel;
 use twostep_engine::types::{Decree, NodeId, Party, RecordSeq, Time};
 use twostep_net::pool::{Body, Pool};
 
@@ -25,12 +27,19 @@ use crate::trace::TraceEvent;
 impl World<'_> {
     pub(super) fn setup(&self, node: NodeId, epoch: usize, disk_history: DiskHistory) -> Setup {
         let cluster = &self.epochs.clusters[epoch];
+        let mut tuning = self.scenario.tuning;
+        if epoch > 0 {
+            tuning.tentative &= cluster.model() == FaultModel::Lean;
+            tuning
+                .read_lease
+                .take_if(|_| cluster.model() != FaultModel::Crash);
+        }
         Setup {
             configuration: Arc::clone(cluster),
             me: node,
             identity: node_identity(usize::from(node.0)),
             verifier: verifier(cluster, node),
-            tuning: self.scenario.tuning,
+            tuning,
             pool: self.pool.clone(),
             disk_history,
         }
@@ -53,8 +62,11 @@ impl World<'_> {
         bytes: &'a Body,
         pool: &Pool,
     ) -> Result<Option<Message<'a>>, Finding> {
-        match wire::decode(bytes, pool, &self.bounds) {
+        let epoch = self.epoch_of(to);
+        match wire::decode(bytes, pool, &Bounds::of(&self.epochs.clusters[epoch])) {
             Ok(message) => Ok(Some(message)),
+            // The birth of another epoch may have more signers than this one has learners.
+            Err(_) if self.epochs.is_other_birth(epoch, bytes, pool) => Ok(None),
             Err(_) if matches!(from, End::Node(node) if self.byzantine.contains(node)) => Ok(None),
             Err(error) => {
                 let what = format!("{from} sent {to} bytes that are no message: {error}");
@@ -97,6 +109,7 @@ impl World<'_> {
             ..
         } = &message
             && self.correct_proposers().contains(node)
+            && !matches!(from, End::Client(client) if client >= self.scenario.clients.count)
         {
             let cluster = self.cluster_of(node);
             let (scope, limits) = (cluster.scope(), cluster.limits());
@@ -239,9 +252,7 @@ impl World<'_> {
         if !self.byzantine.contains(node) {
             self.statements.delivered(node, decree, batch.value())?;
             if self.order.deliver(node, decree, &batch)? {
-                self.epochs.log.push(batch.clone());
-                self.retried.ordered(&batch);
-                self.history.apply(decree, &batch)?;
+                self.on_ordered(decree, &batch)?;
             }
         }
         let backlog = &mut self.nodes[node].backlog;

@@ -111,7 +111,15 @@ impl<'f> World<'f> {
     }
 
     fn honest_clients(&self) -> impl Iterator<Item = &SimClient> {
-        self.clients.iter().filter(|client| !client.is_byzantine())
+        self.clients
+            .iter()
+            .filter(|client| !client.is_byzantine() && !client.gone)
+    }
+
+    /// Whether a node with strategies is or was a member.
+    fn had_liars(&self) -> bool {
+        let mut liars = self.scenario.byzantine_nodes.iter();
+        liars.any(|one| self.epochs.members.contains(one.node))
     }
 
     /// Whether a correct proposer knows a retried request that waits. Before that, no node may
@@ -127,7 +135,7 @@ impl<'f> World<'f> {
     /// How many leaders may fail one after the other. Each Byzantine client may cost one more
     /// (section 5.1).
     fn leaders_max(&self) -> u32 {
-        let leaders = self.scenario.f + 1 + self.scenario.byzantine_clients.len();
+        let leaders = self.configuration.f() + 1 + self.scenario.byzantine_clients.len();
         u32::try_from(leaders).expect("few faults")
     }
 
@@ -145,7 +153,7 @@ impl<'f> World<'f> {
         let correct = self.correct_proposers();
         let timeouts = correct.iter().map(|node| self.nodes[node].timeout);
         let timeout = timeouts.max().expect("some proposer is correct");
-        let starves = self.scenario.few_learners && !self.scenario.byzantine_nodes.is_empty();
+        let starves = self.scenario.few_learners && self.had_liars();
         let window = u32::try_from(self.scenario.limits.window).expect("a small window");
         let starved = timeout * if starves { window } else { 0 };
         (timeout * 2 + self.hop() * 12) * self.leaders_max() + starved + self.archive_bound()
@@ -156,7 +164,7 @@ impl<'f> World<'f> {
     /// may also be slow.
     pub fn service_bound(&self, calls: usize) -> Option<Duration> {
         let scenario = &self.scenario;
-        let honest = scenario.byzantine_nodes.is_empty() && scenario.byzantine_clients.is_empty();
+        let honest = !self.had_liars() && scenario.byzantine_clients.is_empty();
         scenario.links.rate.filter(|_| honest)?;
         let rounds = calls.div_ceil(scenario.clients.count * scenario.clients.sessions);
         let rest = Duration::from_nanos(scenario.clients.rest_max_ns + scenario.execution_max_ns);
@@ -208,7 +216,7 @@ impl<'f> World<'f> {
         {
             bound += scenario.fill_bound();
         }
-        if !scenario.byzantine_nodes.is_empty() {
+        if self.had_liars() {
             let doublings = self.regencies.len().min(6);
             let (t0, timeout) = (scenario.t0_max(), scenario.t0_max() * (1 << doublings));
             let leader = scenario.clients.retry_max + timeout * 4 + t0 * 4;

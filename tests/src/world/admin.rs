@@ -1,0 +1,194 @@
+//! The admin of a world, client 0, and the new nodes that its changes name.
+//!
+//! ```text
+//! change ─► ordered ─► each new node connects as a client and orders its Ready ─► the epoch ends
+//!              └─► some decrees later, the admin may withdraw the change or send another one
+//! ```
+
+use std::sync::Arc;
+
+use twostep_engine::message::admin::{AdminRequest, Change, NumberedChange, SignedChange};
+use twostep_engine::message::batch::Batch;
+use twostep_engine::protocol::DiskHistory;
+use twostep_engine::types::{Decree, NodeId, NodeSet};
+
+use super::World;
+use crate::checkers::Finding;
+use crate::client::SimClient;
+use crate::membership::{Candidates, Membership};
+use crate::random::Random;
+use crate::scenario::{FaultKind, Scenario};
+use crate::topology::{client_identity, node_id, node_identity};
+
+pub(super) struct Admin {
+    random: Random,
+    /// Nodes that no change has named yet.
+    spares: NodeSet,
+    /// The request that is not ordered yet.
+    sent: Option<Vec<u8>>,
+    /// What it sends this many decrees after that one.
+    second: Option<(u64, Change)>,
+    /// The new nodes that start as soon as an ordered change names them.
+    invited: NodeSet,
+    /// The epochs before and after its last change.
+    pub between: Vec<Membership>,
+}
+
+impl Admin {
+    pub fn new(scenario: &Scenario, seed: u64) -> Admin {
+        let spares = (scenario.roles().len()..).take(scenario.spares);
+        Admin {
+            random: Random::fork(seed, "admin"),
+            spares: spares.map(node_id).collect(),
+            sent: None,
+            second: None,
+            invited: NodeSet::EMPTY,
+            between: Vec::new(),
+        }
+    }
+
+    pub fn is_busy(&self) -> bool {
+        self.sent.is_some() || self.second.is_some()
+    }
+}
+
+impl World<'_> {
+    /// Lets the admin ask for this epoch.
+    pub fn reconfigure(&mut self, next: &Membership) {
+        let change = self.invite(next);
+        self.send_change(change);
+    }
+
+    /// Whether this fault has to wait, because the last change is still under way.
+    pub(super) fn must_wait(&self, fault: FaultKind) -> bool {
+        fault.ends_epoch() && self.changes()
+    }
+
+    pub(super) fn renew(&mut self) {
+        self.reconfigure(&Membership::of(&self.configuration));
+    }
+
+    /// Draws a change. The admin withdraws one in five, and one in five replaces another change.
+    pub(super) fn draw_change(&mut self) {
+        let (now, candidates) = (Membership::of(&self.configuration), self.candidates());
+        let random = &mut self.admin.random;
+        let next = now.draw_next(&candidates, random);
+        let other = now.draw_next(&candidates, random);
+        let (course, after) = (random.below(5), random.below(self.scenario.limits.window));
+        let mut first = self.invite(&next);
+        if course == 0 {
+            self.admin.second = Some((after, Change::Withdraw));
+        } else if course == 1 {
+            self.admin.second = Some((after, first));
+            // The second change may come too late, and must still fit. So the first one keeps the
+            // members, or waits for a node that never starts.
+            let waits = !other.nodes().minus(now.nodes()).is_empty();
+            first = self.change_to(if waits { &other } else { &now });
+        }
+        self.send_change(first);
+    }
+
+    /// A correct learner is the first to deliver a decree.
+    pub(super) fn on_ordered(&mut self, decree: Decree, batch: &Batch) -> Result<(), Finding> {
+        self.epochs.log.push(batch.clone());
+        self.retried.ordered(batch);
+        self.history.apply(decree, batch)?;
+        let requests = std::mem::take(&mut self.history.admin_requests);
+        let endings = &mut self.statements.endings;
+        endings.apply(decree, &requests, &self.configuration);
+        let ordered = |sent: &mut Vec<u8>| requests.iter().any(|(_, request)| request == sent);
+        self.admin.sent.take_if(ordered);
+        if !requests.is_empty() {
+            self.follow_plan();
+        }
+        if self.admin.sent.is_none() {
+            match self.admin.second.take() {
+                Some((0, change)) => self.send_change(change),
+                later => self.admin.second = later.map(|(after, change)| (after - 1, change)),
+            }
+        }
+        Ok(())
+    }
+
+    /// Starts the clients of new nodes that the plan waits for, and stops the others.
+    fn follow_plan(&mut self) {
+        let plan = self.statements.endings.plan.as_ref();
+        let absent = plan.map(|plan| plan.absent.clone()).unwrap_or_default();
+        for client in &mut self.clients[self.scenario.clients.count..] {
+            client.gone |= !absent.contains(&client.id());
+        }
+        let replaced = matches!(self.admin.second, Some((_, Change::NextEpoch(_))));
+        if absent.is_empty() || replaced {
+            return;
+        }
+        for node in std::mem::take(&mut self.admin.invited).iter() {
+            let (place, seed) = (self.clients.len(), self.admin.random.word());
+            let identity = node_identity(usize::from(node.0));
+            let (cluster, load) = (Arc::clone(&self.configuration), self.scenario.clients);
+            let client = SimClient::newcomer(&cluster, load, identity, &self.pool, seed);
+            self.client_places.insert(client.id(), place);
+            self.clients.push(client);
+            self.turns_at.push(None);
+            self.schedule_turn(place, self.now);
+        }
+    }
+
+    pub(super) fn candidates(&self) -> Candidates {
+        let nodes = self.configuration.nodes().iter();
+        let lost = nodes.filter(|node| {
+            let host = &self.nodes[*node];
+            host.faulty && host.disk_history == DiskHistory::LostDisk
+        });
+        let faulty = self
+            .byzantine
+            .union(self.scenario.victims())
+            .union(lost.collect());
+        let holds = |node: &NodeId| !self.is_behind(*node);
+        let learners = self.configuration.learners().minus(faulty);
+        Candidates {
+            spares: self.admin.spares,
+            liars: self.byzantine,
+            faulty,
+            holders: learners.iter().filter(holds).collect(),
+            few_learners: self.scenario.few_learners,
+        }
+    }
+
+    fn invite(&mut self, next: &Membership) -> Change {
+        self.admin.invited = next.nodes().minus(self.configuration.nodes());
+        self.admin.spares = self.admin.spares.minus(next.nodes());
+        self.admin.between = vec![Membership::of(&self.configuration), next.clone()];
+        self.change_to(next)
+    }
+
+    fn change_to(&mut self, next: &Membership) -> Change {
+        self.trace.line(|| {
+            let (nodes, learners) = (next.nodes(), next.learners());
+            format!(
+                "the admin plans mode {}, f = {}: {nodes:?}, learners {learners:?}",
+                next.model, next.f
+            )
+        });
+        let next = next.successor(&self.configuration, self.leader());
+        Change::NextEpoch(next.to_bytes())
+    }
+
+    fn send_change(&mut self, change: Change) {
+        let executors = self
+            .nodes
+            .0
+            .iter()
+            .filter_map(|host| host.executor.as_ref());
+        let changes = executors.map(|executor| executor.clients().changes());
+        let number = changes.fold(self.statements.endings.number, u64::max) + 1;
+        let numbered = NumberedChange { number, change };
+        let signature = numbered.sign(&self.configuration.shared_scope(), &client_identity(0));
+        let request = AdminRequest::Change(SignedChange {
+            numbered,
+            signatures: vec![signature],
+        });
+        self.admin.sent = Some(request.to_bytes());
+        self.clients[0].administer(request.to_bytes());
+        self.schedule_turn(0, self.now);
+    }
+}
