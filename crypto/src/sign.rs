@@ -142,10 +142,16 @@ impl SigningKey {
     /// Signs `content` as `me`. The same content always gives the same signature.
     pub fn sign<T: Signable>(&self, scope: &Scope, me: Party, content: T) -> Verified<T> {
         let digest = signed_digest(scope, me, &content);
+        let signature = Signature(self.0.sign(&digest.0).to_bytes());
+        if memo::is_on() {
+            // A simulation need not check what it has just signed.
+            let key = self.verifying_key();
+            memo::known_or([key.as_bytes(), &digest.0, &signature.0], || true);
+        }
         Verified(Signed {
             signer: me,
             content,
-            signature: Signature(self.0.sign(&digest.0).to_bytes()),
+            signature,
         })
     }
 

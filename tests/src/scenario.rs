@@ -82,7 +82,13 @@ impl SimOptions {
         } else {
             FaultModel::Fab
         };
-        let f = if byzantine && random.chance(300) {
+        // Later epochs may raise f.
+        let large = if self.epochs == EpochChanges::All {
+            100
+        } else {
+            300
+        };
+        let f = if byzantine && random.chance(large) {
             2
         } else {
             1

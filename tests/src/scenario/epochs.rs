@@ -45,8 +45,13 @@ impl Scenario {
 
     /// Each end costs W + K decrees, so most of these worlds get a small window.
     pub(super) fn shrink_window(&mut self, random: &mut Random) {
-        let base = if random.chance(950) { 4 } else { 16 };
+        let base = if random.chance(950) { 8 } else { 24 };
         self.limits = limits_from(base, random);
+        if random.chance(850) {
+            // The signatures of frequent checkpoints would take half of the time.
+            self.limits.checkpoint_every = self.limits.window / 2;
+            self.limits.snapshot_every = self.limits.checkpoint_every * random.between(1, 8);
+        }
         // A change lists all places.
         self.limits.request_bytes_max *= 2;
     }

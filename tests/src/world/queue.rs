@@ -14,20 +14,20 @@ use crate::scale::model::Volume;
 
 #[derive(Default)]
 pub(super) struct Queue {
-    /// By their times and numbers.
-    events: BTreeMap<(Time, u64), ScheduledEvent>,
+    /// By their times and numbers. Boxes are cheaper to move within the tree.
+    events: BTreeMap<(Time, u64), Box<ScheduledEvent>>,
     count: u64,
 }
 
 impl Queue {
     pub(super) fn push(&mut self, at: Time, event: ScheduledEvent) {
         self.count += 1;
-        self.events.insert((at, self.count), event);
+        self.events.insert((at, self.count), Box::new(event));
     }
 
     pub(super) fn pop(&mut self) -> Option<(Time, ScheduledEvent)> {
         let ((at, _), event) = self.events.pop_first()?;
-        Some((at, event))
+        Some((at, *event))
     }
 
     pub(super) fn next_at(&self) -> Option<Time> {
