@@ -3,8 +3,14 @@
 //! An acknowledgement of `d` says that a learner has decided everything up to `d` and holds the
 //! bodies (protocol.md section 3). Liars may send any number, so only what a quorum has reached
 //! counts.
+//!
+//! A learner acknowledges a decree before its journal has it, so a power cut can take it back.
+//! Progress never falls, but a learner that keeps reporting less gets those decrees again.
 
 use crate::types::{Decree, NodeId, NodeSet};
+
+/// A learner has lost decrees if this many statuses in a row lack them. Fewer may just be late.
+const LOST_AFTER_STATUSES: u32 = 4;
 
 #[derive(Debug)]
 pub struct Acks {
@@ -12,15 +18,19 @@ pub struct Acks {
     learned: Vec<Decree>,
     /// The numbers of all learners, the highest first.
     sorted: Vec<Decree>,
+    /// By learner: how many statuses in a row were below its acknowledgement, and the last one.
+    below: Vec<(u32, Decree)>,
 }
 
 impl Acks {
     /// All learners have what is before the epoch, up to `base`.
     pub fn new(learners: NodeSet, base: Decree) -> Acks {
         let last = learners.iter().last();
+        let places = last.map_or(0, |node| usize::from(node.0) + 1);
         Acks {
             learners,
-            learned: vec![base; last.map_or(0, |node| usize::from(node.0) + 1)],
+            learned: vec![base; places],
+            below: vec![(0, base); places],
             sorted: vec![base; learners.len()],
         }
     }
@@ -32,12 +42,23 @@ impl Acks {
             return false;
         };
         *before = learned;
+        self.below[usize::from(learner.0)].0 = 0;
         let all = &self.learned;
         self.sorted.clear();
         self.sorted
             .extend(self.learners.iter().map(|node| all[usize::from(node.0)]));
         self.sorted.sort_unstable_by(|one, other| other.cmp(one));
         true
+    }
+
+    /// Takes what a learner says in its status.
+    pub fn take_status(&mut self, learner: NodeId, learned: Decree) {
+        self.take(learner, learned);
+        let less = learned < self.of(learner);
+        if let Some((count, last)) = self.below.get_mut(usize::from(learner.0)) {
+            *count = if less { count.saturating_add(1) } else { 0 };
+            *last = learned;
+        }
     }
 
     pub fn of(&self, learner: NodeId) -> Decree {
@@ -51,9 +72,27 @@ impl Acks {
         reached.copied().unwrap_or_default()
     }
 
+    /// As [`Acks::reached_by`], without what learners have lost since.
+    pub fn held_by(&self, quorum: usize) -> Decree {
+        let enough = |decree: &Decree| self.learners.minus(self.lacking(*decree)).len() >= quorum;
+        let reached = self.reached_by(quorum);
+        if enough(&reached) {
+            return reached;
+        }
+        let held = self.learners.iter().map(|node| self.held(node));
+        held.filter(enough).max().unwrap_or_default()
+    }
+
     pub fn lacking(&self, decree: Decree) -> NodeSet {
-        let lacks = |node: &NodeId| self.of(*node) < decree;
+        let lacks = |node: &NodeId| self.held(*node) < decree;
         self.learners.iter().filter(lacks).collect()
+    }
+
+    fn held(&self, learner: NodeId) -> Decree {
+        match self.below[usize::from(learner.0)] {
+            (LOST_AFTER_STATUSES.., last) => last,
+            _ => self.of(learner),
+        }
     }
 }
 

@@ -261,7 +261,7 @@ impl Ordering {
 
     /// A node, perhaps this one, sent its status.
     pub fn on_status(&mut self, from: NodeId, status: &Status, now: Time, member: &Member) {
-        self.acks.take(from, status.learned);
+        self.acks.take_status(from, status.learned);
         let agreed_time = &mut self.agreed_time;
         agreed_time.on_status(from, status, now, (member, &*self.rules));
     }

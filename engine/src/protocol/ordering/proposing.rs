@@ -117,7 +117,8 @@ impl Ordering {
             return overdue;
         }
         let (acks, acceptors, regency) = (&self.acks, turn.member.acceptors(), self.regency);
-        let done = acknowledged.max(self.checkpoints.low);
+        let held = acks.held_by(turn.member.quorums().ack);
+        let done = held.max(self.checkpoints.low);
         let learner = self.learner.as_ref();
         proposer.retransmit(turn.now, done, |decree, batch| {
             // After this node has learned the decree, it knows no votes. Others may lack some: those
