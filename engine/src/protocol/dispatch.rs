@@ -267,7 +267,7 @@ impl SubProtocols {
             } => transfer
                 .snapshots
                 .on_chunk(from, decree, place, bytes, turn),
-            Message::Birth(birth) => self.succession.on_birth(*birth, ordering, turn),
+            Message::Birth(birth) => self.succession.on_birth(from, *birth, ordering, turn),
             Message::AskClients if ordering.answers_questions() => ClientLists::answer(from, turn),
             // A learner that executes goes by the order.
             Message::Clients { .. } if ordering.answers_questions() => Err(Refusal::Unasked),

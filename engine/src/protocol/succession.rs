@@ -21,6 +21,12 @@
 //! is dead while a healthy one is replaced, the nodes wait up to 16 T0 for the late ones. Only if messages take even
 //! longer, and one node lies as well, nobody can certify the state: then the journals still have it. A node that comes
 //! back after all others have left waits for nobody.
+//!
+//! *No time-out* ends an epoch while the next one could not work: fewer than f′+1 of the learners that
+//! stay have the end (into mode C: none), and no node has begun it.
+//!
+//! *A node that leaves* may have the only certificate of the end. It goes on until nodes that stay
+//! have shown the birth, too.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,25 +50,33 @@ struct Ended {
     stay: NodeSet,
     /// Of this many, enough are correct to certify the state in the next epoch.
     holders: usize,
+    /// With fewer, nobody can certify it.
+    holders_min: usize,
+    /// The members that go on, in any role.
+    members: NodeSet,
+    /// The f of the next epoch.
+    next_f: usize,
 }
 
 impl Ended {
     fn new(now: Time, successor: &[u8], member: &Member) -> Ended {
         let next = Successor::parse(successor).ok();
-        let stays = |node: &NodeId| {
-            let public = member.configuration.member(*node).map(|one| one.public);
-            let place = next.as_ref().zip(public);
-            place.is_some_and(|(next, public)| {
-                let found = next.find(&public);
-                found.is_some_and(|found| next.members[usize::from(found.0)].roles.learner)
-            })
+        let roles = |node: &NodeId| {
+            let next = next.as_ref()?;
+            let found = next.find(&member.configuration.member(*node)?.public)?;
+            Some(next.members[usize::from(found.0)].roles)
         };
+        let learns = |node: &NodeId| roles(node).is_some_and(|roles| roles.learner);
         let liars = member.configuration.model().liars(member.configuration.f());
-        let copies = next.as_ref().map_or(0, |next| next.f + 1);
+        let next_f = next.as_ref().map_or(0, |next| next.f);
+        let nodes = member.configuration.nodes().iter();
         Ended {
             since: now,
-            stay: member.learners().iter().filter(stays).collect(),
-            holders: liars + copies,
+            stay: member.learners().iter().filter(learns).collect(),
+            holders: liars + next_f + 1,
+            holders_min: next.as_ref().map_or(0, |next| next.model.liars(next.f) + 1),
+            members: nodes.filter(|node| roles(node).is_some()).collect(),
+            next_f,
         }
     }
 
@@ -88,6 +102,8 @@ pub(crate) struct Succession {
     ended: Option<Ended>,
     /// The nodes that have begun a later epoch.
     ahead: NodeSet,
+    /// The nodes that have shown the birth.
+    informed: NodeSet,
     /// When this learner learned the end, and told the others.
     learned_at: Option<Time>,
     /// When this node waits no longer for others or for its own execution.
@@ -112,6 +128,7 @@ impl Succession {
     /// A node shows that the epoch has ended.
     pub fn on_birth(
         &mut self,
+        from: NodeId,
         birth: Birth,
         ordering: &mut Ordering,
         turn: &mut Turn<'_>,
@@ -125,6 +142,7 @@ impl Succession {
         }
         ordering.checkpoints.certified.prove(&birth.certificate)?;
         let certificate = birth.certificate.clone();
+        self.informed.insert(from);
         self.shown = Some(Box::new(birth));
         ordering.on_certificate(certificate, turn)
     }
@@ -159,7 +177,7 @@ impl Succession {
             turn.send(turn.member.others(), &Message::Birth(birth.clone()));
         }
         let first = || Ended::new(now, &birth.successor, turn.member);
-        let ended = self.ended.get_or_insert_with(first);
+        let ended_at = self.ended.get_or_insert_with(first).since;
         let (execution, learned) = (&ordering.execution, ordering.learned());
         let learns = ordering.learner.is_some();
         if learned >= end && self.learned_at.is_none() {
@@ -171,21 +189,13 @@ impl Succession {
         let lacks_state = learns && execution.executed < end;
         // Its snapshots do not reach up to the end, so the journal has to.
         let stored = !learns || turn.outbox.is_settled() && execution.recorded >= end;
-        let member = turn.member;
-        let liars = member.configuration.model().liars(member.configuration.f());
-        let patience = if self.ahead.len() > liars && (learned < end || !lacks_state) {
-            // One of them tells the truth, and what this node lacks, nobody serves any more.
-            Duration::ZERO
-        } else {
-            let mut lacking = ordering.acks.lacking(end);
-            if lacks_state {
-                lacking.insert(member.me);
-            }
-            ended.patience(lacking, lacks_state, member.t0())
+        let Some(patience) = self.patience(end, lacks_state, ordering, turn.member) else {
+            self.due = None;
+            return;
         };
         // It may have been late, and execute the last decrees now.
         let since = self.learned_at.filter(|_| lacks_state);
-        let due = since.unwrap_or(ended.since).max(ended.since) + patience;
+        let due = since.unwrap_or(ended_at).max(ended_at) + patience;
         if due <= now && (lacks_state || stored) {
             (self.over, self.due) = (true, None);
             turn.ask(Question::Succeed(Box::new(EpochEnd {
@@ -194,6 +204,37 @@ impl Succession {
             })));
         } else {
             self.due = Some(due).filter(|due| now < *due);
+        }
+    }
+
+    /// How long this node waits until it goes on. None while the next epoch needs it to stay.
+    fn patience(
+        &self,
+        end: Decree,
+        lacks_state: bool,
+        ordering: &Ordering,
+        member: &Member,
+    ) -> Option<Duration> {
+        let ended = self.ended.as_ref()?;
+        let liars = member.configuration.model().liars(member.configuration.f());
+        if self.ahead.len() > liars && (ordering.learned() < end || !lacks_state) {
+            // One of them tells the truth, and what this node lacks, nobody serves any more.
+            return Some(Duration::ZERO);
+        }
+        let mut lacking = ordering.acks.lacking(end);
+        if lacks_state {
+            lacking.insert(member.me);
+        }
+        let leaves = !ended.members.contains(member.me);
+        let informed = ended.members.len() - ended.members.minus(self.informed).len();
+        let unheard = leaves && informed <= liars.min(ended.next_f);
+        let too_few = ended.stay.minus(lacking).len() < ended.holders_min;
+        if (unheard || too_few) && self.ahead.is_empty() {
+            None
+        } else if leaves && informed <= ended.next_f {
+            Some(member.t0() * PATIENCE)
+        } else {
+            Some(ended.patience(lacking, lacks_state, member.t0()))
         }
     }
 
