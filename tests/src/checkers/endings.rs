@@ -27,7 +27,7 @@ pub struct Plan {
     pub successor: Vec<u8>,
     /// The new nodes that are not ready.
     pub absent: BTreeSet<ClientId>,
-    end: Option<Decree>,
+    pub end: Option<Decree>,
 }
 
 impl EndingChecker {

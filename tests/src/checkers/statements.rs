@@ -101,7 +101,8 @@ impl StatementChecker {
     /// A node takes its roles in the epoch that begins after `base`.
     pub fn joined(&mut self, node: NodeId, epoch: usize, base: Decree) {
         let state = &mut self.nodes[node];
-        state.roles = self.roles[epoch][usize::from(node.0)];
+        let roles = self.roles[epoch].get(usize::from(node.0));
+        state.roles = roles.copied().unwrap_or_default();
         (state.epoch, state.low) = (epoch, base);
         // The birth proves the order up to there.
         state.learned = state.learned.max(base);

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use twostep_engine::message::admin::{AdminRequest, Change, NumberedChange, SignedChange};
 use twostep_engine::message::batch::Batch;
 use twostep_engine::protocol::DiskHistory;
-use twostep_engine::types::{Decree, NodeId, NodeSet};
+use twostep_engine::types::{ClientId, Decree, NodeId, NodeSet};
 
 use super::World;
 use crate::checkers::Finding;
@@ -99,7 +99,7 @@ impl World<'_> {
         let ordered = |sent: &mut Vec<u8>| requests.iter().any(|(_, request)| request == sent);
         self.admin.sent.take_if(ordered);
         if !requests.is_empty() {
-            self.follow_plan();
+            self.follow_plan(&requests);
         }
         if self.admin.sent.is_none() {
             match self.admin.second.take() {
@@ -110,12 +110,15 @@ impl World<'_> {
         Ok(())
     }
 
-    /// Starts the clients of new nodes that the plan waits for, and stops the others.
-    fn follow_plan(&mut self) {
+    /// Runs the clients of new nodes while the plan waits for one. They repeat their Ready.
+    fn follow_plan(&mut self, ordered: &[(ClientId, Vec<u8>)]) {
         let plan = self.statements.endings.plan.as_ref();
         let absent = plan.map(|plan| plan.absent.clone()).unwrap_or_default();
         for client in &mut self.clients[self.scenario.clients.count..] {
-            client.gone |= !absent.contains(&client.id());
+            client.gone |= absent.is_empty();
+            if ordered.iter().any(|(sender, _)| *sender == client.id()) {
+                client.administer(AdminRequest::Ready.to_bytes());
+            }
         }
         let replaced = matches!(self.admin.second, Some((_, Change::NextEpoch(_))));
         if absent.is_empty() || replaced {

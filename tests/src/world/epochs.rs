@@ -87,6 +87,11 @@ impl World<'_> {
         counts
     }
 
+    /// The last decree of this epoch, once the order has decided it.
+    pub fn end(&self) -> Option<Decree> {
+        self.statements.endings.plan.as_ref()?.end
+    }
+
     /// The epoch of a node, and the number of records in its journal there. None if it is down.
     pub fn journal_of(&self, node: NodeId) -> Option<(usize, usize)> {
         let host = &self.nodes[node];
