@@ -14,10 +14,13 @@ use crate::clients::{Admins, CLIENT_BYTES, ClientDirectory, ClientEntry};
 use crate::configuration::{Configuration, Origin};
 use crate::execution::epoch_plan::EpochPlan;
 use crate::execution::safe_change;
-use crate::message::EpochDecision;
 use crate::message::admin::{AdminReply, AdminRequest, Change, ChangeRefused, SignedChange};
+use crate::message::{DroppedEnd, EpochDecision, NextEpoch};
 use crate::protocol::client_auth::verifier::RequestVerifier;
 use crate::types::{ClientId, Decree, Digest};
+
+/// Far more ends than admins drop between two certified checkpoints.
+const DROPPED_MAX: usize = 256;
 
 #[derive(Debug)]
 pub struct Registry {
@@ -27,6 +30,8 @@ pub struct Registry {
     list_bytes_max: usize,
     clients: Arc<ClientDirectory>,
     plan: Option<EpochPlan>,
+    /// Since the last installed snapshot. At most [`DROPPED_MAX`].
+    dropped: Vec<DroppedEnd>,
     /// Whether the host has yet to learn what was decided about the end of the epoch.
     decided: bool,
     /// Follows the list, for the requests that this node takes and votes for.
@@ -42,6 +47,7 @@ impl Registry {
             list_bytes_max: configuration.limits().body_bytes_max as usize,
             clients: Arc::clone(configuration.clients()),
             plan: None,
+            dropped: Vec::new(),
             decided: false,
             verifier: None,
         }
@@ -60,13 +66,34 @@ impl Registry {
     /// What the order says about the end of the epoch, if that has changed since the last call.
     pub fn take_decision(&mut self) -> Option<EpochDecision> {
         let decided = std::mem::take(&mut self.decided);
-        decided.then(|| self.decision())
+        decided.then(|| {
+            self.next()
+                .map_or(EpochDecision::GoesOn, EpochDecision::Ends)
+        })
     }
 
+    /// The same for a replica that has not followed the execution.
     pub fn decision(&self) -> EpochDecision {
-        let next = self.plan.as_ref().and_then(EpochPlan::next);
-        next.cloned()
-            .map_or(EpochDecision::GoesOn, EpochDecision::Ends)
+        let (dropped, next) = (self.dropped.clone(), self.next());
+        if dropped.is_empty() {
+            return next.map_or(EpochDecision::GoesOn, EpochDecision::Ends);
+        }
+        EpochDecision::Revised { dropped, next }
+    }
+
+    fn next(&self) -> Option<NextEpoch> {
+        self.plan.as_ref()?.next().cloned()
+    }
+
+    /// The planned end holds no more from this decree on.
+    fn drop_end(&mut self, decree: Decree) {
+        if let Some(NextEpoch { ending, since, .. }) = self.next() {
+            if self.dropped.len() == DROPPED_MAX {
+                self.dropped.remove(0);
+            }
+            let decrees = since..decree;
+            self.dropped.push(DroppedEnd { ending, decrees });
+        }
     }
 
     /// The epoch has ended. The clients stay, but for the keys of nodes that have left. New admins are clients.
@@ -114,6 +141,7 @@ impl Registry {
             return false;
         };
         self.plan = plan;
+        self.dropped.clear();
         self.clients = Arc::new(clients);
         self.publish();
         true
@@ -228,9 +256,10 @@ impl Registry {
                     plan.decide(decree, &self.configuration);
                 }
                 self.check_room(&clients)?;
-                let before = std::mem::replace(&mut self.plan, plan);
-                let next = |plan: &Option<EpochPlan>| plan.as_ref()?.next().cloned();
-                self.decided |= next(&before) != next(&self.plan);
+                let before = self.next();
+                self.drop_end(decree);
+                self.plan = plan;
+                self.decided |= before != self.next();
                 None
             }
             Change::RevokeClient(client) if self.admins.get(client).is_some() => {

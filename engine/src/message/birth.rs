@@ -1,5 +1,6 @@
 //! The end of one epoch and the birth of the next (protocol.md section 9).
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use super::checkpoint::Certificate;
@@ -40,6 +41,19 @@ pub enum EpochDecision {
     Ends(NextEpoch),
     /// The change before was withdrawn.
     GoesOn,
+    /// After a restart: checkpoints that the node has yet to sign may name ends that hold no more.
+    Revised {
+        dropped: Vec<DroppedEnd>,
+        next: Option<NextEpoch>,
+    },
+}
+
+/// An end that admins withdrew or replaced.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DroppedEnd {
+    pub ending: Ending,
+    /// The checkpoints among these decrees name it.
+    pub decrees: Range<Decree>,
 }
 
 /// Proves that an epoch has ended, and says what follows. Any node may pass it on.

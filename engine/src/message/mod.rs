@@ -81,7 +81,7 @@ pub mod wire;
 use twostep_crypto::{Signature, Signed};
 use twostep_net::pool::Body;
 
-pub use birth::{Birth, EpochDecision, NextEpoch};
+pub use birth::{Birth, DroppedEnd, EpochDecision, NextEpoch};
 pub use checkpoint::{Certificate, Checkpoint, CheckpointSignature, SignedCheckpoint};
 pub use ending::Ending;
 pub use error::WireError;

@@ -5,8 +5,8 @@ use std::collections::VecDeque;
 use crate::machine::{Event, Record, Refusal, Replies, To};
 use crate::message::batch::Batch;
 use crate::message::{
-    Certificate, Checkpoint, Ending, EpochDecision, Message, NextEpoch, SignedCheckpoint,
-    SnapshotCertificate,
+    Certificate, Checkpoint, DroppedEnd, Ending, EpochDecision, Message, NextEpoch,
+    SignedCheckpoint, SnapshotCertificate,
 };
 use crate::protocol::ordering::Ordering;
 use crate::protocol::ordering::checkpoint::Agreement;
@@ -33,6 +33,8 @@ pub(crate) struct Execution {
     pub diverged: Option<Decree>,
     /// The end of the epoch, if the order up to `executed` decided one.
     pub next: Option<NextEpoch>,
+    /// Ends that were dropped before the last restart.
+    dropped: Vec<DroppedEnd>,
 }
 
 impl Execution {
@@ -47,6 +49,7 @@ impl Execution {
             chains: VecDeque::new(),
             diverged: None,
             next: None,
+            dropped: Vec::new(),
         }
     }
 
@@ -55,6 +58,10 @@ impl Execution {
         self.next = match decision {
             EpochDecision::Ends(next) => Some(next),
             EpochDecision::GoesOn => None,
+            EpochDecision::Revised { dropped, next } => {
+                self.dropped = dropped;
+                next
+            }
         };
     }
 
@@ -70,8 +77,14 @@ impl Execution {
 
     /// The same with the end of the epoch, if an earlier decree decided one.
     fn with_ending(&self, checkpoint: Checkpoint) -> Checkpoint {
+        let decree = checkpoint.decree;
+        let dropped = self
+            .dropped
+            .iter()
+            .find(|end| end.decrees.contains(&decree));
+        let planned = NextEpoch::ending_at(decree, self.next.as_ref());
         Checkpoint {
-            ending: NextEpoch::ending_at(checkpoint.decree, self.next.as_ref()),
+            ending: dropped.map_or(planned, |end| end.ending),
             ..checkpoint
         }
     }
