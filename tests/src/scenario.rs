@@ -265,6 +265,7 @@ impl Scenario {
         let epochs = &mut Random::fork(seed, "epochs");
         if options.epochs == EpochChanges::All {
             scenario.shrink_window(epochs);
+            scenario.limit_losses(&mut Random::fork(seed, "losses"));
             scenario.add_spares(options.faults, epochs);
         }
         scenario.draw_clocks(&mut Random::fork(seed, "clocks"));

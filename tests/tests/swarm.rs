@@ -161,6 +161,39 @@ fn the_order_goes_on_in_the_next_epoch() {
     run_clean(&options(FaultModel::Crash, 1), 14_437_051..14_437_052);
 }
 
+/// Members, roles, f and the mode change, and admins withdraw and replace their changes.
+#[test]
+fn the_cluster_changes_while_nodes_fail_and_lie() {
+    let run = |model, seeds| {
+        let options = SimOptions {
+            model: Some(model),
+            faults: Faults::All,
+            epochs: EpochChanges::All,
+            ..SimOptions::default()
+        };
+        run_clean(&options, seeds).changes
+    };
+    let mut changes = run(FaultModel::Crash, 0..20);
+    changes.extend(run(FaultModel::Fab, 0..8));
+    changes.extend(run(FaultModel::Lean, 0..4));
+    for kind in [
+        "crash to fab",
+        "fab to crash",
+        "f raised",
+        "nodes joined",
+        "nodes left",
+        "liars in both",
+        "replaced",
+        "withdrawn",
+    ] {
+        assert!(changes.contains_key(kind), "{kind}: {changes:?}");
+    }
+    // A learner lost decrees that it had acknowledged, and no leader proposed them again.
+    run(FaultModel::Crash, 1329..1330);
+    // A restarted learner signed an older checkpoint without the end that was withdrawn later.
+    run(FaultModel::Fab, 2153..2154);
+}
+
 #[test]
 fn fresh_seeds_are_clean() {
     let since = SystemTime::now()

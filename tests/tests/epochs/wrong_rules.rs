@@ -64,6 +64,8 @@ fn a_node_that_is_born_without_its_journal_is_found() {
     is_found(&nodes, Property::Durability, |world| {
         run_until(world, |world| !world.changes());
         world.restart(NodeId(1), DiskFate::AllLost, T0).unwrap();
+        // Otherwise the learners would tell it of its votes in time.
+        world.lose(&[0, 2, 3], 1, "SeenVotes", u32::MAX);
         // The story goes on until this cut ends.
         world.cut(NodeSet::EMPTY, NodeSet::EMPTY, T0 * 20);
     });
