@@ -174,7 +174,7 @@ fn the_cluster_changes_while_nodes_fail_and_lie() {
         run_clean(&options, seeds).changes
     };
     let mut changes = run(FaultModel::Crash, 0..20);
-    changes.extend(run(FaultModel::Fab, 0..8));
+    changes.extend(run(FaultModel::Fab, 8..20));
     changes.extend(run(FaultModel::Lean, 0..4));
     for kind in [
         "crash to fab",

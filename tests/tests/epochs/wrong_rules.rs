@@ -10,10 +10,12 @@ use twostep_engine::types::{NodeId, NodeSet};
 use twostep_tests::checkers::Property;
 use twostep_tests::disk::DiskFate;
 use twostep_tests::factory::{Honest, NodeFactory, Restart, with_rules};
+use twostep_tests::network::End;
 use twostep_tests::rules::{RIGHT, RuleSet};
+use twostep_tests::scenario::{Fault, FaultKind};
 use twostep_tests::testing::{machines, stepped_by};
 use twostep_tests::topology::client_identity;
-use twostep_tests::world::World;
+use twostep_tests::world::{Intercept, World};
 
 use crate::{T0, changing, finish, members, run_until, scenario};
 
@@ -52,16 +54,49 @@ fn a_learner_that_signs_without_the_end_is_found() {
     is_found(&nodes, Property::Ending, |_| {});
 }
 
+/// No snapshot repairs node 1 before the end, and without node 3 the certificates need it.
+#[test]
+fn a_diverged_learner_signs_the_end_that_others_name() {
+    let mut scenario = scenario(Fab);
+    scenario.limits.snapshot_every = 1000;
+    let what = FaultKind::Corrupt { node: NodeId(1) };
+    scenario.faults.push(Fault { at: 2, what });
+    let mut world = World::new(scenario, 1, &Honest, false);
+    run_until(&mut world, |world| world.committed > 12);
+    world.stop(NodeId(3)).unwrap();
+    world.reconfigure(&members(Fab));
+    finish(&mut world).unwrap();
+}
+
+/// Two new nodes repeat that they are ready, and nobody hears the third one.
+#[test]
+fn a_ready_counts_once() {
+    let mut world = changing(scenario(Crash), &members(Fab), &Honest);
+    world.add_intercept(Intercept {
+        from: vec![End::Client(3)],
+        to: (0..3).map(NodeId).map(End::Node).collect(),
+        kind: "Submit".to_owned(),
+        times: u32::MAX,
+        copies: 0,
+    });
+    assert_eq!(world.run(T0 * 10, |world| world.end().is_some()), Ok(false));
+    world.clear_intercepts();
+    finish(&mut world).unwrap();
+}
+
+/// A learner believes that it has promised nothing in its next epoch, even without its disk.
+struct AlwaysBorn;
+
+impl NodeFactory for AlwaysBorn {
+    fn without_state(&self, mut setup: Setup) -> Box<dyn Machine> {
+        setup.disk_history = DiskHistory::Fresh;
+        Honest.without_state(setup)
+    }
+}
+
 #[test]
 fn a_node_that_is_born_without_its_journal_is_found() {
-    let nodes = machines(NodeSet::EMPTY, |setup| {
-        let disk_history = DiskHistory::Fresh;
-        Honest.machine(Setup {
-            disk_history,
-            ..setup
-        })
-    });
-    is_found(&nodes, Property::Durability, |world| {
+    is_found(&AlwaysBorn, Property::Durability, |world| {
         run_until(world, |world| !world.changes());
         world.restart(NodeId(1), DiskFate::AllLost, T0).unwrap();
         // Otherwise the learners would tell it of its votes in time.
