@@ -192,6 +192,8 @@ fn the_cluster_changes_while_nodes_fail_and_lie() {
     run(FaultModel::Crash, 1329..1330);
     // A restarted learner signed an older checkpoint without the end that was withdrawn later.
     run(FaultModel::Fab, 2153..2154);
+    // A state became corrupt after the cluster had changed to mode C, which does not bear that.
+    run(FaultModel::Fab, 10_476..10_477);
 }
 
 #[test]

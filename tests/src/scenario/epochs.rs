@@ -35,6 +35,15 @@ impl Scenario {
         victims.collect()
     }
 
+    /// The nodes whose state is corrupt at some time.
+    pub fn corrupted(&self) -> NodeSet {
+        let nodes = self.faults.iter().filter_map(|fault| match fault.what {
+            FaultKind::Corrupt { node } => Some(node),
+            _ => None,
+        });
+        nodes.collect()
+    }
+
     pub(super) fn add_ends(&mut self, what: FaultKind, random: &mut Random) {
         for _ in 0..random.between(1, 3) {
             let at = random.below(OPERATIONS_MIN);

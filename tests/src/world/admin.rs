@@ -150,7 +150,7 @@ impl World<'_> {
         let learners = self.configuration.learners().minus(faulty);
         Candidates {
             spares: self.admin.spares,
-            liars: self.byzantine,
+            liars: self.byzantine.union(self.scenario.corrupted()),
             faulty,
             holders: learners.iter().filter(holds).collect(),
             few_learners: self.scenario.few_learners,
