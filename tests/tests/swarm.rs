@@ -194,6 +194,8 @@ fn the_cluster_changes_while_nodes_fail_and_lie() {
     run(FaultModel::Fab, 2153..2154);
     // A state became corrupt after the cluster had changed to mode C, which does not bear that.
     run(FaultModel::Fab, 10_476..10_477);
+    // A new leader restarted amid its first proposals, and gave a NOOP another time.
+    run(FaultModel::Fab, 20_124..20_125);
 }
 
 #[test]

@@ -188,7 +188,8 @@ impl RegencyChange {
         }
         let noop = Batch::noop_at(ordering.agreed_time.choose(turn.now), &turn.member.scope);
         for decree in (low.max(plan.base()).0 + 1..=plan.top.0).map(Decree) {
-            let batch = gathering.bound_body(decree).unwrap_or(&noop).clone();
+            let noop = gathering.noops.get(&decree).unwrap_or(&noop);
+            let batch = gathering.bound_body(decree).unwrap_or(noop).clone();
             if let Some(proposer) = &mut ordering.proposer {
                 proposer.propose_again(decree, batch.clone());
             }

@@ -37,6 +37,8 @@ pub enum Stage {
 
 #[derive(Debug)]
 pub struct Gathering {
+    /// The NOOPs that this leader proposed before a restart. A new one would have another time.
+    pub noops: BTreeMap<Decree, Batch>,
     pub regency: Regency,
     /// When to ask again for missing reports or bodies.
     pub resend: Resend,
@@ -65,6 +67,7 @@ pub struct MissingBody {
 impl Gathering {
     pub fn new(regency: Regency, resend: Resend) -> Gathering {
         Gathering {
+            noops: BTreeMap::new(),
             regency,
             resend,
             reports: Vec::new(),

@@ -328,6 +328,8 @@ impl SubProtocols {
         for (decree, batch) in replay.proposals {
             if gathering.lacks(decree, batch.value()) {
                 gathering.keep(decree, batch);
+            } else {
+                gathering.noops.insert(decree, batch);
             }
         }
         change.stage = Stage::Gathering(Box::new(gathering));
