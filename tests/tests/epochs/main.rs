@@ -1,6 +1,7 @@
 //! Stories around the birth of an epoch, and wrong rules that they find (protocol.md section 13).
 
 mod absent;
+mod clients;
 mod power_cuts;
 mod reads;
 mod wrong_rules;

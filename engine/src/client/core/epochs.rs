@@ -46,6 +46,12 @@ impl ClientCore {
         (self.belief, self.newest) = (belief, newest);
         (self.matching, self.tentative) = (matching, tentative);
         (self.request_bytes_max, self.reply_bytes_max) = (request_bytes_max, reply_bytes_max);
+        // Each epoch has its own f liars, so their answers must not add up.
+        for session in &mut self.sessions {
+            session.calls.iter_mut().for_each(|call| call.tally.reset());
+        }
+        // Only mode C has leases. Elsewhere the answer of the leader alone is never enough.
+        self.tuning.read_lease &= reply_quorum == 1;
         self.served_at = None;
         self.reads.begin_again();
         self.retransmit_all(now);
