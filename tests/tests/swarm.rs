@@ -196,6 +196,8 @@ fn the_cluster_changes_while_nodes_fail_and_lie() {
     run(FaultModel::Fab, 10_476..10_477);
     // A new leader restarted amid its first proposals, and gave a NOOP another time.
     run(FaultModel::Fab, 20_124..20_125);
+    // A plan bound a request of a new client, and two acceptors did not list that client yet.
+    run(FaultModel::Lean, 30_090..30_091);
 }
 
 #[test]

@@ -17,6 +17,7 @@ use crate::execution::safe_change;
 use crate::message::admin::{AdminReply, AdminRequest, Change, ChangeRefused, SignedChange};
 use crate::message::{DroppedEnd, EpochDecision, NextEpoch};
 use crate::protocol::client_auth::verifier::RequestVerifier;
+use crate::quorum::FaultModel;
 use crate::types::{ClientId, Decree, Digest};
 
 /// Far more ends than admins drop between two certified checkpoints.
@@ -55,6 +56,15 @@ impl Registry {
 
     pub fn clients(&self) -> &ClientDirectory {
         &self.clients
+    }
+
+    /// Whether an ordered Open of this client counts. In mode L one liar can bind a new leader to requests of
+    /// a client that it made up. In the other modes a correct acceptor found the client in its list.
+    pub fn may_open(&self, client: ClientId) -> bool {
+        match self.configuration.model() {
+            FaultModel::Lean => self.clients.get(client).is_some(),
+            FaultModel::Fab | FaultModel::Crash => !self.clients.has_revoked(client),
+        }
     }
 
     /// Passes each new list on to this verifier, and the present one now.

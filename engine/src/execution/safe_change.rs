@@ -10,8 +10,8 @@ use thiserror::Error;
 use crate::configuration::{Configuration, Limits};
 use crate::message::wire::Bounds;
 
-/// Every link takes messages of this length after the number of their epoch, whichever limits its
-/// process started with.
+/// The longest message that every link carries, whichever limits its process started with. Two
+/// bytes are left for the number of the epoch. Bytes.
 const LINK_MESSAGE_BYTES: usize = (8 << 20) - 2;
 /// Shorter sessions could end before an admin can use one to take the change back.
 const SESSION_DECREES: RangeInclusive<u64> = 1024..=u64::MAX;

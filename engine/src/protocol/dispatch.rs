@@ -437,7 +437,7 @@ impl SubProtocols {
         if turn.member.is_lean() && turn.peers.has_spent_checks(from, turn.now) {
             return Err(Refusal::Share);
         }
-        let batch = turn.member.parse_value(body, value, !gathered);
+        let batch = turn.member.parse_value(body, value);
         if batch == Err(Refusal::Unauthentic) {
             turn.peers.on_bad_signature(from, turn.now);
         }

@@ -126,32 +126,22 @@ impl Member {
     }
 
     /// Mode L: whether clients made all bundles of a batch.
-    fn verify(&self, batch: &Batch, is_decided: bool) -> Result<(), Refusal> {
-        let mut verifier = if is_decided {
-            self.verifier.decided_batch()
-        } else {
-            self.verifier.batch()
-        };
+    fn verify(&self, batch: &Batch) -> Result<(), Refusal> {
+        let mut verifier = self.verifier.bound_batch();
         for bundle in batch.bundles() {
             verifier.check(&bundle, &bundle.digest(&self.scope));
         }
         verifier.finish()
     }
 
-    /// Parses a body of this value. In mode L its clients must have signed it. If it is not decided yet,
-    /// this node must also list them: one liar can bind a new leader to a value.
-    pub fn parse_value(
-        &self,
-        body: Body,
-        value: Value,
-        is_decided: bool,
-    ) -> Result<Batch, Refusal> {
+    /// Parses the body of a value that is reported, bound or decided. In mode L its clients must have signed it.
+    pub fn parse_value(&self, body: Body, value: Value) -> Result<Batch, Refusal> {
         let batch = self.parse(body)?;
         if batch.value() != value {
             return Err(Refusal::WrongBody);
         }
         if self.is_lean() {
-            self.verify(&batch, is_decided)?;
+            self.verify(&batch)?;
         }
         Ok(batch)
     }
@@ -208,9 +198,9 @@ mod tests {
     use crate::protocol::Replica;
     use crate::protocol::testing::{batch, bundle, cluster, identity, request, setup};
 
-    /// One liar can bind a new leader to a value that only its report names. It may have made up the client.
+    /// The change that adds the client may be in a decree that this node learns only after the leader change.
     #[test]
-    fn in_mode_lean_a_node_takes_requests_of_unlisted_clients_only_once_they_are_decided() {
+    fn in_mode_lean_a_bound_value_needs_signatures_and_no_list() {
         let configuration = cluster(FaultModel::Lean, 1, Admission::Signed, Limits::default());
         let (scope, unlisted) = (configuration.scope(), identity(98));
         let bundle = bundle(
@@ -223,14 +213,9 @@ mod tests {
         );
         let batch = batch(&scope, &[bundle]);
         let replica = Replica::new(setup(&Arc::new(configuration), 1)).expect("no key is weak");
-        let parse = |is_decided| {
-            let parsed =
-                replica
-                    .member
-                    .parse_value(batch.body().clone(), batch.value(), is_decided);
-            parsed.map(drop)
-        };
-        assert_eq!(parse(true), Ok(()));
-        assert_eq!(parse(false), Err(Refusal::UnknownClient));
+        let parsed = replica
+            .member
+            .parse_value(batch.body().clone(), batch.value());
+        assert_eq!(parsed.map(drop), Ok(()));
     }
 }

@@ -513,7 +513,7 @@ impl<S: StateMachine> Executor<S> {
 
     fn open(&mut self, client: ClientId, request: &Request<'_>, id: SessionId) {
         let (recent, clients) = (request.session.decree, self.registry.clients());
-        let result = if clients.has_revoked(client) {
+        let result = if !self.registry.may_open(client) {
             Err(Outcome::SessionLapsed)
         } else {
             let sessions_max = clients.get(client).and_then(|entry| entry.sessions_max);

@@ -1,6 +1,6 @@
 //! Fits the session table to the limits of a new epoch.
 //!
-//! The table gives up what an Open or a new reply would displace, but all at once. Otherwise a
+//! The table drops its oldest sessions and replies until the rest fits. Otherwise a
 //! snapshot could exceed the limits of its epoch, and no learner would install it.
 
 use super::SessionTable;

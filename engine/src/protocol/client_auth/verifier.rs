@@ -175,9 +175,9 @@ impl RequestVerifier {
         self.verifies(true)
     }
 
-    /// Mode L: the same for a decided batch. Clients that this node does not list may have made its bundles:
-    /// enough others listed them.
-    pub fn decided_batch(&self) -> BatchVerifier<'_> {
+    /// Mode L: the same for a batch that may be decided. This node need not list its clients: it may learn of
+    /// them only after it has voted. Learners open no session for a client that a liar made up.
+    pub fn bound_batch(&self) -> BatchVerifier<'_> {
         self.verifies(false)
     }
 

@@ -148,7 +148,7 @@ impl Ordering {
             // A node keeps only what it has verified.
             let batch = match held {
                 Some(batch) => batch,
-                None => member.parse_value(kept.body, vote.value, false)?,
+                None => member.parse_value(kept.body, vote.value)?,
             };
             let mut proposal = Proposal::new(vote.regency, vote.decree, batch);
             proposal.seal = seal;

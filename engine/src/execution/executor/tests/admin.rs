@@ -110,6 +110,17 @@ fn a_change_needs_enough_admins_and_the_next_number() {
 }
 
 #[test]
+fn in_mode_lean_a_client_that_a_liar_made_up_gets_no_session() {
+    let configuration = cluster(FaultModel::Lean, 1, Admission::Signed, Limits::default());
+    let mut executor = Executor::new(&configuration, KeyValue::new());
+    let executed = executor.execute(Decree(1), &batch(&configuration, &[(ALICE, &[open(1)])]));
+    assert_eq!(
+        lines(executed.replies),
+        [line(OPENING, 1, 1, "SessionLapsed")]
+    );
+}
+
+#[test]
 fn nothing_of_a_revoked_client_is_executed() {
     let mut cluster = Cluster::new();
     let revoke = Change::RevokeClient(client_id(CLIENT));
