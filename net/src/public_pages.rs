@@ -180,17 +180,18 @@ pub(crate) fn is_question(packet: &[u8]) -> bool {
     }
 }
 
-/// Appends the answer to a question, and gives its note to the directory.
+/// The note that a question brings.
+pub(crate) fn note(question: &[u8]) -> Option<&[u8]> {
+    Some(&question[DATAGRAM_HELLO_BYTES..]).filter(|note| !note.is_empty())
+}
+
+/// Appends the answer to a question.
 pub(crate) fn answer(
     question: &[u8],
     directory: &dyn Directory,
     datagrams: bool,
     out: &mut Vec<u8>,
 ) {
-    let note = &question[DATAGRAM_HELLO_BYTES..];
-    if !note.is_empty() {
-        directory.on_note(note);
-    }
     let (page, offset) = (read_u32(question, 8), read_u32(question, 12) as usize);
     let content = directory.page(page).unwrap_or_default();
     let room = if datagrams {

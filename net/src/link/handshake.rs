@@ -86,6 +86,12 @@ impl Link {
         if !may_ask || !public_pages::is_question(packet) {
             return false;
         }
+        // One note for each connection, so the limits of handshakes also bound the notes.
+        if !matches!(self.state, State::Reading)
+            && let Some(note) = public_pages::note(packet)
+        {
+            local.directory.on_note(note);
+        }
         self.state = State::Reading;
         // A reader sends no credit: its next question shows that it has room.
         self.forget_under_way();

@@ -160,7 +160,13 @@ impl Net {
     /// links.
     pub(crate) fn came_up(&mut self, link: LinkId) -> Option<Party> {
         let connection = self.connection(link)?;
-        let (party, accepted) = (connection.link.peer()?.party, connection.accepted);
+        let peer = connection.link.peer()?;
+        let (party, public, accepted) = (peer.party, peer.public, connection.accepted);
+        // The directory may have changed since the Hello. A replaced node must not speak as its successor.
+        if party.node().is_some() && self.local.directory.public(party) != Some(public) {
+            self.refuse(link, &LinkError::unknown_key(party));
+            return None;
+        }
         if accepted && let Party::Client(client) = party {
             let (all, max) = (
                 self.limits.client_links_max,

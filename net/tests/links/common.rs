@@ -51,11 +51,11 @@ pub fn page(number: u32) -> Vec<u8> {
     (0..251).cycle().take(number as usize).collect()
 }
 
-struct WithPages;
+struct WithPages(fn(Party) -> Option<PublicIdentity>);
 
 impl Directory for WithPages {
     fn public(&self, party: Party) -> Option<PublicIdentity> {
-        directory(party)
+        self.0(party)
     }
 
     fn page(&self, number: u32) -> Option<Arc<[u8]>> {
@@ -153,6 +153,7 @@ pub struct Setup {
     pub is_full: Arc<AtomicBool>,
     /// Whether each message sets `is_full`.
     pub full_after_one: bool,
+    pub directory: fn(Party) -> Option<PublicIdentity>,
     pub config: ReactorConfig,
 }
 
@@ -167,6 +168,7 @@ impl Setup {
             shared: false,
             is_full: Arc::default(),
             full_after_one: false,
+            directory,
             config: crate::config(),
         }
     }
@@ -191,7 +193,14 @@ impl Setup {
 
     pub fn reactor(&self) -> Reactor {
         let (scope, identity) = (scope(self.cluster), identity(self.seed));
-        Reactor::new(self.config, scope, identity, self.me, WithPages).unwrap()
+        Reactor::new(
+            self.config,
+            scope,
+            identity,
+            self.me,
+            WithPages(self.directory),
+        )
+        .unwrap()
     }
 
     pub fn start(self) -> Loop {

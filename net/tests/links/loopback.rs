@@ -1,9 +1,10 @@
 //! Loops over loopback: messages of all sizes, restarts, replaced links, slow readers, injected
 //! faults.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use crate::common::{Loop, PATIENCE, PAUSE, PAUSE_ME, Seen, Setup, client, node, pair};
+use crate::common::{Loop, PATIENCE, PAUSE, PAUSE_ME, Seen, Setup, client, identity, node, pair};
 use twostep_crypto::NodeId;
 use twostep_net::{
     Address, Direction, FaultRule, LinkDown, Net, NetError, PeerState, Refusal, RemoteEnd,
@@ -244,6 +245,22 @@ fn both_sides_learn_of_a_mismatch() {
     other_key.seed = 9;
     let words = "lists another key for us, node 1";
     stranger(other_key, Refusal::UnknownKey, words);
+}
+
+#[test]
+fn a_node_that_is_replaced_between_its_hello_and_its_proof_gets_no_link() {
+    static IS_REPLACED: AtomicBool = AtomicBool::new(false);
+    let mut listener = Setup::node(2);
+    listener.directory = |_| {
+        let is_replaced = IS_REPLACED.swap(true, Ordering::Relaxed);
+        Some(identity(if is_replaced { 9 } else { 1 }).public())
+    };
+    let (replaced, listener) = (Setup::node(1).start(), listener.start());
+    replaced.dial(&listener);
+    listener.until("the refusal", |net| {
+        net.counters().refused(Refusal::UnknownKey) > 0
+    });
+    assert_eq!(listener.counters().links_up, 0);
 }
 
 #[test]
