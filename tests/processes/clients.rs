@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use twostep_crypto::Identity;
 
-use crate::support::{Ended, Testnet, eventually, run, twostep};
+use crate::support::{Ended, Testnet, edit, eventually, run, twostep};
 
 /// Runs `twostep cluster` as this admin.
 pub fn administer(testnet: &Testnet, admin: usize, arguments: &str) -> Ended {
@@ -113,4 +113,9 @@ fn several_admins_sign_one_change() {
     administer(&testnet, 2, &format!("submit {file}")).ok();
     let again = administer(&testnet, 2, &format!("submit {file}"));
     again.refused("then sign this one as number 2");
+
+    // An escape sequence in an address would rewrite the lines that the next admin reads.
+    administer(&testnet, 0, &format!("move 3 hidden:1 --yes --out {file}")).ok();
+    edit(file.to_string().as_ref(), "hidden", "\\u001b[2J");
+    administer(&testnet, 1, &format!("sign {file}")).refused("do not sign this change");
 }

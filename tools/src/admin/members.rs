@@ -216,7 +216,19 @@ pub fn show_change(file: &ClusterFile, change: &Change) -> Result<()> {
             let now = &file.configuration;
             let after = now.succeed(bytes, ORIGIN, Arc::clone(now.clients()))?;
             safe_change::check(now, &after)?;
+            check_addresses(&after, &next)?;
             explain(&Cluster::new(now, &file.nodes()), &after, &next);
+        }
+    }
+    Ok(())
+}
+
+/// Another admin wrote them. Control characters in one could hide what this admin signs.
+fn check_addresses(after: &Configuration, next: &Successor) -> Result<()> {
+    for node in after.nodes().iter() {
+        let address = &next.addresses[usize::from(node.0)];
+        if address.parse::<Address>().is_err() {
+            bail!("expected HOST:PORT for node {node}, found {address:?}; do not sign this change");
         }
     }
     Ok(())

@@ -89,6 +89,10 @@ pub fn explain(now: &Configuration, after: &Configuration) {
             print_notice!("  {name} changes from {before} to {then}: older programs cannot return");
         }
     }
+    let (before, then) = (now.admission(), after.admission());
+    if before != then {
+        print_notice!("  admission changes from {before:?} to {then:?}");
+    }
     for (name, before, then) in differences(now.limits(), after.limits()) {
         print_notice!("  {name} changes from {before} to {then}");
     }
