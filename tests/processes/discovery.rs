@@ -1,6 +1,7 @@
 //! Nodes destroy their old keys and move. Nodes and clients that were away find the cluster again.
 
 use std::fs;
+use std::time::Instant;
 
 use twostep_crypto::{Identity, PublicIdentity};
 
@@ -62,6 +63,51 @@ fn a_node_that_slept_through_epochs_comes_back() {
     // The cluster needs its votes now.
     testnet.kill(1);
     testnet.answer("put a 2");
+}
+
+#[test]
+fn a_node_that_cannot_store_the_birth_does_not_vote() {
+    let mut testnet = Testnet::running(4, "");
+    let obstacle = testnet.node(3).join("epoch-1");
+    fs::write(&obstacle, "").unwrap();
+    renew(&testnet);
+    end_of(testnet.take(3), PATIENCE);
+    assert!(testnet.log(3).contains("epoch-1: cannot make"));
+    fs::remove_file(obstacle).unwrap();
+    testnet.restart(3..4);
+    testnet.kill(1);
+    testnet.answer("put a 1");
+}
+
+#[test]
+fn a_member_that_joins_again_has_not_lost_its_disk() {
+    let mut testnet = Testnet::running(4, "");
+    testnet.kill(3);
+    renew(&testnet);
+    let (folder, port) = (testnet.node(3), testnet.base_port);
+    let join = format!("join {} --from 127.0.0.1:{port}", folder.display());
+    testnet.adopt(twostep(&join).spawn().unwrap());
+    testnet.wait_equal(3);
+    // The cluster needs its votes now.
+    testnet.kill(1);
+    testnet.answer("put a 1");
+}
+
+/// Node 0 dials all others, so no node misses it.
+#[test]
+fn clients_find_a_node_that_moved_in_a_healthy_cluster() {
+    let mut testnet = Testnet::running(4, "");
+    let address = format!("127.0.0.1:{}", base_port(1));
+    testnet.kill(0);
+    testnet.start(0, &format!("--advertise {address}"));
+    let begun = Instant::now();
+    while !administer(&testnet, 0, "show")
+        .ok()
+        .stdout
+        .contains(&address)
+    {
+        assert!(begun.elapsed() < PATIENCE);
+    }
 }
 
 /// As after a power cut between the birth and the new keys.

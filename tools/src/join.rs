@@ -46,11 +46,18 @@ fn join_running(args: &JoinArgs, address: &Address) -> Result<ExitCode> {
     let now = remote.configuration();
     let id = now.shared_scope().cluster();
     print_line!("cluster {id}, epoch {}: {}", now.epoch(), in_words(now));
+    if let Some(file) = remote.unproved_file() {
+        let (transport, tentative, lease) =
+            (file.carrier.transport, file.tentative, file.read_lease);
+        print_notice!(
+            "The id does not cover: transport = {transport:?}, tentative = {tentative}, read_lease = {lease}"
+        );
+    }
     match args.id {
         Some(wanted) if wanted != id => {
             bail!("{address} belongs to another cluster than {wanted}; check the address")
         }
-        None if !remote.is_proved() && !args.yes => {
+        None if remote.unproved_file().is_some() && !args.yes => {
             print_notice!(
                 "Compare this id with the one that `twostep cluster show` prints for an admin, or pass it with --id"
             );

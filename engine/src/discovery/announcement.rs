@@ -42,10 +42,10 @@ impl Signable for &Announcement {
 }
 
 impl Announcement {
-    pub(crate) fn sign(self, now: &Configuration, identity: &Identity) -> SignedAnnouncement {
+    pub(crate) fn sign(self, present: &Configuration, identity: &Identity) -> SignedAnnouncement {
         let signed = identity
             .signing()
-            .sign(&now.scope(), Party::Node(self.node), &self);
+            .sign(&present.scope(), Party::Node(self.node), &self);
         SignedAnnouncement {
             signature: signed.signed().signature,
             content: self,
@@ -59,8 +59,8 @@ impl Announcement {
 }
 
 impl SignedAnnouncement {
-    /// Whether a member of this epoch signed it, and any address in it is one.
-    pub(crate) fn is_valid(&self, now: &Configuration) -> bool {
+    /// Whether a member of this epoch signed it, and its address is well formed.
+    pub(crate) fn is_valid(&self, present: &Configuration) -> bool {
         let (content, signature) = (&self.content, self.signature);
         let signed = Signed {
             signer: Party::Node(content.node),
@@ -69,7 +69,7 @@ impl SignedAnnouncement {
         };
         // This also bounds its length.
         let is_address = content.address == content.moved_to().map(|address| address.to_string());
-        let member = now.member(content.node).filter(|_| is_address);
-        member.is_some_and(|member| signed.check(&now.scope(), &member.public.sign).is_ok())
+        let member = present.member(content.node).filter(|_| is_address);
+        member.is_some_and(|member| signed.check(&present.scope(), &member.public.sign).is_ok())
     }
 }

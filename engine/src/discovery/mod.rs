@@ -9,8 +9,9 @@
 //! | announcements | the signature of the node | it dials the node at the address in the newest one |
 //!
 //! A node brings its own announcement along, because the others may not know where to ask for it.
+//! After a start and in each epoch it asks until all others show that announcement.
 //!
-//! *Cost.* Nothing while all links are up. Otherwise one short connection to each node after a
+//! *Cost.* After that, nothing while all links are up. Otherwise one short connection to each node after a
 //! pause that doubles up to 4 s. Threads of their own read the pages, so the loop never waits.
 
 #![deny(missing_docs)]
@@ -49,7 +50,7 @@ pub(crate) struct Discovery {
     /// The node that searches. None for a client.
     me: Option<NodeId>,
     /// Who showed the last births. All nodes of an epoch in between may be gone.
-    guide: Option<Address>,
+    last_birth_source: Option<Address>,
     asked: Vec<Address>,
     answers: (Sender<Answer>, Receiver<Answer>),
     /// When to ask next. None while nobody is missing.
@@ -72,7 +73,7 @@ impl Discovery {
             named,
             announcements: BTreeMap::new(),
             me,
-            guide: None,
+            last_birth_source: None,
             asked: Vec::new(),
             answers: channel(),
             due: None,
@@ -131,7 +132,7 @@ impl Discovery {
                 .filter(|(node, _)| is_other(*node));
             let addresses: Vec<Address> = others
                 .map(|(_, address)| address)
-                .chain(self.guide.clone())
+                .chain(self.last_birth_source.clone())
                 .collect();
             addresses.into_iter().for_each(|address| self.ask(address));
         }
@@ -159,7 +160,7 @@ impl Discovery {
                     news.births
                         .retain(|birth| birth.epoch >= self.configuration.epoch());
                     if !news.births.is_empty() {
-                        self.guide = Some(address);
+                        self.last_birth_source = Some(address);
                     }
                     return Some(news);
                 }

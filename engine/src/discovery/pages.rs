@@ -42,7 +42,7 @@ pub struct News {
     pub configuration: Arc<Configuration>,
     /// The keys that the node offers for the epoch after that.
     pub renewal: Renewal,
-    /// What members of its epoch say about themselves. Most are known, so none is checked yet.
+    /// What members of its epoch say about themselves. Unverified: the caller verifies the new ones.
     pub(crate) announcements: Vec<SignedAnnouncement>,
 }
 
@@ -125,9 +125,9 @@ pub(crate) fn encode_birth(birth: &Birth) -> Vec<u8> {
     bytes
 }
 
-/// Decodes the birth that ends the epoch `now`. It checks no signature.
-pub(crate) fn decode_birth(bytes: &[u8], now: &Configuration) -> Option<Birth> {
-    match wire::decode(bytes, &Pool::new(0), &Bounds::of(now)) {
+/// Decodes the birth that ends the epoch `present`. It checks no signature.
+pub(crate) fn decode_birth(bytes: &[u8], present: &Configuration) -> Option<Birth> {
+    match wire::decode(bytes, &Pool::new(0), &Bounds::of(present)) {
         Ok(Message::Birth(birth)) => Some(*birth),
         _ => None,
     }

@@ -102,6 +102,7 @@ impl NodeBuilder {
         } = self.config;
         let lock = folder::lock(&folder)?;
         if !epochs.is_first() {
+            folder::unmark_never_ran(&folder)?;
             destroy_old_keys(&identity_path, &identity);
         }
         let configuration = Arc::clone(&cluster.configuration);

@@ -9,7 +9,7 @@
 //! births it gives the present cluster. A party that missed a birth gets it from any node that has it.
 
 use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ use twostep_net::WakeUp;
 use twostep_net::pool::Pool;
 
 use super::durable::{self, Durable, JOURNAL_FOLDER, SNAPSHOTS_FOLDER};
-use super::folder::{self, FolderError};
+use super::folder::{self, FolderError, cannot};
 use super::links::LinkDirectory;
 use super::node_discovery::NodeDiscovery;
 use super::snapshots::SnapshotsThread;
@@ -169,20 +169,9 @@ impl Epochs {
     /// Keeps the end of the present epoch. It is on disk when this returns.
     pub fn add(&mut self, birth: Birth) -> Result<(), FolderError> {
         let folder = self.folder_of(self.births.len() + 1);
-        let path = folder.join(BIRTH_FILE);
-        let bytes = encode_birth(&birth);
-        let write = || {
-            fs::create_dir_all(&folder)?;
-            // A birth is there in full, or not at all.
-            let unfinished = folder.join("birth.new");
-            let mut file = File::create(&unfinished)?;
-            file.write_all(&bytes)?;
-            file.sync_all()?;
-            fs::rename(&unfinished, &path)?;
-            File::open(&folder)?.sync_all()?;
-            File::open(&self.folder)?.sync_all()
-        };
-        write().map_err(cannot(&path, "write"))?;
+        let made = fs::create_dir_all(&folder).and_then(|()| File::open(&self.folder)?.sync_all());
+        made.map_err(cannot(&folder, "make"))?;
+        folder::write_atomically(&folder, BIRTH_FILE, &encode_birth(&birth))?;
         self.births.push(birth);
         Ok(())
     }
@@ -278,15 +267,6 @@ pub(super) fn destroy_old_keys(path: &Path, present: &Identity) {
         warn!(
             "cannot destroy the keys of earlier epochs: {error}; let the node write there, and start it again"
         );
-    }
-}
-
-fn cannot(path: &Path, doing: &'static str) -> impl FnOnce(io::Error) -> FolderError {
-    let path = path.to_owned();
-    move |source| FolderError::Io {
-        path,
-        doing,
-        source,
     }
 }
 

@@ -6,7 +6,7 @@
 //! say that this is the first start.
 
 use std::fs::{self, File, TryLockError};
-use std::io::{self, Write};
+use std::io;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
@@ -43,11 +43,6 @@ pub struct FolderLock(#[expect(dead_code, reason = "the lock is held by the open
 /// Locks a node's folder, unless another process holds the lock.
 pub fn lock(folder: &Path) -> Result<FolderLock, FolderError> {
     let path = folder.join(LOCK_FILE);
-    let cannot = |source| FolderError::Io {
-        path: path.clone(),
-        doing: "open",
-        source,
-    };
     // Whoever can open the file can lock it, and keep the node from starting.
     let file = File::options()
         .append(true)
@@ -55,7 +50,7 @@ pub fn lock(folder: &Path) -> Result<FolderLock, FolderError> {
         .mode(0o600)
         .open(&path);
     let file = file.and_then(|file| close_to_others(&path).map(|()| file));
-    let file = file.map_err(cannot)?;
+    let file = file.map_err(cannot(&path, "open"))?;
     match file.try_lock() {
         Ok(()) => Ok(FolderLock(file)),
         Err(TryLockError::WouldBlock) => Err(FolderError::Running(path)),
@@ -75,24 +70,54 @@ pub fn disk_history(
     words: &str,
 ) -> Result<DiskHistory, FolderError> {
     let path = folder.join(STARTED_FILE);
-    let cannot = |doing| {
-        let path = path.clone();
-        move |source| FolderError::Io {
-            path,
-            doing,
-            source,
-        }
-    };
-    if !first_start || fs::exists(&path).map_err(cannot("look for"))? {
+    if !first_start || fs::exists(&path).map_err(cannot(&path, "look for"))? {
         return Ok(DiskHistory::LostDisk);
     }
-    let mut file = File::create_new(&path).map_err(cannot("make"))?;
-    let written = writeln!(file, "{words}").and_then(|()| file.sync_all());
-    written.map_err(cannot("write"))?;
-    File::open(folder)
-        .and_then(|folder| folder.sync_all())
-        .map_err(cannot("sync"))?;
+    write_atomically(folder, STARTED_FILE, format!("{words}\n").as_bytes())?;
     Ok(DiskHistory::Fresh)
+}
+
+/// Shows that a new node was no member when it said that it is ready, and has not run since. A
+/// member without this file and without a journal may have voted, and lost its disk.
+const NEVER_RAN_FILE: &str = "never-ran";
+
+pub(super) fn never_ran(folder: &Path) -> bool {
+    folder.join(NEVER_RAN_FILE).exists()
+}
+
+pub(super) fn mark_never_ran(folder: &Path) -> Result<(), FolderError> {
+    write_atomically(folder, NEVER_RAN_FILE, &[])
+}
+
+/// Call this before the node takes its first step.
+pub(super) fn unmark_never_ran(folder: &Path) -> Result<(), FolderError> {
+    if !never_ran(folder) {
+        return Ok(());
+    }
+    let path = folder.join(NEVER_RAN_FILE);
+    let removed = fs::remove_file(&path).and_then(|()| File::open(folder)?.sync_all());
+    removed.map_err(cannot(&path, "remove"))
+}
+
+/// After a power cut the file is there in full, or not at all. It is on disk when this returns.
+pub(super) fn write_atomically(folder: &Path, name: &str, bytes: &[u8]) -> Result<(), FolderError> {
+    let (path, unfinished) = (folder.join(name), folder.join(format!("{name}.new")));
+    let write = || {
+        fs::write(&unfinished, bytes)?;
+        File::open(&unfinished)?.sync_all()?;
+        fs::rename(&unfinished, &path)?;
+        File::open(folder)?.sync_all()
+    };
+    write().map_err(cannot(&path, "write"))
+}
+
+pub(super) fn cannot(path: &Path, doing: &'static str) -> impl FnOnce(io::Error) -> FolderError {
+    let path = path.to_owned();
+    move |source| FolderError::Io {
+        path,
+        doing,
+        source,
+    }
 }
 
 #[cfg(test)]

@@ -6,7 +6,6 @@
 //! ```
 
 use std::error::Error;
-use std::fs::{self, File};
 use std::future::poll_fn;
 use std::io;
 use std::net::{SocketAddr, TcpListener, UdpSocket};
@@ -34,9 +33,6 @@ use crate::message::admin::{AdminReply, AdminRequest};
 const ATTEMPT: Duration = Duration::from_secs(3);
 /// After this time the node says again that it is ready: admins may have made another change.
 const AGAIN_AFTER: Duration = Duration::from_secs(2);
-/// Shows that the node was no member when it said that it is ready. A member that finds no such file
-/// may have voted, and lost its disk.
-const NEVER_RAN_FILE: &str = "never-ran";
 
 /// A node that is no member yet.
 pub struct Newcomer(NodeFiles);
@@ -82,7 +78,7 @@ impl Newcomer {
              If it takes the place of node N: twostep cluster replace N ADDRESS,{own} --cluster DIR"
         );
         let births = self.wait_for_epoch(&files, release).await?;
-        let born = fs::remove_file(folder.join(NEVER_RAN_FILE)).is_ok();
+        let born = folder::never_ran(folder);
         let (last, earlier) = births.split_last().expect("an epoch began");
         files.follow(earlier).map_err(NodeError::Newcomer)?;
         let now = &files.cluster;
@@ -189,9 +185,7 @@ impl Newcomer {
                 cluster.carrier.transport,
             )?;
         }
-        let marked = fs::write(folder.join(NEVER_RAN_FILE), "")
-            .and_then(|()| File::open(folder)?.sync_all());
-        marked.map_err(|error| format!("cannot write into {}: {error}", folder.display()))?;
+        folder::mark_never_ran(folder)?;
         match session.administer(&AdminRequest::Ready).await {
             Ok(_) => info!("ready: waiting for the end of the epoch"),
             // It was ready already, or no change names it yet.

@@ -15,7 +15,7 @@ use crate::discovery::pages::{
 };
 use crate::discovery::{Announcement, Discovery, SignedAnnouncement};
 use crate::message::Birth;
-use crate::types::{NodeId, Time};
+use crate::types::{NodeId, NodeSet, Time};
 
 /// How often the node looks at notes, at answers, and at who is missing.
 const POLL_EVERY: Duration = Duration::from_millis(100);
@@ -26,13 +26,15 @@ pub(super) struct NodeDiscovery {
     configuration: Arc<Configuration>,
     identity: Arc<Identity>,
     own: Announcement,
+    /// The nodes that have not shown `own` yet. Clients learn from them where this node is.
+    uninformed: NodeSet,
     poll_at: Time,
 }
 
 /// What the host has to act on.
 #[derive(Default)]
 pub(super) struct Discovered {
-    /// Nodes of later epochs, each with the end of the present one.
+    /// Nodes that are ahead, and the birth that each showed.
     pub ahead: Vec<(NodeId, Birth)>,
     /// All addresses, if one has changed.
     pub addresses: Option<Vec<(NodeId, Address)>>,
@@ -60,30 +62,42 @@ impl NodeDiscovery {
         pages: Arc<PublicPages>,
         waker: WakeUp,
     ) -> NodeDiscovery {
-        let now = clusters.last().expect("there is the first epoch");
+        let present = clusters.last().expect("there is the first epoch");
         pages.set(CLUSTER_FILE_PAGE, clusters[0].text().into_bytes());
-        let (me, transport) = (Some(own.node), now.carrier.transport);
+        let (me, transport) = (Some(own.node), present.carrier.transport);
         let mut made = NodeDiscovery {
-            discovery: Discovery::new(&now.configuration, now.nodes(), me, transport, waker),
+            discovery: Discovery::new(
+                &present.configuration,
+                present.nodes(),
+                me,
+                transport,
+                waker,
+            ),
             pages,
-            configuration: Arc::clone(&now.configuration),
+            configuration: Arc::clone(&present.configuration),
             identity: Arc::clone(identity),
             own,
+            uninformed: NodeSet::default(),
             poll_at: Time(0),
         };
-        made.enter(now, births, identity);
+        made.enter(present, births, identity);
         made
     }
 
-    /// These births have begun the epoch `now`.
-    pub fn enter(&mut self, now: &ClusterFile, births: &[Birth], identity: &Arc<Identity>) {
+    /// These births have begun the epoch `present`.
+    pub fn enter(&mut self, present: &ClusterFile, births: &[Birth], identity: &Arc<Identity>) {
         for birth in births {
             self.pages
                 .set(FIRST_BIRTH_PAGE + birth.epoch.0, encode_birth(birth));
         }
-        self.configuration = Arc::clone(&now.configuration);
+        self.configuration = Arc::clone(&present.configuration);
         self.identity = Arc::clone(identity);
-        self.discovery.enter(&now.configuration, now.nodes());
+        self.uninformed = present
+            .configuration
+            .nodes()
+            .minus(NodeSet::one(self.own.node));
+        self.discovery
+            .enter(&present.configuration, present.nodes());
         self.publish();
     }
 
@@ -93,13 +107,17 @@ impl NodeDiscovery {
             return None;
         }
         self.poll_at = now + POLL_EVERY;
-        self.discovery.on_turn(now, is_missing());
+        self.discovery
+            .on_turn(now, !self.uninformed.is_empty() || is_missing());
         let notes = self.pages.take_notes().into_iter();
         let mut heard: Vec<SignedAnnouncement> = notes
             .filter_map(|note| serde_json::from_slice(&note).ok())
             .collect();
         let mut found = Discovered::default();
         while let Some(news) = self.discovery.next_news() {
+            if news.announcement(self.own.node) == Some(&self.own) {
+                self.uninformed.remove(news.renewal.node);
+            }
             match news.births.into_iter().next() {
                 Some(birth) => found.ahead.push((news.renewal.node, birth)),
                 None => heard.extend(news.announcements),
@@ -127,18 +145,18 @@ impl NodeDiscovery {
     }
 
     fn publish(&mut self) {
-        let (now, me) = (&self.configuration, self.own.node);
+        let (present, me) = (&self.configuration, self.own.node);
         if let Some(known) = self.discovery.announcements().get(&me)
             && known.content != self.own
         {
-            // It is of an earlier start, whose clock was ahead.
+            // An earlier run announced a higher number.
             self.own.number = known.content.number.saturating_add(1);
         }
         self.discovery
-            .on_announcement(self.own.clone().sign(now, &self.identity));
+            .on_announcement(self.own.clone().sign(present, &self.identity));
         let page = NodePage {
-            epoch: now.epoch().0,
-            renewal: Renewal::new(&now.scope(), me, &self.identity),
+            epoch: present.epoch().0,
+            renewal: Renewal::new(&present.scope(), me, &self.identity),
             announcements: self.discovery.announcements().values().cloned().collect(),
         };
         let page = serde_json::to_vec(&page).expect("a page has a form in JSON");

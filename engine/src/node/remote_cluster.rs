@@ -1,14 +1,16 @@
 //! Learns a running cluster from the address of one of its nodes.
 
 use std::path::{Path, PathBuf};
-use std::{fs, io};
+use std::sync::Arc;
+use std::{io, slice};
 
 use thiserror::Error;
 use twostep_crypto::Identity;
 use twostep_net::{Address, Transport};
 
-use super::client_folder::{ClientFolder, ClientFolderError, cannot_write};
+use super::client_folder::{ClientFolder, ClientFolderError};
 use super::cluster::{CLUSTER_FILE, ClusterFile, IDENTITY_FILE};
+use super::epochs::present_keys;
 use super::folder::{self, FolderLock};
 use crate::configuration::Configuration;
 use crate::discovery::News;
@@ -20,7 +22,7 @@ pub struct RemoteCluster {
     /// The cluster file, if the folder has none.
     first: Option<ClusterFile>,
     news: News,
-    /// A node that runs keeps its births itself.
+    /// No node may run in this folder meanwhile.
     _lock: FolderLock,
 }
 
@@ -64,19 +66,32 @@ impl RemoteCluster {
         &self.news.configuration
     }
 
-    /// Whether keys that the folder knew have proved it. Otherwise anybody may have answered:
-    /// compare the id of the cluster before you keep it.
-    pub fn is_proved(&self) -> bool {
-        self.first.is_none()
+    /// The cluster file that the node showed, if the folder has none. Anybody may have answered, so compare
+    /// the id of the cluster before you keep it. The id does not cover addresses, transport and switches.
+    pub fn unproved_file(&self) -> Option<&ClusterFile> {
+        self.first.as_ref()
     }
 
     /// Writes it into the folder.
     pub fn keep(self) -> Result<(), ClientFolderError> {
         if let Some(first) = &self.first {
-            fs::write(self.folder.join(CLUSTER_FILE), first.text())
-                .map_err(cannot_write(&self.folder))?;
+            folder::write_atomically(&self.folder, CLUSTER_FILE, first.text().as_bytes())?;
         }
-        ClientFolder::load(&self.folder)?.follow(&self.news.births)
+        let mut files = ClientFolder::load(&self.folder)?;
+        let keys = Arc::clone(&files.identity);
+        let is_member = |epoch: &ClusterFile| present_keys(&epoch.configuration, &keys).is_some();
+        let has_disk =
+            (self.first.is_none() && is_member(&files.cluster)) || folder::never_ran(&self.folder);
+        for birth in &self.news.births {
+            let clients = Arc::clone(files.cluster.configuration.clients());
+            let next = files.cluster.succeed(birth, clients);
+            // Such a node enters its epochs itself. A birth without a journal would mean a lost disk.
+            if has_disk && next.is_ok_and(|next| is_member(&next)) {
+                break;
+            }
+            files.follow(slice::from_ref(birth))?;
+        }
+        Ok(())
     }
 }
 

@@ -262,7 +262,7 @@ pub(super) fn missing(peers: &[PeerStatus], readiness: &Readiness, me: NodeId) -
 /// What a node says keeps it from taking part.
 pub(super) fn trouble(status: &Status) -> Option<&'static str> {
     if status.diverged {
-        Some("it does not have the state of the others: it fetches a snapshot")
+        Some("diverged, or new: it lacks the state of the others, and fetches a snapshot")
     } else if status.went_back {
         Some("abstaining: its journal is an old copy")
     } else if status.abstaining {

@@ -131,8 +131,9 @@ impl EpochResources {
         let configuration = Arc::clone(&cluster.configuration);
         let epoch = configuration.epoch();
         let Ok((node, identity)) = cluster.find_renewed(&self.identity) else {
-            host.epochs.add(birth)?;
+            // The keys go first: with the birth in its folder, the node never starts again.
             destroy_old_keys(&self.identity_path, &Identity::generate()?);
+            host.epochs.add(birth)?;
             info!("epoch {epoch} begins without node {me}: it is no member any more, and ends");
             self.ended = Some(Ok(()));
             return Ok(());

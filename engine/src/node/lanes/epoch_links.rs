@@ -2,7 +2,8 @@
 //!
 //! The order loop sends each lane a command, and the lane marks in its chunk where it obeyed. Before
 //! that mark, the lane checked requests by the old rules, and still had links to replaced nodes.
-//! Such a node could speak under the number of its successor. So the order loop takes neither.
+//! Such a node could speak under the number of its successor. So the order loop checks these
+//! requests again, and drops the messages of these nodes.
 
 use twostep_net::{Address, queue};
 
