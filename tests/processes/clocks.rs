@@ -1,5 +1,9 @@
-//! Keys that run out, while the clock of one node is wrong.
+//! The agreed time, while clocks are wrong.
 
+use std::thread;
+use std::time::Duration;
+
+use crate::members::under_load;
 use crate::support::{Testnet, eventually, run, twostep};
 
 #[test]
@@ -30,4 +34,17 @@ fn a_key_runs_out_although_one_clock_is_a_day_behind() {
         let blamed = lines.filter(|line| line.contains("ITS CLOCK IS WRONG"));
         assert_eq!(blamed.count(), 1, "{shown:?}");
     }
+}
+
+#[test]
+fn no_call_fails_if_the_leader_is_a_day_ahead_and_then_all_clocks_go_back() {
+    let mut testnet = Testnet::new(4, "");
+    (0..4).for_each(|node| testnet.start(node, "--first-start --faults true"));
+    testnet.wait_ready();
+    under_load(&mut testnet, |testnet| {
+        for (nodes, ms) in [(0..1, 86_400_000), (0..4, -3_600_000)] {
+            testnet.control(nodes, &format!(r#"{{"request":"clock-offset","ms":{ms}}}"#));
+            thread::sleep(Duration::from_millis(1500));
+        }
+    });
 }

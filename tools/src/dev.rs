@@ -70,8 +70,8 @@ pub struct DevArgs {
     /// Restore all links, end all lies, and start a killed node at this time, such as 5s
     #[arg(long, value_name = "TIME", value_parser = duration)]
     heal_at: Option<Duration>,
-    /// Change the nodes at this time: add, remove, replace, rekey, f2 or crash-to-fab, such as 5s=replace. You can repeat
-    /// this flag
+    /// Change the nodes at this time: add, remove, replace, rekey, f2 or crash-to-fab, such as 5s=replace. If the first
+    /// change is remove, a spare node joins at the start. You can repeat this flag
     #[arg(long, value_name = "TIME=CHANGE", value_parser = reconfigure_at)]
     reconfigure_at: Vec<(Duration, NodeChange)>,
     /// Print the verdict as a last line of JSON
@@ -113,6 +113,15 @@ impl DevArgs {
         for (after, change) in &self.reconfigure_at {
             // Which node it is about is known only then.
             add(*after, FaultAction::Change(*change, NodeId(0)));
+        }
+        // The cluster starts with no node to spare.
+        if let Some((_, NodeChange::Remove)) =
+            self.reconfigure_at.iter().min_by_key(|(after, _)| after)
+        {
+            add(
+                Duration::ZERO,
+                FaultAction::Change(NodeChange::Add, NodeId(0)),
+            );
         }
         schedule(faults, count, f)
     }

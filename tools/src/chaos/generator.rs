@@ -421,7 +421,7 @@ mod tests {
                         assert!(faults.failing_syncs);
                         nodes
                     }
-                    FaultAction::StayDown(node, _) => vec![node],
+                    FaultAction::StayDown(node, _) | FaultAction::Change(_, node) => vec![node],
                     FaultAction::OldCopy(nodes, _) => nodes,
                     FaultAction::Restricted(faults) => {
                         let faults = faults.into_iter().map(|(node, fault)| match fault {
