@@ -11,3 +11,6 @@ pub mod leader_change {}
 
 #[doc = include_str!("../docs/glossary.md")]
 pub mod glossary {}
+
+#[doc = include_str!("../docs/deviations.md")]
+pub mod deviations {}
