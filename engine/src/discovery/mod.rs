@@ -9,7 +9,7 @@
 //! | announcements | the signature of the node | it dials the node at the address in the newest one |
 //!
 //! A node brings its own announcement along, because the others may not know where to ask for it.
-//! After a start and in each epoch it asks until all others show that announcement.
+//! A node that has moved asks until all others show that announcement.
 //!
 //! *Cost.* After that, nothing while all links are up. Otherwise one short connection to each node after a
 //! pause that doubles up to 4 s. Threads of their own read the pages, so the loop never waits.

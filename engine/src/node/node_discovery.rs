@@ -26,7 +26,7 @@ pub(super) struct NodeDiscovery {
     configuration: Arc<Configuration>,
     identity: Arc<Identity>,
     own: Announcement,
-    /// The nodes that have not shown `own` yet. Clients learn from them where this node is.
+    /// If this node has moved: those that do not show it yet. Clients learn from them where it is.
     uninformed: NodeSet,
     poll_at: Time,
 }
@@ -92,10 +92,10 @@ impl NodeDiscovery {
         }
         self.configuration = Arc::clone(&present.configuration);
         self.identity = Arc::clone(identity);
-        self.uninformed = present
-            .configuration
-            .nodes()
-            .minus(NodeSet::one(self.own.node));
+        if self.own.address.is_some() {
+            self.uninformed = present.configuration.nodes();
+            self.uninformed.remove(self.own.node);
+        }
         self.discovery
             .enter(&present.configuration, present.nodes());
         self.publish();

@@ -1,7 +1,5 @@
 //! The operations of the key-value store, over any sorted map, so that all stores reply alike.
 
-use std::io::Write;
-
 use super::codec::{KeyValueError, KeyValueReply, Operation};
 use crate::execution::state_machine::Context;
 
@@ -68,8 +66,7 @@ pub(super) fn execute<M: Map>(
             let Some(number) = before.checked_add(by) else {
                 return refuse(KeyValueError::Overflow, reply);
             };
-            let mut text = [0; NUMBER_BYTES_MAX];
-            map.put(key, write_number(number, &mut text))?;
+            map.put(key, itoa::Buffer::new().format(number).as_bytes())?;
             KeyValueReply::Number(number).encode(reply);
         }
         Operation::CompareAndSwap {
@@ -118,16 +115,6 @@ fn refuse<F>(error: KeyValueError, reply: &mut Vec<u8>) -> Result<(), F> {
     Ok(())
 }
 
-/// The length of the longest number with its sign.
-const NUMBER_BYTES_MAX: usize = 20;
-
 fn number(text: &[u8]) -> Option<i64> {
     std::str::from_utf8(text).ok()?.parse().ok()
-}
-
-fn write_number(number: i64, text: &mut [u8; NUMBER_BYTES_MAX]) -> &[u8] {
-    let mut rest = text.as_mut_slice();
-    write!(rest, "{number}").expect("the longest number fits");
-    let left = rest.len();
-    &text[..NUMBER_BYTES_MAX - left]
 }
