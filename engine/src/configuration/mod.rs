@@ -54,6 +54,7 @@ pub struct Configuration {
     cluster: ClusterId,
     nodes: NodeSet,
     stayed: NodeSet,
+    trusted_holders: NodeSet,
     acceptors: NodeSet,
     learners: NodeSet,
     proposers: Vec<NodeId>,
@@ -163,6 +164,7 @@ impl Configuration {
             cluster: ClusterId([0; 32]),
             nodes,
             stayed: NodeSet::EMPTY,
+            trusted_holders: NodeSet::EMPTY,
             acceptors,
             learners,
             proposers,
@@ -241,6 +243,9 @@ impl Configuration {
             self.nonce,
         )?;
         next.stayed = stayed;
+        if self.model() == FaultModel::Crash {
+            next.trusted_holders = stayed.minus(stayed.minus(self.learners()));
+        }
         let leaders = Leaders::new(&next.proposers, first_leader);
         next.leaders = leaders.ok_or_else(|| wrong(format!("node {first_leader} cannot lead")))?;
         let mut bytes = self.cluster.0.to_vec();
@@ -382,6 +387,11 @@ impl Configuration {
     /// The nodes that were members in the epoch before, too. They may have [renewed](Renewal) their keys.
     pub fn stayed(&self) -> NodeSet {
         self.stayed
+    }
+
+    /// The learners that bring the state from an epoch of mode C, in which nobody lies.
+    pub fn trusted_holders(&self) -> NodeSet {
+        self.trusted_holders
     }
 
     /// The acceptors and proposers, ascending: the order of the tags in a client's authenticator.

@@ -38,6 +38,18 @@ fn the_epoch_waits_for_a_learner_that_the_next_one_cannot_do_without() {
     finish(&mut world).unwrap();
 }
 
+/// Node 2 misses the end, and node 1 dies before the first snapshot.
+#[test]
+fn one_learner_is_enough_to_bring_the_state_out_of_mode_crash() {
+    let mut world = changing(scenario(Crash), &members(Lean), &Honest);
+    world.restart(NodeId(2), DiskFate::Kept, T0 * 40).unwrap();
+    run_until(&mut world, |world| {
+        matches!(world.journal_of(NodeId(1)), Some((1, _)))
+    });
+    world.stop(NodeId(1)).unwrap();
+    finish(&mut world).unwrap();
+}
+
 /// Node 1 dies, so the end needs the signature of node 2, which leaves.
 #[test]
 fn a_node_does_not_leave_with_the_only_certificate_of_the_end() {

@@ -19,7 +19,7 @@ use crate::configuration::Configuration;
 use crate::machine::Refusal;
 use crate::machine::signature_counts::SignatureCounts;
 use crate::message::{SignedSnapshot, Snapshot, SnapshotCertificate, SnapshotSignature};
-use crate::types::{Decree, NodeId};
+use crate::types::{Decree, NodeId, NodeSet};
 
 /// The newest certified snapshot, and the signed snapshots that are not certified yet.
 #[derive(Debug)]
@@ -76,10 +76,10 @@ impl Certification {
         Some(&claim.snapshot)
     }
 
-    /// Whether all learners that signed a snapshot of this decree signed this one.
-    pub fn agree_on(&self, snapshot: &Snapshot) -> bool {
+    /// Whether those of these learners that signed a snapshot of this decree all signed this one.
+    pub fn agree_on(&self, snapshot: &Snapshot, learners: NodeSet) -> bool {
         let mut claims = self.collector.statements(snapshot.decree).iter();
-        claims.all(|claim| claim.snapshot == *snapshot)
+        claims.all(|claim| claim.snapshot == *snapshot || !learners.contains(claim.learner))
     }
 
     /// Takes a signed snapshot that arrived over the link of its signer. Returns the new

@@ -23,8 +23,9 @@ use crate::protocol::ordering::Ordering;
 use crate::protocol::outbox::PendingSend;
 use crate::protocol::state_transfer::transfer::{Offer, STALLED_T0, Transfer};
 use crate::protocol::turn::Turn;
+use crate::quorum::FaultModel;
 use crate::timing::retransmission::Resend;
-use crate::types::{Decree, Digest, NodeId, Time, earlier};
+use crate::types::{Decree, Digest, NodeId, NodeSet, Time, earlier};
 
 /// How many certified snapshots the host keeps, in addition to those that others receive.
 const HELD_MAX: usize = 2;
@@ -215,21 +216,38 @@ impl Snapshots {
         }
         if self.certification.claim(signed)?.is_some() {
             self.on_certified(before, ordering, turn);
-        } else if turn.member.crash_only() && ordering.execution.diverged.is_some() {
-            self.support(signed.snapshot, ordering, turn);
+        } else if ordering.execution.diverged.is_some() {
+            self.support(signed, ordering, turn);
         }
         Ok(())
     }
 
-    /// Mode C, at a learner without a state: fewer than f+1 learners may be left that have one, if others failed soon
-    /// after an epoch began. Then nobody could ever certify it. What they sign is true, so this learner signs it, too,
-    /// once it has the log up to there.
-    fn support(&mut self, snapshot: Snapshot, ordering: &Ordering, turn: &mut Turn<'_>) {
-        let member = turn.member;
+    /// The learners whose word alone proves a snapshot: all in mode C. Right after mode C, those that
+    /// bring its state along, until the first snapshot is certified.
+    fn trusted(&self, decree: Decree, configuration: &Configuration) -> NodeSet {
+        let first_decrees = configuration.base().plus(3 * configuration.limits().window);
+        if configuration.model() == FaultModel::Crash {
+            configuration.learners()
+        } else if self.certification.newest().is_none() && decree <= first_decrees {
+            configuration.trusted_holders()
+        } else {
+            NodeSet::EMPTY
+        }
+    }
+
+    /// At a learner without a state: fewer than f+1 learners may be left that have one, if others failed soon
+    /// after an epoch began. Then nobody could ever certify it. So this learner signs what trusted learners
+    /// sign, once it has the log up to there.
+    fn support(&mut self, signed: SignedSnapshot, ordering: &Ordering, turn: &mut Turn<'_>) {
+        let (member, snapshot) = (turn.member, signed.snapshot);
+        let trusted = self.trusted(snapshot.decree, &member.configuration);
+        if !trusted.contains(signed.learner) {
+            return;
+        }
         let since = *self.uncertified_since.get_or_insert(turn.now);
         let patient = turn.now.since(since) >= member.t0() * SUPPORT_T0;
         let decree = snapshot.decree;
-        let agreed = self.certification.agree_on(&snapshot);
+        let agreed = self.certification.agree_on(&snapshot, trusted);
         let signed_before = self.certification.said(member.me, decree).is_some();
         if patient && agreed && !signed_before && decree <= ordering.execution.recorded {
             let signed = self
