@@ -46,9 +46,16 @@ impl ClientCore {
         (self.belief, self.newest) = (belief, newest);
         (self.matching, self.tentative) = (matching, tentative);
         (self.request_bytes_max, self.reply_bytes_max) = (request_bytes_max, reply_bytes_max);
-        // Each epoch has its own f liars, so their answers must not add up.
-        for session in &mut self.sessions {
-            session.calls.iter_mut().for_each(|call| call.tally.reset());
+        for call in self
+            .sessions
+            .iter_mut()
+            .flat_map(|session| &mut session.calls)
+        {
+            // Each epoch has its own f liars, so their answers must not add up.
+            call.tally.reset();
+            // The back-off begins anew: nodes drop the next copy if they are not in this epoch yet.
+            // Two copies still say that it was repeated.
+            call.sent = call.sent.min(2);
         }
         // Only mode C has leases. Elsewhere the answer of the leader alone is never enough.
         self.tuning.read_lease &= reply_quorum == 1;
