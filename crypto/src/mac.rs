@@ -6,6 +6,9 @@
 
 use zeroize::{Zeroize, ZeroizeOnDrop};
 
+/// Up to this length, a copy of two parts costs less than a streaming hasher. Votes are that short. Bytes.
+const JOINED_BYTES_MAX: usize = 128;
+
 /// A secret key, wiped from memory when dropped.
 #[derive(Clone, Zeroize, ZeroizeOnDrop)]
 pub struct MacKey([u8; 32]);
@@ -32,6 +35,15 @@ impl MacKey {
         if let [only] = parts {
             // One part needs no streaming hasher: half the time for short messages.
             return cut(&blake3::keyed_hash(&self.0, only));
+        }
+        if let [head, body] = parts
+            && head.len() + body.len() <= JOINED_BYTES_MAX
+        {
+            let mut joined = [0; JOINED_BYTES_MAX];
+            let joined = &mut joined[..head.len() + body.len()];
+            joined[..head.len()].copy_from_slice(head);
+            joined[head.len()..].copy_from_slice(body);
+            return cut(&blake3::keyed_hash(&self.0, joined));
         }
         let mut hasher = self.hasher();
         for part in parts {

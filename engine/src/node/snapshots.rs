@@ -151,6 +151,10 @@ impl Snapshots {
 
     /// The oldest outcome. First hands over the tasks that found no room before.
     pub fn receive(&mut self) -> Option<FromSnapshots> {
+        // Most turns end here, and move no large value.
+        if self.waiting.is_empty() && !self.has_outcome() {
+            return None;
+        }
         while let Some(work) = self.waiting.pop_front() {
             if let Err(queue::SendError::Full(work)) = self.work.send(work) {
                 self.waiting.push_front(work);

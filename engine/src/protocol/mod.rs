@@ -260,6 +260,7 @@ impl Replica {
         });
     }
 
+    #[inline(always)]
     fn take_turn(
         &mut self,
         now: Time,
@@ -300,6 +301,8 @@ impl SubProtocols {
         self.regency_change.abstain();
     }
 
+    /// An input has 200 bytes, and each call would copy them.
+    #[inline(always)]
     fn on_input(&mut self, input: Input<'_>, turn: &mut Turn<'_>) {
         match input {
             Input::Message { from, message } => {
@@ -599,11 +602,11 @@ impl SubProtocols {
 
 impl Machine for Replica {
     fn step(&mut self, now: Time, input: Input<'_>, fx: &mut dyn Effects) {
-        match input {
-            // The first turn of a restarted node signs checkpoints, which name the end.
-            Input::Epoch(decision) => self.decide_epoch(decision),
-            input => self.take_turn(now, fx, |protocols, turn| protocols.on_input(input, turn)),
+        // The first turn of a restarted node signs checkpoints, which name the end.
+        if let Input::Epoch(decision) = &input {
+            return self.decide_epoch(decision.clone());
         }
+        self.take_turn(now, fx, |protocols, turn| protocols.on_input(input, turn));
     }
 
     fn deadline(&self) -> Option<Time> {

@@ -133,6 +133,9 @@ impl Reads {
     /// Takes the queries for the newest state that came to this leader in earlier turns. If it holds the
     /// lease now, it held it when they came, and no decree is decided above those that it proposed.
     pub fn end_turn(&mut self, ordering: &Ordering, change: &RegencyChange, turn: &mut Turn<'_>) {
+        if self.by_client.is_empty() {
+            return;
+        }
         let came_before = |(at, ..): &(Time, Decree, Query)| *at < turn.now;
         while let Some((_, needed, query)) = self.for_leader.pop_front_if(|one| came_before(one)) {
             let ending = ordering.checkpoints.ending();

@@ -166,7 +166,7 @@ impl Succession {
     }
 
     pub fn on_tick(&mut self, ordering: &Ordering, turn: &mut Turn<'_>) {
-        if self.over {
+        if self.over || self.shown.is_none() && ordering.execution.next.is_none() {
             return;
         }
         let Some(birth) = self.birth(turn.member.configuration.epoch(), ordering) else {
