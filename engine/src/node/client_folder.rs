@@ -107,8 +107,9 @@ impl ClientFolder {
         for birth in births.iter().filter(|birth| birth.epoch >= known) {
             let clients = Arc::clone(self.cluster.configuration.clients());
             let next = self.cluster.succeed(birth, clients);
-            self.cluster = next.map_err(|why| FileError::whole(&self.cluster.path, why))?;
+            let next = next.map_err(|why| FileError::whole(&self.cluster.path, why))?;
             self.epochs.add(birth.clone())?;
+            self.cluster = next;
         }
         Ok(())
     }
