@@ -50,7 +50,7 @@ fn join_running(args: &JoinArgs, address: &Address) -> Result<ExitCode> {
         let (transport, tentative, lease) =
             (file.carrier.transport, file.tentative, file.read_lease);
         print_notice!(
-            "The id does not cover: transport = {transport:?}, tentative = {tentative}, read_lease = {lease}"
+            "Ask an admin whether these are right, because the id does not cover them: transport = {transport:?}, tentative = {tentative}, read_lease = {lease}"
         );
     }
     match args.id {

@@ -46,7 +46,7 @@ fn until(status: &NodeStatus) -> String {
 fn progress(status: &NodeStatus) -> Vec<String> {
     vec![
         format!(
-            "cluster {}  mode {}  f {}  listens on {}  driver {}",
+            "epoch id {}  mode {}  f {}  listens on {}  driver {}",
             status.cluster.get(..8).unwrap_or(&status.cluster),
             status.mode,
             status.f,
