@@ -298,9 +298,9 @@ impl<S: StateMachine> InMemoryCluster<S> {
                 replica.step(self.now, Input::Stored(stored), &mut output);
             } else if let Some((decree, batch)) = output.learned.pop_front() {
                 let executed = executor.execute(decree, &batch);
-                for input in executed.inputs(decree) {
+                executed.feed(decree, |input| {
                     replica.step(self.now, input, &mut output);
-                }
+                });
             } else {
                 return;
             }

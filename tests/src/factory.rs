@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use twostep_engine::configuration::Configuration;
 use twostep_engine::execution::executor::Executor;
 use twostep_engine::execution::key_value::KeyValue;
+use twostep_engine::execution::state_machine::StateMachine;
 use twostep_engine::machine::Machine;
 use twostep_engine::message::Checkpoint;
 use twostep_engine::message::record::Record;
@@ -30,8 +31,8 @@ pub trait NodeFactory {
         restart.with_rules(Standard)
     }
 
-    fn executor(&self, configuration: &Configuration) -> Executor<KeyValue> {
-        Executor::new(configuration, KeyValue::default())
+    fn executor(&self, configuration: &Configuration) -> Executor<Box<dyn StateMachine>> {
+        Executor::new(configuration, Box::new(KeyValue::default()))
     }
 
     /// The nodes that the checkers allow to send anything.

@@ -25,6 +25,7 @@
 //! To replay a failing seed, run `twostep sim --seed N --trace`. The same seed gives the same run
 //! and trace hash.
 
+pub mod application;
 pub mod byzantine;
 pub mod checkers;
 pub mod client;

@@ -8,8 +8,8 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use twostep_engine::execution::executor::Executor;
-use twostep_engine::execution::key_value::KeyValue;
 use twostep_engine::execution::snapshot::SnapshotManager;
+use twostep_engine::execution::state_machine::StateMachine;
 use twostep_engine::machine::{
     Effects, Event, JournalState, Machine, Question, Record, SnapshotOutcome, To,
 };
@@ -30,7 +30,7 @@ pub struct SimNode {
     /// None while the node is down.
     pub machine: Option<Box<dyn Machine>>,
     /// None only during an execution.
-    pub executor: Option<Executor<KeyValue>>,
+    pub executor: Option<Executor<Box<dyn StateMachine>>>,
     pub snapshots: SnapshotManager,
     pub snapshot_disk: SnapshotDisk,
     /// The certified snapshots that the node holds, ascending.

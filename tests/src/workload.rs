@@ -1,6 +1,7 @@
 //! The operations that simulated clients call, in the bytes of the key-value store.
 
-use twostep_engine::execution::key_value::{KeyValue, KeyValueReply, Operation};
+use twostep_engine::execution::key_value::{KeyValueReply, Operation};
+use twostep_engine::execution::state_machine::StateMachine;
 
 use crate::checkers::history::Counter;
 
@@ -42,8 +43,12 @@ pub fn number(reply: &[u8]) -> Option<i64> {
 }
 
 /// The value of a counter in a store, if it is there.
-pub fn counter_in(store: &KeyValue, counter: Counter) -> Option<i64> {
-    let value = store.get(&key(counter))?;
+pub fn counter_in(store: &impl StateMachine, counter: Counter) -> Option<i64> {
+    let mut reply = Vec::new();
+    store.query(&get(counter), &mut reply).ok()?;
+    let Ok(KeyValueReply::Value(value)) = KeyValueReply::decode(&reply) else {
+        return None;
+    };
     std::str::from_utf8(value).ok()?.parse().ok()
 }
 

@@ -48,7 +48,7 @@ impl NodeFactory for Nodes {
         restart.with_rules(self.0)
     }
 
-    fn executor(&self, configuration: &Configuration) -> Executor<KeyValue> {
+    fn executor(&self, configuration: &Configuration) -> Executor<Box<dyn StateMachine>> {
         let context = Context {
             decree: Decree::NONE,
             time: CLOCKS_BEGIN,
@@ -62,7 +62,7 @@ impl NodeFactory for Nodes {
         let (key, value) = (b"lease", b"");
         Operation::Put { key, value }.encode_for(TTL, &mut put);
         store.execute(&context, &put, &mut Vec::new());
-        Executor::new(configuration, store)
+        Executor::new(configuration, Box::new(store))
     }
 }
 

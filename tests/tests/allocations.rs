@@ -118,9 +118,9 @@ impl Node {
                 machine.step(now, Input::Stored(seq), &mut sink);
             } else if let Some((decree, batch)) = sink.delivered.pop_front() {
                 let executed = executor.execute(decree, &batch);
-                for input in executed.inputs(decree) {
+                executed.feed(decree, |input| {
                     machine.step(now, input, &mut sink);
-                }
+                });
             } else {
                 return;
             }

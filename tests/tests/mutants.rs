@@ -3,6 +3,7 @@
 use twostep_engine::configuration::Configuration;
 use twostep_engine::execution::executor::Executor;
 use twostep_engine::execution::key_value::KeyValue;
+use twostep_engine::execution::state_machine::StateMachine;
 use twostep_engine::machine::{Effects, Input, Machine, Record, To};
 use twostep_engine::message::Message;
 use twostep_engine::message::batch::Batch;
@@ -104,8 +105,8 @@ fn sending_before_stored_is_found() {
 struct NoSessions;
 
 impl NodeFactory for NoSessions {
-    fn executor(&self, configuration: &Configuration) -> Executor<KeyValue> {
-        Executor::without_sessions(configuration, KeyValue::new())
+    fn executor(&self, configuration: &Configuration) -> Executor<Box<dyn StateMachine>> {
+        Executor::without_sessions(configuration, Box::new(KeyValue::new()))
     }
 }
 

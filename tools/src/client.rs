@@ -10,13 +10,22 @@ use twostep_engine::execution::key_value::{KeyValueError, KeyValueReply, Operati
 
 use crate::arguments::duration;
 use crate::connection::Connection;
+use crate::follow::{self, FollowArgs};
 
 #[derive(Args)]
 pub struct ClientArgs {
     #[command(subcommand)]
-    what: What,
+    command: Command,
     #[command(flatten)]
     connection: Connection,
+}
+
+#[derive(Subcommand)]
+enum Command {
+    #[command(flatten)]
+    Operation(What),
+    /// Print each executed operation, in the agreed order
+    Follow(FollowArgs),
 }
 
 #[derive(Subcommand)]
@@ -94,13 +103,17 @@ impl What {
 /// Prints the value on standard output, and its decree on standard error.
 pub fn run(args: &ClientArgs) -> Result<ExitCode> {
     let connection = &args.connection;
-    let (decree, reply) = match args.what.freshness() {
+    let what = match &args.command {
+        Command::Operation(what) => what,
+        Command::Follow(args) => return follow::run(args, connection),
+    };
+    let (decree, reply) = match what.freshness() {
         Some(freshness) => connection.with_client(async |client| {
-            let answer = client.read(args.what.operation(), freshness).await?;
+            let answer = client.read(what.operation(), freshness).await?;
             Ok((answer.decree, answer.reply))
         }),
         None => connection.with_session(async |_, session| {
-            let committed = session.call(args.what.operation()).await?;
+            let committed = session.call(what.operation()).await?;
             Ok((committed.decree, committed.reply))
         }),
     }?;
@@ -108,7 +121,7 @@ pub fn run(args: &ClientArgs) -> Result<ExitCode> {
         KeyValueReply::Done => print_notice!("done in decree {decree}"),
         KeyValueReply::Value(value) => {
             print_line!("{}", String::from_utf8_lossy(value));
-            let at = args.what.freshness().map_or("in", |_| "at");
+            let at = what.freshness().map_or("in", |_| "at");
             print_notice!("read {at} decree {decree}");
         }
         KeyValueReply::Number(number) => {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
-use twostep_engine::client::{Client, Session};
+use twostep_engine::client::{Client, ClientOptions, Session};
 use twostep_engine::configuration::Configuration;
 use twostep_engine::node::ClientFolder;
 use twostep_net::DriverChoice;
@@ -36,6 +36,14 @@ impl Connection {
         Ok(ClientFolder::load(folder)?)
     }
 
+    pub fn options(&self, folder: &ClientFolder) -> Result<ClientOptions> {
+        let mut options = folder.options()?;
+        options.setup.tuning.deadline = self.timeout;
+        options.connect_timeout = self.timeout;
+        options.tuning.driver = self.driver;
+        Ok(options)
+    }
+
     /// Opens a session and lets `work` use it.
     pub fn with_session<T>(
         &self,
@@ -51,10 +59,7 @@ impl Connection {
     /// present ones next time.
     pub fn with_client<T>(&self, work: impl AsyncFnOnce(&Client) -> Result<T>) -> Result<T> {
         let mut folder = self.folder()?;
-        let mut options = folder.options()?;
-        options.setup.tuning.deadline = self.timeout;
-        options.connect_timeout = self.timeout;
-        options.tuning.driver = self.driver;
+        let options = self.options(&folder)?;
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_time()
             .build()

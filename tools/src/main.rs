@@ -30,6 +30,8 @@ mod compare;
 mod connection;
 mod dev;
 mod faults;
+mod follow;
+mod gateway;
 mod interrupt;
 mod join;
 mod keygen;
@@ -81,8 +83,10 @@ enum What {
     Join(join::JoinArgs),
     /// Make the keys of a new client, node or admin
     Keygen(keygen::KeygenArgs),
-    /// Run one operation of the key-value store
+    /// Run one operation of the key-value store, or follow the order
     Client(client::ClientArgs),
+    /// Serve Redis clients or clients of CometBFT, beside their programs
+    Gateway(gateway::GatewayArgs),
     /// Put load on a cluster and measure it
     Bench(bench::BenchArgs),
     /// Inject random faults into a cluster of processes, and judge the replies to its clients
@@ -120,6 +124,7 @@ fn main() -> ExitCode {
         What::Join(args) => join::run(&args),
         What::Keygen(args) => keygen::run(&args),
         What::Client(args) => client::run(&args),
+        What::Gateway(args) => gateway::run(&args),
         What::Bench(args) => bench::run(&args),
         What::Chaos(args) => chaos::run(&args),
         What::Check(args) => check::run(&args),

@@ -15,6 +15,8 @@ use tracing::{info, warn};
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
+#[cfg(feature = "abci")]
+use twostep_adapters::abci::{AbciMachine, AbciOptions};
 use twostep_engine::execution::key_value::{DiskKeyValue, KeyValue};
 use twostep_engine::execution::null::Null;
 use twostep_engine::node::tunables::{StateForm, StateMachineKind};
@@ -96,7 +98,7 @@ fn join(args: &NodeArgs, newcomer: Newcomer) -> Result<()> {
     Ok(runtime.block_on(newcomer.join(release))?)
 }
 
-fn start_log(filter: &str) -> Result<Log> {
+pub fn start_log(filter: &str) -> Result<Log> {
     let targets: Targets = filter.parse().with_context(|| {
         format!(
             "log_filter = \"{filter}\" is not a valid filter; write a level such as info, or twostep_net=debug,info"
@@ -120,11 +122,15 @@ fn serve_logged(args: &NodeArgs, config: NodeConfig, log: &Log) -> Result<ExitCo
     ended
 }
 
-fn serve(args: &NodeArgs, config: NodeConfig) -> Result<ExitCode> {
+fn serve(args: &NodeArgs, mut config: NodeConfig) -> Result<ExitCode> {
     let allowed = config.cluster.misbehaviour;
     let (kind, form) = (config.options.state_machine, config.options.state);
     let hook = allowed.then(|| live::hook(&config, args.misbehave.as_deref()));
-    let mut builder = Node::builder(config).first_start(args.first_start);
+    if kind == StateMachineKind::Abci {
+        // With one lane, the order would wait for the application.
+        config.options.lanes = config.options.lanes.max(2);
+    }
+    let mut builder = Node::builder(config.clone()).first_start(args.first_start);
     if let Some(hook) = hook {
         builder = builder.machine(hook);
     }
@@ -135,6 +141,15 @@ fn serve(args: &NodeArgs, config: NodeConfig) -> Result<ExitCode> {
         (StateMachineKind::KeyValue, StateForm::Memory) => builder.build(KeyValue::new()),
         (StateMachineKind::KeyValue, StateForm::Disk) => {
             builder.build_with(|place| DiskKeyValue::create(&*place.folder()?, place.cache_bytes))
+        }
+        #[cfg(feature = "abci")]
+        (StateMachineKind::Abci, _) => {
+            let options = AbciOptions::of(&config)?;
+            builder.build_with(|place| AbciMachine::open(options, place.stall.clone()))
+        }
+        #[cfg(not(feature = "abci"))]
+        (StateMachineKind::Abci, _) => {
+            bail!("this twostep speaks no ABCI; build it with `--features abci`")
         }
         (StateMachineKind::Null, _) => builder.build(Null),
     };

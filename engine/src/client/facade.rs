@@ -123,10 +123,26 @@ impl Client {
         freshness: Freshness,
     ) -> Result<Answer, ReadError> {
         let question = question.into();
+        match self.try_read(question.clone(), freshness).await? {
+            Some(answer) => Ok(answer),
+            None => self.order(question).await,
+        }
+    }
+
+    /// Like [`read`](Self::read), but the cluster never orders the question. None if too few equal
+    /// answers came in time.
+    ///
+    /// # Errors
+    /// [`ReadError`]. It is safe to read again.
+    pub async fn try_read(
+        &self,
+        question: Vec<u8>,
+        freshness: Freshness,
+    ) -> Result<Option<Answer>, ReadError> {
         let (answer, answered) = oneshot::channel();
         let permit = self.shared.permit().await.ok_or(ReadError::Stopped)?;
         let read = Read {
-            question: question.clone(),
+            question,
             freshness,
             answer,
             permit,
@@ -135,10 +151,7 @@ impl Client {
             .commands
             .send(Command::Read(read))
             .map_err(|_| ReadError::Stopped)?;
-        match answered.await.map_err(|_| ReadError::Stopped)?? {
-            Some(answer) => Ok(answer),
-            None => self.order(question).await,
-        }
+        answered.await.map_err(|_| ReadError::Stopped)?
     }
 
     /// Lets the cluster order a question, in a session that all such questions share.

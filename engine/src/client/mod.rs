@@ -25,6 +25,7 @@ pub mod call_history;
 mod core;
 pub(crate) mod epochs;
 pub mod facade;
+mod follower;
 pub mod host;
 mod matching;
 mod reads;
@@ -46,11 +47,13 @@ use crate::types::{Decree, NodeSet, Seq, SessionId};
 pub use self::core::{ClientCore, ClientCounters};
 pub use self::epochs::Cluster;
 pub use self::facade::{Client, Session};
+pub use self::follower::{FollowError, Follower, StreamStart};
 pub use self::reads::{Freshness, ReadOutcome};
 pub use self::service::{
     AdminError, Answer, CallError, ClientOptions, Committed, ConnectError, ReadError, SessionError,
 };
 pub use self::setup::{AuthenticatorKeys, ClientSetup, ClientTuning};
+pub use crate::execution::stream::OrderedOperation;
 
 /// One session of a [`ClientCore`]. The core refuses the handle once the session is closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

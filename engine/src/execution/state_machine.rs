@@ -36,6 +36,17 @@ pub struct Context {
     pub release: u32,
 }
 
+/// One operation of a decree, for [`StateMachine::execute_decree`].
+#[derive(Debug)]
+pub struct Invocation<'a> {
+    /// Its decree, time and client.
+    pub context: Context,
+    /// What the client sent.
+    pub operation: &'a [u8],
+    /// Empty, until the state machine writes the reply.
+    pub reply: Vec<u8>,
+}
+
 /// A replicated state machine.
 ///
 /// One thread calls all methods, and executes each operation exactly once per state.
@@ -46,6 +57,23 @@ pub trait StateMachine: Send {
     /// Answer a malformed operation with a reply that says so. It is ordered and cannot be refused
     /// any more, and a panic stops every learner at the same operation, at each start.
     fn execute(&mut self, context: &Context, operation: &[u8], reply: &mut Vec<u8>);
+
+    /// Executes all new operations of a decree, at least one. The host calls it in place of
+    /// [`execute`](StateMachine::execute) if the state machine [is external](StateMachine::is_external).
+    /// It may return a digest of the new state: learners compare that together with their replies.
+    fn execute_decree(&mut self, invocations: &mut [Invocation<'_>]) -> Option<Digest> {
+        for one in invocations {
+            self.execute(&one.context, one.operation, &mut one.reply);
+        }
+        None
+    }
+
+    /// Whether the state is in another process. Such a state machine gets whole decrees. It gets no
+    /// ordered questions, because its state may be ahead when a restarted node repeats them. It must
+    /// not offer [`undo`](StateMachine::undo). The answer is the same at all learners, for ever.
+    fn is_external(&self) -> bool {
+        false
+    }
 
     /// The newest release of the application that this code has. Raise it when an operation gets
     /// another effect or reply, and keep the old behaviour while [`Context::release`] is lower. Then
@@ -116,6 +144,12 @@ pub trait Undo {
 impl StateMachine for Box<dyn StateMachine> {
     fn execute(&mut self, context: &Context, operation: &[u8], reply: &mut Vec<u8>) {
         (**self).execute(context, operation, reply);
+    }
+    fn execute_decree(&mut self, invocations: &mut [Invocation<'_>]) -> Option<Digest> {
+        (**self).execute_decree(invocations)
+    }
+    fn is_external(&self) -> bool {
+        (**self).is_external()
     }
     fn release(&self) -> u32 {
         (**self).release()
@@ -199,6 +233,8 @@ pub enum TroubleKind {
     Failing,
     /// It panicked at an operation.
     Panicked,
+    /// The node was told to end while the state machine waited.
+    Interrupted,
 }
 
 impl TroubleKind {
@@ -214,6 +250,7 @@ impl TroubleKind {
             TroubleKind::Failing => {
                 "check the disk and start the node again. It rebuilds its state from its snapshots, its journal and its peers"
             }
+            TroubleKind::Interrupted => "nothing is lost: the next start goes on there",
             TroubleKind::Panicked => {
                 "every learner stops there, at each start. Start them all with a program that answers this operation: see \
                  \"An operation that panics\" in docs/operating.md"

@@ -1,7 +1,6 @@
 //! Builds a node: locks its folder, listens, opens the journal, and connects the parts.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::time::Instant;
 
 use tracing::warn;
@@ -19,6 +18,7 @@ use super::node_discovery::{NodeDiscovery, announcement};
 use super::replica_host::{Hosted, Identification, LineLimit, ReplicaHost};
 use super::single_loop::{LocalExecution, SingleLoop};
 use super::snapshots::Snapshots;
+use super::stall::Stall;
 use super::tunables::{Durability, NodeOptions};
 use super::wall_clock::WallClock;
 use super::{Node, NodeConfig, NodeError, Stopper, folder, links};
@@ -126,7 +126,8 @@ impl NodeBuilder {
             sleeper.waker()
         };
         let (sender, requests) = queue::bounded(control::REQUESTS_MAX, waker.clone());
-        let server = control::Server::start(&folder, sender)?;
+        let stall = Stall::default();
+        let server = control::Server::start(&folder, sender, stall.clone())?;
         let durable = match options.durability {
             Durability::Sync => Some(Durable::open(
                 &epochs.newest(),
@@ -137,12 +138,13 @@ impl NodeBuilder {
             Durability::Memory => None,
         };
         let disk_faults = durable.as_ref().and_then(|durable| durable.faults.clone());
-        let place = StatePlace::new(&folder, disk_faults.as_ref(), &options);
+        let place = StatePlace::new(&folder, disk_faults.as_ref(), &options, stall.clone());
         let mut state_machine = make(&place)?;
         let release = state_machine.release();
         configuration.check_spoken(release)?;
         let tentative = cluster.tentative && can_undo(&mut *state_machine);
         let mut executor = Executor::new(&clusters[0].configuration, state_machine);
+        executor.keep_stream(options.stream_bytes);
         if durable.is_some() {
             epochs.replay(&clusters, &identity, &configured, &mut executor)?;
         } else if !epochs.is_first() {
@@ -200,7 +202,7 @@ impl NodeBuilder {
         let net = reactors[0].net();
         let driver = format!("{} ({})", net.driver_name(), net.driver_why());
         identification.log(replica.disk_history(), self.first_start, &driver, &options);
-        let stopping = Arc::new(AtomicBool::new(false));
+        let stopping = stall.stopping;
         let stopper = Stopper {
             stopping: Arc::clone(&stopping),
             waker: waker.clone(),

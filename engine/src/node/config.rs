@@ -107,6 +107,11 @@ pub fn overrides_of_environment(
 }
 
 impl NodeConfig {
+    /// The cluster as it was founded. It is the same at all nodes, whenever they joined.
+    pub fn first_epoch(&self) -> &ClusterFile {
+        &self.clusters[0]
+    }
+
     /// Reads a node's file and applies the overrides in their order: first the environment, then
     /// the flags.
     pub fn load(path: &Path, overrides: &[Override]) -> Result<NodeConfig, ConfigError> {

@@ -37,6 +37,7 @@ use thiserror::Error;
 use twostep_net::queue;
 
 use crate::disk::faults::DiskFaults;
+use crate::node::stall::Stall;
 use crate::node::status::NodeStatus;
 
 /// The name of the socket in a node's folder.
@@ -234,6 +235,7 @@ impl Server {
     pub fn start(
         folder: &Path,
         requests: queue::Sender<PendingRequest>,
+        stall: Stall,
     ) -> Result<Server, ControlError> {
         let path = folder.join(SOCKET_FILE);
         let listen = || {
@@ -254,7 +256,7 @@ impl Server {
         let seen = Arc::clone(&stopping);
         let thread = thread::Builder::new().name("control".to_owned());
         let thread = thread
-            .spawn(move || accept(&listener, &requests, &seen))
+            .spawn(move || accept(&listener, &requests, &stall, &seen))
             .map_err(|source| ControlError::Listen {
                 path: path.clone(),
                 source,
@@ -287,6 +289,7 @@ impl Drop for Server {
 fn accept(
     listener: &UnixListener,
     requests: &queue::Sender<PendingRequest>,
+    stall: &Stall,
     stopping: &AtomicBool,
 ) {
     let open = Arc::new(AtomicUsize::new(0));
@@ -308,11 +311,11 @@ fn accept(
             continue;
         }
         open.fetch_add(1, Ordering::SeqCst);
-        let (counted, requests) = (Arc::clone(&open), requests.clone());
+        let (counted, requests, stall) = (Arc::clone(&open), requests.clone(), stall.clone());
         let thread = thread::Builder::new().name("control connection".to_owned());
         let spawned = thread.spawn(move || {
             // A broken connection concerns only its other end.
-            let _ = serve(stream, &requests);
+            let _ = serve(stream, &requests, &stall);
             counted.fetch_sub(1, Ordering::SeqCst);
         });
         if spawned.is_err() {
@@ -321,7 +324,11 @@ fn accept(
     }
 }
 
-fn serve(mut stream: UnixStream, requests: &queue::Sender<PendingRequest>) -> io::Result<()> {
+fn serve(
+    mut stream: UnixStream,
+    requests: &queue::Sender<PendingRequest>,
+    stall: &Stall,
+) -> io::Result<()> {
     stream.set_read_timeout(Some(SILENCE_MAX))?;
     stream.set_write_timeout(Some(SILENCE_MAX))?;
     let mut reader = BufReader::new(stream.try_clone()?);
@@ -342,6 +349,9 @@ fn serve(mut stream: UnixStream, requests: &queue::Sender<PendingRequest>) -> io
             );
         }
         let answer = match serde_json::from_str(&line) {
+            Ok(Request::Status { .. }) if let Some(reason) = stall.reason() => {
+                Answer::Error(reason)
+            }
             Ok(request) => hand_over(request, requests),
             Err(error) => Answer::Error(format!(
                 "expected a request such as {{\"request\":\"status\"}}: {error}"
@@ -397,7 +407,7 @@ mod tests {
     /// A loop that carries out `heal` and refuses everything else.
     fn serve_from(folder: &Path) -> (Server, JoinHandle<()>, Arc<AtomicBool>) {
         let (requests, asked) = queue::bounded(REQUESTS_MAX, WakeUp::new(|| {}));
-        let server = Server::start(folder, requests).unwrap();
+        let server = Server::start(folder, requests, Stall::default()).unwrap();
         let stop = Arc::new(AtomicBool::new(false));
         let seen = Arc::clone(&stop);
         let answering = thread::spawn(move || {

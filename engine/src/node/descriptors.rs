@@ -26,7 +26,7 @@ pub(super) struct LinkPlaces {
 }
 
 /// Raises the soft limit of descriptors to the hard one. Returns the limit that holds now.
-pub(super) fn raise_limit() -> usize {
+pub fn raise_limit() -> usize {
     let mut limit = getrlimit(Resource::Nofile);
     let soft = limit.current;
     limit.current = limit.maximum;

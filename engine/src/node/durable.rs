@@ -30,6 +30,7 @@ use crate::message::record::Record;
 use crate::message::{Checkpoint, Ending, Snapshot};
 use crate::node::NodeError;
 use crate::node::journal_room;
+use crate::node::stall::Stall;
 use crate::node::tunables::NodeOptions;
 use crate::protocol::{DiskHistory, Replica, RestoreError, Setup};
 use crate::types::{Digest, NodeId};
@@ -254,6 +255,8 @@ pub struct StatePlace {
     faults: Option<DiskFaultHandle>,
     /// The memory that the state machine may use as a cache.
     pub cache_bytes: usize,
+    /// For a state machine that may have to wait.
+    pub stall: Stall,
 }
 
 impl StatePlace {
@@ -261,11 +264,13 @@ impl StatePlace {
         folder: &Path,
         faults: Option<&DiskFaultHandle>,
         options: &NodeOptions,
+        stall: Stall,
     ) -> StatePlace {
         StatePlace {
             path: folder.join(STATE_FOLDER),
             faults: faults.map(DiskFaultHandle::scratch),
             cache_bytes: options.state_cache_bytes,
+            stall,
         }
     }
 

@@ -230,6 +230,7 @@ impl ReplicaHost {
     }
 
     /// Hands one input to the machine and carries out everything that follows from it.
+    #[inline(always)]
     pub fn step(
         &mut self,
         links: &mut impl Links,
@@ -255,9 +256,9 @@ impl ReplicaHost {
                 let begun = Instant::now();
                 if let Some(executed) = execution.execute(decree, batch) {
                     let done = Instant::now();
-                    for input in executed.inputs(decree) {
+                    executed.feed(decree, |input| {
                         machine.step(now, input, &mut Sink { now, links, outbox });
-                    }
+                    });
                     outbox.stages.record(Stage::Execute, done - begun);
                     outbox.stages.record(Stage::Reply, done.elapsed());
                 }

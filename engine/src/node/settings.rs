@@ -15,6 +15,8 @@ const CORES_MAX: usize = 1024;
 pub enum StateMachineKind {
     /// The key-value store.
     KeyValue,
+    /// An application in another process, which speaks ABCI 2.0.
+    Abci,
     /// Does nothing, and answers with an empty reply.
     Null,
 }
@@ -109,7 +111,7 @@ macro_rules! word_settings {
 }
 
 word_settings! {
-    StateMachineKind: "key-value" = KeyValue, "null" = Null;
+    StateMachineKind: "key-value" = KeyValue, "abci" = Abci, "null" = Null;
     StateForm: "memory" = Memory, "disk" = Disk;
     Durability: "sync" = Sync, "memory" = Memory;
 }

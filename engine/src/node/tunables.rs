@@ -56,9 +56,12 @@ tunables! {
     waiting_bytes: usize = 64 << 20, "BYTES", "Bytes of bundles that may wait at the leader. Raise it for large requests";
     log_decrees: usize = 1 << 20, "DECREES", "Decrees that a learner keeps for peers that lag, beside those above its last two certified snapshots. Lower it to save memory";
     log_bytes: usize = 64 << 20, "BYTES", "Bytes of request bodies that a learner keeps in memory for peers that lag, and twice as many while a peer catches up. Lower it to save memory";
+    stream_bytes: usize = 32 << 20, "BYTES", "Bytes of the newest decrees that a learner keeps in memory for clients that follow the order. Raise it if followers fall behind";
     snapshot_bytes: usize = 1 << 30, "BYTES", "Bytes of snapshots that a learner without a journal keeps in memory. It signs and serves no larger ones. Raise it above the size of your state";
     pool_bytes: usize = 512 << 20, "BYTES", "Free buffers that the node keeps for reuse, at least the window times the largest body. Raise it with those limits";
-    state_machine: StateMachineKind = StateMachineKind::KeyValue, "NAME", "Replicated state machine: `key-value`, or `null`, which does nothing. Use `null` to measure ordering alone";
+    state_machine: StateMachineKind = StateMachineKind::KeyValue, "NAME", "Replicated state machine: `key-value`, `abci` for an application in another process, or `null`, which does nothing. Use `null` to measure ordering alone";
+    abci: String = "tcp://127.0.0.1:26658".to_owned(), "URL", "Where the application of `state_machine = abci` listens: tcp://HOST:PORT or unix:///PATH";
+    abci_snapshots: bool = true, "BOOL", "Put snapshots of the ABCI application into those of the node. Switch it off at all nodes if their applications make different bytes";
     state: StateForm = StateForm::Memory, "FORM", "Where the key-value store keeps its state: `memory`, or `disk`, a database in the node's folder. Use `disk` for states larger than the memory. Every start builds the database anew";
     state_cache_bytes: usize = 64 << 20, "BYTES", "Memory for database pages with `state = disk`. Raise it if reads wait for the disk";
     durability: Durability = Durability::Sync, "MODE", "`sync`: the node syncs its journal before it sends anything that depends on it, so it may crash at any time. `memory` (the default of dev and bench): the node writes nothing to disk, so a restart counts as a lost disk, and a power cut as a Byzantine fault of every node that it hits. Use `memory` for tests and measurements only";

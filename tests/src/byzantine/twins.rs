@@ -139,9 +139,9 @@ impl Second {
                 self.replica.step(now, Input::Stored(seq), fx);
             } else if let Some((decree, batch)) = fx.delivered.pop_front() {
                 let executed = self.executor.execute(decree, &batch);
-                for input in executed.inputs(decree) {
+                executed.feed(decree, |input| {
                     self.replica.step(now, input, fx);
-                }
+                });
             } else if let Some(question) = fx.questions.pop() {
                 if let Some(answer) = self.executor.answer(&question) {
                     self.replica.step(now, answer, fx);

@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use twostep_engine::configuration::Configuration;
 use twostep_engine::execution::executor::Executor;
-use twostep_engine::execution::key_value::KeyValue;
 use twostep_engine::execution::snapshot::SnapshotManager;
+use twostep_engine::execution::state_machine::StateMachine;
 use twostep_engine::machine::{EpochEnd, JournalState};
 use twostep_engine::message::batch::Batch;
 use twostep_engine::message::wire::Bounds;
@@ -257,6 +257,7 @@ impl World<'_> {
     fn begin_epoch(&mut self, node: NodeId, history: DiskHistory, lacks_state: bool) {
         let cluster = Arc::clone(self.cluster_of(node));
         self.clocks.restart(node);
+        self.retried.forget(node);
         let setup = self.setup(node, self.nodes[node].epoch, history);
         let mut executor = self.take_executor(node);
         executor.enter(&cluster, Some(Arc::clone(&setup.verifier)));
@@ -279,7 +280,11 @@ impl World<'_> {
     }
 
     /// Brings the executor of a node that restarts to the beginning of its epoch, if it had a state then.
-    pub(super) fn replay_epochs(&mut self, node: NodeId, executor: &mut Executor<KeyValue>) {
+    pub(super) fn replay_epochs(
+        &mut self,
+        node: NodeId,
+        executor: &mut Executor<Box<dyn StateMachine>>,
+    ) {
         let (epoch, lacks_state) = (self.nodes[node].epoch, self.nodes[node].lacks_state);
         for cluster in &self.epochs.clusters[1..=epoch] {
             let decrees = executor.executed().next().0..=cluster.base().0;

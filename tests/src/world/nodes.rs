@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use twostep_engine::execution::executor::Executor;
-use twostep_engine::execution::key_value::KeyValue;
+use twostep_engine::execution::state_machine::StateMachine;
 use twostep_engine::machine::{Event, Input, JournalState, Question, To};
 use twostep_engine::message::batch::{Batch, Bundle};
 use twostep_engine::message::record::Record;
@@ -300,14 +300,14 @@ impl World<'_> {
         Ok(())
     }
 
-    pub(super) fn executor(&self, node: NodeId) -> &Executor<KeyValue> {
+    pub(super) fn executor(&self, node: NodeId) -> &Executor<Box<dyn StateMachine>> {
         let executor = self.nodes[node].executor.as_ref();
         executor.expect("an executor is back after each execution")
     }
 
     /// Takes the executor out for one execution: its replies borrow it while the machine handles
     /// them.
-    pub(super) fn take_executor(&mut self, node: NodeId) -> Executor<KeyValue> {
+    pub(super) fn take_executor(&mut self, node: NodeId) -> Executor<Box<dyn StateMachine>> {
         let executor = self.nodes[node].executor.take();
         executor.expect("an executor is back after each execution")
     }
@@ -334,7 +334,9 @@ impl World<'_> {
         if sound {
             self.history.executed(node, decree, executed.results)?;
         }
-        for input in executed.inputs(decree) {
+        let mut inputs = Vec::new();
+        executed.feed(decree, |input| inputs.push(input));
+        for input in inputs {
             self.step_machine(node, input)?;
         }
         if sound {

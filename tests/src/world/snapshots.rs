@@ -4,7 +4,6 @@
 use std::sync::Arc;
 
 use twostep_engine::execution::executor::Executor;
-use twostep_engine::execution::key_value::KeyValue;
 use twostep_engine::execution::snapshot::{SnapshotManager, SnapshotManagerOutcome};
 use twostep_engine::execution::state_machine::{ChunkSource, Context, StateMachine};
 use twostep_engine::machine::{Input, SnapshotOutcome, SnapshotTask};
@@ -24,7 +23,7 @@ impl World<'_> {
         &mut self,
         node: NodeId,
         decree: Decree,
-        executor: &mut Executor<KeyValue>,
+        executor: &mut Executor<Box<dyn StateMachine>>,
     ) -> Result<(), Finding> {
         let Some(image) = executor.take_image() else {
             return Ok(());
@@ -143,7 +142,7 @@ impl World<'_> {
     pub(super) fn restart_snapshots(
         &mut self,
         node: NodeId,
-        executor: &mut Executor<KeyValue>,
+        executor: &mut Executor<Box<dyn StateMachine>>,
     ) -> (SnapshotManager, Option<Checkpoint>) {
         let cluster = Arc::clone(self.cluster_of(node));
         let host = &mut self.nodes[node];

@@ -6,10 +6,11 @@ use std::{fmt, fs, path};
 use crate::syntax::{Path, Syntax};
 
 /// The crates of the workspace, with their root files.
-const ROOTS: [(&str, &str); 6] = [
+const ROOTS: [(&str, &str); 7] = [
     ("crypto", "lib.rs"),
     ("net", "lib.rs"),
     ("engine", "lib.rs"),
+    ("adapters", "lib.rs"),
     ("bench", "lib.rs"),
     ("tests", "lib.rs"),
     ("tools", "main.rs"),

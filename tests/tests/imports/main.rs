@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use files::{Crate, File, crates};
 
 /// Files of the engine that host the protocol: they have the files, sockets, clocks and threads.
-const HOSTS: [&str; 9] = [
+const HOSTS: [&str; 10] = [
     "node",
     "discovery",
     "journal",
@@ -21,6 +21,7 @@ const HOSTS: [&str; 9] = [
     "client/host.rs",
     "client/service.rs",
     "client/facade.rs",
+    "client/follower.rs",
     "message/encoder.rs",
 ];
 

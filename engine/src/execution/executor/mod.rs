@@ -18,7 +18,7 @@
 //! Admins send requests about the cluster itself. The `registry` executes these in place of the state machine.
 //!
 //! A decree may be executed before it is decided: see `tentative.rs`. `queries.rs` answers questions
-//! that are not ordered.
+//! that are not ordered. `external.rs` passes whole decrees to state machines in other processes.
 //!
 //! *Bounds.*
 //! - If a reply is longer than `reply_bytes_max`, the client gets `ExecutedReplyGone` instead, now
@@ -30,6 +30,7 @@
 //!   gets `ExecutedReplyGone`. It answers no duplicate that would need more.
 //! - An answer to a retry has the same bound. The client retries again to get the rest.
 
+mod external;
 mod queries;
 mod reply_budget;
 mod tentative;
@@ -48,6 +49,7 @@ use crate::execution::registry::Registry;
 use crate::execution::session::{Fingerprint, SessionReader, SessionTable, SessionVerdict};
 use crate::execution::snapshot::{Image, ImageReader, chunk_bytes};
 use crate::execution::state_machine::{ChunkSource, Context, StateMachine, StateTrouble};
+use crate::execution::stream::RecentDecrees;
 use crate::machine::{Input, Question, Replies};
 use crate::message::batch::{Batch, Bundle, Request, RequestKind};
 use crate::message::wire::{Bounds, reply_bytes_max};
@@ -69,15 +71,18 @@ pub struct Executed<'a> {
 }
 
 impl<'a> Executed<'a> {
-    /// What a host passes to its machine, in this order.
-    pub fn inputs(self, decree: Decree) -> impl Iterator<Item = Input<'a>> {
-        let executed = Input::Executed {
+    /// Gives `step` what a host passes to its machine.
+    #[inline]
+    pub fn feed(self, decree: Decree, mut step: impl FnMut(Input<'a>)) {
+        if let Some(decision) = self.epoch {
+            step(Input::Epoch(decision));
+        }
+        step(Input::Executed {
             decree,
             replies: self.replies,
             results: self.results,
             imaged: self.imaged,
-        };
-        self.epoch.map(Input::Epoch).into_iter().chain([executed])
+        });
     }
 }
 
@@ -113,6 +118,7 @@ pub struct Executor<S: StateMachine> {
     image: Option<Image>,
     /// The next decree, if the state machine executed it before it was decided.
     tentative: Option<Tentative>,
+    recent: RecentDecrees,
     /// These four buffers are reused.
     replies: Replies,
     found: Replies,
@@ -152,6 +158,7 @@ impl<S: StateMachine> Executor<S> {
             bytes_since_image: 0,
             image: None,
             tentative: None,
+            recent: RecentDecrees::default(),
             replies: Replies::default(),
             found: Replies::default(),
             reply: Vec::new(),
@@ -209,10 +216,12 @@ impl<S: StateMachine> Executor<S> {
         self.sessions.begin(decree);
         self.budget.begin();
         let time = self.next_time(batch);
+        let mut state = None;
         if !self.keep_tentative(batch) {
             self.machine.begin(time);
-            self.execute_requests(decree, time, batch);
+            state = self.execute_requests(decree, time, batch);
         }
+        self.recent.push(decree, time, batch);
         (self.executed, self.time) = (decree, time);
         let mut hasher = self.scope.hasher(DigestContext::Results);
         hasher
@@ -220,6 +229,9 @@ impl<S: StateMachine> Executor<S> {
             .update(&decree.0.to_le_bytes());
         for digest in self.replies.seal(&self.scope) {
             hasher.update(&digest.0);
+        }
+        if let Some(state) = state {
+            hasher.update(&state.0);
         }
         self.results = hasher.finish();
         self.bytes_since_image += batch.body().len() as u64;
@@ -251,14 +263,22 @@ impl<S: StateMachine> Executor<S> {
         Timestamp(self.time.0.saturating_add(1)).max(batch.time())
     }
 
-    fn execute_requests(&mut self, decree: Decree, time: Timestamp, batch: &Batch) {
-        let mut index = 0;
+    /// Returns the digest of the state, if the state machine tells it.
+    fn execute_requests(
+        &mut self,
+        decree: Decree,
+        time: Timestamp,
+        batch: &Batch,
+    ) -> Option<Digest> {
+        let (mut index, mut deferred) = (0, Vec::new());
+        let is_external = self.machine.is_external();
         for bundle in batch.bundles() {
             let read_only = self.registry.clients().is_read_only(bundle.client);
             for request in bundle.requests() {
                 match request.kind {
                     // This ends its session, so the refusal also holds if the client may write later.
                     RequestKind::Operation if read_only => {
+                        self.recent.skip(index);
                         self.close(bundle.client, &request, decree);
                     }
                     RequestKind::Open => {
@@ -266,13 +286,26 @@ impl<S: StateMachine> Executor<S> {
                     }
                     RequestKind::Operation | RequestKind::Query | RequestKind::Admin => {
                         let context = self.context(bundle.client, &request, decree, time);
-                        self.apply(&context, &request);
+                        let is_new = if is_external && request.kind == RequestKind::Operation {
+                            self.defer(&context, &request, &mut deferred)
+                        } else {
+                            self.apply(&context, &request)
+                        };
+                        if !is_new {
+                            self.recent.skip(index);
+                        }
                     }
                     RequestKind::Close => self.close(bundle.client, &request, decree),
                 }
                 index += 1;
             }
         }
+        self.execute_deferred(deferred)
+    }
+
+    /// Keeps about this many bytes of the newest decrees, for clients that follow the order.
+    pub fn keep_stream(&mut self, bytes_max: usize) {
+        self.recent = RecentDecrees::new(bytes_max);
     }
 
     /// Takes the newest image. None if it was taken already.
@@ -305,6 +338,7 @@ impl<S: StateMachine> Executor<S> {
         if !self.registry.install(&registry) {
             return Err(broken_registry());
         }
+        self.recent.clear();
         self.bytes_since_image = 0;
         self.image = None;
         (self.executed, self.time) = (snapshot.decree, time);
@@ -564,7 +598,9 @@ impl<S: StateMachine> Executor<S> {
         }
     }
 
-    fn apply(&mut self, context: &Context, request: &Request<'_>) {
+    /// Answers a request. Returns whether it is new, and was executed.
+    #[inline(always)]
+    fn apply(&mut self, context: &Context, request: &Request<'_>) -> bool {
         let Request {
             session,
             seq,
@@ -577,6 +613,7 @@ impl<S: StateMachine> Executor<S> {
             Duplicates::Suppressed => Some(self.sessions.judge(client, session, seq, fingerprint)),
             Duplicates::Executed => None,
         };
+        let is_new = matches!(verdict, None | Some(SessionVerdict::Execute(_)));
         let mut revoked = None;
         let (decree, outcome) = match verdict {
             Some(SessionVerdict::Repeat { decree, outcome }) => {
@@ -584,7 +621,7 @@ impl<S: StateMachine> Executor<S> {
                     && !self.budget.take(client, reply.len())
                 {
                     // The client was answered before. If that was lost, its retry fetches this.
-                    return;
+                    return false;
                 }
                 (decree, outcome)
             }
@@ -618,23 +655,34 @@ impl<S: StateMachine> Executor<S> {
                 (decree, outcome)
             }
         };
-        let mut reply = Reply {
+        let reply = Reply {
             session,
             seq,
             decree,
             outcome,
         };
-        if let Outcome::Executed(bytes) = outcome
-            && bytes.len() > size_of::<Digest>()
-            && self.replies.bytes().len() + reply_bytes_max(&reply) > self.decree_reply_bytes_max
-        {
-            reply.outcome = Outcome::ExecutedDigest(reply_digest(&self.scope, bytes));
-        }
-        self.replies.push(client, &reply);
+        let room = self
+            .decree_reply_bytes_max
+            .saturating_sub(self.replies.bytes().len());
+        self.replies
+            .push(client, &shortened(reply, room, &self.scope));
         if let Some(revoked) = revoked {
             self.sessions.drop_client(revoked);
         }
+        is_new
     }
+}
+
+/// The reply, or its digest if the decree has no `room` for it. Bytes.
+#[inline]
+fn shortened<'a>(mut reply: Reply<'a>, room: usize, scope: &Scope) -> Reply<'a> {
+    if let Outcome::Executed(bytes) = reply.outcome
+        && bytes.len() > size_of::<Digest>()
+        && reply_bytes_max(&reply) > room
+    {
+        reply.outcome = Outcome::ExecutedDigest(reply_digest(scope, bytes));
+    }
+    reply
 }
 
 /// The first checkpoint of an epoch that continues another one.
@@ -666,7 +714,9 @@ fn run<'a>(
 ) -> Outcome<'a> {
     reply.clear();
     let answers = match request.kind {
-        RequestKind::Query => queries::ask(machine, request.operation, reply),
+        RequestKind::Query => {
+            !machine.is_external() && queries::ask(machine, request.operation, reply)
+        }
         _ => {
             machine.execute(context, request.operation, reply);
             true

@@ -4,6 +4,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use super::Executor;
 use crate::execution::state_machine::StateMachine;
+use crate::execution::stream::PageQuestion;
 use crate::machine::Input;
 use crate::types::ClientId;
 
@@ -17,8 +18,14 @@ impl<S: StateMachine> Executor<S> {
     ) -> Option<Input<'_>> {
         self.undo_tentative();
         self.reply.clear();
-        let answers = ask(&self.machine, question, &mut self.reply)
-            && self.reply.len() <= self.reply_bytes_max;
+        let answers = if let Some(page) = PageQuestion::parse(question) {
+            self.recent
+                .answer(&page, self.reply_bytes_max, &mut self.reply);
+            true
+        } else {
+            ask(&self.machine, question, &mut self.reply)
+        };
+        let answers = answers && self.reply.len() <= self.reply_bytes_max;
         if self.machine.trouble().is_some() {
             return None;
         }

@@ -9,12 +9,14 @@
 //!   5 compare and swap   0 u8 | value …                                    expects no value
 //!                        1 u8 | expected_len u32 | expected | value …
 //! for a time  6 u8 | ttl_ms u64 | put, or compare and swap
+//! transaction 7 u8 | see transaction.rs
 //! reply       tag u8 | rest
 //!   0 done    1 absent    2 value …    3 number i64    4 mismatch, absent    5 mismatch, value …    6 error u8
 //! ```
 
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 pub const KEY_BYTES_MAX: usize = 1024;
@@ -63,7 +65,7 @@ pub enum KeyValueReply<'a> {
     Error(KeyValueError),
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
 pub enum KeyValueError {
     #[error("the bytes are not an operation of the key-value store")]
     Malformed,

@@ -44,8 +44,12 @@ impl Deadlines {
         Some(deadline(entry))
     }
 
+    pub(super) fn of(&self, key: &[u8]) -> Option<Timestamp> {
+        self.by_key.get(key).map(deadline)
+    }
+
     /// Sets the deadline of a key, or removes it.
-    fn set(&mut self, key: &[u8], at: Option<Timestamp>) {
+    pub(super) fn set(&mut self, key: &[u8], at: Option<Timestamp>) {
         if let Some(before) = self.by_key.get(key) {
             self.by_time.remove(before);
             self.by_key.remove(key);

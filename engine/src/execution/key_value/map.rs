@@ -13,6 +13,11 @@ pub(super) trait Map {
 
     fn get(&self, key: &[u8]) -> Result<Option<Self::Value<'_>>, Self::Failure>;
 
+    fn count(&self) -> Result<u64, Self::Failure>;
+
+    /// The smallest key above this one.
+    fn key_after(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Self::Failure>;
+
     fn put(&mut self, key: &[u8], value: &[u8]) -> Result<(), Self::Failure>;
 
     /// Removes `key`; false if it was absent.
@@ -56,15 +61,9 @@ pub(super) fn execute<M: Map>(
             by,
             padding: _,
         } => {
-            let before = match map.get(key)? {
-                None => Some(0),
-                Some(text) => number(text.as_ref()),
-            };
-            let Some(before) = before else {
-                return refuse(KeyValueError::NotANumber, reply);
-            };
-            let Some(number) = before.checked_add(by) else {
-                return refuse(KeyValueError::Overflow, reply);
+            let number = match sum(map.get(key)?.as_ref().map(AsRef::as_ref), by) {
+                Ok(number) => number,
+                Err(error) => return refuse(error, reply),
             };
             map.put(key, itoa::Buffer::new().format(number).as_bytes())?;
             KeyValueReply::Number(number).encode(reply);
@@ -115,6 +114,12 @@ fn refuse<F>(error: KeyValueError, reply: &mut Vec<u8>) -> Result<(), F> {
     Ok(())
 }
 
-fn number(text: &[u8]) -> Option<i64> {
-    std::str::from_utf8(text).ok()?.parse().ok()
+/// The number in a value, plus `by`. An absent value counts as 0.
+#[inline]
+pub(super) fn sum(value: Option<&[u8]>, by: i64) -> Result<i64, KeyValueError> {
+    let number = |text| std::str::from_utf8(text).ok()?.parse::<i64>().ok();
+    let before = value
+        .map_or(Some(0), number)
+        .ok_or(KeyValueError::NotANumber)?;
+    before.checked_add(by).ok_or(KeyValueError::Overflow)
 }

@@ -9,6 +9,7 @@
 //! | [`Operation::Increment`] | `Number`, the new one; an absent key counts from 0 |
 //! | [`Operation::CompareAndSwap`] | `Done`, or `Mismatch` with the present value |
 //! | [`Operation::encode_for`]: a put or swap with a time to live | the same |
+//! | a [`transaction`]: many steps at once | one reply for each step |
 //!
 //! An invalid operation gets [`KeyValueReply::Error`] and changes nothing. Numbers are stored as
 //! decimal text, so that `get` can show them. Keys have 1 to [`KEY_BYTES_MAX`] bytes.
@@ -30,6 +31,8 @@ pub mod disk;
 mod image;
 mod map;
 mod pages;
+mod steps;
+pub mod transaction;
 mod undo;
 mod waiting;
 
@@ -80,7 +83,7 @@ impl KeyValue {
 impl StateMachine for KeyValue {
     fn execute(&mut self, context: &Context, operation: &[u8], reply: &mut Vec<u8>) {
         let undoable = (&mut self.deadlines, &mut self.undo);
-        let Ok(()) = deadlines::execute(&mut self.pages, undoable, context, operation, reply);
+        let Ok(()) = steps::execute(&mut self.pages, undoable, context, operation, reply);
     }
 
     fn begin(&mut self, time: Timestamp) {
@@ -93,7 +96,7 @@ impl StateMachine for KeyValue {
     }
 
     fn query(&self, question: &[u8], reply: &mut Vec<u8>) -> Result<(), Unsupported> {
-        let Ok(()) = map::query(&self.pages, question, reply);
+        let Ok(()) = steps::query(&self.pages, &self.deadlines, question, reply);
         Ok(())
     }
 
@@ -149,6 +152,14 @@ impl Map for Pages {
         Ok(Pages::get(self, key))
     }
 
+    fn count(&self) -> Result<u64, Infallible> {
+        Ok(self.len() as u64)
+    }
+
+    fn key_after(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Infallible> {
+        Ok(Pages::key_after(self, key).map(<[u8]>::to_vec))
+    }
+
     fn put(&mut self, key: &[u8], value: &[u8]) -> Result<(), Infallible> {
         Pages::put(self, key, |kept| replace(kept, value));
         Ok(())
@@ -170,3 +181,5 @@ fn replace(kept: &mut Vec<u8>, value: &[u8]) {
 
 #[cfg(test)]
 pub(crate) mod tests;
+#[cfg(test)]
+mod transaction_tests;

@@ -131,6 +131,18 @@ impl Pages {
         Some((&entry.key, &entry.value))
     }
 
+    /// The smallest key above this one.
+    pub(super) fn key_after(&self, key: &[u8]) -> Option<&[u8]> {
+        let (at, place) = self.find(key);
+        let place = place.map_or_else(|above| above, |equal| equal + 1);
+        let entry = self.pages.get(at)?.entries.get(place);
+        Some(
+            &entry
+                .or_else(|| self.pages.get(at + 1)?.entries.first())?
+                .key,
+        )
+    }
+
     /// The number of entries, and all entries as they are now.
     pub(super) fn entries(&self) -> (u64, PageEntries) {
         let entries = PageEntries {

@@ -1,22 +1,17 @@
 //! What a store needs to return to an earlier state: the old values of the keys that changed.
 
+use std::collections::BTreeMap;
+
 use super::map::{self, Map};
 use crate::execution::state_machine::Context;
 
-/// The changes since a savepoint, oldest first.
+/// The value of each changed key at the savepoint. `None` if the key was absent.
 #[derive(Clone, Debug, Default)]
-pub(super) struct UndoLog(Vec<Change>);
-
-#[derive(Clone, Debug)]
-struct Change {
-    key: Box<[u8]>,
-    /// `None` if the key was absent.
-    before: Option<Vec<u8>>,
-}
+pub(super) struct UndoLog(BTreeMap<Box<[u8]>, Option<Vec<u8>>>);
 
 impl UndoLog {
     pub(super) fn roll_back<M: Map>(self, map: &mut M) -> Result<(), M::Failure> {
-        for Change { key, before } in self.0.into_iter().rev() {
+        for (key, before) in self.0 {
             match before {
                 Some(value) => map.put(&key, &value)?,
                 None => drop(map.remove(&key)?),
@@ -52,18 +47,18 @@ pub(super) fn remove<M: Map>(
     }
 }
 
-/// A map that logs the old value before each change.
-struct Logged<'a, M> {
-    map: &'a mut M,
-    log: &'a mut UndoLog,
+/// A map that logs the old value before the first change of a key.
+pub(super) struct Logged<'a, M> {
+    pub map: &'a mut M,
+    pub log: &'a mut UndoLog,
 }
 
 impl<M: Map> Logged<'_, M> {
     fn note(&mut self, key: &[u8]) -> Result<(), M::Failure> {
-        let before = self.map.get(key)?;
-        let before = before.map(|value| value.as_ref().to_vec());
-        let key = key.into();
-        self.log.0.push(Change { key, before });
+        if !self.log.0.contains_key(key) {
+            let before = self.map.get(key)?.map(|value| value.as_ref().to_vec());
+            self.log.0.insert(key.into(), before);
+        }
         Ok(())
     }
 }
@@ -77,6 +72,14 @@ impl<M: Map> Map for Logged<'_, M> {
 
     fn get(&self, key: &[u8]) -> Result<Option<M::Value<'_>>, M::Failure> {
         self.map.get(key)
+    }
+
+    fn count(&self) -> Result<u64, M::Failure> {
+        self.map.count()
+    }
+
+    fn key_after(&self, key: &[u8]) -> Result<Option<Vec<u8>>, M::Failure> {
+        self.map.key_after(key)
     }
 
     fn put(&mut self, key: &[u8], value: &[u8]) -> Result<(), M::Failure> {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::IntoIter;
+use std::ops::Bound;
 
 /// The memory of one change without its bytes, roughly: its place in the tree and two allocations.
 const CHANGE_BYTES: usize = 96;
@@ -20,6 +21,14 @@ impl Waiting {
     /// The new value of `key`, if it was changed.
     pub(super) fn get(&self, key: &[u8]) -> Option<Option<&[u8]>> {
         self.changes.get(key).map(Option::as_deref)
+    }
+
+    /// The smallest changed key above this one.
+    pub(super) fn key_after(&self, key: &[u8]) -> Option<&[u8]> {
+        let mut above = self
+            .changes
+            .range::<[u8], _>((Bound::Excluded(key), Bound::Unbounded));
+        above.next().map(|(key, _)| &**key)
     }
 
     /// Changes `key`, or removes it.

@@ -346,18 +346,45 @@ impl SessionTable {
         assert_eq!(found, session, "a ticket is used before the table changes");
         self.session_mut(slot).active = decree;
         self.touch(slot);
+        self.keep_reply(slot, seq, reply, |history| {
+            history.execute(seq, operation, decree);
+        });
+    }
+
+    /// Adds the reply to a request that was recorded without one, unless the table has dropped
+    /// the request since.
+    pub fn record_reply(&mut self, client: ClientId, session: SessionId, seq: Seq, reply: &[u8]) {
+        if let Some(slot) = self.find(client, session)
+            && !matches!(
+                self.session(slot).history.find(seq, Fingerprint::NONE),
+                SeqState::Stale
+            )
+        {
+            self.touch(slot);
+            self.keep_reply(slot, seq, Some(reply), |_| {});
+        }
+    }
+
+    /// Calls `first`, then makes room for the reply and stores it. One access to the history does all that.
+    fn keep_reply(
+        &mut self,
+        slot: u32,
+        seq: Seq,
+        reply: Option<&[u8]>,
+        first: impl FnOnce(&mut History),
+    ) {
         let fits = |reply: &&[u8]| {
             reply.len() <= self.session_reply_bytes_max
                 && reply.len() as u64 <= self.reply_bytes_total_max
         };
         let Some(reply) = reply.filter(fits) else {
-            self.change_history(slot, |history| history.execute(seq, operation, decree));
+            self.change_history(slot, first);
             return;
         };
         let room = self.session_reply_bytes_max - reply.len();
         let has_room = self.reply_bytes + reply.len() as u64 <= self.reply_bytes_total_max;
         self.change_history(slot, |history| {
-            history.execute(seq, operation, decree);
+            first(history);
             history.forget_down_to(room);
             if has_room {
                 history.keep(seq, reply);

@@ -1,7 +1,9 @@
 //! How an executor answers requests, and what it remembers of them.
 
 mod admin;
+mod external;
 mod replies;
+mod stream;
 mod tentative;
 
 use std::collections::{BTreeSet, VecDeque};

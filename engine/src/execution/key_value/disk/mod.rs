@@ -29,6 +29,7 @@
 
 use std::io;
 use std::iter::Peekable;
+use std::ops::Bound;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
@@ -40,7 +41,8 @@ use redb::{
 use super::checked_file::CheckedFile;
 use super::deadlines::{self, Deadlines, WithDeadlines};
 use super::image::{self, Entries, Image};
-use super::map::{self, Map};
+use super::map::Map;
+use super::steps;
 use super::undo::UndoLog;
 use super::waiting::{Changes, Waiting};
 use crate::disk::folder::{File, Folder};
@@ -124,15 +126,7 @@ impl DiskKeyValue {
 
     /// The numbers of entries and deadlines, and all of them as they are now.
     fn entries(&self) -> io::Result<([u64; 2], WithDeadlines<Merged>)> {
-        let mut keys = self.committed.len().map_err(io_error)?;
-        for (key, value) in self.waiting.iter() {
-            let stored = self.committed.get_owned(key).map_err(io_error)?.is_some();
-            match (stored, value.is_some()) {
-                (false, true) => keys += 1,
-                (true, false) => keys -= 1,
-                _ => {}
-            }
-        }
+        let keys = self.count()?;
         let mut stored = self.committed.range_owned::<Bytes>(..).map_err(io_error)?;
         let entries = Merged {
             next: next_of(&mut stored)?,
@@ -169,7 +163,7 @@ impl StateMachine for DiskKeyValue {
     fn execute(&mut self, context: &Context, operation: &[u8], reply: &mut Vec<u8>) {
         if self.trouble.get().is_none() {
             let outcome = self.change(|store, undoable| {
-                deadlines::execute(store, undoable, context, operation, reply)
+                steps::execute(store, undoable, context, operation, reply)
             });
             self.told(outcome, "execute an operation on it", reply);
         }
@@ -188,7 +182,7 @@ impl StateMachine for DiskKeyValue {
 
     fn query(&self, question: &[u8], reply: &mut Vec<u8>) -> Result<(), Unsupported> {
         if self.trouble.get().is_none() {
-            let outcome = map::query(self, question, reply);
+            let outcome = steps::query(self, &self.deadlines, question, reply);
             self.told(outcome, "read it", reply);
         }
         Ok(())
@@ -268,6 +262,41 @@ impl Map for DiskKeyValue {
         }
         let stored = self.committed.get_owned(key).map_err(io_error)?;
         Ok(stored.map(Found::Stored))
+    }
+
+    fn count(&self) -> io::Result<u64> {
+        let mut keys = self.committed.len().map_err(io_error)?;
+        for (key, value) in self.waiting.iter() {
+            let stored = self.committed.get_owned(key).map_err(io_error)?.is_some();
+            match (stored, value.is_some()) {
+                (false, true) => keys += 1,
+                (true, false) => keys -= 1,
+                _ => {}
+            }
+        }
+        Ok(keys)
+    }
+
+    fn key_after(&self, key: &[u8]) -> io::Result<Option<Vec<u8>>> {
+        let mut key = key.to_vec();
+        loop {
+            let above = (Bound::Excluded(&key[..]), Bound::Unbounded);
+            let stored = next_of(
+                &mut self
+                    .committed
+                    .range_owned::<&[u8]>(above)
+                    .map_err(io_error)?,
+            )?;
+            let stored = stored.as_ref().map(|(key, _)| key.value());
+            let Some(next) = stored.into_iter().chain(self.waiting.key_after(&key)).min() else {
+                return Ok(None);
+            };
+            key = next.to_vec();
+            let is_removed = self.waiting.get(&key) == Some(None);
+            if !is_removed {
+                return Ok(Some(key));
+            }
+        }
     }
 
     fn put(&mut self, key: &[u8], value: &[u8]) -> io::Result<()> {

@@ -1,0 +1,282 @@
+//! The four connections to an application, and how it catches up with the block store.
+
+use std::time::Duration;
+
+use prost::Message;
+use prost::bytes::Bytes;
+use tendermint_proto::v0_38::abci::response_apply_snapshot_chunk::Result as ChunkResult;
+use tendermint_proto::v0_38::abci::response_offer_snapshot::Result as OfferResult;
+use tendermint_proto::v0_38::abci::{
+    CheckTxType, RequestApplySnapshotChunk, RequestCheckTx, RequestCommit, RequestInfo,
+    RequestListSnapshots, RequestLoadSnapshotChunk, RequestOfferSnapshot, RequestQuery,
+    ResponseCheckTx, ResponseFinalizeBlock, ResponseInfo, ResponseQuery, Snapshot, request,
+    response,
+};
+use tracing::{debug, info};
+use twostep_engine::node::Stall;
+
+use super::block::Block;
+use super::connection::{Address, Connection};
+use super::error::AbciError;
+use super::genesis::{BLOCK_VERSION, COMETBFT_VERSION, Genesis, P2P_VERSION};
+use super::store::{BlockStore, DESCRIPTION, REPLACED, Reader, SNAPSHOT};
+
+/// Sends a request, and expects the response of the same name.
+macro_rules! call {
+    ($connection:expr, $method:ident, $request:expr) => {
+        match $connection.exchange(request::Value::$method($request))? {
+            response::Value::$method(response) => response,
+            _ => {
+                return Err(AbciError::Nonsense(format!(
+                    "it answers {} with something else",
+                    stringify!($method)
+                )))
+            }
+        }
+    };
+}
+
+/// Decrees wait behind a question, so it gets less time than a block.
+const QUESTION_PATIENCE: Duration = Duration::from_secs(10);
+
+/// After any error, drop it and connect again.
+pub struct Application {
+    consensus: Connection,
+    mempool: Connection,
+    query: Connection,
+    snapshot: Connection,
+    stall: Stall,
+    /// The last block that it has committed.
+    pub height: i64,
+    /// Whether it has had InitChain, or a snapshot.
+    has_state: bool,
+}
+
+impl Application {
+    /// Connects, and checks that the state of the application belongs to the store.
+    pub fn connect(
+        address: &Address,
+        stall: &Stall,
+        patience: Duration,
+        store: &BlockStore,
+    ) -> Result<Application, AbciError> {
+        let open = |patience| Connection::open(address, stall, patience);
+        let mut application = Application {
+            query: open(QUESTION_PATIENCE)?,
+            snapshot: open(patience)?,
+            mempool: open(QUESTION_PATIENCE)?,
+            consensus: open(patience)?,
+            stall: stall.clone(),
+            height: 0,
+            has_state: false,
+        };
+        application.read_height(&store.read()?)?;
+        if let Some(replaced) = store.read()?.first_key(REPLACED)? {
+            if replaced <= application.height {
+                return Err(AbciError::OtherState(format!(
+                    "its results in block {replaced} differed from those of the other replicas"
+                )));
+            }
+            let writer = store.write()?;
+            writer.clear(REPLACED)?;
+            writer.commit()?;
+        }
+        Ok(application)
+    }
+
+    /// False if it has ended since the last request.
+    pub fn is_connected(&self) -> bool {
+        self.consensus.is_open()
+    }
+
+    fn read_height(&mut self, store: &Reader) -> Result<(), AbciError> {
+        let info = self.info()?;
+        let height = info.last_block_height;
+        if height < 0 {
+            return Err(AbciError::Nonsense(format!(
+                "it reports the height {height}"
+            )));
+        }
+        // Some applications give a hash only in Info, or only in FinalizeBlock.
+        let (stored, own) = (
+            store.block(height)?.unwrap_or_default().header.app_hash,
+            info.last_block_app_hash,
+        );
+        if !stored.is_empty() && !own.is_empty() && stored != own {
+            return Err(AbciError::OtherState(format!(
+                "it has another app_hash than block {height}"
+            )));
+        }
+        (self.height, self.has_state) = (height, height > 0);
+        Ok(())
+    }
+
+    /// Gives it what it lacks up to this height.
+    pub fn catch_up(
+        &mut self,
+        height: i64,
+        store: &BlockStore,
+        genesis: &Genesis,
+        app_state: &Bytes,
+    ) -> Result<(), AbciError> {
+        if self.has_state && self.height >= height {
+            return Ok(());
+        }
+        let store = store.read()?;
+        let lacks_blocks = store.block(self.height + 1)?.is_none();
+        match store.snapshot(height)? {
+            // CometBFT offers snapshots only to an empty application, so another one may refuse it.
+            Some(snapshot) if !self.has_state || lacks_blocks => self.install(&snapshot, &store)?,
+            None if !self.has_state => drop(call!(
+                self.consensus,
+                InitChain,
+                genesis.init_chain(app_state.clone())
+            )),
+            _ => {}
+        }
+        self.has_state = true;
+        if self.height < height {
+            debug!(
+                "the application is at height {}: it gets the blocks up to {height}",
+                self.height
+            );
+        }
+        for next in self.height + 1..=height {
+            if self.stall.is_interrupted() {
+                return Err(AbciError::Interrupted);
+            }
+            self.stall.replace(Some(format!(
+                "the application catches up: block {next} of {height}"
+            )));
+            let stored = stored_block(&store, next)?;
+            let mut repeated = stored.clone();
+            repeated.set_results(&self.finalize(genesis, &stored)?);
+            if repeated != stored {
+                return Err(AbciError::OtherState(format!(
+                    "it is not deterministic: block {next} had other results before"
+                )));
+            }
+            self.commit()?;
+        }
+        Ok(())
+    }
+
+    fn install(&mut self, snapshot: &Snapshot, store: &Reader) -> Result<(), AbciError> {
+        let height = snapshot.height.cast_signed();
+        let refused = |what: &str| {
+            AbciError::OtherState(format!(
+                "it did not take the snapshot of height {height}: {what}"
+            ))
+        };
+        let offer = RequestOfferSnapshot {
+            snapshot: Some(snapshot.clone()),
+            app_hash: stored_block(store, height)?.header.app_hash,
+        };
+        let result = call!(self.snapshot, OfferSnapshot, offer).result();
+        if result != OfferResult::Accept {
+            return Err(refused(result.as_str_name()));
+        }
+        for index in 0..snapshot.chunks {
+            let chunk = store
+                .get(SNAPSHOT, index.into())?
+                .map(|chunk| Bytes::copy_from_slice(chunk.value()));
+            let apply = RequestApplySnapshotChunk {
+                index,
+                chunk: chunk.unwrap_or_default(),
+                sender: "twostep".to_owned(),
+            };
+            let result = call!(self.snapshot, ApplySnapshotChunk, apply).result();
+            if result != ChunkResult::Accept {
+                return Err(refused(result.as_str_name()));
+            }
+        }
+        self.read_height(store)?;
+        if self.height != height {
+            return Err(refused("it reports another height"));
+        }
+        info!("the application has installed the snapshot of height {height}");
+        Ok(())
+    }
+
+    /// Copies its newest snapshot up to this height into the store, if that is newer than the one there.
+    pub fn save_snapshot(&mut self, height: i64, store: &BlockStore) -> Result<(), AbciError> {
+        let known = store.read()?.earliest(height)?;
+        let offered = call!(self.snapshot, ListSnapshots, RequestListSnapshots {}).snapshots;
+        let newer = offered
+            .into_iter()
+            .filter(|one| (known + 1..=height).contains(&one.height.cast_signed()));
+        let Some(newest) = newer.max_by_key(|one| (one.height, one.format)) else {
+            return Ok(());
+        };
+        let writer = store.write()?;
+        writer.clear(SNAPSHOT)?;
+        writer.put(SNAPSHOT, DESCRIPTION, &newest.encode_to_vec())?;
+        for chunk in 0..newest.chunks {
+            let load = RequestLoadSnapshotChunk {
+                height: newest.height,
+                format: newest.format,
+                chunk,
+            };
+            let bytes = call!(self.snapshot, LoadSnapshotChunk, load).chunk;
+            if bytes.is_empty() || self.stall.is_interrupted() {
+                // An empty chunk means that it has dropped the snapshot meanwhile.
+                return Ok(());
+            }
+            writer.put(SNAPSHOT, chunk.into(), &bytes)?;
+        }
+        Ok(writer.commit()?)
+    }
+
+    pub fn finalize(
+        &mut self,
+        genesis: &Genesis,
+        block: &Block,
+    ) -> Result<ResponseFinalizeBlock, AbciError> {
+        let request = genesis.finalize_block(block);
+        let sent = request.txs.len();
+        let response = call!(self.consensus, FinalizeBlock, request);
+        match response.tx_results.len() {
+            found if found > sent => Err(AbciError::Nonsense(format!(
+                "it gives {found} results for {sent} transactions"
+            ))),
+            _ => Ok(response),
+        }
+    }
+
+    pub fn commit(&mut self) -> Result<(), AbciError> {
+        call!(self.consensus, Commit, RequestCommit {});
+        self.height += 1;
+        Ok(())
+    }
+
+    pub fn info(&mut self) -> Result<ResponseInfo, AbciError> {
+        let request = RequestInfo {
+            version: COMETBFT_VERSION.to_owned(),
+            block_version: BLOCK_VERSION,
+            p2p_version: P2P_VERSION,
+            abci_version: "2.0.0".to_owned(),
+        };
+        Ok(call!(self.query, Info, request))
+    }
+
+    pub fn query(&mut self, request: RequestQuery) -> Result<ResponseQuery, AbciError> {
+        Ok(call!(self.query, Query, request))
+    }
+
+    pub fn check_tx(&mut self, tx: &[u8]) -> Result<ResponseCheckTx, AbciError> {
+        let request = RequestCheckTx {
+            tx: Bytes::copy_from_slice(tx),
+            r#type: CheckTxType::New.into(),
+        };
+        Ok(call!(self.mempool, CheckTx, request))
+    }
+}
+
+fn stored_block(store: &Reader, height: i64) -> Result<Block, AbciError> {
+    let gone = || {
+        AbciError::OtherState(format!(
+            "it needs block {height}, and this node has only a later snapshot"
+        ))
+    };
+    store.block(height)?.ok_or_else(gone)
+}

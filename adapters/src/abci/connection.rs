@@ -1,0 +1,166 @@
+//! One socket to the application: protobuf messages, each behind its length as a varint.
+
+use std::io::{self, ErrorKind, Read, Write};
+use std::net::{TcpStream, ToSocketAddrs};
+use std::os::fd::AsFd;
+use std::os::unix::net::UnixStream;
+use std::str::FromStr;
+use std::time::{Duration, Instant};
+
+use prost::Message;
+use prost::bytes::BytesMut;
+use rustix::net::sockopt::{self, Timeout};
+use rustix::net::{RecvFlags, recv};
+use tendermint_proto::v0_38::abci::{Request, RequestFlush, Response, request, response};
+use twostep_engine::node::Stall;
+
+use super::error::{AbciError, OptionsError};
+
+/// The limit of CometBFT. Bytes.
+pub const MESSAGE_BYTES_MAX: usize = 100 << 20;
+const VARINT_BYTES_MAX: usize = 10;
+/// How often a node that waits looks whether it ends.
+pub const POLL_EVERY: Duration = Duration::from_millis(100);
+/// After this time the status says that the node waits.
+const SLOW_AFTER: Duration = Duration::from_secs(1);
+
+#[derive(Clone, Debug)]
+pub enum Address {
+    Tcp(String),
+    Unix(String),
+}
+
+impl FromStr for Address {
+    type Err = OptionsError;
+
+    fn from_str(url: &str) -> Result<Address, OptionsError> {
+        let has_port = |address: &str| {
+            address
+                .rsplit_once(':')
+                .is_some_and(|(_, port)| port.parse::<u16>().is_ok())
+        };
+        match url.split_once("://") {
+            Some(("tcp", address)) if has_port(address) => Ok(Address::Tcp(address.to_owned())),
+            Some(("unix", path)) if !path.is_empty() => Ok(Address::Unix(path.to_owned())),
+            _ => Err(OptionsError::Address(url.to_owned())),
+        }
+    }
+}
+
+trait Stream: Read + Write + AsFd + Send {}
+impl<T: Read + Write + AsFd + Send> Stream for T {}
+
+pub struct Connection {
+    stream: Box<dyn Stream>,
+    received: BytesMut,
+    stall: Stall,
+    /// How long an exchange may take.
+    patience: Duration,
+}
+
+impl Connection {
+    pub fn open(address: &Address, stall: &Stall, patience: Duration) -> io::Result<Connection> {
+        let stream: Box<dyn Stream> = match address {
+            Address::Unix(path) => Box::new(UnixStream::connect(path)?),
+            Address::Tcp(address) => {
+                let mut stream = Err(io::Error::other("its name has no address"));
+                for address in address.to_socket_addrs()? {
+                    stream = stream.or_else(|_| TcpStream::connect_timeout(&address, SLOW_AFTER));
+                }
+                Box::new(stream.and_then(|stream| stream.set_nodelay(true).map(|()| stream))?)
+            }
+        };
+        for direction in [Timeout::Recv, Timeout::Send] {
+            sockopt::set_socket_timeout(&stream, direction, Some(POLL_EVERY))?;
+        }
+        Ok(Connection {
+            stream,
+            received: BytesMut::new(),
+            stall: stall.clone(),
+            patience,
+        })
+    }
+
+    /// Between exchanges, an open connection has nothing to read.
+    pub fn is_open(&self) -> bool {
+        recv(
+            &self.stream,
+            &mut [0],
+            RecvFlags::PEEK | RecvFlags::DONTWAIT,
+        ) == Err(rustix::io::Errno::AGAIN)
+    }
+
+    /// Sends a request and a Flush in one piece, and reads both responses. After an error the connection is useless.
+    pub fn exchange(&mut self, request: request::Value) -> Result<response::Value, AbciError> {
+        let frame = |value| Request { value: Some(value) }.encode_length_delimited_to_vec();
+        let mut frames = frame(request);
+        frames.extend(frame(request::Value::Flush(RequestFlush {})));
+        let (begun, mut sent) = (Instant::now(), 0);
+        while sent < frames.len() {
+            let written = self.stream.write(&frames[sent..]);
+            sent += self.progress(written, begun)?;
+        }
+        match self.receive(begun)? {
+            response::Value::Exception(exception) => Err(AbciError::Nonsense(format!(
+                "it reports {:.200}",
+                exception.error
+            ))),
+            response if matches!(self.receive(begun)?, response::Value::Flush(_)) => Ok(response),
+            _ => Err(AbciError::Nonsense("it does not answer Flush".to_owned())),
+        }
+    }
+
+    fn receive(&mut self, begun: Instant) -> Result<response::Value, AbciError> {
+        let nonsense = || AbciError::Nonsense("it sent bytes that are no response".to_owned());
+        let mut buffer = [0; 32 << 10];
+        loop {
+            let mut body = &self.received[..];
+            match prost::decode_length_delimiter(&mut body) {
+                Ok(length) if length <= body.len() => {
+                    let frame = self
+                        .received
+                        .split_to(self.received.len() - body.len() + length);
+                    let response = Response::decode_length_delimited(frame.freeze());
+                    return response
+                        .ok()
+                        .and_then(|response| response.value)
+                        .ok_or_else(nonsense);
+                }
+                Ok(length) if length > MESSAGE_BYTES_MAX => return Err(nonsense()),
+                Err(_) if self.received.len() >= VARINT_BYTES_MAX => return Err(nonsense()),
+                _ => {}
+            }
+            // Many applications hold back a second small write until the first one is acknowledged,
+            // which would take 40 ms. A Unix socket refuses this option.
+            #[cfg(target_os = "linux")]
+            let _ = sockopt::set_tcp_quickack(&self.stream, true);
+            let read = self.stream.read(&mut buffer);
+            let count = self.progress(read, begun)?;
+            self.received.extend_from_slice(&buffer[..count]);
+        }
+    }
+
+    /// How many bytes a read or write moved, if the node may go on waiting.
+    fn progress(&self, moved: io::Result<usize>, begun: Instant) -> Result<usize, AbciError> {
+        let waited = begun.elapsed();
+        if waited > SLOW_AFTER {
+            if self.stall.is_interrupted() {
+                return Err(AbciError::Interrupted);
+            }
+            self.stall.replace(Some(format!(
+                "the application has not answered for {} s",
+                waited.as_secs()
+            )));
+        }
+        match moved {
+            _ if waited > self.patience => Err(AbciError::Timeout),
+            Ok(0) => Err(io::Error::other("it closed the connection").into()),
+            Err(error)
+                if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) =>
+            {
+                Ok(0)
+            }
+            moved => Ok(moved?),
+        }
+    }
+}

@@ -1,0 +1,117 @@
+//! The block store as the state in a snapshot of the cluster.
+//!
+//! ```text
+//! image    the application's snapshot, if there is one | the blocks from its height on
+//! record   is_block u8 | key i64 | length u64 | bytes           little endian; each begins a chunk
+//! ```
+
+use std::io::{self, Cursor};
+use std::ops::{Range, RangeInclusive};
+
+use prost::Message;
+use twostep_engine::execution::state_machine::{ChunkSource, SnapshotReader};
+
+use super::block::{Block, Header};
+use super::store::{BLOCKS, BlockStore, DESCRIPTION, Reader, SNAPSHOT};
+
+pub struct Image {
+    store: Reader,
+    snapshot: Range<i64>,
+    heights: RangeInclusive<i64>,
+    record: Cursor<Vec<u8>>,
+}
+
+impl Image {
+    pub fn new(store: Reader, height: i64) -> Result<Image, redb::Error> {
+        Ok(Image {
+            snapshot: store
+                .snapshot(height)?
+                .map_or(0..0, |snapshot| DESCRIPTION..snapshot.chunks.into()),
+            heights: store.earliest(height)?..=height,
+            record: Cursor::default(),
+            store,
+        })
+    }
+}
+
+impl SnapshotReader for Image {
+    fn next(&mut self, chunk: &mut Vec<u8>) -> io::Result<bool> {
+        while !self.record.next(chunk)? {
+            let (is_block, table, key) = match self.snapshot.next() {
+                Some(key) => (false, SNAPSHOT, key),
+                None if let Some(height) = self.heights.next() => (true, BLOCKS, height),
+                None => return Ok(false),
+            };
+            let stored = self.store.get(table, key).map_err(io::Error::other)?;
+            let stored = stored.ok_or_else(|| io::Error::other(format!("{table} lacks {key}")))?;
+            let length = stored.value().len() as u64;
+            self.record = Cursor::new(
+                [
+                    &[is_block.into()][..],
+                    &key.to_le_bytes(),
+                    &length.to_le_bytes(),
+                    stored.value(),
+                ]
+                .concat(),
+            );
+        }
+        Ok(true)
+    }
+}
+
+/// What a failed store gives.
+pub struct NoImage;
+
+impl SnapshotReader for NoImage {
+    fn next(&mut self, _: &mut Vec<u8>) -> io::Result<bool> {
+        Err(io::Error::other("the block store has failed"))
+    }
+}
+
+/// Adds an image to the store, and returns its last header. Later blocks stay: the application may have them.
+/// The outer error is one of the store, the inner one of the image.
+pub fn restore(
+    store: &BlockStore,
+    chunks: &mut dyn ChunkSource,
+) -> Result<io::Result<Header>, redb::Error> {
+    let (writer, mut last) = (store.write()?, Vec::new());
+    writer.clear(SNAPSHOT)?;
+    loop {
+        match next_record(chunks) {
+            Ok(Some((true, height, bytes))) => {
+                writer.put_block(height, &bytes)?;
+                last = bytes;
+            }
+            Ok(Some((false, key, bytes))) => writer.put(SNAPSHOT, key, &bytes)?,
+            Ok(None) => break,
+            Err(error) => return Ok(Err(error)),
+        }
+    }
+    writer.commit()?;
+    Ok(Block::decode(&last[..])
+        .map(|block| block.header)
+        .map_err(io::Error::other))
+}
+
+fn next_record(chunks: &mut dyn ChunkSource) -> io::Result<Option<(bool, i64, Vec<u8>)>> {
+    let broken = || io::Error::other("this is no snapshot of an ABCI application");
+    let mut chunk = Vec::new();
+    if !chunks.next(&mut chunk)? {
+        return Ok(None);
+    }
+    let [is_block @ (0 | 1), ref rest @ ..] = chunk[..] else {
+        return Err(broken());
+    };
+    let (key, rest) = rest.split_first_chunk().ok_or_else(broken)?;
+    let (length, rest) = rest.split_first_chunk().ok_or_else(broken)?;
+    let (key, length, mut bytes) = (
+        i64::from_le_bytes(*key),
+        u64::from_le_bytes(*length),
+        rest.to_vec(),
+    );
+    while (bytes.len() as u64) < length {
+        chunks.next(&mut chunk)?.then_some(()).ok_or_else(broken)?;
+        bytes.append(&mut chunk);
+    }
+    Ok(Some((is_block == 1, key, bytes)))
+}

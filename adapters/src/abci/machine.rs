@@ -1,0 +1,413 @@
+//! The state machine that drives an application, and what it does when the application fails.
+
+use std::cell::{Cell, OnceCell, RefCell};
+use std::collections::VecDeque;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+use std::{fs, io, thread};
+
+use prost::Message;
+use prost::bytes::Bytes;
+use tendermint_proto::v0_38::abci::{RequestQuery, ResponseFinalizeBlock, TxResult};
+use tracing::{debug, info, warn};
+use twostep_engine::execution::state_machine::{
+    ChunkSource, Context, Invocation, SnapshotReader, StateMachine, StateTrouble, TroubleKind,
+    Unsupported,
+};
+use twostep_engine::node::tunables::Durability;
+use twostep_engine::node::{NodeConfig, Stall};
+use twostep_engine::types::Digest;
+
+use super::application::Application;
+use super::block::{Block, ChainStatus, Header, Question, RecordKind};
+use super::connection::{Address, POLL_EVERY};
+use super::error::{AbciError, OptionsError};
+use super::genesis::Genesis;
+use super::image::{self, Image, NoImage};
+use super::store::{BLOCKS, BlockStore, RESPONSES};
+
+/// In the node's folder.
+const STORE_FILE: &str = "blocks.redb";
+const APP_STATE_FILE: &str = "app_state.json";
+/// A block is fatal if its FinalizeBlock fails this often, although the application was in order before.
+const FAILURES_MAX: u32 = 3;
+/// How long a block may take at first. Each time-out doubles it, so a slow block eventually finishes.
+const PATIENCE: Duration = Duration::from_secs(60);
+/// Questions may take half of the time, and this much more. Then they get no answer, so that decrees go on.
+const QUESTIONS_BURST: Duration = Duration::from_secs(4);
+/// The store keeps the blocks of this many images. A restart begins at the newest certified one.
+const IMAGES_KEPT: usize = 4;
+
+/// What a node knows about its application.
+#[derive(Debug)]
+pub struct AbciOptions {
+    url: String,
+    address: Address,
+    genesis: Genesis,
+    app_state: Bytes,
+    store: PathBuf,
+    syncs: bool,
+    takes_snapshots: bool,
+}
+
+impl AbciOptions {
+    /// Reads the option `abci`, and the file `app_state.json` if the node's folder has one.
+    ///
+    /// # Errors
+    /// [`OptionsError`].
+    pub fn of(config: &NodeConfig) -> Result<AbciOptions, OptionsError> {
+        let path = config.folder.join(APP_STATE_FILE);
+        let app_state = match fs::read(&path) {
+            Ok(bytes) => bytes.into(),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Bytes::from_static(b"{}"),
+            Err(error) => return Err(OptionsError::AppState(path, error)),
+        };
+        Ok(AbciOptions {
+            url: config.options.abci.clone(),
+            address: config.options.abci.parse()?,
+            genesis: Genesis::of(&config.first_epoch().configuration),
+            app_state,
+            store: config.folder.join(STORE_FILE),
+            takes_snapshots: config.options.abci_snapshots,
+            syncs: config.options.durability == Durability::Sync,
+        })
+    }
+
+    fn store_trouble(&self, error: &redb::Error) -> StateTrouble {
+        StateTrouble {
+            kind: match error {
+                redb::Error::Io(error) if error.kind() == io::ErrorKind::StorageFull => {
+                    TroubleKind::Full
+                }
+                _ => TroubleKind::Failing,
+            },
+            what: format!(
+                "cannot use {} (if it is damaged, delete it and the data of the application)",
+                self.store.display()
+            ),
+            why: error.to_string(),
+        }
+    }
+}
+
+/// An operation is a transaction, and its reply a `TxResult` of ABCI. Execution waits while the
+/// application is away, so give the node at least two lanes.
+pub struct AbciMachine {
+    options: AbciOptions,
+    stall: Stall,
+    store: BlockStore,
+    /// Of the last executed block. After a restart the store is ahead of it.
+    latest: Header,
+    application: RefCell<Option<Application>>,
+    patience: Cell<Duration>,
+    /// When the questions so far will have taken half of the time.
+    questions_paid_at: Cell<Instant>,
+    /// The first height of each recent image.
+    images: RefCell<VecDeque<i64>>,
+    trouble: OnceCell<StateTrouble>,
+}
+
+impl AbciMachine {
+    /// Opens the block store. The first block or question connects to the application.
+    ///
+    /// # Errors
+    /// If the store cannot be opened.
+    pub fn open(options: AbciOptions, stall: Stall) -> Result<AbciMachine, StateTrouble> {
+        let store = BlockStore::open(&options.store, options.syncs)
+            .map_err(|error| options.store_trouble(&error))?;
+        Ok(AbciMachine {
+            options,
+            stall,
+            store,
+            latest: Header::default(),
+            application: RefCell::default(),
+            patience: Cell::new(PATIENCE),
+            questions_paid_at: Cell::new(Instant::now()),
+            images: RefCell::default(),
+            trouble: OnceCell::new(),
+        })
+    }
+
+    /// Brings the application to the latest block and uses it. A failure closes its connections.
+    fn with_application<T>(
+        &self,
+        work: impl FnOnce(&mut Application) -> Result<T, AbciError>,
+    ) -> Result<T, AbciError> {
+        let AbciOptions {
+            address,
+            genesis,
+            app_state,
+            ..
+        } = &self.options;
+        let mut application = match self.application.take().filter(Application::is_connected) {
+            Some(application) => application,
+            None => Application::connect(address, &self.stall, self.patience.get(), &self.store)?,
+        };
+        application.catch_up(self.latest.height, &self.store, genesis, app_state)?;
+        let done = work(&mut application)?;
+        self.application.replace(Some(application));
+        Ok(done)
+    }
+
+    /// Gives the block its results. Waits for the application as long as it takes.
+    fn execute_block(&self, mut block: Block) -> Result<Block, AbciError> {
+        let (height, mut failures, mut logged) = (block.header.height, 0, None);
+        loop {
+            if let Some(stored) = self.store.read()?.block(height)?
+                && stored.header.hash == block.header.hash
+            {
+                return Ok(stored);
+            }
+            block.header.is_fatal = failures >= FAILURES_MAX;
+            let error = match self.with_application(|application| {
+                self.try_block(application, &mut block, &mut failures)
+            }) {
+                Ok(()) => break,
+                Err(error @ (AbciError::Store(_) | AbciError::Interrupted)) => return Err(error),
+                Err(_) if self.stall.is_interrupted() => return Err(AbciError::Interrupted),
+                Err(error) => error,
+            };
+            if matches!(error, AbciError::Timeout) {
+                self.patience.update(|patience| patience.saturating_mul(2));
+            }
+            let reason = format!(
+                "block {height} waits for the application at {}: {error}",
+                self.options.url
+            );
+            if logged.as_ref() != Some(&reason) {
+                warn!("{reason}");
+            }
+            self.stall.replace(Some(reason.clone()));
+            logged = Some(reason);
+            thread::sleep(POLL_EVERY);
+        }
+        if block.header.is_fatal {
+            warn!(
+                "block {height} crashed the application {FAILURES_MAX} times, so it goes without its transactions"
+            );
+        } else if logged.is_some() {
+            info!("the application is back at block {height}");
+        }
+        Ok(block)
+    }
+
+    fn try_block(
+        &self,
+        application: &mut Application,
+        block: &mut Block,
+        failures: &mut u32,
+    ) -> Result<(), AbciError> {
+        let height = block.header.height;
+        if application.height >= height {
+            return Err(AbciError::OtherState(format!(
+                "it is at height {}, but this node lacks these results",
+                application.height
+            )));
+        }
+        let response = application.finalize(&self.options.genesis, block);
+        *failures += u32::from(matches!(
+            response,
+            Err(AbciError::Connection(_) | AbciError::Nonsense(_))
+        ));
+        let response = response?;
+        block.set_results(&response);
+        self.keep(block, &response)?;
+        for update in &response.validator_updates {
+            warn!(
+                "in block {height} the application proposes {}",
+                self.options.genesis.proposal(update)
+            );
+        }
+        application.commit()
+    }
+
+    fn keep(&self, block: &Block, response: &ResponseFinalizeBlock) -> Result<(), redb::Error> {
+        let (writer, height) = (self.store.write()?, block.header.height);
+        writer.put(BLOCKS, height, &block.encode_to_vec())?;
+        writer.put(RESPONSES, height, &response.encode_to_vec())?;
+        writer.commit()
+    }
+
+    fn answer(&self, question: Question<'_>) -> Result<Option<Vec<u8>>, AbciError> {
+        let (store, latest) = (self.store.read()?, self.latest.height);
+        match question {
+            Question::Status => {
+                let earliest = store
+                    .block(store.earliest(latest)?.min(latest))?
+                    .unwrap_or_default()
+                    .header;
+                Ok(Some(
+                    ChainStatus {
+                        earliest,
+                        latest: self.latest.clone(),
+                    }
+                    .encode_to_vec(),
+                ))
+            }
+            Question::Record {
+                kind,
+                height,
+                offset,
+                length,
+            } => {
+                let table = match kind {
+                    RecordKind::Block => BLOCKS,
+                    RecordKind::Response => RESPONSES,
+                };
+                let record = store.get(table, height)?.filter(|_| height <= latest);
+                let rest = record
+                    .as_ref()
+                    .and_then(|record| record.value().get(offset..))
+                    .unwrap_or_default();
+                Ok(Some(rest[..rest.len().min(length.into())].to_vec()))
+            }
+            Question::Info => self.ask(Application::info),
+            Question::CheckTx(tx) => self.ask(|application| application.check_tx(tx)),
+            Question::Query(bytes) => match RequestQuery::decode(bytes) {
+                Ok(request) => self.ask(|application| application.query(request)),
+                Err(_) => Ok(None),
+            },
+        }
+    }
+
+    /// None while the application is ahead: its answer would not belong to this decree.
+    fn ask<T: Message>(
+        &self,
+        ask: impl FnOnce(&mut Application) -> Result<T, AbciError>,
+    ) -> Result<Option<Vec<u8>>, AbciError> {
+        if self.questions_paid_at.get() > Instant::now() + QUESTIONS_BURST {
+            return Ok(None);
+        }
+        self.with_application(|application| {
+            let begun = Instant::now();
+            let response = (application.height == self.latest.height).then(|| ask(application));
+            self.questions_paid_at
+                .update(|at| at.max(begun) + 2 * begun.elapsed());
+            Ok(response
+                .transpose()?
+                .map(|response| response.encode_to_vec()))
+        })
+    }
+
+    fn image(&self) -> Result<Image, AbciError> {
+        let height = self.latest.height;
+        if self.options.takes_snapshots {
+            // If this fails, the image differs from that of the other learners, and this one installs theirs.
+            self.finish_attempt(
+                self.with_application(|application| application.save_snapshot(height, &self.store)),
+            );
+        }
+        let earliest = self.store.read()?.earliest(height)?;
+        if earliest == 1 && height > 1 {
+            let bytes = fs::metadata(&self.options.store).map_or(0, |file| file.len());
+            warn!(
+                "the application offers no snapshot, so this node keeps all {height} blocks in {bytes} bytes. Each snapshot \
+                 of the cluster copies them, and a new replica executes them all"
+            );
+        }
+        let mut images = self.images.borrow_mut();
+        images.push_back(earliest);
+        if images.len() > IMAGES_KEPT
+            && let Some(oldest) = images.pop_front()
+        {
+            let writer = self.store.write()?;
+            writer.remove_blocks(0..oldest.min(earliest))?;
+            writer.commit()?;
+        }
+        Ok(Image::new(self.store.read()?, height)?)
+    }
+
+    /// Clears the reason in the status, and notes an error after which the node cannot go on.
+    fn finish_attempt<T>(&self, outcome: Result<T, AbciError>) -> Option<T> {
+        self.stall.replace(None);
+        let trouble = match outcome {
+            Ok(done) => return Some(done),
+            Err(AbciError::Store(error)) => self.options.store_trouble(&error),
+            Err(error @ AbciError::Interrupted) => StateTrouble {
+                kind: TroubleKind::Interrupted,
+                what: "the node waited for its application".to_owned(),
+                why: error.to_string(),
+            },
+            Err(error) => {
+                debug!("no answer from the application: {error}");
+                return None;
+            }
+        };
+        self.trouble.get_or_init(|| trouble);
+        None
+    }
+}
+
+impl StateMachine for AbciMachine {
+    fn execute(&mut self, context: &Context, operation: &[u8], reply: &mut Vec<u8>) {
+        let mut only = [Invocation {
+            context: *context,
+            operation,
+            reply: Vec::new(),
+        }];
+        self.execute_decree(&mut only);
+        reply.append(&mut only[0].reply);
+    }
+
+    fn execute_decree(&mut self, invocations: &mut [Invocation<'_>]) -> Option<Digest> {
+        let Context { decree, time, .. } = invocations.first()?.context;
+        let txs = invocations
+            .iter()
+            .map(|one| Bytes::copy_from_slice(one.operation));
+        let block = self.finish_attempt(self.execute_block(Block::after(
+            &self.latest,
+            decree.0,
+            time.0,
+            txs.collect(),
+        )))?;
+        for ((index, result), invocation) in (0..).zip(block.results).zip(invocations) {
+            let reply = TxResult {
+                height: block.header.height,
+                index,
+                tx: Bytes::new(),
+                result: Some(result),
+            };
+            invocation.reply = reply.encode_to_vec();
+        }
+        self.latest = block.header;
+        Some(self.digest())
+    }
+
+    fn is_external(&self) -> bool {
+        true
+    }
+
+    fn query(&self, question: &[u8], reply: &mut Vec<u8>) -> Result<(), Unsupported> {
+        let question = postcard::from_bytes(question).map_err(|_| Unsupported)?;
+        reply.extend(
+            self.finish_attempt(self.answer(question))
+                .flatten()
+                .ok_or(Unsupported)?,
+        );
+        Ok(())
+    }
+
+    fn digest(&self) -> Digest {
+        Digest(self.latest.digest())
+    }
+
+    fn snapshot(&self) -> Box<dyn SnapshotReader> {
+        match self.finish_attempt(self.image()) {
+            Some(image) => Box::new(image),
+            None => Box::new(NoImage),
+        }
+    }
+
+    fn restore(&mut self, chunks: &mut dyn ChunkSource) -> io::Result<()> {
+        // The next connection checks the application against the new blocks.
+        self.application.take();
+        let restored =
+            self.finish_attempt(image::restore(&self.store, chunks).map_err(AbciError::Store));
+        self.latest = restored.ok_or_else(|| io::Error::other("the block store has failed"))??;
+        Ok(())
+    }
+
+    fn trouble(&self) -> Option<StateTrouble> {
+        self.trouble.get().cloned()
+    }
+}

@@ -1,0 +1,185 @@
+//! The blocks of one learner and the newest snapshot of its application, in a database.
+
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::path::Path;
+
+use prost::Message;
+use redb::{
+    Builder, Database, Error, OwnedAccessGuard, ReadTransaction, ReadableDatabase, ReadableTable,
+    StorageBackend, TableDefinition, WriteTransaction,
+};
+use tendermint_proto::v0_38::abci::Snapshot;
+
+use super::block::Block;
+
+pub type Table = TableDefinition<'static, i64, &'static [u8]>;
+
+/// By height.
+pub const BLOCKS: Table = Table::new("blocks");
+/// By height. Blocks that came in a snapshot have none.
+pub const RESPONSES: Table = Table::new("responses");
+/// The chunks by their index, and the `Snapshot` itself under [`DESCRIPTION`].
+pub const SNAPSHOT: Table = Table::new("snapshot");
+pub const DESCRIPTION: i64 = -1;
+/// The heights at which the application may have committed another block than the store has now.
+pub const REPLACED: Table = Table::new("replaced");
+
+const CACHE_BYTES: usize = 16 << 20;
+
+pub struct BlockStore(Database);
+
+impl BlockStore {
+    /// Without `syncs` the store survives the end of the process, but no power cut.
+    pub fn open(path: &Path, syncs: bool) -> Result<BlockStore, Error> {
+        let file = File::options()
+            .read(true)
+            .write(true)
+            .create(true)
+            .truncate(false)
+            .mode(0o600)
+            .open(path)?;
+        let store = BlockStore(
+            Builder::new()
+                .set_cache_size(CACHE_BYTES)
+                .create_with_backend(Backend { file, syncs })?,
+        );
+        let writer = store.write()?;
+        for table in [BLOCKS, RESPONSES, SNAPSHOT, REPLACED] {
+            writer.0.open_table(table)?;
+        }
+        writer.commit()?;
+        Ok(store)
+    }
+
+    pub fn read(&self) -> Result<Reader, Error> {
+        Ok(Reader(self.0.begin_read()?))
+    }
+
+    pub fn write(&self) -> Result<Writer, Error> {
+        Ok(Writer(self.0.begin_write()?))
+    }
+}
+
+/// The store as it was at one moment.
+pub struct Reader(ReadTransaction);
+
+impl Reader {
+    pub fn get(
+        &self,
+        table: Table,
+        key: i64,
+    ) -> Result<Option<OwnedAccessGuard<&'static [u8]>>, Error> {
+        Ok(self.0.open_table(table)?.get_owned(key)?)
+    }
+
+    pub fn first_key(&self, table: Table) -> Result<Option<i64>, Error> {
+        Ok(self
+            .0
+            .open_table(table)?
+            .first()?
+            .map(|(key, _)| key.value()))
+    }
+
+    pub fn block(&self, height: i64) -> Result<Option<Block>, Error> {
+        self.decoded(BLOCKS, height)
+    }
+
+    /// The snapshot, unless it is above this height.
+    pub fn snapshot(&self, height: i64) -> Result<Option<Snapshot>, Error> {
+        let snapshot = self.decoded::<Snapshot>(SNAPSHOT, DESCRIPTION)?;
+        Ok(snapshot.filter(|snapshot| snapshot.height <= height.cast_unsigned()))
+    }
+
+    /// The first block that an image at this height needs. That of the snapshot gives its `app_hash`.
+    pub fn earliest(&self, height: i64) -> Result<i64, Error> {
+        Ok(self
+            .snapshot(height)?
+            .map_or(1, |snapshot| snapshot.height.cast_signed()))
+    }
+
+    fn decoded<T: Message + Default>(&self, table: Table, key: i64) -> Result<Option<T>, Error> {
+        let decoded = self.get(table, key)?.map(|bytes| T::decode(bytes.value()));
+        decoded
+            .transpose()
+            .map_err(|error| Error::Corrupted(error.to_string()))
+    }
+}
+
+/// Changes that count together, or not at all.
+pub struct Writer(WriteTransaction);
+
+impl Writer {
+    pub fn put(&self, table: Table, key: i64, bytes: &[u8]) -> Result<(), Error> {
+        self.0.open_table(table)?.insert(key, bytes)?;
+        Ok(())
+    }
+
+    /// If the store has another block at this height, this learner had diverged. All later ones go, too.
+    pub fn put_block(&self, height: i64, bytes: &[u8]) -> Result<(), Error> {
+        let is_equal = self
+            .0
+            .open_table(BLOCKS)?
+            .get(height)?
+            .map(|known| known.value() == bytes);
+        match is_equal {
+            Some(true) => return Ok(()),
+            Some(false) => {
+                self.remove_blocks(height..i64::MAX)?;
+                self.put(REPLACED, height, &[])?;
+            }
+            None => {}
+        }
+        self.put(BLOCKS, height, bytes)
+    }
+
+    pub fn remove_blocks(&self, heights: std::ops::Range<i64>) -> Result<(), Error> {
+        for table in [BLOCKS, RESPONSES] {
+            self.0
+                .open_table(table)?
+                .retain_in(heights.clone(), |_, _| false)?;
+        }
+        Ok(())
+    }
+
+    pub fn clear(&self, table: Table) -> Result<(), Error> {
+        Ok(self.0.open_table(table)?.retain(|_, _| false)?)
+    }
+
+    pub fn commit(self) -> Result<(), Error> {
+        Ok(self.0.commit()?)
+    }
+}
+
+#[derive(Debug)]
+struct Backend {
+    file: File,
+    syncs: bool,
+}
+
+impl StorageBackend for Backend {
+    fn len(&self) -> io::Result<u64> {
+        Ok(self.file.metadata()?.len())
+    }
+
+    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        self.file.read_exact_at(out, offset)
+    }
+
+    fn set_len(&self, len: u64) -> io::Result<()> {
+        self.file.set_len(len)
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        if self.syncs {
+            self.file.sync_data()
+        } else {
+            Ok(())
+        }
+    }
+
+    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        self.file.write_all_at(data, offset)
+    }
+}

@@ -1,0 +1,137 @@
+//! One WebSocket. It reads the next block only when its client has taken the last one, so a slow
+//! client costs one block.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::extract::ws::{Message, WebSocket};
+use serde_json::{Value, json};
+
+use super::chain::POLL_EVERY;
+use super::events::{Event, Filter};
+use super::methods::Server;
+use super::request::{Request, RpcError, response};
+
+/// Both as in CometBFT.
+const SUBSCRIPTIONS_MAX: usize = 5;
+const QUERY_BYTES_MAX: usize = 512;
+
+struct Subscriber {
+    socket: WebSocket,
+    server: Arc<Server>,
+    /// By query: the id of the request, and its filter.
+    subscriptions: BTreeMap<String, (Value, Filter)>,
+    /// The last block whose events it has.
+    height: i64,
+}
+
+pub async fn serve(socket: WebSocket, server: Arc<Server>) {
+    let subscriber = Subscriber {
+        socket,
+        server,
+        subscriptions: BTreeMap::new(),
+        height: 0,
+    };
+    if let Err(error) = subscriber.run().await {
+        tracing::debug!("a WebSocket ended: {error}");
+    }
+}
+
+impl Subscriber {
+    async fn run(mut self) -> Result<(), axum::Error> {
+        loop {
+            let wait = if self.subscriptions.is_empty() {
+                Duration::MAX
+            } else {
+                POLL_EVERY
+            };
+            match tokio::time::timeout(wait, self.socket.recv()).await {
+                Ok(None) => return Ok(()),
+                Ok(Some(message)) => Box::pin(self.on_message(message?)).await?,
+                Err(_) => {}
+            }
+            Box::pin(self.send_events()).await?;
+        }
+    }
+
+    async fn on_message(&mut self, message: Message) -> Result<(), axum::Error> {
+        if !matches!(message, Message::Text(_) | Message::Binary(_)) {
+            return Ok(());
+        }
+        match serde_json::from_slice::<Value>(&message.into_data()).map(Request::from) {
+            Ok(request) => {
+                let outcome = self.call(&request).await;
+                send(&mut self.socket, &request.id, outcome).await
+            }
+            Err(error) => send(&mut self.socket, &Value::Null, Err(RpcError::Parse(error))).await,
+        }
+    }
+
+    async fn call(&mut self, request: &Request) -> Result<Value, RpcError> {
+        let query = || request.params.get::<String>(0, "query");
+        match &*request.method {
+            "subscribe"
+                if self.subscriptions.len() == SUBSCRIPTIONS_MAX
+                    || query()?.len() > QUERY_BYTES_MAX =>
+            {
+                return Err(RpcError::internal(format!(
+                    "a connection has at most {SUBSCRIPTIONS_MAX} queries of {QUERY_BYTES_MAX} bytes"
+                )));
+            }
+            "subscribe" => {
+                let filter = Filter::parse(&query()?)?;
+                if self.subscriptions.is_empty() {
+                    self.height = self.server.chain.status().await?.latest.height;
+                }
+                self.subscriptions
+                    .insert(query()?, (request.id.clone(), filter));
+            }
+            "unsubscribe" => drop(
+                self.subscriptions
+                    .remove(&query()?)
+                    .ok_or_else(|| RpcError::internal("subscription not found"))?,
+            ),
+            "unsubscribe_all" => self.subscriptions.clear(),
+            method => return self.server.call(method, &request.params).await,
+        }
+        Ok(json!({}))
+    }
+
+    /// Subscriptions outlast a cluster that does not answer. They end with an error before they would skip a block.
+    async fn send_events(&mut self) -> Result<(), axum::Error> {
+        if self.subscriptions.is_empty() {
+            return Ok(());
+        }
+        let chain = &self.server.chain;
+        for height in self.height + 1..=chain.polled_height().await.unwrap_or(0) {
+            let Ok(full) = chain.block(height).await else {
+                for (id, _) in std::mem::take(&mut self.subscriptions).into_values() {
+                    let why =
+                        format!("subscription was canceled (reason: cannot read block {height})");
+                    send(&mut self.socket, &id, Err(RpcError::Internal(why))).await?;
+                }
+                break;
+            };
+            for event in Event::all(&full, &self.server.genesis) {
+                for (query, (id, filter)) in &self.subscriptions {
+                    if filter.selects(&event) {
+                        send(&mut self.socket, id, Ok(json!({"query": query, "data": event.data, "events": event.attributes}))).await?;
+                    }
+                }
+            }
+            self.height = height;
+        }
+        Ok(())
+    }
+}
+
+async fn send(
+    socket: &mut WebSocket,
+    id: &Value,
+    outcome: Result<Value, RpcError>,
+) -> Result<(), axum::Error> {
+    socket
+        .send(Message::text(response(id, outcome).to_string()))
+        .await
+}

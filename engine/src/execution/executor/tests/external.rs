@@ -1,0 +1,76 @@
+//! State machines that get whole decrees.
+
+use super::*;
+use crate::execution::null::Null;
+use crate::execution::state_machine::{Invocation, Unsupported};
+
+/// Replies with the number of operations in the decree, and tells this digest.
+struct External(Digest);
+
+impl StateMachine for External {
+    fn execute(&mut self, _: &Context, _: &[u8], _: &mut Vec<u8>) {
+        unreachable!("it gets whole decrees")
+    }
+    fn execute_decree(&mut self, invocations: &mut [Invocation<'_>]) -> Option<Digest> {
+        let count = invocations.len().to_string();
+        invocations
+            .iter_mut()
+            .for_each(|one| one.reply = count.clone().into());
+        Some(self.0)
+    }
+    fn is_external(&self) -> bool {
+        true
+    }
+    fn query(&self, _: &[u8], _: &mut Vec<u8>) -> Result<(), Unsupported> {
+        Ok(())
+    }
+    fn digest(&self) -> Digest {
+        self.0
+    }
+    fn snapshot(&self) -> Box<dyn SnapshotReader> {
+        Box::new(Null)
+    }
+    fn restore(&mut self, _: &mut dyn ChunkSource) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// The replies and the results of the last decree. The first decree opens a session.
+fn execute(state: u8, decrees: &[&[Request<'_>]]) -> (Vec<Line>, Digest) {
+    let configuration = small();
+    let mut executor = Executor::new(&configuration, External(Digest([state; 32])));
+    for requests in [&[open(1)][..]].iter().chain(decrees) {
+        let batch = batch(&configuration, &[(ALICE, requests)]);
+        executor.execute(executor.executed().next(), &batch);
+    }
+    (lines(&executor.replies), executor.results())
+}
+
+#[test]
+fn each_operation_is_executed_once_and_a_retry_gets_its_reply() {
+    let session = id(1, 0);
+    let calls = [1, 2, 1].map(|seq| call(session, seq, b""));
+    let replies = [1, 2].map(|seq| line(session, seq, 2, "= 2"));
+    assert_eq!(execute(0, &[&calls]).0, replies);
+    assert_eq!(execute(0, &[&calls, &calls[..2]]).0, replies);
+}
+
+#[test]
+fn a_number_that_left_the_window_does_not_overwrite_the_reply_in_its_place() {
+    let calls = [1, 65].map(|seq| call(id(1, 0), seq, b""));
+    assert_eq!(
+        execute(0, &[&calls, &calls[1..]]).0,
+        [line(id(1, 0), 65, 2, "= 2")]
+    );
+}
+
+#[test]
+fn another_state_gives_other_results_and_ordered_questions_get_no_answer() {
+    let mut request = call(id(1, 0), 1, b"");
+    assert_ne!(execute(0, &[&[request]]).1, execute(1, &[&[request]]).1);
+    request.kind = RequestKind::Query;
+    assert_eq!(
+        execute(0, &[&[request]]).0,
+        [line(id(1, 0), 1, 2, "ExecutedReplyGone")]
+    );
+}

@@ -1,0 +1,307 @@
+//! Executes [transactions](super::transaction). Each step first computes its reply and its change.
+//! The change follows only if the reply has room.
+//!
+//! *Cost.* A step of a few bytes may copy or hash one whole value, as a get does.
+
+use std::borrow::Cow;
+
+use twostep_crypto::{Context as DigestContext, digest_unscoped};
+
+use super::codec::{KEY_BYTES_MAX, KeyValueError, KeyValueReply};
+use super::deadlines::{self, Deadlines};
+use super::map::{self, Map};
+use super::transaction::{
+    Action, Condition, Expiry, SHORT_REPLY_BYTES, Step, StepReply, TAG, decode_all, steps_max,
+};
+use super::undo::{Logged, UndoLog};
+use crate::execution::state_machine::Context;
+use crate::types::{Digest, Timestamp};
+
+/// A question does not know the limit of its cluster, so it takes the default one. Bytes.
+const ANSWER_BYTES_MAX: usize = 64 << 10;
+const NS_PER_MS: u64 = 1_000_000;
+
+/// Executes a transaction, or any other operation.
+#[inline]
+pub(super) fn execute<M: Map>(
+    map: &mut M,
+    (deadlines, log): (&mut Deadlines, &mut Option<UndoLog>),
+    context: &Context,
+    operation: &[u8],
+    reply: &mut Vec<u8>,
+) -> Result<(), M::Failure> {
+    match (operation, log) {
+        ([TAG, rest @ ..], None) => transact(map, deadlines, context, rest, reply),
+        ([TAG, rest @ ..], Some(log)) => {
+            transact(&mut Logged { map, log }, deadlines, context, rest, reply)
+        }
+        (_, log) => deadlines::execute(map, (deadlines, log), context, operation, reply),
+    }
+}
+
+/// Answers a transaction as far as it only reads, or any other question.
+pub(super) fn query<M: Map>(
+    map: &M,
+    deadlines: &Deadlines,
+    question: &[u8],
+    reply: &mut Vec<u8>,
+) -> Result<(), M::Failure> {
+    let [TAG, transaction @ ..] = question else {
+        return map::query(map, question, reply);
+    };
+    let (steps, mut run) = Run::begin(transaction, Timestamp::NONE, ANSWER_BYTES_MAX, reply);
+    // It stops when the answer is full: an ordered retry may have a higher limit.
+    run.is_divisible = true;
+    for step in &steps {
+        // Only a decree knows whether a deadline has passed.
+        let needs_order = step.writes() || deadlines.of(step.key).is_some();
+        if needs_order || matches!(run.step(map, deadlines, step)?, Effect::Stop) {
+            break;
+        }
+    }
+    Ok(())
+}
+
+#[inline(never)]
+fn transact<M: Map>(
+    map: &mut M,
+    deadlines: &mut Deadlines,
+    context: &Context,
+    transaction: &[u8],
+    reply: &mut Vec<u8>,
+) -> Result<(), M::Failure> {
+    let (steps, mut run) = Run::begin(transaction, context.time, context.reply_bytes_max, reply);
+    for step in &steps {
+        match run.step(map, deadlines, step)? {
+            Effect::Nothing => {}
+            Effect::Stop => break,
+            Effect::Change(_, Some(deadline)) if deadline <= context.time => {
+                map.remove(step.key)?;
+                deadlines.set(step.key, None);
+            }
+            Effect::Change(value, deadline) => {
+                if let Some(value) = value {
+                    map.put(step.key, &value)?;
+                }
+                deadlines.set(step.key, deadline);
+            }
+        }
+    }
+    Ok(())
+}
+
+enum Effect<'a> {
+    Nothing,
+    /// No further step is executed.
+    Stop,
+    /// The new value, if there is one, and the deadline. One that has passed removes the key.
+    Change(Option<Cow<'a, [u8]>>, Option<Timestamp>),
+}
+
+/// A key before a step.
+#[derive(Clone, Copy, Default)]
+struct Entry<'a> {
+    value: Option<&'a [u8]>,
+    deadline: Option<Timestamp>,
+}
+
+/// A transaction under way.
+struct Run<'a> {
+    now: Timestamp,
+    is_divisible: bool,
+    steps_left: usize,
+    reply: &'a mut Vec<u8>,
+    reply_bytes_max: usize,
+}
+
+impl<'r> Run<'r> {
+    /// Begins the reply. A malformed transaction has no steps.
+    fn begin<'a>(
+        transaction: &'a [u8],
+        now: Timestamp,
+        reply_bytes_max: usize,
+        reply: &'r mut Vec<u8>,
+    ) -> (Vec<Step<'a>>, Run<'r>) {
+        let is_bounded = |steps: &Vec<Step<'_>>| {
+            steps.len() <= steps_max(reply_bytes_max)
+                && steps.iter().filter(|step| step.scans()).count() <= 1
+        };
+        let steps = transaction.get(1..).and_then(decode_all).filter(is_bounded);
+        match steps {
+            Some(_) => reply.push(TAG),
+            None => KeyValueReply::Error(KeyValueError::Malformed).encode(reply),
+        }
+        let steps = steps.unwrap_or_default();
+        let run = Run {
+            now,
+            is_divisible: transaction.first() == Some(&1),
+            steps_left: steps.len(),
+            reply,
+            reply_bytes_max,
+        };
+        (steps, run)
+    }
+
+    /// Appends the reply of a step, and returns what else it does.
+    fn step<'a, M: Map>(
+        &mut self,
+        map: &M,
+        deadlines: &Deadlines,
+        step: &Step<'a>,
+    ) -> Result<Effect<'a>, M::Failure> {
+        self.steps_left -= 1;
+        let stored = map.get(step.key)?;
+        let entry = match deadlines.of(step.key) {
+            // It has run out, but one decree removes only so many keys.
+            Some(deadline) if deadline <= self.now => Entry::default(),
+            deadline => Entry {
+                value: stored.as_ref().map(AsRef::as_ref),
+                deadline,
+            },
+        };
+        let fingerprint;
+        let (mut reply, effect) = match step.action {
+            Action::Count => (number(map.count()?), Effect::Nothing),
+            Action::Keys(count) => (self.keys(map, step.key, count)?, Effect::Nothing),
+            _ if !(1..=KEY_BYTES_MAX).contains(&step.key.len()) => failed(KeyValueError::KeyLength),
+            _ if !entry.meets(step.condition) => (StepReply::Skipped, Effect::Nothing),
+            Action::Fingerprint => {
+                fingerprint = entry.fingerprint();
+                (StepReply::Value(Some(&fingerprint.0)), Effect::Nothing)
+            }
+            action => self.act(action, entry),
+        };
+        if step.returns_value && !matches!(reply, StepReply::Error(_)) {
+            reply = StepReply::Value(entry.value);
+        }
+        Ok(if self.push(&reply) {
+            effect
+        } else if self.is_divisible || matches!(effect, Effect::Stop) {
+            Effect::Stop
+        } else {
+            self.push(&StepReply::NoRoom);
+            Effect::Nothing
+        })
+    }
+
+    fn act<'a>(&self, action: Action<'a>, entry: Entry<'_>) -> (StepReply<'static>, Effect<'a>) {
+        let old = entry.value.unwrap_or_default();
+        let put = |reply, value: Cow<'a, [u8]>, deadline| {
+            if value.len() >= self.reply_bytes_max {
+                return failed(KeyValueError::ValueLength);
+            }
+            (reply, Effect::Change(Some(value), deadline))
+        };
+        let deadline = |expiry| entry.new_deadline(expiry, self.now);
+        match action {
+            Action::Put(value, expiry) => put(StepReply::Done, value.into(), deadline(expiry)),
+            Action::Delete => (StepReply::Done, Effect::Change(None, Some(self.now))),
+            Action::Increment(by) => match map::sum(entry.value, by) {
+                Ok(sum) => put(
+                    StepReply::Number(sum),
+                    sum.to_string().into_bytes().into(),
+                    entry.deadline,
+                ),
+                Err(error) => failed(error),
+            },
+            Action::Append(more) => put(
+                number(old.len() + more.len()),
+                [old, more].concat().into(),
+                entry.deadline,
+            ),
+            Action::Expire(_) if entry.value.is_none() => (StepReply::Skipped, Effect::Nothing),
+            Action::ChangeDeadline(_) if entry.deadline.is_none() => {
+                (StepReply::Skipped, Effect::Nothing)
+            }
+            Action::Expire(expiry) | Action::ChangeDeadline(expiry) => {
+                (StepReply::Done, Effect::Change(None, deadline(expiry)))
+            }
+            Action::Length => (number(old.len()), Effect::Nothing),
+            Action::TimeToLive => (entry.time_to_live(self.now), Effect::Nothing),
+            Action::Guard(expected) if entry.fingerprint().0 != expected => {
+                (StepReply::Skipped, Effect::Stop)
+            }
+            _ => (StepReply::Done, Effect::Nothing),
+        }
+    }
+
+    fn keys<M: Map>(
+        &self,
+        map: &M,
+        after: &[u8],
+        count: u16,
+    ) -> Result<StepReply<'static>, M::Failure> {
+        let (mut keys, mut bytes) = (Vec::new(), 0);
+        while keys.len() < count.into()
+            && bytes < self.reply_bytes_max / 2
+            && let Some(key) = map.key_after(keys.last().map_or(after, Vec::as_slice))?
+        {
+            bytes += key.len() + size_of::<u16>();
+            keys.push(key);
+        }
+        Ok(StepReply::Keys(keys))
+    }
+
+    /// Appends a reply if that leaves room for short replies of all further steps.
+    fn push(&mut self, reply: &StepReply<'_>) -> bool {
+        let (before, end) = (
+            self.reply.len(),
+            self.reply_bytes_max - self.steps_left * SHORT_REPLY_BYTES,
+        );
+        if matches!(reply, StepReply::Value(Some(value)) if before + value.len() > end) {
+            return false;
+        }
+        postcard::to_io(reply, &mut *self.reply).expect("memory takes any reply");
+        let fits = self.reply.len() <= end;
+        if !fits {
+            self.reply.truncate(before);
+        }
+        fits
+    }
+}
+
+impl Entry<'_> {
+    fn meets(&self, condition: Condition<'_>) -> bool {
+        match condition {
+            Condition::Always => true,
+            Condition::Absent => self.value.is_none(),
+            Condition::Present => self.value.is_some(),
+            Condition::Equals(expected) => self.value == Some(expected),
+        }
+    }
+
+    fn fingerprint(&self) -> Digest {
+        let deadline = self.deadline.unwrap_or(Timestamp::NONE).0.to_le_bytes();
+        let digest =
+            |value| digest_unscoped(DigestContext::State, &[&deadline[..], value].concat());
+        self.value.map_or(Digest::ZERO, digest)
+    }
+
+    fn new_deadline(&self, expiry: Expiry, now: Timestamp) -> Option<Timestamp> {
+        let (since, ms) = match expiry {
+            Expiry::Never => return None,
+            Expiry::After(ms) => (now, ms),
+            Expiry::At(ms) => (Timestamp(0), ms),
+            Expiry::Later(ms) => (self.deadline?, ms),
+        };
+        Some(Timestamp(
+            since.0.saturating_add(ms.saturating_mul(NS_PER_MS)),
+        ))
+    }
+
+    fn time_to_live(&self, now: Timestamp) -> StepReply<'static> {
+        match (self.value, self.deadline) {
+            (None, _) => StepReply::Number(-2),
+            (_, None) => StepReply::Number(-1),
+            (_, Some(deadline)) => number((deadline.0 - now.0).div_ceil(NS_PER_MS)),
+        }
+    }
+}
+
+fn number(number: impl TryInto<i64>) -> StepReply<'static> {
+    StepReply::Number(number.try_into().unwrap_or(i64::MAX))
+}
+
+fn failed<'a>(error: KeyValueError) -> (StepReply<'static>, Effect<'a>) {
+    (StepReply::Error(error), Effect::Nothing)
+}

@@ -1,0 +1,105 @@
+//! A state machine with typed operations, for states that fit into memory. Serde gives it its
+//! encoding, its digest and its snapshots. `docs/embedding.md` has a whole program.
+//!
+//! The bytes are in postcard's format, which has no names: add new variants at the end of an enum,
+//! and change no field of a running cluster.
+
+#![deny(missing_docs)]
+
+use std::io::{self, Cursor, Read};
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use thiserror::Error;
+use twostep_crypto::{Context as DigestContext, digest_unscoped};
+
+use super::state_machine::{ChunkSource, Context, SnapshotReader, StateMachine, Unsupported};
+use crate::types::Digest;
+
+const CHUNK_BYTES: u64 = 1 << 20;
+
+/// A state, and what clients can do with it. Equal states must serialize alike, so use `BTreeMap`,
+/// not a hash map. Operations and questions come from clients: their types must not be recursive.
+pub trait Application: Serialize + DeserializeOwned + Send {
+    /// Changes the state.
+    type Operation: Serialize + DeserializeOwned;
+    /// Reads the state, without an order.
+    type Question: Serialize + DeserializeOwned;
+    /// The answer to both.
+    type Reply: Serialize + DeserializeOwned;
+
+    /// Applies an operation. It must be deterministic, and must not panic.
+    fn execute(&mut self, context: &Context, operation: Self::Operation) -> Self::Reply;
+
+    /// Answers a question.
+    fn query(&self, question: Self::Question) -> Self::Reply;
+}
+
+/// Makes a [`StateMachine`] of an [`Application`]. Execution waits while a snapshot copies the state.
+#[derive(Clone, Debug, Default)]
+pub struct Replicated<T>(pub T);
+
+/// The replicas could not read the request, or the client cannot read the reply.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[error("the replicas use other types than this client; build both from the same source")]
+pub struct OtherTypes;
+
+/// Encodes an operation or a question.
+///
+/// # Panics
+/// If its `Serialize` fails, or writes a sequence of unknown length.
+pub fn encode(value: &impl Serialize) -> Vec<u8> {
+    postcard::to_stdvec(value).expect("the type has a form in postcard")
+}
+
+/// Decodes a reply of the application `T`.
+///
+/// # Errors
+/// [`OtherTypes`].
+pub fn decode<T: Application>(reply: &[u8]) -> Result<T::Reply, OtherTypes> {
+    parse::<Option<T::Reply>>(reply).flatten().ok_or(OtherTypes)
+}
+
+fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
+    let (value, rest) = postcard::take_from_bytes(bytes).ok()?;
+    rest.is_empty().then_some(value)
+}
+
+impl<T: Application> StateMachine for Replicated<T> {
+    fn execute(&mut self, context: &Context, operation: &[u8], reply: &mut Vec<u8>) {
+        reply.extend(encode(
+            &parse(operation).map(|operation| self.0.execute(context, operation)),
+        ));
+    }
+
+    fn query(&self, question: &[u8], reply: &mut Vec<u8>) -> Result<(), Unsupported> {
+        reply.extend(encode(
+            &parse(question).map(|question| self.0.query(question)),
+        ));
+        Ok(())
+    }
+
+    fn digest(&self) -> Digest {
+        digest_unscoped(DigestContext::State, &encode(&self.0))
+    }
+
+    fn snapshot(&self) -> Box<dyn SnapshotReader> {
+        Box::new(Cursor::new(encode(&self.0)))
+    }
+
+    fn restore(&mut self, chunks: &mut dyn ChunkSource) -> io::Result<()> {
+        let (mut bytes, mut chunk) = (Vec::new(), Vec::new());
+        while chunks.next(&mut chunk)? {
+            bytes.append(&mut chunk);
+        }
+        self.0 = parse(&bytes)
+            .ok_or_else(|| io::Error::other("the snapshot is of another type of state"))?;
+        Ok(())
+    }
+}
+
+impl SnapshotReader for Cursor<Vec<u8>> {
+    fn next(&mut self, chunk: &mut Vec<u8>) -> io::Result<bool> {
+        Ok(self.take(CHUNK_BYTES).read_to_end(chunk)? > 0)
+    }
+}

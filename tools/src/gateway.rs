@@ -1,0 +1,137 @@
+//! `twostep gateway`: serves Redis and HTTP clients until a signal ends it.
+
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use clap::{ArgGroup, Args};
+use tokio::net::{TcpListener, TcpSocket};
+use tracing::warn;
+use twostep_adapters::gateway::Gateway;
+use twostep_engine::client::Client;
+use twostep_engine::node::raise_descriptor_limit;
+
+use crate::connection::Connection;
+use crate::interrupt::Interrupt;
+use crate::node::start_log;
+
+/// Connections that wait to be accepted.
+const BACKLOG: u32 = 4096;
+
+#[derive(Args)]
+#[command(group = ArgGroup::new("listen").required(true).multiple(true))]
+pub struct GatewayArgs {
+    /// Serve the key-value store to Redis clients at this address, such as 127.0.0.1:6379
+    #[arg(long, value_name = "ADDR", group = "listen")]
+    redis: Option<SocketAddr>,
+    /// A file with the password that Redis clients must send
+    #[arg(long, value_name = "FILE", requires = "redis")]
+    redis_password_file: Option<PathBuf>,
+    /// Serve an ABCI application to clients of CometBFT at this address, such as 127.0.0.1:26657
+    #[arg(long, value_name = "ADDR", group = "listen")]
+    http: Option<SocketAddr>,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+pub fn run(args: &GatewayArgs) -> Result<ExitCode> {
+    ensure!(
+        cfg!(feature = "redis") || args.redis.is_none(),
+        "--redis: build twostep with `--features redis`"
+    );
+    ensure!(
+        cfg!(feature = "abci") || args.http.is_none(),
+        "--http: build twostep with `--features abci`"
+    );
+    raise_descriptor_limit();
+    let log = start_log("info")?;
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
+    let ended = runtime.block_on(serve(args));
+    log.flush();
+    ended
+}
+
+#[cfg_attr(not(all(feature = "redis", feature = "abci")), allow(unused_variables))]
+async fn serve(args: &GatewayArgs) -> Result<ExitCode> {
+    let mut folder = args.connection.folder()?;
+    let password = args
+        .redis_password_file
+        .as_deref()
+        .map(read_password)
+        .transpose()?;
+    let (redis, http) = (
+        args.redis.map(listen).transpose()?,
+        args.http.map(listen).transpose()?,
+    );
+    let mut options = args.connection.options(&folder)?;
+    // Each call has a session of its own.
+    options.setup.tuning.window = 1;
+    if http.is_some() {
+        // A read waits this long, and an application is slower than the store.
+        options.setup.tuning.retry = Duration::from_secs(1);
+    }
+    let gateway = Arc::new(Gateway::new(
+        Client::connect(options).await?,
+        args.connection.timeout,
+    ));
+    let interrupt = Interrupt::install()?;
+    #[cfg(feature = "redis")]
+    if let Some(listener) = redis {
+        print_line!("READY for Redis clients at {}", listener.local_addr()?);
+        tokio::spawn(twostep_adapters::redis::serve(
+            listener,
+            Arc::clone(&gateway),
+            password,
+        ));
+    }
+    #[cfg(feature = "abci")]
+    if let Some(listener) = http {
+        let first_epoch =
+            twostep_engine::node::ClusterFile::load(&folder.cluster.path)?.configuration;
+        print_line!("READY for HTTP clients at {}", listener.local_addr()?);
+        tokio::spawn(twostep_adapters::rpc::serve(
+            listener,
+            Arc::clone(&gateway),
+            first_epoch,
+        ));
+    }
+    let mut has_warned = false;
+    while !interrupt.is_raised() {
+        tokio::time::sleep(Duration::from_millis(200)).await;
+        if let Err(error) = folder.follow(&gateway.client().cluster().births)
+            && !std::mem::replace(&mut has_warned, true)
+        {
+            warn!("cannot note the present nodes: {error}");
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn listen(address: SocketAddr) -> Result<TcpListener> {
+    if !address.ip().is_loopback() {
+        warn!("whoever reaches {address} acts as this client; prefer 127.0.0.1");
+    }
+    let socket = if address.is_ipv4() {
+        TcpSocket::new_v4()
+    } else {
+        TcpSocket::new_v6()
+    }?;
+    socket.set_reuseaddr(true)?;
+    let listener = socket.bind(address).and_then(|()| socket.listen(BACKLOG));
+    listener.with_context(|| format!("cannot listen at {address}"))
+}
+
+fn read_password(path: &Path) -> Result<Vec<u8>> {
+    let text = twostep_engine::node::file::read(path)?;
+    ensure!(
+        !text.trim().is_empty(),
+        "{}: expected a password, found an empty file",
+        path.display()
+    );
+    Ok(text.trim().into())
+}
