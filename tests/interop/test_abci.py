@@ -1,0 +1,189 @@
+"""ABCI applications behind real nodes, and clients of CometBFT before the gateway."""
+
+import base64
+import json
+import os
+import shutil
+import signal
+import socket
+import unittest
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+from abci.types import Request, RequestQuery, Response
+from pure_protobuf.io.varint import read_unsigned_varint
+
+from support import HERE, PATIENCE_S, Cluster, eventually, free_port
+
+BANK = HERE.parents[1] / "examples/bank"
+MANY_SNAPSHOTS = "--window 16 --checkpoint-every 8 --snapshot-every 32"
+FLUSH = b"\x02\x12\x00"
+
+
+def python(file):
+    return f"python -m abci.server --port PORT {file}:app"
+
+
+class AbciCluster(Cluster):
+    """Each node has its own application. PORT in the command stands for its port."""
+
+    def __init__(self, command, flags=MANY_SNAPSHOTS):
+        super().__init__(flags)
+        self.command, self.ports = command, [free_port() for _ in range(5)]
+        for node in range(4):
+            self.start_application(node)
+            self.start_node(node, "--first-start")
+        self.start_gateway()
+
+    def start_application(self, node):
+        self.start(f"app-{node}", self.command.replace("PORT", str(self.ports[node])), supervised=True)
+
+    def start_node(self, node, flags=""):
+        super().start_node(node, f"--state-machine abci --abci tcp://127.0.0.1:{self.ports[node]} {flags}")
+
+    def wait_applications(self):
+        """A probe would end them: those of pyabci exit with their last connection."""
+        sockets = Path("/proc/net/tcp")
+        eventually("all listen", lambda: all(f":{port:04X} 00000000:0000" in sockets.read_text() for port in self.ports[:4]))
+
+    def commit(self, tx):
+        return self.rpc("broadcast_tx_commit", tx=tx)["tx_result"]
+
+    def put(self, numbers):
+        with ThreadPoolExecutor(8) as pool:
+            assert all(result["code"] == 0 for result in pool.map(lambda n: self.commit(f"k{n}={n}"), numbers))
+
+    def wait_equal(self, nodes):
+        """The digest of a state covers all blocks with their app_hash."""
+
+        def are_equal():
+            self.commit("tick=1")
+            self.rpc("abci_info")
+            digests = [self.status(node).get("status", {}).get("digests") for node in nodes]
+            return digests[0] and all(one == digests[0] for one in digests)
+
+        eventually("equal digests", are_equal)
+
+    def values(self, node, numbers):
+        """Asks one application directly."""
+        with socket.create_connection(("127.0.0.1", self.ports[node]), PATIENCE_S) as stream, stream.makefile("rb") as frames:
+            requests = [bytes(Request(query=RequestQuery(data=f"k{n}".encode()))) for n in numbers]
+            stream.sendall(b"".join(bytes([len(one)]) + one for one in requests) + FLUSH)
+            responses = [frames.read(read_unsigned_varint(frames)) for _ in range(len(requests) + 1)]
+            return [int(Response.loads(one).query.value) for one in responses[:-1]]
+
+    def wait_error(self, node, words):
+        eventually(words, lambda: self.commit("tick=1") and words in self.status(node).get("error", ""))
+
+
+class Applications(unittest.TestCase):
+    def survives(self, command, logged="the application offers no snapshot"):
+        if not shutil.which(command.split()[0]):
+            self.skipTest("`run --all` installs it")
+        with AbciCluster(command) as cluster:
+            cluster.put(range(250))
+            cluster.stop("node-0")
+            cluster.put(range(250, 500))
+            cluster.start_node(0)
+            cluster.wait_equal(range(4))
+            cluster.stop("app-1")
+            cluster.put(range(500, 750))
+            cluster.wait_error(1, "waits for the application")
+            cluster.start_application(1)
+            cluster.wait_equal(range(4))
+            keys = cluster.run("twostep keygen node-4 --node --cluster client-0/cluster.toml").strip()
+            cluster.start_application(4)
+            cluster.start_node(4)
+            cluster.run(f"twostep cluster replace 3 127.0.0.1:{free_port()},{keys} --yes --timeout 40s --cluster admin-0")
+            cluster.put(range(750, 1000))
+            cluster.wait_equal([0, 1, 2, 4])
+            # The example of tower-abci takes only so many queries at a time.
+            for first in range(0, 1000, 50):
+                numbers = list(range(first, first + 50))
+                self.assertEqual([cluster.values(node, numbers) for node in [0, 1, 2, 4]], [numbers] * 4)
+            answer = cluster.rpc("abci_query", path="/store", data="k7")["response"]
+            self.assertEqual(base64.b64decode(answer["value"]), b"7")
+            self.assertIn(logged, cluster.log("node-1"))
+
+    def test_pyabci(self):
+        self.survives(python(os.environ["INTEROP"] + "/kvstore.py"))
+
+    def test_tendermint_abci(self):
+        self.survives("kvstore-rs --quiet --port PORT")
+
+    def test_tower_abci(self):
+        self.survives("kvstore_38 --port PORT")
+
+    def test_one_with_snapshots(self):
+        self.survives("abci-store PORT", "has installed the snapshot")
+
+
+class Failures(unittest.TestCase):
+    def test_a_transaction_that_ends_all_applications_fails_and_the_order_goes_on(self):
+        with AbciCluster("abci-store PORT") as cluster:
+            self.assertEqual(cluster.commit("fatal")["codespace"], "twostep")
+            cluster.wait_equal(range(4))
+            cluster.processes["app-2"].kill()
+            cluster.commit("dismiss")
+            cluster.wait_equal(range(4))
+            self.assertIn("twostep cluster remove 0 --out", cluster.log("node-2"))
+
+    def test_all_nodes_restart_behind_their_applications(self):
+        with AbciCluster("abci-store PORT") as cluster:
+            cluster.put(range(300))
+            for node in range(4):
+                cluster.stop(f"node-{node}")
+            for node in range(4):
+                cluster.start_node(node)
+            cluster.wait_equal(range(4))
+            # The application checks that it gets no height twice.
+            self.assertEqual(cluster.log("app-0"), "")
+
+    def test_an_application_that_diverges_is_named_and_comes_back_empty(self):
+        with AbciCluster("abci-store PORT", f"{MANY_SNAPSHOTS} --abci-snapshots false") as cluster:
+            cluster.commit(f"diverge={cluster.processes['app-2'].pid}")
+            cluster.wait_error(2, "delete the data of the application")
+            cluster.processes["app-2"].kill()
+            cluster.wait_equal(range(4))
+
+    def test_a_node_with_a_hung_application_says_so_and_can_end(self):
+        with AbciCluster("abci-store PORT") as cluster:
+            cluster.wait_equal(range(4))
+            cluster.processes["app-0"].send_signal(signal.SIGSTOP)
+            cluster.put(range(300))
+            cluster.wait_error(0, "has not answered")
+            cluster.processes["node-0"].terminate()
+            cluster.processes["node-0"].wait(10)
+
+
+class Bank(unittest.TestCase):
+    def test_in_python_with_clients_of_cometbft(self):
+        with AbciCluster(python(BANK / "bank.py")) as cluster:
+            cluster.wait_applications()
+            client = f"node {BANK}/client.js {cluster.url}"
+            self.assertEqual(cluster.run(f"{client} deposit ann 100"), "100\n")
+            self.assertEqual(cluster.run(f"{client} transfer ann bob 30"), "30\n")
+            self.assertEqual(cluster.commit("transfer ann bob 71")["log"], "insufficient funds")
+            cluster.run(f"node {HERE}/cosmjs.js {cluster.http_port}")
+            eventually("all deposits arrive", lambda: cluster.run(f"{client} balance eve") == "35\n")
+
+    @unittest.skipUnless(shutil.which("tendermint-rpc"), "`run --all` installs it")
+    def test_the_command_of_tendermint_rs(self):
+        with AbciCluster("abci-store PORT") as cluster:
+            command = f"tendermint-rpc --url {cluster.url}"
+            cluster.run(f"{command} status")
+            done = json.loads(cluster.run(f"{command} broadcast-tx-commit a=1"))
+            for words in ["broadcast-tx-commit b=1", "broadcast-tx-sync c=1", "broadcast-tx-async d=1", "status", "health", "abci-info",
+                          "abci-query a", "block 1", "latest-block", "block-results 1", f"tx {done['hash']}"]:
+                cluster.run(f"{command} {words}")
+
+    def test_in_rust(self):
+        with Cluster() as cluster:
+            for node in range(4):
+                cluster.start(f"node-{node}", "bank node config.toml")
+            self.assertEqual(cluster.run("bank client client-0 deposit ann 100"), "100\n")
+            eventually("it is ready", lambda: "READY" in cluster.log("node-0"))
+            cluster.processes["node-0"].terminate()
+            self.assertEqual(cluster.processes["node-0"].wait(10), 0)
+            self.assertEqual(cluster.run("bank client client-0 transfer ann bob 30"), "30\n")
+            self.assertEqual(cluster.run("bank client client-0 balance ann"), "70\n")
