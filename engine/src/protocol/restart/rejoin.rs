@@ -16,7 +16,7 @@
 //! more.
 
 use crate::machine::{Event, Record, Refusal, Retransmission};
-use crate::message::{Message, Promises, ProofOfLeadership};
+use crate::message::{Ending, Message, Promises, ProofOfLeadership};
 use crate::protocol::ordering::acceptor::Acceptor;
 use crate::protocol::ordering::{DiskHistory, Ordering};
 use crate::protocol::peers::Peers;
@@ -71,10 +71,6 @@ impl Restart {
     /// Until when this node abstains, once that is known.
     fn rejoin_point(&mut self, ordering: &Ordering, turn: &Turn<'_>) -> Option<RejoinPoint> {
         let member = turn.member;
-        if !member.roles.acceptor && !member.roles.proposer {
-            // A learner promises nothing. It makes the same checkpoints again.
-            return Some(RejoinPoint::default());
-        }
         let configuration = &member.configuration;
         let lost = without_disks(member, turn.peers, ordering.disk_history);
         let recovery = self
@@ -83,6 +79,16 @@ impl Restart {
         let found = recovery.rejoin_point(configuration, lost.minus(NodeSet::one(member.me)));
         let (low, window) = (ordering.checkpoints.low, member.window());
         let mut point = ordering.rules.rejoin_point(found, low, window)?;
+        // The next epoch may have begun, and this node may have voted there. Then some answer names the end.
+        // An acceptor needs no such rule: C + 2W is above the end.
+        let newest = ordering.checkpoints.certified.newest();
+        if !member.roles.acceptor && newest.is_some_and(|newest| newest.ending != Ending::OPEN) {
+            return None;
+        }
+        if !member.roles.acceptor && !member.roles.proposer {
+            // A learner promises nothing. It makes the same checkpoints again.
+            return Some(RejoinPoint::default());
+        }
         if !member.roles.acceptor && !member.crash_only() {
             point.decree = Decree::NONE;
         }
