@@ -198,6 +198,10 @@ fn the_cluster_changes_while_nodes_fail_and_lie() {
     run(FaultModel::Fab, 20_124..20_125);
     // A plan bound a request of a new client, and two acceptors did not list that client yet.
     run(FaultModel::Lean, 30_090..30_091);
+    // A learner became a leader, lost its disk, and rejoined in the old epoch: it proposed twice.
+    run(FaultModel::Crash, 7_202_159..7_202_160);
+    // f rose to 2, and only two correct learners had the state.
+    run(FaultModel::Crash, 7_203_948..7_203_949);
 }
 
 #[test]

@@ -54,7 +54,7 @@ pub struct Configuration {
     cluster: ClusterId,
     nodes: NodeSet,
     stayed: NodeSet,
-    trusted_holders: NodeSet,
+    state_holders: (NodeSet, usize),
     acceptors: NodeSet,
     learners: NodeSet,
     proposers: Vec<NodeId>,
@@ -164,7 +164,7 @@ impl Configuration {
             cluster: ClusterId([0; 32]),
             nodes,
             stayed: NodeSet::EMPTY,
-            trusted_holders: NodeSet::EMPTY,
+            state_holders: (NodeSet::EMPTY, 0),
             acceptors,
             learners,
             proposers,
@@ -243,9 +243,10 @@ impl Configuration {
             self.nonce,
         )?;
         next.stayed = stayed;
-        if self.model() == FaultModel::Crash {
-            next.trusted_holders = stayed.minus(stayed.minus(self.learners()));
-        }
+        next.state_holders = (
+            stayed.minus(stayed.minus(self.learners())),
+            self.model().liars(self.f()),
+        );
         let leaders = Leaders::new(&next.proposers, first_leader);
         next.leaders = leaders.ok_or_else(|| wrong(format!("node {first_leader} cannot lead")))?;
         let mut bytes = self.cluster.0.to_vec();
@@ -389,9 +390,9 @@ impl Configuration {
         self.stayed
     }
 
-    /// The learners that bring the state from an epoch of mode C, in which nobody lies.
-    pub fn trusted_holders(&self) -> NodeSet {
-        self.trusted_holders
+    /// The learners that bring the state from the epoch before, and how many could lie in that epoch.
+    pub fn state_holders(&self) -> (NodeSet, usize) {
+        self.state_holders
     }
 
     /// The acceptors and proposers, ascending: the order of the tags in a client's authenticator.

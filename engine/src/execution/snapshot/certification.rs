@@ -76,10 +76,15 @@ impl Certification {
         Some(&claim.snapshot)
     }
 
-    /// Whether those of these learners that signed a snapshot of this decree all signed this one.
-    pub fn agree_on(&self, snapshot: &Snapshot, learners: NodeSet) -> bool {
-        let mut claims = self.collector.statements(snapshot.decree).iter();
-        claims.all(|claim| claim.snapshot == *snapshot || !learners.contains(claim.learner))
+    /// Whether more than `liars` of these learners signed this snapshot, and at most as many another one.
+    pub fn agree_on(&self, snapshot: &Snapshot, (learners, liars): (NodeSet, usize)) -> bool {
+        let claims = self.collector.statements(snapshot.decree).iter();
+        let claims = claims.filter(|claim| learners.contains(claim.learner));
+        let equal = claims
+            .clone()
+            .filter(|claim| claim.snapshot == *snapshot)
+            .count();
+        equal > liars && claims.count() - equal <= liars
     }
 
     /// Takes a signed snapshot that arrived over the link of its signer. Returns the new

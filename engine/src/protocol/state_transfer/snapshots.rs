@@ -222,16 +222,16 @@ impl Snapshots {
         Ok(())
     }
 
-    /// The learners whose word alone proves a snapshot: all in mode C. Right after mode C, those that
-    /// bring its state along, until the first snapshot is certified.
-    fn trusted(&self, decree: Decree, configuration: &Configuration) -> NodeSet {
+    /// The learners whose word proves a snapshot without a certificate, and how many of them may lie. In mode C
+    /// these are all. Before the first snapshot of an epoch, they are those that brought the state along.
+    fn trusted(&self, decree: Decree, configuration: &Configuration) -> (NodeSet, usize) {
         let first_decrees = configuration.base().plus(3 * configuration.limits().window);
         if configuration.model() == FaultModel::Crash {
-            configuration.learners()
+            (configuration.learners(), 0)
         } else if self.certification.newest().is_none() && decree <= first_decrees {
-            configuration.trusted_holders()
+            configuration.state_holders()
         } else {
-            NodeSet::EMPTY
+            (NodeSet::EMPTY, 0)
         }
     }
 
@@ -241,7 +241,7 @@ impl Snapshots {
     fn support(&mut self, signed: SignedSnapshot, ordering: &Ordering, turn: &mut Turn<'_>) {
         let (member, snapshot) = (turn.member, signed.snapshot);
         let trusted = self.trusted(snapshot.decree, &member.configuration);
-        if !trusted.contains(signed.learner) {
+        if !trusted.0.contains(signed.learner) {
             return;
         }
         let since = *self.uncertified_since.get_or_insert(turn.now);
