@@ -114,7 +114,7 @@ async fn serve(args: &GatewayArgs) -> Result<ExitCode> {
 
 fn listen(address: SocketAddr) -> Result<TcpListener> {
     if !address.ip().is_loopback() {
-        warn!("whoever reaches {address} acts as this client; prefer 127.0.0.1");
+        warn!("anybody who reaches {address} acts as this client; prefer 127.0.0.1");
     }
     let socket = if address.is_ipv4() {
         TcpSocket::new_v4()

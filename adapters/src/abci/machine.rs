@@ -149,7 +149,7 @@ impl AbciMachine {
         Ok(done)
     }
 
-    /// Gives the block its results. Waits for the application as long as it takes.
+    /// Gives the block its results. Waits for the application without a time limit.
     fn execute_block(&self, mut block: Block) -> Result<Block, AbciError> {
         let (height, mut failures, mut logged) = (block.header.height, 0, None);
         loop {

@@ -49,7 +49,7 @@ fn arity(name: &str) -> Option<i64> {
     Some(*arity)
 }
 
-/// Checks that the command exists, and may have so many arguments.
+/// Checks that the command exists, and takes this number of arguments.
 pub fn check(name: &str, arguments: &[Vec<u8>]) -> Result<(), Reply> {
     let found = i64::try_from(arguments.len() + 1).unwrap_or(i64::MAX);
     match arity(name) {

@@ -63,7 +63,7 @@ impl Chain {
         }
     }
 
-    /// None if the learners give no f+1 equal answers, in so many attempts or before the gateway's deadline.
+    /// None if the learners give no f+1 equal answers, within `attempts` and before the gateway's deadline.
     pub async fn try_ask(
         &self,
         question: Question<'_>,

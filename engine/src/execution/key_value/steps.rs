@@ -152,7 +152,7 @@ impl<'r> Run<'r> {
         self.steps_left -= 1;
         let stored = map.get(step.key)?;
         let entry = match deadlines.of(step.key) {
-            // It has run out, but one decree removes only so many keys.
+            // It has run out, but one decree removes a bounded number of keys.
             Some(deadline) if deadline <= self.now => Entry::default(),
             deadline => Entry {
                 value: stored.as_ref().map(AsRef::as_ref),
