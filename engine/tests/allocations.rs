@@ -184,8 +184,9 @@ fn steady_state<S: StateMachine + 'static>(
     let options = NodeOptions {
         // Time-outs of an hour, so that no node retransmits.
         t0_ms: 3_600_000,
-        // A short log, so that it is full soon.
+        // A short log and a short stream, so that they are full soon.
         log_bytes: BODY_BYTES_MAX as usize,
+        stream_bytes: BODY_BYTES_MAX as usize,
         driver,
         durability,
         ..NodeOptions::default()
