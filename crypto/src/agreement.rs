@@ -136,7 +136,10 @@ fn shared_secret(me: &Identity, peer: &PublicIdentity) -> Result<Zeroizing<[u8; 
     exchange(me.agreement(), peer.agree)
 }
 
-fn exchange(secret: &StaticSecret, peer: [u8; 32]) -> Result<Zeroizing<[u8; 32]>, WeakKey> {
+pub(crate) fn exchange(
+    secret: &StaticSecret,
+    peer: [u8; 32],
+) -> Result<Zeroizing<[u8; 32]>, WeakKey> {
     let shared = secret.diffie_hellman(&peer.into());
     if shared.was_contributory() {
         Ok(Zeroizing::new(shared.to_bytes()))

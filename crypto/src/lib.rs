@@ -7,6 +7,7 @@
 //! |---|---|---|
 //! | values, bundles, chains, results, state | BLAKE3 of 32 bytes ([`Digest`]) | two contents behind one name |
 //! | every packet of a link | keyed BLAKE3, 16 bytes ([`MacKey`], [`link_keys`]) | anybody but the two ends |
+//! | the messages of an encrypted link | AES-256-GCM ([`Cipher`]) | readers of the network |
 //! | bundles, one tag per node | the same, static key ([`authenticator_key`]) | a leader that invents a client's requests |
 //! | proposals in mode L with f = 1, one tag per acceptor | the same ([`seal_key`]) | an acceptor that invents a leader's proposal |
 //! | votes, reports, checkpoints, snapshots, retried requests | Ed25519 ([`Signed`], [`Verified`], [`verify_batch`]) | a statement that its author later denies |
@@ -14,7 +15,7 @@
 //!
 //! A MAC convinces only its receiver, so the common path uses MACs. A signature convinces everybody
 //! who receives the statement. Leader changes, checkpoints and unverified requests of clients need
-//! that (protocol.md sections 3 and 5). Links are authenticated but not encrypted.
+//! that (protocol.md sections 3 and 5).
 //!
 //! # What everything covers
 //!
@@ -80,6 +81,7 @@
 //! ```
 
 mod agreement;
+mod cipher;
 mod digest;
 mod hex_text;
 mod ids;
@@ -91,6 +93,7 @@ mod sign;
 mod split_mix;
 
 pub use agreement::{LinkKeys, WeakKey, authenticator_key, link_keys, seal_key};
+pub use cipher::{Cipher, EphemeralKey, EphemeralKeys};
 pub use digest::{Context, Digest, Hasher, digest_unscoped};
 pub use hex_text::BadHex;
 pub use ids::{BadParty, ClientId, ClusterId, Epoch, NodeId, PROTOCOL_VERSION, Party};

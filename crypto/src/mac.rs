@@ -29,6 +29,10 @@ impl MacKey {
         MacKey(bytes)
     }
 
+    pub(crate) fn as_bytes(&self) -> &[u8; 32] {
+        &self.0
+    }
+
     /// The tag over the joined parts. It does not cover their lengths, so at most one part may vary
     /// in length, unless a part contains its length.
     pub fn tag(&self, parts: &[&[u8]]) -> Tag {

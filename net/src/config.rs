@@ -21,6 +21,8 @@ pub struct ReactorConfig {
     pub limits: Limits,
     pub driver: DriverChoice,
     pub transport: Transport,
+    /// Whether links are encrypted. They are always authenticated.
+    pub encryption: bool,
     pub idle: Idle,
     pub pin_core: Option<usize>,
     /// Seed of injected faults. Without rules in [`Net::faults`](crate::Net::faults) there are
@@ -81,6 +83,8 @@ pub struct Carrier {
     /// Maximum datagram size without the headers of UDP and IP: [`PACKET_BYTES_MIN`] to
     /// [`DATAGRAM_BYTES_MAX`]. Streams ignore it.
     pub mtu: usize,
+    /// Whether links are encrypted.
+    pub encryption: bool,
 }
 
 impl Default for Carrier {
@@ -88,6 +92,7 @@ impl Default for Carrier {
         Self {
             transport: Transport::Tcp,
             mtu: DATAGRAM_BYTES,
+            encryption: false,
         }
     }
 }
@@ -97,6 +102,7 @@ impl Carrier {
     /// mtu.
     pub fn apply(self, config: &mut ReactorConfig) {
         config.transport = self.transport;
+        config.encryption = self.encryption;
         if self.transport == Transport::Udp {
             config.limits.packet.packet_bytes_max = self.mtu;
         }

@@ -6,6 +6,9 @@
 //!
 //! Its header has kind Hello, counter 0, and magic bytes instead of a tag.
 //!
+//! A side that encrypts uses the kind EncryptingHello, and shows an ephemeral key in place of its
+//! agreement key. The peer takes the agreement key from its directory, so strangers get no such link.
+//!
 //! A Hello is only a claim; the proof that follows confirms it. The link key depends on the digests
 //! of both Hellos, so any change on the way makes the proofs fail. `boot` is drawn once per process
 //! and tells a restart from a reconnect. `nonce` is drawn per connection, so no two connections
@@ -21,10 +24,12 @@
 //! question. The link key does not depend on the last 16 bytes, so a question may be repeated with
 //! another cookie. See `cookie` and `link/datagram_handshake.rs`.
 
+use std::cell::RefCell;
 use std::sync::Arc;
 
 use twostep_crypto::{
-    ClusterId, Context, Epoch, Identity, Party, PublicIdentity, Scope, VerifyingKey,
+    ClusterId, Context, EphemeralKey, EphemeralKeys, Epoch, Identity, Party, PublicIdentity, Scope,
+    VerifyingKey,
 };
 
 use crate::cookie::COOKIE_BYTES;
@@ -47,6 +52,8 @@ pub(crate) struct Local {
     pub identity: Arc<Identity>,
     pub me: Party,
     pub boot: [u8; 16],
+    /// None unless links are encrypted.
+    pub ephemeral_keys: Option<RefCell<EphemeralKeys>>,
     pub directory: Box<dyn Directory + Send>,
 }
 
@@ -81,24 +88,33 @@ pub(crate) struct Hello {
     pub from: Party,
     pub to: Party,
     pub sign: [u8; 32],
+    /// Ephemeral if the sender `encrypts`.
     pub agree: [u8; 32],
+    pub encrypts: bool,
     pub boot: [u8; 16],
     pub nonce: [u8; 16],
 }
 
 impl Hello {
-    pub fn new(local: &Local, to: Party, nonce: [u8; 16]) -> Self {
+    /// Our Hello, and our key for this connection if we encrypt.
+    pub fn new(local: &Local, to: Party, nonce: [u8; 16]) -> (Self, Option<EphemeralKey>) {
         let public = local.identity.public();
-        Self {
+        let keys = local.ephemeral_keys.as_ref();
+        let ephemeral = keys.map(|keys| keys.borrow_mut().draw());
+        let hello = Self {
             cluster: local.scope.cluster(),
             epoch: local.scope.epoch(),
             from: local.me,
             to,
             sign: *public.sign.as_bytes(),
-            agree: public.agree,
+            agree: ephemeral
+                .as_ref()
+                .map_or(public.agree, EphemeralKey::public),
+            encrypts: ephemeral.is_some(),
             boot: local.boot,
             nonce,
-        }
+        };
+        (hello, ephemeral)
     }
 
     pub fn to_packet(self) -> [u8; HELLO_BYTES] {
@@ -112,7 +128,12 @@ impl Hello {
     }
 
     fn write(self, length: usize, counter: u64) -> [u8; HELLO_BYTES] {
-        let header = Header::new(PacketKind::Hello, length, counter, MAGIC);
+        let kind = if self.encrypts {
+            PacketKind::EncryptingHello
+        } else {
+            PacketKind::Hello
+        };
+        let header = Header::new(kind, length, counter, MAGIC);
         let mut packet = [0; HELLO_BYTES];
         let mut at = 0;
         let mut put = |bytes: &[u8]| {
@@ -148,6 +169,7 @@ impl Hello {
             to: party(&take(packet, &mut at))?,
             sign: take(packet, &mut at),
             agree: take(packet, &mut at),
+            encrypts: Header::read(packet).kind == PacketKind::EncryptingHello as u16,
             boot: take(packet, &mut at),
             nonce: take(packet, &mut at),
         })
@@ -164,10 +186,12 @@ impl Hello {
         if self.from == local.me {
             return Err(LinkError::same_party(local.me));
         }
+        if self.encrypts != local.ephemeral_keys.is_some() {
+            return Err(LinkError::encryption(self.encrypts));
+        }
+        let agrees = |public: &PublicIdentity| self.encrypts || public.agree == self.agree;
         match local.directory.public(self.from) {
-            Some(public) if *public.sign.as_bytes() == self.sign && public.agree == self.agree => {
-                Ok(public)
-            }
+            Some(public) if *public.sign.as_bytes() == self.sign && agrees(&public) => Ok(public),
             Some(_) => Err(LinkError::unknown_key(self.from)),
             None if local.directory.open_to_clients() => self
                 .stranger()
@@ -243,9 +267,12 @@ mod tests {
             identity: Identity::from_seed([3; 32]).into(),
             me: Party::Node(NodeId(4)),
             boot: [5; 16],
+            ephemeral_keys: None,
             directory: Box::new(|_: Party| None),
         };
-        let hello = Hello::new(&local, Party::Node(NodeId(6)), [7; 16]).to_datagram(1472);
+        let hello = Hello::new(&local, Party::Node(NodeId(6)), [7; 16])
+            .0
+            .to_datagram(1472);
         let public = local.identity.public();
         let expected = [
             &[214, 0, 0, 0, 3, 0, 1, 0, 0xc0, 5, 0, 0, 0, 0, 0, 0][..],

@@ -27,7 +27,7 @@ mod test_end;
 use std::ops::Range;
 use std::time::Instant;
 
-use twostep_crypto::{Party, PublicIdentity};
+use twostep_crypto::{EphemeralKey, Party, PublicIdentity};
 
 use crate::hello::{HELLO_BYTES, Hello, Local};
 use crate::outbox::Outbox;
@@ -118,6 +118,7 @@ enum State {
     Dialled {
         expects: Party,
         hello: Box<[u8; HELLO_BYTES]>,
+        ephemeral: Option<EphemeralKey>,
     },
     /// We accepted, and will answer with this nonce. A Hello that we refused has claimed to be this
     /// party.
@@ -154,13 +155,15 @@ impl Link {
         limits: PacketLimits,
         send_bytes_max: usize,
     ) -> Self {
-        let hello = Hello::new(local, expects, nonce).to_packet();
+        let (hello, ephemeral) = Hello::new(local, expects, nonce);
+        let hello = hello.to_packet();
         let mut outbox = Outbox::new(send_bytes_max);
         outbox.bytes.extend_from_slice(&hello);
         Self {
             state: State::Dialled {
                 expects,
                 hello: Box::new(hello),
+                ephemeral,
             },
             outbox,
             limits,
@@ -182,7 +185,11 @@ impl Link {
         }
     }
 
-    pub fn receive<'a>(&mut self, local: &Local, bytes: &'a [u8]) -> Result<Step<'a>, LinkError> {
+    pub fn receive<'a>(
+        &mut self,
+        local: &Local,
+        bytes: &'a mut [u8],
+    ) -> Result<Step<'a>, LinkError> {
         if self.datagrams.is_some() {
             return self.receive_datagram(local, bytes);
         }
@@ -190,11 +197,11 @@ impl Link {
             let Some(packet) = split(bytes, self.limits.packet_bytes_max)? else {
                 return Ok(Step::Incomplete);
             };
-            let body = session.opener.check(packet)?;
-            let kind = Header::read(packet).kind;
+            let (length, kind) = (packet.len(), Header::read(packet).kind);
+            let body = session.opener.unseal(&mut bytes[..length])?;
             return match PacketKind::from_code(kind) {
                 Some(PacketKind::Data | PacketKind::Gapped) => {
-                    Ok(Step::Data(packet.len(), frames(body)?))
+                    Ok(Step::Data(length, frames(body)?))
                 }
                 Some(PacketKind::Refuse) => {
                     self.end();

@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 use twostep_crypto::{ClusterId, Epoch, MacKey, Party, PublicIdentity, Scope};
 
-use super::test_end::{End, identity, local, local_that_knows, node};
+use super::test_end::{self, End, encrypting, identity, local, local_that_knows, node};
 use super::*;
 use crate::hello::Directory;
 use crate::refusal::Refusal;
@@ -41,6 +41,60 @@ fn pair(dialler: Local, acceptor: Local, expects: u8) -> (End, End) {
 
 fn good_pair() -> (End, End) {
     pair(local(1, 9), local(2, 9), 2)
+}
+
+fn is_readable(bytes: &[u8]) -> bool {
+    bytes.windows(8).any(|part| part == [5; 8])
+}
+
+#[test]
+fn encryption_hides_and_guards_all_of_a_message_even_its_gaps() {
+    let (mut a, mut b) = pair(encrypting(1), encrypting(2), 2);
+    converse(&mut a, &mut b, 7);
+    let (message, gaps) = (vec![5; 9000], [10..3000, 5000..8000]);
+    assert_eq!(a.link.send(&[&message], &gaps), SendOutcome::Queued);
+    assert!(!is_readable(a.link.outgoing()));
+    converse(&mut a, &mut b, 1000);
+    assert_eq!(b.link.send(&[&message], &gaps), SendOutcome::Queued);
+    assert_eq!(b.received, [message]);
+    let mut changed = b.link.outgoing().to_vec();
+    changed[1000] ^= 1;
+    a.receive(&changed);
+    assert_eq!(a.refused, Some(Refusal::BadTag));
+}
+
+#[test]
+fn an_encrypted_datagram_can_replace_a_lost_proof_and_counts_once() {
+    let (mut a, mut b) = test_end::pair_of(encrypting(1), encrypting(2), test_end::MTU);
+    test_end::converse(&mut a, &mut b, |packet| {
+        PacketKind::is_hello(Header::read(packet).kind)
+    });
+    assert!(a.up && !b.up);
+    a.send(&[5; 100]);
+    let datagram = a.outgoing().concat();
+    assert!(!is_readable(&datagram));
+    b.receive(&datagram.repeat(2));
+    assert_eq!((b.received, b.strays), (vec![vec![5; 100]], 1));
+}
+
+#[test]
+fn both_sides_learn_that_only_one_encrypts() {
+    for (dialler, acceptor) in [(encrypting(1), local(2, 9)), (local(1, 9), encrypting(2))] {
+        let (mut a, mut b) = pair(dialler, acceptor, 2);
+        converse(&mut a, &mut b, 1000);
+        assert_eq!([a.refused_us, b.refused], [Some(Refusal::Encryption); 2]);
+    }
+}
+
+#[test]
+fn an_ephemeral_key_of_a_man_in_the_middle_gets_no_link() {
+    let (mut a, mut b) = pair(encrypting(1), encrypting(2), 2);
+    let mut hello = Hello::read(a.link.outgoing()).unwrap();
+    a.link.sent(HELLO_BYTES);
+    hello.agree = identity(3).public().agree;
+    b.receive(&hello.to_packet());
+    converse(&mut a, &mut b, 1000);
+    assert!(!a.up && !b.up);
 }
 
 #[test]
@@ -101,13 +155,14 @@ fn every_mismatch_is_refused_by_name_on_both_sides() {
 /// A dialler that shows the keys of node 1 but does not have them.
 fn impostor() -> (End, End) {
     let (mut a, b) = good_pair();
-    let mut hello = Hello::new(&a.local, node(2), [1; 16]);
+    let mut hello = Hello::new(&a.local, node(2), [1; 16]).0;
     a.local.identity = identity(3).into();
     hello.boot = [4; 16];
     let packet = hello.to_packet();
     a.link = Link::accept([0; 16], LIMITS, SEND_MAX);
     a.link.outbox.bytes.extend_from_slice(&packet);
     a.link.state = State::Dialled {
+        ephemeral: None,
         expects: node(2),
         hello: Box::new(packet),
     };
@@ -193,7 +248,7 @@ fn an_unlisted_client_needs_an_open_directory_and_its_own_id() {
     open.directory = Box::new(Open);
     let mut stranger = local(5, 9);
     stranger.me = Party::Client(mine.client_id());
-    let hello = Hello::new(&stranger, node(2), [0; 16]);
+    let hello = Hello::new(&stranger, node(2), [0; 16]).0;
     assert_eq!(hello.admit(&open).unwrap(), mine);
     let reason = |hello: &Hello, acceptor: &Local| hello.admit(acceptor).unwrap_err().reason;
     assert_eq!(reason(&hello, &closed), Refusal::UnknownParty);

@@ -12,6 +12,9 @@
 //! The tag is keyed BLAKE3 with the link key of that direction, one per packet. It covers
 //! everything except itself and the `gaps`: large bytes whose digest the packet contains.
 //!
+//! On an encrypted link, data packets have no gaps. AES-256-GCM encrypts their frames and makes their
+//! tags. The other kinds hold no messages, and stay as they are.
+//!
 //! No counter is valid twice, so a replayed packet is refused. A message above the packet limit
 //! travels in fragments.
 //!
@@ -82,10 +85,12 @@ pub enum PacketKind {
     AskPage = 9,
     /// That part.
     Page = 10,
+    /// The Hello of a side that encrypts.
+    EncryptingHello = 11,
 }
 
 impl PacketKind {
-    const ALL: [PacketKind; 11] = [
+    const ALL: [PacketKind; 12] = [
         PacketKind::Data,
         PacketKind::Hello,
         PacketKind::Proof,
@@ -97,11 +102,16 @@ impl PacketKind {
         PacketKind::RequestMissing,
         PacketKind::AskPage,
         PacketKind::Page,
+        PacketKind::EncryptingHello,
     ];
 
     /// The kind with this number in a header, if our version knows it.
     pub(crate) fn from_code(code: u16) -> Option<PacketKind> {
         Self::ALL.get(usize::from(code)).copied()
+    }
+
+    pub(crate) fn is_hello(kind: u16) -> bool {
+        kind == PacketKind::Hello as u16 || kind == PacketKind::EncryptingHello as u16
     }
 
     /// Whether a packet with this kind in its header contains messages.

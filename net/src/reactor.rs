@@ -18,7 +18,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use twostep_crypto::{Identity, MacKey, Party, Scope};
+use twostep_crypto::{EphemeralKeys, Identity, MacKey, Party, Scope};
 
 use crate::choice;
 use crate::clock::{Clock, ClockOffset};
@@ -117,12 +117,17 @@ impl Reactor {
         let mut nonce_key = [0; 32];
         getrandom::fill(&mut nonce_key).map_err(NetError::Random)?;
         let nonce_key = MacKey::from_bytes(nonce_key);
+        let mut seed = [0; 32];
+        getrandom::fill(&mut seed).map_err(NetError::Random)?;
         let wake_up = opened.driver.wake_up();
         let local = Local {
             scope,
             identity: identity.into(),
             me,
             boot,
+            ephemeral_keys: config
+                .encryption
+                .then(|| EphemeralKeys::from_seed(seed).into()),
             directory: Box::new(directory),
         };
         let net = Net::new(local, opened, &config, random_seed, nonce_key);
@@ -291,7 +296,7 @@ fn read(net: &mut Net, scratch: &mut [u8], service: &mut dyn Service, link: Link
         if std::mem::take(&mut connection.unopened) {
             scratch[..held].copy_from_slice(&connection.rest);
             connection.rest.clear();
-            open(net, service, link, &scratch[..held]);
+            open(net, service, link, &mut scratch[..held]);
             continue;
         }
         let room = READ_BYTES_MAX.min(scratch.len() - held);
@@ -309,7 +314,7 @@ fn read(net: &mut Net, scratch: &mut [u8], service: &mut dyn Service, link: Link
             scratch[..held].copy_from_slice(&connection.rest);
             connection.rest.clear();
         }
-        open(net, service, link, &scratch[..held + count]);
+        open(net, service, link, &mut scratch[..held + count]);
         if count < room && !read_closed {
             // A short read has emptied the socket. New bytes will raise an event.
             return;
@@ -322,9 +327,9 @@ fn read(net: &mut Net, scratch: &mut [u8], service: &mut dyn Service, link: Link
 }
 
 /// Opens each packet in `bytes`, delivers its messages, and keeps an incomplete packet.
-fn open(net: &mut Net, service: &mut dyn Service, link: LinkId, bytes: &[u8]) {
+fn open(net: &mut Net, service: &mut dyn Service, link: LinkId, bytes: &mut [u8]) {
     let mut at = 0;
-    while let Some(step) = net.step(link, &bytes[at..]) {
+    while let Some(step) = net.step(link, &mut bytes[at..]) {
         match step {
             Step::Incomplete => {
                 if let Some(connection) = net.connection_mut(link) {

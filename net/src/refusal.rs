@@ -74,6 +74,8 @@ refusals! {
     Mtu = 19 "mtu",
     /// Two processes of one node replace each other's connection.
     TwoProcesses = 20 "two-processes",
+    /// Only one side encrypts.
+    Encryption = 21 "encryption",
 }
 
 impl fmt::Display for Refusal {
@@ -166,6 +168,17 @@ impl LinkError {
                 short(&it),
                 short(&we)
             )
+        })
+    }
+
+    pub(crate) fn encryption(theirs: bool) -> Self {
+        Self::differs(Refusal::Encryption, theirs, !theirs, |it, _| {
+            let who = if it {
+                "it encrypts, we do not"
+            } else {
+                "we encrypt, it does not"
+            };
+            format!("{who}; set the same `encryption` in both cluster files")
         })
     }
 

@@ -322,6 +322,6 @@ impl Driver for UdpDriver {
 fn is_hello(datagram: &[u8]) -> bool {
     datagram.len() >= DATAGRAM_HELLO_BYTES && is_packet(datagram) && {
         let header = Header::read(datagram);
-        header.tag == MAGIC && header.kind == PacketKind::Hello as u16 || is_question(datagram)
+        header.tag == MAGIC && PacketKind::is_hello(header.kind) || is_question(datagram)
     }
 }

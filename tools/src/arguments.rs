@@ -228,6 +228,9 @@ pub struct CarrierFlags {
     /// in testnet, 65000 in dev and bench]
     #[arg(long, value_name = "BYTES")]
     mtu: Option<usize>,
+    /// Encrypt all links. Switch it on if strangers can read the network
+    #[arg(long, value_enum, default_value_t = Switch::Off)]
+    encryption: Switch,
 }
 
 impl CarrierFlags {
@@ -248,6 +251,7 @@ impl CarrierFlags {
                 TransportFlag::Udp => Transport::Udp,
             },
             mtu: self.mtu.unwrap_or(mtu),
+            encryption: self.encryption == Switch::On,
         };
         carrier.check().map_err(|what| anyhow!("--{what}"))?;
         if carrier.transport == Transport::Tcp
@@ -265,6 +269,12 @@ enum TransportFlag {
     Tcp,
     /// Datagrams: a lost one does not delay those after it. Linux only
     Udp,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Switch {
+    Off,
+    On,
 }
 
 /// Reads `10s`, `500ms`, `2m`.

@@ -47,10 +47,11 @@ fn join_running(args: &JoinArgs, address: &Address) -> Result<ExitCode> {
     let id = now.shared_scope().cluster();
     print_line!("cluster {id}, epoch {}: {}", now.epoch(), in_words(now));
     if let Some(file) = remote.unproved_file() {
+        let encryption = file.carrier.encryption;
         let (transport, tentative, lease) =
             (file.carrier.transport, file.tentative, file.read_lease);
         print_notice!(
-            "Ask an admin whether these are right, because the id does not cover them: transport = {transport:?}, tentative = {tentative}, read_lease = {lease}"
+            "Ask an admin whether these are right, because the id does not cover them: transport = {transport:?}, encryption = {encryption}, tentative = {tentative}, read_lease = {lease}"
         );
     }
     match args.id {

@@ -176,7 +176,12 @@ fn reactor(config: &BaselineConfig, me: usize) -> io::Result<Reactor> {
     };
     if let Some(mtu) = config.datagram_bytes {
         let transport = Transport::Udp;
-        Carrier { transport, mtu }.apply(&mut settings);
+        let carrier = Carrier {
+            transport,
+            mtu,
+            ..Carrier::default()
+        };
+        carrier.apply(&mut settings);
     }
     let identity = if me < nodes {
         node_identity(me)

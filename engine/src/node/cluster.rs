@@ -2,7 +2,7 @@
 //! limits. Every node and every client has the same one.
 //!
 //! ```toml
-//! cluster = "3f0c…"          # digest of all below except addresses, transport, tentative, read_lease and misbehaviour
+//! cluster = "3f0c…"          # digest of all below except addresses, transport, encryption, tentative, read_lease and misbehaviour
 //! mode = "fab"               # or "lean", "crash"
 //! f = 1
 //! admission = "mac"          # or "signed"; "link" in mode crash
@@ -13,6 +13,7 @@
 //! admins_needed = 1          # how many of them must sign a change
 //! transport = "udp"          # the default is "tcp"
 //! mtu = 1472                 # with udp: maximum datagram size, 1472 by default
+//! encryption = "on"          # encrypts all links; "off" by default
 //! tentative = true           # in mode lean: clients get replies after three message delays; false by default
 //! read_lease = true          # in mode crash: the leader alone answers reads of the newest state; false by default
 //! misbehaviour = true        # lets nodes and load generators lie, for tests; false by default
@@ -86,6 +87,8 @@ struct Document {
     transport: Transport,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     mtu: Option<usize>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    encryption: Option<Switch>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     tentative: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -111,6 +114,13 @@ enum Role {
     Proposer,
     Acceptor,
     Learner,
+}
+
+#[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Switch {
+    Off,
+    On,
 }
 
 /// The words for [`Transport`].
@@ -142,6 +152,7 @@ impl Document {
         let carrier = Carrier {
             transport: self.transport,
             mtu: self.mtu.unwrap_or(Carrier::default().mtu),
+            encryption: self.encryption == Some(Switch::On),
         };
         carrier.check().map(|()| carrier)
     }
@@ -253,6 +264,7 @@ impl ClusterFile {
             admins_needed: admins.needed.max(1),
             transport: carrier.transport,
             mtu: (!is_tcp(&carrier.transport)).then_some(carrier.mtu),
+            encryption: carrier.encryption.then_some(Switch::On),
             tentative: self.tentative,
             read_lease: self.read_lease,
             misbehaviour: self.misbehaviour,
@@ -262,7 +274,7 @@ impl ClusterFile {
         let text = toml::to_string(&document).expect("a cluster file has a form in TOML");
         format!(
             "# This cluster. Every node and client needs the same file. The cluster id covers everything except addresses,\n\
-             # transport, mtu, tentative, read_lease and misbehaviour: nodes whose ids differ refuse each other.\n{text}"
+             # transport, mtu, encryption, tentative, read_lease and misbehaviour: nodes whose ids differ refuse each other.\n{text}"
         )
     }
 
@@ -415,6 +427,7 @@ mod tests {
         cluster.carrier = Carrier {
             transport: Transport::Udp,
             mtu: 9000,
+            encryption: true,
         };
         let text = cluster.text();
         let read = load(&text).unwrap();

@@ -183,8 +183,14 @@ impl Link {
 
     /// The dialler receives the acceptor's Hello.
     fn on_answer<'a>(&mut self, local: &Local, packet: &[u8], header: Header) -> Step<'a> {
-        let (State::Dialled { expects, hello }, Some(datagrams)) =
-            (&self.state, &mut self.datagrams)
+        let (
+            State::Dialled {
+                expects,
+                hello,
+                ephemeral,
+            },
+            Some(datagrams),
+        ) = (&self.state, &mut self.datagrams)
         else {
             unreachable!("asked for a link of datagrams that was dialled")
         };
@@ -192,7 +198,7 @@ impl Link {
         let theirs = split.map_or(&[][..], |(theirs, _)| theirs);
         let session = read_answer(theirs, header, *expects).and_then(|read| {
             let hellos = (&hello[..], theirs);
-            session(local, &read, hellos, self.limits, true)
+            session(local, &read, hellos, ephemeral.as_ref(), self.limits, true)
         });
         match (session, split) {
             (Ok(session), Some((theirs, proof))) if session.opener.is_proof_of(theirs, proof) => {
@@ -231,8 +237,16 @@ impl Link {
         datagrams.handshake.theirs = Some(Box::new(*question));
         let theirs = read_hello(question, header)?;
         *claimed = Some(theirs.from);
-        let ours = Hello::new(local, theirs.from, *nonce).to_datagram(echo_of(question));
-        let session = session(local, &theirs, (&ours, question), self.limits, true)?;
+        let (ours, ephemeral) = Hello::new(local, theirs.from, *nonce);
+        let ours = ours.to_datagram(echo_of(question));
+        let session = session(
+            local,
+            &theirs,
+            (&ours, question),
+            ephemeral.as_ref(),
+            self.limits,
+            true,
+        )?;
         // This check is after that of the identity, so that strangers learn nothing else.
         if header.counter != mtu_of(self.limits) {
             return Err(LinkError::mtu(header.counter, self.limits.packet_bytes_max));
@@ -270,10 +284,10 @@ impl Link {
 
     /// The first packet that verifies proves the dialler. It may be a later one than the Proof.
     fn on_proof<'a>(&mut self, packet: &[u8]) -> Step<'a> {
-        let State::Proving { session, .. } = &self.state else {
+        let State::Proving { session, .. } = &mut self.state else {
             unreachable!("asked while proving")
         };
-        if session.opener.verify(packet).is_err() {
+        if session.opener.authenticate(&mut packet.to_vec()).is_err() {
             return Step::Stray(packet.len());
         }
         self.prove_and_go_up();

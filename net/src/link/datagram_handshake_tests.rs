@@ -33,7 +33,9 @@ fn lost_handshake_packets_are_retransmitted() {
 #[test]
 fn packets_of_strangers_change_nothing() {
     let (mut a, mut b) = good_pair();
-    let hello = Hello::new(&a.local, node(2), [8; 16]).to_datagram(MTU as u64);
+    let hello = Hello::new(&a.local, node(2), [8; 16])
+        .0
+        .to_datagram(MTU as u64);
     let hello = join(&hello, [0; COOKIE_BYTES]);
     let mut forged = Vec::new();
     let mut sealer = Sealer::new(MacKey::from_bytes([0; 32]), limits(MTU));
@@ -103,7 +105,7 @@ fn both_sides_learn_of_different_datagram_sizes() {
 fn forged(a: &End, question: &[u8]) -> Vec<Vec<u8>> {
     let (hello, _) = split_datagram(question).unwrap();
     let echo = echo_of(hello);
-    let mut strange = Hello::new(&a.local, node(1), [9; 16]);
+    let mut strange = Hello::new(&a.local, node(1), [9; 16]).0;
     let of_another = join(&strange.to_datagram(echo), [0; COOKIE_BYTES]);
     (strange.from, strange.boot) = (node(2), [6; 16]);
     let unknown_key = join(&strange.to_datagram(echo), [0; COOKIE_BYTES]);

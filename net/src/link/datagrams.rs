@@ -149,7 +149,7 @@ impl Link {
     pub(super) fn receive_datagram<'a>(
         &mut self,
         local: &Local,
-        bytes: &'a [u8],
+        bytes: &'a mut [u8],
     ) -> Result<Step<'a>, LinkError> {
         let packet = match split(bytes, usize::MAX) {
             // The datagrams behind it may be good ones.
@@ -160,15 +160,16 @@ impl Link {
             Ok(None) if bytes.is_empty() => return Ok(Step::Incomplete),
             Ok(None) | Err(_) => return Ok(Step::Stray(bytes.len())),
         };
-        let header = Header::read(packet);
+        let (length, header) = (packet.len(), Header::read(packet));
+        let packet = &mut bytes[..length];
         let Some(datagrams) = &mut self.datagrams else {
             unreachable!("asked for a link of datagrams only")
         };
         let State::Up(session) = &mut self.state else {
             return self.on_handshake_datagram(local, packet, header);
         };
-        let Ok(body) = session.opener.check(packet) else {
-            return Ok(Step::Stray(packet.len()));
+        let Ok(body) = session.opener.unseal(packet) else {
+            return Ok(Step::Stray(length));
         };
         match PacketKind::from_code(header.kind) {
             Some(PacketKind::Data | PacketKind::Gapped) => {
@@ -177,16 +178,16 @@ impl Link {
                 // A retransmission does not show that later data has left.
                 let newest = if again { 0 } else { header.counter };
                 datagrams.fragments.next_packet(newest);
-                if !again && datagrams.flow.received(header.counter, packet.len()) {
+                if !again && datagrams.flow.received(header.counter, length) {
                     self.push_credit();
                 }
-                Ok(Step::Data(packet.len(), frames))
+                Ok(Step::Data(length, frames))
             }
             Some(PacketKind::Credit) => {
                 if !datagrams.flow.credit(body) {
                     return Err(LinkError::malformed("a credit of another length"));
                 }
-                Ok(Step::Done(packet.len()))
+                Ok(Step::Done(length))
             }
             Some(PacketKind::RequestMissing) => {
                 let Some(missing) = retransmission::read(body) else {
@@ -209,10 +210,10 @@ impl Link {
                             .push_retransmission(out, range.id, message, part);
                     }
                 }
-                Ok(Step::Done(packet.len()))
+                Ok(Step::Done(length))
             }
             // The dialler's proof arrived after later packets.
-            Some(PacketKind::Proof) => Ok(Step::Done(packet.len())),
+            Some(PacketKind::Proof) => Ok(Step::Done(length)),
             Some(PacketKind::Refuse) => {
                 self.end();
                 Ok(Step::RefusedUs(read_refusal(body, true)))
@@ -222,7 +223,11 @@ impl Link {
                 Ok(Step::Closed)
             }
             Some(
-                PacketKind::Hello | PacketKind::Cookie | PacketKind::AskPage | PacketKind::Page,
+                PacketKind::Hello
+                | PacketKind::EncryptingHello
+                | PacketKind::Cookie
+                | PacketKind::AskPage
+                | PacketKind::Page,
             )
             | None => Err(LinkError::unexpected("data", header.kind)),
         }

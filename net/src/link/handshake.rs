@@ -1,6 +1,6 @@
 //! The handshake on streams, and the keys and checks that datagrams share with it.
 
-use twostep_crypto::{PROTOCOL_VERSION, Party, link_keys};
+use twostep_crypto::{EphemeralKey, PROTOCOL_VERSION, Party, link_keys};
 
 use super::{Link, PeerIdentity, Session, State, Step};
 use crate::hello::{Hello, Local, MAGIC, key_nonce};
@@ -31,10 +31,21 @@ impl Link {
             return Ok(Step::RefusedUs(refused));
         }
         match &mut self.state {
-            State::Dialled { expects, hello } => {
+            State::Dialled {
+                expects,
+                hello,
+                ephemeral,
+            } => {
                 let theirs = read_answer(packet, header, *expects)?;
                 let hellos = (hello.as_slice(), packet);
-                let session = session(local, &theirs, hellos, self.limits, false)?;
+                let session = session(
+                    local,
+                    &theirs,
+                    hellos,
+                    ephemeral.as_ref(),
+                    self.limits,
+                    false,
+                )?;
                 self.state = State::Proving {
                     dialled: true,
                     session,
@@ -44,8 +55,16 @@ impl Link {
             State::Accepted { nonce, claimed } => {
                 let theirs = read_hello(packet, header)?;
                 *claimed = Some(theirs.from);
-                let ours = Hello::new(local, theirs.from, *nonce).to_packet();
-                let mut session = session(local, &theirs, (&ours, packet), self.limits, false)?;
+                let (ours, ephemeral) = Hello::new(local, theirs.from, *nonce);
+                let ours = ours.to_packet();
+                let mut session = session(
+                    local,
+                    &theirs,
+                    (&ours, packet),
+                    ephemeral.as_ref(),
+                    self.limits,
+                    false,
+                )?;
                 self.outbox.bytes.extend_from_slice(&ours);
                 session
                     .sealer
@@ -152,7 +171,7 @@ pub(super) fn read_hello(packet: &[u8], header: Header) -> Result<Hello, LinkErr
     if header.version != PROTOCOL_VERSION {
         return Err(LinkError::version(header.version));
     }
-    if header.kind != PacketKind::Hello as u16 {
+    if !PacketKind::is_hello(header.kind) {
         return Err(LinkError::unexpected("a Hello", header.kind));
     }
     Hello::read(packet)
@@ -163,6 +182,7 @@ pub(super) fn session(
     local: &Local,
     theirs: &Hello,
     (our_hello, their_hello): (&[u8], &[u8]),
+    ephemeral: Option<&EphemeralKey>,
     limits: PacketLimits,
     datagrams: bool,
 ) -> Result<Box<Session>, LinkError> {
@@ -172,20 +192,27 @@ pub(super) fn session(
     }
     let (scope, identity) = (&local.scope, &local.identity);
     let (ours, other) = (key_nonce(scope, our_hello), key_nonce(scope, their_hello));
-    let keys = link_keys(scope, identity, local.me, theirs.from, &public, ours, other)
-        .map_err(|_| LinkError::malformed("a key of low order"))?;
-    let opener = if datagrams {
+    let weak = |_| LinkError::malformed("a key of low order");
+    let keys =
+        link_keys(scope, identity, local.me, theirs.from, &public, ours, other).map_err(weak)?;
+    let ciphers = ephemeral.map(|key| key.ciphers(theirs.agree, &keys));
+    let mut sealer = Sealer::new(keys.send, limits);
+    let mut opener = if datagrams {
         Opener::of_datagrams(keys.receive)
     } else {
         Opener::new(keys.receive)
     };
+    if let Some((send, receive)) = ciphers.transpose().map_err(weak)? {
+        sealer.encrypt_with(send);
+        opener.decrypt_with(receive);
+    }
     Ok(Box::new(Session {
         peer: PeerIdentity {
             party: theirs.from,
             public,
             boot: theirs.boot,
         },
-        sealer: Sealer::new(keys.send, limits),
+        sealer,
         opener,
         reassembly: Reassembly::default(),
     }))

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use twostep_crypto::{ClusterId, Epoch, Identity, NodeId, Party, Scope};
+use twostep_crypto::{ClusterId, EphemeralKeys, Epoch, Identity, NodeId, Party, Scope};
 
 use super::{Link, SendOutcome, Step};
 use crate::hello::Local;
@@ -32,6 +32,14 @@ pub fn local(id: u8, cluster: u8) -> Local {
     local_that_knows(id, cluster, &[(1, 1), (2, 2)])
 }
 
+/// The same in cluster 9, with encryption.
+pub fn encrypting(id: u8) -> Local {
+    Local {
+        ephemeral_keys: Some(EphemeralKeys::from_seed([id; 32]).into()),
+        ..local(id, 9)
+    }
+}
+
 /// Node `id`, whose directory has the `known` nodes, each with the seed of its identity.
 pub fn local_that_knows(id: u8, cluster: u8, known: &'static [(u8, u8)]) -> Local {
     Local {
@@ -39,6 +47,7 @@ pub fn local_that_knows(id: u8, cluster: u8, known: &'static [(u8, u8)]) -> Loca
         identity: identity(id).into(),
         me: node(id),
         boot: [id; 16],
+        ephemeral_keys: None,
         directory: Box::new(|party: Party| {
             let listed = known.iter().find(|(id, _)| node(*id) == party);
             listed.map(|(_, seed)| identity(*seed).public())
@@ -97,10 +106,10 @@ impl End {
 
     pub fn receive(&mut self, bytes: &[u8]) {
         self.rest.extend_from_slice(bytes);
-        let bytes = std::mem::take(&mut self.rest);
+        let mut bytes = std::mem::take(&mut self.rest);
         let mut at = 0;
         loop {
-            match self.link.receive(&self.local, &bytes[at..]) {
+            match self.link.receive(&self.local, &mut bytes[at..]) {
                 Ok(Step::Incomplete) => break,
                 Ok(Step::Handshake(length) | Step::Done(length)) => at += length,
                 Ok(Step::Stray(length)) => {
@@ -144,7 +153,10 @@ impl End {
 
 /// A dialler and an acceptor that exchange datagrams.
 pub fn pair(mtu_of_b: usize) -> (End, End) {
-    let (a, b) = (local(1, 9), local(2, 9));
+    pair_of(local(1, 9), local(2, 9), mtu_of_b)
+}
+
+pub fn pair_of(a: Local, b: Local, mtu_of_b: usize) -> (End, End) {
     let dialled = Link::dial(&a, node(2), [1; 16], limits(MTU), 8 << 20);
     let accepted = Link::accept([2; 16], limits(mtu_of_b), 8 << 20);
     (

@@ -79,7 +79,7 @@ impl Net {
     }
 
     /// Reads the first packet of `bytes`. Ends the connection if it must be refused.
-    pub(crate) fn step<'a>(&mut self, link: LinkId, bytes: &'a [u8]) -> Option<Step<'a>> {
+    pub(crate) fn step<'a>(&mut self, link: LinkId, bytes: &'a mut [u8]) -> Option<Step<'a>> {
         let slot = self.slots.get_mut(link.index() as usize)?;
         let (found, connection) = slot.connection(link.index())?;
         if found != link || connection.phase == Phase::Lingering {

@@ -1,6 +1,6 @@
 //! The receiving half of a link's packets: checks version, tag and counter.
 
-use twostep_crypto::{MacKey, PROTOCOL_VERSION, Tag};
+use twostep_crypto::{Cipher, MacKey, PROTOCOL_VERSION, Tag};
 
 use super::{
     ANSWER_CONTEXT, CONTROL_COUNTERS, COVERED_BYTES, Frames, HEADER_BYTES, Header, PacketError,
@@ -10,6 +10,7 @@ use crate::replay::ReplayWindow;
 
 pub struct Opener {
     key: MacKey,
+    cipher: Option<Cipher>,
     counters: CounterRule,
 }
 
@@ -28,6 +29,7 @@ impl Opener {
     pub fn new(key: MacKey) -> Self {
         Self {
             key,
+            cipher: None,
             counters: CounterRule::Stream { newest: 0 },
         }
     }
@@ -35,6 +37,7 @@ impl Opener {
     pub fn of_datagrams(key: MacKey) -> Self {
         Self {
             key,
+            cipher: None,
             counters: CounterRule::Datagrams {
                 window: Box::default(),
                 control: CONTROL_COUNTERS,
@@ -42,11 +45,44 @@ impl Opener {
         }
     }
 
+    /// Takes only encrypted messages from now on.
+    pub(crate) fn decrypt_with(&mut self, cipher: Cipher) {
+        self.cipher = Some(cipher);
+    }
+
+    /// As [`check`](Self::check), for a link that may be encrypted. Decrypts in place.
+    pub(crate) fn unseal<'a>(&mut self, packet: &'a mut [u8]) -> Result<&'a [u8], PacketError> {
+        let counter = Header::read(packet).counter;
+        let body = self.authenticate(packet)?;
+        self.take(counter).map(|()| body)
+    }
+
+    /// As [`unseal`](Self::unseal), but leaves the counter valid.
+    pub(crate) fn authenticate<'a>(
+        &mut self,
+        packet: &'a mut [u8],
+    ) -> Result<&'a [u8], PacketError> {
+        let Header {
+            kind, counter, tag, ..
+        } = Header::read(packet);
+        match &mut self.cipher {
+            Some(cipher) if PacketKind::holds_messages(kind) => {
+                let (header, body) = packet.split_at_mut(HEADER_BYTES);
+                let decrypted = cipher.decrypt(counter, &header[..COVERED_BYTES], body, Tag(tag));
+                decrypted.map(|()| &*body).map_err(|_| PacketError::BadTag)
+            }
+            _ => self.verify(packet),
+        }
+    }
+
     /// Checks version, tag and counter of `packet`, which [`split`](super::split) returned. Returns
     /// its body.
     pub fn check<'a>(&mut self, packet: &'a [u8]) -> Result<&'a [u8], PacketError> {
         let body = self.verify(packet)?;
-        let counter = Header::read(packet).counter;
+        self.take(Header::read(packet).counter).map(|()| body)
+    }
+
+    fn take(&mut self, counter: u64) -> Result<(), PacketError> {
         let (taken, last) = match &mut self.counters {
             CounterRule::Stream { newest } => ascend(newest, counter),
             CounterRule::Datagrams { control, .. } if counter >= CONTROL_COUNTERS => {
@@ -57,11 +93,11 @@ impl Opener {
         if !taken {
             return Err(PacketError::Replayed { counter, last });
         }
-        Ok(body)
+        Ok(())
     }
 
     /// Checks version and tag of `packet`, but leaves its counter valid.
-    pub fn verify<'a>(&self, packet: &'a [u8]) -> Result<&'a [u8], PacketError> {
+    fn verify<'a>(&self, packet: &'a [u8]) -> Result<&'a [u8], PacketError> {
         let header = Header::read(packet);
         if header.version != PROTOCOL_VERSION {
             return Err(PacketError::Version(header.version));

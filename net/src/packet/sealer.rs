@@ -3,7 +3,7 @@
 
 use std::ops::Range;
 
-use twostep_crypto::{MacKey, Tag};
+use twostep_crypto::{Cipher, MacKey, Tag};
 
 use super::gaps::{self, GAPS_MAX, Gaps};
 use super::{
@@ -14,6 +14,7 @@ use super::{
 
 pub struct Sealer {
     key: MacKey,
+    cipher: Option<Cipher>,
     limits: PacketLimits,
     counter: u64,
     /// The newest control counter.
@@ -29,6 +30,7 @@ impl Sealer {
         limits.check();
         Self {
             key,
+            cipher: None,
             limits,
             counter: 0,
             control: CONTROL_COUNTERS,
@@ -36,6 +38,11 @@ impl Sealer {
             open: None,
             gaps: Gaps::default(),
         }
+    }
+
+    /// Encrypts all messages from now on.
+    pub(crate) fn encrypt_with(&mut self, cipher: Cipher) {
+        self.cipher = Some(cipher);
     }
 
     /// Appends one message, given in parts. The tag does not cover the `gaps`, which ascend within
@@ -46,6 +53,7 @@ impl Sealer {
             total <= self.limits.message_bytes_max,
             "a message of {total} bytes exceeds the limit"
         );
+        let gaps = if self.cipher.is_some() { &[] } else { gaps };
         let list = gaps::list_bytes(gaps.len().min(GAPS_MAX));
         if HEADER_BYTES + FRAME_HEADER_BYTES + total + list > self.limits.packet_bytes_max {
             return self.push_fragments(out, parts, total, gaps);
@@ -90,7 +98,7 @@ impl Sealer {
             put_fragment_header(out, id, at, message.len(), bytes);
             out.extend_from_slice(&message[at..at + bytes]);
             self.control += 1;
-            seal_packet(&self.key, PacketKind::Data, self.control, &mut out[start..]);
+            self.seal_packet(PacketKind::Data, self.control, &mut out[start..]);
             at += bytes;
         }
     }
@@ -107,20 +115,20 @@ impl Sealer {
             PacketKind::Gapped
         };
         self.counter += 1;
-        seal_packet(&self.key, kind, self.counter, &mut out[start..]);
+        self.seal_packet(kind, self.counter, &mut out[start..]);
     }
 
     /// Appends one sealed packet of another kind.
     pub fn push_packet(&mut self, out: &mut Vec<u8>, kind: PacketKind, body: &[u8]) {
         self.seal(out);
         self.counter += 1;
-        append_packet(&self.key, out, kind, self.counter, body);
+        self.append_packet(out, kind, self.counter, body);
     }
 
     /// Appends one sealed packet to `out`, a buffer that is sent before the data. Datagrams only.
     pub fn push_control(&mut self, out: &mut Vec<u8>, kind: PacketKind, body: &[u8]) {
         self.control += 1;
-        append_packet(&self.key, out, kind, self.control, body);
+        self.append_packet(out, kind, self.control, body);
     }
 
     /// Proves with a Hello that we have the key. Its context differs from any packet header, so the
@@ -197,6 +205,27 @@ impl Sealer {
             offset += bytes;
         }
     }
+
+    fn append_packet(&mut self, out: &mut Vec<u8>, kind: PacketKind, counter: u64, body: &[u8]) {
+        let start = out.len();
+        out.extend_from_slice(&[0; HEADER_BYTES]);
+        out.extend_from_slice(body);
+        self.seal_packet(kind, counter, &mut out[start..]);
+    }
+
+    /// Writes the header of `packet`, with its tag.
+    fn seal_packet(&mut self, kind: PacketKind, counter: u64, packet: &mut [u8]) {
+        let header = Header::new(kind, packet.len(), counter, [0; 16]);
+        packet[..HEADER_BYTES].copy_from_slice(&header.to_bytes());
+        let (header, body) = packet.split_at_mut(HEADER_BYTES);
+        let covered = &header[..COVERED_BYTES];
+        let tag = match (kind, &mut self.cipher) {
+            (PacketKind::Data, Some(cipher)) => cipher.encrypt(counter, covered, body),
+            (PacketKind::Gapped, _) => gaps::tag(&self.key, packet),
+            _ => self.key.tag(&[covered, body]),
+        };
+        packet[COVERED_BYTES..HEADER_BYTES].copy_from_slice(&tag.0);
+    }
 }
 
 fn put_fragment_header(out: &mut Vec<u8>, id: u64, offset: usize, total: usize, bytes: usize) {
@@ -205,23 +234,4 @@ fn put_fragment_header(out: &mut Vec<u8>, id: u64, offset: usize, total: usize, 
     out.extend_from_slice(&id.to_le_bytes());
     out.extend_from_slice(&wire_u32(offset).to_le_bytes());
     out.extend_from_slice(&wire_u32(total).to_le_bytes());
-}
-
-fn append_packet(key: &MacKey, out: &mut Vec<u8>, kind: PacketKind, counter: u64, body: &[u8]) {
-    let start = out.len();
-    out.extend_from_slice(&[0; HEADER_BYTES]);
-    out.extend_from_slice(body);
-    seal_packet(key, kind, counter, &mut out[start..]);
-}
-
-/// Writes the header of `packet`, with its tag.
-fn seal_packet(key: &MacKey, kind: PacketKind, counter: u64, packet: &mut [u8]) {
-    let header = Header::new(kind, packet.len(), counter, [0; 16]);
-    packet[..HEADER_BYTES].copy_from_slice(&header.to_bytes());
-    let tag = if kind == PacketKind::Gapped {
-        gaps::tag(key, packet)
-    } else {
-        key.tag(&[&packet[..COVERED_BYTES], &packet[HEADER_BYTES..]])
-    };
-    packet[COVERED_BYTES..HEADER_BYTES].copy_from_slice(&tag.0);
 }
