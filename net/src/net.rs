@@ -400,7 +400,14 @@ impl Net {
                 self.counters.messages_out += 1;
                 self.mark_dirty(link);
             }
-            SendOutcome::Dropped => self.counters.dropped_full += 1,
+            SendOutcome::Dropped => {
+                if let Some(party) = connection.link.claimed()
+                    && let Some(peer) = self.peers.get_mut(&party)
+                {
+                    peer.state.messages_dropped += 1;
+                }
+                self.counters.dropped_full += 1;
+            }
             SendOutcome::TooLarge => self.counters.dropped_too_large += 1,
             SendOutcome::NoLink => {}
         }

@@ -2,20 +2,25 @@
 
 import itertools
 import json
+import os
 import random
 import socket
 import subprocess
 import tempfile
 import threading
 import time
+import unittest
+import urllib.error
 import urllib.parse
 import urllib.request
 from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
+ROOT = HERE.parent.parent
 PATIENCE_S = 60
 # Below the ports that the kernel gives to outgoing connections.
 _ports = itertools.count(random.randrange(10_000, 20_000), 4)
+isolated = unittest.skipUnless(os.environ.get("ISOLATED"), "this machine permits no namespaces")
 
 
 def listens(port):
@@ -36,15 +41,27 @@ def eventually(what, ask):
     return answer
 
 
+def get(port, path):
+    """The status code and the body. The code is 0 if nothing answers."""
+    try:
+        with urllib.request.urlopen(f"http://127.0.0.1:{port}{path}", timeout=PATIENCE_S) as response:
+            return response.status, response.read().decode()
+    except urllib.error.HTTPError as error:
+        return error.code, error.read().decode()
+    except OSError:
+        return 0, ""
+
+
 class Cluster:
-    def __init__(self, flags=""):
+    def __init__(self, flags="", make="testnet"):
         self._folder = tempfile.TemporaryDirectory()
         self.path = Path(self._folder.name)
         self.processes, self.supervised = {}, {}
         self._lock, self._ended = threading.RLock(), threading.Event()
         self.redis_port, self.http_port = free_port(), free_port()
         self.url = f"http://127.0.0.1:{self.http_port}"
-        self.run(f"twostep testnet --f 1 --dir . --clients 1 --base-port {free_port()} {flags}")
+        self.base_port, self.ops_port = free_port(), free_port()
+        self.run(f"twostep {make} --dir . --base-port {self.base_port} --ops 127.0.0.1:{self.ops_port} {flags}")
         threading.Thread(target=self._supervise, daemon=True).start()
 
     def __enter__(self):
@@ -90,17 +107,38 @@ class Cluster:
     def start_node(self, node, flags=""):
         self.start(f"node-{node}", f"twostep node --config config.toml {flags}")
 
+    def start_nodes(self, nodes=range(4)):
+        for node in nodes:
+            self.start_node(node)
+        self.wait_ready(nodes)
+
+    def wait_ready(self, nodes=range(4)):
+        for node in nodes:
+            eventually(f"node {node} is ready", lambda: get(self.ops_port + node, "/readyz")[0] == 200)
+
+    def terminate(self, name):
+        self.processes[name].terminate()
+        return self.processes[name].wait(PATIENCE_S)
+
+    def configure(self, node, key, value):
+        path = self.path / f"node-{node}/config.toml"
+        others = [line for line in path.read_text().splitlines() if not line.startswith(f"{key} =")]
+        path.write_text("\n".join([*others, f"{key} = {json.dumps(value)}", ""]))
+
     def start_gateway(self, flags="", timeout="30s"):
         listen = f"--redis 127.0.0.1:{self.redis_port} --http 127.0.0.1:{self.http_port}"
         self.start("gateway", f"twostep gateway --cluster ../client-0 --timeout {timeout} {listen} {flags}")
         eventually("the gateway listens", lambda: listens(self.http_port))
 
     def status(self, node):
+        return self.control(node, request="status", digests=True)
+
+    def control(self, node, **request):
         """The answer of a node's control socket."""
         with socket.socket(socket.AF_UNIX) as control:
             if control.connect_ex(str(self.path / f"node-{node}/control.sock")):
                 return {}
-            control.sendall(b'{"request":"status","digests":true}\n')
+            control.sendall(json.dumps(request).encode() + b"\n")
             return json.loads(control.makefile().readline())
 
     def rpc(self, method, attempts=300, **params):

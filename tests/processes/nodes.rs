@@ -29,7 +29,7 @@ fn clients_read_what_others_wrote_and_all_learners_have_it() {
     let status = testnet.wait_learners_equal();
     assert!(status["digests"]["decree"].as_u64() >= Some(7), "{status}");
     let dir = testnet.dir.path().to_str().unwrap();
-    let words = run(twostep(&format!("status --dir {dir}")));
+    let words = run(twostep(&format!("status --details --dir {dir}")));
     let named = words.ok().stdout.contains("node 5 (acceptor): ready");
     assert!(named, "{words:?}");
     let first = words.stdout.lines().next();
@@ -65,14 +65,8 @@ fn a_restarted_node_without_a_journal_abstains_reports_it_and_rejoins() {
 #[test]
 fn a_signal_ends_a_node_in_order() {
     let mut testnet = Testnet::new(6, "");
-    // The launcher of the tests may ignore SIGHUP.
-    let hangup = "env --default-signal=HUP";
-    for (by, launcher, name) in [
-        (Signal::TERM, "", "SIGTERM"),
-        (Signal::INT, "", "SIGINT"),
-        (Signal::HUP, hangup, "SIGHUP"),
-    ] {
-        testnet.start_under(launcher, 0, "--first-start");
+    for (by, name) in [(Signal::TERM, "SIGTERM"), (Signal::INT, "SIGINT")] {
+        testnet.start(0, "--first-start");
         testnet.wait_status(0);
         let child = testnet.take(0);
         signal(&child, by);

@@ -280,6 +280,7 @@ pub fn event(event: &Event) -> String {
             if *for_good { " for good" } else { "" }
         ),
         Event::Retransmitted(what) => format!("retransmits {what:?}"),
+        Event::Lied { node, lie } => format!("sees that n{} lies: {lie}", node.0),
         Event::Diverged { decree } => format!("diverged at {decree}"),
         Event::SnapshotCertified { decree } => format!("knows a certified snapshot of d{decree}"),
         Event::SnapshotFailed { decree } => format!("has no snapshot of d{decree}"),

@@ -119,6 +119,7 @@ impl LocalCluster {
             carrier: config.carrier,
             tentative: config.tentative,
             misbehaviour: config.misbehaviour,
+            backup: None,
         };
         let configuration = testnet::create(folder.path(), &plan)?;
         let ids = configuration.nodes();

@@ -7,6 +7,8 @@
 //!                     └── faults, by keys and at set times
 //! ```
 
+#[cfg(feature = "ops")]
+mod page;
 mod run;
 mod schedule;
 mod verdict;
@@ -74,6 +76,13 @@ pub struct DevArgs {
     /// change is remove, a spare node joins at the start. You can repeat this flag
     #[arg(long, value_name = "TIME=CHANGE", value_parser = reconfigure_at)]
     reconfigure_at: Vec<(Duration, NodeChange)>,
+    /// The address of the live page. Whoever reaches it can inject faults
+    #[cfg(feature = "ops")]
+    #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:0")]
+    page: std::net::SocketAddr,
+    /// Do not open the live page in a browser
+    #[arg(long)]
+    no_browser: bool,
     /// Print the verdict as a last line of JSON
     #[arg(long)]
     json: bool,
@@ -167,6 +176,15 @@ pub fn run(args: &DevArgs) -> Result<ExitCode> {
     if screen.has_keys() {
         screen.line(KEYS);
     }
+    #[cfg(feature = "ops")]
+    let buttons = Some(page::open(
+        args.page,
+        cluster.folder(),
+        &screen,
+        !args.no_browser,
+    )?);
+    #[cfg(not(feature = "ops"))]
+    let buttons = None;
     let mut run = DevRun::new(
         args,
         cluster,
@@ -176,6 +194,7 @@ pub fn run(args: &DevArgs) -> Result<ExitCode> {
         schedule,
         ready_at,
     );
+    run.buttons = buttons;
     let Some(load) = run.run()? else {
         return Ok(ExitCode::SUCCESS);
     };

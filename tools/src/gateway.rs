@@ -16,7 +16,7 @@ use twostep_engine::node::raise_descriptor_limit;
 
 use crate::connection::Connection;
 use crate::interrupt::Interrupt;
-use crate::node::start_log;
+use crate::log::start_log;
 
 /// Connections that wait to be accepted.
 const BACKLOG: u32 = 4096;
@@ -47,7 +47,7 @@ pub fn run(args: &GatewayArgs) -> Result<ExitCode> {
         "--http: build twostep with `--features abci`"
     );
     raise_descriptor_limit();
-    let log = start_log("info")?;
+    let (log, _) = start_log("info")?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;

@@ -10,7 +10,7 @@ use clap::Args;
 use twostep_engine::node::control::{self, Request};
 use twostep_engine::node::status::NodeStatus;
 
-use crate::status::{node_folders, statuses};
+use crate::status::{Source, ask_all, node_folders};
 
 const PATIENCE: Duration = Duration::from_secs(10);
 const ASK_AGAIN_AFTER: Duration = Duration::from_millis(50);
@@ -27,8 +27,9 @@ pub struct LeadArgs {
 /// Asks the leader to hand its place over, and waits until the other node leads.
 pub fn run(args: &LeadArgs) -> Result<ExitCode> {
     let folders = node_folders(&args.dir)?;
+    let sources: Vec<_> = folders.iter().cloned().map(Source::Folder).collect();
     let newest = || {
-        let answers = statuses(&folders, false).into_iter();
+        let answers = folders.iter().zip(ask_all(&sources, false, PATIENCE / 2));
         let known = answers.filter_map(|(folder, status)| Some((folder, status.ok()?)));
         let known: Vec<_> = known.collect();
         let newest = known.iter().map(|(_, status)| status.regency).max();

@@ -11,12 +11,44 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use anyhow::{Context, Result};
+use tracing_subscriber::filter::Targets;
+use tracing_subscriber::layer::SubscriberExt;
+use tracing_subscriber::util::SubscriberInitExt;
+use tracing_subscriber::{Registry, reload};
+
 /// The most lines that wait to be written.
 const LINES_MAX: usize = 4096;
 /// The most bytes of a line.
 const LINE_BYTES_MAX: usize = 4096;
 /// How long a node that ends waits for its last lines.
 const FLUSH_WITHIN: Duration = Duration::from_secs(1);
+
+/// Changes the filter of the running log.
+pub type LogFilter = reload::Handle<Targets, Registry>;
+
+/// Starts the log of this process.
+pub fn start_log(filter: &str) -> Result<(Log, LogFilter)> {
+    let (filter, handle) = reload::Layer::new(parse_filter(filter)?);
+    let log = Log::start(io::stderr()).context("cannot start the thread of the log")?;
+    let writer = log.clone();
+    let lines = tracing_subscriber::fmt::layer()
+        .with_writer(move || writer.clone())
+        .with_ansi(false);
+    tracing_subscriber::registry()
+        .with(filter)
+        .with(lines)
+        .init();
+    Ok((log, handle))
+}
+
+pub fn parse_filter(filter: &str) -> Result<Targets> {
+    filter.parse().with_context(|| {
+        format!(
+            "log_filter = \"{filter}\" is not a valid filter; write a level such as info, or twostep_net=debug,info"
+        )
+    })
+}
 
 enum Entry {
     Line(Vec<u8>),

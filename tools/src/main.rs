@@ -20,6 +20,7 @@ macro_rules! print_notice {
 mod admin;
 mod agreement;
 mod arguments;
+mod backup;
 mod baseline;
 mod bench;
 mod chaos;
@@ -29,6 +30,7 @@ mod cluster;
 mod compare;
 mod connection;
 mod dev;
+mod doctor;
 mod faults;
 mod follow;
 mod gateway;
@@ -42,6 +44,8 @@ mod log;
 mod measure;
 mod node;
 mod old_copy;
+#[cfg(feature = "ops")]
+mod ops;
 mod pages;
 mod process;
 mod process_fault;
@@ -50,12 +54,15 @@ mod second_client;
 mod sim;
 mod status;
 mod testnet;
+mod top;
 
 use std::io;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use clap::{Parser, Subcommand};
+use anyhow::{Context, Result};
+use clap::{CommandFactory, Parser, Subcommand};
 
 /// A Byzantine fault-tolerant ordering service that commits in two message delays.
 #[derive(Parser)]
@@ -73,8 +80,16 @@ enum What {
     Node(node::NodeArgs),
     /// Make the folders of a new cluster, with keys, cluster file and configurations
     Testnet(testnet::TestnetArgs),
-    /// Show the status of running nodes
+    /// Say whether the cluster orders, what is wrong, and what to do
     Status(status::StatusArgs),
+    /// Show the status live
+    Top(status::NodesFlags),
+    /// Check the machine of a node: limits, disk, clock, keys, and the way to each peer
+    Doctor(doctor::DoctorArgs),
+    /// Copy the state with its certificates and without keys, or check such a copy
+    Backup(backup::BackupArgs),
+    /// Make the folders of a new cluster that begins with the state of a backup
+    Restore(backup::RestoreArgs),
     /// Let another node lead: one that is nearer to the clients, or any before maintenance
     Lead(lead::LeadArgs),
     /// Look at a running cluster and change it, as one of its admins
@@ -99,6 +114,10 @@ enum What {
     BaselineNode(baseline::BaselineNodeArgs),
     /// Run the deterministic simulator with seeded faults and checks after every step
     Sim(sim::SimArgs),
+    /// Print completions for a shell
+    Completions { shell: clap_complete::Shell },
+    /// Write the man pages into a folder
+    Man { dir: PathBuf },
 }
 
 static OUTPUT_LOST: AtomicBool = AtomicBool::new(false);
@@ -119,6 +138,10 @@ fn main() -> ExitCode {
         What::Node(args) => node::run(&args),
         What::Testnet(args) => testnet::run(&args),
         What::Status(args) => status::run(&args),
+        What::Top(nodes) => top::run(&nodes),
+        What::Doctor(args) => doctor::run(&args),
+        What::Backup(args) => backup::backup(&args),
+        What::Restore(args) => backup::restore(&args),
         What::Lead(args) => lead::run(&args),
         What::Cluster(args) => admin::run(&args),
         What::Join(args) => join::run(&args),
@@ -130,6 +153,8 @@ fn main() -> ExitCode {
         What::Check(args) => check::run(&args),
         What::BaselineNode(args) => baseline::run(&args),
         What::Sim(args) => sim::run(&args),
+        What::Completions { shell } => Ok(print_completions(shell)),
+        What::Man { dir } => write_man_pages(&dir),
     };
     match result {
         Ok(_) if OUTPUT_LOST.load(Ordering::Relaxed) => ExitCode::FAILURE,
@@ -139,6 +164,20 @@ fn main() -> ExitCode {
             ExitCode::FAILURE
         }
     }
+}
+
+fn print_completions(shell: clap_complete::Shell) -> ExitCode {
+    let mut script = Vec::new();
+    clap_complete::generate(shell, &mut Command::command(), "twostep", &mut script);
+    print_line!("{}", String::from_utf8_lossy(&script));
+    ExitCode::SUCCESS
+}
+
+fn write_man_pages(dir: &Path) -> Result<ExitCode> {
+    std::fs::create_dir_all(dir)
+        .and_then(|()| clap_mangen::generate_to(Command::command(), dir))
+        .with_context(|| format!("cannot write into {}", dir.display()))?;
+    Ok(ExitCode::SUCCESS)
 }
 
 /// The status of a command that checks something.

@@ -1,20 +1,17 @@
 //! `twostep node`: runs one node until a signal ends it.
 
+mod signals;
+
 use std::io::{self, Read};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::thread;
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow, bail};
+use anyhow::{Result, anyhow, bail};
 use clap::Args;
-use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
-use signal_hook::low_level::signal_name;
 use tracing::{info, warn};
-use tracing_subscriber::filter::Targets;
-use tracing_subscriber::layer::SubscriberExt;
-use tracing_subscriber::util::SubscriberInitExt;
 #[cfg(feature = "abci")]
 use twostep_adapters::abci::{AbciMachine, AbciOptions};
 use twostep_engine::execution::key_value::{DiskKeyValue, KeyValue};
@@ -23,8 +20,9 @@ use twostep_engine::node::tunables::{StateForm, StateMachineKind};
 use twostep_engine::node::{Newcomer, Node, NodeConfig, NodeError};
 use twostep_tests::byzantine::live;
 
+use self::signals::Reload;
 use crate::arguments::Tunables;
-use crate::log::Log;
+use crate::log::start_log;
 use crate::process::EXIT_ADDRESS_IN_USE;
 
 /// How long a node may take to end after its parent did.
@@ -67,19 +65,28 @@ impl NodeArgs {
 /// Runs the node until a signal or the end of its parent.
 pub fn run(args: &NodeArgs) -> Result<ExitCode> {
     let overrides = args.tunables.overrides()?;
+    let signals = signals::take_hangup()?;
+    let mut started = None;
     if let Some(newcomer) = Newcomer::load(&args.config, &overrides)? {
-        let log = start_log(newcomer.log_filter())?;
+        let (log, _) = started.insert(start_log(newcomer.log_filter())?);
         let joined = join(args, newcomer);
         log.flush();
         joined?;
-        return serve_logged(args, NodeConfig::load(&args.config, &overrides)?, &log);
     }
     let config = NodeConfig::load(&args.config, &overrides)?;
     if let Some(strategy) = &args.misbehave {
         check_misbehaviour(strategy, &config)?;
     }
-    let log = start_log(&config.options.log_filter)?;
-    serve_logged(args, config, &log)
+    let (log, filter) = started.map_or_else(|| start_log(&config.options.log_filter), Ok)?;
+    let reload = Reload {
+        path: args.config.clone(),
+        overrides,
+        running: config.options.clone(),
+        filter,
+    };
+    let ended = serve(args, config, reload, signals);
+    log.flush();
+    ended
 }
 
 /// Waits until this node is a member.
@@ -98,31 +105,22 @@ fn join(args: &NodeArgs, newcomer: Newcomer) -> Result<()> {
     Ok(runtime.block_on(newcomer.join(release))?)
 }
 
-pub fn start_log(filter: &str) -> Result<Log> {
-    let targets: Targets = filter.parse().with_context(|| {
-        format!(
-            "log_filter = \"{filter}\" is not a valid filter; write a level such as info, or twostep_net=debug,info"
-        )
-    })?;
-    let log = Log::start(io::stderr()).context("cannot start the thread of the log")?;
-    let writer = log.clone();
-    let lines = tracing_subscriber::fmt::layer()
-        .with_writer(move || writer.clone())
-        .with_ansi(false);
-    tracing_subscriber::registry()
-        .with(lines)
-        .with(targets)
-        .init();
-    Ok(log)
-}
-
-fn serve_logged(args: &NodeArgs, config: NodeConfig, log: &Log) -> Result<ExitCode> {
-    let ended = serve(args, config);
-    log.flush();
-    ended
-}
-
-fn serve(args: &NodeArgs, mut config: NodeConfig) -> Result<ExitCode> {
+fn serve(
+    args: &NodeArgs,
+    mut config: NodeConfig,
+    reload: Reload,
+    signals: Signals,
+) -> Result<ExitCode> {
+    if let Some(address) = config.options.ops {
+        #[cfg(feature = "ops")]
+        {
+            let address = crate::ops::serve_node(address, config.folder.clone())
+                .map_err(|error| error.context("--ops"))?;
+            info!("the operations port is http://{address}");
+        }
+        #[cfg(not(feature = "ops"))]
+        bail!("--ops {address}: build twostep with `--features ops`");
+    }
     let allowed = config.cluster.misbehaviour;
     let (kind, form) = (config.options.state_machine, config.options.state);
     let hook = allowed.then(|| live::hook(&config, args.misbehave.as_deref()));
@@ -158,20 +156,7 @@ fn serve(args: &NodeArgs, mut config: NodeConfig) -> Result<ExitCode> {
         Err(error) if error.is_address_in_use() => return Ok(address_in_use(&error)),
         Err(error) => return Err(error.into()),
     };
-    let stopper = node.stopper();
-    // `nohup` ignores the end of the terminal for its children.
-    let hangup = (!ignores_hangup()).then_some(SIGHUP);
-    let taken = [SIGINT, SIGTERM].into_iter().chain(hangup);
-    let mut signals = Signals::new(taken).context("cannot take signals")?;
-    thread::Builder::new()
-        .name("signals".to_owned())
-        .spawn(move || {
-            for signal in signals.forever() {
-                let name = signal_name(signal).unwrap_or("a signal");
-                info!("{name}: ending");
-                stopper.stop();
-            }
-        })?;
+    signals::serve(signals, config.folder.clone(), reload, node.stopper())?;
     if args.exit_with_parent {
         let stopper = node.stopper();
         thread::Builder::new()
@@ -187,15 +172,6 @@ fn serve(args: &NodeArgs, mut config: NodeConfig) -> Result<ExitCode> {
     }
     node.run()?;
     Ok(ExitCode::SUCCESS)
-}
-
-/// Whether this process was started with SIGHUP ignored.
-fn ignores_hangup() -> bool {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    let ignored = ignored.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
-    // The lowest bit is signal 1.
-    ignored.is_some_and(|mask| mask >> (SIGHUP - 1) & 1 == 1)
 }
 
 fn check_misbehaviour(strategy: &str, config: &NodeConfig) -> Result<()> {

@@ -1,5 +1,6 @@
 //! Output lines, and single keys from a terminal.
 
+use std::cell::Cell;
 use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
 
@@ -27,9 +28,34 @@ pub enum Key {
     Quit,
 }
 
+impl Key {
+    /// The fault or change with this letter.
+    pub fn of(letter: char) -> Option<Key> {
+        match letter {
+            'k' => Some(Key::KillLeader),
+            'n' => Some(Key::KillNode),
+            'e' => Some(Key::Equivocate),
+            'l' => Some(Key::VoteTwice),
+            'p' => Some(Key::Partition),
+            'h' => Some(Key::Heal),
+            'a' => Some(Key::Add),
+            'r' => Some(Key::Replace),
+            'f' => Some(Key::TwoFaults),
+            _ => None,
+        }
+    }
+}
+
+/// A key that was pressed on the live page. The page shows the answer.
+pub struct Button {
+    pub key: Key,
+    pub answer: tokio::sync::oneshot::Sender<String>,
+}
+
 /// Standard output. In a terminal it reads single keys until it is dropped.
 pub struct Screen {
     keys: bool,
+    last_line: Cell<String>,
 }
 
 impl Screen {
@@ -47,7 +73,10 @@ impl Screen {
                 report(panic);
             }));
         }
-        Screen { keys }
+        Screen {
+            keys,
+            last_line: Cell::default(),
+        }
     }
 
     pub fn has_keys(&self) -> bool {
@@ -56,6 +85,7 @@ impl Screen {
 
     /// Prints a line, and ignores a reader that went away. A terminal gets it in lines that fit.
     pub fn line(&self, text: &str) {
+        self.last_line.set(text.to_owned());
         let end = if self.keys { "\r\n" } else { "\n" };
         let text = if self.keys {
             // Some terminals say that they have no columns.
@@ -69,6 +99,10 @@ impl Screen {
         };
         let mut out = io::stdout().lock();
         let _ = write!(out, "{text}{end}").and_then(|()| out.flush());
+    }
+
+    pub fn take_last_line(&self) -> String {
+        self.last_line.take()
     }
 
     /// The next known key, if one comes within `patience`.
@@ -89,15 +123,7 @@ impl Screen {
             // In raw mode Ctrl-C sends no signal.
             KeyCode::Char('c' | 'd') if control => Some(Key::Quit),
             KeyCode::Char('q') | KeyCode::Esc => Some(Key::Quit),
-            KeyCode::Char('k') => Some(Key::KillLeader),
-            KeyCode::Char('n') => Some(Key::KillNode),
-            KeyCode::Char('e') => Some(Key::Equivocate),
-            KeyCode::Char('l') => Some(Key::VoteTwice),
-            KeyCode::Char('p') => Some(Key::Partition),
-            KeyCode::Char('h') => Some(Key::Heal),
-            KeyCode::Char('a') => Some(Key::Add),
-            KeyCode::Char('r') => Some(Key::Replace),
-            KeyCode::Char('f') => Some(Key::TwoFaults),
+            KeyCode::Char(letter) => Key::of(letter),
             _ => None,
         }
     }

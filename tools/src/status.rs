@@ -1,99 +1,127 @@
-//! `twostep status`: one node, or all nodes in the folder of a testnet.
+//! `twostep status`: whether the cluster orders, a table of its nodes, and what to do.
+
+mod findings;
+mod nearest;
+mod orders;
+mod overview;
+mod source;
+mod words;
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::thread::{self, ScopedJoinHandle};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
 use serde_json::{Value, json};
 use twostep_engine::node::config::CONFIG_FILE;
-use twostep_engine::node::control::{self, ControlError};
 use twostep_engine::node::folder::LOCK_FILE;
 use twostep_engine::node::status::NodeStatus;
 
 use self::nearest::nearer_leader;
-use self::orders::{differing_states, in_one_line, listed};
+use self::orders::{differing_states, listed};
+pub use self::overview::Overview;
+pub use self::source::{Source, ask_all};
 use self::words::in_words;
 use crate::exit_code;
-
-mod nearest;
-mod orders;
-mod words;
 
 const PATIENCE: Duration = Duration::from_secs(5);
 
 #[derive(Args)]
 pub struct StatusArgs {
-    /// The folder of a node, or the folder with all folders node-K that `testnet` made
-    #[arg(long, value_name = "DIR")]
-    dir: PathBuf,
+    #[command(flatten)]
+    nodes: NodesFlags,
+    /// Also show the counters, times and digests of each node
+    #[arg(long)]
+    details: bool,
     /// Print the status of every node as one line of JSON
     #[arg(long)]
     json: bool,
 }
 
-/// Prints whether the cluster orders, then the status of every node on this machine. Ends with
-/// status 0 if the cluster orders, no learner diverged, and all of them answered.
+#[derive(Args)]
+#[group(required = true, multiple = false)]
+pub struct NodesFlags {
+    /// The folder of a node, or the folder with all folders node-K that `testnet` made
+    #[arg(long, value_name = "DIR")]
+    dir: Option<PathBuf>,
+    /// The operations ports of nodes on any machines, with commas between them. One node knows the whole cluster, but may lie
+    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
+    ops: Vec<String>,
+}
+
+impl NodesFlags {
+    pub fn sources(&self) -> Result<Vec<Source>> {
+        Ok(match &self.dir {
+            Some(dir) => node_folders(dir)?.into_iter().map(Source::Folder).collect(),
+            None => self.ops.iter().cloned().map(Source::Port).collect(),
+        })
+    }
+}
+
+/// Ends with status 0 if the cluster orders, no learner diverged, and all nodes that were asked answered.
 pub fn run(args: &StatusArgs) -> Result<ExitCode> {
-    let folders = node_folders(&args.dir)?;
-    let answers = statuses(&folders, true);
-    let known: Vec<&NodeStatus> = answers
-        .iter()
-        .filter_map(|(_, answer)| answer.as_ref().ok())
-        .collect();
-    let elsewhere = |folder: &Path, error: &ControlError| elsewhere(folder, error, &known);
-    let here = answers.iter().filter(|(folder, answer)| match answer {
-        Ok(_) => true,
-        Err(error) => elsewhere(folder, error).is_none(),
-    });
-    let here = here.count();
-    let (orders, line) = in_one_line(&known, here);
+    let sources = args.nodes.sources()?;
+    // A node serves nobody while it reads its whole state for the digests.
+    let answers = ask_all(&sources, args.details || args.json, PATIENCE);
+    let known: Vec<&NodeStatus> = answers.iter().flatten().collect();
+    let (mut asked, mut notes) = (known.len(), Vec::new());
+    for (source, answer) in sources.iter().zip(&answers) {
+        if let Err(error) = answer {
+            let other = elsewhere(source, &known);
+            asked += usize::from(other.is_none());
+            notes.push(format!(
+                "{}: {}",
+                source.name(),
+                other.unwrap_or_else(|| error.to_string())
+            ));
+        }
+    }
+    let overview = Overview::of(&known, asked);
     let differing = differing_states(&known);
-    let diverged = differing.is_some() || known.iter().any(|node| node.diverged.is_some());
     if args.json {
-        let list: Vec<Value> = answers
-            .iter()
-            .map(|(folder, answer)| as_json(folder, answer))
-            .collect();
-        print_line!("{}", serde_json::to_string(&list)?);
+        print_line!(
+            "{}",
+            Value::from_iter(sources.iter().zip(&answers).map(as_json))
+        );
+        if let Some(differing) = &differing {
+            print_notice!("{differing}");
+        }
     } else {
-        print_line!("{line}");
-        for (folder, answer) in &answers {
-            match answer {
-                Ok(status) => print_line!("{}", in_words(status)),
-                Err(error) => {
-                    let name = name_of(folder);
-                    let other = elsewhere(folder, error);
-                    print_line!("{name}: {}", other.unwrap_or_else(|| error.to_string()));
-                }
-            }
-        }
-        if let Some(hint) = nearer_leader(&known) {
-            print_line!("{hint}");
-        }
+        notes.extend(
+            known
+                .iter()
+                .filter(|_| args.details)
+                .map(|status| in_words(status)),
+        );
+        notes.extend(nearer_leader(&known));
+        let clients = known
+            .iter()
+            .map(|status| (status.node, status.clients_digest.as_str()));
+        notes.extend(differing_clients(clients));
+        notes.insert(0, overview.lines().join("\n"));
+        print_line!("{}", printable(&notes.join("\n\n")));
     }
-    if let Some(differing) = &differing {
-        print_notice!("{differing}");
-    }
-    let digests = known
-        .iter()
-        .map(|status| (status.node, status.clients_digest.as_str()));
-    if let Some(warning) = differing_clients(digests) {
-        print_notice!("WARNING: {warning}");
-    }
-    Ok(exit_code(known.len() == here && orders && !diverged))
+    let diverged = differing.is_some() || known.iter().any(|node| node.diverged.is_some());
+    Ok(exit_code(
+        known.len() == asked && overview.orders && !diverged,
+    ))
+}
+
+/// Without the characters by which another machine could control the terminal.
+pub fn printable(text: &str) -> String {
+    text.replace(|c: char| c.is_control() && c != '\n', "?")
 }
 
 /// Where to ask, if no node runs from this folder because it runs on another machine: no node ever
 /// ran from here, and one that answered has a link to it.
-fn elsewhere(folder: &Path, error: &ControlError, known: &[&NodeStatus]) -> Option<String> {
-    let number: u16 = name_of(folder).strip_prefix("node-")?.parse().ok()?;
-    let not_here =
-        matches!(error, ControlError::NotRunning(..)) && !folder.join(LOCK_FILE).exists();
+fn elsewhere(source: &Source, known: &[&NodeStatus]) -> Option<String> {
+    let Source::Folder(folder) = source else {
+        return None;
+    };
+    let (number, not_here) = (number_of(folder)?, !folder.join(LOCK_FILE).exists());
     let peers = known.iter().flat_map(|status| &status.peers);
     let mut linked = peers.filter(|peer| peer.node == number && peer.up);
     let peer = linked.next().filter(|_| not_here)?;
@@ -101,22 +129,6 @@ fn elsewhere(folder: &Path, error: &ControlError, known: &[&NodeStatus]) -> Opti
         "it runs on another machine, at {}. Run `twostep status` there for more",
         peer.address
     ))
-}
-
-/// Asks the nodes of all folders at once, so that several that hang cost no more time than one.
-pub fn statuses(
-    folders: &[PathBuf],
-    digests: bool,
-) -> Vec<(&PathBuf, Result<NodeStatus, ControlError>)> {
-    thread::scope(|scope| {
-        let asked: Vec<_> = folders
-            .iter()
-            .map(|folder| scope.spawn(move || control::status(folder, digests, PATIENCE)))
-            .collect();
-        let answers = asked.into_iter().map(ScopedJoinHandle::join);
-        let answers = answers.map(|answer| answer.expect("asking does not panic"));
-        folders.iter().zip(answers).collect()
-    })
 }
 
 /// The folder itself if it is that of a node, or all folders node-K in it.
@@ -128,10 +140,7 @@ pub fn node_folders(dir: &Path) -> Result<Vec<PathBuf>> {
     let mut numbered = Vec::new();
     for entry in entries {
         let path = entry?.path();
-        let number = name_of(&path)
-            .strip_prefix("node-")
-            .and_then(|number| number.parse::<u16>().ok());
-        if let Some(number) = number {
+        if let Some(number) = number_of(&path) {
             numbered.push((number, path));
         }
     }
@@ -167,17 +176,20 @@ fn differing_clients<'a>(digests: impl Iterator<Item = (u16, &'a str)>) -> Optio
     ))
 }
 
-fn name_of(folder: &Path) -> String {
-    folder.file_name().map_or_else(
-        || folder.display().to_string(),
-        |name| name.to_string_lossy().into_owned(),
-    )
+/// The K of a folder node-K.
+fn number_of(folder: &Path) -> Option<u16> {
+    folder
+        .file_name()?
+        .to_str()?
+        .strip_prefix("node-")?
+        .parse()
+        .ok()
 }
 
-fn as_json(folder: &Path, answer: &Result<NodeStatus, ControlError>) -> Value {
+fn as_json((source, answer): (&Source, &Result<NodeStatus>)) -> Value {
     match answer {
         Ok(status) => json!(status),
-        Err(error) => json!({ "folder": name_of(folder), "error": error.to_string() }),
+        Err(error) => json!({ "folder": source.name(), "error": error.to_string() }),
     }
 }
 

@@ -5,9 +5,9 @@ use std::process::ExitCode;
 
 use anyhow::{Context, Result, bail};
 use clap::{Args, ValueEnum};
-use twostep_engine::configuration::{Admission, Limits};
+use twostep_engine::configuration::{Admission, Configuration, Limits};
 use twostep_engine::node::testnet::{TestnetPlan, create, nodes_of};
-use twostep_engine::node::tunables::{Durability, NodeOptions};
+use twostep_engine::node::tunables::{Durability, NodeOptions, StateMachineKind};
 use twostep_engine::quorum::FaultModel;
 
 use crate::arguments::{CarrierFlags, LearnersFlag, Mode, TentativeFlag, Tunables};
@@ -19,7 +19,7 @@ pub struct TestnetArgs {
     f: usize,
     /// Where to make the folders node-K and client-K
     #[arg(long, value_name = "DIR")]
-    dir: PathBuf,
+    pub dir: PathBuf,
     /// Which kind of faults the cluster tolerates
     #[arg(long, value_enum, default_value_t = Mode::Lean)]
     mode: Mode,
@@ -86,87 +86,100 @@ enum AdmissionFlag {
 
 /// Makes the folders and prints the next steps.
 pub fn run(args: &TestnetArgs) -> Result<ExitCode> {
-    let mode = FaultModel::from(args.mode);
-    if args.f == 0 || args.f > 25 {
-        bail!("--f {}: expected 1 to 25", args.f);
-    }
-    if args.host.contains([',', ' ', '/']) {
-        bail!(
-            "--host {}: expected one host for all nodes; if they run on several machines, edit their addresses in \
-             the cluster file afterwards",
-            args.host
-        );
-    }
-    let nodes = nodes_of(mode, args.f);
-    let ports = (0..nodes).map(|node| args.base_port.checked_add(u16::try_from(node).ok()?));
-    let Some(ports) = ports.collect::<Option<Vec<u16>>>() else {
-        bail!(
-            "--base-port {}: {nodes} nodes would need ports above 65535",
-            args.base_port
-        );
-    };
-    let plan = TestnetPlan {
-        mode,
-        f: args.f,
-        learners: args.learners.number(mode, args.f)?,
-        admission: args.admission.map(|admission| match admission {
-            AdmissionFlag::Mac => Admission::Mac,
-            AdmissionFlag::Signed => Admission::Signed,
-            AdmissionFlag::Link => Admission::Link,
-        }),
-        addresses: ports
-            .iter()
-            .map(|port| format!("{}:{port}", args.host).parse())
-            .collect::<Result<_, _>>()
-            .with_context(|| format!("--host {}", args.host))?,
-        clients: args.clients,
-        trusted_clients: args.trusted_clients,
-        admins: (args.admins, args.admins_needed.min(args.admins.max(1))),
-        limits: Limits {
-            window: args.window,
-            checkpoint_every: args.checkpoint_every,
-            snapshot_every: args.snapshot_every,
-            snapshot_every_bytes: args.snapshot_every_bytes,
-            ..Limits::default()
-        },
-        options: args.tunables.apply_to_all(NodeOptions::default())?,
-        carrier: args.carrier.carrier()?,
-        tentative: args.tentative.checked(mode)?,
-        misbehaviour: args.allow_misbehaviour,
-    };
-    let durability = plan.options.durability;
+    let plan = args.plan()?;
     let configuration = create(&args.dir, &plan).context("no cluster was made")?;
-    let dir = args.dir.display();
-    print_line!(
-        "cluster {}: mode {mode}, f = {}, {nodes} nodes, {} clients in {dir}",
-        configuration.cluster(),
-        args.f,
-        args.clients
-    );
-    let limits = configuration.limits();
-    if limits.window < args.window || limits.snapshot_every_bytes < args.snapshot_every_bytes {
-        print_line!(
-            "for its journal quota: window {}, checkpoint_every {}, snapshot_every_bytes {}",
-            limits.window,
-            limits.checkpoint_every,
-            limits.snapshot_every_bytes
-        );
-    }
-    // Without a journal a node does not know that it has never run.
-    let first = match durability {
-        Durability::Sync => "",
-        Durability::Memory => " --first-start",
-    };
-    print_line!(
-        "start one node:   twostep node --config {dir}/node-0/config.toml{first}     (0 to {})",
-        nodes - 1
-    );
-    print_line!(
-        "all, in a shell:  (for node in {dir}/node-*; do twostep node --config \"$node/config.toml\"{first} & done; wait)"
-    );
-    print_line!("then:             twostep status --dir {dir}");
-    if args.clients > 0 {
-        print_line!("                  twostep client put hello world --cluster {dir}/client-0");
-    }
+    args.print_next_steps(&plan, &configuration);
     Ok(ExitCode::SUCCESS)
+}
+
+impl TestnetArgs {
+    pub fn plan(&self) -> Result<TestnetPlan> {
+        let mode = FaultModel::from(self.mode);
+        if self.f == 0 || self.f > 25 {
+            bail!("--f {}: expected 1 to 25", self.f);
+        }
+        if self.host.contains([',', ' ', '/']) {
+            bail!(
+                "--host {}: expected one host for all nodes; if they run on several machines, edit their addresses in \
+             the cluster file afterwards",
+                self.host
+            );
+        }
+        let nodes = nodes_of(mode, self.f);
+        let ports = (0..nodes).map(|node| self.base_port.checked_add(u16::try_from(node).ok()?));
+        let Some(ports) = ports.collect::<Option<Vec<u16>>>() else {
+            bail!(
+                "--base-port {}: {nodes} nodes would need ports above 65535",
+                self.base_port
+            );
+        };
+        Ok(TestnetPlan {
+            mode,
+            f: self.f,
+            learners: self.learners.number(mode, self.f)?,
+            admission: self.admission.map(|admission| match admission {
+                AdmissionFlag::Mac => Admission::Mac,
+                AdmissionFlag::Signed => Admission::Signed,
+                AdmissionFlag::Link => Admission::Link,
+            }),
+            addresses: ports
+                .iter()
+                .map(|port| format!("{}:{port}", self.host).parse())
+                .collect::<Result<_, _>>()
+                .with_context(|| format!("--host {}", self.host))?,
+            clients: self.clients,
+            trusted_clients: self.trusted_clients,
+            admins: (self.admins, self.admins_needed.min(self.admins.max(1))),
+            limits: Limits {
+                window: self.window,
+                checkpoint_every: self.checkpoint_every,
+                snapshot_every: self.snapshot_every,
+                snapshot_every_bytes: self.snapshot_every_bytes,
+                ..Limits::default()
+            },
+            options: self.tunables.apply_to_all(NodeOptions::default())?,
+            carrier: self.carrier.carrier()?,
+            tentative: self.tentative.checked(mode)?,
+            misbehaviour: self.allow_misbehaviour,
+            backup: None,
+        })
+    }
+
+    pub fn print_next_steps(&self, plan: &TestnetPlan, configuration: &Configuration) {
+        let (mode, nodes) = (plan.mode, plan.addresses.len());
+        let dir = self.dir.display();
+        print_line!(
+            "cluster {}: mode {mode}, f = {}, {nodes} nodes, {} clients in {dir}",
+            configuration.cluster(),
+            self.f,
+            self.clients
+        );
+        let limits = configuration.limits();
+        if limits.window < self.window || limits.snapshot_every_bytes < self.snapshot_every_bytes {
+            print_line!(
+                "for its journal quota: window {}, checkpoint_every {}, snapshot_every_bytes {}",
+                limits.window,
+                limits.checkpoint_every,
+                limits.snapshot_every_bytes
+            );
+        }
+        // Without a journal a node does not know that it has never run.
+        let first = match plan.options.durability {
+            Durability::Sync => "",
+            Durability::Memory => " --first-start",
+        };
+        print_line!(
+            "start one node:   twostep node --config {dir}/node-0/config.toml{first}     (0 to {})",
+            nodes - 1
+        );
+        print_line!(
+            "all, in a shell:  (for node in {dir}/node-*; do twostep node --config \"$node/config.toml\"{first} & done; wait)"
+        );
+        print_line!("then:             twostep status --dir {dir}");
+        if plan.options.state_machine == StateMachineKind::KeyValue {
+            print_line!(
+                "                  twostep client put hello world --cluster {dir}/client-0"
+            );
+        }
+    }
 }

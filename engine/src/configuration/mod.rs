@@ -26,7 +26,7 @@ pub use self::limits::Limits;
 pub use self::member::{Member, Roles};
 pub use self::renewal::Renewal;
 pub use self::successor::{Origin, Successor};
-pub use self::tuning::{READ_LEASE, Tuning};
+pub use self::tuning::{LeaderLimits, READ_LEASE, Tuning};
 pub use self::version::{Outdated, PROTOCOL_VERSION};
 use crate::clients::{Admins, ClientDirectory, ClientEntry};
 use crate::quorum::{FaultModel, QuorumError, Quorums};

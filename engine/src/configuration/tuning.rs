@@ -63,3 +63,20 @@ impl Default for Tuning {
         }
     }
 }
+
+/// The part of a [`Tuning`] that can change while the node runs. Its fields have the same meaning.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[allow(missing_docs, reason = "see `Tuning`")]
+pub struct LeaderLimits {
+    pub in_flight_max: u64,
+    pub waiting_bundles_max: usize,
+    pub waiting_bytes_max: usize,
+}
+
+impl Tuning {
+    pub(crate) fn set(&mut self, limits: LeaderLimits) {
+        self.in_flight_max = limits.in_flight_max;
+        self.waiting_bundles_max = limits.waiting_bundles_max;
+        self.waiting_bytes_max = limits.waiting_bytes_max;
+    }
+}

@@ -73,10 +73,20 @@ pub trait File: Debug + Send + Sync {
 pub struct DiskFolder {
     path: PathBuf,
     handle: fs::File,
+    writable: bool,
 }
 
 impl DiskFolder {
     pub fn open(path: &Path) -> io::Result<Arc<dyn Folder>> {
+        DiskFolder::open_as(path, true)
+    }
+
+    /// Opens files only to read them, so the folder may be on a read-only medium.
+    pub fn open_to_read(path: &Path) -> io::Result<Arc<dyn Folder>> {
+        DiskFolder::open_as(path, false)
+    }
+
+    fn open_as(path: &Path, writable: bool) -> io::Result<Arc<dyn Folder>> {
         let handle = fs::File::open(path)?;
         if !handle.metadata()?.is_dir() {
             return Err(io::ErrorKind::NotADirectory.into());
@@ -84,6 +94,7 @@ impl DiskFolder {
         Ok(Arc::new(DiskFolder {
             path: path.to_owned(),
             handle,
+            writable,
         }))
     }
 
@@ -122,7 +133,7 @@ impl Folder for DiskFolder {
 
     fn open(&self, name: &str) -> io::Result<Box<dyn File>> {
         let mut options = fs::OpenOptions::new();
-        let options = options.read(true).write(true);
+        let options = options.read(true).write(self.writable);
         Ok(Box::new(DiskFile(options.open(self.path.join(name))?)))
     }
 

@@ -35,6 +35,7 @@ pub struct Registry {
     dropped: Vec<DroppedEnd>,
     /// Whether the host has yet to learn what was decided about the end of the epoch.
     decided: bool,
+    snapshot_requested: bool,
     /// Follows the list, for the requests that this node takes and votes for.
     verifier: Option<Arc<RequestVerifier>>,
 }
@@ -50,6 +51,7 @@ impl Registry {
             plan: None,
             dropped: Vec::new(),
             decided: false,
+            snapshot_requested: false,
             verifier: None,
         }
     }
@@ -82,7 +84,12 @@ impl Registry {
         })
     }
 
-    /// The same for a replica that has not followed the execution.
+    /// Whether an admin has asked for a snapshot since the last call.
+    pub fn take_snapshot_request(&mut self) -> bool {
+        std::mem::take(&mut self.snapshot_requested)
+    }
+
+    /// What the order says about the end, for a replica that has not followed the execution.
     pub fn decision(&self) -> EpochDecision {
         let (dropped, next) = (self.dropped.clone(), self.next());
         if dropped.is_empty() {
@@ -195,6 +202,10 @@ impl Registry {
                 self.ready(decree, client)?;
                 let changes = self.clients.changes();
                 Ok((AdminReply::Done { changes }, None))
+            }
+            AdminRequest::Snapshot => {
+                self.snapshot_requested = true;
+                Ok((AdminReply::Ordered(decree), None))
             }
             AdminRequest::ShowNext => Ok((EpochPlan::show(self.plan.as_ref(), bytes_max), None)),
             AdminRequest::ListClients { after } => Ok((self.page(after, bytes_max), None)),

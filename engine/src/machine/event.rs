@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::refusal::Refusal;
-use crate::types::{ClientId, Decree, Party, Regency, Value};
+use crate::types::{ClientId, Decree, NodeId, Party, Regency, Value};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Event {
@@ -66,6 +66,11 @@ pub enum Event {
         client: ClientId,
         for_good: bool,
     },
+    /// The learner has seen what no correct node does. It cannot prove that to others.
+    Lied {
+        node: NodeId,
+        lie: Lie,
+    },
     /// A message was retransmitted because no answer came in time.
     Retransmitted(Retransmission),
     /// The results of this learner differ from those of f+1 others (protocol.md section 5.4). Its
@@ -89,6 +94,15 @@ pub enum Event {
     Installed {
         decree: Decree,
     },
+}
+
+/// The lies that show in votes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
+pub enum Lie {
+    #[error("as leader it proposed two values for one decree, which the votes showed")]
+    TwoProposals,
+    #[error("it voted for two values for one decree")]
+    TwoVotes,
 }
 
 /// The messages that are retransmitted.

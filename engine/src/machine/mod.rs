@@ -18,11 +18,12 @@ mod replies;
 pub mod signature_counts;
 mod tasks;
 
-pub use event::{Event, Path, Retransmission};
+pub use event::{Event, Lie, Path, Retransmission};
 pub use refusal::Refusal;
 pub use replies::Replies;
 pub use tasks::{ArchiveAnswer, ArchiveTask, SnapshotOutcome, SnapshotTask};
 
+use crate::configuration::LeaderLimits;
 use crate::message::batch::{Batch, Bundle};
 pub use crate::message::record::Record;
 use crate::message::{Birth, EpochDecision, Message, RequestNames};
@@ -87,6 +88,8 @@ pub enum Input<'a> {
     Slept,
     /// The operator wants this leader to let another proposer lead.
     HandOver(NodeId),
+    /// The operator has changed these options.
+    Limits(LeaderLimits),
     /// The turn ends, or the deadline has passed.
     Tick,
 }

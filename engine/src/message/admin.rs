@@ -5,6 +5,7 @@
 //!           1 | number u64 | change | count u8 | { admin [16] | signature } …  a signed change
 //!           2                                                                  a node of the next epoch is ready
 //!           3                                                                  asks for the next epoch
+//!           4                                                                  asks for a snapshot
 //! change    0 | client entry                                                   adds a client, or gives it other rights
 //!           1 | client [16]                                                    revokes a client
 //!           2 | len u32 | successor                                            ends the epoch
@@ -13,10 +14,11 @@
 //!           1 | changes u64 | all u32 | client entry …                         a page of the list
 //!           2 | code u8 | number u64                                           refused
 //!           3 | len u32 | successor | absent node [16] …                       the next epoch
+//!           4 | decree u64                                                     where the request was ordered
 //! ```
 //!
 //! An admin sends them in a session of its own, so the session table executes each once and answers retries. Of
-//! other clients, learners take only the last two: nobody else can make them check signatures.
+//! other clients, learners take only 2 and 3: nobody else can make them check signatures.
 
 use thiserror::Error;
 use twostep_crypto::{Context, Identity, Scope, Signable, Signature, Signed};
@@ -24,12 +26,13 @@ use twostep_crypto::{Context, Identity, Scope, Signable, Signature, Signed};
 use super::WireError;
 use super::reader::{Reader, length};
 use crate::clients::{CLIENT_BYTES, ClientEntry};
-use crate::types::{ClientId, Party};
+use crate::types::{ClientId, Decree, Party};
 
 const LIST: u8 = 0;
 const CHANGE: u8 = 1;
 const READY: u8 = 2;
 const SHOW_NEXT: u8 = 3;
+const SNAPSHOT: u8 = 4;
 const SET_CLIENT: u8 = 0;
 const REVOKE_CLIENT: u8 = 1;
 const NEXT_EPOCH: u8 = 2;
@@ -38,6 +41,7 @@ const DONE: u8 = 0;
 const PAGE: u8 = 1;
 const REFUSED: u8 = 2;
 const NEXT: u8 = 3;
+const ORDERED: u8 = 4;
 
 /// The bytes of a [`AdminReply::Page`] besides its entries.
 const PAGE_HEADER: usize = 1 + 8 + 4;
@@ -53,6 +57,8 @@ pub enum AdminRequest {
     Ready,
     /// Which change of the nodes is under way? Any client may ask.
     ShowNext,
+    /// Makes the learners certify a snapshot at the first checkpoint from this decree on.
+    Snapshot,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -102,6 +108,8 @@ pub enum AdminReply {
         /// The new nodes that are not ready, by the client ids of their keys.
         absent: Vec<ClientId>,
     },
+    /// The decree of a request for a snapshot.
+    Ordered(Decree),
     Refused(ChangeRefused),
 }
 
@@ -224,6 +232,7 @@ impl AdminRequest {
             }
             AdminRequest::Ready => out.push(READY),
             AdminRequest::ShowNext => out.push(SHOW_NEXT),
+            AdminRequest::Snapshot => out.push(SNAPSHOT),
             AdminRequest::Change(signed) => {
                 out.push(CHANGE);
                 signed.numbered.write_signable(&mut out);
@@ -258,6 +267,7 @@ impl AdminRequest {
             }
             READY => AdminRequest::Ready,
             SHOW_NEXT => AdminRequest::ShowNext,
+            SNAPSHOT => AdminRequest::Snapshot,
             found => return Err(WireError::Case { what: WHAT, found }),
         };
         reader.end()?;
@@ -295,6 +305,10 @@ impl AdminReply {
                     .iter()
                     .for_each(|node| out.extend_from_slice(&node.0));
             }
+            AdminReply::Ordered(decree) => {
+                out.push(ORDERED);
+                out.extend_from_slice(&decree.0.to_le_bytes());
+            }
             AdminReply::Refused(why) => {
                 let (code, number) = why.code();
                 out.extend([REFUSED, code]);
@@ -330,6 +344,7 @@ impl AdminReply {
                 }
                 AdminReply::Next { successor, absent }
             }
+            ORDERED => AdminReply::Ordered(Decree(reader.u64(WHAT)?)),
             REFUSED => {
                 let (found, number) = (reader.u8(WHAT)?, reader.u64(WHAT)?);
                 let why = ChangeRefused::of(found, number);

@@ -7,6 +7,7 @@ use tracing::warn;
 use twostep_net::pool::Pool;
 use twostep_net::{ClockOffset, Reactor, Sleeper, queue};
 
+use super::backup::load_first_state;
 use super::control;
 use super::durable::{self, Durable, StatePlace};
 use super::effects::ClientLinks;
@@ -145,6 +146,11 @@ impl NodeBuilder {
         let tentative = cluster.tentative && can_undo(&mut *state_machine);
         let mut executor = Executor::new(&clusters[0].configuration, state_machine);
         executor.keep_stream(options.stream_bytes);
+        if cluster.backup.is_some()
+            && epochs.executes_from_start(&clusters, node, options.durability)?
+        {
+            load_first_state(&folder, &clusters[0], &mut executor)?;
+        }
         if durable.is_some() {
             epochs.replay(&clusters, &identity, &configured, &mut executor)?;
         } else if !epochs.is_first() {

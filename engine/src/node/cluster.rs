@@ -7,6 +7,7 @@
 //! f = 1
 //! admission = "mac"          # or "signed"; "link" in mode crash
 //! nonce = "90ab…"            # makes two clusters of the same members different
+//! backup = "41c7…"           # the snapshot that the cluster began with, after `twostep restore`
 //! clients = ["77aa…"]        # the public identities of the first clients; `twostep cluster clients` adds others
 //! trusted_clients = []       # more of them, which do not lie: in mode lean, their tags are enough
 //! admins = ["11bb…"]         # more clients, which may change the cluster
@@ -37,7 +38,7 @@ use crate::clients::{Admins, ClientDirectory, ClientEntry};
 use crate::configuration::{Admission, Configuration, Limits, Member, Roles};
 use crate::node::file::{self, FileError};
 use crate::quorum::FaultModel;
-use crate::types::NodeId;
+use crate::types::{Digest, NodeId};
 
 /// The name of the cluster file in the folder of a node or client.
 pub const CLUSTER_FILE: &str = "cluster.toml";
@@ -64,6 +65,8 @@ pub struct ClusterFile {
     pub read_lease: bool,
     /// Whether nodes and clients of this cluster may lie (`node --misbehave`).
     pub misbehaviour: bool,
+    /// The root of the snapshot whose state the cluster began with.
+    pub backup: Option<Digest>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -75,6 +78,8 @@ struct Document {
     #[serde(default)]
     admission: Admission,
     nonce: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    backup: Option<String>,
     #[serde(default)]
     clients: Vec<PublicIdentity>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -177,13 +182,11 @@ impl ClusterFile {
                 "read_lease: only in mode crash can one node answer alone, and this is mode {mode}; leave it out"
             )));
         }
-        let mut nonce = [0; 16];
-        hex::decode_to_slice(&document.nonce, &mut nonce).map_err(|_| {
-            let found = &document.nonce;
-            wrong(format!(
-                "nonce: expected 32 hexadecimal characters, found \"{found}\""
-            ))
-        })?;
+        let backup = document
+            .backup
+            .map(|root| from_hex("backup", &root).map(Digest));
+        let backup = backup.transpose().map_err(wrong)?;
+        let nonce = masked(from_hex("nonce", &document.nonce).map_err(wrong)?, backup);
         let members = document.node.iter().map(|entry| Member {
             roles: roles_of(&entry.roles),
             public: entry.public,
@@ -215,7 +218,7 @@ impl ClusterFile {
         if computed != document.cluster {
             return Err(wrong(format!(
                 "cluster = \"{}\", but the rest of the file makes {computed}: something that all nodes share was \
-                 changed (mode, f, admission, nonce, limits, clients, admins, or a node's roles or keys). They are fixed when \
+                 changed (mode, f, admission, nonce, backup, limits, clients, admins, or a node's roles or keys). They are fixed when \
                  a cluster is made: copy the file of another node or client, or make a new cluster. `twostep cluster` changes \
                  the nodes and clients of a running one",
                 document.cluster
@@ -233,6 +236,7 @@ impl ClusterFile {
             tentative: document.tentative,
             read_lease: document.read_lease,
             misbehaviour: document.misbehaviour,
+            backup,
         })
     }
 
@@ -257,7 +261,8 @@ impl ClusterFile {
             mode: configuration.model(),
             f: configuration.f(),
             admission: configuration.admission(),
-            nonce: hex::encode(configuration.nonce()),
+            nonce: hex::encode(masked(configuration.nonce(), self.backup)),
+            backup: self.backup.map(|root| hex::encode(root.0)),
             clients: listed(false),
             trusted_clients: listed(true),
             admins: admins.identities.clone(),
@@ -309,6 +314,25 @@ pub fn check_tentative(tentative: bool, mode: FaultModel) -> Result<(), String> 
         ));
     }
     Ok(())
+}
+
+fn from_hex<const N: usize>(key: &str, text: &str) -> Result<[u8; N], String> {
+    let mut bytes = [0; N];
+    let read = hex::decode_to_slice(text, &mut bytes).map(|()| bytes);
+    read.map_err(|_| {
+        format!(
+            "{key}: expected {} hexadecimal characters, found \"{text}\"",
+            2 * N
+        )
+    })
+}
+
+/// Turns the nonce in the file into that of the configuration, and back. A file that loses or
+/// changes its line `backup` then has another cluster id.
+fn masked(nonce: [u8; 16], backup: Option<Digest>) -> [u8; 16] {
+    backup.map_or(nonce, |root| {
+        std::array::from_fn(|at| nonce[at] ^ root.0[at])
+    })
 }
 
 fn roles_of(roles: &[Role]) -> Roles {
@@ -366,6 +390,7 @@ mod tests {
             tentative: false,
             read_lease: false,
             misbehaviour: false,
+            backup: None,
         }
     }
 

@@ -5,6 +5,7 @@
 //! {"request":"status"}                          → {"status":{…}}  see `NodeStatus`
 //! {"request":"status","digests":true}           → {"status":{…}}  with digests of the whole state
 //! {"request":"lead","node":3}                    → "done"          the node, which leads, lets node 3 lead
+//! {"request":"limits","in_flight_max":8,…}      → "done"          see `LeaderLimits`
 //! {"request":"misbehave","strategy":"silent"}   → "done"          the node lies; only if the cluster allows it
 //! {"request":"misbehave"}                       → "done"          the node is truthful again
 //!                                                                 only if the node allows faults:
@@ -36,6 +37,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use twostep_net::queue;
 
+use crate::configuration::LeaderLimits;
 use crate::disk::faults::DiskFaults;
 use crate::node::stall::Stall;
 use crate::node::status::NodeStatus;
@@ -74,6 +76,8 @@ pub enum Request {
         /// The next leader.
         node: u16,
     },
+    /// Change the options that need no restart.
+    Limits(LeaderLimits),
     /// Inject faults into links.
     Fault(Fault),
     /// End all faults of links.

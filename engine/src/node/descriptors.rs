@@ -9,8 +9,10 @@ use super::control::CONNECTIONS_MAX;
 
 /// The journal, snapshots, the state on disk, the log, the lock, and what libraries open.
 const FILES: usize = 40;
-/// A connection of the control socket is open twice.
-const CONTROL: usize = 2 * CONNECTIONS_MAX + 2;
+/// The connections that a node's operations port may have at a time.
+pub const OPS_CONNECTIONS_MAX: usize = 16;
+/// A connection of the control socket is open twice. The operations port has an event loop.
+const CONTROL: usize = 2 * CONNECTIONS_MAX + 2 + OPS_CONNECTIONS_MAX + 8;
 /// What a loop needs to listen, wait and wake up.
 const PER_LANE: usize = 8;
 /// A member's link, the one that replaces it, and one that this node dials.

@@ -15,6 +15,7 @@ use crate::message::batch::Batch;
 use crate::message::encoder::MessageEncoder;
 use crate::node::client_pauses::cost;
 use crate::node::stages::{Stage, Stages};
+use crate::node::timeline::Timeline;
 use crate::types::{ClientId, Decree, Party, RecordSeq, Regency, Time};
 
 /// The links of this loop, or those of the lanes.
@@ -113,10 +114,11 @@ pub(super) struct Outbox {
     pub wasted: Vec<(ClientId, Duration)>,
     pub counts: EventCounts,
     pub stages: Stages,
+    pub timeline: Timeline,
 }
 
 impl Outbox {
-    pub fn new(window: u64) -> Outbox {
+    pub fn new(window: u64, timeline: Timeline) -> Outbox {
         Outbox {
             stored: None,
             recorder: None,
@@ -129,6 +131,7 @@ impl Outbox {
             wasted: Vec::new(),
             counts: EventCounts::default(),
             stages: Stages::new(window),
+            timeline,
         }
     }
 
@@ -158,6 +161,8 @@ pub(super) struct EventCounts {
     snapshots: u64,
     installed: u64,
     archived: u64,
+    rejoined: u64,
+    went_back: u64,
     retransmitted: [u64; RETRANSMITTED.len()],
     /// The last regency that the node wanted in place of its leader's.
     suspected: Regency,
@@ -228,13 +233,18 @@ impl<L: Links> Effects for Sink<'_, L> {
             Event::Low { .. } | Event::Timeout { .. } => {}
             Event::Regency { regency } => {
                 counts.regencies += 1;
+                self.outbox.timeline.on_regency(regency, self.now);
                 info!("entered regency {regency}");
             }
-            Event::WentBack { decree } => warn!(
-                "abstaining: old journal. The journal is an old copy: it has votes up to decree {decree}, and others saw later ones. \
+            Event::WentBack { decree } => {
+                counts.went_back += 1;
+                warn!(
+                    "abstaining: old journal. The journal is an old copy: it has votes up to decree {decree}, and others saw later ones. \
                  This node only learns until it has rejoined, and counts as one of the f faulty nodes"
-            ),
+                );
+            }
             Event::Rejoined { regency } => {
+                counts.rejoined += 1;
                 info!("this node takes part again after a lost disk, from regency {regency} on");
             }
             Event::Suspected { regency } => {
@@ -253,6 +263,7 @@ impl<L: Links> Effects for Sink<'_, L> {
                     self.outbox.refused_client = Some(checked);
                 }
             }
+            Event::Lied { node, lie } => self.outbox.timeline.on_lie(node, lie),
             Event::Unverified { .. } => counts.doubts += 1,
             Event::OnSignatures { client, for_good } => warn!(
                 "f+1 acceptors cannot verify the tags of client {client}: it must sign {}",
@@ -329,6 +340,8 @@ impl EventCounts {
             ("snapshots.certified", self.snapshots),
             ("snapshots.installed", self.installed),
             ("archive.questions", self.archived),
+            ("disk.rejoined", self.rejoined),
+            ("disk.old_journal", self.went_back),
         ]
         .into_iter()
         .chain(again)

@@ -181,6 +181,25 @@ impl Epochs {
         self.births.is_empty()
     }
 
+    /// Whether this node begins at decree 1: it has been a learner from there on, and has no snapshot.
+    pub fn executes_from_start(
+        &self,
+        clusters: &[ClusterFile],
+        node: NodeId,
+        durability: Durability,
+    ) -> Result<bool, NodeError> {
+        for (epoch, ClusterFile { configuration, .. }) in clusters.iter().enumerate().rev() {
+            let begins_later = match durability {
+                Durability::Sync => durable::has_snapshot(&self.folder_of(epoch), configuration)?,
+                Durability::Memory => epoch > 0,
+            };
+            if begins_later || epoch > 0 && !configuration.stayed().contains(node) {
+                return Ok(false);
+            }
+        }
+        Ok(clusters[0].configuration.learners().contains(node))
+    }
+
     /// Brings an executor to the beginning of the present epoch: it executes the journals of earlier ones again,
     /// unless a snapshot includes them.
     pub fn replay<S: StateMachine>(

@@ -18,6 +18,7 @@
 //! | [`testnet`] | makes the folders of a new cluster |
 //! | [`folder`] | locks the node's folder; tells a first start from a lost disk without a journal |
 //! | [`durable`] | opens the journal and restores the replica from it |
+//! | [`backup`] | copies and checks a snapshot; begins a new cluster with it |
 //! | [`control`] | the control socket, and how to ask it |
 //! | [`status`] | the answer to `status` |
 //! | [`mod@file`] | reads TOML; its errors name the line and the nearest key |
@@ -62,6 +63,7 @@ use crate::execution::state_machine::StateTrouble;
 use crate::journal::{JournalError, start_without};
 use crate::protocol::RestoreError;
 
+pub mod backup;
 mod builder;
 pub mod client_folder;
 mod client_pauses;
@@ -96,6 +98,7 @@ mod stall;
 pub mod status;
 mod succession;
 pub mod testnet;
+mod timeline;
 pub mod tunables;
 mod wall_clock;
 
@@ -103,7 +106,7 @@ pub use builder::NodeBuilder;
 pub use client_folder::ClientFolder;
 pub use cluster::{ClusterFile, roles_in_words};
 pub use config::NodeConfig;
-pub use descriptors::raise_limit as raise_descriptor_limit;
+pub use descriptors::{OPS_CONNECTIONS_MAX, raise_limit as raise_descriptor_limit};
 pub use durable::StatePlace;
 pub use newcomer::Newcomer;
 pub use remote_cluster::{FetchError, RemoteCluster};
@@ -132,6 +135,8 @@ pub enum NodeError {
     Address(#[from] file::FileError),
     #[error(transparent)]
     Keys(#[from] KeyError),
+    #[error(transparent)]
+    Backup(#[from] backup::BackupError),
     #[error(transparent)]
     Net(#[from] NetError),
     #[error(transparent)]

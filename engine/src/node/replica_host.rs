@@ -24,9 +24,11 @@ use super::refused_time::{Begun, RefusedTime};
 use super::sleep::SleepWatch;
 use super::stages::Stage;
 use super::status::{Misbehaviour, missing};
+use super::timeline::Timeline;
 use super::tunables::{Durability, StateForm};
 use super::wall_clock::WallClock;
 use super::{ClusterFile, NodeOptions, roles_in_words};
+use crate::configuration::LeaderLimits;
 use crate::execution::executor::Executed;
 use crate::journal::Recorder;
 use crate::machine::{Effects, Input, JournalState, Machine, Question, Refusal, To};
@@ -175,7 +177,9 @@ impl ReplicaHost {
         pool: Pool,
         started: Instant,
     ) -> ReplicaHost {
-        let window = identification.cluster.configuration.limits().window;
+        let configuration = &identification.cluster.configuration;
+        let timeline = Timeline::new(configuration, machine.replica().report().regency);
+        let window = configuration.limits().window;
         ReplicaHost {
             bounds: Bounds::of(&identification.cluster.configuration),
             sleep: SleepWatch::new(identification.cluster.read_lease),
@@ -185,7 +189,7 @@ impl ReplicaHost {
             machine,
             pool,
             started,
-            outbox: Outbox::new(window),
+            outbox: Outbox::new(window, timeline),
             readiness: ReadinessLog::new(started),
             refused: RefusedTime::default(),
             pauses: ClientPauses::default(),
@@ -326,6 +330,32 @@ impl ReplicaHost {
         }
         info!("the operator wants node {successor} to lead");
         self.step(links, execution, now, Input::HandOver(successor));
+        Answer::Done
+    }
+
+    /// Changes the replica's limits, and the `options` from which later epochs take theirs.
+    pub fn set_limits(
+        &mut self,
+        links: &mut impl Links,
+        now: Time,
+        limits: LeaderLimits,
+        options: &mut NodeOptions,
+    ) -> Answer {
+        let configuration = &self.identification.cluster.configuration;
+        let wanted = NodeOptions {
+            in_flight: limits.in_flight_max,
+            waiting_bundles: limits.waiting_bundles_max,
+            waiting_bytes: limits.waiting_bytes_max,
+            ..options.clone()
+        };
+        let fitted = wanted.fitted(configuration);
+        if let Err(why) = fitted.check(configuration.limits()) {
+            return Answer::Error(why);
+        }
+        *options = wanted;
+        let (input, outbox) = (Input::Limits(fitted.leader_limits()), &mut self.outbox);
+        self.machine
+            .step(now, input, &mut Sink { now, links, outbox });
         Answer::Done
     }
 
@@ -514,7 +544,7 @@ impl ReplicaHost {
         let readiness = self.machine.replica().readiness(now);
         self.readiness.logged = Some(readiness.is_ready());
         if readiness.is_ready() {
-            info!("READY: the cluster orders, and this node executes");
+            info!("READY: the cluster orders, and this node keeps up");
             return;
         }
         let report = self.machine.replica().report();

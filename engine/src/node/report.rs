@@ -13,7 +13,7 @@ use crate::node::roles_in_words;
 use crate::node::status::{
     AbstainsUntil, Digests, JournalStatus, NodeStatus, PeerStatus, QuorumStatus, missing, trouble,
 };
-use crate::types::{Decree, Digest, NodeId, Party, Time};
+use crate::types::{Decree, Digest, NodeId, Party, Time, Timestamp};
 
 /// A node, and its last `Status` with the time of arrival.
 type HeardStatus = (NodeId, Option<(Status, Time)>);
@@ -48,16 +48,17 @@ impl LinksReport {
         self.client_links += other.client_links;
         self.lanes.extend(other.lanes);
         for peer in other.peers {
-            match self.peers.iter_mut().find(|one| one.party == peer.party) {
-                // The lane with the link knows most, then the lane that dials.
-                Some(known)
-                    if known.link.is_none() && (peer.link.is_some() || known.dialled.is_none()) =>
-                {
-                    *known = peer;
-                }
-                Some(_) => {}
-                None => self.peers.push(peer),
+            let Some(known) = self.peers.iter_mut().find(|one| one.party == peer.party) else {
+                self.peers.push(peer);
+                continue;
+            };
+            let lost = known.links_lost + peer.links_lost;
+            let dropped = known.messages_dropped + peer.messages_dropped;
+            // The lane with the link knows most, then the lane that dials.
+            if known.link.is_none() && (peer.link.is_some() || known.dialled.is_none()) {
+                *known = peer;
             }
+            (known.links_lost, known.messages_dropped) = (lost, dropped);
         }
     }
 }
@@ -67,17 +68,21 @@ pub(super) struct ExecutionReport {
     pub executed: Decree,
     /// The digest of all replies up to `executed`.
     pub results: Digest,
-    /// The digest of the state, if the request asked for it and the state can be read.
-    pub state: Option<Digest>,
+    /// [`Executor::digests`], if the request asked for them and the state can be read.
+    pub state: Option<(Digest, Digest)>,
+    pub operations: u64,
+    pub time: Timestamp,
 }
 
 impl ExecutionReport {
     /// With `digests` it reads the whole state.
     pub fn of<S: StateMachine>(executor: &mut Executor<S>, digests: bool) -> ExecutionReport {
-        let state = digests.then(|| executor.state_digest());
+        let state = digests.then(|| executor.digests());
         ExecutionReport {
             executed: executor.executed(),
             results: executor.results(),
+            operations: executor.operations(),
+            time: executor.time(),
             state: state.filter(|_| executor.trouble().is_none()),
         }
     }
@@ -106,11 +111,12 @@ impl ReplicaHost {
             executed, results, ..
         } = *execution;
         let state = execution.state.filter(|_| roles.learner);
-        let digests = state.map(|state| Digests {
+        let digests = state.map(|(state, application)| Digests {
             decree: executed.0,
             chain: (report.learned == executed).then(|| report.chain.to_string()),
             results: results.to_string(),
             state: state.to_string(),
+            application: application.to_string(),
         });
         let mut peers = self.peers(links.peers.into_iter(), now, &report.peers);
         for (peer, round_trip) in peers.iter_mut().zip(&report.round_trips) {
@@ -177,6 +183,14 @@ impl ReplicaHost {
             low: report.low.0,
             learned: report.learned.0,
             executed: report.executed.0,
+            operations: execution.operations,
+            agreed_time_s: Duration::from_nanos(execution.time.0).as_secs_f64(),
+            results: (roles.learner && diverged.is_none())
+                .then(|| (executed.0, results.to_string())),
+            snapshot: report.snapshot.0,
+            regencies: self.outbox.timeline.regencies.clone().into(),
+            lies_seen: self.outbox.timeline.lies.values().cloned().collect(),
+            encryption: who.cluster.carrier.encryption,
             proposed: report.proposed.0,
             waiting: report.waiting,
             diverged: diverged.filter(|_| !lacks_state).map(|decree| decree.0),
@@ -238,10 +252,14 @@ impl ReplicaHost {
             let why = || link.and_then(|peer| peer.last_error.clone());
             let why = || why().unwrap_or_else(|| "it has not connected yet".to_owned());
             let ms = |at: Time| u64::try_from(now.since(at).as_millis()).unwrap_or(u64::MAX);
+            let member = self.identification.cluster.configuration.member(*node);
             PeerStatus {
                 node: node.0,
                 address: self.identification.cluster.addresses[usize::from(node.0)].to_string(),
+                roles: roles_in_words(member.map(|member| member.roles).unwrap_or_default()),
                 up,
+                links_lost: link.map_or(0, |peer| peer.links_lost),
+                messages_dropped: link.map_or(0, |peer| peer.messages_dropped),
                 why: (!up).then(why),
                 round_trip_ms: None,
                 heard_ms_ago: heard.map(|(_, at)| ms(at)),

@@ -121,6 +121,12 @@ impl<S: StateMachine> LocalExecution<S> {
 
 impl<S: StateMachine> SingleLoop<S> {
     fn answer(&mut self, net: &mut Net, request: &Request) -> Answer {
+        let now = self.host.time(net.now());
+        let links = &mut LoopLinks {
+            net,
+            clients: &self.clients,
+            encoder: &mut self.encoder,
+        };
         match request {
             Request::Status { digests } => {
                 let links = LinksReport::of(net, self.clients.len());
@@ -129,14 +135,12 @@ impl<S: StateMachine> SingleLoop<S> {
                 Answer::Status(Box::new(status))
             }
             Request::Lead { node } => {
-                let now = self.host.time(net.now());
-                let links = &mut LoopLinks {
-                    net,
-                    clients: &self.clients,
-                    encoder: &mut self.encoder,
-                };
                 self.host
                     .hand_over(links, &mut self.execution, now, NodeId(*node))
+            }
+            Request::Limits(limits) => {
+                self.host
+                    .set_limits(links, now, *limits, &mut self.succession.options)
             }
             Request::Misbehave { strategy } => self.host.misbehave(strategy.as_deref()),
             _ if !self.control.faults_allowed => Answer::Error(FAULTS_FORBIDDEN.to_owned()),

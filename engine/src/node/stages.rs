@@ -28,6 +28,8 @@ use crate::types::{Decree, Time};
 
 /// Prime, so that it does not fall into step with a pattern in the turns.
 const SAMPLE_EVERY: u32 = 61;
+/// From a microsecond to 17 seconds, and one for the rest.
+const BUCKETS: usize = 26;
 /// Longer times count as this one.
 const NANOS_MAX: u64 = 60_000_000_000;
 
@@ -120,16 +122,7 @@ impl Stages {
         summaries
             .chain(syncs.map(|syncs| (&"sync", syncs)))
             .filter(|(_, histogram)| !histogram.is_empty())
-            .map(|(name, histogram)| {
-                let summary = StageStatus {
-                    count: histogram.len(),
-                    p50_ns: histogram.value_at_quantile(0.5),
-                    p99_ns: histogram.value_at_quantile(0.99),
-                    p999_ns: histogram.value_at_quantile(0.999),
-                    max_ns: histogram.max(),
-                };
-                ((*name).to_owned(), summary)
-            })
+            .map(|(name, histogram)| ((*name).to_owned(), summary(histogram)))
             .collect()
     }
 
@@ -137,6 +130,25 @@ impl Stages {
         let window = self.proposed.len() as u64;
         let place = usize::try_from(decree.0 % window).expect("below the window");
         &mut self.proposed[place]
+    }
+}
+
+fn summary(histogram: &Histogram<u64>) -> StageStatus {
+    let (mut buckets, mut sum_ns) = (vec![0; BUCKETS], 0_u64);
+    for times in histogram.iter_recorded() {
+        let (nanos, count) = (times.value_iterated_to(), times.count_at_value());
+        let bucket = nanos.div_ceil(1000).next_power_of_two().ilog2() as usize;
+        buckets[bucket.min(BUCKETS - 1)] += count;
+        sum_ns = sum_ns.saturating_add(nanos.saturating_mul(count));
+    }
+    StageStatus {
+        count: histogram.len(),
+        p50_ns: histogram.value_at_quantile(0.5),
+        p99_ns: histogram.value_at_quantile(0.99),
+        p999_ns: histogram.value_at_quantile(0.999),
+        max_ns: histogram.max(),
+        sum_ns,
+        buckets,
     }
 }
 
@@ -175,6 +187,7 @@ mod tests {
         };
         near("receive", 60);
         near("check", 30);
+        assert_eq!(summaries["check"].buckets[4..7], [0, 1, 0], "16 to 32 µs");
         assert_eq!(summaries["check"].count, 1);
     }
 }

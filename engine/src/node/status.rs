@@ -22,7 +22,7 @@ pub struct NodeStatus {
     /// How often the nodes, their keys, f or the mode have changed.
     #[serde(default)]
     pub epoch: u32,
-    /// The fault model, `fab` or `crash`.
+    /// The fault model, `lean`, `fab` or `crash`.
     pub mode: String,
     /// The number of faulty nodes that the cluster tolerates.
     pub f: usize,
@@ -74,6 +74,27 @@ pub struct NodeStatus {
     pub learned: u64,
     /// The highest executed decree.
     pub executed: u64,
+    /// The operations that this process has executed, with those from its journal.
+    #[serde(default)]
+    pub operations: u64,
+    /// The agreed time of the last executed decree. Seconds since 1970.
+    #[serde(default)]
+    pub agreed_time_s: f64,
+    /// An executed decree, and the digest of all replies up to it. Unlike `digests`, this costs nothing.
+    #[serde(default)]
+    pub results: Option<(u64, String)>,
+    /// The decree of the newest certified snapshot that the node holds.
+    #[serde(default)]
+    pub snapshot: u64,
+    /// The last regencies, ascending.
+    #[serde(default)]
+    pub regencies: Vec<RegencyStatus>,
+    /// What the node has seen other nodes do.
+    #[serde(default)]
+    pub lies_seen: Vec<LieStatus>,
+    /// Whether links are encrypted.
+    #[serde(default)]
+    pub encryption: bool,
     /// The highest decree that the node proposed as leader.
     pub proposed: u64,
     /// Bundles that wait at the node as leader.
@@ -126,6 +147,28 @@ pub struct NodeStatus {
     pub stages: BTreeMap<String, StageStatus>,
 }
 
+impl NodeStatus {
+    /// Why the cluster does not order, or this node does not do its part. This asks more than `ready`:
+    /// the node must also vote. So a rolling restart may go on if there is no reason.
+    pub fn why_not_serving(&self) -> Option<String> {
+        if let Some(own) = self
+            .missing
+            .iter()
+            .find(|missing| missing.node == self.node)
+        {
+            return Some(own.why.clone());
+        }
+        let lacking = self
+            .quorums
+            .iter()
+            .find(|role| role.serving < role.needed)?;
+        Some(format!(
+            "no quorum: {} of {} {} take part, {} needed",
+            lacking.serving, lacking.members, lacking.role, lacking.needed
+        ))
+    }
+}
+
 /// The present status of a journal.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JournalStatus {
@@ -144,14 +187,37 @@ pub struct JournalStatus {
     pub written_bytes: u64,
 }
 
+/// When the node entered a regency.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub struct RegencyStatus {
+    pub uptime_s: f64,
+    pub epoch: u32,
+    pub regency: u64,
+    pub leader: u16,
+}
+
+/// One kind of lie of one node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LieStatus {
+    pub node: u16,
+    pub how: String,
+    pub count: u64,
+}
+
 /// The times of one stage since the node started.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StageStatus {
     pub count: u64,
     pub p50_ns: u64,
     pub p99_ns: u64,
     pub p999_ns: u64,
     pub max_ns: u64,
+    /// Within 1 %.
+    #[serde(default)]
+    pub sum_ns: u64,
+    /// Bucket i counts the times of up to 2^i µs that are in no earlier one. The last one takes the rest.
+    #[serde(default)]
+    pub buckets: Vec<u64>,
 }
 
 /// The lies of a node.
@@ -212,6 +278,9 @@ pub struct Digests {
     pub results: String,
     /// The digest of the session table and the state machine.
     pub state: String,
+    /// The digest of the state machine alone. A cluster that is restored from a backup has the same one.
+    #[serde(default)]
+    pub application: String,
 }
 
 /// Another node, as this one sees it.
@@ -219,7 +288,15 @@ pub struct Digests {
 pub struct PeerStatus {
     pub node: u16,
     pub address: String,
+    #[serde(default)]
+    pub roles: String,
     pub up: bool,
+    /// How often the link has broken.
+    #[serde(default)]
+    pub links_lost: u64,
+    /// The messages that found the link's send buffer full.
+    #[serde(default)]
+    pub messages_dropped: u64,
     /// Why the link is down. `None` while it is up.
     pub why: Option<String>,
     /// The shortest recent round trip. Milliseconds.

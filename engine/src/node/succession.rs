@@ -167,6 +167,8 @@ impl EpochResources {
         self.discovery.enter(&cluster, births, &self.identity);
         execution.enter(&configuration, Arc::clone(&verifier), snapshots);
         host.outbox.begin_epoch();
+        let now = host.time(std::time::Instant::now());
+        host.outbox.timeline.on_epoch(&configuration, now);
         host.bounds = Bounds::of(&configuration);
         host.replace_machine(Box::new(replica));
         self.directory.enter(&configuration, verifier);

@@ -25,6 +25,7 @@ use twostep_net::{Address, Carrier};
 use crate::clients::{Admins, ClientDirectory, ClientEntry};
 use crate::configuration::{Admission, Configuration, ConfigurationError, Limits, Member, Roles};
 use crate::journal::JournalError;
+use crate::node::backup::Backup;
 use crate::node::cluster::{CLUSTER_FILE, ClusterFile, IDENTITY_FILE, check_tentative};
 use crate::node::config::{CONFIG_FILE, ConfigError, NodeConfig, config_text};
 use crate::node::durable;
@@ -32,7 +33,7 @@ use crate::node::file::FileError;
 use crate::node::journal_room;
 use crate::node::tunables::{Durability, NodeOptions};
 use crate::quorum::FaultModel;
-use crate::types::NodeId;
+use crate::types::{Digest, NodeId};
 
 /// The cluster to make.
 #[derive(Clone, Debug)]
@@ -58,6 +59,24 @@ pub struct TestnetPlan {
     /// Whether nodes execute decrees before they are decided. Only mode L allows it.
     pub tentative: bool,
     pub misbehaviour: bool,
+    /// The root of the snapshot that the cluster begins with. Each learner needs a copy of that backup.
+    pub backup: Option<Digest>,
+}
+
+impl TestnetPlan {
+    /// Begins with the state of a backup. Its values need the old cluster's sizes, and stay as secret as they were.
+    pub fn begin_with(&mut self, backup: &Backup) {
+        let old = backup.cluster();
+        self.backup = Some(backup.snapshot().root);
+        self.carrier.encryption |= old.carrier.encryption;
+        self.limits = Limits {
+            window: self.limits.window,
+            checkpoint_every: self.limits.checkpoint_every,
+            snapshot_every: self.limits.snapshot_every,
+            snapshot_every_bytes: self.limits.snapshot_every_bytes,
+            ..*old.configuration.limits()
+        };
+    }
 }
 
 /// Why the folders cannot be made.
@@ -160,9 +179,13 @@ pub fn create(folder: &Path, plan: &TestnetPlan) -> Result<Configuration, Testne
     for (node, keys) in configuration.nodes().iter().zip(&node_keys) {
         let folder = node_folder(folder, node);
         write_folder(&folder, keys, &cluster.text())?;
+        let mut options = plan.options.clone();
+        if let Some(ops) = options.ops.as_mut().filter(|ops| ops.port() != 0) {
+            ops.set_port(ops.port().saturating_add(node.0));
+        }
         write_file(
             &folder.join(CONFIG_FILE),
-            &config_text(Some(node), &plan.options),
+            &config_text(Some(node), &options),
         )?;
         if plan.options.durability == Durability::Sync {
             durable::create_journal(&folder, &configuration, node, &plan.options, true)?;
@@ -230,6 +253,7 @@ pub fn define(
         tentative: plan.tentative,
         read_lease: false,
         misbehaviour: plan.misbehaviour,
+        backup: plan.backup,
     })
 }
 
@@ -323,6 +347,7 @@ mod tests {
             carrier: Carrier::default(),
             tentative: false,
             misbehaviour: false,
+            backup: None,
         }
     }
 

@@ -10,7 +10,7 @@ use twostep_net::{Address, DriverChoice, Idle};
 use super::journal_room;
 use super::settings::Setting;
 pub use super::settings::{Cores, Durability, StartFaults, StateForm, StateMachineKind};
-use crate::configuration::{Limits, Tuning};
+use crate::configuration::{LeaderLimits, Limits, Tuning};
 use crate::journal::segment::{SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN, SEGMENT_BYTES_USUAL};
 
 /// The most lanes of a node: sets of lanes are 64 bits.
@@ -50,6 +50,7 @@ macro_rules! tunables {
 tunables! {
     listen: Option<SocketAddr> = None, "ADDR", "Address to listen on for peers and clients. Set it if the node cannot bind its address in the cluster file, for example behind NAT";
     advertise: Option<Address> = None, "ADDR", "Address at which the others reach this node, in place of the one that the cluster knows. Set it after the node has moved: it listens there, and tells all nodes and clients";
+    ops: Option<SocketAddr> = None, "ADDR", "Address of the operations port, with /metrics, /healthz, /readyz, /status and a live page. It only reads and asks for no password, so use a private address such as 127.0.0.1:27200. In a testnet, node K gets this port plus K";
     t0_ms: u64 = 0, "MS", "Unit of all time-outs and retransmissions, about ten round trips. 0 measures it, which suits any network. Set it only to make tests repeatable";
     in_flight: u64 = 16, "DECREES", "Decrees that the leader proposes ahead of the acknowledgements of f+1 learners. Raise it on networks with long round trips";
     waiting_bundles: usize = 16_384, "BUNDLES", "Bundles that may wait at the leader. Further clients get the answer `busy`. Raise it for more clients at a time";
@@ -133,6 +134,15 @@ impl NodeOptions {
         }
     }
 
+    /// Those that can change while the node runs.
+    pub fn leader_limits(&self) -> LeaderLimits {
+        LeaderLimits {
+            in_flight_max: self.in_flight,
+            waiting_bundles_max: self.waiting_bundles,
+            waiting_bytes_max: self.waiting_bytes,
+        }
+    }
+
     /// How the node's loops wait for work.
     pub(super) fn idle(&self) -> Idle {
         Idle {
@@ -192,6 +202,13 @@ impl NodeOptions {
 }
 
 impl NodeOptions {
+    /// The most that the journal needs between snapshots. Bytes.
+    pub fn journal_bytes_max(&self, limits: &Limits) -> u64 {
+        let segment =
+            journal_room::segment_bytes(self.journal_segment_bytes, self.journal_quota_bytes);
+        journal_room::bytes_max(limits, segment)
+    }
+
     /// Without room for what piles up between snapshots, a journal would fill up for ever.
     pub(super) fn check_quota(&self, limits: &Limits) -> Result<(), String> {
         let quota = self.journal_quota_bytes;

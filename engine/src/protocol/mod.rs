@@ -349,7 +349,7 @@ impl SubProtocols {
             }
             Input::Archive(answer) => self.transfer.on_archive(answer, turn),
             // [`Replica::step`] has taken it.
-            Input::Epoch(_) => {}
+            Input::Epoch(_) | Input::Limits(_) => {}
             Input::Journal(state) => self.on_journal(state, turn),
             Input::Clock(clock) => {
                 let agreed_time = &mut self.ordering.agreed_time;
@@ -605,6 +605,9 @@ impl Machine for Replica {
         // The first turn of a restarted node signs checkpoints, which name the end.
         if let Input::Epoch(decision) = &input {
             return self.decide_epoch(decision.clone());
+        }
+        if let Input::Limits(limits) = &input {
+            return self.member.tuning.set(*limits);
         }
         self.take_turn(now, fx, |protocols, turn| protocols.on_input(input, turn));
     }

@@ -60,6 +60,7 @@ impl Cluster {
             carrier: Default::default(),
             tentative: false,
             misbehaviour: false,
+            backup: None,
         };
         let configuration = create(folder.path(), &plan).unwrap();
         let nodes = configuration

@@ -307,6 +307,9 @@ impl Net {
             Phase::Connecting | Phase::Handshake => self.half_open -= 1,
             Phase::Up(up) => {
                 self.counters.links_down += 1;
+                if let Some(peer) = self.peers.get_mut(&up) {
+                    peer.state.links_lost += 1;
+                }
                 if accepted && let Party::Client(client) = up {
                     self.client_left(client);
                 }

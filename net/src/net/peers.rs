@@ -23,6 +23,10 @@ pub struct PeerState {
     pub up_since: Option<Instant>,
     /// Why it is not connected.
     pub last_error: Option<String>,
+    /// How often a link that was up has ended.
+    pub links_lost: u64,
+    /// The messages that found its send buffer full.
+    pub messages_dropped: u64,
 }
 
 pub(super) struct Peer {
@@ -259,6 +263,8 @@ impl Net {
                 link: None,
                 up_since: None,
                 last_error: None,
+                links_lost: 0,
+                messages_dropped: 0,
             },
             tried: None,
             attempts: 0,

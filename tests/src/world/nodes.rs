@@ -280,6 +280,14 @@ impl World<'_> {
                 self.learned = self.learned.max(decree);
             }
             Event::SnapshotCertified { decree } => self.snapshot = self.snapshot.max(decree),
+            Event::Lied { node: liar, lie }
+                if !self.byzantine.contains(node) && !self.byzantine.contains(liar) =>
+            {
+                return found(
+                    Property::Conduct,
+                    format!("n{} says of the correct n{}: {lie}", node.0, liar.0),
+                );
+            }
             Event::Diverged { .. } if self.corrupted.contains(node) => {
                 // After a restart it may find its signature of the corrupt state among its records.
                 (host.corrupt, host.faulty) = (true, true);

@@ -42,6 +42,9 @@ pub struct NewArgs {
     learners: LearnersFlag,
     #[command(flatten)]
     carrier: CarrierFlags,
+    /// Begin with the state of this backup. Each node needs a copy in its folder, named `backup`
+    #[arg(long, value_name = "DIR")]
+    backup: Option<PathBuf>,
     /// Where to write the file
     #[arg(long, value_name = "FILE", default_value = "cluster.toml")]
     out: PathBuf,
@@ -87,7 +90,7 @@ pub fn run(args: &NewArgs) -> Result<ExitCode> {
         );
     }
     let admins = args.admins.len();
-    let plan = TestnetPlan {
+    let mut plan = TestnetPlan {
         mode,
         f,
         learners: args.learners.number(mode, f)?,
@@ -105,7 +108,11 @@ pub fn run(args: &NewArgs) -> Result<ExitCode> {
         carrier: args.carrier.carrier()?,
         tentative: false,
         misbehaviour: false,
+        backup: None,
     };
+    if let Some(backup) = &args.backup {
+        plan.begin_with(&crate::backup::verify(backup)?);
+    }
     if !(1..=admins).contains(&plan.admins.1) {
         bail!("--admins-needed {}: expected 1 to {admins}", plan.admins.1);
     }

@@ -9,6 +9,7 @@ use anyhow::{Context, Result, anyhow, bail};
 use clap::ValueEnum;
 use twostep_crypto::PublicIdentity;
 use twostep_engine::node::ClientFolder;
+use twostep_engine::node::NodeOptions;
 use twostep_engine::node::config::{CONFIG_FILE, config_text};
 use twostep_engine::node::testnet::{admin_folder, nodes_of};
 use twostep_engine::quorum::FaultModel;
@@ -142,7 +143,13 @@ impl LocalCluster {
         let keys = ClientFolder::create(&folder, &known)?.identity.public();
         fs::write(
             folder.join(CONFIG_FILE),
-            config_text(None, &self.config.options),
+            config_text(
+                None,
+                &NodeOptions {
+                    ops: None,
+                    ..self.config.options.clone()
+                },
+            ),
         )
         .context("cannot write the file of a new node")?;
         // It gets its number from the cluster.

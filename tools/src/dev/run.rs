@@ -1,6 +1,7 @@
 //! A run of `dev`: the load, the faults from flags and keys, and the verdict.
 
 use std::collections::VecDeque;
+use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
@@ -19,7 +20,7 @@ use crate::cluster::{LocalCluster, NodeChange};
 use crate::faults::{FaultAction, FaultRunner, Target, list};
 use crate::interrupt::Interrupt;
 use crate::load::{LoadThread, Rate, grouped, grouped_rate, share_of, speed_of};
-use crate::screen::{Key, Screen};
+use crate::screen::{Button, Key, Screen};
 
 /// How long learners may take to come to rest.
 const REST_WITHIN: Duration = Duration::from_secs(5);
@@ -32,6 +33,8 @@ const CHECK_EVERY: Duration = Duration::from_millis(50);
 pub struct DevRun<'a> {
     args: &'a DevArgs,
     pub screen: Screen,
+    /// Those of the live page.
+    pub buttons: Option<Receiver<Button>>,
     faults: FaultRunner,
     schedule: VecDeque<TimedFault>,
     observations: Observations,
@@ -55,6 +58,7 @@ impl<'a> DevRun<'a> {
         DevRun {
             args,
             screen,
+            buttons: None,
             faults: FaultRunner::new(cluster, interrupt, disk_faults),
             schedule,
             observations: Observations::default(),
@@ -131,6 +135,11 @@ impl<'a> DevRun<'a> {
         while !load.is_finished() {
             if let Some(key) = self.screen.key(CHECK_EVERY) {
                 self.on_key(key)?;
+            }
+            if let Some(Ok(Button { key, answer })) = self.buttons.as_ref().map(Receiver::try_recv)
+            {
+                self.on_key(key)?;
+                drop(answer.send(self.screen.take_last_line()));
             }
             if self.faults.interrupt.is_raised() {
                 load.stop.stop();

@@ -13,14 +13,16 @@ pub fn in_one_line(nodes: &[&NodeStatus], asked: usize) -> (bool, String) {
         return (false, "orders: unknown, no node answers".to_owned());
     };
     let says_yes = nodes.iter().filter(|node| node.orders).count();
-    let orders = says_yes >= asked.min(first.f + 1);
+    // One liar must not lower the bar.
+    let f = nodes.iter().map(|node| node.f).max().unwrap_or(first.f);
+    let orders = says_yes >= asked.min(f.saturating_add(1));
     let agreeing = nodes.iter().find(|node| node.orders == orders);
     let agreeing = agreeing.unwrap_or(first);
     // The role that fails next, or that lacks most.
-    let next = agreeing.quorums.iter().min_by(|one, other| {
-        let (one, other) = (one.serving + other.needed, other.serving + one.needed);
-        one.cmp(&other)
-    });
+    let next = agreeing
+        .quorums
+        .iter()
+        .min_by_key(|role| role.serving as i128 - role.needed as i128);
     let Some(role) = next else {
         return (orders, "orders: this node does not say".to_owned());
     };
@@ -56,12 +58,22 @@ pub fn listed(nodes: &[u16]) -> String {
 pub fn differing_states(nodes: &[&NodeStatus]) -> Option<String> {
     type States<'a> = BTreeMap<(&'a str, &'a str), Vec<u16>>;
     let mut decrees: BTreeMap<u64, States<'_>> = BTreeMap::new();
+    let has_digests = nodes.iter().any(|node| node.digests.is_some());
     for node in nodes {
-        if let Some(digests) = &node.digests {
-            let states = decrees.entry(digests.decree).or_default();
-            let state = (digests.results.as_str(), digests.state.as_str());
-            states.entry(state).or_default().push(node.node);
-        }
+        let (decree, state) = match (&node.digests, &node.results) {
+            (Some(digests), _) => (
+                digests.decree,
+                (digests.results.as_str(), digests.state.as_str()),
+            ),
+            (None, Some((decree, results))) if !has_digests => (*decree, (results.as_str(), "")),
+            _ => continue,
+        };
+        decrees
+            .entry(decree)
+            .or_default()
+            .entry(state)
+            .or_default()
+            .push(node.node);
     }
     let (decree, states) = decrees.into_iter().rfind(|(_, states)| states.len() > 1)?;
     let groups = states

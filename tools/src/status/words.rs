@@ -96,7 +96,8 @@ fn work(status: &NodeStatus) -> Vec<String> {
             counted("refused.cpu_us") / 1000
         ),
         format!(
-            "links (authenticated, not encrypted): {} system calls, {} packets out with {} messages, {} tags, {} MiB in, {} MiB out",
+            "links (authenticated, {}encrypted): {} system calls, {} packets out with {} messages, {} tags, {} MiB in, {} MiB out",
+            if status.encryption { "" } else { "not " },
             counted("net.reads") + counted("net.writes") + counted("net.polls"),
             counted("net.packets_out"),
             counted("net.messages_out"),
@@ -150,28 +151,15 @@ fn state(status: &NodeStatus) -> Vec<String> {
         let short = |digest: &str| digest.get(..16).unwrap_or(digest).to_owned();
         let chain = digests.chain.as_deref().map_or("-".to_owned(), short);
         lines.push(format!(
-            "at decree {}: order {chain}  results {}  state {}",
+            "at decree {}: order {chain}  results {}  state {}  application {}",
             digests.decree,
             short(&digests.results),
-            short(&digests.state)
+            short(&digests.state),
+            short(&digests.application)
         ));
     }
     if status.lacks_state {
         lines.push("fetches the state: it is new, or missed a change of the nodes".to_owned());
-    }
-    if let Some(decree) = status.diverged {
-        lines.push(format!(
-            "DIVERGED at decree {decree}: its results differ from those of other learners"
-        ));
-    }
-    if let Some(ms) = status.clock_offset_ms
-        && ms.unsigned_abs() > status.clock_error_max_ms
-    {
-        let way = if ms < 0 { "behind" } else { "ahead of" };
-        lines.push(format!(
-            "ITS CLOCK IS WRONG: {} ms {way} those of the others; check its time service",
-            ms.unsigned_abs()
-        ));
     }
     if let Some(lying) = &status.misbehaviour
         && let Some(strategy) = &lying.strategy

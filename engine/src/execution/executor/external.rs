@@ -3,7 +3,8 @@
 //! The session table judges each request at its place in the order, and records it without a reply.
 //! The replies follow when the state machine has executed them all.
 
-use super::{Executor, shortened};
+use super::Executor;
+use super::requests::shortened;
 use crate::execution::session::{Fingerprint, SessionVerdict};
 use crate::execution::state_machine::{Context, Invocation, StateMachine};
 use crate::message::batch::Request;

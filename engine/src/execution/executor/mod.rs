@@ -17,6 +17,7 @@
 //!
 //! Admins send requests about the cluster itself. The `registry` executes these in place of the state machine.
 //!
+//! `requests.rs` executes the requests of one decree.
 //! A decree may be executed before it is decided: see `tentative.rs`. `queries.rs` answers questions
 //! that are not ordered. `external.rs` passes whole decrees to state machines in other processes.
 //!
@@ -33,6 +34,7 @@
 mod external;
 mod queries;
 mod reply_budget;
+mod requests;
 mod tentative;
 
 use std::io;
@@ -46,14 +48,14 @@ use self::tentative::Tentative;
 use crate::clients::ClientDirectory;
 use crate::configuration::{Configuration, Limits};
 use crate::execution::registry::Registry;
-use crate::execution::session::{Fingerprint, SessionReader, SessionTable, SessionVerdict};
-use crate::execution::snapshot::{Image, ImageReader, chunk_bytes};
-use crate::execution::state_machine::{ChunkSource, Context, StateMachine, StateTrouble};
+use crate::execution::session::{Fingerprint, SessionReader, SessionTable};
+use crate::execution::snapshot::{Image, ImageReader, SealedSnapshot, chunk_bytes};
+use crate::execution::state_machine::{ChunkSource, StateMachine, StateTrouble};
 use crate::execution::stream::RecentDecrees;
 use crate::machine::{Input, Question, Replies};
 use crate::message::batch::{Batch, Bundle, Request, RequestKind};
 use crate::message::wire::{Bounds, reply_bytes_max};
-use crate::message::{EpochDecision, Outcome, Reply, RequestNames, Snapshot, reply_digest};
+use crate::message::{EpochDecision, Outcome, Reply, RequestNames, Snapshot};
 use crate::protocol::client_auth::verifier::RequestVerifier;
 use crate::types::{ClientId, Decree, Digest, Seq, SessionId, Timestamp};
 
@@ -111,9 +113,11 @@ pub struct Executor<S: StateMachine> {
     results: Digest,
     /// The decree of the newest image, and the length of the bodies since then. Bytes.
     imaged: Decree,
-    /// All learners make an image at the first checkpoint of an epoch: some may have entered it without a state.
-    first_image: Option<Decree>,
+    /// A checkpoint with an image out of turn. An admin asked for it, or it is the first one of an epoch,
+    /// which some learners may have entered without a state.
+    extra_image: Option<Decree>,
     bytes_since_image: u64,
+    operations: u64,
     /// The newest image, until [`Executor::take_image`] takes it.
     image: Option<Image>,
     /// The next decree, if the state machine executed it before it was decided.
@@ -154,8 +158,9 @@ impl<S: StateMachine> Executor<S> {
             time: Timestamp::NONE,
             results: Digest::ZERO,
             imaged: Decree::NONE,
-            first_image: first_checkpoint(configuration),
+            extra_image: first_checkpoint(configuration),
             bytes_since_image: 0,
+            operations: 0,
             image: None,
             tentative: None,
             recent: RecentDecrees::default(),
@@ -236,8 +241,11 @@ impl<S: StateMachine> Executor<S> {
         self.results = hasher.finish();
         self.bytes_since_image += batch.body().len() as u64;
         let limits = &self.limits;
+        if self.registry.take_snapshot_request() {
+            self.extra_image = Some(Decree(decree.0.next_multiple_of(limits.checkpoint_every)));
+        }
         if decree.0.is_multiple_of(limits.snapshot_every)
-            || Some(decree) == self.first_image
+            || Some(decree) == self.extra_image
             || decree.0.is_multiple_of(limits.checkpoint_every)
                 && self.bytes_since_image >= limits.snapshot_every_bytes
         {
@@ -261,46 +269,6 @@ impl<S: StateMachine> Executor<S> {
     /// The agreed time of the next decree: it rises, even if clocks were set back.
     fn next_time(&self, batch: &Batch) -> Timestamp {
         Timestamp(self.time.0.saturating_add(1)).max(batch.time())
-    }
-
-    /// Returns the digest of the state, if the state machine tells it.
-    fn execute_requests(
-        &mut self,
-        decree: Decree,
-        time: Timestamp,
-        batch: &Batch,
-    ) -> Option<Digest> {
-        let (mut index, mut deferred) = (0, Vec::new());
-        let is_external = self.machine.is_external();
-        for bundle in batch.bundles() {
-            let read_only = self.registry.clients().is_read_only(bundle.client);
-            for request in bundle.requests() {
-                match request.kind {
-                    // This ends its session, so the refusal also holds if the client may write later.
-                    RequestKind::Operation if read_only => {
-                        self.recent.skip(index);
-                        self.close(bundle.client, &request, decree);
-                    }
-                    RequestKind::Open => {
-                        self.open(bundle.client, &request, SessionId { decree, index });
-                    }
-                    RequestKind::Operation | RequestKind::Query | RequestKind::Admin => {
-                        let context = self.context(bundle.client, &request, decree, time);
-                        let is_new = if is_external && request.kind == RequestKind::Operation {
-                            self.defer(&context, &request, &mut deferred)
-                        } else {
-                            self.apply(&context, &request)
-                        };
-                        if !is_new {
-                            self.recent.skip(index);
-                        }
-                    }
-                    RequestKind::Close => self.close(bundle.client, &request, decree),
-                }
-                index += 1;
-            }
-        }
-        self.execute_deferred(deferred)
     }
 
     /// Keeps about this many bytes of the newest decrees, for clients that follow the order.
@@ -343,6 +311,12 @@ impl<S: StateMachine> Executor<S> {
         self.image = None;
         (self.executed, self.time) = (snapshot.decree, time);
         self.results = snapshot.results;
+        Ok(())
+    }
+
+    /// Begins with the state and the time of another cluster's snapshot, before decree 1.
+    pub fn begin_with(&mut self, snapshot: SealedSnapshot) -> io::Result<()> {
+        self.time = snapshot.load_state(&mut self.machine)?;
         Ok(())
     }
 
@@ -495,12 +469,17 @@ impl<S: StateMachine> Executor<S> {
         self.replies_bytes_max = Bounds::of(configuration).replies_bytes_max();
         self.sessions.set_limits(&self.limits);
         self.scope = configuration.scope();
-        self.first_image = first_checkpoint(configuration);
+        self.extra_image = first_checkpoint(configuration);
         self.registry.enter(configuration, verifier);
     }
 
     pub fn executed(&self) -> Decree {
         self.executed
+    }
+
+    /// How many operations this executor has executed itself. Not a part of the state.
+    pub fn operations(&self) -> u64 {
+        self.operations
     }
 
     /// The agreed time of [`Executor::executed`].
@@ -522,13 +501,19 @@ impl<S: StateMachine> Executor<S> {
     /// A digest of the session table and the state. All learners that executed the same decrees
     /// have the same digest. This is slow, because it reads the whole table and the whole state.
     pub fn state_digest(&mut self) -> Digest {
+        self.digests().0
+    }
+
+    /// That digest, and the one of the state machine alone.
+    pub fn digests(&mut self) -> (Digest, Digest) {
         self.undo_tentative();
         let mut hasher = self.scope.hasher(DigestContext::State);
         hasher.update(&self.registry.to_bytes());
         self.sessions.write_canonical(|bytes| {
             hasher.update(bytes);
         });
-        hasher.update(&self.machine.digest().0).finish()
+        let machine = self.machine.digest();
+        (hasher.update(&machine.0).finish(), machine)
     }
 
     /// What becomes of an Open, unless it may open a session now.
@@ -544,145 +529,6 @@ impl<S: StateMachine> Executor<S> {
         self.sessions
             .settled_open(client, nonce, recent, self.executed)
     }
-
-    fn open(&mut self, client: ClientId, request: &Request<'_>, id: SessionId) {
-        let (recent, clients) = (request.session.decree, self.registry.clients());
-        let result = if !self.registry.may_open(client) {
-            Err(Outcome::SessionLapsed)
-        } else {
-            let sessions_max = clients.get(client).and_then(|entry| entry.sessions_max);
-            self.sessions
-                .open(client, request.seq, recent, id, sessions_max)
-        };
-        let reply = Reply {
-            session: request.session,
-            seq: request.seq,
-            decree: result.map_or(id.decree, |opened| opened.decree),
-            outcome: result.map_or_else(|refused| refused, Outcome::Opened),
-        };
-        self.replies.push(client, &reply);
-    }
-
-    /// Closes a session. The reply says that it is closed, for the first copy and all others.
-    fn close(&mut self, client: ClientId, request: &Request<'_>, decree: Decree) {
-        let Request { session, seq, .. } = *request;
-        self.sessions.close(client, session);
-        let refused = self
-            .sessions
-            .recall(client, session, seq, Fingerprint::of(&[]));
-        let (_, outcome) = refused.expect("the session is not open");
-        let reply = Reply {
-            session,
-            seq,
-            decree,
-            outcome,
-        };
-        self.replies.push(client, &reply);
-    }
-
-    fn context(
-        &self,
-        client: ClientId,
-        request: &Request<'_>,
-        decree: Decree,
-        time: Timestamp,
-    ) -> Context {
-        Context {
-            decree,
-            time,
-            client,
-            session: request.session,
-            seq: request.seq,
-            reply_bytes_max: self.reply_bytes_max,
-            release: self.release,
-        }
-    }
-
-    /// Answers a request. Returns whether it is new, and was executed.
-    #[inline(always)]
-    fn apply(&mut self, context: &Context, request: &Request<'_>) -> bool {
-        let Request {
-            session,
-            seq,
-            operation,
-            ..
-        } = *request;
-        let Context { client, decree, .. } = *context;
-        let fingerprint = Fingerprint::of(operation);
-        let verdict = match self.duplicates {
-            Duplicates::Suppressed => Some(self.sessions.judge(client, session, seq, fingerprint)),
-            Duplicates::Executed => None,
-        };
-        let is_new = matches!(verdict, None | Some(SessionVerdict::Execute(_)));
-        let mut revoked = None;
-        let (decree, outcome) = match verdict {
-            Some(SessionVerdict::Repeat { decree, outcome }) => {
-                if let Outcome::Executed(reply) = outcome
-                    && !self.budget.take(client, reply.len())
-                {
-                    // The client was answered before. If that was lost, its retry fetches this.
-                    return false;
-                }
-                (decree, outcome)
-            }
-            Some(SessionVerdict::Refuse(outcome)) => (decree, outcome),
-            execute => {
-                let (machine, reply) = (&mut self.machine, &mut self.reply);
-                self.caller = Some(client);
-                let mut outcome = if request.kind == RequestKind::Admin {
-                    reply.clear();
-                    let bytes_max = context.reply_bytes_max;
-                    revoked = self
-                        .registry
-                        .execute(decree, client, operation, bytes_max, reply);
-                    Outcome::Executed(reply)
-                } else {
-                    run(machine, context, request, reply)
-                };
-                self.caller = None;
-                if let Outcome::Executed(reply) = outcome
-                    && !self.budget.take(client, reply.len())
-                {
-                    outcome = Outcome::ExecutedReplyGone;
-                }
-                if let Some(SessionVerdict::Execute(ticket)) = execute {
-                    let kept = match outcome {
-                        Outcome::Executed(reply) => Some(reply),
-                        _ => None,
-                    };
-                    self.sessions.record(ticket, decree, fingerprint, kept);
-                }
-                (decree, outcome)
-            }
-        };
-        let reply = Reply {
-            session,
-            seq,
-            decree,
-            outcome,
-        };
-        let room = self
-            .decree_reply_bytes_max
-            .saturating_sub(self.replies.bytes().len());
-        self.replies
-            .push(client, &shortened(reply, room, &self.scope));
-        if let Some(revoked) = revoked {
-            self.sessions.drop_client(revoked);
-        }
-        is_new
-    }
-}
-
-/// The reply, or its digest if the decree has no `room` for it. Bytes.
-#[inline]
-fn shortened<'a>(mut reply: Reply<'a>, room: usize, scope: &Scope) -> Reply<'a> {
-    if let Outcome::Executed(bytes) = reply.outcome
-        && bytes.len() > size_of::<Digest>()
-        && reply_bytes_max(&reply) > room
-    {
-        reply.outcome = Outcome::ExecutedDigest(reply_digest(scope, bytes));
-    }
-    reply
 }
 
 /// The first checkpoint of an epoch that continues another one.
@@ -704,31 +550,6 @@ fn opened(result: Result<SessionId, Outcome<'static>>) -> (Decree, Outcome<'stat
         Ok(id) => (id.decree, Outcome::Opened(id)),
         Err(refused) => (Decree::NONE, refused),
     }
-}
-
-fn run<'a>(
-    machine: &mut impl StateMachine,
-    context: &Context,
-    request: &Request<'_>,
-    reply: &'a mut Vec<u8>,
-) -> Outcome<'a> {
-    reply.clear();
-    let answers = match request.kind {
-        RequestKind::Query => {
-            !machine.is_external() && queries::ask(machine, request.operation, reply)
-        }
-        _ => {
-            machine.execute(context, request.operation, reply);
-            true
-        }
-    };
-    if !answers || reply.len() > context.reply_bytes_max {
-        // Replies reuse this memory, so only the excess is freed.
-        reply.clear();
-        reply.shrink_to(context.reply_bytes_max);
-        return Outcome::ExecutedReplyGone;
-    }
-    Outcome::Executed(reply)
 }
 
 #[cfg(test)]

@@ -14,7 +14,8 @@
 
 use std::collections::BTreeMap;
 
-use super::{Duplicates, Executor, run};
+use super::requests::run;
+use super::{Duplicates, Executor};
 use crate::execution::session::{Fingerprint, SessionVerdict};
 use crate::execution::state_machine::StateMachine;
 use crate::machine::{Input, Replies};
@@ -109,6 +110,7 @@ impl<S: StateMachine> Executor<S> {
                     unreachable!("all of its requests were executed");
                 };
                 self.sessions.record(ticket, decree, operation, Some(reply));
+                self.operations += 1;
             }
         }
         drop(entries);

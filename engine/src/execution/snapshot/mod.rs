@@ -35,6 +35,7 @@ mod image;
 mod manager;
 mod manifest;
 mod receiving;
+mod sealed;
 mod sizes;
 mod store;
 
@@ -42,6 +43,7 @@ pub use certification::Certification;
 pub use image::{Image, ImageReader};
 pub use manager::{SnapshotManager, SnapshotManagerOutcome};
 pub use manifest::Manifest;
+pub use sealed::SealedSnapshot;
 pub(crate) use sizes::apart_max;
 pub use sizes::{CHUNK_BYTES_MAX, chunk_bytes, chunks_max};
 pub use store::{MemoryStore, Store, StoredSnapshot};

@@ -239,6 +239,11 @@ impl OrderLoop {
                 self.host
                     .hand_over(links, &mut self.execution, now, NodeId(*node))
             }
+            Request::Limits(limits) => {
+                let links = &mut self.outputs.router(&self.table);
+                self.host
+                    .set_limits(links, now, *limits, &mut self.succession.options)
+            }
             Request::Misbehave { strategy } => self.host.misbehave(strategy.as_deref()),
             _ if !self.control.faults_allowed => Answer::Error(FAULTS_FORBIDDEN.to_owned()),
             Request::Fault(fault) => {

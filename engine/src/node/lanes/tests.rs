@@ -77,6 +77,7 @@ impl Cluster {
             carrier: twostep_net::Carrier::default(),
             tentative: false,
             misbehaviour: false,
+            backup: None,
         };
         create(folder.path(), &plan).unwrap();
         Cluster {

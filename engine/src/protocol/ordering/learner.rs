@@ -15,7 +15,7 @@ use std::collections::VecDeque;
 
 use twostep_crypto::{Context, Scope};
 
-use crate::machine::Path;
+use crate::machine::{Lie, Path};
 use crate::message::batch::Batch;
 use crate::protocol::ordering::log::Log;
 use crate::protocol::ordering::rules::Rules;
@@ -121,6 +121,34 @@ impl Learner {
     /// Whether a decree is above what is learned and inside the window.
     pub fn is_open(&self, decree: Decree) -> bool {
         self.slots.contains(decree)
+    }
+
+    /// The lie that a vote shows, before it is counted. One of f+1 acceptors is correct: if they
+    /// vote for other values than this learner was sent, the leader proposed two.
+    pub fn lie_in(&self, acceptor: NodeId, vote: Vote, f: usize) -> Option<Lie> {
+        let slot = self
+            .slots
+            .get(vote.decree)
+            .filter(|slot| slot.decided.is_none())?;
+        let same_regency = |held: &&Reported| held.psn == vote.regency;
+        if let Some(before) = slot
+            .votes
+            .get(usize::from(acceptor.0))?
+            .iter()
+            .find(same_regency)
+        {
+            return (before.value != vote.value).then_some(Lie::TwoVotes);
+        }
+        let (regency, proposed) = slot.batch.as_ref()?;
+        if *regency != vote.regency || proposed.value() == vote.value {
+            return None;
+        }
+        let others = slot.votes.iter().flatten().filter(same_regency);
+        (others
+            .filter(|other| other.value != proposed.value())
+            .count()
+            == f)
+            .then_some(Lie::TwoProposals)
     }
 
     /// Counts a vote. Returns whether it decided the decree.

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use crate::machine::{Event, Record, Refusal, Replies, To};
+use crate::machine::{Event, Lie, Record, Refusal, Replies, To};
 use crate::message::batch::Batch;
 use crate::message::{
     Certificate, Checkpoint, DroppedEnd, Ending, EpochDecision, Message, NextEpoch,
@@ -112,6 +112,13 @@ impl Ordering {
             // A vote beyond the learn quorum arrives after the decision. That is no fault.
             let late = decree <= learner.learned();
             return late.then_some(()).ok_or(Refusal::OutsideWindow);
+        }
+        if let Some(lie) = learner.lie_in(from, vote, turn.member.configuration.f()) {
+            let node = match lie {
+                Lie::TwoProposals => turn.member.configuration.leader(vote.regency),
+                Lie::TwoVotes => from,
+            };
+            turn.observe(Event::Lied { node, lie });
         }
         if learner.count_vote(&*self.rules, from, vote) {
             if learner.holds_another_body(decree, value) {

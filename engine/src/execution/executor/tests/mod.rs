@@ -16,8 +16,10 @@ use super::*;
 use crate::configuration::testing::cluster;
 use crate::configuration::{Admission, Limits};
 use crate::execution::key_value::{KeyValue, Operation};
+use crate::execution::state_machine::Context;
 use crate::execution::state_machine::{ChunkSource, SnapshotReader, TroubleKind};
 use crate::message::batch::BundleWriter;
+use crate::message::reply_digest;
 use crate::quorum::FaultModel;
 use crate::types::{Seq, Timestamp};
 

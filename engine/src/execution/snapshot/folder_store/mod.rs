@@ -80,6 +80,22 @@ impl FolderStore {
         }
     }
 
+    /// Unlike [`Store::stored`], this removes nothing.
+    pub(super) fn newest_sealed(&self) -> io::Result<StoredSnapshot> {
+        let names = self.folder.list()?;
+        let files = names.iter().filter_map(|name| FileKind::of(name));
+        let sealed = files.filter(|(_, kind)| *kind == FileKind::Chunks);
+        let decree = sealed
+            .map(|(decree, _)| decree)
+            .max()
+            .ok_or(io::ErrorKind::NotFound)?;
+        Ok(StoredSnapshot {
+            decree,
+            certificate: self.read(decree, FileKind::Certificate)?,
+            sealed: true,
+        })
+    }
+
     /// The chunk file, sealed or not. Creates it if there is none.
     fn chunks(&mut self, decree: Decree) -> io::Result<&dyn File> {
         let known = self.open.take().filter(|(open, _)| *open == decree);

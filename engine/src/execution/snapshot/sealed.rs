@@ -1,0 +1,100 @@
+//! Reads one sealed snapshot from a folder that a running node may own. It changes nothing there.
+
+use std::io;
+use std::sync::Arc;
+
+use twostep_net::pool::Body;
+
+use super::certification;
+use super::folder_store::FolderStore;
+use super::image::ImageReader;
+use super::manifest::{CheckedChunks, Manifest};
+use super::sizes::chunk_bytes;
+use super::store::Store;
+use crate::configuration::{Configuration, Limits};
+use crate::disk::folder::Folder;
+use crate::execution::session::SessionReader;
+use crate::execution::state_machine::{ChunkSource, StateMachine};
+use crate::message::Snapshot;
+use crate::message::wire::{self, Bounds};
+use crate::types::Timestamp;
+
+/// A snapshot with a valid certificate. Its chunks are checked while they are read, and stay
+/// readable if the node removes their file.
+pub struct SealedSnapshot {
+    pub snapshot: Snapshot,
+    certificate: Vec<u8>,
+    chunks: CheckedChunks,
+    limits: Limits,
+}
+
+impl SealedSnapshot {
+    /// The newest one in `folder`. The error has the kind `NotFound` if there is none.
+    pub fn newest(
+        folder: Arc<dyn Folder>,
+        configuration: &Configuration,
+    ) -> io::Result<SealedSnapshot> {
+        let invalid = |what| io::Error::new(io::ErrorKind::InvalidData, what);
+        let (scope, limits) = (configuration.scope(), *configuration.limits());
+        let mut store = FolderStore::new(folder, chunk_bytes(&limits));
+        let stored = store.newest_sealed()?;
+        let verifier = certification::verifier(configuration);
+        let snapshot =
+            wire::read_snapshot_certificate(&stored.certificate, &Bounds::of(configuration))
+                .ok()
+                .filter(|read| verifier.prove(&read.claims().collect::<Vec<_>>()).is_ok())
+                .ok_or_else(|| invalid("the certificate of the snapshot does not verify"))?
+                .snapshot;
+        let manifest = Manifest::parse(&scope, snapshot.root, &store.get(stored.decree, 0)?)
+            .ok_or_else(|| invalid("the manifest of the snapshot is damaged"))?;
+        Ok(SealedSnapshot {
+            snapshot,
+            certificate: stored.certificate,
+            chunks: CheckedChunks {
+                scope,
+                manifest,
+                inner: store.source(stored.decree)?,
+                read: 0,
+            },
+            limits,
+        })
+    }
+
+    /// Checks all chunks. Returns their length in bytes.
+    pub fn verify(mut self) -> io::Result<u64> {
+        let (mut chunk, mut bytes) = (Vec::new(), 0);
+        while self.chunks.next(&mut chunk)? {
+            bytes += chunk.len() as u64;
+        }
+        Ok(bytes)
+    }
+
+    /// Makes a durable copy.
+    pub fn copy_to(mut self, folder: Arc<dyn Folder>) -> io::Result<()> {
+        let mut store = FolderStore::new(folder, chunk_bytes(&self.limits));
+        let mut piece = self.chunks.manifest.to_bytes();
+        for place in 0.. {
+            store.put(
+                self.snapshot.decree,
+                place,
+                Body::from_vec(std::mem::take(&mut piece)),
+            )?;
+            if !self.chunks.next(&mut piece)? {
+                break;
+            }
+        }
+        store.seal(self.snapshot.decree, &self.certificate)
+    }
+
+    /// Gives the state to `machine`, without clients and sessions. Returns its agreed time.
+    pub fn load_state(mut self, machine: &mut impl StateMachine) -> io::Result<Timestamp> {
+        let session_bytes_max = SessionReader::session_bytes_max(&self.limits);
+        let mut image = ImageReader::new(&mut self.chunks, session_bytes_max);
+        let (time, mut frame) = (image.time()?, Vec::new());
+        for _part in ["clients", "sessions"] {
+            while image.next_frame(&mut frame)? {}
+        }
+        machine.restore(&mut image)?;
+        image.finish().map(|()| time)
+    }
+}

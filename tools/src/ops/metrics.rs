@@ -1,0 +1,276 @@
+//! The status of a node in the text format of Prometheus. Each table has one line per metric.
+
+use std::fmt;
+
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder, NoLabelSet, prometheus_text};
+use prometheus_client::metrics::MetricType::{self, Counter, Gauge, Histogram};
+use prometheus_client::registry::Registry;
+use twostep_engine::node::status::{JournalStatus, NodeStatus, PeerStatus, QuorumStatus};
+
+/// Type, name, help text, and value. The library appends `_total` to counters.
+type Metric<T> = (
+    MetricType,
+    &'static str,
+    &'static str,
+    fn(&T) -> Option<f64>,
+);
+
+#[rustfmt::skip]
+const OF_NODE: &[Metric<NodeStatus>] = &[
+    (Gauge, "orders", "Whether the cluster orders, as this node sees it.", |s| flag(s.orders)),
+    (Gauge, "ready", "Whether the cluster orders and this node does its part.", |s| flag(s.why_not_serving().is_none())),
+    (Gauge, "leads", "Whether this node leads.", |s| flag(s.leader == s.node)),
+    (Gauge, "leader", "The number of the leader.", |s| Some(s.leader.into())),
+    (Gauge, "regency", "The regency. It rises with each change of the leader.", |s| count(s.regency)),
+    (Gauge, "epoch", "The epoch. It rises with each change of the nodes.", |s| Some(s.epoch.into())),
+    (Gauge, "tolerated_faults", "How many faulty nodes the cluster tolerates: f.", |s| Some(s.f as f64)),
+    (Gauge, "proposed_decree", "The highest decree that this node proposed as leader.", |s| count(s.proposed)),
+    (Gauge, "learned_decree", "The node has learned all decrees up to this one.", |s| count(s.learned)),
+    (Gauge, "executed_decree", "The highest executed decree.", |s| count(s.executed)),
+    (Gauge, "checkpoint_decree", "The decree of the newest certified checkpoint.", |s| count(s.low)),
+    (Gauge, "snapshot_decree", "The decree of the newest certified snapshot.", |s| count(s.snapshot)),
+    (Counter, "operations", "Operations that this process has executed.", |s| count(s.operations)),
+    (Gauge, "waiting_bundles", "Bundles of requests that wait at the leader.", |s| Some(s.waiting as f64)),
+    (Gauge, "client_links", "Links to clients.", |s| Some(s.client_links as f64)),
+    (Gauge, "diverged", "Whether the results of this node differ from those of the others.", |s| flag(s.diverged.is_some())),
+    (Gauge, "lacks_state", "Whether the node is new and still fetches the state.", |s| flag(s.lacks_state)),
+    (Gauge, "lost_disk", "Whether the node abstains because it has no journal.", |s| flag(s.abstaining.as_deref() == Some("lost disk"))),
+    (Gauge, "old_journal", "Whether the node abstains because its journal is an old copy.", |s| flag(s.abstaining.as_deref() == Some("old journal"))),
+    (Gauge, "agreed_time_seconds", "The agreed time of the last executed decree, since 1970.", |s| Some(s.agreed_time_s)),
+    (Gauge, "clock_offset_seconds", "How far this node's clock is ahead of the others.", |s| seconds(s.clock_offset_ms? as f64)),
+    (Gauge, "clock_error_max_seconds", "How wrong a clock may be.", |s| seconds(s.clock_error_max_ms as f64)),
+    (Gauge, "timeout_unit_seconds", "The unit of the node's time-outs.", |s| seconds(s.t0_ms)),
+    (Gauge, "quorum_round_trip_seconds", "The round trip to a quorum of acceptors.", |s| seconds(s.quorum_ms?)),
+    (Gauge, "client_round_trip_seconds", "The median round trip to recent clients.", |s| seconds(s.clients_ms?)),
+    (Counter, "signatures_made", "Signatures that the node made.", |s| count(s.signatures_made.total())),
+    (Counter, "signatures_checked", "Signatures that the node checked.", |s| count(s.signatures_checked.total())),
+    (Gauge, "uptime_seconds", "The time since the node started.", |s| Some(s.uptime_s)),
+    (Counter, "cpu_seconds", "CPU time of the process.", |s| Some(s.cpu_s)),
+    (Gauge, "resident_memory_bytes", "Resident memory of the process.", |s| count(s.resident_bytes)),
+];
+
+#[rustfmt::skip]
+const OF_JOURNAL: &[Metric<JournalStatus>] = &[
+    (Gauge, "journal_writable", "Whether the journal takes records.", |j| flag(j.state == "ok" || j.state == "slow")),
+    (Gauge, "journal_slow", "Whether syncs take long.", |j| flag(j.state == "slow")),
+    (Gauge, "journal_low_space", "Whether the disk or the quota is almost full.", |j| flag(j.low_space)),
+    (Gauge, "journal_size_bytes", "The size of all files of the journal.", |j| count(j.bytes)),
+    (Gauge, "journal_segments", "Files of the journal.", |j| count(j.segments)),
+    (Counter, "journal_records", "Records that became durable.", |j| count(j.records)),
+    (Counter, "journal_written_bytes", "Bytes written to the journal.", |j| count(j.written_bytes)),
+];
+
+#[rustfmt::skip]
+const OF_PEER: &[Metric<PeerStatus>] = &[
+    (Gauge, "peer_up", "Whether the link to a peer is up.", |p| flag(p.up)),
+    (Gauge, "peer_silence_seconds", "The time since a peer's last status.", |p| seconds(p.heard_ms_ago? as f64)),
+    (Gauge, "peer_round_trip_seconds", "The shortest recent round trip to a peer.", |p| seconds(p.round_trip_ms?)),
+    (Gauge, "peer_learned_decree", "How far a peer says that it has learned.", |p| count(p.learned?)),
+    (Counter, "peer_lost_links", "How often the link to a peer broke.", |p| count(p.links_lost)),
+    (Counter, "peer_dropped_messages", "Messages that found the send buffer to a peer full.", |p| count(p.messages_dropped)),
+];
+
+#[rustfmt::skip]
+const OF_ROLE: &[Metric<QuorumStatus>] = &[
+    (Gauge, "member_nodes", "Nodes with a role.", |role| Some(role.members as f64)),
+    (Gauge, "serving_nodes", "Nodes of a role that take part.", |role| Some(role.serving as f64)),
+    (Gauge, "needed_nodes", "Nodes of a role that the order needs.", |role| Some(role.needed as f64)),
+];
+
+/// The counters of a status: a prefix of their names, then name, label and help text of the metric.
+/// The first prefix that fits counts.
+#[rustfmt::skip]
+const OF_COUNTERS: &[[&str; 4]] = &[
+    ["decrees.by_", "decrees", "path", "Learned decrees: from votes, or pulled from other learners."],
+    ["snapshots.", "snapshots", "outcome", "Snapshots that were certified or installed."],
+    ["disk.", "disk_events", "event", "How often the node found its journal to be old, or rejoined after a lost disk."],
+    ["retransmitted.", "retransmissions", "message", "Messages that were sent again for lack of an answer."],
+    ["net.bytes_", "network_bytes", "direction", "Bytes on all links."],
+    ["net.packets_", "network_packets", "direction", "Packets on all links."],
+    ["net.messages_", "network_messages", "direction", "Messages on all links."],
+    ["", "internal_events", "name", "The other counters of the status. Their names may change."],
+];
+
+/// Alerts watch these rise, so they must be there before the first one happens.
+const WATCHED_REFUSALS: [&str; 2] = ["full", "link.two-processes"];
+
+/// `status` is None if the node's loops do not answer.
+pub fn text(status: Option<NodeStatus>) -> String {
+    let mut registry = Registry::with_prefix("twostep");
+    registry.register_collector(Box::new(Scrape(status)));
+    let mut text = String::new();
+    prometheus_text::encode(&mut text, &registry).expect("a string takes all text");
+    text
+}
+
+#[derive(Debug)]
+struct Scrape(Option<NodeStatus>);
+
+impl Collector for Scrape {
+    fn encode(&self, encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        let mut out = Output(encoder);
+        let responsive: Metric<Scrape> = (
+            Gauge,
+            "responsive",
+            "Whether the node's loops answer.",
+            |s| flag(s.0.is_some()),
+        );
+        out.table(&[responsive], self)?;
+        let Some(status) = &self.0 else { return Ok(()) };
+        out.info(status)?;
+        out.table(OF_NODE, status)?;
+        if let Some(journal) = &status.journal {
+            out.table(OF_JOURNAL, journal)?;
+        }
+        for &(kind, name, help, value) in OF_PEER {
+            let values = status.peers.iter().map(|peer| (peer.node, value(peer)));
+            out.family(kind, [name, "peer", help], values)?;
+        }
+        for &(kind, name, help, value) in OF_ROLE {
+            let values = status.quorums.iter().map(|role| (&role.role, value(role)));
+            out.family(kind, [name, "role", help], values)?;
+        }
+        out.counters(status)?;
+        out.stages(status)
+    }
+}
+
+struct Output<'a>(DescriptorEncoder<'a>);
+
+impl Output<'_> {
+    fn info(&mut self, status: &NodeStatus) -> fmt::Result {
+        let (node, encryption) = (status.node.to_string(), status.encryption.to_string());
+        let labels = [
+            ("node", &node),
+            ("version", &status.version),
+            ("mode", &status.mode),
+            ("roles", &status.roles),
+            ("durability", &status.durability),
+            ("encryption", &encryption),
+        ];
+        let mut metric =
+            self.0
+                .encode_descriptor("node_info", "Which node this is.", None, Gauge)?;
+        metric.encode_family(&labels)?.encode_gauge(&1)
+    }
+
+    fn table<T>(&mut self, metrics: &[Metric<T>], of: &T) -> fmt::Result {
+        for &(kind, name, help, value) in metrics {
+            sample(
+                self.0.encode_descriptor(name, help, None, kind)?,
+                kind,
+                value(of),
+            )?;
+        }
+        Ok(())
+    }
+
+    fn family(
+        &mut self,
+        kind: MetricType,
+        [name, label, help]: [&str; 3],
+        values: impl Iterator<Item = (impl ToString, Option<f64>)>,
+    ) -> fmt::Result {
+        let mut metric = self.0.encode_descriptor(name, help, None, kind)?;
+        for (of, value) in values {
+            sample(
+                metric.encode_family(&[(label, of.to_string())])?,
+                kind,
+                value,
+            )?;
+        }
+        Ok(())
+    }
+
+    fn counters(&mut self, status: &NodeStatus) -> fmt::Result {
+        let mut left = Vec::from_iter(&status.counters);
+        for &[prefix, name, label, help] in OF_COUNTERS {
+            let taken = left.extract_if(.., |(name, _)| name.starts_with(prefix));
+            self.family(
+                Counter,
+                [name, label, help],
+                taken.map(|(name, value)| (&name[prefix.len()..], count(*value))),
+            )?;
+        }
+        let mut refusals = status.refusals.clone();
+        for reason in WATCHED_REFUSALS {
+            refusals.entry(reason.to_owned()).or_default();
+        }
+        for (name, help, counts) in [
+            (
+                "refusals",
+                "Connections and messages that this node refused.",
+                &refusals,
+            ),
+            (
+                "refusals_by_peers",
+                "Connections of this node that peers refused.",
+                &status.refused_by_peers,
+            ),
+        ] {
+            self.family(
+                Counter,
+                [name, "reason", help],
+                counts.iter().map(|(reason, value)| (reason, count(*value))),
+            )?;
+        }
+        let lies = status.peers.iter().map(|peer| {
+            let seen = status.lies_seen.iter().filter(|lie| lie.node == peer.node);
+            (peer.node, count(seen.map(|lie| lie.count).sum()))
+        });
+        self.family(
+            Counter,
+            [
+                "peer_lies",
+                "peer",
+                "Lies of a peer that this node has seen.",
+            ],
+            lies,
+        )
+    }
+
+    fn stages(&mut self, status: &NodeStatus) -> fmt::Result {
+        let help = "The time of each stage of a request's way through the node.";
+        let mut metric =
+            self.0
+                .encode_descriptor("stage_duration_seconds", help, None, Histogram)?;
+        for (name, stage) in &status.stages {
+            let bounds = (0..).map(|power| 2_f64.powi(power) / 1e6);
+            let mut buckets: Vec<_> = bounds.zip(stage.buckets.iter().copied()).collect();
+            if let Some((bound, _)) = buckets.last_mut() {
+                // The library writes this as +Inf.
+                *bound = f64::MAX;
+            }
+            metric
+                .encode_family(&[("stage", name)])?
+                .encode_histogram::<NoLabelSet>(
+                    stage.sum_ns as f64 / 1e9,
+                    stage.count,
+                    &buckets,
+                    None,
+                )?;
+        }
+        Ok(())
+    }
+}
+
+fn sample(mut metric: MetricEncoder<'_>, kind: MetricType, value: Option<f64>) -> fmt::Result {
+    match (kind, value) {
+        (_, None) => Ok(()),
+        (Counter, Some(value)) => metric.encode_counter::<NoLabelSet, _, f64>(&value, None),
+        (_, Some(value)) => metric.encode_gauge(&value),
+    }
+}
+
+fn flag(holds: bool) -> Option<f64> {
+    Some(holds.into())
+}
+
+fn count(number: u64) -> Option<f64> {
+    Some(number as f64)
+}
+
+fn seconds(ms: f64) -> Option<f64> {
+    Some(ms / 1e3)
+}

@@ -1,0 +1,60 @@
+//! An HTTP server on a thread of its own, which slow or idle readers cannot block.
+
+use std::collections::VecDeque;
+use std::net::SocketAddr;
+use std::thread;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use axum::Router;
+use hyper::server::conn::http1;
+use hyper_util::rt::TokioIo;
+use hyper_util::service::TowerToHyperService;
+use tokio::net::TcpListener;
+use tokio::task::JoinHandle;
+use tokio::time::{sleep, timeout};
+use twostep_engine::node::OPS_CONNECTIONS_MAX;
+
+/// A connection serves one request, within this time.
+const CONNECTION_TIME_MAX: Duration = Duration::from_secs(10);
+
+/// Serves `routes` until the process ends. Returns the address.
+pub fn start(address: SocketAddr, routes: Router) -> Result<SocketAddr> {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .thread_name("ops")
+        .build()?;
+    let listener = runtime
+        .block_on(TcpListener::bind(address))
+        .with_context(|| {
+            format!("cannot serve HTTP at {address}; expected a free port of this machine")
+        })?;
+    let address = listener.local_addr()?;
+    thread::Builder::new()
+        .name("ops".to_owned())
+        .spawn(move || runtime.block_on(accept(listener, routes)))?;
+    Ok(address)
+}
+
+async fn accept(listener: TcpListener, routes: Router) {
+    let mut open: VecDeque<JoinHandle<_>> = VecDeque::new();
+    loop {
+        let Ok((stream, _)) = listener.accept().await else {
+            // The process has no free descriptors.
+            sleep(Duration::from_millis(100)).await;
+            continue;
+        };
+        open.retain(|task| !task.is_finished());
+        if open.len() == OPS_CONNECTIONS_MAX
+            && let Some(oldest) = open.pop_front()
+        {
+            oldest.abort();
+            drop(oldest.await);
+        }
+        let service = TowerToHyperService::new(routes.clone());
+        let connection = http1::Builder::new()
+            .keep_alive(false)
+            .serve_connection(TokioIo::new(stream), service);
+        open.push_back(tokio::spawn(timeout(CONNECTION_TIME_MAX, connection)));
+    }
+}

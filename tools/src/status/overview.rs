@@ -1,0 +1,142 @@
+//! The whole cluster, as the nodes that answer see it. `status`, `top` and the live page show this.
+
+use std::collections::BTreeSet;
+
+use serde::Serialize;
+use twostep_engine::node::status::NodeStatus;
+
+use super::findings::{Finding, findings};
+use super::orders::in_one_line;
+
+#[derive(Serialize)]
+pub struct Overview<'a> {
+    pub orders: bool,
+    pub headline: String,
+    pub findings: Vec<Finding>,
+    pub nodes: Vec<Row<'a>>,
+    /// The status that speaks for all: the one with the median regency.
+    pub witness: Option<&'a NodeStatus>,
+}
+
+#[derive(Serialize)]
+pub struct Row<'a> {
+    pub node: u16,
+    pub roles: &'a str,
+    pub leads: bool,
+    pub condition: Condition,
+    pub learned: Option<u64>,
+    /// From the witness.
+    pub round_trip_ms: Option<f64>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Condition {
+    Ready,
+    Troubled,
+    Down,
+    Lied,
+}
+
+impl<'a> Overview<'a> {
+    /// `asked` nodes were asked, and the `known` ones answered.
+    pub fn of(known: &[&'a NodeStatus], asked: usize) -> Overview<'a> {
+        let (orders, headline) = in_one_line(known, asked);
+        let mut sorted = known.to_vec();
+        sorted.sort_by_key(|node| (node.epoch, node.regency, node.results.is_some()));
+        let witness = sorted.get(sorted.len() / 2).copied();
+        let nodes = witness.map_or_else(Vec::new, |witness| {
+            let peers = witness.peers.iter().map(|peer| peer.node);
+            let members: BTreeSet<u16> = peers.chain([witness.node]).collect();
+            members
+                .into_iter()
+                .map(|node| Row::of(node, witness, known))
+                .collect()
+        });
+        Overview {
+            orders,
+            headline,
+            findings: witness.map_or_else(Vec::new, |witness| findings(known, witness, orders)),
+            nodes,
+            witness,
+        }
+    }
+
+    /// The headline, the table, and what is wrong.
+    pub fn lines(&self) -> Vec<String> {
+        let mut lines = vec![self.headline.clone()];
+        let Some(NodeStatus {
+            mode,
+            f,
+            epoch,
+            regency,
+            ..
+        }) = self.witness
+        else {
+            return lines;
+        };
+        lines.push(format!(
+            "mode {mode}, f = {f}, epoch {epoch}, regency {regency}\n"
+        ));
+        lines.push("NODE  STATE     LEADS      LEARNED  ROUND TRIP  ROLES".to_owned());
+        lines.extend(self.nodes.iter().map(Row::line));
+        for Finding { what, advice, page } in &self.findings {
+            lines.push(format!(
+                "\n{what}\n  {advice} See \"{page}\" in docs/runbook.md."
+            ));
+        }
+        lines
+    }
+}
+
+impl<'a> Row<'a> {
+    fn of(node: u16, witness: &'a NodeStatus, known: &[&'a NodeStatus]) -> Row<'a> {
+        let own = known.iter().find(|own| own.node == node);
+        let peer = witness.peers.iter().find(|peer| peer.node == node);
+        let mut lies = known.iter().flat_map(|status| &status.lies_seen);
+        let is_missing = witness.missing.iter().any(|missing| missing.node == node);
+        let condition = match own {
+            None if is_missing && peer.is_some_and(|peer| peer.trouble.is_none()) => {
+                Condition::Down
+            }
+            None if peer.is_some_and(|peer| !peer.up) => Condition::Down,
+            _ if lies.any(|lie| lie.node == node) => Condition::Lied,
+            _ if is_missing || own.is_some_and(|own| own.why_not_serving().is_some()) => {
+                Condition::Troubled
+            }
+            _ => Condition::Ready,
+        };
+        let roles = peer.map_or(&witness.roles, |peer| &peer.roles);
+        let learned = own.map(|own| own.learned).or_else(|| peer?.learned);
+        Row {
+            node,
+            roles,
+            leads: witness.leader == node,
+            condition,
+            learned: learned.filter(|_| roles.contains("learner")),
+            round_trip_ms: peer
+                .filter(|peer| peer.up)
+                .and_then(|peer| peer.round_trip_ms),
+        }
+    }
+
+    fn line(&self) -> String {
+        let state = match self.condition {
+            Condition::Ready => "ready",
+            Condition::Troubled => "TROUBLED",
+            Condition::Down => "DOWN",
+            Condition::Lied => "LIED",
+        };
+        let leads = if self.leads { "yes" } else { "" };
+        let learned = self
+            .learned
+            .map_or("-".to_owned(), |decree| decree.to_string());
+        let round_trip = self
+            .round_trip_ms
+            .map_or("-".to_owned(), |ms| format!("{ms:.1} ms"));
+        format!(
+            "{:>4}  {state:<8}  {leads:<5} {learned:>12}  {round_trip:>10}  {}",
+            self.node, self.roles
+        )
+    }
+}
