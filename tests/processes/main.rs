@@ -4,6 +4,7 @@
 //! started.
 
 mod advice;
+mod backups;
 mod bench;
 mod chaos;
 mod clients;

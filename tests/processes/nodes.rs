@@ -246,3 +246,23 @@ fn a_node_that_is_cut_off_says_once_that_it_suspects_the_leader() {
     thread::sleep(Duration::from_secs(2));
     assert_eq!(suspicions(), 1, "T0 is 200 ms");
 }
+
+#[test]
+fn a_hangup_reloads_what_it_can_and_says_so() {
+    let mut testnet = Testnet::new(4, "--log-filter warn");
+    testnet.start(0, "");
+    testnet.wait_status(0);
+    for (old, new, line) in [
+        ("# in_flight = 16", "in_flight = 0", "the old options stay"),
+        ("in_flight = 0", "in_flight = 4", "in_flight = 4 from now on"),
+        ("# lanes = 1", "lanes = 2", "SIGHUP: lanes = 2 needs a restart"),
+        ("= \"warn\"", "= \"info\"", "log_filter = info from now on"),
+    ] {
+        crate::support::edit(&testnet.node(0).join("config.toml"), old, new);
+        testnet.signal(0, Signal::HUP);
+        eventually(line, || testnet.log(0).contains(line).then_some(()));
+    }
+    testnet.signal(0, Signal::TERM);
+    end_of(testnet.take(0), PATIENCE).ok();
+    assert!(testnet.log(0).contains("INFO"));
+}

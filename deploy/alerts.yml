@@ -1,0 +1,84 @@
+# Alerts for Prometheus. They expect the operations ports of one cluster in the job `twostep`.
+groups:
+  - name: twostep
+    rules:
+      - alert: TwostepNodeDown
+        expr: up{job="twostep"} == 0 or twostep_responsive == 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is down or stuck."
+          runbook: docs/runbook.md#node-down
+      - alert: TwostepNoQuorum
+        expr: >-
+          max by (job) (twostep_orders) == 0
+          or max by (job) (up{job="twostep"}) == 0
+          or max by (job) (twostep_responsive) == 0
+        for: 15s
+        labels: {severity: critical}
+        annotations:
+          summary: "The cluster does not order."
+          runbook: docs/runbook.md#more-than-f-nodes-down
+      - alert: TwostepDiskFull
+        expr: twostep_journal_low_space == 1 or twostep_journal_writable == 0
+        for: 15s
+        labels: {severity: critical}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is full, almost full, or failing."
+          runbook: docs/runbook.md#disk-full
+      - alert: TwostepDiskLost
+        expr: >-
+          twostep_lost_disk == 1
+          or twostep_uptime_seconds < 900
+          and ignoring (event) twostep_disk_events_total{event="rejoined"} > ignoring (event) twostep_disk_events_total{event="old_journal"}
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} started without its journal."
+          runbook: docs/runbook.md#disk-lost
+      - alert: TwostepOldCopy
+        expr: >-
+          twostep_old_journal == 1
+          or twostep_uptime_seconds < 900
+          and ignoring (event) twostep_disk_events_total{event="old_journal"} > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} started from an old copy of its folder."
+          runbook: docs/runbook.md#restored-from-a-vm-snapshot
+      - alert: TwostepDiverged
+        expr: max_over_time(twostep_diverged[15m]) == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "The results of {{ $labels.instance }} differ from those of the others."
+          runbook: docs/runbook.md#diverged
+      - alert: TwostepClockWrong
+        expr: abs(twostep_clock_offset_seconds) > twostep_clock_error_max_seconds
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The clock of {{ $labels.instance }} is wrong by {{ $value }} s."
+          runbook: docs/runbook.md#clock-wrong
+      - alert: TwostepKeyLeaked
+        expr: >-
+          increase(twostep_refusals_total{reason="link.two-processes"}[15m]) > 0
+          or increase(twostep_peer_lies_total[15m]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} sees a node that lies, or two processes with one key."
+          runbook: docs/runbook.md#key-leaked
+      - alert: TwostepSplitNetwork
+        expr: >-
+          (twostep_peer_up == 0
+          or twostep_peer_silence_seconds > 5)
+          and on (job, peer) label_replace(twostep_node_info, "peer", "$1", "node", "(.*)")
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Node {{ $labels.peer }} runs, but {{ $labels.instance }} does not hear it."
+          runbook: docs/runbook.md#split-network
+      - alert: TwostepOverload
+        expr: rate(twostep_refusals_total{reason="full"}[2m]) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The leader {{ $labels.instance }} answers clients with busy."
+          runbook: docs/runbook.md#overload

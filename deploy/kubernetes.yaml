@@ -1,0 +1,92 @@
+# Four nodes, each on a machine and a volume of its own. README.md says how they get their folders.
+apiVersion: v1
+kind: Service
+metadata:
+  name: twostep
+spec:
+  clusterIP: None
+  # Nodes must find each other before any of them can be ready.
+  publishNotReadyAddresses: true
+  selector: {app: twostep}
+  ports:
+    - {name: links, port: 27100}
+    - {name: ops, port: 27200}
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: twostep
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {app: twostep}
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: twostep
+spec:
+  serviceName: twostep
+  replicas: 4
+  podManagementPolicy: Parallel
+  minReadySeconds: 5
+  selector:
+    matchLabels: {app: twostep}
+  template:
+    metadata:
+      labels: {app: twostep}
+    spec:
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels: {app: twostep}
+      securityContext:
+        runAsNonRoot: true
+        fsGroup: 27100
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: {type: RuntimeDefault}
+      initContainers:
+        # An empty volume waits for a person. A folder from a Secret would let a node that lost its
+        # volume believe that it has never voted. `chmod` takes back what `fsGroup` may have opened.
+        - name: folder
+          image: &image twostep:latest
+          command: [sh, -c, "cd /var/lib/twostep; until [ -d node ]; do sleep 1; done; chmod -R go= node"]
+          volumeMounts: &mounts
+            - {name: data, mountPath: /var/lib/twostep}
+          securityContext: &restricted
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+      containers:
+        - name: node
+          image: *image
+          volumeMounts: *mounts
+          securityContext: *restricted
+          ports:
+            - {name: links, containerPort: 27100}
+            - {name: ops, containerPort: 27200}
+          resources:
+            requests: {cpu: "1", memory: 2Gi}
+          startupProbe:
+            httpGet: {path: /healthz, port: ops}
+            timeoutSeconds: 3
+            failureThreshold: 360
+          livenessProbe:
+            httpGet: {path: /healthz, port: ops}
+            timeoutSeconds: 3
+            failureThreshold: 30
+          readinessProbe:
+            httpGet: {path: /readyz, port: ops}
+            timeoutSeconds: 3
+            periodSeconds: 3
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests: {storage: 20Gi}
