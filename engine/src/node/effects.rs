@@ -115,6 +115,8 @@ pub(super) struct Outbox {
     pub counts: EventCounts,
     pub stages: Stages,
     pub timeline: Timeline,
+    /// Whether the clients have yet to learn of a new leader.
+    pub leader_changed: bool,
 }
 
 impl Outbox {
@@ -132,6 +134,7 @@ impl Outbox {
             counts: EventCounts::default(),
             stages: Stages::new(window),
             timeline,
+            leader_changed: false,
         }
     }
 
@@ -233,6 +236,7 @@ impl<L: Links> Effects for Sink<'_, L> {
             Event::Low { .. } | Event::Timeout { .. } => {}
             Event::Regency { regency } => {
                 counts.regencies += 1;
+                self.outbox.leader_changed = true;
                 self.outbox.timeline.on_regency(regency, self.now);
                 info!("entered regency {regency}");
             }

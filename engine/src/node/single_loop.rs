@@ -227,6 +227,7 @@ impl<S: StateMachine> Service for SingleLoop<S> {
         }
         self.host.end_turn(links, &mut self.execution, time);
         self.host.flush_journal();
+        self.host.announce_leader(links, &mut self.execution, time);
         self.succession
             .succeed(&mut self.host, links, &mut self.execution, time);
         while let Some(pending) = self.control.requests.receive() {

@@ -55,6 +55,22 @@ pub(super) trait EpochExecution: Execution {
     );
 }
 
+impl ReplicaHost {
+    /// Tells all clients of a new leader. Otherwise they would wait for their time-outs.
+    pub fn announce_leader(
+        &mut self,
+        links: &mut impl EpochLinks,
+        execution: &mut impl Execution,
+        now: Time,
+    ) {
+        if std::mem::take(&mut self.outbox.leader_changed) {
+            for client in links.clients() {
+                self.step(links, execution, now, Input::Link(Party::Client(client)));
+            }
+        }
+    }
+}
+
 impl EpochResources {
     /// Begins the next epoch, if the present one is over. Sets `ended` if the node cannot go on.
     pub fn succeed(

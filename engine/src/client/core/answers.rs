@@ -68,6 +68,11 @@ impl ClientCore {
                     let asked = Duration::from_millis(u64::from(*retry_after_ms));
                     self.hold_until = now + asked.min(self.tuning.retry);
                     self.counters.busy += 1;
+                    let is_new = *regency > Regency(0) && self.served_at.is_none();
+                    if is_new || *regency != self.belief.get() {
+                        // It does not lead yet, or no longer. Nodes keep a retry for whichever node leads next.
+                        self.retransmit_where(now, |call| call.sent == 1);
+                    }
                 }
             }
             Message::Grant { regency, bytes } => {

@@ -145,10 +145,16 @@ impl ClientCore {
 
     /// Makes all sent calls due.
     pub(super) fn retransmit_all(&mut self, now: Time) {
+        self.retransmit_where(now, |_| true);
+    }
+
+    pub(super) fn retransmit_where(&mut self, now: Time, is_meant: fn(&Call) -> bool) {
         self.answered_at = None;
         for session in &mut self.sessions {
             for place in session.in_order(session.active & !session.unsent) {
-                session.calls[place].due = now;
+                if is_meant(&session.calls[place]) {
+                    session.calls[place].due = now;
+                }
             }
         }
         if self.unresolved > 0 {

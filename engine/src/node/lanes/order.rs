@@ -209,6 +209,7 @@ impl OrderLoop {
             outputs: &mut self.outputs,
             dropped: &mut self.dropped,
         };
+        self.host.announce_leader(links, &mut self.execution, time);
         // The others wait for the last messages of an epoch, and a new journal takes several syncs.
         links.flush();
         self.succession

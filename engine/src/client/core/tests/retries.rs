@@ -349,3 +349,18 @@ fn a_leader_that_ignores_first_copies_does_not_hold_all_other_calls_back() {
     assert_eq!(ended.len(), 8 * 60);
     assert!(ended.iter().all(|(_, how)| *how == committed(b"1")));
 }
+
+#[test]
+fn a_call_that_a_former_leader_refuses_goes_to_all_without_a_timeout_and_only_once() {
+    let (mut client, _) = TestClient::with_sent_call();
+    let refused = client.now;
+    client.busy(0, 1, 20);
+    let mut passes = std::iter::repeat_with(|| client.pass());
+    assert_eq!(
+        passes.find(|sent| !sent.is_empty()).unwrap()[0].to,
+        [0, 1, 2, 3]
+    );
+    assert_eq!((client.now - refused).as_millis(), 20);
+    client.busy(0, 1, 0);
+    assert_eq!(client.flush(), []);
+}
