@@ -3,17 +3,17 @@ groups:
   - name: twostep
     rules:
       - alert: TwostepNodeDown
-        expr: up{job="twostep"} == 0 or twostep_responsive == 0
+        expr: up{job="twostep"} == 0 or twostep_responsive == 0 or max_over_time(twostep_ready[15m]) == 0
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} is down or stuck."
+          summary: "{{ $labels.instance }} is down, stuck, or has not been ready for long."
           runbook: docs/runbook.md#node-down
       - alert: TwostepNoQuorum
+        # It takes f+1 nodes to say that the cluster orders, because f may lie.
         expr: >-
-          max by (job) (twostep_orders) == 0
-          or max by (job) (up{job="twostep"}) == 0
-          or max by (job) (twostep_responsive) == 0
+          sum by (job) (twostep_orders == bool 1) <= quantile by (job) (0.5, twostep_tolerated_faults)
+          or absent(twostep_orders)
         for: 15s
         labels: {severity: critical}
         annotations:
@@ -27,10 +27,11 @@ groups:
           summary: "The disk of {{ $labels.instance }} is full, almost full, or failing."
           runbook: docs/runbook.md#disk-full
       - alert: TwostepDiskLost
+        # A node may rejoin between two scrapes. If no old journal explains that, it had lost its disk.
         expr: >-
           twostep_lost_disk == 1
-          or twostep_uptime_seconds < 900
-          and ignoring (event) twostep_disk_events_total{event="rejoined"} > ignoring (event) twostep_disk_events_total{event="old_journal"}
+          or (twostep_uptime_seconds < 900
+          and ignoring (event) twostep_disk_events_total{event="rejoined"} > ignoring (event) twostep_disk_events_total{event="old_journal"})
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} started without its journal."
@@ -38,8 +39,8 @@ groups:
       - alert: TwostepOldCopy
         expr: >-
           twostep_old_journal == 1
-          or twostep_uptime_seconds < 900
-          and ignoring (event) twostep_disk_events_total{event="old_journal"} > 0
+          or (twostep_uptime_seconds < 900
+          and ignoring (event) twostep_disk_events_total{event="old_journal"} > 0)
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} started from an old copy of its folder."

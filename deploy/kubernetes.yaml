@@ -12,6 +12,21 @@ spec:
     - {name: links, port: 27100}
     - {name: ops, port: 27200}
 ---
+# The operations port asks for no password, and a flood of connections could fail the probes.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: twostep
+spec:
+  podSelector:
+    matchLabels: {app: twostep}
+  ingress:
+    - ports: [{port: links}]
+    - ports: [{port: ops}]
+      from:
+        - namespaceSelector:
+            matchLabels: {kubernetes.io/metadata.name: monitoring}
+---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -54,7 +69,7 @@ spec:
         # volume believe that it has never voted. `chmod` takes back what `fsGroup` may have opened.
         - name: folder
           image: &image twostep:latest
-          command: [sh, -c, "cd /var/lib/twostep; until [ -d node ]; do sleep 1; done; chmod -R go= node"]
+          command: [sh, -c, "trap 'exit 1' TERM; cd /var/lib/twostep; until [ -d node ]; do sleep 1; done; chmod -R go= node"]
           volumeMounts: &mounts
             - {name: data, mountPath: /var/lib/twostep}
           securityContext: &restricted

@@ -1,6 +1,6 @@
 //! One client of the cluster for many connections.
 //!
-//! Each call borrows a session from a pool, and has it alone. So a large reply discall_permits no other
+//! Each call borrows a session from a pool, and has it alone. So a large reply displaces no other
 //! one from the session table. The client bundles the calls of all sessions, and signs once for each bundle.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};

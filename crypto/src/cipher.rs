@@ -29,6 +29,11 @@ impl EphemeralKeys {
     }
 
     pub fn draw(&mut self) -> EphemeralKey {
+        // Fresh bytes also protect later keys, after the memory was copied. Without them the seed suffices.
+        let mut fresh = Zeroizing::new([0; 32]);
+        if getrandom::fill(&mut *fresh).is_ok() {
+            *self.0 = *blake3::keyed_hash(&self.0, &*fresh).as_bytes();
+        }
         let secret = blake3::derive_key("twostep v1 ephemeral key", &*self.0);
         *self.0 = blake3::derive_key("twostep v1 next ephemeral seed", &*self.0);
         EphemeralKey(secret.into())

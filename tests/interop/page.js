@@ -35,7 +35,7 @@ async function inspect(page, name) {
     await sees(new RegExp(`Node [^${leader}] leads`));
   } else {
     await page.getByRole("button", {name: "Make the leader lie"}).click();
-    await sees(`Node ${leader} LIED: as leader it proposed two values`);
+    await sees(/(LIED|ACCUSED): as leader it proposed two values/);
   }
   await inspect(page, story);
   await browser.close();

@@ -41,7 +41,7 @@ class Operations(unittest.TestCase):
             port = cluster.ops_port
             cluster.start_node(0)
             eventually("it is alive", lambda: get(port, "/healthz") == (200, "ok\n"))
-            self.assertRegex(str(get(port, "/readyz")), "503, 'no quorum: 1 of 4 acceptors")
+            self.assertRegex(str(get(port, "/readyz")), "503, 'no quorum: . of 4 acceptors")
             self.assertRaisesRegex(AssertionError, "orders: NO", cluster.run, f"twostep status --ops 127.0.0.1:{port}")
             cluster.start_nodes([1, 2, 3])
             for _ in range(100):

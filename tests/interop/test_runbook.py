@@ -18,7 +18,7 @@ from support import ROOT, Cluster, eventually, free_port, get, isolated
 def steps(page):
     """The blocks of commands under a heading."""
     text = (ROOT / "docs/runbook.md").read_text().split(f"\n## {page}\n")[1].split("\n## ")[0]
-    return [[line.strip() for line in block.strip().splitlines()] for block in re.findall("```sh(.*?)```", text, re.S)]
+    return [[line.split(" # ")[0].strip() for line in block.strip().splitlines()] for block in re.findall("```sh(.*?)```", text, re.S)]
 
 
 class Runbook(unittest.TestCase):

@@ -23,12 +23,20 @@ fn a_backup_from_a_later_epoch_is_checked_and_gives_a_new_cluster_its_state() {
     in_old("backup copy --dir node-1").refused("no certified snapshot");
     change(&old, "set window=64");
     (0..20).for_each(|_| drop(old.answer("incr n")));
-    in_old("backup copy --dir node-1 --cluster client-0").refused("no admin");
-    in_old("backup copy --dir node-1 --cluster admin-0").ok();
+    in_old("cluster snapshot --cluster client-0").refused("no admin");
+    let decree = in_old("cluster snapshot --cluster admin-0")
+        .ok()
+        .stdout
+        .clone();
+    in_old(&format!("backup copy --dir node-1 --decree {decree}")).ok();
     in_old("backup copy --dir node-1").refused("exists already");
     let copy = old.dir.path().join("copy");
     assert!(!copy.join("identity").exists());
-    let files = copy.join("snapshots").read_dir().unwrap().map(|file| file.unwrap().path());
+    let files = copy
+        .join("snapshots")
+        .read_dir()
+        .unwrap()
+        .map(|file| file.unwrap().path());
     for file in files.chain([copy.join("epoch-1/birth")]) {
         flip_a_bit(&file);
         in_old("restore copy --dir never").refused("copy");
@@ -38,7 +46,10 @@ fn a_backup_from_a_later_epoch_is_checked_and_gives_a_new_cluster_its_state() {
 
     let mut new = Testnet::open(tempfile::tempdir().unwrap(), 4);
     let (dir, port) = (new.dir.path().display(), base_port(4));
-    in_old(&format!("restore copy --dir {dir} --base-port {port} --t0-ms 200")).ok();
+    in_old(&format!(
+        "restore copy --dir {dir} --base-port {port} --t0-ms 200"
+    ))
+    .ok();
     let (own, file) = (new.node(0).join("backup"), new.node(0).join("cluster.toml"));
     fs::remove_dir_all(&own).unwrap();
     run(new.node_command(0, "")).refused("expected the backup that this cluster began with");
@@ -47,7 +58,12 @@ fn a_backup_from_a_later_epoch_is_checked_and_gives_a_new_cluster_its_state() {
     edit(&file, "# backup =", "backup =");
     fs::rename(&copy, own).unwrap();
     new.restart(0..4);
-    let state = |cluster: &Testnet| cluster.wait_learners_equal()["digests"]["application"].as_str().unwrap().to_owned();
+    let state = |cluster: &Testnet| {
+        cluster.wait_learners_equal()["digests"]["application"]
+            .as_str()
+            .unwrap()
+            .to_owned()
+    };
     assert_eq!(state(&new), state(&old));
     assert_eq!(new.answer("incr n"), "21\n");
     (0..4).for_each(|node| new.kill(node));

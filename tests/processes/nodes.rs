@@ -254,8 +254,16 @@ fn a_hangup_reloads_what_it_can_and_says_so() {
     testnet.wait_status(0);
     for (old, new, line) in [
         ("# in_flight = 16", "in_flight = 0", "the old options stay"),
-        ("in_flight = 0", "in_flight = 4", "in_flight = 4 from now on"),
-        ("# lanes = 1", "lanes = 2", "SIGHUP: lanes = 2 needs a restart"),
+        (
+            "in_flight = 0",
+            "in_flight = 4",
+            "in_flight = 4 from now on",
+        ),
+        (
+            "# lanes = 1",
+            "lanes = 2",
+            "SIGHUP: lanes = 2 needs a restart",
+        ),
         ("= \"warn\"", "= \"info\"", "log_filter = info from now on"),
     ] {
         crate::support::edit(&testnet.node(0).join("config.toml"), old, new);

@@ -6,8 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
-use twostep_engine::client::Session;
-use twostep_engine::configuration::Limits;
+use twostep_engine::client::{Client, Session};
 use twostep_engine::message::admin::{AdminReply, AdminRequest};
 use twostep_engine::node::NodeConfig;
 use twostep_engine::node::backup::{BACKUP_FOLDER, Backup, BackupError};
@@ -17,22 +16,21 @@ use twostep_engine::node::tunables::StateMachineKind;
 use twostep_engine::types::Decree;
 
 use crate::arguments::duration;
-use crate::connection::Connection;
 use crate::testnet::TestnetArgs;
 
 #[derive(Args)]
 pub struct BackupArgs {
     /// The folder of the backup. Without --dir, this command checks an existing one
     backup: PathBuf,
-    /// The folder of a node that executes, running or not. With --cluster and an admin's folder, the
-    /// cluster first makes a new snapshot. Otherwise the backup has the last one, which may be old
+    /// The folder of a learner, running or not. The backup has its newest snapshot
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
-    /// How long to wait for the new snapshot. Raise it for a very large state
+    /// Wait for the snapshot after this decree, which `twostep cluster snapshot` printed
+    #[arg(long, value_name = "N", requires = "dir")]
+    decree: Option<u64>,
+    /// How long to wait for it. Raise it for a very large state
     #[arg(long, value_name = "TIME", value_parser = duration, default_value = "10m")]
     wait: Duration,
-    #[command(flatten)]
-    connection: Connection,
 }
 
 #[derive(Args)]
@@ -50,11 +48,11 @@ pub fn backup(args: &BackupArgs) -> Result<ExitCode> {
             "{}: exists already; choose a new folder",
             args.backup.display()
         );
-        let backup = if args.connection.is_given() {
-            fresh(dir, args)?
+        let backup = if let Some(decree) = args.decree {
+            wait_for(dir, Decree(decree), args.wait)?
         } else {
             print_notice!(
-                "This backup lacks what was ordered after the last snapshot. For a new snapshot, add --cluster with an admin's folder."
+                "This backup lacks what was ordered after the last snapshot. `twostep cluster snapshot` makes a new one."
             );
             Backup::of_node(load(dir)?)?
         };
@@ -79,45 +77,35 @@ fn load(dir: &Path) -> Result<NodeConfig> {
     Ok(config)
 }
 
-/// A backup with everything that was acknowledged before now.
-fn fresh(dir: &Path, args: &BackupArgs) -> Result<Backup> {
-    let configuration = load(dir)?.cluster.configuration;
-    ensure!(
-        configuration.shared_scope().cluster()
-            == args.connection.configuration()?.shared_scope().cluster(),
-        "--dir and --cluster belong to different clusters"
-    );
-    let decree = args
-        .connection
-        .with_session(async |_, session| order_snapshot(session, configuration.limits()).await)?;
-    print_notice!("waiting for the snapshot after decree {decree}");
-    let until = Instant::now() + args.wait;
+fn wait_for(dir: &Path, decree: Decree, patience: Duration) -> Result<Backup> {
+    let until = Instant::now() + patience;
     while Instant::now() < until {
         match Backup::of_node(load(dir)?) {
             Ok(backup) if backup.snapshot().decree >= decree => return Ok(backup),
             Ok(_) | Err(BackupError::NoSnapshot(_)) => {
-                std::thread::sleep(Duration::from_millis(100))
+                std::thread::sleep(Duration::from_millis(100));
             }
             Err(error) => return Err(error.into()),
         }
     }
     bail!(
-        "the node did not get that snapshot in time; check it with `twostep status`, or raise --wait"
+        "the node did not get that snapshot in time; check it with `twostep status`, then ask for another snapshot or raise --wait"
     )
 }
 
-/// Returns the decree of the snapshot.
-async fn order_snapshot(session: &Session, limits: &Limits) -> Result<Decree> {
+/// Lets the cluster make a snapshot, and prints its decree.
+pub async fn order_snapshot(client: &Client, session: &Session) -> Result<ExitCode> {
     let AdminReply::Ordered(Decree(ordered)) = session.administer(&AdminRequest::Snapshot).await?
     else {
         bail!("the cluster made no snapshot; do the nodes have the version of this command?");
     };
-    let due = ordered.next_multiple_of(limits.checkpoint_every);
+    let due = ordered.next_multiple_of(client.cluster().configuration.limits().checkpoint_every);
     // An idle cluster would not get there. Each of these requests takes a decree.
     for _ in ordered..due {
         session.administer(&AdminRequest::ShowNext).await?;
     }
-    Ok(Decree(due))
+    print_line!("{due}");
+    Ok(ExitCode::SUCCESS)
 }
 
 /// Reads all of a backup and says what it is. Returns it, opened again.
@@ -131,6 +119,11 @@ pub fn verify(folder: &Path) -> Result<Backup> {
         configuration.epoch(),
         configuration.shared_scope().cluster()
     );
+    if let release @ 1.. = configuration.release() {
+        print_notice!(
+            "A restored cluster begins at release 0. Run `twostep cluster set release={release}` before its clients come."
+        );
+    }
     Ok(backup)
 }
 

@@ -27,10 +27,6 @@ pub struct Connection {
 }
 
 impl Connection {
-    pub fn is_given(&self) -> bool {
-        self.cluster.is_some()
-    }
-
     pub fn folder(&self) -> Result<ClientFolder> {
         let Some(folder) = &self.cluster else {
             bail!(

@@ -3,26 +3,25 @@
 mod signals;
 
 use std::io::{self, Read};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::thread;
 use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail};
 use clap::Args;
-use signal_hook::iterator::Signals;
 use tracing::{info, warn};
 #[cfg(feature = "abci")]
 use twostep_adapters::abci::{AbciMachine, AbciOptions};
 use twostep_engine::execution::key_value::{DiskKeyValue, KeyValue};
 use twostep_engine::execution::null::Null;
 use twostep_engine::node::tunables::{StateForm, StateMachineKind};
-use twostep_engine::node::{Newcomer, Node, NodeConfig, NodeError};
+use twostep_engine::node::{Newcomer, Node, NodeConfig, NodeError, NodeOptions};
 use twostep_tests::byzantine::live;
 
-use self::signals::Reload;
+use self::signals::{EarlySignals, Reload};
 use crate::arguments::Tunables;
-use crate::log::start_log;
+use crate::log::{Log, LogFilter, start_log};
 use crate::process::EXIT_ADDRESS_IN_USE;
 
 /// How long a node may take to end after its parent did.
@@ -65,10 +64,10 @@ impl NodeArgs {
 /// Runs the node until a signal or the end of its parent.
 pub fn run(args: &NodeArgs) -> Result<ExitCode> {
     let overrides = args.tunables.overrides()?;
-    let signals = signals::take_hangup()?;
+    let signals = EarlySignals::take()?;
     let mut started = None;
     if let Some(newcomer) = Newcomer::load(&args.config, &overrides)? {
-        let (log, _) = started.insert(start_log(newcomer.log_filter())?);
+        let (log, _) = started.insert(start_reporting(newcomer.folder(), newcomer.options())?);
         let joined = join(args, newcomer);
         log.flush();
         joined?;
@@ -77,7 +76,8 @@ pub fn run(args: &NodeArgs) -> Result<ExitCode> {
     if let Some(strategy) = &args.misbehave {
         check_misbehaviour(strategy, &config)?;
     }
-    let (log, filter) = started.map_or_else(|| start_log(&config.options.log_filter), Ok)?;
+    let (log, filter) =
+        started.map_or_else(|| start_reporting(&config.folder, &config.options), Ok)?;
     let reload = Reload {
         path: args.config.clone(),
         overrides,
@@ -87,6 +87,25 @@ pub fn run(args: &NodeArgs) -> Result<ExitCode> {
     let ended = serve(args, config, reload, signals);
     log.flush();
     ended
+}
+
+/// Starts the log and the operations port.
+fn start_reporting(folder: &Path, options: &NodeOptions) -> Result<(Log, LogFilter)> {
+    let log = start_log(&options.log_filter)?;
+    if let Some(address) = options.ops {
+        #[cfg(feature = "ops")]
+        {
+            let address = crate::ops::serve_node(address, folder.to_owned())
+                .map_err(|error| error.context("--ops"))?;
+            info!("the operations port is http://{address}");
+        }
+        #[cfg(not(feature = "ops"))]
+        bail!(
+            "{}: ops = {address} needs a twostep that was built with `--features ops`",
+            folder.display()
+        );
+    }
+    Ok(log)
 }
 
 /// Waits until this node is a member.
@@ -109,18 +128,8 @@ fn serve(
     args: &NodeArgs,
     mut config: NodeConfig,
     reload: Reload,
-    signals: Signals,
+    signals: EarlySignals,
 ) -> Result<ExitCode> {
-    if let Some(address) = config.options.ops {
-        #[cfg(feature = "ops")]
-        {
-            let address = crate::ops::serve_node(address, config.folder.clone())
-                .map_err(|error| error.context("--ops"))?;
-            info!("the operations port is http://{address}");
-        }
-        #[cfg(not(feature = "ops"))]
-        bail!("--ops {address}: build twostep with `--features ops`");
-    }
     let allowed = config.cluster.misbehaviour;
     let (kind, form) = (config.options.state_machine, config.options.state);
     let hook = allowed.then(|| live::hook(&config, args.misbehave.as_deref()));

@@ -22,7 +22,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use axum::extract::{Path, State};
-use axum::http::header::{CONTENT_SECURITY_POLICY, CONTENT_TYPE};
+use axum::http::header::{CONTENT_SECURITY_POLICY, CONTENT_TYPE, HOST};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{Html, IntoResponse, Response};
 use axum::routing::{get, post};
@@ -188,14 +188,19 @@ async fn press(
     Path(key): Path<char>,
     headers: HeaderMap,
 ) -> (StatusCode, String) {
-    // A browser lets no page of another site set this header.
-    let Some(key) = Key::of(key).filter(|_| headers.contains_key("twostep-buttons")) else {
+    // A browser lets no page of another site set this header, unless that site's name leads here.
+    let host = headers.get(HOST).and_then(|host| host.to_str().ok());
+    let is_local = host
+        .is_some_and(|host| host.starts_with("localhost:") || host.parse::<SocketAddr>().is_ok());
+    let Some(key) = Key::of(key).filter(|_| is_local && headers.contains_key("twostep-buttons"))
+    else {
         return (
             StatusCode::BAD_REQUEST,
-            "expected a key of `twostep dev`, and the header twostep-buttons\n".to_owned(),
+            "expected a key of `twostep dev`, an IP address as host, and the header twostep-buttons\n".to_owned(),
         );
     };
     let (answer, answered) = oneshot::channel();
+    // A full queue drops the button, and so ends the wait.
     drop(buttons.try_send(Button { key, answer }));
     answered.await.map_or_else(
         |_| unavailable("dev is busy; try again"),

@@ -33,7 +33,8 @@ const PATIENCE: Duration = Duration::from_secs(5);
 pub struct StatusArgs {
     #[command(flatten)]
     nodes: NodesFlags,
-    /// Also show the counters, times and digests of each node
+    /// Also show the counters, times and digests of each node. With --dir, this flag and --json make
+    /// each node pause while it hashes its state
     #[arg(long)]
     details: bool,
     /// Print the status of every node as one line of JSON

@@ -64,12 +64,28 @@ pub enum BackupError {
         "a backup cannot restore the state of an application in another process; use that application's own export and a new genesis"
     )]
     External,
+    #[error(transparent)]
+    Outdated(#[from] crate::configuration::Outdated),
 }
 
 impl Backup {
     /// The newest snapshot of a node, which may be running.
     pub fn of_node(config: NodeConfig) -> Result<Backup, BackupError> {
-        Backup::prove(&config.epochs.newest(), config.epochs, config.clusters)
+        let NodeConfig {
+            mut epochs,
+            mut clusters,
+            ..
+        } = config;
+        loop {
+            match Backup::prove(&epochs.newest(), epochs.clone(), clusters.clone()) {
+                // A new epoch has none yet.
+                Err(BackupError::NoSnapshot(_)) if !epochs.is_first() => {
+                    epochs.forget_newest();
+                    clusters.pop();
+                }
+                found => return found,
+            }
+        }
     }
 
     /// Opens what [`write`](Self::write) wrote.
@@ -84,10 +100,10 @@ impl Backup {
         epochs: Epochs,
         clusters: Vec<ClusterFile>,
     ) -> Result<Backup, BackupError> {
-        for (epoch, (before, birth)) in (1..).zip(clusters.iter().zip(epochs.since(0))) {
-            if prove_birth(&before.configuration, birth).is_none() {
+        for (ended, birth) in epochs.since(0).iter().enumerate() {
+            if prove_birth(&clusters[ended].configuration, birth).is_none() {
                 let why = io::Error::other("the certificate of this birth does not verify");
-                return Err(BackupError::Unreadable(epochs.folder_of(epoch), why));
+                return Err(BackupError::Unreadable(epochs.folder_of(ended + 1), why));
             }
         }
         let path = folder.join(SNAPSHOTS_FOLDER);
@@ -143,8 +159,11 @@ impl Backup {
         }
         DiskFolder::create(&folder.join(SNAPSHOTS_FOLDER))
             .and_then(|files| self.sealed.copy_to(files))
-            .and_then(|()| fs::File::open(folder.join(".."))?.sync_all())
             .map_err(cannot(folder, "copy the snapshot"))?;
+        let parent = folder.join("..");
+        fs::File::open(&parent)
+            .and_then(|parent| parent.sync_all())
+            .map_err(cannot(&parent, "sync"))?;
         // This comes last, so an interrupted copy is no backup.
         Ok(write_atomically(
             folder,
@@ -171,6 +190,10 @@ pub(super) fn load_first_state<S: StateMachine>(
     let Some(backup) = backup.filter(|backup| backup.snapshot().root == root) else {
         return Err(BackupError::Missing(path));
     };
+    backup
+        .cluster()
+        .configuration
+        .check_spoken(executor.machine().release())?;
     executor
         .begin_with(backup.sealed)
         .map_err(|error| BackupError::Unreadable(path, error))

@@ -176,6 +176,11 @@ impl Epochs {
         Ok(())
     }
 
+    /// Looks at the epoch before. The files stay.
+    pub fn forget_newest(&mut self) {
+        self.births.pop();
+    }
+
     /// Whether this is the first epoch.
     pub fn is_first(&self) -> bool {
         self.births.is_empty()

@@ -50,9 +50,14 @@ impl Newcomer {
         Ok(waits.then_some(Newcomer(files)))
     }
 
-    /// Which lines the node logs.
-    pub fn log_filter(&self) -> &str {
-        &self.0.options.log_filter
+    /// The folder of its file.
+    pub fn folder(&self) -> &Path {
+        &self.0.folder
+    }
+
+    /// From its file, the variables and the flags.
+    pub fn options(&self) -> &NodeOptions {
+        &self.0.options
     }
 
     /// Waits until an epoch begins with this node as a member. Then the node's file is good for a start.

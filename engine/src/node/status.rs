@@ -151,21 +151,25 @@ impl NodeStatus {
     /// Why the cluster does not order, or this node does not do its part. This asks more than `ready`:
     /// the node must also vote. So a rolling restart may go on if there is no reason.
     pub fn why_not_serving(&self) -> Option<String> {
-        if let Some(own) = self
+        let lacking = self.quorums.iter().find(|role| role.serving < role.needed);
+        let cluster = (!self.orders).then(|| match lacking {
+            Some(QuorumStatus {
+                role,
+                serving,
+                needed,
+                members,
+            }) => format!("no quorum: {serving} of {members} {role} take part, {needed} needed"),
+            None => "requests wait, and one leader after the other fails to order them".to_owned(),
+        });
+        let own = self
             .missing
             .iter()
-            .find(|missing| missing.node == self.node)
-        {
-            return Some(own.why.clone());
-        }
-        let lacking = self
-            .quorums
-            .iter()
-            .find(|role| role.serving < role.needed)?;
-        Some(format!(
-            "no quorum: {} of {} {} take part, {} needed",
-            lacking.serving, lacking.members, lacking.role, lacking.needed
-        ))
+            .find(|missing| missing.node == self.node);
+        let own = own.map(|own| own.why.clone());
+        cluster
+            .into_iter()
+            .chain(own)
+            .reduce(|cluster, own| format!("{cluster}; {own}"))
     }
 }
 

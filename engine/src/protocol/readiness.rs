@@ -21,6 +21,8 @@ pub struct RoleQuorum {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Readiness {
     pub quorums: [RoleQuorum; 4],
+    /// Requests wait, and one leader after the other fails to order them.
+    pub stalled: bool,
     /// f+1 learners have this decree, and this node did not execute it in time.
     pub behind: Option<Decree>,
     /// This node, as it describes itself to others.
@@ -32,7 +34,7 @@ pub struct Readiness {
 impl Readiness {
     /// Whether the cluster orders and executes requests.
     pub fn orders(&self) -> bool {
-        self.quorums.iter().all(|role| role.serving >= role.needed)
+        !self.stalled && self.quorums.iter().all(|role| role.serving >= role.needed)
     }
 
     /// Whether the cluster orders, and this node executes what it orders.
@@ -100,7 +102,9 @@ impl Replica {
             status(*node).is_some_and(sound) && (*node != member.me || behind.is_none())
         };
         let nodes = member.configuration.nodes();
+        let mut suspicion = self.protocols.regency_change.suspicion.iter();
         Readiness {
+            stalled: suspicion.any(|one| one.pacemaker.is_stalled(quorums.f)),
             quorums: [
                 role("acceptors", member.acceptors(), quorums.learn, promises),
                 role("proposers", member.proposers(), leadership, promises),

@@ -54,6 +54,8 @@ enum ClusterCommand {
     New(Box<NewArgs>),
     /// Show the nodes, their roles, and how many faults the cluster bears
     Show,
+    /// Let the learners certify a snapshot now, for `twostep backup`. Prints its decree
+    Snapshot,
     /// Add nodes. They take roles over from nodes that have several
     Add {
         /// Where it listens, and the public keys that `twostep keygen --node` printed
@@ -162,6 +164,7 @@ pub fn run(args: &ClusterArgs) -> Result<ExitCode> {
                 members::show_all(&survey(connection, client)?, session).await
             });
         }
+        ClusterCommand::Snapshot => return connection.with_session(crate::backup::order_snapshot),
         ClusterCommand::Clients(what) => return clients::run(what, connection),
         ClusterCommand::Sign { change } => {
             if let Err(error) = connection.follow() {

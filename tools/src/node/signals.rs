@@ -8,6 +8,8 @@
 //! | systemd started it | reports that it runs, and feeds the watchdog while its loops answer |
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -75,20 +77,39 @@ impl Reload {
     }
 }
 
-/// Takes SIGHUP from now on, so that it cannot end a node that still reads its journal.
-pub fn take_hangup() -> Result<Signals> {
-    Signals::new([SIGHUP]).context("cannot take signals")
+/// The signals of a node that still starts: SIGHUP waits, and the others end it at once. The first
+/// process of a container would ignore them otherwise.
+pub struct EarlySignals {
+    signals: Signals,
+    is_starting: Arc<AtomicBool>,
+}
+
+impl EarlySignals {
+    pub fn take() -> Result<EarlySignals> {
+        let is_starting = Arc::new(AtomicBool::new(true));
+        for signal in [SIGINT, SIGTERM] {
+            signal_hook::flag::register_conditional_shutdown(
+                signal,
+                128 + signal,
+                Arc::clone(&is_starting),
+            )?;
+        }
+        let signals = Signals::new([SIGHUP, SIGINT, SIGTERM]).context("cannot take signals")?;
+        Ok(EarlySignals {
+            signals,
+            is_starting,
+        })
+    }
 }
 
 /// Serves signals and systemd until the process ends.
 pub fn serve(
-    mut signals: Signals,
+    mut early: EarlySignals,
     folder: PathBuf,
     mut reload: Reload,
     stopper: Stopper,
 ) -> Result<()> {
-    signals.add_signal(SIGINT)?;
-    signals.add_signal(SIGTERM)?;
+    early.is_starting.store(false, Ordering::SeqCst);
     if std::env::var_os("NOTIFY_SOCKET").is_some() {
         let folder = folder.clone();
         thread::Builder::new()
@@ -96,7 +117,7 @@ pub fn serve(
             .spawn(move || report(&folder))?;
     }
     thread::Builder::new().name("signals".to_owned()).spawn(move || {
-        for signal in signals.forever() {
+        for signal in early.signals.forever() {
             match signal {
                 SIGHUP => match reload.run() {
                     Ok(changes) => warn!("SIGHUP: {changes}"),

@@ -1,6 +1,6 @@
 //! What is wrong with a cluster, and what to do about it.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 use serde::Serialize;
 use twostep_engine::node::status::NodeStatus;
@@ -43,8 +43,15 @@ const DIVERGED: Remedy = Remedy(
 const CLOCK: Remedy = Remedy("Clock wrong", "Repair its time service.");
 const LIES: Remedy = Remedy(
     "Key leaked",
-    "Treat that machine as broken into: stop it, and replace its keys.",
+    "It counts among the f faulty nodes. Treat its machine as broken into, and replace the node.",
 );
+
+const ACCUSED: Remedy = Remedy(
+    "Key leaked",
+    "The accuser may be the liar. Stop neither until you have asked all nodes or examined both.",
+);
+const SLOW: Remedy = Remedy("Overload", "Look for other users of its disk.");
+const ASK_IT: Remedy = Remedy("First look", "Run `twostep status` for that node.");
 
 impl Remedy {
     fn of(&self, what: String) -> Finding {
@@ -80,41 +87,52 @@ pub fn findings(known: &[&NodeStatus], witness: &NodeStatus, orders: bool) -> Ve
         };
         let (node, by) = (peer.node, witness.node);
         let answers = known.iter().any(|own| own.node == node);
-        match (answers, peer.up && peer.trouble.is_some()) {
-            (false, false) => found.push(NODE_DOWN.of(format!(
-                "Node {node} is down, or cut off. Node {by} reports: {why}."
-            ))),
-            (false, true) => found.push(
-                Remedy("First look", "Run `twostep status` for that node.")
-                    .of(format!("Node {node} does not take part: {why}.")),
-            ),
-            (true, false) => found.push(SPLIT.of(format!(
+        let is_heard = peer.up && peer.trouble.is_some();
+        if !is_heard && answers {
+            found.push(SPLIT.of(format!(
                 "Node {node} runs, but node {by} does not hear it: {why}."
-            ))),
-            (true, true) => {}
+            )));
+        } else if !is_heard {
+            found.push(NODE_DOWN.of(format!(
+                "Node {node} is down, or cut off. Node {by} reports: {why}."
+            )));
+        } else if !answers {
+            found.push(ASK_IT.of(format!("Node {node} does not take part: {why}.")));
         }
     }
     found.extend(known.iter().flat_map(|status| own_troubles(status)));
     found
 }
 
-fn lies(known: &[&NodeStatus]) -> Vec<Finding> {
-    let mut accusers: BTreeMap<(u16, &str), Vec<u16>> = BTreeMap::new();
-    for status in known {
-        for lie in &status.lies_seen {
-            accusers
-                .entry((lie.node, &lie.how))
-                .or_default()
-                .push(status.node);
-        }
-    }
-    let finding = |((node, how), by): (_, Vec<u16>)| {
-        LIES.of(format!(
-            "Node {node} LIED: {how}. Seen by node {}.",
-            listed(&by)
-        ))
+/// The other nodes that have seen `node` lie, and whether a correct one is among them.
+pub fn accusers(node: u16, known: &[&NodeStatus]) -> (Vec<u16>, bool) {
+    let accuses = |status: &&&NodeStatus| {
+        status.node != node && status.lies_seen.iter().any(|lie| lie.node == node)
     };
-    accusers.into_iter().map(finding).collect()
+    let accusers: BTreeSet<u16> = known
+        .iter()
+        .filter(accuses)
+        .map(|status| status.node)
+        .collect();
+    let is_sure = known.iter().all(|status| accusers.len() > status.f);
+    (Vec::from_iter(accusers), is_sure)
+}
+
+fn lies(known: &[&NodeStatus]) -> impl Iterator<Item = Finding> {
+    let seen = known.iter().flat_map(|status| &status.lies_seen);
+    let seen: BTreeSet<_> = seen.map(|lie| (lie.node, &lie.how)).collect();
+    seen.into_iter()
+        .filter_map(|(node, how)| match accusers(node, known) {
+            (by, _) if by.is_empty() => None,
+            (by, true) => Some(LIES.of(format!(
+                "Node {node} LIED: {how}. Nodes {} saw it.",
+                listed(&by)
+            ))),
+            (by, false) => Some(ACCUSED.of(format!(
+                "Node {node} is ACCUSED: {how}. Only node {} says so.",
+                listed(&by)
+            ))),
+        })
 }
 
 /// What a node says about itself.
@@ -138,11 +156,46 @@ fn own_troubles(status: &NodeStatus) -> impl Iterator<Item = Finding> {
             "ok" => journal.low_space.then_some("almost full"),
             state => Some(state),
         });
-    let journal =
-        journal.map(|state| DISK_FULL.of(format!("The journal of node {node} is {state}.")));
+    let journal = journal.map(|state| {
+        let remedy = if state == "slow" { SLOW } else { DISK_FULL };
+        remedy.of(format!("The journal of node {node} is {state}."))
+    });
     let clock = status
         .clock_offset_ms
         .filter(|ms| ms.unsigned_abs() > status.clock_error_max_ms);
     let clock = clock.map(|ms| CLOCK.of(format!("Node {node}: ITS CLOCK IS WRONG by {ms:+} ms.")));
     [diverged, abstains, journal, clock].into_iter().flatten()
+}
+
+#[cfg(test)]
+mod tests {
+    use twostep_engine::node::status::LieStatus;
+
+    use super::*;
+    use crate::agreement::testing::learner;
+
+    #[test]
+    fn one_node_cannot_convict_another() {
+        let [one, other] = [1, 2].map(|node| {
+            let mut status = learner(node, 9, "a");
+            status.lies_seen = vec![
+                LieStatus {
+                    node: 0,
+                    how: "so".to_owned(),
+                    count: 1
+                };
+                2
+            ];
+            status
+        });
+        let found = |known: &[&NodeStatus]| findings(known, &one, true).remove(0).what;
+        assert_eq!(
+            found(&[&one, &one]),
+            "Node 0 is ACCUSED: so. Only node 1 says so."
+        );
+        assert_eq!(
+            found(&[&one, &other]),
+            "Node 0 LIED: so. Nodes 1, 2 saw it."
+        );
+    }
 }

@@ -41,6 +41,9 @@ pub fn in_one_line(nodes: &[&NodeStatus], asked: usize) -> (bool, String) {
                 agreeing.f
             )
         }
+        (false, _) if role.serving >= role.needed => format!(
+            "orders: NO, {counts}; requests wait, and one leader after the other fails. Check clocks and links with `twostep doctor`"
+        ),
         (false, _) => {
             let missing = missing_in_words(&agreeing.missing);
             format!("orders: NO, {counts}; {missing}")

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde::Serialize;
 use twostep_engine::node::status::NodeStatus;
 
-use super::findings::{Finding, findings};
+use super::findings::{Finding, accusers, findings};
 use super::orders::in_one_line;
 
 #[derive(Serialize)]
@@ -35,6 +35,7 @@ pub enum Condition {
     Ready,
     Troubled,
     Down,
+    Accused,
     Lied,
 }
 
@@ -43,6 +44,7 @@ impl<'a> Overview<'a> {
     pub fn of(known: &[&'a NodeStatus], asked: usize) -> Overview<'a> {
         let (orders, headline) = in_one_line(known, asked);
         let mut sorted = known.to_vec();
+        // Learners come later, because they have more to show.
         sorted.sort_by_key(|node| (node.epoch, node.regency, node.results.is_some()));
         let witness = sorted.get(sorted.len() / 2).copied();
         let nodes = witness.map_or_else(Vec::new, |witness| {
@@ -93,14 +95,14 @@ impl<'a> Row<'a> {
     fn of(node: u16, witness: &'a NodeStatus, known: &[&'a NodeStatus]) -> Row<'a> {
         let own = known.iter().find(|own| own.node == node);
         let peer = witness.peers.iter().find(|peer| peer.node == node);
-        let mut lies = known.iter().flat_map(|status| &status.lies_seen);
+        let (accusers, is_sure) = accusers(node, known);
         let is_missing = witness.missing.iter().any(|missing| missing.node == node);
+        // A node that is missing and has not said why is silent.
+        let is_silent = peer.is_some_and(|peer| !peer.up || is_missing && peer.trouble.is_none());
         let condition = match own {
-            None if is_missing && peer.is_some_and(|peer| peer.trouble.is_none()) => {
-                Condition::Down
-            }
-            None if peer.is_some_and(|peer| !peer.up) => Condition::Down,
-            _ if lies.any(|lie| lie.node == node) => Condition::Lied,
+            None if is_silent => Condition::Down,
+            _ if is_sure => Condition::Lied,
+            _ if !accusers.is_empty() => Condition::Accused,
             _ if is_missing || own.is_some_and(|own| own.why_not_serving().is_some()) => {
                 Condition::Troubled
             }
@@ -125,6 +127,7 @@ impl<'a> Row<'a> {
             Condition::Ready => "ready",
             Condition::Troubled => "TROUBLED",
             Condition::Down => "DOWN",
+            Condition::Accused => "ACCUSED",
             Condition::Lied => "LIED",
         };
         let leads = if self.leads { "yes" } else { "" };

@@ -72,16 +72,15 @@ impl SealedSnapshot {
     /// Makes a durable copy.
     pub fn copy_to(mut self, folder: Arc<dyn Folder>) -> io::Result<()> {
         let mut store = FolderStore::new(folder, chunk_bytes(&self.limits));
-        let mut piece = self.chunks.manifest.to_bytes();
-        for place in 0.. {
-            store.put(
-                self.snapshot.decree,
-                place,
-                Body::from_vec(std::mem::take(&mut piece)),
-            )?;
-            if !self.chunks.next(&mut piece)? {
-                break;
-            }
+        let (decree, mut place, mut chunk) = (self.snapshot.decree, 0, Vec::new());
+        store.put(
+            decree,
+            place,
+            Body::from_vec(self.chunks.manifest.to_bytes()),
+        )?;
+        while self.chunks.next(&mut chunk)? {
+            place += 1;
+            store.put(decree, place, Body::from_vec(std::mem::take(&mut chunk)))?;
         }
         store.seal(self.snapshot.decree, &self.certificate)
     }

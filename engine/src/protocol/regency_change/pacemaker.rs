@@ -35,6 +35,8 @@ pub struct Pacemaker {
     armed_at: Option<Time>,
     /// Since when, and from which decree on, the leader has served well.
     good_since: (Time, Decree),
+    /// How many regencies have begun while work waited in vain.
+    fruitless: u32,
 }
 
 impl Pacemaker {
@@ -43,6 +45,7 @@ impl Pacemaker {
             t0,
             window,
             k: 0,
+            fruitless: 0,
             armed_at: None,
             good_since: (Time(0), Decree::NONE),
         }
@@ -65,10 +68,19 @@ impl Pacemaker {
     pub fn set_waiting(&mut self, now: Time, waiting: bool) {
         let armed_at = self.armed_at.unwrap_or(now);
         self.armed_at = waiting.then_some(armed_at);
+        if !waiting {
+            self.fruitless = 0;
+        }
+    }
+
+    /// Whether more leaders in a row have failed than can be faulty. It only informs the operator.
+    pub fn is_stalled(&self, f: usize) -> bool {
+        self.fruitless as usize > f + 1
     }
 
     /// n_l − f learners acknowledged something new (why not f+1: the guide's list of deviations).
     pub fn on_progress(&mut self, now: Time, progress: Decree) {
+        self.fruitless = 0;
         self.rearm(now);
         let (since, from) = self.good_since;
         let served = progress.since(from) >= self.window || now.since(since) >= self.timeout() * 10;
@@ -79,6 +91,7 @@ impl Pacemaker {
     }
 
     pub fn on_regency(&mut self, now: Time, progress: Decree) {
+        self.fruitless = self.fruitless.saturating_add(1);
         self.k = (self.k + 1).min(BACKOFF_MAX);
         self.good_since = (now, progress);
         self.rearm(now);
@@ -199,6 +212,19 @@ mod tests {
     fn tally(votes: &RegencyVotes) -> (u64, u64) {
         let tally = votes.tally();
         (tally.amplify.0, tally.proved.0)
+    }
+
+    #[test]
+    fn leaders_that_fail_in_a_row_are_a_stall_until_one_serves() {
+        let mut pacemaker = Pacemaker::new(Duration::from_secs(1), 8);
+        pacemaker.set_waiting(Time(0), true);
+        let stalled = [(); 3].map(|()| {
+            pacemaker.on_regency(Time(0), Decree(1));
+            pacemaker.is_stalled(1)
+        });
+        assert_eq!(stalled, [false, false, true]);
+        pacemaker.on_progress(Time(0), Decree(2));
+        assert!(!pacemaker.is_stalled(1));
     }
 
     #[test]
