@@ -6,14 +6,15 @@
 //! CometBFT client ─► rpc ──┘                         └─► abci ─► your application
 //! ```
 //!
-//! The modules `redis`, `rpc` and `abci` need the features `redis`, `http` and `abci`. They have a crate
+//! The modules `redis`, `rpc`, `abci` and `objects` need the features `redis`, `http`, `abci` and `s3`. They have a crate
 //! of their own, so the engine knows none of their libraries, and a release build optimises them.
 
 #![deny(missing_docs)]
 
 #[cfg(feature = "abci")]
 pub mod abci;
-pub mod gateway;
+#[cfg(feature = "s3")]
+pub mod objects;
 #[cfg(feature = "redis")]
 pub mod redis;
 #[cfg(feature = "http")]

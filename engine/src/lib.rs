@@ -63,6 +63,7 @@ pub mod journal;
 pub mod machine;
 pub mod message;
 pub mod node;
+pub mod passive;
 pub mod protocol;
 pub mod quorum;
 pub mod timing;

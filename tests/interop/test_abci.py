@@ -7,6 +7,7 @@ import shutil
 import signal
 import socket
 import unittest
+import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -127,6 +128,16 @@ class Failures(unittest.TestCase):
             cluster.commit("dismiss")
             cluster.wait_equal(range(4))
             self.assertIn("twostep cluster remove 0 --out", cluster.log("node-2"))
+
+    def test_a_transaction_above_the_limit_of_a_request(self):
+        with AbciCluster("abci-store PORT") as cluster:
+            cluster.commit("first=1")
+            tx = base64.b64encode(b"large=" + b"x" * 3_000_000).decode()
+            request = json.dumps({"id": 1, "method": "broadcast_tx_commit", "params": {"tx": tx}})
+            with urllib.request.urlopen(cluster.url, request.encode(), PATIENCE_S) as response:
+                height = json.load(response)["result"]["height"]
+            self.assertTrue(cluster.rpc("block", height=int(height))["block"]["data"]["txs"] == [tx])
+            cluster.wait_equal(range(4))
 
     def test_all_nodes_restart_behind_their_applications(self):
         with AbciCluster("abci-store PORT") as cluster:

@@ -69,6 +69,29 @@ class Redis(unittest.TestCase):
         self.assertEqual(len(set(self.redis.scan_iter("key:*", 700))), 10_000)
         self.assertEqual(self.redis.keys("key:[1-2]"), [b"key:1", b"key:2"])
 
+    def test_a_lock_excludes_all_others(self):
+        def add(_):
+            with self.redis.lock("lock", timeout=100, sleep=0.005):
+                self.redis.set("sum", int(self.redis.get("sum") or 0) + 1)
+
+        with ThreadPoolExecutor(10) as pool:
+            list(pool.map(add, range(200)))
+        self.assertEqual(self.redis.get("sum"), b"200")
+
+    def test_a_transaction_of_megabytes_happens_as_a_whole(self):
+        for is_disturbed in True, False:
+            with self.redis.pipeline() as large:
+                large.watch("watched")
+                large.multi()
+                for key in range(100):
+                    large.set(key, "x" * 60_000)
+                if is_disturbed:
+                    self.redis.incr("watched")
+                    self.assertRaises(redis.WatchError, large.execute)
+                else:
+                    self.assertEqual(large.execute(), [True] * 100)
+            self.assertEqual(self.redis.dbsize(), 1 if is_disturbed else 101)
+
     def test_keys_and_locks_run_out(self):
         self.redis.set("short", 1, px=50)
         time.sleep(0.3)

@@ -20,6 +20,7 @@
 //! | [`runner`] | runs one seed, or a range of them on all cores, for `twostep sim` |
 //! | [`rules`], [`mutants`] | wrong rules, and clusters in which the checkers must find them |
 //! | `test_network` | links with delays and rates for real processes (feature `network`) |
+//! | [`lesson`] | four algorithms on one decree, as stories for students |
 //! | [`script`] | small scripts with their expected transcripts (`tests/scripts`) |
 //!
 //! To replay a failing seed, run `twostep sim --seed N --trace`. The same seed gives the same run
@@ -32,6 +33,7 @@ pub mod client;
 pub mod describe;
 pub mod disk;
 pub mod factory;
+pub mod lesson;
 pub mod membership;
 pub mod mutants;
 pub mod network;

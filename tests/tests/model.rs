@@ -88,6 +88,7 @@ mod model {
         mod words;
     }
     mod learners;
+    mod passive;
     mod properties;
     mod regency_votes;
     mod safe;

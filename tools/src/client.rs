@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
 use twostep_engine::client::Freshness;
+use twostep_engine::client::recipes::RecipeError;
 use twostep_engine::execution::key_value::{KeyValueError, KeyValueReply, Operation};
 
 use crate::arguments::duration;
@@ -112,9 +113,13 @@ pub fn run(args: &ClientArgs) -> Result<ExitCode> {
             let answer = client.read(what.operation(), freshness).await?;
             Ok((answer.decree, answer.reply))
         }),
-        None => connection.with_session(async |_, session| {
-            let committed = session.call(what.operation()).await?;
-            Ok((committed.decree, committed.reply))
+        None => connection.with_store(async |store| match store.call(&what.operation()).await {
+            Ok(committed) => Ok((committed.decree, committed.reply)),
+            Err(why @ RecipeError::Refused(KeyValueError::ValueLength)) => {
+                let value_bytes_max = connection.configuration()?.limits().reply_bytes_max - 1;
+                bail!("{why}; use at most {value_bytes_max} bytes")
+            }
+            Err(error) => Err(error.into()),
         }),
     }?;
     match KeyValueReply::decode(&reply)? {
@@ -134,11 +139,6 @@ pub fn run(args: &ClientArgs) -> Result<ExitCode> {
         }
         KeyValueReply::Mismatch(_) => {
             bail!("the reply does not fit the operation; does the cluster run the key-value store?")
-        }
-        KeyValueReply::Error(why @ KeyValueError::ValueLength) => {
-            let limits = *args.connection.configuration()?.limits();
-            let value_bytes_max = limits.reply_bytes_max - 1;
-            bail!("{why}; use at most {value_bytes_max} bytes (decree {decree})")
         }
         KeyValueReply::Error(why) => bail!("{why} (decree {decree})"),
     }

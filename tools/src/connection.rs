@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
+use twostep_engine::client::recipes::Store;
 use twostep_engine::client::{Client, ClientOptions, Session};
 use twostep_engine::configuration::Configuration;
 use twostep_engine::node::ClientFolder;
@@ -58,6 +59,11 @@ impl Connection {
     /// Connects, and lets `work` use the client. The folder remembers how the nodes have changed, so it leads to the
     /// present ones next time.
     pub fn with_client<T>(&self, work: impl AsyncFnOnce(&Client) -> Result<T>) -> Result<T> {
+        self.with_store(async |store| work(store.0.client()).await)
+    }
+
+    /// The same for the key-value store.
+    pub fn with_store<T>(&self, work: impl AsyncFnOnce(&Store) -> Result<T>) -> Result<T> {
         let mut folder = self.folder()?;
         let options = self.options(&folder)?;
         let runtime = tokio::runtime::Builder::new_current_thread()
@@ -65,9 +71,9 @@ impl Connection {
             .build()
             .context("no runtime for the client")?;
         runtime.block_on(async {
-            let client = Client::connect(options).await?;
-            let done = work(&client).await;
-            if let Err(error) = folder.follow(&client.cluster().births) {
+            let store = Store::new(Client::connect(options).await?, self.timeout);
+            let done = work(&store).await;
+            if let Err(error) = folder.follow(&store.0.client().cluster().births) {
                 print_notice!("twostep: cannot note the present nodes: {error}");
             }
             done

@@ -10,8 +10,8 @@ use anyhow::{Context, Result, ensure};
 use clap::{ArgGroup, Args};
 use tokio::net::{TcpListener, TcpSocket};
 use tracing::warn;
-use twostep_adapters::gateway::Gateway;
 use twostep_engine::client::Client;
+use twostep_engine::client::SessionPool;
 use twostep_engine::node::raise_descriptor_limit;
 
 use crate::connection::Connection;
@@ -75,7 +75,7 @@ async fn serve(args: &GatewayArgs) -> Result<ExitCode> {
         // A read waits this long, and an application is slower than the store.
         options.setup.tuning.retry = Duration::from_secs(1);
     }
-    let gateway = Arc::new(Gateway::new(
+    let sessions = Arc::new(SessionPool::new(
         Client::connect(options).await?,
         args.connection.timeout,
     ));
@@ -85,7 +85,7 @@ async fn serve(args: &GatewayArgs) -> Result<ExitCode> {
         print_line!("READY for Redis clients at {}", listener.local_addr()?);
         tokio::spawn(twostep_adapters::redis::serve(
             listener,
-            Arc::clone(&gateway),
+            Arc::clone(&sessions),
             password,
         ));
     }
@@ -96,14 +96,14 @@ async fn serve(args: &GatewayArgs) -> Result<ExitCode> {
         print_line!("READY for HTTP clients at {}", listener.local_addr()?);
         tokio::spawn(twostep_adapters::rpc::serve(
             listener,
-            Arc::clone(&gateway),
+            Arc::clone(&sessions),
             first_epoch,
         ));
     }
     let mut has_warned = false;
     while !interrupt.is_raised() {
         tokio::time::sleep(Duration::from_millis(200)).await;
-        if let Err(error) = folder.follow(&gateway.client().cluster().births)
+        if let Err(error) = folder.follow(&sessions.client().cluster().births)
             && !std::mem::replace(&mut has_warned, true)
         {
             warn!("cannot note the present nodes: {error}");

@@ -34,6 +34,7 @@ mod doctor;
 mod faults;
 mod follow;
 mod gateway;
+mod guarded;
 mod interrupt;
 mod join;
 mod keygen;
@@ -47,8 +48,10 @@ mod old_copy;
 #[cfg(feature = "ops")]
 mod ops;
 mod pages;
+mod passive;
 mod process;
 mod process_fault;
+mod recipes;
 mod screen;
 mod second_client;
 mod sim;
@@ -100,6 +103,10 @@ enum What {
     Keygen(keygen::KeygenArgs),
     /// Run one operation of the key-value store, or follow the order
     Client(client::ClientArgs),
+    #[command(flatten)]
+    Recipe(recipes::Recipe),
+    /// Keep a log and locks on three folders or buckets, without any node
+    Passive(passive::PassiveArgs),
     /// Serve Redis clients or clients of CometBFT, beside their programs
     Gateway(gateway::GatewayArgs),
     /// Put load on a cluster and measure it
@@ -147,6 +154,8 @@ fn main() -> ExitCode {
         What::Join(args) => join::run(&args),
         What::Keygen(args) => keygen::run(&args),
         What::Client(args) => client::run(&args),
+        What::Recipe(recipe) => recipes::run(&recipe),
+        What::Passive(args) => passive::run(&args),
         What::Gateway(args) => gateway::run(&args),
         What::Bench(args) => bench::run(&args),
         What::Chaos(args) => chaos::run(&args),

@@ -11,6 +11,7 @@ use serde_json::json;
 use twostep_engine::quorum::FaultModel;
 use twostep_tests::byzantine::STRATEGIES;
 use twostep_tests::byzantine::clients::CLIENT_STRATEGIES;
+use twostep_tests::lesson::ALGORITHMS;
 use twostep_tests::mutants::{self, MUTANTS, Mutant};
 use twostep_tests::runner::{SeedReport, SimReport, run_range, run_seed, trace};
 use twostep_tests::scenario::{EpochChanges, Faults, SimOptions};
@@ -25,6 +26,9 @@ const PROGRESS_EVERY: Duration = Duration::from_millis(200);
 
 #[derive(Args)]
 pub struct SimArgs {
+    /// Tell the story of one decree and one crash, as a lesson. docs/consensus.md explains it
+    #[arg(long, value_name = "NAME", exclusive = true, value_parser = ALGORITHMS.map(|(name, _)| name))]
+    algorithm: Option<String>,
     /// The seeds to run, without the last one
     #[arg(long, value_name = "A..B", value_parser = seeds, default_value = "0..100", conflicts_with = "seed")]
     seeds: Range<u64>,
@@ -132,6 +136,13 @@ fn rules(text: &str) -> Result<RulesFlag, String> {
 /// Runs the seeds; ends with status 0 without violations and stalls. With wrong rules it ends with
 /// status 0 if one was found.
 pub fn run(args: &SimArgs) -> Result<ExitCode> {
+    if let Some((_, script)) = ALGORITHMS
+        .iter()
+        .find(|(name, _)| args.algorithm.as_deref() == Some(name))
+    {
+        print_line!("{}", script().finish());
+        return Ok(ExitCode::SUCCESS);
+    }
     if let RulesFlag::Wrong(mutant) = args.rules {
         return hunt(args, mutant);
     }

@@ -13,8 +13,8 @@ use super::plan::{Plan, Shape};
 use super::resp::{Command, Parser, Reply, SYNTAX_ERROR, Version, word};
 use super::scan::{self, Cursors};
 use super::socket::Socket;
-use super::store::{Store, TOO_LARGE};
-use crate::gateway::{Gateway, GatewayError};
+use super::store::{Store, TOO_LARGE, TRANSACTION_BYTES_MAX};
+use twostep_engine::client::{PoolError, SessionPool};
 
 /// The most commands that wait together, in a pipeline or after MULTI.
 const PLANS_MAX: usize = 4096;
@@ -30,9 +30,9 @@ pub struct Shared {
 }
 
 impl Shared {
-    pub fn new(gateway: Arc<Gateway>, password: Option<Vec<u8>>) -> Shared {
+    pub fn new(sessions: Arc<SessionPool>, password: Option<Vec<u8>>) -> Shared {
         Shared {
-            store: Store::new(gateway),
+            store: Store::new(sessions),
             cursors: Cursors::default(),
             password,
         }
@@ -132,7 +132,12 @@ impl Connection {
         if !matches!(name, "auth" | "hello" | "quit" | "reset") {
             self.check_authenticated()?;
         }
-        let Transaction { queued, bytes, .. } = &mut self.state.transaction;
+        let Transaction {
+            guards,
+            queued,
+            bytes,
+            ..
+        } = &mut self.state.transaction;
         match (name, queued) {
             ("hello" | "auth" | "client" | "command" | "scan" | "keys", Some(_)) => {
                 Err(Reply::error("Command not allowed inside a transaction"))
@@ -140,8 +145,8 @@ impl Connection {
             ("exec" | "discard" | "reset" | "quit", _) => Ok(()),
             ("watch", queued) | (_, queued @ Some(_)) => {
                 *bytes += arguments.iter().map(|one| one.len() + 1).sum::<usize>();
-                let fits = *bytes <= self.shared.store.limits.request_bytes_max as usize
-                    && queued.as_ref().map_or(0, Vec::len) < PLANS_MAX;
+                let fits = *bytes <= TRANSACTION_BYTES_MAX
+                    && guards.len() + queued.as_ref().map_or(0, Vec::len) < PLANS_MAX;
                 self.state.transaction.is_aborted |= !fits;
                 fits.then_some(()).ok_or_else(|| Reply::error(TOO_LARGE))
             }
@@ -292,7 +297,7 @@ impl Connection {
 }
 
 fn is_unknown(reply: &Reply) -> bool {
-    matches!(reply, Reply::Error(_)) && *reply == Reply::error(GatewayError::Unknown)
+    matches!(reply, Reply::Error(_)) && *reply == Reply::error(PoolError::Unknown)
 }
 
 impl Transaction {

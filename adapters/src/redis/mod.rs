@@ -25,11 +25,11 @@ use tokio::net::TcpListener;
 use tracing::{debug, warn};
 
 use self::connection::{Connection, Shared};
-use crate::gateway::Gateway;
+use twostep_engine::client::SessionPool;
 
 /// Serves clients for ever. With a `password`, they must send it first.
-pub async fn serve(listener: TcpListener, gateway: Arc<Gateway>, password: Option<Vec<u8>>) {
-    let shared = Arc::new(Shared::new(gateway, password));
+pub async fn serve(listener: TcpListener, sessions: Arc<SessionPool>, password: Option<Vec<u8>>) {
+    let shared = Arc::new(Shared::new(sessions, password));
     for id in 1.. {
         match listener.accept().await {
             Ok((stream, address)) => {

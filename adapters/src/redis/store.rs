@@ -3,26 +3,29 @@
 use std::sync::Arc;
 
 use twostep_engine::client::Freshness;
+use twostep_engine::client::recipes;
 use twostep_engine::configuration::Limits;
 use twostep_engine::execution::key_value::{KeyValueReply, Operation, transaction};
 
 use super::plan::{NO_ROOM, Plan, Shape};
 use super::resp::Reply;
-use crate::gateway::Gateway;
+use twostep_engine::client::SessionPool;
 
+/// The largest transaction. Each connection may collect one. Bytes.
+pub const TRANSACTION_BYTES_MAX: usize = 100 << 20;
 pub const TOO_LARGE: &str =
-    "this does not fit into one request of the cluster; send less at a time";
+    "this does not fit into one transaction of the cluster; send less at a time";
 
 pub struct Store {
-    gateway: Arc<Gateway>,
+    sessions: Arc<SessionPool>,
     /// As they were at the start. They only grow.
     pub limits: Limits,
 }
 
 impl Store {
-    pub fn new(gateway: Arc<Gateway>) -> Store {
-        let limits = *gateway.client().cluster().configuration.limits();
-        Store { gateway, limits }
+    pub fn new(sessions: Arc<SessionPool>) -> Store {
+        let limits = *sessions.client().cluster().configuration.limits();
+        Store { sessions, limits }
     }
 
     /// Executes the first plans, at least one, and returns their replies.
@@ -75,10 +78,13 @@ impl Store {
         let (mut operation, mut steps, mut scans) = (transaction::begin(is_divisible), 0, 0);
         for (count, plan) in plans.iter().enumerate() {
             (steps, scans) = (steps + plan.steps, scans + plan.scans);
-            if steps > steps_max
-                || scans > 1
-                || operation.len() + plan.encoded.len() > self.limits.request_bytes_max as usize
-            {
+            // A pipeline goes on in the next request. What must stay together goes in parts.
+            let bytes_max = if is_divisible && count > 0 {
+                self.limits.request_bytes_max as usize
+            } else {
+                TRANSACTION_BYTES_MAX
+            };
+            if steps > steps_max || scans > 1 || operation.len() + plan.encoded.len() > bytes_max {
                 return (count, operation);
             }
             operation.extend_from_slice(&plan.encoded);
@@ -95,7 +101,7 @@ impl Store {
         }
         if !plans.iter().any(|plan| plan.writes)
             && let Ok(Some(answer)) = self
-                .gateway
+                .sessions
                 .client()
                 .try_read(operation.to_vec(), Freshness::Fresh)
                 .await
@@ -108,7 +114,8 @@ impl Store {
     }
 
     async fn order(&self, plans: &[Plan], operation: &[u8]) -> Result<Vec<Reply>, Reply> {
-        let committed = self.gateway.call(operation).await.map_err(Reply::error)?;
+        let store = recipes::Store(Arc::clone(&self.sessions));
+        let committed = store.call(operation).await.map_err(Reply::error)?;
         translate(plans, &committed.reply)
     }
 
@@ -119,7 +126,7 @@ impl Store {
         };
         let mut operation = Vec::new();
         Operation::Get { key }.encode(&mut operation);
-        match self.gateway.call(&operation).await {
+        match self.sessions.call(&operation).await {
             Ok(committed) => match KeyValueReply::decode(&committed.reply) {
                 Ok(KeyValueReply::Value(value)) => Reply::bulk(value),
                 _ => Reply::Null,

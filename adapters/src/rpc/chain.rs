@@ -12,7 +12,7 @@ use twostep_engine::client::{Freshness, ReadError};
 
 use super::request::RpcError;
 use crate::abci::block::{Block, ChainStatus, Question, RecordKind};
-use crate::gateway::Gateway;
+use twostep_engine::client::SessionPool;
 
 /// How often subscribers look for a new block.
 pub const POLL_EVERY: Duration = Duration::from_millis(50);
@@ -39,7 +39,7 @@ pub struct FullBlock {
 type CacheEntry = Arc<OnceCell<Arc<FullBlock>>>;
 
 pub struct Chain {
-    pub gateway: Arc<Gateway>,
+    pub sessions: Arc<SessionPool>,
     cache: Mutex<VecDeque<(i64, CacheEntry)>>,
     polled: Mutex<Option<(Instant, i64)>>,
     index: Mutex<TxIndex>,
@@ -54,9 +54,9 @@ struct TxIndex {
 }
 
 impl Chain {
-    pub fn new(gateway: Arc<Gateway>) -> Chain {
+    pub fn new(sessions: Arc<SessionPool>) -> Chain {
         Chain {
-            gateway,
+            sessions,
             cache: Mutex::default(),
             polled: Mutex::default(),
             index: Mutex::default(),
@@ -71,11 +71,11 @@ impl Chain {
         mut attempts: u32,
     ) -> Result<Option<Vec<u8>>, RpcError> {
         let question = postcard::to_stdvec(&question).map_err(RpcError::internal)?;
-        let (deadline, mut pause) = (self.gateway.deadline(), Duration::from_millis(1));
+        let (deadline, mut pause) = (self.sessions.deadline(), Duration::from_millis(1));
         loop {
             attempts -= 1;
             match self
-                .gateway
+                .sessions
                 .client()
                 .try_read(question.clone(), freshness)
                 .await
@@ -165,7 +165,7 @@ impl Chain {
         attempts: u32,
     ) -> Result<T, RpcError> {
         let limit = self
-            .gateway
+            .sessions
             .client()
             .cluster()
             .configuration

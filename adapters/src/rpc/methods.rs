@@ -17,10 +17,12 @@ use super::render;
 use super::request::{Encoding, Params, Request, RpcError, response};
 use crate::abci::block::Question;
 use crate::abci::genesis::Genesis;
-use crate::gateway::Gateway;
+use twostep_engine::client::SessionPool;
 
 /// The memory for transactions whose senders do not wait for them, and what each costs beside its bytes.
 const PENDING_BYTES_MAX: usize = 64 << 20;
+/// The kind of a question and the length of its transaction.
+const QUESTION_HEADER_BYTES: usize = 6;
 const PENDING_TX_BYTES: usize = 4096;
 
 pub struct Server {
@@ -31,9 +33,13 @@ pub struct Server {
 }
 
 impl Server {
-    pub fn new(gateway: Arc<Gateway>, first_epoch: &Configuration, address: SocketAddr) -> Server {
+    pub fn new(
+        sessions: Arc<SessionPool>,
+        first_epoch: &Configuration,
+        address: SocketAddr,
+    ) -> Server {
         Server {
-            chain: Chain::new(gateway),
+            chain: Chain::new(sessions),
             genesis: Genesis::of(first_epoch),
             address: format!("tcp://{address}"),
             pending: Arc::new(Semaphore::new(PENDING_BYTES_MAX)),
@@ -95,6 +101,17 @@ impl Server {
     /// Asks once, because CheckTx may change the application. Answers that differ do not stop a
     /// transaction. `ResponseCheckTx` has the same fields as `ExecTxResult`.
     async fn check(&self, tx: &[u8]) -> Result<ExecTxResult, RpcError> {
+        let limits = *self
+            .chain
+            .sessions
+            .client()
+            .cluster()
+            .configuration
+            .limits();
+        if tx.len() + QUESTION_HEADER_BYTES > limits.request_bytes_max as usize {
+            // A question cannot go in parts.
+            return Ok(ExecTxResult::default());
+        }
         let answer = self
             .chain
             .try_ask(Question::CheckTx(tx), Freshness::Fresh, 1)
@@ -109,9 +126,9 @@ impl Server {
         let (checked, hash) = (self.check(&tx).await?, hex(tx_hash(&tx)));
         let answer = json!({"code": checked.code, "data": hex(&checked.data), "log": checked.log, "codespace": checked.codespace, "hash": hash});
         if checked.code == 0 {
-            let gateway = Arc::clone(&self.chain.gateway);
+            let sessions = Arc::clone(&self.chain.sessions);
             tokio::spawn(async move {
-                if let Err(error) = gateway.call(&tx).await {
+                if let Err(error) = sessions.call(&tx).await {
                     warn!("transaction {hash}: {error}");
                 }
                 drop(room);
@@ -126,7 +143,7 @@ impl Server {
             executed = decode(
                 &self
                     .chain
-                    .gateway
+                    .sessions
                     .call(tx)
                     .await
                     .map_err(RpcError::internal)?

@@ -15,7 +15,7 @@ use std::io;
 use std::sync::Arc;
 
 use axum::body::Bytes;
-use axum::extract::{Path, Query, State, WebSocketUpgrade};
+use axum::extract::{DefaultBodyLimit, Path, Query, State, WebSocketUpgrade};
 use axum::response::Response;
 use axum::routing::{get, post};
 use axum::serve::ListenerExt;
@@ -26,12 +26,12 @@ use twostep_engine::configuration::Configuration;
 
 use self::methods::Server;
 use self::request::{Params, Request, RpcError, response};
-use crate::gateway::Gateway;
+use twostep_engine::client::SessionPool;
 
 /// The most requests in one POST, as in CometBFT.
 const BATCH_MAX: usize = 10;
-/// The longest message on a WebSocket. The body of a POST has the same limit. Bytes.
-const MESSAGE_BYTES_MAX: usize = 2 << 20;
+/// The longest message on a WebSocket. The body of a POST has the same limit: 10 MiB in Base64. Bytes.
+const MESSAGE_BYTES_MAX: usize = 14 << 20;
 
 /// Serves clients for ever. `first_epoch` names the chain and its validators.
 ///
@@ -39,14 +39,15 @@ const MESSAGE_BYTES_MAX: usize = 2 << 20;
 /// If the listener has no address.
 pub async fn serve(
     listener: TcpListener,
-    gateway: Arc<Gateway>,
+    sessions: Arc<SessionPool>,
     first_epoch: Arc<Configuration>,
 ) -> io::Result<()> {
-    let server = Arc::new(Server::new(gateway, &first_epoch, listener.local_addr()?));
+    let server = Arc::new(Server::new(sessions, &first_epoch, listener.local_addr()?));
     let routes = Router::new()
         .route("/", post(on_post))
         .route("/websocket", get(on_upgrade))
-        .route("/{method}", get(on_get));
+        .route("/{method}", get(on_get))
+        .layer(DefaultBodyLimit::max(MESSAGE_BYTES_MAX));
     let listener = listener.tap_io(|stream| drop(stream.set_nodelay(true)));
     axum::serve(listener, routes.with_state(server)).await
 }

@@ -229,7 +229,11 @@ impl Session {
         }
     }
 
-    async fn make_call(&self, kind: CallKind, operation: Vec<u8>) -> Result<Committed, CallError> {
+    pub(super) async fn make_call(
+        &self,
+        kind: CallKind,
+        operation: Vec<u8>,
+    ) -> Result<Committed, CallError> {
         let (answer, ended) = oneshot::channel();
         let permit = self.shared.permit().await.ok_or(CallError::Stopped)?;
         let call = Call {

@@ -28,7 +28,9 @@ pub mod facade;
 mod follower;
 pub mod host;
 mod matching;
+mod pool;
 mod reads;
+pub mod recipes;
 mod sender;
 mod sent_bundles;
 mod service;
@@ -36,6 +38,7 @@ mod session;
 mod setup;
 mod silence;
 mod tally;
+mod transaction;
 
 use std::time::Duration;
 
@@ -48,11 +51,13 @@ pub use self::core::{ClientCore, ClientCounters};
 pub use self::epochs::Cluster;
 pub use self::facade::{Client, Session};
 pub use self::follower::{FollowError, Follower, StreamStart};
+pub use self::pool::{PoolError, SessionPool};
 pub use self::reads::{Freshness, ReadOutcome};
 pub use self::service::{
     AdminError, Answer, CallError, ClientOptions, Committed, ConnectError, ReadError, SessionError,
 };
 pub use self::setup::{AuthenticatorKeys, ClientSetup, ClientTuning};
+pub use self::transaction::Transaction;
 pub use crate::execution::stream::OrderedOperation;
 
 /// One session of a [`ClientCore`]. The core refuses the handle once the session is closed.

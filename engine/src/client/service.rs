@@ -206,6 +206,7 @@ pub(super) struct Call {
 #[derive(Clone, Copy)]
 pub(super) enum CallKind {
     Operation,
+    Part,
     /// A repeated call, with its old number.
     Again(Seq),
     /// A question that the cluster orders.
@@ -385,6 +386,7 @@ impl ClientService {
                 CallKind::Operation => core.call(session, operation, token, now),
                 CallKind::Again(seq) => core.call_again(session, seq, operation, token, now),
                 CallKind::Question => core.ask(session, operation, token, now),
+                CallKind::Part => core.send_part(session, operation, token, now),
                 CallKind::Admin => core.administer(session, operation, token, now),
             };
             match taken {

@@ -4,6 +4,7 @@ mod epoch_plan;
 pub mod executor;
 pub mod key_value;
 pub mod null;
+mod open_transactions;
 mod registry;
 pub mod replicated;
 pub mod safe_change;

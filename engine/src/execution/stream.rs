@@ -12,6 +12,7 @@
 //! *Cost.* One reference to each recent batch. The learner's log holds the same bodies.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
@@ -106,7 +107,11 @@ pub struct RecentDecrees {
     bytes_max: usize,
     /// Of the decree that is being executed.
     skipped: Vec<u32>,
+    assembled: Vec<Assembled>,
 }
+
+/// An operation that came in parts, and the place of its last part among the requests.
+type Assembled = (u32, Arc<Vec<u8>>);
 
 #[derive(Debug)]
 struct RecentDecree {
@@ -115,6 +120,7 @@ struct RecentDecree {
     batch: Batch,
     /// The requests that were not executed, ascending.
     skipped: Box<[u32]>,
+    assembled: Vec<Assembled>,
 }
 
 impl RecentDecrees {
@@ -136,6 +142,11 @@ impl RecentDecrees {
         }
     }
 
+    /// This request of the next decree commits an operation that came in parts.
+    pub fn assembled(&mut self, index: u32, operation: Arc<Vec<u8>>) {
+        self.assembled.push((index, operation));
+    }
+
     pub fn push(&mut self, decree: Decree, time: Timestamp, batch: &Batch) {
         let (batch, skipped) = (batch.clone(), self.skipped.drain(..).collect());
         let new = RecentDecree {
@@ -143,6 +154,7 @@ impl RecentDecrees {
             time,
             batch,
             skipped,
+            assembled: std::mem::take(&mut self.assembled),
         };
         self.bytes += new.bytes();
         self.decrees.push_back(new);
@@ -173,10 +185,17 @@ impl RecentDecrees {
             }
             work += one.bytes();
             let room = bytes_max - page.bytes.len();
-            let stream = one.stream();
-            let rest = stream.get(page.next.offset..)?;
-            page.bytes.extend_from_slice(&rest[..rest.len().min(room)]);
-            if rest.len() > room {
+            let (mut skip, mut rest) = (page.next.offset, 0);
+            one.write_stream(|piece| {
+                let (skipped, piece) = piece.split_at(skip.min(piece.len()));
+                page.bytes
+                    .extend_from_slice(&piece[..piece.len().min(room.saturating_sub(rest))]);
+                (skip, rest) = (skip - skipped.len(), rest + piece.len());
+            });
+            if skip > 0 {
+                return None;
+            }
+            if rest > room {
                 page.next.offset += room;
                 break;
             }
@@ -188,24 +207,39 @@ impl RecentDecrees {
 
 impl RecentDecree {
     fn bytes(&self) -> usize {
-        self.batch.body().len() + DECREE_BYTES
+        let assembled: usize = self
+            .assembled
+            .iter()
+            .map(|(_, operation)| operation.len())
+            .sum();
+        self.batch.body().len() + assembled + DECREE_BYTES
     }
 
-    fn stream(&self) -> Vec<u8> {
-        let (mut stream, mut index) = (Vec::new(), 0_u32);
+    fn write_stream(&self, mut write: impl FnMut(&[u8])) {
+        let (mut assembled, mut index) = (self.assembled.iter().peekable(), 0_u32);
         for bundle in self.batch.bundles() {
             for request in bundle.requests() {
-                if request.kind == RequestKind::Operation
-                    && self.skipped.binary_search(&index).is_err()
-                {
-                    let length = request.operation.len();
-                    let head = (self.decree.0, index, bundle.client.0, self.time.0, length);
-                    postcard::to_io(&head, &mut stream).expect("memory takes any numbers");
-                    stream.extend_from_slice(request.operation);
+                let is_executed = request.kind == RequestKind::Operation
+                    && self.skipped.binary_search(&index).is_err();
+                let whole = assembled
+                    .next_if(|(last, _)| *last == index)
+                    .map(|(_, whole)| &whole[..]);
+                if let Some(operation) = whole.or(is_executed.then_some(request.operation)) {
+                    let head = (
+                        self.decree.0,
+                        index,
+                        bundle.client.0,
+                        self.time.0,
+                        operation.len(),
+                    );
+                    write(
+                        postcard::to_slice(&head, &mut [0; 64])
+                            .expect("these take at most 51 bytes"),
+                    );
+                    write(operation);
                 }
                 index += 1;
             }
         }
-        stream
     }
 }

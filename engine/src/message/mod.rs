@@ -70,6 +70,7 @@ pub mod encoder;
 mod ending;
 mod error;
 mod names;
+pub mod part;
 mod reader;
 pub mod record;
 mod regency;

@@ -158,6 +158,7 @@ impl HistoryChecker {
                         }
                     }
                     // Questions and requests of admins change no counters.
+                    RequestKind::Part => unreachable!("no simulated client sends parts"),
                     RequestKind::Operation | RequestKind::Query | RequestKind::Admin => {
                         let session = self.sessions.get_mut(&request.session);
                         let Some(session) =

@@ -4,7 +4,7 @@
 //!
 //! | property | in one sentence | where |
 //! |---|---|---|
-//! | agreement | every decree has one outcome, at all learners | [`order`] |
+//! | agreement | every decree has one outcome, at all learners | [`order`], [`consensus`] |
 //! | order | learners deliver 1, 2, 3 … | [`order`] |
 //! | validity | a client submitted every request that is delivered in its name | [`order`] |
 //! | exactly once | an operation has one effect, and its reply tells that effect | [`history`] |
@@ -17,6 +17,7 @@
 
 pub mod anchor;
 pub mod calls;
+pub mod consensus;
 pub mod endings;
 pub mod history;
 pub mod order;

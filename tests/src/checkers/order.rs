@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use twostep_engine::message::batch::{Batch, BundleView, Request};
 use twostep_engine::types::{ClientId, Decree, NodeId, Value};
 
+use super::consensus::Consensus;
 use super::{Finding, Property, found};
 use crate::topology::PerNode;
 
@@ -14,7 +15,7 @@ pub struct OrderChecker {
     /// Digests of submitted requests, without authenticators, because a retry has another one.
     submitted: BTreeSet<[u8; 32]>,
     /// The value and the digest of the requests of each decree, from decree 1 on.
-    log: Vec<(Value, [u8; 32])>,
+    log: Vec<Consensus<(Value, [u8; 32])>>,
     /// How far each node delivered in its current run.
     pub delivered: PerNode<Decree>,
 }
@@ -62,23 +63,27 @@ impl OrderChecker {
             return found(Property::Order, what);
         }
         *last = decree;
-        let content = content_digest(batch);
+        let outcome = (batch.value(), content_digest(batch));
         let place = usize::try_from(decree.0 - 1).expect("a run has few decrees");
-        if let Some(first) = self.log.get(place) {
-            if *first != (batch.value(), content) {
-                let (id, value, other) = (node.0, batch.value(), first.0);
-                let what = format!(
-                    "decree {decree} is {value} at n{id}, but {other} at an earlier learner"
-                );
-                return found(Property::Agreement, what);
-            }
-            return Ok(false);
+        let is_first = place == self.log.len();
+        if is_first {
+            self.check_submitted(decree, batch)?;
+            self.log.push_mut(Consensus::default()).allow(outcome);
         }
-        assert_eq!(
-            place,
-            self.log.len(),
-            "delivery without gaps extends the log by one"
-        );
+        let decision = &mut self.log[place];
+        if decision.outcome(Some(outcome)).is_err() {
+            let (id, value) = (node.0, batch.value());
+            let (other, _) = decision.decided().expect("the first outcome was allowed");
+            return found(
+                Property::Agreement,
+                format!("decree {decree} is {value} at n{id}, but {other} at an earlier learner"),
+            );
+        }
+        Ok(is_first)
+    }
+
+    /// Clients allow any batch of their requests.
+    fn check_submitted(&self, decree: Decree, batch: &Batch) -> Result<(), Finding> {
         for bundle in batch.bundles() {
             for request in bundle.requests() {
                 let digest = request_digest(bundle.client, &request);
@@ -91,8 +96,7 @@ impl OrderChecker {
                 }
             }
         }
-        self.log.push((batch.value(), content));
-        Ok(true)
+        Ok(())
     }
 }
 

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use files::{Crate, File, crates};
 
 /// Files of the engine that host the protocol: they have the files, sockets, clocks and threads.
-const HOSTS: [&str; 10] = [
+const HOSTS: [&str; 14] = [
     "node",
     "discovery",
     "journal",
@@ -22,6 +22,10 @@ const HOSTS: [&str; 10] = [
     "client/service.rs",
     "client/facade.rs",
     "client/follower.rs",
+    "client/pool.rs",
+    "client/recipes",
+    "client/transaction.rs",
+    "passive",
     "message/encoder.rs",
 ];
 

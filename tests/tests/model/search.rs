@@ -64,7 +64,7 @@ pub fn holds(name: &str, model: impl Searchable) -> usize {
     let states = checker.unique_state_count();
     let steps = checker.max_depth() - 1;
     print_figures(&format!(
-        "{name}: {states} states, at most {steps} steps deep: safe, never stuck ({:.1?})",
+        "{name}: {states} states, at most {steps} steps deep: all properties hold ({:.1?})",
         start.elapsed()
     ));
     states

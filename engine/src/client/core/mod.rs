@@ -359,6 +359,24 @@ impl ClientCore {
         self.call_with(handle, RequestKind::Admin, request, token, now, take)
     }
 
+    /// Sends an encoded [`Part`](crate::message::part::Part) of a large operation like a call.
+    pub fn send_part(
+        &mut self,
+        handle: SessionHandle,
+        part: &[u8],
+        token: u64,
+        now: Time,
+    ) -> Result<Seq, CallRefused> {
+        self.call_with(
+            handle,
+            RequestKind::Part,
+            part,
+            token,
+            now,
+            Session::take_next,
+        )
+    }
+
     /// Repeats one of the last 64 calls, which ended as unknown, under its old number. If it was
     /// executed, the stored reply comes back. With another operation the call may end as
     /// [`Rejection::SeqReused`](super::Rejection::SeqReused).

@@ -3,6 +3,8 @@
 //! The session table judges each request at its place in the order, and records it without a reply.
 //! The replies follow when the state machine has executed them all.
 
+use std::sync::Arc;
+
 use super::Executor;
 use super::requests::shortened;
 use crate::execution::session::{Fingerprint, SessionVerdict};
@@ -11,13 +13,21 @@ use crate::message::batch::Request;
 use crate::message::{Outcome, Reply};
 use crate::types::Digest;
 
+/// Operations that the session table has recorded, and that wait for their execution.
+#[derive(Default)]
+pub(super) struct Deferred<'a> {
+    pub invocations: Vec<Invocation<'a>>,
+    /// The operations that came in parts, with their places among the invocations.
+    pub assembled: Vec<(usize, Arc<Vec<u8>>)>,
+}
+
 impl<S: StateMachine> Executor<S> {
     /// Adds a new operation to `deferred`, and answers any other one. Returns whether it is new.
     pub(super) fn defer<'a>(
         &mut self,
         context: &Context,
         request: &Request<'a>,
-        deferred: &mut Vec<Invocation<'a>>,
+        deferred: &mut Deferred<'a>,
     ) -> bool {
         let Request {
             session,
@@ -33,7 +43,7 @@ impl<S: StateMachine> Executor<S> {
             SessionVerdict::Execute(ticket) => {
                 self.sessions
                     .record(ticket, context.decree, fingerprint, None);
-                deferred.push(Invocation {
+                deferred.invocations.push(Invocation {
                     context: *context,
                     operation,
                     reply: Vec::new(),
@@ -46,11 +56,20 @@ impl<S: StateMachine> Executor<S> {
         }
     }
 
-    pub(super) fn execute_deferred(&mut self, mut deferred: Vec<Invocation<'_>>) -> Option<Digest> {
-        self.caller = Some(deferred.first()?.context.client);
-        let state = self.machine.execute_decree(&mut deferred);
+    pub(super) fn execute_deferred(&mut self, deferred: Deferred<'_>) -> Option<Digest> {
+        let mut invocations = deferred.invocations;
+        self.caller = Some(invocations.first()?.context.client);
+        for (place, operation) in &deferred.assembled {
+            invocations[*place].operation = operation;
+        }
+        let state = self.machine.execute_decree(&mut invocations);
         self.caller = None;
-        for Invocation { context, reply, .. } in &deferred {
+        self.answer_deferred(&invocations);
+        state
+    }
+
+    pub(super) fn answer_deferred(&mut self, invocations: &[Invocation<'_>]) {
+        for Invocation { context, reply, .. } in invocations {
             let Context {
                 client,
                 session,
@@ -77,6 +96,5 @@ impl<S: StateMachine> Executor<S> {
             self.replies
                 .push(client, &shortened(reply, room, &self.scope));
         }
-        state
     }
 }

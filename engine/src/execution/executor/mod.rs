@@ -17,7 +17,7 @@
 //!
 //! Admins send requests about the cluster itself. The `registry` executes these in place of the state machine.
 //!
-//! `requests.rs` executes the requests of one decree.
+//! `requests.rs` executes the requests of one decree, and `parts.rs` joins those of a large operation.
 //! A decree may be executed before it is decided: see `tentative.rs`. `queries.rs` answers questions
 //! that are not ordered. `external.rs` passes whole decrees to state machines in other processes.
 //!
@@ -32,6 +32,7 @@
 //! - An answer to a retry has the same bound. The client retries again to get the rest.
 
 mod external;
+mod parts;
 mod queries;
 mod reply_budget;
 mod requests;
@@ -47,10 +48,11 @@ use self::reply_budget::ReplyBudget;
 use self::tentative::Tentative;
 use crate::clients::ClientDirectory;
 use crate::configuration::{Configuration, Limits};
+use crate::execution::open_transactions::OpenTransactions;
 use crate::execution::registry::Registry;
 use crate::execution::session::{Fingerprint, SessionReader, SessionTable};
 use crate::execution::snapshot::{Image, ImageReader, SealedSnapshot, chunk_bytes};
-use crate::execution::state_machine::{ChunkSource, StateMachine, StateTrouble};
+use crate::execution::state_machine::{ChunkSource, SnapshotReader, StateMachine, StateTrouble};
 use crate::execution::stream::RecentDecrees;
 use crate::machine::{Input, Question, Replies};
 use crate::message::batch::{Batch, Bundle, Request, RequestKind};
@@ -98,6 +100,7 @@ pub struct Executor<S: StateMachine> {
     panicked: Option<StateTrouble>,
     sessions: SessionTable,
     registry: Registry,
+    transactions: OpenTransactions,
     scope: Scope,
     limits: Limits,
     release: u32,
@@ -146,6 +149,7 @@ impl<S: StateMachine> Executor<S> {
             panicked: None,
             sessions: SessionTable::new(configuration.limits()),
             registry: Registry::new(configuration),
+            transactions: OpenTransactions::default(),
             scope: configuration.scope(),
             limits: *configuration.limits(),
             release: configuration.release(),
@@ -221,6 +225,9 @@ impl<S: StateMachine> Executor<S> {
         self.sessions.begin(decree);
         self.budget.begin();
         let time = self.next_time(batch);
+        if !self.transactions.is_empty() {
+            self.transactions.expire(time);
+        }
         let mut state = None;
         if !self.keep_tentative(batch) {
             self.machine.begin(time);
@@ -252,7 +259,7 @@ impl<S: StateMachine> Executor<S> {
             let (sessions, state) = (self.sessions.image(), self.machine.snapshot());
             let (chunk_bytes, clients) = (chunk_bytes(limits), self.registry.to_bytes());
             let image = Image::new((decree, time), chunk_bytes, clients, sessions, state);
-            self.image = Some(image);
+            self.image = Some(image.with_transactions(&self.transactions));
             (self.imaged, self.bytes_since_image) = (decree, 0);
         }
     }
@@ -302,7 +309,7 @@ impl<S: StateMachine> Executor<S> {
         }
         self.sessions = sessions.finish().map_err(broken)?;
         self.machine.restore(&mut image)?;
-        image.finish()?;
+        self.transactions = image.finish()?;
         if !self.registry.install(&registry) {
             return Err(broken_registry());
         }
@@ -490,7 +497,14 @@ impl<S: StateMachine> Executor<S> {
     /// When the state machine wants a decree. No time that has passed: such a decree is already there.
     pub fn wake_at(&self) -> Option<Timestamp> {
         let next = Timestamp(self.time.0.saturating_add(1));
-        self.machine.wake_at().map(|at| at.max(next))
+        let mut wanted = self.machine.wake_at();
+        if !self.transactions.is_empty() {
+            wanted = wanted
+                .into_iter()
+                .chain(self.transactions.next_deadline())
+                .min();
+        }
+        wanted.map(|at| at.max(next))
     }
 
     /// The running digest of all replies up to [`Executor::executed`].
@@ -512,6 +526,11 @@ impl<S: StateMachine> Executor<S> {
         self.sessions.write_canonical(|bytes| {
             hasher.update(bytes);
         });
+        let (mut open, mut piece) = (self.transactions.clone(), Vec::new());
+        while let Ok(true) = open.next(&mut piece) {
+            hasher.update(&piece);
+            piece.clear();
+        }
         let machine = self.machine.digest();
         (hasher.update(&machine.0).finish(), machine)
     }

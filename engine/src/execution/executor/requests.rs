@@ -2,6 +2,7 @@
 
 use twostep_crypto::Scope;
 
+use super::external::Deferred;
 use super::{Duplicates, Executor, queries};
 use crate::execution::session::{Fingerprint, SessionVerdict};
 use crate::execution::state_machine::{Context, StateMachine};
@@ -18,14 +19,14 @@ impl<S: StateMachine> Executor<S> {
         time: Timestamp,
         batch: &Batch,
     ) -> Option<Digest> {
-        let (mut index, mut deferred) = (0, Vec::new());
+        let (mut index, mut deferred) = (0, Deferred::default());
         let is_external = self.machine.is_external();
         for bundle in batch.bundles() {
             let read_only = self.registry.clients().is_read_only(bundle.client);
             for request in bundle.requests() {
                 match request.kind {
                     // This ends its session, so the refusal also holds if the client may write later.
-                    RequestKind::Operation if read_only => {
+                    RequestKind::Operation | RequestKind::Part if read_only => {
                         self.recent.skip(index);
                         self.close(bundle.client, &request, decree);
                     }
@@ -43,6 +44,10 @@ impl<S: StateMachine> Executor<S> {
                         if !is_new {
                             self.recent.skip(index);
                         }
+                    }
+                    RequestKind::Part => {
+                        let context = self.context(bundle.client, &request, decree, time);
+                        self.execute_part(&context, &request, index, &mut deferred);
                     }
                     RequestKind::Close => self.close(bundle.client, &request, decree),
                 }
@@ -71,9 +76,10 @@ impl<S: StateMachine> Executor<S> {
     }
 
     /// Closes a session. The reply says that it is closed, for the first copy and all others.
-    fn close(&mut self, client: ClientId, request: &Request<'_>, decree: Decree) {
+    pub(super) fn close(&mut self, client: ClientId, request: &Request<'_>, decree: Decree) {
         let Request { session, seq, .. } = *request;
         self.sessions.close(client, session);
+        self.transactions.remove(client, session);
         let refused = self
             .sessions
             .recall(client, session, seq, Fingerprint::of(&[]));

@@ -10,6 +10,7 @@
 //!                        1 u8 | expected_len u32 | expected | value …
 //! for a time  6 u8 | ttl_ms u64 | put, or compare and swap
 //! transaction 7 u8 | see transaction.rs
+//! lease       8 u8 | see lease.rs
 //! reply       tag u8 | rest
 //!   0 done    1 absent    2 value …    3 number i64    4 mismatch, absent    5 mismatch, value …    6 error u8
 //! ```
@@ -80,6 +81,16 @@ pub enum KeyValueError {
     /// Nobody could read the value again.
     #[error("the value is longer than any reply of this cluster can be")]
     ValueLength,
+    #[error("a client caches this key, and was asked to let go; nothing changed, so try again")]
+    Cached,
+    #[error("a writer waits for these keys; cache them a moment later")]
+    WriterWaits,
+    #[error("this lease belongs to another client; revoke it instead")]
+    NotHolder,
+    #[error(
+        "a lease takes at most 64 keys, and the store at most 256 caches with a time to live of up to a minute"
+    )]
+    LeaseLimit,
 }
 
 /// The bytes are not a reply of the key-value store: the replicas run another state machine.
@@ -220,13 +231,17 @@ impl<'a> KeyValueReply<'a> {
 }
 
 impl KeyValueError {
-    const ALL: [KeyValueError; 6] = [
+    const ALL: [KeyValueError; 10] = [
         KeyValueError::Malformed,
         KeyValueError::KeyLength,
         KeyValueError::NotANumber,
         KeyValueError::Overflow,
         KeyValueError::NotAQuestion,
         KeyValueError::ValueLength,
+        KeyValueError::Cached,
+        KeyValueError::WriterWaits,
+        KeyValueError::NotHolder,
+        KeyValueError::LeaseLimit,
     ];
 
     fn code(self) -> u8 {

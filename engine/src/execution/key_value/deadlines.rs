@@ -16,14 +16,15 @@
 use std::io;
 
 use super::codec::{KeyValueReply, Operation, split_ttl};
-use super::image::Entries;
+use super::image::{Entries, TimedEntry};
+use super::lease_table::LeaseTable;
 use super::map::Map;
 use super::pages::{PageEntries, Pages};
 use super::undo::{self, UndoLog};
 use crate::execution::state_machine::Context;
 use crate::types::Timestamp;
 
-const EXPIRED_MAX: usize = 1000;
+pub(super) const EXPIRED_MAX: usize = 1000;
 
 /// The length of a deadline in front of a key. Bytes.
 const DEADLINE_BYTES: usize = 8;
@@ -34,14 +35,24 @@ pub(super) struct Deadlines {
     by_time: Pages,
     /// By key: its entry in `by_time`.
     by_key: Pages,
-    /// Both at the savepoint.
-    saved: Option<(Pages, Pages)>,
+    pub leases: LeaseTable,
+    /// These three at the savepoint.
+    saved: Option<(Pages, Pages, LeaseTable)>,
 }
 
 impl Deadlines {
     pub(super) fn next(&self) -> Option<Timestamp> {
-        let (entry, _) = self.by_time.next(&mut (0, 0))?;
-        Some(deadline(entry))
+        let of_key = self
+            .by_time
+            .next(&mut (0, 0))
+            .map(|(entry, _)| deadline(entry));
+        if self.leases.is_empty() {
+            return of_key;
+        }
+        of_key
+            .into_iter()
+            .chain(self.leases.next().map(|(at, _)| at))
+            .min()
     }
 
     pub(super) fn of(&self, key: &[u8]) -> Option<Timestamp> {
@@ -60,7 +71,16 @@ impl Deadlines {
     }
 
     /// Takes an entry of an image.
-    pub(super) fn insert(&mut self, entry: &[u8]) {
+    pub(super) fn restore(&mut self, entry: TimedEntry<'_>) {
+        match entry {
+            TimedEntry::Deadline(entry) => self.insert(entry),
+            TimedEntry::Lease(key, value) => {
+                self.leases.0.put(key, |kept| kept.extend_from_slice(value));
+            }
+        }
+    }
+
+    fn insert(&mut self, entry: &[u8]) {
         self.by_time.put(entry, |_| {});
         self.by_key.put(&entry[DEADLINE_BYTES..], |value| {
             value.clear();
@@ -76,19 +96,31 @@ impl Deadlines {
         Some(key)
     }
 
-    /// Adds all deadlines, as they are now, behind the entries of a store. Also returns both numbers.
-    pub(super) fn behind<E>(&self, (keys, entries): (u64, E)) -> ([u64; 2], WithDeadlines<E>) {
+    /// Adds all deadlines and leases, as they are now, behind the entries of a store. Also returns their numbers.
+    pub(super) fn behind<E>(&self, (keys, entries): (u64, E)) -> ([u64; 3], WithDeadlines<E>) {
         let (count, deadlines) = self.by_time.entries();
-        ([keys, count], WithDeadlines { entries, deadlines })
+        let (of_leases, leases) = self.leases.0.entries();
+        (
+            [keys, count, of_leases],
+            WithDeadlines {
+                entries,
+                deadlines,
+                leases,
+            },
+        )
     }
 
     pub(super) fn savepoint(&mut self) {
-        self.saved = Some((self.by_time.clone(), self.by_key.clone()));
+        self.saved = Some((
+            self.by_time.clone(),
+            self.by_key.clone(),
+            self.leases.clone(),
+        ));
     }
 
     pub(super) fn roll_back(&mut self) {
         if let Some(saved) = self.saved.take() {
-            (self.by_time, self.by_key) = saved;
+            (self.by_time, self.by_key, self.leases) = saved;
         }
     }
 
@@ -108,11 +140,14 @@ fn deadline(entry: &[u8]) -> Timestamp {
 pub(super) struct WithDeadlines<E> {
     entries: E,
     deadlines: PageEntries,
+    leases: PageEntries,
 }
 
 impl<E: Entries> Entries for WithDeadlines<E> {
     fn next(&mut self, mut sink: impl FnMut(&[u8], &[u8])) -> io::Result<bool> {
-        Ok(self.entries.next(&mut sink)? || self.deadlines.next(sink)?)
+        Ok(self.entries.next(&mut sink)?
+            || self.deadlines.next(&mut sink)?
+            || self.leases.next(sink)?)
     }
 }
 

@@ -2,6 +2,8 @@
 //! The entries of the keys ascend strictly. Those of the deadlines follow and ascend, too: their keys are
 //! `deadline u64, big endian | key`, without values. Equal contents give equal images. It is cut into
 //! chunks.
+//!
+//! A store that ever had a lease writes `"kv 3"` and a third number. The entries of its lease table come last.
 
 use std::io;
 
@@ -15,7 +17,7 @@ use crate::types::Digest;
 pub(super) const CHUNK_BYTES: usize = 1 << 20;
 
 const MAGIC: [u8; 4] = *b"kv 2";
-const HEADER_BYTES: usize = 4 + 2 * 8;
+const MAGIC_WITH_LEASES: [u8; 4] = *b"kv 3";
 /// The longest key of an entry: that of a deadline.
 const ENTRY_KEY_BYTES_MAX: usize = 8 + KEY_BYTES_MAX;
 
@@ -23,6 +25,13 @@ const ENTRY_KEY_BYTES_MAX: usize = 8 + KEY_BYTES_MAX;
 pub(super) trait Entries: Send {
     /// Passes the next entry to `sink`; false at the end.
     fn next(&mut self, sink: impl FnMut(&[u8], &[u8])) -> io::Result<bool>;
+}
+
+/// An entry behind the keys.
+#[derive(Clone, Copy)]
+pub(super) enum TimedEntry<'a> {
+    Deadline(&'a [u8]),
+    Lease(&'a [u8], &'a [u8]),
 }
 
 pub(super) struct Image<E> {
@@ -33,10 +42,10 @@ pub(super) struct Image<E> {
 }
 
 impl<E: Entries> Image<E> {
-    pub(super) fn new(counts: [u64; 2], entries: E) -> Image<E> {
+    pub(super) fn new(counts: [u64; 3], entries: E) -> Image<E> {
         Image {
             entries,
-            part: header(counts).to_vec(),
+            part: header(counts),
             written: 0,
         }
     }
@@ -67,7 +76,7 @@ impl<E: Entries> SnapshotReader for Image<E> {
 }
 
 /// The digest of a store: that of its image.
-pub(super) fn digest(counts: [u64; 2], mut entries: impl Entries) -> io::Result<Digest> {
+pub(super) fn digest(counts: [u64; 3], mut entries: impl Entries) -> io::Result<Digest> {
     // The executor binds this digest to the cluster.
     let scope = Scope::new(ClusterId([0; 32]), Epoch(0));
     let mut hasher = scope.hasher(DigestContext::State);
@@ -79,12 +88,12 @@ pub(super) fn digest(counts: [u64; 2], mut entries: impl Entries) -> io::Result<
     Ok(hasher.finish())
 }
 
-/// Decodes an image and passes every entry to `keep`, or to `keep_deadline`. It holds one chunk and one
+/// Decodes an image and passes every entry to `keep`, or to `keep_timed`. It holds one chunk and one
 /// incomplete entry.
 pub(super) fn read(
     chunks: &mut dyn ChunkSource,
     mut keep: impl FnMut(&[u8], &[u8]) -> io::Result<()>,
-    mut keep_deadline: impl FnMut(&[u8]),
+    mut keep_timed: impl FnMut(TimedEntry<'_>),
 ) -> io::Result<()> {
     let (mut promised, mut found) = (None, 0);
     let (mut chunk, mut rest) = (Vec::new(), Vec::new());
@@ -94,15 +103,14 @@ pub(super) fn read(
         rest.extend_from_slice(&chunk);
         let mut unread = rest.as_slice();
         if promised.is_none() {
-            let Some((header, behind)) = unread.split_first_chunk::<HEADER_BYTES>() else {
-                continue;
-            };
-            promised = Some(read_header(header)?);
-            unread = behind;
+            promised = read_header(&mut unread)?;
         }
+        let Some([keys, deadlines, _]) = promised else {
+            continue;
+        };
+        let first_lease = keys.saturating_add(deadlines);
         while let Some((key, value)) = read_entry(&mut unread)? {
-            let [keys, _] = promised.unwrap_or_default();
-            if found == keys {
+            if found == keys || found == first_lease {
                 last.clear();
             }
             if *key <= *last {
@@ -112,8 +120,10 @@ pub(super) fn read(
             last.extend_from_slice(key);
             if found < keys && key.len() <= KEY_BYTES_MAX {
                 keep(key, value)?;
+            } else if found >= first_lease {
+                keep_timed(TimedEntry::Lease(key, value));
             } else if found >= keys && key.len() > 8 && value.is_empty() {
-                keep_deadline(key);
+                keep_timed(TimedEntry::Deadline(key));
             } else {
                 return Err(broken("an entry stands in the wrong place"));
             }
@@ -122,27 +132,38 @@ pub(super) fn read(
         let used = rest.len() - unread.len();
         rest.drain(..used);
     }
-    let promised = promised.and_then(|[keys, deadlines]: [u64; 2]| keys.checked_add(deadlines));
+    let promised = promised.and_then(|counts| counts.into_iter().try_fold(0, u64::checked_add));
     if !rest.is_empty() || promised != Some(found) {
         return Err(broken("it ends too early or too late"));
     }
     Ok(())
 }
 
-fn header(counts: [u64; 2]) -> [u8; HEADER_BYTES] {
-    let mut header = [0; HEADER_BYTES];
-    header[..4].copy_from_slice(&MAGIC);
-    header[4..12].copy_from_slice(&counts[0].to_le_bytes());
-    header[12..].copy_from_slice(&counts[1].to_le_bytes());
-    header
+fn header(counts: [u64; 3]) -> Vec<u8> {
+    let (magic, numbers) = if counts[2] == 0 {
+        (MAGIC, 2)
+    } else {
+        (MAGIC_WITH_LEASES, 3)
+    };
+    [
+        &magic,
+        counts.map(u64::to_le_bytes)[..numbers].as_flattened(),
+    ]
+    .concat()
 }
 
-fn read_header(header: &[u8; HEADER_BYTES]) -> io::Result<[u64; 2]> {
-    let Some((&MAGIC, counts)) = header.split_first_chunk() else {
-        return Err(broken("it has another header"));
+/// Takes the header off `unread`; none if it is incomplete.
+fn read_header(unread: &mut &[u8]) -> io::Result<Option<[u64; 3]>> {
+    let numbers = match unread.first_chunk() {
+        None => return Ok(None),
+        Some(&MAGIC) => 2,
+        Some(&MAGIC_WITH_LEASES) => 3,
+        Some(_) => return Err(broken("it has another header")),
     };
-    let (counts, _) = counts.as_chunks();
-    Ok([0, 1].map(|place| u64::from_le_bytes(counts[place])))
+    Ok(unread.split_off(..MAGIC.len() + 8 * numbers).map(|header| {
+        let (counts, _) = header[MAGIC.len()..].as_chunks();
+        [0, 1, 2].map(|place| counts.get(place).copied().map_or(0, u64::from_le_bytes))
+    }))
 }
 
 fn write_entry(key: &[u8], value: &[u8], mut sink: impl FnMut(&[u8])) {

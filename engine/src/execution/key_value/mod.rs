@@ -10,6 +10,7 @@
 //! | [`Operation::CompareAndSwap`] | `Done`, or `Mismatch` with the present value |
 //! | [`Operation::encode_for`]: a put or swap with a time to live | the same |
 //! | a [`transaction`]: many steps at once | one reply for each step |
+//! | those on a [`lease`] | see there |
 //!
 //! An invalid operation gets [`KeyValueReply::Error`] and changes nothing. Numbers are stored as
 //! decimal text, so that `get` can show them. Keys have 1 to [`KEY_BYTES_MAX`] bytes.
@@ -29,6 +30,9 @@ mod codec;
 mod deadlines;
 pub mod disk;
 mod image;
+pub mod lease;
+mod lease_table;
+mod leasing;
 mod map;
 mod pages;
 mod steps;
@@ -88,7 +92,7 @@ impl StateMachine for KeyValue {
 
     fn begin(&mut self, time: Timestamp) {
         let undoable = (&mut self.deadlines, &mut self.undo);
-        let Ok(()) = deadlines::expire(&mut self.pages, undoable, time);
+        let Ok(()) = steps::begin(&mut self.pages, undoable, time);
     }
 
     fn wake_at(&self) -> Option<Timestamp> {
@@ -116,7 +120,7 @@ impl StateMachine for KeyValue {
             pages.put(key, |kept| kept.extend_from_slice(value));
             Ok(())
         };
-        image::read(chunks, keep, |deadline| deadlines.insert(deadline))?;
+        image::read(chunks, keep, |entry| deadlines.restore(entry))?;
         (self.pages, self.deadlines) = (pages, deadlines);
         Ok(())
     }
@@ -179,6 +183,8 @@ fn replace(kept: &mut Vec<u8>, value: &[u8]) {
     kept.extend_from_slice(value);
 }
 
+#[cfg(test)]
+mod lease_tests;
 #[cfg(test)]
 pub(crate) mod tests;
 #[cfg(test)]

@@ -7,13 +7,14 @@ use std::borrow::Cow;
 
 use twostep_crypto::{Context as DigestContext, digest_unscoped};
 
-use super::codec::{KEY_BYTES_MAX, KeyValueError, KeyValueReply};
+use super::codec::{KEY_BYTES_MAX, KeyValueError, KeyValueReply, Operation, split_ttl};
 use super::deadlines::{self, Deadlines};
 use super::map::{self, Map};
 use super::transaction::{
     Action, Condition, Expiry, SHORT_REPLY_BYTES, Step, StepReply, TAG, decode_all, steps_max,
 };
 use super::undo::{Logged, UndoLog};
+use super::{lease, leasing};
 use crate::execution::state_machine::Context;
 use crate::types::{Digest, Timestamp};
 
@@ -30,12 +31,52 @@ pub(super) fn execute<M: Map>(
     operation: &[u8],
     reply: &mut Vec<u8>,
 ) -> Result<(), M::Failure> {
+    if !deadlines.leases.is_empty() && is_cached(deadlines, operation) {
+        KeyValueReply::Error(KeyValueError::Cached).encode(reply);
+        return Ok(());
+    }
     match (operation, log) {
+        ([lease::TAG, rest @ ..], None) => leasing::execute(map, deadlines, context, rest, reply),
+        ([lease::TAG, rest @ ..], Some(log)) => {
+            leasing::execute(&mut Logged { map, log }, deadlines, context, rest, reply)
+        }
         ([TAG, rest @ ..], None) => transact(map, deadlines, context, rest, reply),
         ([TAG, rest @ ..], Some(log)) => {
             transact(&mut Logged { map, log }, deadlines, context, rest, reply)
         }
         (_, log) => deadlines::execute(map, (deadlines, log), context, operation, reply),
+    }
+}
+
+/// Ends the leases and keys that have run out.
+pub(super) fn begin<M: Map>(
+    map: &mut M,
+    (deadlines, log): (&mut Deadlines, &mut Option<UndoLog>),
+    now: Timestamp,
+) -> Result<(), M::Failure> {
+    if !deadlines.leases.is_empty() {
+        leasing::expire(&mut deadlines.leases, now);
+    }
+    deadlines::expire(map, (deadlines, log), now)
+}
+
+/// Whether the operation may write a key that a client caches. That revokes the cache.
+#[inline(never)]
+fn is_cached(deadlines: &mut Deadlines, operation: &[u8]) -> bool {
+    use Operation::{CompareAndSwap, Delete, Get, Increment, Put};
+    let leases = &mut deadlines.leases;
+    if leases.caches().next().is_none() {
+        return false;
+    }
+    if let [TAG, _, steps @ ..] = operation {
+        let writes = decode_all(steps).into_iter().flatten().filter(Step::writes);
+        return !leasing::admit_write(leases, &Vec::from_iter(writes.map(|step| step.key)));
+    }
+    match split_ttl(operation).and_then(|(_, plain)| Operation::decode(plain)) {
+        Ok(
+            Put { key, .. } | Delete { key } | Increment { key, .. } | CompareAndSwap { key, .. },
+        ) => !leasing::admit_write(leases, &[key]),
+        Ok(Get { .. }) | Err(_) => false,
     }
 }
 
@@ -46,8 +87,10 @@ pub(super) fn query<M: Map>(
     question: &[u8],
     reply: &mut Vec<u8>,
 ) -> Result<(), M::Failure> {
-    let [TAG, transaction @ ..] = question else {
-        return map::query(map, question, reply);
+    let transaction = match question {
+        [TAG, transaction @ ..] => transaction,
+        [lease::TAG, rest @ ..] => return leasing::query(map, &deadlines.leases, rest, reply),
+        _ => return map::query(map, question, reply),
     };
     let (steps, mut run) = Run::begin(transaction, Timestamp::NONE, ANSWER_BYTES_MAX, reply);
     // It stops when the answer is full: an ordered retry may have a higher limit.
@@ -218,6 +261,7 @@ impl<'r> Run<'r> {
             }
             Action::Length => (number(old.len()), Effect::Nothing),
             Action::TimeToLive => (entry.time_to_live(self.now), Effect::Nothing),
+            Action::Require if entry.value.is_none() => (StepReply::Skipped, Effect::Stop),
             Action::Guard(expected) if entry.fingerprint().0 != expected => {
                 (StepReply::Skipped, Effect::Stop)
             }

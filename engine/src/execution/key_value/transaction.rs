@@ -12,7 +12,7 @@
 //!
 //! | if | the store stops |
 //! |---|---|
-//! | a [`Guard`](Action::Guard) fails | after it |
+//! | a [`Guard`](Action::Guard) or [`Require`](Action::Require) fails | after it |
 //! | the transaction is divisible, and the reply has no room for a step | before that step |
 //! | it is a question, and a step writes or concerns a key with a deadline | before that step |
 
@@ -86,6 +86,8 @@ pub enum Action<'a> {
     Count,
     /// Replies with at most this many of the next keys above the step's key. No keys mean the end.
     Keys(u16),
+    /// Skipped, and ends the transaction, unless the key has a value.
+    Require,
 }
 
 /// When a key runs out, by the agreed time. A deadline in the past removes the key.
@@ -183,6 +185,9 @@ pub fn replies(reply: &[u8]) -> Result<Vec<StepReply<'_>>, BadReply> {
 pub(super) fn decode_all<'a, T: Deserialize<'a>>(mut bytes: &'a [u8]) -> Option<Vec<T>> {
     let mut all = Vec::new();
     while !bytes.is_empty() {
+        if all.len() == steps_max(usize::MAX) {
+            return None;
+        }
         let (one, rest) = postcard::take_from_bytes(bytes).ok()?;
         all.push(one);
         bytes = rest;

@@ -4,6 +4,7 @@ use std::fmt;
 use std::io;
 
 use super::sizes::CHUNK_BYTES_MAX;
+use crate::execution::open_transactions::OpenTransactions;
 use crate::execution::session::SessionImage;
 use crate::execution::state_machine::{ChunkSource, SnapshotReader};
 use crate::types::{Decree, Timestamp};
@@ -11,6 +12,7 @@ use crate::types::{Decree, Timestamp};
 /// The image collects sessions into frames of at least this length. Only the last may be shorter.
 const SESSION_FRAME_BYTES: usize = 64 << 10;
 /// An image has three parts: the clients, the sessions and the state. An empty frame ends each part.
+/// The frames of open transactions follow, up to the end.
 const PARTS: usize = 3;
 
 /// The clients, the session table and the state after one decree. Execution continues while the manager reads
@@ -22,6 +24,7 @@ pub struct Image {
     clients: Vec<u8>,
     sessions: SessionImage,
     state: Box<dyn SnapshotReader>,
+    transactions: OpenTransactions,
     stage: Stage,
     /// The current frame, with its length in front, or first the agreed time. Its first `cut` bytes are in chunks already.
     frame: Vec<u8>,
@@ -34,7 +37,7 @@ enum Stage {
     Clients,
     Sessions,
     State,
-    End,
+    Transactions,
 }
 
 impl Image {
@@ -52,10 +55,18 @@ impl Image {
             clients,
             sessions,
             state,
+            transactions: OpenTransactions::default(),
             stage: Stage::Clients,
             frame: time.0.to_le_bytes().to_vec(),
             cut: 0,
             chunk: Vec::new(),
+        }
+    }
+
+    pub(crate) fn with_transactions(self, open: &OpenTransactions) -> Image {
+        Image {
+            transactions: open.clone(),
+            ..self
         }
     }
 
@@ -107,10 +118,14 @@ impl Image {
                     )));
                 }
                 if self.chunk.is_empty() {
-                    self.stage = Stage::End;
+                    self.stage = Stage::Transactions;
                 }
             }
-            Stage::End => return Ok(false),
+            Stage::Transactions => {
+                if !self.transactions.next(&mut self.chunk)? {
+                    return Ok(false);
+                }
+            }
         }
         let len = u32::try_from(self.chunk.len()).expect("a frame has a few megabytes at most");
         self.frame.clear();
@@ -165,6 +180,13 @@ impl ImageReader<'_> {
         if self.ended == PARTS {
             return Ok(false);
         }
+        self.read_frame(frame)?;
+        self.ended += usize::from(frame.is_empty());
+        Ok(!frame.is_empty())
+    }
+
+    fn read_frame(&mut self, frame: &mut Vec<u8>) -> io::Result<()> {
+        frame.clear();
         self.read_to(frame, 4)?;
         let len = frame.as_slice().try_into().map(u32::from_le_bytes);
         let len = len.expect("four bytes were read") as usize;
@@ -172,30 +194,35 @@ impl ImageReader<'_> {
             return Err(broken("a frame is longer than any can be"));
         }
         frame.clear();
-        self.read_to(frame, len)?;
-        self.ended += usize::from(len == 0);
-        Ok(len > 0)
+        self.read_to(frame, len)
     }
 
-    /// Skips the rest of the image, and refuses bytes after it.
-    pub fn finish(mut self) -> io::Result<()> {
+    /// Skips the rest of the state, and reads what follows it.
+    pub(crate) fn finish(mut self) -> io::Result<OpenTransactions> {
         let mut frame = Vec::new();
         while self.ended < PARTS {
             self.next_frame(&mut frame)?;
         }
-        if self.read < self.chunk.len() || self.chunks.next(&mut self.chunk)? {
-            return Err(broken("bytes follow its end"));
+        let mut open = OpenTransactions::default();
+        while self.has_more()? {
+            self.read_frame(&mut frame)?;
+            open.feed(&frame)?;
         }
-        Ok(())
+        Ok(open)
+    }
+
+    fn has_more(&mut self) -> io::Result<bool> {
+        if self.read < self.chunk.len() {
+            return Ok(true);
+        }
+        self.read = 0;
+        Ok(self.chunks.next(&mut self.chunk)? && !self.chunk.is_empty())
     }
 
     fn read_to(&mut self, out: &mut Vec<u8>, len: usize) -> io::Result<()> {
         while out.len() < len {
-            if self.read == self.chunk.len() {
-                self.read = 0;
-                if !self.chunks.next(&mut self.chunk)? || self.chunk.is_empty() {
-                    return Err(broken("it ends too early"));
-                }
+            if !self.has_more()? {
+                return Err(broken("it ends too early"));
             }
             let rest = &self.chunk[self.read..];
             let fits = rest.len().min(len - out.len());

@@ -19,7 +19,7 @@
 //!
 //! *The image* begins with the agreed time (u64). A stream of frames follows (length u32 | bytes): the
 //! clients, the session table and the chunks of the state machine, with an empty frame after each of the
-//! three. The manager cuts the stream into chunks of
+//! three, and then the open transactions. The manager cuts the stream into chunks of
 //! [`chunk_bytes`], so each fits a message. The manifest lists their digests, and learners sign the
 //! digest of the manifest. The order and the configuration determine every byte, so correct
 //! learners sign the same digest.

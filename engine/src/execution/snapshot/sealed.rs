@@ -94,6 +94,6 @@ impl SealedSnapshot {
             while image.next_frame(&mut frame)? {}
         }
         machine.restore(&mut image)?;
-        image.finish().map(|()| time)
+        image.finish().map(|_| time)
     }
 }

@@ -38,6 +38,8 @@ pub enum RequestKind {
     Admin,
     /// Ask the state machine. The operation is the question ([`crate::protocol::reads`]).
     Query,
+    /// Add to an operation that is larger than a request ([`crate::message::part`]).
+    Part,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -187,7 +189,8 @@ impl<'a> BundleView<'a> {
                 RequestKind::Close
                 | RequestKind::Operation
                 | RequestKind::Admin
-                | RequestKind::Query => {}
+                | RequestKind::Query
+                | RequestKind::Part => {}
             }
         }
         Malformed::above("the number of Opens in a bundle", opens, OPENS_MAX)?;
@@ -253,6 +256,7 @@ fn read_request<'a>(reader: &mut Reader<'a>) -> Result<Request<'a>, Malformed> {
         2 => RequestKind::Close,
         3 => RequestKind::Admin,
         4 => RequestKind::Query,
+        5 => RequestKind::Part,
         found => {
             let what = "request";
             return Err(Malformed::Kind { what, found });

@@ -83,6 +83,7 @@ impl BundleWriter {
             RequestKind::Close => 2,
             RequestKind::Admin => 3,
             RequestKind::Query => 4,
+            RequestKind::Part => 5,
         });
         self.bytes
             .extend_from_slice(&request.session.decree.0.to_le_bytes());

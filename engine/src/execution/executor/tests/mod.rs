@@ -2,6 +2,7 @@
 
 mod admin;
 mod external;
+mod parts;
 mod replies;
 mod stream;
 mod tentative;

@@ -39,7 +39,7 @@ use redb::{
 };
 
 use super::checked_file::CheckedFile;
-use super::deadlines::{self, Deadlines, WithDeadlines};
+use super::deadlines::{Deadlines, WithDeadlines};
 use super::image::{self, Entries, Image};
 use super::map::Map;
 use super::steps;
@@ -124,8 +124,8 @@ impl DiskKeyValue {
         Ok(())
     }
 
-    /// The numbers of entries and deadlines, and all of them as they are now.
-    fn entries(&self) -> io::Result<([u64; 2], WithDeadlines<Merged>)> {
+    /// The numbers of keys, deadlines and entries of leases, and all of them as they are now.
+    fn entries(&self) -> io::Result<([u64; 3], WithDeadlines<Merged>)> {
         let keys = self.count()?;
         let mut stored = self.committed.range_owned::<Bytes>(..).map_err(io_error)?;
         let entries = Merged {
@@ -171,7 +171,7 @@ impl StateMachine for DiskKeyValue {
 
     fn begin(&mut self, time: Timestamp) {
         if self.trouble.get().is_none() {
-            let outcome = self.change(|store, undoable| deadlines::expire(store, undoable, time));
+            let outcome = self.change(|store, undoable| steps::begin(store, undoable, time));
             self.told(outcome, "remove old keys from it", &mut Vec::new());
         }
     }
@@ -218,7 +218,7 @@ impl StateMachine for DiskKeyValue {
             let set = self.set(key, Some(value));
             set.map_err(|why| self.trouble.note(doing, &why).into())
         };
-        image::read(chunks, keep, |deadline| deadlines.insert(deadline))?;
+        image::read(chunks, keep, |entry| deadlines.restore(entry))?;
         self.deadlines = deadlines;
         Ok(())
     }

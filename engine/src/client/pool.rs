@@ -1,21 +1,26 @@
-//! One client of the cluster for many connections.
+//! One client of the cluster for many callers.
 //!
 //! Each call borrows a session from a pool, and has it alone. So a large reply displaces no other
 //! one from the session table. The client bundles the calls of all sessions, and signs once for each bundle.
+
+#![expect(clippy::disallowed_types, reason = "it waits by the program's clock")]
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use thiserror::Error;
 use tokio::sync::Semaphore;
-use twostep_engine::client::{CallError, CallRefused, Client, Committed, Session, SessionError};
+
+use super::CallRefused;
+use super::facade::{Client, Session};
+use super::service::{CallError, Committed, SessionError};
 
 /// The most calls under way. Further ones wait.
 const SESSIONS_MAX: usize = 1024;
 
-/// What the servers of a gateway share.
+/// Opens and replaces sessions by itself. It needs a tokio runtime with timers.
 #[derive(Debug)]
-pub struct Gateway {
+pub struct SessionPool {
     /// Declared before `client`, so the sessions drop while it can still close them.
     idle: Mutex<Vec<Session>>,
     call_permits: Semaphore,
@@ -25,22 +30,36 @@ pub struct Gateway {
 
 /// Why a call has no reply.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-pub enum GatewayError {
+pub enum PoolError {
     /// It may have been executed, or may be executed later.
     #[error("no answer from the cluster in time: this may have been executed")]
     Unknown,
     /// It was not executed.
-    #[error("not executed: {0}")]
+    #[error(transparent)]
     Session(#[from] SessionError),
+    /// It was not executed.
+    #[error(
+        "not executed: the cluster did not take all parts of this large operation; send less, or try again later"
+    )]
+    Aborted,
     /// See [`CallError`].
     #[error(transparent)]
     Call(CallError),
 }
 
-impl Gateway {
-    /// `timeout`: how long the gateway repeats what has had no effect.
-    pub fn new(client: Client, timeout: Duration) -> Gateway {
-        Gateway {
+impl From<CallError> for PoolError {
+    fn from(error: CallError) -> PoolError {
+        match error {
+            CallError::Unknown { .. } | CallError::Stopped => PoolError::Unknown,
+            error => PoolError::Call(error),
+        }
+    }
+}
+
+impl SessionPool {
+    /// `timeout`: how long the pool repeats what has had no effect.
+    pub fn new(client: Client, timeout: Duration) -> SessionPool {
+        SessionPool {
             idle: Mutex::default(),
             call_permits: Semaphore::new(SESSIONS_MAX),
             client,
@@ -58,11 +77,11 @@ impl Gateway {
         Instant::now() + self.timeout
     }
 
-    /// Lets the cluster execute an operation, at most once.
+    /// Lets the cluster execute an operation, at most once. One that exceeds a request goes in parts.
     ///
     /// # Errors
-    /// [`GatewayError`].
-    pub async fn call(&self, operation: &[u8]) -> Result<Committed, GatewayError> {
+    /// [`PoolError`].
+    pub async fn call(&self, operation: &[u8]) -> Result<Committed, PoolError> {
         let deadline = self.deadline();
         let _permit = self.call_permits.acquire().await;
         loop {
@@ -87,12 +106,22 @@ impl Gateway {
                 {
                     self.idle().clear();
                 }
-                Err(CallError::Unknown { .. } | CallError::Stopped) => {
-                    return Err(GatewayError::Unknown);
+                Err(CallError::Refused(CallRefused::TooLarge { .. })) => {
+                    self.idle().push(session);
+                    return Box::pin(self.call_in_parts(operation)).await;
                 }
-                Err(error) => return Err(GatewayError::Call(error)),
+                Err(error) => return Err(error.into()),
             }
         }
+    }
+
+    async fn call_in_parts(&self, operation: &[u8]) -> Result<Committed, PoolError> {
+        let mut transaction = self.client.transaction().await?;
+        transaction
+            .write(operation)
+            .await
+            .map_err(|_| PoolError::Aborted)?;
+        Ok(transaction.commit().await?)
     }
 
     fn idle(&self) -> MutexGuard<'_, Vec<Session>> {

@@ -1,0 +1,199 @@
+//! A lease that renews itself.
+//!
+//! The holder compares the lease's deadline with its own wall clock, and stops 2·D early (protocol.md
+//! section 11). It must not count the time to live from its request instead: a lying leader can give
+//! that decree an old time.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::SeqCst;
+use std::time::{Duration, Instant, SystemTime};
+
+use tokio::runtime::Handle;
+use tokio::task::AbortHandle;
+use tokio::time::sleep;
+
+use super::store::{POLL_EVERY, RecipeError, Store};
+use crate::execution::key_value::BadReply;
+use crate::execution::key_value::lease::{KeyRange, LeaseId, LeaseReply, LeaseRequest};
+use crate::types::Timestamp;
+
+/// A task of the runtime renews it. Dropping it releases it in the background.
+#[derive(Debug)]
+pub struct Lease {
+    shared: Arc<Shared>,
+    /// None once it is released.
+    renewal: Option<AbortHandle>,
+}
+
+#[derive(Debug)]
+struct Shared {
+    store: Store,
+    id: LeaseId,
+    /// By the holder's wall clock. 0 once it was revoked or has ended.
+    valid_until_ns: AtomicU64,
+}
+
+impl Store {
+    /// A new lease. It ends `ttl` after its last renewal.
+    ///
+    /// # Errors
+    /// [`RecipeError::Ttl`], and those of [`call`](Self::call).
+    pub async fn lease(&self, ttl: Duration) -> Result<Lease, RecipeError> {
+        self.grant(ttl, None).await
+    }
+
+    /// Revokes any client's lease, and waits until its holder has released it or it has run out.
+    pub async fn revoke(&self, lease: LeaseId) -> Result<(), RecipeError> {
+        let mut request = LeaseRequest::Revoke(lease);
+        while self.request(request).await? != LeaseReply::Ended {
+            sleep(5 * POLL_EVERY).await;
+            request = LeaseRequest::Show(lease);
+        }
+        Ok(())
+    }
+
+    pub(super) async fn grant(
+        &self,
+        ttl: Duration,
+        cached: Option<KeyRange>,
+    ) -> Result<Lease, RecipeError> {
+        let (clock_error, is_cache) = (self.clock_error(), cached.is_some());
+        let ttl_ms = u32::try_from(ttl.as_millis())
+            .ok()
+            .filter(|_| ttl >= 3 * clock_error);
+        let ttl_ms = ttl_ms.ok_or(RecipeError::Ttl(3 * clock_error))?;
+        let LeaseReply::Lasts { lease, deadline_ns } =
+            self.request(LeaseRequest::Grant { ttl_ms, cached }).await?
+        else {
+            return Err(BadReply.into());
+        };
+        let shared = Arc::new(Shared {
+            store: self.clone(),
+            id: lease,
+            valid_until_ns: AtomicU64::new(0),
+        });
+        shared.extend(deadline_ns);
+        let renewal = Arc::clone(&shared).keep_alive((ttl - 2 * clock_error) / 3, is_cache);
+        Ok(Lease {
+            shared,
+            renewal: Some(tokio::spawn(renewal).abort_handle()),
+        })
+    }
+
+    /// D.
+    fn clock_error(&self) -> Duration {
+        Duration::from_micros(
+            self.0
+                .client()
+                .cluster()
+                .configuration
+                .limits()
+                .clock_error_max_us,
+        )
+    }
+}
+
+impl Lease {
+    /// What others pass to [`Store::revoke`].
+    pub fn id(&self) -> LeaseId {
+        self.shared.id
+    }
+
+    /// Whether the lease surely lasts at this moment. It costs one look at the clock.
+    pub fn is_valid(&self) -> bool {
+        self.is_valid_for(Duration::ZERO)
+    }
+
+    /// Whether it lasts this much longer even without a renewal.
+    pub fn is_valid_for(&self, time: Duration) -> bool {
+        let until = Duration::from_nanos(self.shared.valid_until_ns.load(SeqCst));
+        SystemTime::now() < SystemTime::UNIX_EPOCH + until.saturating_sub(time)
+    }
+
+    /// Waits until the lease is revoked or about to run out. Then stop the work, and release it.
+    pub async fn lost(&self) {
+        while self.is_valid_for(2 * POLL_EVERY) {
+            sleep(POLL_EVERY).await;
+        }
+    }
+
+    /// Sets a key that ends with this lease. A lease takes 64 keys.
+    ///
+    /// # Errors
+    /// [`RecipeError::Lost`], and those of [`Store::call`].
+    pub async fn put(&self, key: &[u8], value: &[u8]) -> Result<(), RecipeError> {
+        match self
+            .shared
+            .store
+            .request(LeaseRequest::Put {
+                lease: self.id(),
+                key,
+                value,
+            })
+            .await?
+        {
+            LeaseReply::Lasts { .. } => Ok(()),
+            _ => Err(RecipeError::Lost),
+        }
+    }
+
+    /// Ends the lease and removes its keys. After an error it runs out by itself.
+    pub async fn release(mut self) -> Result<(), RecipeError> {
+        if let Some(renewal) = self.renewal.take() {
+            renewal.abort();
+        }
+        Arc::clone(&self.shared).release().await
+    }
+}
+
+impl Drop for Lease {
+    fn drop(&mut self) {
+        let Some(renewal) = &self.renewal else { return };
+        renewal.abort();
+        if let Ok(runtime) = Handle::try_current() {
+            runtime.spawn(Arc::clone(&self.shared).release());
+        }
+    }
+}
+
+impl Shared {
+    fn extend(&self, deadline_ns: u64) {
+        let until = Timestamp(deadline_ns) - 2 * self.store.clock_error();
+        self.valid_until_ns.store(until.0, SeqCst);
+    }
+
+    /// Writers wait for a cache. So a cache looks for a revocation more often, and acknowledges it at once.
+    async fn keep_alive(self: Arc<Self>, renew_every: Duration, is_cache: bool) {
+        let look_every = renew_every.min(POLL_EVERY * if is_cache { 1 } else { 20 });
+        let mut renewed = Instant::now();
+        loop {
+            sleep(look_every).await;
+            let is_due = renewed.elapsed() >= renew_every;
+            let request = if is_due {
+                LeaseRequest::Renew
+            } else {
+                LeaseRequest::Show
+            };
+            match self.store.request(request(self.id)).await {
+                Ok(LeaseReply::Lasts { deadline_ns, .. }) if is_due => {
+                    self.extend(deadline_ns);
+                    renewed = Instant::now();
+                }
+                Ok(LeaseReply::Lasts { .. }) | Err(_) => {}
+                Ok(_) => break,
+            }
+        }
+        self.valid_until_ns.store(0, SeqCst);
+        if is_cache {
+            drop(self.release().await);
+        }
+    }
+
+    async fn release(self: Arc<Self>) -> Result<(), RecipeError> {
+        self.store
+            .request(LeaseRequest::Release(self.id))
+            .await
+            .map(drop)
+    }
+}

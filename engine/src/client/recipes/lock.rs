@@ -1,0 +1,178 @@
+//! Locks, elections, semaphores and barriers. Each is a queue of tickets, as in ZooKeeper and etcd.
+//!
+//! A ticket is the key `locks/NAME/NUMBER` on a lease. The first tickets hold the lock. A new ticket
+//! is always the last one, so a holder stays one while its ticket lives, and nobody starves.
+
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use super::lease::Lease;
+use super::store::{POLL_EVERY, RecipeError, Store};
+use crate::execution::key_value::lease::{
+    KeyRange, LeaseReply, LeaseRequest, TICKET_DIGITS, ticket_key,
+};
+use crate::execution::key_value::transaction::{Action, Step};
+
+/// A lock, a permit of a semaphore, or a won election. Dropping it releases it in the background.
+#[derive(Debug)]
+pub struct Lock {
+    lease: Lease,
+    fence: u64,
+    ticket: Vec<u8>,
+}
+
+impl Lock {
+    /// Above the numbers of all earlier holders of the lock. A resource that refuses numbers below
+    /// the highest one it has seen is safe from suspended holders, whatever the clocks do.
+    pub fn fence(&self) -> u64 {
+        self.fence
+    }
+
+    /// Says whether the lock is still held.
+    pub fn lease(&self) -> &Lease {
+        &self.lease
+    }
+
+    /// A first step for a transaction of the store. It ends the transaction unless the lock is held.
+    pub fn guard(&self) -> Step<'_> {
+        Step::new(&self.ticket, Action::Require)
+    }
+
+    /// Lets the next one have it.
+    pub async fn release(self) -> Result<(), RecipeError> {
+        self.lease.release().await
+    }
+}
+
+impl Store {
+    /// Waits for a lock. If its holder dies, the next one gets it within `ttl`. Drop the future to
+    /// stop waiting.
+    ///
+    /// # Errors
+    /// [`RecipeError::Lost`] if the lease ended during the wait, and those of [`lease`](Self::lease).
+    /// It is safe to try again.
+    pub async fn lock(&self, name: &str, ttl: Duration) -> Result<Lock, RecipeError> {
+        self.acquire(name, b"", 1, ttl).await
+    }
+
+    /// A lock that has up to `permits` holders. All of them must pass the same number.
+    pub async fn semaphore(
+        &self,
+        name: &str,
+        permits: usize,
+        ttl: Duration,
+    ) -> Result<Lock, RecipeError> {
+        self.acquire(name, b"", permits, ttl).await
+    }
+
+    /// A lock whose holder shows a value, such as its address, to those who ask for the [`leader`](Self::leader).
+    pub async fn elect(
+        &self,
+        name: &str,
+        value: &[u8],
+        ttl: Duration,
+    ) -> Result<Lock, RecipeError> {
+        self.acquire(name, value, 1, ttl).await
+    }
+
+    /// The value of the present winner of an election.
+    pub async fn leader(&self, name: &str) -> Result<Option<Vec<u8>>, RecipeError> {
+        while let Some(first) = self.tickets(&lock_queue(name)).await?.first() {
+            if let Some(value) = self.get(first).await? {
+                return Ok(Some(value));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Waits until this many `parties` wait at the same time. The barrier then stays open until
+    /// somebody deletes the key `barriers/NAME/`. The errors are those of [`lock`](Self::lock).
+    pub async fn barrier(
+        &self,
+        name: &str,
+        parties: usize,
+        ttl: Duration,
+    ) -> Result<(), RecipeError> {
+        let queue = format!("barriers/{name}/").into_bytes();
+        let own = self.enqueue(&queue, b"", ttl).await?;
+        while self.get(&queue).await?.is_none() {
+            let waiting = self.tickets(&queue).await?;
+            if waiting.len() >= parties {
+                self.put(&queue, b"open").await?;
+            } else if waiting.contains(&own.ticket) {
+                sleep(5 * POLL_EVERY).await;
+            } else {
+                return Err(RecipeError::Lost);
+            }
+        }
+        own.release().await
+    }
+
+    async fn acquire(
+        &self,
+        name: &str,
+        value: &[u8],
+        permits: usize,
+        ttl: Duration,
+    ) -> Result<Lock, RecipeError> {
+        let queue = lock_queue(name);
+        let own = self.enqueue(&queue, value, ttl).await?;
+        loop {
+            let place = self
+                .tickets(&queue)
+                .await?
+                .binary_search(&own.ticket)
+                .map_err(|_| RecipeError::Lost)?;
+            let Some(waiting_ahead) = place.checked_sub(permits) else {
+                return own.lease.is_valid().then_some(own).ok_or(RecipeError::Lost);
+            };
+            sleep(
+                POLL_EVERY
+                    * u32::try_from(waiting_ahead)
+                        .unwrap_or(u32::MAX)
+                        .clamp(1, 50),
+            )
+            .await;
+        }
+    }
+
+    async fn enqueue(
+        &self,
+        queue: &[u8],
+        value: &[u8],
+        ttl: Duration,
+    ) -> Result<Lock, RecipeError> {
+        let lease = self.lease(ttl).await?;
+        match self
+            .request(LeaseRequest::Enqueue {
+                lease: lease.id(),
+                queue,
+                value,
+            })
+            .await?
+        {
+            LeaseReply::Ticket(fence) => Ok(Lock {
+                lease,
+                fence,
+                ticket: ticket_key(queue, fence),
+            }),
+            _ => Err(RecipeError::Lost),
+        }
+    }
+
+    /// Ascending. The tickets of "a/b" are none of "a".
+    async fn tickets(&self, queue: &[u8]) -> Result<Vec<Vec<u8>>, RecipeError> {
+        let keys = self
+            .list(&KeyRange::Prefix(queue.to_vec()))
+            .await?
+            .into_keys();
+        Ok(keys
+            .filter(|key| key.len() == queue.len() + TICKET_DIGITS)
+            .collect())
+    }
+}
+
+fn lock_queue(name: &str) -> Vec<u8> {
+    format!("locks/{name}/").into_bytes()
+}

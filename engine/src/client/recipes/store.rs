@@ -1,0 +1,130 @@
+//! A client of the key-value store whose writes wait for caches.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use thiserror::Error;
+
+use crate::client::facade::Client;
+use crate::client::pool::{PoolError, SessionPool};
+use crate::client::reads::Freshness;
+use crate::client::service::{Committed, ReadError};
+use crate::execution::key_value::lease::{KeyRange, LeaseReply, LeaseRequest};
+use crate::execution::key_value::{BadReply, KeyValueError, KeyValueReply, Operation};
+
+/// Learners remember nothing about who waits, so recipes ask again after this time or a multiple.
+pub(super) const POLL_EVERY: Duration = Duration::from_millis(10);
+
+/// Where all recipes begin. Clones share the client.
+#[derive(Clone, Debug)]
+pub struct Store(pub Arc<SessionPool>);
+
+/// Why a recipe failed.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[allow(missing_docs, reason = "the messages say it")]
+pub enum RecipeError {
+    #[error("the lease has run out or was revoked; stop the work that it guards")]
+    Lost,
+    #[error(
+        "expected a time to live from {0:?}, which is three times the cluster's clock_error_max_us, to 49 days"
+    )]
+    Ttl(Duration),
+    #[error(transparent)]
+    Refused(#[from] KeyValueError),
+    #[error(transparent)]
+    Call(#[from] PoolError),
+    #[error(transparent)]
+    Read(#[from] ReadError),
+    #[error("{0}; does the cluster run it?")]
+    Reply(#[from] BadReply),
+}
+
+impl Store {
+    /// A write waits at most `timeout` for caches and for a busy cluster. Choose it above the time
+    /// to live of the caches.
+    pub fn new(client: Client, timeout: Duration) -> Store {
+        Store(Arc::new(SessionPool::new(client, timeout)))
+    }
+
+    /// Executes any encoded operation of the store, at most once.
+    ///
+    /// # Errors
+    /// [`RecipeError::Refused`] if the store changed nothing, or [`RecipeError::Call`].
+    pub async fn call(&self, operation: &[u8]) -> Result<Committed, RecipeError> {
+        let (deadline, mut pause) = (self.0.deadline(), POLL_EVERY);
+        loop {
+            let committed = self.0.call(operation).await?;
+            match KeyValueReply::decode(&committed.reply) {
+                Ok(KeyValueReply::Error(KeyValueError::Cached)) if Instant::now() < deadline => {}
+                Ok(KeyValueReply::Error(error)) => return Err(error.into()),
+                _ => return Ok(committed),
+            }
+            tokio::time::sleep(pause).await;
+            pause = (pause + POLL_EVERY / 2).min(20 * POLL_EVERY);
+        }
+    }
+
+    /// Sets a value. The errors are those of [`call`](Self::call).
+    pub async fn put(&self, key: &[u8], value: &[u8]) -> Result<(), RecipeError> {
+        let mut operation = Vec::new();
+        Operation::Put { key, value }.encode(&mut operation);
+        self.call(&operation).await.map(drop)
+    }
+
+    /// The newest value, read without an order.
+    pub async fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, RecipeError> {
+        let mut question = Vec::new();
+        Operation::Get { key }.encode(&mut question);
+        match KeyValueReply::decode(&self.read(question).await?)? {
+            KeyValueReply::Value(value) => Ok(Some(value.to_vec())),
+            KeyValueReply::Error(error) => Err(error.into()),
+            _ => Ok(None),
+        }
+    }
+
+    pub(super) async fn read(&self, question: Vec<u8>) -> Result<Vec<u8>, ReadError> {
+        Ok(self
+            .0
+            .client()
+            .read(question, Freshness::Fresh)
+            .await?
+            .reply)
+    }
+
+    pub(super) async fn request(
+        &self,
+        request: LeaseRequest<'_>,
+    ) -> Result<LeaseReply, RecipeError> {
+        let reply = match request {
+            LeaseRequest::Show(_) | LeaseRequest::List { .. } => {
+                self.read(request.to_bytes()).await?
+            }
+            _ => self.call(&request.to_bytes()).await?.reply,
+        };
+        Ok(LeaseReply::decode(&reply)?)
+    }
+
+    /// The keys with the checksums of their values. A key that is there all the time is in the list.
+    pub(super) async fn list(
+        &self,
+        range: &KeyRange,
+    ) -> Result<BTreeMap<Vec<u8>, u128>, RecipeError> {
+        let mut all = BTreeMap::new();
+        loop {
+            let (range, after) = (
+                range.clone(),
+                all.keys().next_back().map_or(&[][..], Vec::as_slice),
+            );
+            let LeaseReply::Keys { keys, has_more } =
+                self.request(LeaseRequest::List { range, after }).await?
+            else {
+                return Err(BadReply.into());
+            };
+            all.extend(keys);
+            if !has_more {
+                return Ok(all);
+            }
+        }
+    }
+}

@@ -1,0 +1,123 @@
+//! The leases of a store. They are entries of one sorted map, so snapshots and savepoints share its pages.
+//!
+//! | key | value |
+//! |---|---|
+//! | `c` id | the range of a lease for a cache |
+//! | `d` deadline | the id of the one lease with this deadline |
+//! | `l` id | the [`Lease`] |
+//! | `n` | the newest id or fencing number |
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::lease::{KeyRange, LeaseId};
+use super::pages::Pages;
+use crate::types::Timestamp;
+
+const CACHE: u8 = b'c';
+const DEADLINE: u8 = b'd';
+const LEASE: u8 = b'l';
+const NUMBER: u8 = b'n';
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct LeaseTable(pub Pages);
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Lease {
+    pub id: LeaseId,
+    pub holder: [u8; 16],
+    pub ttl_ms: u32,
+    pub deadline_ns: u64,
+    pub phase: Phase,
+    /// Those that still have the lease's deadline hang on it.
+    pub keys: Vec<Vec<u8>>,
+    pub cached: Option<KeyRange>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Phase {
+    Held,
+    Revoked,
+    /// A revoked cache has ended. No new one gets its keys until a writer has had its turn.
+    WritersTurn,
+}
+
+impl LeaseTable {
+    /// Whether there is no lease. The newest number stays for ever.
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.0.len() <= 1
+    }
+
+    pub fn get(&self, id: LeaseId) -> Option<Lease> {
+        self.read(LEASE, id.0)
+    }
+
+    /// Adds or replaces a lease. Moves its deadline on by some nanoseconds if another lease has it.
+    pub fn set(&mut self, lease: &mut Lease) {
+        self.remove(lease.id);
+        while self.0.get(&key(DEADLINE, lease.deadline_ns)).is_some() {
+            lease.deadline_ns = lease.deadline_ns.wrapping_add(1);
+        }
+        self.write(DEADLINE, lease.deadline_ns, &lease.id);
+        self.write(LEASE, lease.id.0, lease);
+        if let Some(range) = &lease.cached {
+            self.write(CACHE, lease.id.0, range);
+        }
+    }
+
+    pub fn remove(&mut self, id: LeaseId) {
+        if let Some(lease) = self.get(id) {
+            for (kind, number) in [(CACHE, id.0), (DEADLINE, lease.deadline_ns), (LEASE, id.0)] {
+                self.0.remove(&key(kind, number));
+            }
+        }
+    }
+
+    /// The earliest deadline, and its lease.
+    pub fn next(&self) -> Option<(Timestamp, LeaseId)> {
+        self.all(DEADLINE)
+            .next()
+            .map(|(at, id)| (Timestamp(at), id))
+    }
+
+    pub fn caches(&self) -> impl Iterator<Item = (LeaseId, KeyRange)> {
+        self.all(CACHE).map(|(id, range)| (LeaseId(id), range))
+    }
+
+    /// Above all earlier ones. It is at least the time in microseconds, so it also rises in a
+    /// cluster that was restored from an old backup.
+    pub fn next_number(&mut self, now: Timestamp) -> u64 {
+        let number = self
+            .read(NUMBER, 0)
+            .map_or(1, |newest: u64| newest + 1)
+            .max(now.0 / 1000);
+        self.write(NUMBER, 0, &number);
+        number
+    }
+
+    fn all<T: DeserializeOwned>(&self, kind: u8) -> impl Iterator<Item = (u64, T)> {
+        std::iter::successors(self.0.key_after(&[kind]), |key| self.0.key_after(key)).map_while(
+            move |key| {
+                let number = u64::from_be_bytes(key.strip_prefix(&[kind])?.try_into().ok()?);
+                Some((number, self.read(kind, number)?))
+            },
+        )
+    }
+
+    fn read<T: DeserializeOwned>(&self, kind: u8, number: u64) -> Option<T> {
+        postcard::from_bytes(self.0.get(&key(kind, number))?).ok()
+    }
+
+    fn write(&mut self, kind: u8, number: u64, value: &impl Serialize) {
+        self.0.put(&key(kind, number), |kept| {
+            *kept = postcard::to_stdvec(value).expect("memory takes any lease");
+        });
+    }
+}
+
+fn key(kind: u8, number: u64) -> [u8; 9] {
+    let mut key = [kind; 9];
+    key[1..].copy_from_slice(&number.to_be_bytes());
+    key
+}

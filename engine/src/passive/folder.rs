@@ -1,0 +1,82 @@
+//! A memory in a folder. The versions of a key are the files `KEY.1`, `KEY.2`, …
+//!
+//! A hard link fails if its name exists, so only one writer makes the next version. Unlike with a
+//! file lock, a suspended writer holds nobody up.
+
+use std::fs::{self, File};
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+
+use tokio::task::spawn_blocking;
+
+use super::memory::{Memory, Versioned};
+
+/// An existing folder, on a file system with hard links and coherent lookups. It needs a tokio runtime.
+#[derive(Clone, Debug)]
+pub struct FolderMemory(pub PathBuf);
+
+impl Memory for FolderMemory {
+    async fn read(&self, key: &str) -> io::Result<Option<Versioned>> {
+        let (folder, key) = (self.clone(), key.to_owned());
+        spawn_blocking(move || folder.read_newest(&key)).await?
+    }
+
+    async fn swap(&self, key: &str, expected: Option<String>, bytes: Vec<u8>) -> io::Result<bool> {
+        let version: u64 = expected
+            .map_or(Ok(0), |version| version.parse())
+            .map_err(io::Error::other)?;
+        let (folder, path) = (self.clone(), self.path(key, version.saturating_add(1)));
+        spawn_blocking(move || folder.create(&path, &bytes)).await?
+    }
+}
+
+impl FolderMemory {
+    fn read_newest(&self, key: &str) -> io::Result<Option<Versioned>> {
+        let mut version = 0;
+        while fs::exists(self.path(key, version + 1))? {
+            version += 1;
+        }
+        if version == 0 {
+            return fs::metadata(&self.0).map(|_| None);
+        }
+        let path = self.path(key, version);
+        // Its writer may have stopped before it made the name durable.
+        self.sync_name(&path)?;
+        Ok(Some(Versioned {
+            bytes: fs::read(path)?,
+            version: version.to_string(),
+        }))
+    }
+
+    fn create(&self, path: &Path, bytes: &[u8]) -> io::Result<bool> {
+        let unfinished = self.0.join(format!(
+            "{:x}.new",
+            getrandom::u64().map_err(io::Error::other)?
+        ));
+        let link = || {
+            fs::write(&unfinished, bytes)?;
+            File::open(&unfinished)?.sync_all()?;
+            fs::create_dir_all(path.parent().unwrap_or(&self.0))?;
+            fs::hard_link(&unfinished, path)
+        };
+        let linked = link();
+        drop(fs::remove_file(&unfinished));
+        match linked {
+            Ok(()) => self.sync_name(path).map(|()| true),
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
+    fn sync_name(&self, path: &Path) -> io::Result<()> {
+        let mut folders = path
+            .ancestors()
+            .skip(1)
+            .take_while(|folder| folder.starts_with(&self.0));
+        folders.try_for_each(|folder| File::open(folder)?.sync_all())
+    }
+
+    fn path(&self, key: &str, version: u64) -> PathBuf {
+        self.0.join(format!("{key}.{version}"))
+    }
+}

@@ -1,0 +1,79 @@
+//! A lease on a register. Its value is the holder's time to live, or nothing.
+//!
+//! A contender takes over once it has seen the same entry for that long. The holder counts from
+//! before it wrote the entry, and stops a tenth early. So the clocks may show any times, and their
+//! rates may differ by a tenth.
+
+use std::time::Duration;
+
+use super::clock::Clock;
+use super::leader::{Leader, PassiveError};
+use super::log::Log;
+use super::memory::Memory;
+use crate::types::Time;
+
+const POLL_EVERY: Duration = Duration::from_millis(200);
+
+/// A held lock. If it is dropped, it runs out.
+#[derive(Debug)]
+pub struct Lock<'a, M, C> {
+    log: Log<'a, M, C>,
+    ttl: Duration,
+    /// The number of the holder's newest entry.
+    entry: u64,
+    valid_until: Time,
+}
+
+impl<M: Memory, C: Clock> Leader<M, C> {
+    /// Waits for a lock. Contenders have no order.
+    pub async fn lock(&self, name: &str, ttl: Duration) -> Result<Lock<'_, M, C>, PassiveError> {
+        let mut lock = Lock {
+            log: self.log_in("locks", name)?,
+            ttl,
+            entry: 0,
+            valid_until: Time(0),
+        };
+        let mut free_at = Time(0);
+        loop {
+            let (entry, value) = lock.log.last().await?;
+            if std::mem::replace(&mut lock.entry, entry) != entry {
+                free_at = self.clock.now() + postcard::from_bytes(&value).unwrap_or_default();
+            }
+            if self.clock.now() >= free_at {
+                match lock.renew().await {
+                    Err(PassiveError::Lost) => {}
+                    outcome => return outcome.map(|()| lock),
+                }
+            }
+            self.clock.sleep(POLL_EVERY).await;
+        }
+    }
+}
+
+impl<M: Memory, C: Clock> Lock<'_, M, C> {
+    /// Above the numbers of all earlier holders.
+    pub fn fence(&self) -> u64 {
+        self.entry
+    }
+
+    /// Nobody else holds the lock before this time of the leader's clock.
+    pub fn valid_until(&self) -> Time {
+        self.valid_until
+    }
+
+    /// Extends the lease. Fails with [`PassiveError::Lost`] if another leader has taken over.
+    pub async fn renew(&mut self) -> Result<(), PassiveError> {
+        let begun = self.log.leader.clock.now();
+        let ttl = postcard::to_stdvec(&self.ttl).expect("memory takes any time");
+        if !self.log.append_after(self.entry, &ttl).await? {
+            return Err(PassiveError::Lost);
+        }
+        (self.entry, self.valid_until) = (self.entry + 1, begun + (self.ttl - self.ttl / 10));
+        Ok(())
+    }
+
+    /// Lets the next one have it at once.
+    pub async fn release(mut self) -> Result<(), PassiveError> {
+        self.log.append_after(self.entry, &[]).await.map(drop)
+    }
+}

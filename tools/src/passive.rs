@@ -1,0 +1,177 @@
+//! `twostep passive`: a log and locks on folders or buckets, without nodes.
+
+use std::io;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use clap::{Args, Subcommand};
+use tokio::time::{sleep, timeout};
+#[cfg(feature = "s3")]
+use twostep_adapters::objects::ObjectMemory;
+use twostep_engine::passive::{Clock, FolderMemory, Leader, Memory, SystemClock, Versioned};
+
+use crate::guarded::Ending;
+use crate::recipes::{Held, print_while_read};
+
+const FOLLOW_EVERY: Duration = Duration::from_millis(500);
+
+#[derive(Args)]
+pub struct PassiveArgs {
+    /// A folder, or s3://BUCKET/PREFIX?endpoint=URL&region=NAME. Name three stores to tolerate the loss of one,
+    /// always in the same order
+    #[arg(long = "store", required = true, value_name = "URL")]
+    stores: Vec<String>,
+    /// The name of the log. One set of stores can hold many
+    #[arg(long, value_name = "NAME", default_value = "log", global = true)]
+    log: String,
+    #[command(subcommand)]
+    what: What,
+}
+
+#[derive(Subcommand)]
+enum What {
+    /// Make a set of these empty stores. Run it once
+    Init,
+    /// Add an entry, and print its number
+    Append {
+        entry: String,
+        /// Only if this is the number of the last entry. That makes the log a register with compare-and-swap
+        #[arg(long, value_name = "NUMBER")]
+        after: Option<u64>,
+    },
+    /// Print the last entries with their numbers
+    Tail {
+        /// How many
+        #[arg(short = 'n', long, value_name = "N", default_value_t = 10)]
+        lines: u64,
+        /// Then wait for new ones
+        #[arg(short, long)]
+        follow: bool,
+    },
+    /// Wait for a lock, and run a command while it is held
+    Lock(Held),
+}
+
+pub fn run(args: &PassiveArgs) -> Result<ExitCode> {
+    let open =
+        |(place, url): (usize, &String)| Store::open(url).with_context(|| format!("store {place}"));
+    let leader = Leader::new(
+        (1..).zip(&args.stores).map(open).collect::<Result<_>>()?,
+        SystemClock,
+    )?;
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
+    let status = runtime.block_on(execute(&leader, args));
+    // A store may hang.
+    runtime.shutdown_timeout(Duration::from_secs(1));
+    status
+}
+
+async fn execute(leader: &Leader<Store, SystemClock>, args: &PassiveArgs) -> Result<ExitCode> {
+    const IN_DOUBT: &str = "the entry may or may not be in the log";
+    let mut log = leader.log(&args.log)?;
+    match &args.what {
+        What::Init => leader.initialize().await?,
+        What::Append { entry, after: None } => {
+            print_line!("{}", log.append(entry.as_bytes()).await.context(IN_DOUBT)?);
+        }
+        What::Append {
+            entry,
+            after: Some(last),
+        } => {
+            let is_appended = log
+                .append_after(*last, entry.as_bytes())
+                .await
+                .context(IN_DOUBT)?;
+            ensure!(
+                is_appended,
+                "entry {last} is not the last one, so nothing was appended"
+            );
+            print_line!("{}", last + 1);
+        }
+        What::Tail { lines, follow } => {
+            let (last, _) = log.last().await?;
+            let mut number = last.saturating_sub(*lines) + 1;
+            while number <= last || *follow {
+                match log.get(number).await? {
+                    Some(entry)
+                        if print_while_read(
+                            &[format!("{number} ").as_bytes(), &entry].concat(),
+                        ) =>
+                    {
+                        number += 1;
+                    }
+                    Some(_) => break,
+                    None => sleep(FOLLOW_EVERY).await,
+                }
+            }
+        }
+        What::Lock(held) => return hold(leader, held).await,
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn hold(leader: &Leader<Store, SystemClock>, held: &Held) -> Result<ExitCode> {
+    let ending = Ending::install()?;
+    let mut lock = ending
+        .or(leader.lock(&held.name, held.ttl))
+        .await
+        .context("interrupted")??;
+    let fence = lock.fence();
+    let lost = async {
+        loop {
+            // Short sleeps notice a machine that was suspended.
+            let left = lock.valid_until().since(SystemClock.now());
+            if left > held.ttl * 2 / 3 {
+                sleep(Duration::from_millis(10)).await;
+            } else if !matches!(timeout(left, lock.renew()).await, Ok(Ok(()))) {
+                return;
+            }
+        }
+    };
+    let status = ending.guard(&held.command, fence, lost).await;
+    if let Err(error) = lock.release().await {
+        print_notice!("twostep: the lock was not released, and will run out: {error}");
+    }
+    status
+}
+
+enum Store {
+    Folder(FolderMemory),
+    #[cfg(feature = "s3")]
+    Bucket(ObjectMemory),
+}
+
+impl Store {
+    fn open(url: &str) -> Result<Store> {
+        #[cfg(feature = "s3")]
+        if url.starts_with("s3://") {
+            return Ok(Store::Bucket(ObjectMemory::s3(url)?));
+        }
+        ensure!(
+            !url.contains("://"),
+            "expected a folder, or s3://… in a twostep that was built with `--features s3`"
+        );
+        Ok(Store::Folder(FolderMemory(url.into())))
+    }
+}
+
+impl Memory for Store {
+    async fn read(&self, key: &str) -> io::Result<Option<Versioned>> {
+        match self {
+            Store::Folder(folder) => folder.read(key).await,
+            #[cfg(feature = "s3")]
+            Store::Bucket(bucket) => bucket.read(key).await,
+        }
+    }
+
+    async fn swap(&self, key: &str, expected: Option<String>, bytes: Vec<u8>) -> io::Result<bool> {
+        match self {
+            Store::Folder(folder) => folder.swap(key, expected, bytes).await,
+            #[cfg(feature = "s3")]
+            Store::Bucket(bucket) => bucket.swap(key, expected, bytes).await,
+        }
+    }
+}
