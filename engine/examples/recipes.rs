@@ -68,10 +68,12 @@ async fn p99(store: &Store, goes_on: impl Fn() -> bool) -> Result<[Duration; 2],
 
 async fn cached_reads(store: &Store) -> Result<(), RecipeError> {
     let mut cache = store.cache(KeyRange::Prefix(b"cached/".into()), 3 * RUN);
-    let keys = Vec::from_iter((0..1000).map(|key| format!("cached/{key}").into_bytes()));
+    let keys = Vec::from_iter((0..100).map(|key| format!("cached/{key}").into_bytes()));
     for key in &keys {
         store.put(key, &[0; 64]).await?;
     }
+let (writer, key) = (store.clone(), keys[0].clone());
+tokio::spawn(async move { while writer.put(&key, &[1; 64]).await.is_ok() { tokio::time::sleep(Duration::from_millis(500)).await; } });
     let (began, mut reads) = (Instant::now(), 0);
     while began.elapsed() < RUN {
         for key in &keys {
@@ -79,7 +81,7 @@ async fn cached_reads(store: &Store) -> Result<(), RecipeError> {
         }
     }
     println!(
-        "{:.0} cached reads a second",
+        "{:.0} cached reads a second, beside two writes a second",
         f64::from(reads) / began.elapsed().as_secs_f64()
     );
     cache.release().await

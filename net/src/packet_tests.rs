@@ -73,7 +73,7 @@ fn packet_kinds_have_the_numbers_of_their_places() {
         assert_eq!(kind as u16, code);
         assert_eq!(PacketKind::from_code(code), Some(kind));
     }
-    assert_eq!(PacketKind::from_code(11), None);
+    assert_eq!(PacketKind::from_code(12), None);
 }
 
 #[test]

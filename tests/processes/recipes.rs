@@ -153,8 +153,8 @@ impl History {
             padding: &[],
         }
         .encode(&mut operation);
-        for seq in 1..=20 {
-            tokio::time::sleep(Duration::from_millis(90) * writer).await;
+        for seq in 1..=12 {
+            tokio::time::sleep(Duration::from_millis(230) * writer).await;
             let (invoked, done) = (self.now(), store.call(&operation).await.unwrap());
             self.decree.fetch_max(done.decree.0, SeqCst);
             let outcome = CallOutcome::Committed {

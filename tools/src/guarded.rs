@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use rustix::process::{Pid, Signal, kill_process_group};
-use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
+use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM, SIGTSTP};
 use tokio::time::timeout;
 
 /// `EX_TEMPFAIL` of sysexits.h.
@@ -29,6 +29,8 @@ impl Ending {
         for signal in [SIGHUP, SIGINT, SIGTERM] {
             signal_hook::flag::register(signal, Arc::clone(&flag))?;
         }
+// Ctrl-Z would stop the renewals, but not the command.
+signal_hook::flag::register(SIGTSTP, Arc::default())?;
         Ok(Ending(flag))
     }
 

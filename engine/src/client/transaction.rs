@@ -15,6 +15,7 @@ use crate::message::part::{PART_HEADER_BYTES, Part, TRANSACTION_BYTES_MAX};
 
 /// A part has this size for each started millisecond of the shortest round trip.
 const BYTES_PER_MS: usize = 16 << 10;
+const BUSY_TIME_MAX: Duration = Duration::from_secs(30);
 
 /// One operation of up to 128 MiB, or 10 MiB for an application in another process. The cluster
 /// executes all of it or nothing. Dropping it aborts it, and so does a minute without a part.
@@ -101,10 +102,12 @@ impl Transaction {
             },
             Instant::now(),
         );
-        let committed = self
-            .session
-            .make_call(CallKind::Part, part.to_bytes())
-            .await?;
+let committed = loop {
+match self.session.make_call(CallKind::Part, part.to_bytes()).await {
+// The client has waited for room, and has sent nothing.
+Err(CallError::Busy { .. }) if sent.elapsed() < BUSY_TIME_MAX => {}
+ended => break ended?,
+}};
         self.round_trip = Some(sent.elapsed().min(self.round_trip.unwrap_or(Duration::MAX)));
         Ok(committed)
     }

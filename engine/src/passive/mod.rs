@@ -10,7 +10,7 @@
 //! write each. Any number of leaders may run, and stop between any two calls. f memories may be
 //! gone. None may lie, or lose a part of what it holds.
 //!
-//! *Cost.* About nine calls to each memory for an entry, one after the other. Nothing is ever deleted.
+//! *Cost.* Twelve calls to each memory for an entry, one after the other. Nothing is ever deleted.
 //!
 //! *Source.* Lampson, *Consensus*: "Compare-and-swap agents" and "Leases". We deviate twice. A query
 //! needs `next < n`, so only one leader wins a round, and rounds need no names of leaders. A command

@@ -60,7 +60,7 @@ impl World {
         let member = |place| {
             [(
                 "member".to_owned(),
-                format!("store {place} of {count}").into(),
+                format!("store {place} of {count} in set 1").into(),
             )]
             .into()
         };

@@ -61,7 +61,7 @@ impl Store {
                 _ => return Ok(committed),
             }
             tokio::time::sleep(pause).await;
-            pause = (pause + POLL_EVERY / 2).min(20 * POLL_EVERY);
+            pause = (pause + POLL_EVERY / 2).min(3 * POLL_EVERY);
         }
     }
 

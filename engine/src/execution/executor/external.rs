@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use super::Executor;
-use super::requests::shortened;
+use super::reply_budget::shortened;
 use crate::execution::session::{Fingerprint, SessionVerdict};
 use crate::execution::state_machine::{Context, Invocation, StateMachine};
 use crate::message::batch::Request;

@@ -10,7 +10,11 @@
 
 use std::collections::BTreeMap;
 
-use crate::types::ClientId;
+use twostep_crypto::Scope;
+
+use crate::message::wire::reply_bytes_max;
+use crate::message::{Outcome, Reply, reply_digest};
+use crate::types::{ClientId, Digest};
 
 /// The budget of a decree, as a multiple of the reply bytes that it sends in full.
 const BUDGET: usize = 32;
@@ -55,3 +59,16 @@ impl ReplyBudget {
         has_room
     }
 }
+
+/// The reply, or its digest if the decree has no `room` for it. Bytes.
+#[inline]
+pub(super) fn shortened<'a>(mut reply: Reply<'a>, room: usize, scope: &Scope) -> Reply<'a> {
+    if let Outcome::Executed(bytes) = reply.outcome
+        && bytes.len() > size_of::<Digest>()
+        && reply_bytes_max(&reply) > room
+    {
+        reply.outcome = Outcome::ExecutedDigest(reply_digest(scope, bytes));
+    }
+    reply
+}
+

@@ -1,14 +1,12 @@
 //! Executes the requests of one decree, each behind the session table.
 
-use twostep_crypto::Scope;
-
+use super::reply_budget::shortened;
 use super::external::Deferred;
 use super::{Duplicates, Executor, queries};
 use crate::execution::session::{Fingerprint, SessionVerdict};
 use crate::execution::state_machine::{Context, StateMachine};
 use crate::message::batch::{Batch, Request, RequestKind};
-use crate::message::wire::reply_bytes_max;
-use crate::message::{Outcome, Reply, reply_digest};
+use crate::message::{Outcome, Reply};
 use crate::types::{ClientId, Decree, Digest, SessionId, Timestamp};
 
 impl<S: StateMachine> Executor<S> {
@@ -184,18 +182,6 @@ impl<S: StateMachine> Executor<S> {
         }
         is_new
     }
-}
-
-/// The reply, or its digest if the decree has no `room` for it. Bytes.
-#[inline]
-pub(super) fn shortened<'a>(mut reply: Reply<'a>, room: usize, scope: &Scope) -> Reply<'a> {
-    if let Outcome::Executed(bytes) = reply.outcome
-        && bytes.len() > size_of::<Digest>()
-        && reply_bytes_max(&reply) > room
-    {
-        reply.outcome = Outcome::ExecutedDigest(reply_digest(scope, bytes));
-    }
-    reply
 }
 
 pub(super) fn run<'a>(

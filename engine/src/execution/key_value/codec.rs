@@ -88,7 +88,7 @@ pub enum KeyValueError {
     #[error("this lease belongs to another client; revoke it instead")]
     NotHolder,
     #[error(
-        "a lease takes at most 64 keys, and the store at most 256 caches with a time to live of up to a minute"
+        "a lease takes at most 64 keys of 4 KiB in all; the store takes 256 caches, each with a prefix of up to 128 bytes and a time to live of up to a minute"
     )]
     LeaseLimit,
 }

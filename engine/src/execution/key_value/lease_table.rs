@@ -3,7 +3,7 @@
 //! | key | value |
 //! |---|---|
 //! | `c` id | the range of a lease for a cache |
-//! | `d` deadline | the id of the one lease with this deadline |
+//! | `d` deadline, id | nothing |
 //! | `l` id | the [`Lease`] |
 //! | `n` | the newest id or fencing number |
 
@@ -53,13 +53,10 @@ impl LeaseTable {
         self.read(LEASE, id.0)
     }
 
-    /// Adds or replaces a lease. Moves its deadline on by some nanoseconds if another lease has it.
-    pub fn set(&mut self, lease: &mut Lease) {
-        self.remove(lease.id);
-        while self.0.get(&key(DEADLINE, lease.deadline_ns)).is_some() {
-            lease.deadline_ns = lease.deadline_ns.wrapping_add(1);
-        }
-        self.write(DEADLINE, lease.deadline_ns, &lease.id);
+/// Adds or replaces a lease.
+pub fn set(&mut self, lease: &Lease) {
+self.remove(lease.id);
+self.0.put(&deadline_key(lease), |_| {});
         self.write(LEASE, lease.id.0, lease);
         if let Some(range) = &lease.cached {
             self.write(CACHE, lease.id.0, range);
@@ -68,22 +65,18 @@ impl LeaseTable {
 
     pub fn remove(&mut self, id: LeaseId) {
         if let Some(lease) = self.get(id) {
-            for (kind, number) in [(CACHE, id.0), (DEADLINE, lease.deadline_ns), (LEASE, id.0)] {
-                self.0.remove(&key(kind, number));
-            }
-        }
-    }
+for key in [&key(CACHE, id.0)[..], &key(LEASE, id.0), &deadline_key(&lease)] { self.0.remove(key); }
+}}
 
-    /// The earliest deadline, and its lease.
-    pub fn next(&self) -> Option<(Timestamp, LeaseId)> {
-        self.all(DEADLINE)
-            .next()
-            .map(|(at, id)| (Timestamp(at), id))
-    }
+/// The earliest deadline, and its lease.
+pub fn next(&self) -> Option<(Timestamp, LeaseId)> {
+let (deadline, id) = self.keys(DEADLINE).next()?.split_at_checked(8)?;
+Some((Timestamp(number(deadline)?), LeaseId(number(id)?)))
+}
 
-    pub fn caches(&self) -> impl Iterator<Item = (LeaseId, KeyRange)> {
-        self.all(CACHE).map(|(id, range)| (LeaseId(id), range))
-    }
+pub fn caches(&self) -> impl Iterator<Item = (LeaseId, KeyRange)> {
+self.keys(CACHE).filter_map(number).filter_map(|id| Some((LeaseId(id), self.read(CACHE, id)?)))
+}
 
     /// Above all earlier ones. It is at least the time in microseconds, so it also rises in a
     /// cluster that was restored from an old backup.
@@ -96,14 +89,10 @@ impl LeaseTable {
         number
     }
 
-    fn all<T: DeserializeOwned>(&self, kind: u8) -> impl Iterator<Item = (u64, T)> {
-        std::iter::successors(self.0.key_after(&[kind]), |key| self.0.key_after(key)).map_while(
-            move |key| {
-                let number = u64::from_be_bytes(key.strip_prefix(&[kind])?.try_into().ok()?);
-                Some((number, self.read(kind, number)?))
-            },
-        )
-    }
+/// Ascending, without their first byte.
+fn keys(&self, kind: u8) -> impl Iterator<Item = &[u8]> {
+std::iter::successors(self.0.key_after(&[kind]), |key| self.0.key_after(key)).map_while(move |key| key.strip_prefix(&[kind]))
+}
 
     fn read<T: DeserializeOwned>(&self, kind: u8, number: u64) -> Option<T> {
         postcard::from_bytes(self.0.get(&key(kind, number))?).ok()
@@ -121,3 +110,7 @@ fn key(kind: u8, number: u64) -> [u8; 9] {
     key[1..].copy_from_slice(&number.to_be_bytes());
     key
 }
+
+fn deadline_key(lease: &Lease) -> Vec<u8> { [&key(DEADLINE, lease.deadline_ns)[..], &lease.id.0.to_be_bytes()].concat() }
+
+fn number(bytes: &[u8]) -> Option<u64> { bytes.try_into().ok().map(u64::from_be_bytes) }

@@ -4,7 +4,7 @@
 //! Grant ─► Held ── Revoke, or a write to its cached keys ──► Revoked
 //!           │ Release, deadline                                 │ Release, deadline
 //!           ▼                                                   ▼
-//!          gone ◄────────────── a write, or 10 s ────────── WritersTurn, if it was a cache
+//!          gone ◄─────── 50 ms after a write, or 10 s ───── WritersTurn, if it was a cache
 //! ```
 //!
 //! A key on a lease simply has the lease's deadline, so it runs out as any other key does.
@@ -22,11 +22,15 @@ use super::map::Map;
 use crate::execution::state_machine::Context;
 use crate::types::Timestamp;
 
-/// The message of [`KeyValueError::LeaseLimit`] names these three.
+/// The message of [`KeyValueError::LeaseLimit`] names these five.
 const KEYS_MAX: usize = 64;
+const ALL_KEYS_BYTES_MAX: usize = 4096;
+const CACHED_RANGE_BYTES_MAX: usize = 128;
 const CACHES_MAX: usize = 256;
 const CACHE_TTL_MS_MAX: u32 = 60_000;
 const WRITERS_TURN: Duration = Duration::from_secs(10);
+/// Other writers may wait, too. `recipes::Store` tries more often than this.
+const TURN_AFTER_A_WRITE: Duration = Duration::from_millis(50);
 /// A page of a list ends after this many bytes of reply, or of values.
 const PAGE_BYTES: usize = 16 << 10;
 const PAGE_VALUE_BYTES: usize = 1 << 20;
@@ -82,19 +86,16 @@ pub(super) fn expire(leases: &mut LeaseTable, now: Timestamp) {
 }
 
 /// Whether these keys may be written now. If not, revokes the caches that hold them.
-pub(super) fn admit_write(leases: &mut LeaseTable, keys: &[&[u8]]) -> bool {
+pub(super) fn admit_write(leases: &mut LeaseTable, keys: &[&[u8]], now: Timestamp) -> bool {
     let caches = leases
         .caches()
         .filter(|(_, range)| keys.iter().any(|key| range.contains(key)));
     let caches: Vec<Lease> = caches.filter_map(|(id, _)| leases.get(id)).collect();
     let may_write = caches.iter().all(|cache| cache.phase == Phase::WritersTurn);
-    for cache in caches {
-        if may_write {
-            leases.remove(cache.id);
-        } else {
-            revoke(leases, cache);
-        }
-    }
+let deadline_ns = (now + TURN_AFTER_A_WRITE).0;
+for cache in caches {
+if !may_write { revoke(leases, cache); } else if deadline_ns < cache.deadline_ns { leases.set(&Lease { deadline_ns, ..cache }); }
+}
     may_write
 }
 
@@ -130,7 +131,8 @@ impl<M: Map> Run<'_, M> {
                 let put = self.put(lease, &ticket_key(queue, fence), value)?;
                 return Ok(put.map(|_| LeaseReply::Ticket(fence)));
             }
-            _ => self.renew(&mut lease),
+            Renew(_) => self.renew(&mut lease),
+Grant { .. } | Show(_) | List { .. } => unreachable!("these were answered above"),
         }
         Ok(Ok(show(&self.deadlines.leases, id)))
     }
@@ -148,10 +150,7 @@ impl<M: Map> Run<'_, M> {
     fn grant(&mut self, ttl_ms: u32, cached: Option<KeyRange>) -> Outcome {
         let leases = &mut self.deadlines.leases;
         if let Some(range) = &cached {
-            if range.first().len() > KEY_BYTES_MAX {
-                return Err(KeyValueError::KeyLength);
-            }
-            if ttl_ms > CACHE_TTL_MS_MAX || leases.caches().count() >= CACHES_MAX {
+if range.first().len() > CACHED_RANGE_BYTES_MAX || ttl_ms > CACHE_TTL_MS_MAX || leases.caches().count() >= CACHES_MAX {
                 return Err(KeyValueError::LeaseLimit);
             }
             let overlapping = leases.caches().filter(|(_, other)| {
@@ -205,14 +204,14 @@ impl<M: Map> Run<'_, M> {
             Err(KeyValueError::KeyLength)
         } else if value.len() >= self.context.reply_bytes_max {
             Err(KeyValueError::ValueLength)
-        } else if lease.keys.len() > KEYS_MAX {
+        } else if lease.cached.is_some() || lease.keys.len() > KEYS_MAX || lease.keys.concat().len() > ALL_KEYS_BYTES_MAX {
             Err(KeyValueError::LeaseLimit)
-        } else if !admit_write(&mut self.deadlines.leases, &[key]) {
+        } else if !admit_write(&mut self.deadlines.leases, &[key], self.context.time) {
             Err(KeyValueError::Cached)
         } else {
             self.map.put(key, value)?;
             self.deadlines.set(key, Some(Timestamp(lease.deadline_ns)));
-            self.deadlines.leases.set(&mut lease);
+            self.deadlines.leases.set(&lease);
             Ok(show(&self.deadlines.leases, lease.id))
         })
     }
@@ -220,7 +219,7 @@ impl<M: Map> Run<'_, M> {
 
 fn revoke(leases: &mut LeaseTable, lease: Lease) {
     if lease.phase == Phase::Held {
-        leases.set(&mut Lease {
+        leases.set(&Lease {
             phase: Phase::Revoked,
             ..lease
         });
@@ -229,7 +228,7 @@ fn revoke(leases: &mut LeaseTable, lease: Lease) {
 
 fn end(leases: &mut LeaseTable, lease: Lease, now: Timestamp) {
     if lease.phase == Phase::Revoked && lease.cached.is_some() {
-        leases.set(&mut Lease {
+        leases.set(&Lease {
             phase: Phase::WritersTurn,
             deadline_ns: (now + WRITERS_TURN).0,
             ..lease

@@ -31,7 +31,7 @@ pub(super) fn execute<M: Map>(
     operation: &[u8],
     reply: &mut Vec<u8>,
 ) -> Result<(), M::Failure> {
-    if !deadlines.leases.is_empty() && is_cached(deadlines, operation) {
+    if !deadlines.leases.is_empty() && !admit(deadlines, operation, context.time) {
         KeyValueReply::Error(KeyValueError::Cached).encode(reply);
         return Ok(());
     }
@@ -60,23 +60,23 @@ pub(super) fn begin<M: Map>(
     deadlines::expire(map, (deadlines, log), now)
 }
 
-/// Whether the operation may write a key that a client caches. That revokes the cache.
+/// Whether the operation writes no key that a client caches. Otherwise this revokes those caches.
 #[inline(never)]
-fn is_cached(deadlines: &mut Deadlines, operation: &[u8]) -> bool {
+fn admit(deadlines: &mut Deadlines, operation: &[u8], now: Timestamp) -> bool {
     use Operation::{CompareAndSwap, Delete, Get, Increment, Put};
     let leases = &mut deadlines.leases;
     if leases.caches().next().is_none() {
-        return false;
+        return true;
     }
     if let [TAG, _, steps @ ..] = operation {
         let writes = decode_all(steps).into_iter().flatten().filter(Step::writes);
-        return !leasing::admit_write(leases, &Vec::from_iter(writes.map(|step| step.key)));
+        return leasing::admit_write(leases, &Vec::from_iter(writes.map(|step| step.key)), now);
     }
     match split_ttl(operation).and_then(|(_, plain)| Operation::decode(plain)) {
         Ok(
             Put { key, .. } | Delete { key } | Increment { key, .. } | CompareAndSwap { key, .. },
-        ) => !leasing::admit_write(leases, &[key]),
-        Ok(Get { .. }) | Err(_) => false,
+        ) => leasing::admit_write(leases, &[key], now),
+        Ok(Get { .. }) | Err(_) => true,
     }
 }
 
