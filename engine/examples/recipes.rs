@@ -72,8 +72,12 @@ async fn cached_reads(store: &Store) -> Result<(), RecipeError> {
     for key in &keys {
         store.put(key, &[0; 64]).await?;
     }
-let (writer, key) = (store.clone(), keys[0].clone());
-tokio::spawn(async move { while writer.put(&key, &[1; 64]).await.is_ok() { tokio::time::sleep(Duration::from_millis(500)).await; } });
+    let (writer, key) = (store.clone(), keys[0].clone());
+    tokio::spawn(async move {
+        while writer.put(&key, &[1; 64]).await.is_ok() {
+            tokio::time::sleep(Duration::from_millis(500)).await;
+        }
+    });
     let (began, mut reads) = (Instant::now(), 0);
     while began.elapsed() < RUN {
         for key in &keys {

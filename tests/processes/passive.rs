@@ -42,8 +42,8 @@ fn concurrent_leaders_share_a_log_and_a_lock_and_bear_one_emptied_store() {
         end_of(holder.unwrap(), PATIENCE).ok();
     }
     empty("b");
-let mut twice = twostep("passive --store c --store c --store c tail");
-twice.current_dir(dir.path());
-run(twice).refused("name the stores in their first order");
+    let mut twice = twostep("passive --store c --store c --store c tail");
+    twice.current_dir(dir.path());
+    run(twice).refused("name the stores in their first order");
     run(passive("tail")).refused("too few stores work");
 }

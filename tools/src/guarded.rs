@@ -29,8 +29,8 @@ impl Ending {
         for signal in [SIGHUP, SIGINT, SIGTERM] {
             signal_hook::flag::register(signal, Arc::clone(&flag))?;
         }
-// Ctrl-Z would stop the renewals, but not the command.
-signal_hook::flag::register(SIGTSTP, Arc::default())?;
+        // Ctrl-Z would stop the renewals, but not the command.
+        signal_hook::flag::register(SIGTSTP, Arc::default())?;
         Ok(Ending(flag))
     }
 

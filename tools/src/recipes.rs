@@ -129,12 +129,12 @@ async fn hold<F: Future<Output = Result<Lock, RecipeError>>>(
 ) -> Result<ExitCode> {
     let ending = Ending::install()?;
     let lock = loop {
-let Some(acquired) = ending.or(acquire()).await else {
-// The dropped ticket is released in the background.
-tokio::time::sleep(Duration::from_millis(300)).await;
-anyhow::bail!("interrupted");
-};
-match acquired {
+        let Some(acquired) = ending.or(acquire()).await else {
+            // The dropped ticket is released in the background.
+            tokio::time::sleep(Duration::from_millis(300)).await;
+            anyhow::bail!("interrupted");
+        };
+        match acquired {
             Err(RecipeError::Lost) => {
                 print_notice!(
                     "twostep: the lease ran out during the wait. If this repeats, check this machine's clock"

@@ -98,16 +98,22 @@ impl Server {
         }
     }
 
-/// Whether it is too large for CheckTx, since a question cannot go in parts.
-fn is_large(&self, tx: &[u8]) -> bool {
-let limits = *self.chain.sessions.client().cluster().configuration.limits();
-tx.len() + QUESTION_HEADER_BYTES > limits.request_bytes_max as usize
-}
+    /// Whether it is too large for CheckTx, since a question cannot go in parts.
+    fn is_large(&self, tx: &[u8]) -> bool {
+        let limits = *self
+            .chain
+            .sessions
+            .client()
+            .cluster()
+            .configuration
+            .limits();
+        tx.len() + QUESTION_HEADER_BYTES > limits.request_bytes_max as usize
+    }
 
     /// Asks once, because CheckTx may change the application. Answers that differ do not stop a
     /// transaction. `ResponseCheckTx` has the same fields as `ExecTxResult`.
     async fn check(&self, tx: &[u8]) -> Result<ExecTxResult, RpcError> {
-if self.is_large(tx) {
+        if self.is_large(tx) {
             return Ok(ExecTxResult::default());
         }
         let answer = self
@@ -118,7 +124,11 @@ if self.is_large(tx) {
     }
 
     async fn broadcast(&self, tx: Vec<u8>) -> Result<Value, RpcError> {
-if self.is_large(&tx) { return Err(RpcError::internal("CheckTx takes at most request_bytes_max; send this with broadcast_tx_commit")); }
+        if self.is_large(&tx) {
+            return Err(RpcError::internal(
+                "CheckTx takes at most request_bytes_max; send this with broadcast_tx_commit",
+            ));
+        }
         let cost = u32::try_from(tx.len() + PENDING_TX_BYTES).unwrap_or(u32::MAX);
         let room = Arc::clone(&self.pending).try_acquire_many_owned(cost);
         let room = room.map_err(|_| RpcError::internal("mempool is full"))?;

@@ -24,8 +24,8 @@ pub struct SessionPool {
     /// Declared before `client`, so the sessions drop while it can still close them.
     idle: Mutex<Vec<Session>>,
     call_permits: Semaphore,
-/// One, because large operations share the room of their client.
-large_permit: Semaphore,
+    /// One, because large operations share the room of their client.
+    large_permit: Semaphore,
     client: Client,
     timeout: Duration,
 }
@@ -63,7 +63,8 @@ impl SessionPool {
     pub fn new(client: Client, timeout: Duration) -> SessionPool {
         SessionPool {
             idle: Mutex::default(),
-            call_permits: Semaphore::new(SESSIONS_MAX), large_permit: Semaphore::new(1),
+            call_permits: Semaphore::new(SESSIONS_MAX),
+            large_permit: Semaphore::new(1),
             client,
             timeout,
         }
@@ -118,7 +119,7 @@ impl SessionPool {
     }
 
     async fn call_in_parts(&self, operation: &[u8]) -> Result<Committed, PoolError> {
-let _permit = self.large_permit.acquire().await;
+        let _permit = self.large_permit.acquire().await;
         let mut transaction = self.client.transaction().await?;
         transaction
             .write(operation)

@@ -102,12 +102,17 @@ impl Transaction {
             },
             Instant::now(),
         );
-let committed = loop {
-match self.session.make_call(CallKind::Part, part.to_bytes()).await {
-// The client has waited for room, and has sent nothing.
-Err(CallError::Busy { .. }) if sent.elapsed() < BUSY_TIME_MAX => {}
-ended => break ended?,
-}};
+        let committed = loop {
+            match self
+                .session
+                .make_call(CallKind::Part, part.to_bytes())
+                .await
+            {
+                // The client has waited for room, and has sent nothing.
+                Err(CallError::Busy { .. }) if sent.elapsed() < BUSY_TIME_MAX => {}
+                ended => break ended?,
+            }
+        };
         self.round_trip = Some(sent.elapsed().min(self.round_trip.unwrap_or(Duration::MAX)));
         Ok(committed)
     }

@@ -185,7 +185,7 @@ impl RecentDecrees {
             }
             work += one.bytes();
             let room = bytes_max - page.bytes.len();
-// `rest` counts the bytes of this decree from the offset on.
+            // `rest` counts the bytes of this decree from the offset on.
             let (mut skip, mut rest) = (page.next.offset, 0);
             one.write_stream(|piece| {
                 let (skipped, piece) = piece.split_at(skip.min(piece.len()));

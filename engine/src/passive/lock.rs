@@ -19,8 +19,8 @@ const POLL_EVERY: Duration = Duration::from_millis(200);
 pub struct Lock<'a, M, C> {
     log: Log<'a, M, C>,
     ttl: Duration,
-/// What this holder writes.
-value: Vec<u8>,
+    /// What this holder writes.
+    value: Vec<u8>,
     /// The number of the holder's newest entry.
     entry: u64,
     valid_until: Time,
@@ -32,7 +32,8 @@ impl<M: Memory, C: Clock> Leader<M, C> {
         let mut lock = Lock {
             log: self.log_in("locks", name)?,
             ttl,
-value: postcard::to_stdvec(&(ttl, self.clock.random())).expect("memory takes any numbers"),
+            value: postcard::to_stdvec(&(ttl, self.clock.random()))
+                .expect("memory takes any numbers"),
             entry: 0,
             valid_until: Time(0),
         };
@@ -67,7 +68,7 @@ impl<M: Memory, C: Clock> Lock<'_, M, C> {
     /// Extends the lease. Fails with [`PassiveError::Lost`] if another leader has taken over.
     pub async fn renew(&mut self) -> Result<(), PassiveError> {
         let begun = self.log.leader.clock.now();
-if !self.write(&self.value.clone()).await? {
+        if !self.write(&self.value.clone()).await? {
             return Err(PassiveError::Lost);
         }
         (self.entry, self.valid_until) = (self.entry + 1, begun + (self.ttl - self.ttl / 10));
@@ -77,15 +78,17 @@ if !self.write(&self.value.clone()).await? {
     /// Lets the next one have it at once.
     pub async fn release(mut self) -> Result<(), PassiveError> {
         self.write(&[]).await.map(drop)
-}
+    }
 
-/// Returns false if another leader has taken over.
-async fn write(&mut self, value: &[u8]) -> Result<bool, PassiveError> {
-while !self.log.append_after(self.entry, value).await? {
-// A renewal that failed or was dropped may have taken effect.
-if self.log.get(self.entry + 1).await?.as_ref() != Some(&self.value) { return Ok(false); }
-self.entry += 1;
-}
-Ok(true)
-}
+    /// Returns false if another leader has taken over.
+    async fn write(&mut self, value: &[u8]) -> Result<bool, PassiveError> {
+        while !self.log.append_after(self.entry, value).await? {
+            // A renewal that failed or was dropped may have taken effect.
+            if self.log.get(self.entry + 1).await?.as_ref() != Some(&self.value) {
+                return Ok(false);
+            }
+            self.entry += 1;
+        }
+        Ok(true)
+    }
 }

@@ -4,7 +4,7 @@ mod world;
 
 use std::cell::{Cell, RefCell};
 
-use twostep_engine::passive::{AgentState, Versioned, Clock, Leader, Leased, Memory, PassiveError};
+use twostep_engine::passive::{AgentState, Clock, Leader, Leased, Memory, PassiveError, Versioned};
 use twostep_engine::types::Time;
 
 use self::world::{MS, Mutant, Store, Task, World};
@@ -185,19 +185,34 @@ fn a_lock_has_one_holder_at_a_time_also_if_holders_die() {
 
 #[test]
 fn a_write_to_a_store_that_was_emptied_after_the_read_does_not_count() {
-struct Emptied(World, Store, usize);
-impl Memory for Emptied {
-async fn read(&self, key: &str) -> std::io::Result<Option<Versioned>> { self.1.read(key).await }
+    struct Emptied(World, Store, usize);
+    impl Memory for Emptied {
+        async fn read(&self, key: &str) -> std::io::Result<Option<Versioned>> {
+            self.1.read(key).await
+        }
 
-async fn swap(&self, key: &str, _: Option<String>, bytes: Vec<u8>) -> std::io::Result<bool> {
-let is_command = AgentState::parse(&bytes).unwrap().last.is_some();
-if is_command { self.0.0.borrow_mut().stores[self.2].clear(); }
-Ok(is_command || self.1.swap(key, None, bytes).await?)
-}
-}
-let world = World::new(0, None);
-world.0.borrow_mut().loss_per_mille = 0;
-let stores = world.stores().into_iter().enumerate().map(|(place, store)| Emptied(world.clone(), store, place));
-let leader = Leader::new(stores.collect(), world.clone()).unwrap();
-world.run(vec![Box::pin(async { assert!(leader.decide("key", Some(b"value")).await.is_err()); })]);
+        async fn swap(
+            &self,
+            key: &str,
+            _: Option<String>,
+            bytes: Vec<u8>,
+        ) -> std::io::Result<bool> {
+            let is_command = AgentState::parse(&bytes).unwrap().last.is_some();
+            if is_command {
+                self.0.0.borrow_mut().stores[self.2].clear();
+            }
+            Ok(is_command || self.1.swap(key, None, bytes).await?)
+        }
+    }
+    let world = World::new(0, None);
+    world.0.borrow_mut().loss_per_mille = 0;
+    let stores = world
+        .stores()
+        .into_iter()
+        .enumerate()
+        .map(|(place, store)| Emptied(world.clone(), store, place));
+    let leader = Leader::new(stores.collect(), world.clone()).unwrap();
+    world.run(vec![Box::pin(async {
+        assert!(leader.decide("key", Some(b"value")).await.is_err());
+    })]);
 }

@@ -71,4 +71,3 @@ pub(super) fn shortened<'a>(mut reply: Reply<'a>, room: usize, scope: &Scope) ->
     }
     reply
 }
-

@@ -1,7 +1,7 @@
 //! Executes the requests of one decree, each behind the session table.
 
-use super::reply_budget::shortened;
 use super::external::Deferred;
+use super::reply_budget::shortened;
 use super::{Duplicates, Executor, queries};
 use crate::execution::session::{Fingerprint, SessionVerdict};
 use crate::execution::state_machine::{Context, StateMachine};

@@ -53,10 +53,10 @@ impl LeaseTable {
         self.read(LEASE, id.0)
     }
 
-/// Adds or replaces a lease.
-pub fn set(&mut self, lease: &Lease) {
-self.remove(lease.id);
-self.0.put(&deadline_key(lease), |_| {});
+    /// Adds or replaces a lease.
+    pub fn set(&mut self, lease: &Lease) {
+        self.remove(lease.id);
+        self.0.put(&deadline_key(lease), |_| {});
         self.write(LEASE, lease.id.0, lease);
         if let Some(range) = &lease.cached {
             self.write(CACHE, lease.id.0, range);
@@ -65,18 +65,27 @@ self.0.put(&deadline_key(lease), |_| {});
 
     pub fn remove(&mut self, id: LeaseId) {
         if let Some(lease) = self.get(id) {
-for key in [&key(CACHE, id.0)[..], &key(LEASE, id.0), &deadline_key(&lease)] { self.0.remove(key); }
-}}
+            for key in [
+                &key(CACHE, id.0)[..],
+                &key(LEASE, id.0),
+                &deadline_key(&lease),
+            ] {
+                self.0.remove(key);
+            }
+        }
+    }
 
-/// The earliest deadline, and its lease.
-pub fn next(&self) -> Option<(Timestamp, LeaseId)> {
-let (deadline, id) = self.keys(DEADLINE).next()?.split_at_checked(8)?;
-Some((Timestamp(number(deadline)?), LeaseId(number(id)?)))
-}
+    /// The earliest deadline, and its lease.
+    pub fn next(&self) -> Option<(Timestamp, LeaseId)> {
+        let (deadline, id) = self.keys(DEADLINE).next()?.split_at_checked(8)?;
+        Some((Timestamp(number(deadline)?), LeaseId(number(id)?)))
+    }
 
-pub fn caches(&self) -> impl Iterator<Item = (LeaseId, KeyRange)> {
-self.keys(CACHE).filter_map(number).filter_map(|id| Some((LeaseId(id), self.read(CACHE, id)?)))
-}
+    pub fn caches(&self) -> impl Iterator<Item = (LeaseId, KeyRange)> {
+        self.keys(CACHE)
+            .filter_map(number)
+            .filter_map(|id| Some((LeaseId(id), self.read(CACHE, id)?)))
+    }
 
     /// Above all earlier ones. It is at least the time in microseconds, so it also rises in a
     /// cluster that was restored from an old backup.
@@ -89,10 +98,11 @@ self.keys(CACHE).filter_map(number).filter_map(|id| Some((LeaseId(id), self.read
         number
     }
 
-/// Ascending, without their first byte.
-fn keys(&self, kind: u8) -> impl Iterator<Item = &[u8]> {
-std::iter::successors(self.0.key_after(&[kind]), |key| self.0.key_after(key)).map_while(move |key| key.strip_prefix(&[kind]))
-}
+    /// Ascending, without their first byte.
+    fn keys(&self, kind: u8) -> impl Iterator<Item = &[u8]> {
+        std::iter::successors(self.0.key_after(&[kind]), |key| self.0.key_after(key))
+            .map_while(move |key| key.strip_prefix(&[kind]))
+    }
 
     fn read<T: DeserializeOwned>(&self, kind: u8, number: u64) -> Option<T> {
         postcard::from_bytes(self.0.get(&key(kind, number))?).ok()
@@ -111,6 +121,14 @@ fn key(kind: u8, number: u64) -> [u8; 9] {
     key
 }
 
-fn deadline_key(lease: &Lease) -> Vec<u8> { [&key(DEADLINE, lease.deadline_ns)[..], &lease.id.0.to_be_bytes()].concat() }
+fn deadline_key(lease: &Lease) -> Vec<u8> {
+    [
+        &key(DEADLINE, lease.deadline_ns)[..],
+        &lease.id.0.to_be_bytes(),
+    ]
+    .concat()
+}
 
-fn number(bytes: &[u8]) -> Option<u64> { bytes.try_into().ok().map(u64::from_be_bytes) }
+fn number(bytes: &[u8]) -> Option<u64> {
+    bytes.try_into().ok().map(u64::from_be_bytes)
+}

@@ -150,7 +150,7 @@ fn a_revoked_ticket_stays_until_its_holder_releases_it_and_numbers_rise() {
 fn each_kind_of_write_waits_for_all_caches_and_then_has_its_turn() {
     let mut store = Store::default();
     let lease = store.grant(None).unwrap();
-let [cache, _silent] = ["a", "ab"].map(|prefix| store.grant(Some(prefix)).unwrap());
+    let [cache, _silent] = ["a", "ab"].map(|prefix| store.grant(Some(prefix)).unwrap());
     store.write(b"b").unwrap();
     let (key, value) = (&b"abc"[..], &b""[..]);
     let mut writes = [
@@ -177,7 +177,7 @@ let [cache, _silent] = ["a", "ab"].map(|prefix| store.grant(Some(prefix)).unwrap
     store.now_ms = 101;
     assert_eq!(store.grant(Some("")), Err(KeyValueError::WriterWaits));
     store.write(key).unwrap();
-assert_eq!(store.grant(Some("")), Err(KeyValueError::WriterWaits));
-store.now_ms = 151;
+    assert_eq!(store.grant(Some("")), Err(KeyValueError::WriterWaits));
+    store.now_ms = 151;
     store.grant(Some("")).unwrap();
 }

@@ -92,10 +92,17 @@ pub(super) fn admit_write(leases: &mut LeaseTable, keys: &[&[u8]], now: Timestam
         .filter(|(_, range)| keys.iter().any(|key| range.contains(key)));
     let caches: Vec<Lease> = caches.filter_map(|(id, _)| leases.get(id)).collect();
     let may_write = caches.iter().all(|cache| cache.phase == Phase::WritersTurn);
-let deadline_ns = (now + TURN_AFTER_A_WRITE).0;
-for cache in caches {
-if !may_write { revoke(leases, cache); } else if deadline_ns < cache.deadline_ns { leases.set(&Lease { deadline_ns, ..cache }); }
-}
+    let deadline_ns = (now + TURN_AFTER_A_WRITE).0;
+    for cache in caches {
+        if !may_write {
+            revoke(leases, cache);
+        } else if deadline_ns < cache.deadline_ns {
+            leases.set(&Lease {
+                deadline_ns,
+                ..cache
+            });
+        }
+    }
     may_write
 }
 
@@ -132,7 +139,7 @@ impl<M: Map> Run<'_, M> {
                 return Ok(put.map(|_| LeaseReply::Ticket(fence)));
             }
             Renew(_) => self.renew(&mut lease),
-Grant { .. } | Show(_) | List { .. } => unreachable!("these were answered above"),
+            Grant { .. } | Show(_) | List { .. } => unreachable!("these were answered above"),
         }
         Ok(Ok(show(&self.deadlines.leases, id)))
     }
@@ -150,7 +157,10 @@ Grant { .. } | Show(_) | List { .. } => unreachable!("these were answered above"
     fn grant(&mut self, ttl_ms: u32, cached: Option<KeyRange>) -> Outcome {
         let leases = &mut self.deadlines.leases;
         if let Some(range) = &cached {
-if range.first().len() > CACHED_RANGE_BYTES_MAX || ttl_ms > CACHE_TTL_MS_MAX || leases.caches().count() >= CACHES_MAX {
+            if range.first().len() > CACHED_RANGE_BYTES_MAX
+                || ttl_ms > CACHE_TTL_MS_MAX
+                || leases.caches().count() >= CACHES_MAX
+            {
                 return Err(KeyValueError::LeaseLimit);
             }
             let overlapping = leases.caches().filter(|(_, other)| {
@@ -204,7 +214,10 @@ if range.first().len() > CACHED_RANGE_BYTES_MAX || ttl_ms > CACHE_TTL_MS_MAX || 
             Err(KeyValueError::KeyLength)
         } else if value.len() >= self.context.reply_bytes_max {
             Err(KeyValueError::ValueLength)
-        } else if lease.cached.is_some() || lease.keys.len() > KEYS_MAX || lease.keys.concat().len() > ALL_KEYS_BYTES_MAX {
+        } else if lease.cached.is_some()
+            || lease.keys.len() > KEYS_MAX
+            || lease.keys.concat().len() > ALL_KEYS_BYTES_MAX
+        {
             Err(KeyValueError::LeaseLimit)
         } else if !admit_write(&mut self.deadlines.leases, &[key], self.context.time) {
             Err(KeyValueError::Cached)
