@@ -40,7 +40,7 @@ impl SubProtocols {
         if retry && self.ordering.answers_questions() {
             turn.ask(Question::Retried(bundle.clone()));
         }
-        let leading = self.regency_change.is_leading();
+        let leading = self.regency_change.takes_bundles();
         let taken = if let Some(proposer) = self.ordering.proposer.as_mut().filter(|_| leading) {
             self.auth.refuse_tags(&bundle, regency, turn)?;
             let verifier = &turn.member.verifier;

@@ -109,6 +109,11 @@ impl RegencyChange {
         matches!(self.stage, Stage::Leading)
     }
 
+    /// Whether it leads, or gathers reports to do so. Bundles of clients may then wait here.
+    pub fn takes_bundles(&self) -> bool {
+        !matches!(self.stage, Stage::Following)
+    }
+
     /// Enters a higher regency: promises, and gathers reports if this node leads it.
     pub fn enter(
         &mut self,

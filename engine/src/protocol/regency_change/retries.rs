@@ -202,17 +202,25 @@ impl RegencyChange {
         ordering: &mut Ordering,
         turn: &Turn<'_>,
     ) -> Result<(), Refusal> {
-        let leads = self.is_leading();
+        let (leads, takes_bundles) = (self.is_leading(), self.takes_bundles());
         let looked_up = !ordering.answers_questions();
-        let proposer = ordering.proposer.as_mut().filter(|_| leads);
+        let proposer = ordering.proposer.as_mut().filter(|_| takes_bundles);
         let (Some(suspicion), Some(proposer)) = (&mut self.suspicion, proposer) else {
             return Ok(());
         };
         if added.requests {
             // If it was ordered before in this regency, it is ordered again.
             proposer.forget(&bundle.digest());
-            let (taken, _) = proposer.progress_of(bundle.view().client);
-            suspicion.unordered.add(bundle, taken, looked_up);
+            let (taken, done) = proposer.progress_of(bundle.view().client);
+            if !added.tracked && done == 0 && ordering.regency > Regency(0) {
+                // The old leader may have ordered the tracked requests and dropped the others. The bundle
+                // would then count as settled, and its client would wait for a time-out.
+                let _: Result<_, _> =
+                    proposer.submit_once(bundle.clone(), true, turn.now, &turn.member.tuning);
+            }
+            if leads {
+                suspicion.unordered.add(bundle, taken, looked_up);
+            }
             Ok(())
         } else if added.tracked || turn.is_in_trouble() {
             Ok(())
