@@ -31,23 +31,36 @@ fn main() -> Result<(), Box<dyn Error>> {
             10 * RUN,
         ))
     };
-    tokio::runtime::Builder::new_current_thread().enable_time().build()?.block_on(async {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_time()
+        .build()?;
+    runtime.block_on(async {
         let (store, other) = (connect(0).await?, connect(1).await?);
         for round in 0..5 {
-            let (mut operation, value) = (transaction::begin(false), vec![round; 32 << 10]);
-            for key in 0..2048 {
-                Step::new(format!("large/{round}/{key}").as_bytes(), Action::Put(&value, Expiry::Never)).encode(&mut operation);
-            }
-            let began = Instant::now();
-            let usual = p99(&store, || began.elapsed() < RUN).await?;
-            let (other, began) = (other.clone(), Instant::now());
-            let large = tokio::spawn(async move { other.call(&operation).await });
-            let beside = p99(&store, || !large.is_finished()).await?;
-            large.await??;
-            println!("64 MiB in {:.1?}; p99 and longest of small operations: {beside:.1?}, usually {usual:.1?}", began.elapsed());
+            large_transaction(&store, other.clone(), round).await?;
         }
         Ok(cached_reads(&store).await?)
     })
+}
+
+async fn large_transaction(store: &Store, other: Store, round: u8) -> Result<(), Box<dyn Error>> {
+    let (mut operation, value) = (transaction::begin(false), vec![round; 32 << 10]);
+    for key in 0..2048 {
+        let key = format!("large/{round}/{key}");
+        Step::new(key.as_bytes(), Action::Put(&value, Expiry::Never)).encode(&mut operation);
+    }
+    let began = Instant::now();
+    let before = p99(store, || began.elapsed() < RUN).await?;
+    let began = Instant::now();
+    let large = tokio::spawn(async move { other.call(&operation).await });
+    let beside = p99(store, || !large.is_finished()).await?;
+    large.await??;
+    let took = began.elapsed();
+    // The learners now copy the values, one in each decree.
+    let after = p99(store, || began.elapsed() < took + 2 * RUN).await?;
+    println!("64 MiB in {took:.1?}; p99 and longest of small operations:");
+    println!("  before {before:.1?}, beside {beside:.1?}, after {after:.1?}");
+    Ok(())
 }
 
 /// Puts 64 bytes at a fixed rate, whether answers come or not. Also returns the longest time.

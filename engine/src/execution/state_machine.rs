@@ -9,6 +9,7 @@
 
 use std::any::Any;
 use std::io;
+use std::sync::Arc;
 
 use thiserror::Error;
 
@@ -67,6 +68,10 @@ pub trait StateMachine: Send {
         }
         None
     }
+
+    /// Hands over the buffer of an operation that came in parts, before that is executed. A state
+    /// machine may keep it in place of a copy, because all other operations wait while it copies.
+    fn lend(&mut self, _operation: &Arc<Vec<u8>>) {}
 
     /// Whether the state is in another process. Such a state machine gets whole decrees. It gets no
     /// ordered questions, because its state may be ahead when a restarted node repeats them. It must
@@ -147,6 +152,9 @@ impl StateMachine for Box<dyn StateMachine> {
     }
     fn execute_decree(&mut self, invocations: &mut [Invocation<'_>]) -> Option<Digest> {
         (**self).execute_decree(invocations)
+    }
+    fn lend(&mut self, operation: &Arc<Vec<u8>>) {
+        (**self).lend(operation);
     }
     fn is_external(&self) -> bool {
         (**self).is_external()

@@ -79,3 +79,52 @@ fn share_links(proposer: &mut Proposer, client: ClientId, regency: Regency, turn
         turn.fx.send(To::Client(client), &grant);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::configuration::Admission;
+    use crate::machine::Input;
+    use crate::message::{ProofOfLeadership, RegencyVote};
+    use crate::protocol::testing::{TestNode, bundle, client, request, sign, six};
+
+    /// The retry has more requests than a proposer tracks for one client.
+    #[test]
+    fn a_leader_that_still_gathers_queues_bundles_and_large_retries() {
+        let (scope, id) = (six(Admission::Mac).scope(), client().public().client_id());
+        let bundle = bundle(&scope, id, (1..=300).map(request), |writer| {
+            writer.finish_signed(&scope, client().signing());
+        });
+        for retry in [false, true] {
+            let mut node = TestNode::<()>::one_of_six(1, Admission::Mac, |(), _| {});
+            let vote = |from| {
+                sign(
+                    &scope,
+                    from,
+                    RegencyVote {
+                        regency: Regency(1),
+                    },
+                )
+                .into_signed()
+            };
+            let votes = [0, 2, 3].map(vote).to_vec();
+            node.receive(0, Message::Proof(ProofOfLeadership { votes }));
+            node.step(Input::Message {
+                from: Party::Client(id),
+                message: Message::Submit {
+                    retry,
+                    bundle: bundle.bytes(),
+                },
+            });
+            let protocols = &node.replica.protocols;
+            assert!(!protocols.regency_change.is_leading());
+            let (taken, done) = protocols
+                .ordering
+                .proposer
+                .as_ref()
+                .unwrap()
+                .progress_of(id);
+            assert_eq!((taken, done), (1, 0), "retry: {retry}");
+        }
+    }
+}

@@ -45,6 +45,7 @@ impl<S: StateMachine> Executor<S> {
             return self.answer_deferred(&own.invocations);
         };
         self.operations += 1;
+        self.machine.lend(&operation);
         self.recent.assembled(index, Arc::clone(&operation));
         deferred
             .assembled

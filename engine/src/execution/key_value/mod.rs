@@ -38,10 +38,12 @@ mod pages;
 mod steps;
 pub mod transaction;
 mod undo;
+mod value;
 mod waiting;
 
 use std::convert::Infallible;
 use std::io;
+use std::sync::Arc;
 
 use crate::execution::state_machine::{
     ChunkSource, Context, SnapshotReader, StateMachine, Undo, Unsupported,
@@ -90,7 +92,12 @@ impl StateMachine for KeyValue {
         let Ok(()) = steps::execute(&mut self.pages, undoable, context, operation, reply);
     }
 
+    fn lend(&mut self, operation: &Arc<Vec<u8>>) {
+        self.pages.lend(operation);
+    }
+
     fn begin(&mut self, time: Timestamp) {
+        self.pages.copy_one_borrowed();
         let undoable = (&mut self.deadlines, &mut self.undo);
         let Ok(()) = steps::begin(&mut self.pages, undoable, time);
     }
@@ -165,7 +172,9 @@ impl Map for Pages {
     }
 
     fn put(&mut self, key: &[u8], value: &[u8]) -> Result<(), Infallible> {
-        Pages::put(self, key, |kept| replace(kept, value));
+        if !self.put_borrowed(key, value) {
+            Pages::put(self, key, |kept| replace(kept, value));
+        }
         Ok(())
     }
 

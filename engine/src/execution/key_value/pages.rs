@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::image::Entries;
+use super::value::Value;
 
 /// A page with more entries is split.
 const ENTRIES_MAX: usize = 128;
@@ -20,6 +21,14 @@ pub(super) struct Pages {
     len: usize,
     /// Where the last key was found, since most keys are read and then written.
     last: LastFound,
+    loan: Option<Loan>,
+}
+
+/// The one operation that values may borrow from, and the keys of those that did.
+#[derive(Clone)]
+struct Loan {
+    operation: Arc<Vec<u8>>,
+    keys: Vec<Box<[u8]>>,
 }
 
 /// A page and a place in it. It may be outdated, so readers compare the key.
@@ -65,7 +74,7 @@ struct Page {
 #[derive(Clone)]
 struct Entry {
     key: Box<[u8]>,
-    value: Vec<u8>,
+    value: Value,
 }
 
 impl Pages {
@@ -82,6 +91,43 @@ impl Pages {
 
     /// Calls `write` with the value of `key`, which is empty if the key is new.
     pub(super) fn put(&mut self, key: &[u8], write: impl FnOnce(&mut Vec<u8>)) {
+        self.update(key, |value| value.change(write));
+    }
+
+    /// Lets values borrow from `operation`, and ends the loan before.
+    pub(super) fn lend(&mut self, operation: &Arc<Vec<u8>>) {
+        while self.loan.is_some() {
+            self.copy_one_borrowed();
+        }
+        self.loan = Some(Loan {
+            operation: Arc::clone(operation),
+            keys: Vec::new(),
+        });
+    }
+
+    /// Puts a value without a copy; false if it cannot be borrowed.
+    pub(super) fn put_borrowed(&mut self, key: &[u8], bytes: &[u8]) -> bool {
+        let Some(loan) = &mut self.loan else {
+            return false;
+        };
+        let Some(borrowed) = Value::borrow(&loan.operation, bytes) else {
+            return false;
+        };
+        loan.keys.push(key.into());
+        self.update(key, |value| *value = borrowed);
+        true
+    }
+
+    /// Ends the loan if no borrowed value is left.
+    pub(super) fn copy_one_borrowed(&mut self) {
+        match self.loan.as_mut().and_then(|loan| loan.keys.pop()) {
+            Some(key) if self.get(&key).is_some() => self.put(&key, |_| {}),
+            Some(_removed) => {}
+            None => self.loan = None,
+        }
+    }
+
+    fn update(&mut self, key: &[u8], write: impl FnOnce(&mut Value)) {
         let (at, place) = self.find(key);
         if at == self.pages.len() {
             self.pages.push(Arc::default());
@@ -89,7 +135,7 @@ impl Pages {
         let page = Arc::make_mut(&mut self.pages[at]);
         let place = place.unwrap_or_else(|place| {
             page.bytes += key.len();
-            let (key, value) = (key.into(), Vec::new());
+            let (key, value) = (key.into(), Value::Owned(Vec::new()));
             page.entries.insert(place, Entry { key, value });
             self.len += 1;
             place

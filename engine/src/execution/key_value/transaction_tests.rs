@@ -127,3 +127,34 @@ fn both_stores_list_and_count_their_keys() {
         }
     }
 }
+
+#[test]
+fn borrowed_values_equal_copied_ones_and_their_operation_is_freed() {
+    let values = [1, 2, 3].map(|byte| [byte; 2000]);
+    let steps = values.each_ref().map(|value| put(&value[..1], value));
+    let operation = Arc::new(encode(false, &steps));
+    let (mut borrows, mut copies) = (KeyValue::new(), KeyValue::new());
+    borrows.lend(&operation);
+    let context = Context {
+        reply_bytes_max: 4000,
+        ..CONTEXT
+    };
+    for store in [&mut borrows, &mut copies] {
+        store.execute(&context, &operation, &mut Vec::new());
+        run(
+            store,
+            false,
+            &[put(&[3], &values[0]), Step::new(&[2], Action::Delete)],
+        );
+    }
+    assert!(
+        operation
+            .as_ptr_range()
+            .contains(&borrows.get(&[1]).unwrap().as_ptr())
+    );
+    for _ in 0..=steps.len() {
+        borrows.begin(context.time);
+        assert_eq!(borrows.digest(), copies.digest());
+    }
+    assert_eq!(Arc::strong_count(&operation), 1);
+}
