@@ -333,7 +333,10 @@ impl Testnet {
     /// Waits until a node has the order, the replies and the state of node 0.
     pub fn wait_equal(&self, node: usize) -> Value {
         eventually(&format!("node {node} has the state of node 0"), || {
-            let (mine, theirs) = (self.status(node)?, self.status(0)?);
+            // Under load, the order would move on while a command starts.
+            let ask =
+                |node| twostep_engine::node::control::status(&self.node(node), true, PATIENCE).ok();
+            let [mine, theirs] = [ask(node)?, ask(0)?].map(|status| serde_json::json!(status));
             let equal = mine["digests"].is_object() && mine["digests"] == theirs["digests"];
             equal.then_some(mine)
         })

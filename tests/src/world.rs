@@ -97,6 +97,8 @@ pub struct World<'f> {
     states: BTreeMap<Decree, Digest>,
     /// Nodes whose state was ever corrupted.
     corrupted: NodeSet,
+    /// Nodes in whose name a test has sent messages.
+    forged: NodeSet,
     pub snapshots_installed: u64,
     /// Questions that journals answered.
     pub archived: u64,
@@ -219,6 +221,7 @@ impl<'f> World<'f> {
             history,
             states: BTreeMap::new(),
             corrupted: NodeSet::EMPTY,
+            forged: NodeSet::EMPTY,
             snapshots_installed: 0,
             archived: 0,
             snapshot: Decree::NONE,

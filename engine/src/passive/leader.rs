@@ -217,9 +217,12 @@ impl<M: Memory, C: Clock> Leader<M, C> {
                     .to_vec(),
             )
         });
-        set.filter(|set| self.set.get().is_none_or(|own| own == set)).ok_or_else(|| {
-failed(place)(io::Error::other(format!("it is not {expected}; name the stores in their first order, or run `twostep passive init` for a new set")))
-})
+        let advice = "name the stores in their first order, or run `twostep passive init`";
+        set.filter(|set| self.set.get().is_none_or(|own| own == set))
+            .ok_or_else(|| {
+                io::Error::other(format!("it is not {expected}; {advice} for a new set"))
+            })
+            .map_err(failed(place))
     }
 
     fn member(&self, place: usize) -> String {

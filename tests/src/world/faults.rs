@@ -91,6 +91,7 @@ impl World<'_> {
 
     /// Sends a message in the name of a node.
     pub fn forge(&mut self, from: NodeId, to: NodeSet, message: &Message<'_>) {
+        self.forged.insert(from);
         self.scratch.clear();
         wire::encode(message, &mut self.scratch);
         let bytes = self.pool.copy(&self.scratch);

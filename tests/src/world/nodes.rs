@@ -281,7 +281,9 @@ impl World<'_> {
             }
             Event::SnapshotCertified { decree } => self.snapshot = self.snapshot.max(decree),
             Event::Lied { node: liar, lie }
-                if !self.byzantine.contains(node) && !self.byzantine.contains(liar) =>
+                if !self.byzantine.contains(node)
+                    && !self.byzantine.contains(liar)
+                    && !self.forged.contains(liar) =>
             {
                 return found(
                     Property::Conduct,

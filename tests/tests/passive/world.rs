@@ -167,7 +167,8 @@ impl State {
             self.votes.entry((key, state)).or_default(),
         );
         decision.allow(entry.clone());
-        *votes += 1;
+        // An emptied store is no agent any more: a late write may reach it, but no leader may count that.
+        *votes += usize::from(self.stores[place].contains_key("member"));
         if 2 * *votes > self.stores.len() {
             let agreed = decision.agree(entry);
             self.check(agreed);
