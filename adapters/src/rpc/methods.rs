@@ -100,14 +100,7 @@ impl Server {
 
     /// Whether it is too large for CheckTx, since a question cannot go in parts.
     fn is_large(&self, tx: &[u8]) -> bool {
-        let limits = *self
-            .chain
-            .sessions
-            .client()
-            .cluster()
-            .configuration
-            .limits();
-        tx.len() + QUESTION_HEADER_BYTES > limits.request_bytes_max as usize
+        tx.len() + QUESTION_HEADER_BYTES > self.chain.sessions.client().request_bytes_max()
     }
 
     /// Asks once, because CheckTx may change the application. Answers that differ do not stop a

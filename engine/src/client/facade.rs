@@ -87,6 +87,15 @@ impl Client {
         self.clusters.borrow().clone()
     }
 
+    /// The longest operation or question of one request, in the present epoch.
+    pub fn request_bytes_max(&self) -> usize {
+        self.clusters
+            .borrow()
+            .configuration
+            .limits()
+            .request_bytes_max as usize
+    }
+
     /// Waits for a cluster with this property. None if the client has ended.
     pub async fn wait_for_cluster(&self, has_it: impl FnMut(&Cluster) -> bool) -> Option<Cluster> {
         let mut clusters = self.clusters.clone();

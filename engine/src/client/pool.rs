@@ -87,6 +87,9 @@ impl SessionPool {
     pub async fn call(&self, operation: &[u8]) -> Result<Committed, PoolError> {
         let deadline = self.deadline();
         let _permit = self.call_permits.acquire().await;
+        if operation.len() > self.client.request_bytes_max() {
+            return Box::pin(self.call_in_parts(operation)).await;
+        }
         loop {
             let pooled = self.idle().pop();
             let was_pooled = pooled.is_some();
@@ -108,10 +111,6 @@ impl SessionPool {
                     if was_pooled =>
                 {
                     self.idle().clear();
-                }
-                Err(CallError::Refused(CallRefused::TooLarge { .. })) => {
-                    self.idle().push(session);
-                    return Box::pin(self.call_in_parts(operation)).await;
                 }
                 Err(error) => return Err(error.into()),
             }

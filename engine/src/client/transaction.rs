@@ -40,7 +40,7 @@ impl Client {
     /// # Ok(()) }
     /// ```
     pub async fn transaction(&self) -> Result<Transaction, SessionError> {
-        let request_bytes_max = self.cluster().configuration.limits().request_bytes_max as usize;
+        let request_bytes_max = self.request_bytes_max();
         Ok(Transaction {
             session: self.session().await?,
             written: 0,
