@@ -174,6 +174,6 @@ impl Drop for Processes {
     fn drop(&mut self) {
         let children = std::mem::take(&mut self.children);
         end_children(children, END_WITHIN, &self.interrupt);
-        self.interrupt.remove_folder(self.folder.path());
+        self.interrupt.delete_folder(self.folder.path());
     }
 }

@@ -191,7 +191,7 @@ impl LocalCluster {
     /// Leaves the folder behind when the cluster ends; where it is.
     pub fn keep_folder(&mut self) -> &Path {
         self.folder.disable_cleanup(true);
-        self.interrupt.remove_folder(self.folder.path());
+        self.interrupt.keep_folder(self.folder.path());
         self.folder.path()
     }
 
@@ -433,7 +433,7 @@ impl Drop for LocalCluster {
                 .flat_map(ChangeUnderWay::into_children),
         );
         end_children(children, END_WITHIN, &self.interrupt);
-        self.interrupt.remove_folder(self.folder.path());
+        self.interrupt.delete_folder(self.folder.path());
     }
 }
 

@@ -71,7 +71,16 @@ impl Interrupt {
         self.with_leftovers(|leftovers| leftovers.folders.push(folder.to_owned()));
     }
 
-    pub fn remove_folder(&self, folder: &Path) {
+    /// Deletes a folder unless it is kept. A second Ctrl-C waits for this, or it would leave a part.
+    pub fn delete_folder(&self, folder: &Path) {
+        self.with_leftovers(|leftovers| {
+            for one in leftovers.folders.extract_if(.., |one| one == folder) {
+                let _ = std::fs::remove_dir_all(one);
+            }
+        });
+    }
+
+    pub fn keep_folder(&self, folder: &Path) {
         self.with_leftovers(|leftovers| leftovers.folders.retain(|one| one != folder));
     }
 
