@@ -144,6 +144,7 @@ pub fn message(message: &Message<'_>) -> String {
             certificate.snapshot.decree,
             certificate.signatures.len()
         ),
+        Message::AskProposal { decree, .. } => format!("AskProposal d{decree}"),
         Message::AskSnapshot { above } => format!("AskSnapshot above d{above}"),
         Message::FetchChunk { decree, place } => format!("FetchChunk d{decree} #{place}"),
         Message::Chunk {

@@ -452,6 +452,10 @@ fn messages<'a>(replies: &'a [u8], names: &'a [u8]) -> Vec<Message<'a>> {
             0x97,
         )),
         Message::Endorsed(Box::new(endorsed())),
+        Message::AskProposal {
+            decree,
+            holds_body: true,
+        },
         Message::Report(Box::new(signed(4, sealed_report(), 0x98))),
         Message::Dispute(vec![signed(4, sealed_report(), 0x98)]),
         Message::Verdict(signed(3, verdict(), 0x9c)),

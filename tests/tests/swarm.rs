@@ -55,6 +55,18 @@ fn fixed_seeds_are_clean_in_mode_lean() {
     swarm(FaultModel::Lean, 1, 228, 1);
 }
 
+/// A liar fills the window, and a fifth of all messages is lost. No acceptor had all 199 bound proposals
+/// before its leader was replaced, because the leaders repeated them blindly.
+#[test]
+fn acceptors_ask_for_the_bound_proposals_that_they_lack() {
+    let options = SimOptions {
+        model: Some(FaultModel::Lean),
+        faults: Faults::All,
+        ..SimOptions::default()
+    };
+    run_clean(&options, 208_254_122..208_254_123);
+}
+
 #[test]
 fn fixed_seeds_are_clean_in_mode_crash() {
     swarm(FaultModel::Crash, 1, 0, 60);

@@ -32,6 +32,7 @@
 //! | `NewRegency` | leader(r) | acceptors | the signatures inside | until the `Status` of the acceptor shows the plan |
 //! | `Endorse` | acceptor, in mode L | acceptors | signature | until the `Status` of an acceptor shows the plan |
 //! | `Endorsed` | acceptor, in mode L | acceptor that lacks the plan | the signatures inside | for each `Status` without the plan |
+//! | `AskProposal` | acceptor that lacks a bound proposal, in mode L | leader | link MAC | after T0/4 in which none came |
 //! | `Dispute` | leader(r), in mode L | the acceptor that can settle it | the signatures inside | while the verdict is missing, every T0 |
 //! | `Verdict` | acceptor, in mode L | leader(r) | signature | for each `Dispute` |
 //! | `Denied` | acceptor | proposer | the proof inside | for every outdated message, at most four times per interval |
@@ -249,6 +250,11 @@ pub enum Message<'a> {
     Endorse(Signed<Endorsement>),
     /// What f+1 acceptors endorsed.
     Endorsed(Box<EndorsedPlan>),
+    /// An acceptor lacks the proposal for a decree that the plan of its regency binds.
+    AskProposal {
+        decree: Decree,
+        holds_body: bool,
+    },
     /// A new leader asks which of the values that its voucher disputes are genuine.
     Dispute(Vec<Signed<Report>>),
     Verdict(Signed<Verdict>),
@@ -414,6 +420,7 @@ impl Message<'_> {
             | Message::Clients { .. }
             | Message::AskSettled { .. }
             | Message::Settled { .. }
+            | Message::AskProposal { .. }
             | Message::AskSnapshot { .. }
             | Message::FetchChunk { .. }
             | Message::Chunk { .. }

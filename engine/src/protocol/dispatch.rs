@@ -205,6 +205,9 @@ impl SubProtocols {
             Message::NewRegency(shown) => change.on_new_regency(*shown, ordering, turn),
             Message::Endorse(signed) => change.on_endorse(from, signed, ordering, turn),
             Message::Endorsed(plan) => change.on_endorsed(*plan, ordering, turn),
+            Message::AskProposal { decree, holds_body } => {
+                ordering.on_ask_proposal(from, decree, holds_body, turn)
+            }
             Message::Dispute(voucher) => change.on_dispute(from, &voucher, ordering, turn),
             Message::Verdict(verdict) => change.on_verdict(from, verdict, turn),
             Message::Submit { bundle, .. } => change.on_relayed_retry(from, bundle, ordering, turn),
@@ -489,6 +492,7 @@ fn may_send(node: NodeId, message: &Message<'_>, member: &Member) -> bool {
         | Message::Lease { .. }
         | Message::Endorse(_)
         | Message::Endorsed(_)
+        | Message::AskProposal { .. }
         | Message::Verdict(_) => member.acceptors().contains(node),
         Message::Ack { .. }
         | Message::AskSnapshot { .. }

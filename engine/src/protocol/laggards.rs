@@ -47,7 +47,6 @@ impl SubProtocols {
             }
             if let Some(help) = help {
                 turn.send_to(from, &help);
-                self.ordering.repeat_bound(from, status.low, turn);
             }
         }
     }

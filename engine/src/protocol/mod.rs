@@ -459,6 +459,7 @@ impl SubProtocols {
         let (ordering, change) = (&mut self.ordering, &mut self.regency_change);
         change.watch_leader(ordering, &mut self.auth, turn);
         change.renew_lease(ordering.regency, turn);
+        turn.agenda.adopt_plan |= change.endorsements.deadline().is_some();
         // What follows is for the regency that the node is in after a suspicion.
         self.work_off_agenda(turn);
         let (ordering, change) = (&mut self.ordering, &mut self.regency_change);

@@ -287,6 +287,10 @@ impl Parts {
                 regency,
                 at: Time(decree.0),
             },
+            58 => Message::AskProposal {
+                decree,
+                holds_body: self.flags.0,
+            },
             _ => unreachable!("there are {KINDS} kinds"),
         }
     }

@@ -57,6 +57,7 @@
 //! | 52 | `Verdict` | verdict |
 //! | 53 | `NewRegency` with verdicts | regency u64 · proof · voucher · count u16 · verdict … (ascending by signer) |
 //! | 54 | `Tentative` | regency u64 · decree u64 · value · *entries* |
+//! | 55 | `AskProposal` | decree u64 · holds body u8 |
 //! | 60 | `AskClients` | |
 //! | 61 | `Clients` | *list of clients* |
 //! | 62 | `Birth` | epoch u32 · certificate · *successor* |
@@ -133,9 +134,9 @@ use crate::message::{
 };
 use crate::types::{Decree, Epoch, Regency, Timestamp, Value};
 use tags::{
-    ACCEPTED, ACK, ASK_BIRTHS, ASK_CLIENTS, ASK_PROMISES, ASK_RELAY, ASK_SETTLED, BIRTH,
-    BUNDLE_SIGNATURE, BUSY, CERTIFICATE, CHECKPOINT, CHUNK, CLIENTS, DENIED, DISPUTE, ENDORSE,
-    ENDORSED, FETCH, FETCHED, FOUND, GATHER, GRANT, HAND_OVER, JUDGED_NEW_REGENCY, LEASE,
+    ACCEPTED, ACK, ASK_BIRTHS, ASK_CLIENTS, ASK_PROMISES, ASK_PROPOSAL, ASK_RELAY, ASK_SETTLED,
+    BIRTH, BUNDLE_SIGNATURE, BUSY, CERTIFICATE, CHECKPOINT, CHUNK, CLIENTS, DENIED, DISPUTE,
+    ENDORSE, ENDORSED, FETCH, FETCHED, FOUND, GATHER, GRANT, HAND_OVER, JUDGED_NEW_REGENCY, LEASE,
     NACK_AUTH, NEW_REGENCY, PING, PONG, PROMISES, PROOF, PROPOSE, PROPOSE_SHARD, PULL, PULLED,
     QUERY, RELAY, REPLIES, REPLIES_DIGEST, REPORT, SEALED_PROPOSE, SEALED_PROPOSE_SHARD,
     SEEN_VOTES, SETTLED, SHARD, SNAPSHOT, SNAPSHOT_CERTIFICATE, STATUS, SUBMIT, TENTATIVE, VERDICT,
@@ -317,7 +318,9 @@ pub fn encode_head<'m>(message: &'m Message<'_>, out: &mut Vec<u8>) -> &'m [u8] 
         Message::ProposeShard { .. } | Message::Shard { .. } | Message::Grant { .. } => {
             full_links::write(message, out);
         }
-        Message::Endorse(_) | Message::Endorsed(_) => plans::write(message, out),
+        Message::Endorse(_) | Message::Endorsed(_) | Message::AskProposal { .. } => {
+            plans::write(message, out)
+        }
         Message::Dispute(_) | Message::Verdict(_) => vouchers::write(message, out),
         Message::Query { .. }
         | Message::Answer { .. }
@@ -427,6 +430,7 @@ pub fn shows_signatures(bytes: &[u8]) -> bool {
         PROMISES,
         ENDORSE,
         ENDORSED,
+        ASK_PROPOSAL,
         DISPUTE,
         VERDICT,
         JUDGED_NEW_REGENCY,
@@ -558,7 +562,7 @@ fn read_message<'a>(
             full_links::read(tag, reader, bounds)?
         }
         tag @ RELAY..=ASK_RELAY => relays::read(tag, reader)?,
-        tag @ (ENDORSE | ENDORSED) => plans::read(tag, reader, bounds)?,
+        tag @ (ENDORSE | ENDORSED | ASK_PROPOSAL) => plans::read(tag, reader, bounds)?,
         tag @ (DISPUTE | VERDICT) => vouchers::read(tag, reader, bounds)?,
         tag @ QUERY..=LEASE => reads::read(tag, reader, bounds)?,
         tag => return Err(WireError::Tag(tag)),

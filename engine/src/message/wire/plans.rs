@@ -3,7 +3,7 @@
 use twostep_crypto::{Context, Party, Scope, Signature, Signed};
 
 use super::bounds::Bounds;
-use super::tags::{ENDORSE, ENDORSED};
+use super::tags::{ASK_PROPOSAL, ENDORSE, ENDORSED};
 use crate::message::reader::{Reader, count, length, read_ascending};
 use crate::message::{BoundPlan, EndorsedPlan, Endorsement, Message, WireError};
 use crate::types::{Decree, Digest, NodeId, Regency, Value};
@@ -20,7 +20,7 @@ impl BoundPlan {
     }
 }
 
-/// Appends one of the two messages. Panics if it is another one.
+/// Appends one of the three messages. Panics if it is another one.
 pub(super) fn write(message: &Message<'_>, out: &mut Vec<u8>) {
     match message {
         Message::Endorse(signed) => {
@@ -34,6 +34,11 @@ pub(super) fn write(message: &Message<'_>, out: &mut Vec<u8>) {
         Message::Endorsed(plan) => {
             out.push(ENDORSED);
             write_endorsed(plan, out);
+        }
+        Message::AskProposal { decree, holds_body } => {
+            out.push(ASK_PROPOSAL);
+            out.extend_from_slice(&decree.0.to_le_bytes());
+            out.push(u8::from(*holds_body));
         }
         other => unreachable!("written elsewhere: {other:?}"),
     }
@@ -54,6 +59,10 @@ pub(super) fn read(
             signature: reader.signature("Endorse")?,
         }),
         ENDORSED => Message::Endorsed(Box::new(read_endorsed(reader, bounds)?)),
+        ASK_PROPOSAL => Message::AskProposal {
+            decree: Decree(reader.u64("AskProposal")?),
+            holds_body: reader.flag("AskProposal")?,
+        },
         tag => return Err(WireError::Tag(tag)),
     })
 }

@@ -51,6 +51,7 @@ pub(super) const DISPUTE: u8 = 51;
 pub(super) const VERDICT: u8 = 52;
 pub(super) const JUDGED_NEW_REGENCY: u8 = 53;
 pub(super) const TENTATIVE: u8 = 54;
+pub(super) const ASK_PROPOSAL: u8 = 55;
 pub(super) const ASK_CLIENTS: u8 = 60;
 pub(super) const CLIENTS: u8 = 61;
 pub(super) const BIRTH: u8 = 62;

@@ -12,7 +12,7 @@
 //! `in_flight_max` proposals wait for f+1 acknowledgements, and the links are not full
 //! ([`CongestionWindow`]).
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use crate::configuration::Tuning;
@@ -24,7 +24,7 @@ use crate::protocol::ordering::waiting_bundles::{Waiting, WaitingBundles};
 use crate::protocol::ordering::window::Window;
 use crate::timing::congestion_window::CongestionWindow;
 use crate::timing::retransmission::{Earliest, Pace, Resend};
-use crate::types::{ClientId, Decree, Digest, NodeId, Time, Timestamp, Value, earlier};
+use crate::types::{ClientId, Decree, Digest, Time, Timestamp, Value, earlier};
 
 const SEEN_MAX: usize = 16_384;
 /// A decree may have this many bytes, however slow the links are.
@@ -56,8 +56,6 @@ pub struct Proposer {
     shards: ShardBenefit,
     /// When there will be room on the links.
     next_at: Option<Time>,
-    /// Mode L: up to where it has repeated what is bound, for nodes that lack the plan.
-    repeated: BTreeMap<NodeId, Decree>,
     /// The digests of retries that it took in this regency.
     seen: BTreeSet<Digest>,
 }
@@ -85,7 +83,6 @@ impl Proposer {
             in_flight: CongestionWindow::new(BATCH_MIN, ROUND_TRIP_MIN),
             shards: ShardBenefit::default(),
             next_at: None,
-            repeated: BTreeMap::new(),
             seen: BTreeSet::new(),
         }
     }
@@ -240,7 +237,6 @@ impl Proposer {
         self.proposals.clear();
         self.waiting = WaitingBundles::default();
         self.seen.clear();
-        self.repeated.clear();
         self.resend = Earliest::default();
         self.in_flight.clear();
         self.shards.step_down();
@@ -325,25 +321,9 @@ impl Proposer {
         self.resend = next;
     }
 
-    /// None if it has repeated nothing yet.
-    pub fn repeated_up_to(&self, node: NodeId) -> Option<Decree> {
-        self.repeated.get(&node).copied()
-    }
-
     /// How many bytes it may repeat at once, to all nodes together.
     pub fn room_to_repeat(&self) -> u64 {
         self.in_flight.bytes().max(REPEATED_MIN)
-    }
-
-    pub fn repeat_above(&mut self, node: NodeId, decree: Decree) {
-        self.repeated.insert(node, decree);
-    }
-
-    /// What it has sent although an earlier leader may have done so before.
-    pub fn bound(&self) -> impl Iterator<Item = (Decree, &Batch)> {
-        let open = self.proposals.entries();
-        let open = open.filter(|(_, open)| open.again && open.sent_at > Time(0));
-        open.map(|(decree, open)| (decree, &open.batch))
     }
 
     /// What it has proposed for an open decree, once that is durable.

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use crate::machine::{Event, Record};
+use crate::machine::{Event, Record, Refusal, Retransmission};
 use crate::message::batch::Batch;
 use crate::protocol::member::Member;
 use crate::protocol::ordering::Ordering;
-use crate::protocol::ordering::proposer::{Proposer, message_bytes};
+use crate::protocol::ordering::proposer::Proposer;
 use crate::protocol::ordering::vote::Proposal;
 use crate::protocol::outbox::PendingSend;
 use crate::protocol::turn::Turn;
@@ -132,42 +132,30 @@ impl Ordering {
         overdue
     }
 
-    /// Mode L: an acceptor that lacks the plan of this regency also needs a proposal for each decree that
-    /// the plan binds, even if all learners have acknowledged it.
-    ///
-    /// First it sends them without bodies, which most acceptors hold. What is too much for the links
-    /// follows with the next status.
-    pub fn repeat_bound(&mut self, node: NodeId, low: Decree, turn: &mut Turn<'_>) {
-        let (member, regency) = (turn.member, self.regency);
-        let leads = member.leads(regency) && member.acceptors().contains(node);
-        let Some(proposer) = self.proposer.as_mut().filter(|_| leads) else {
-            return;
+    /// Mode L: an acceptor lacks a proposal that the plan binds. It cannot vote in this regency without
+    /// it, even if all learners have acknowledged the decree.
+    pub fn on_ask_proposal(
+        &self,
+        from: NodeId,
+        decree: Decree,
+        holds_body: bool,
+        turn: &mut Turn<'_>,
+    ) -> Result<(), Refusal> {
+        // The question may be for a regency that is over, or for a decree that is certified by now.
+        let Some(batch) = self.proposer.as_ref().and_then(|one| one.sent(decree)) else {
+            return Ok(());
         };
-        let Some(from) = proposer.repeated_up_to(node) else {
-            for (decree, batch) in proposer.bound().filter(|(decree, _)| *decree > low) {
-                let proposal = member.propose(regency, decree, batch.clone());
-                turn.send_to(node, &proposal.without_body());
-            }
-            proposer.repeat_above(node, low);
-            return;
-        };
-        // All other acceptors may lack the plan.
-        let others = member.acceptors().len() as u64 - 1;
-        let (from, mut room) = (from.max(low), proposer.room_to_repeat() / others);
-        let mut stopped = from;
-        for (decree, batch) in proposer.bound().filter(|(decree, _)| *decree > from) {
-            if room == 0 || !turn.may_serve(node, batch.body().len()) {
-                break;
-            }
-            room = room.saturating_sub(message_bytes(batch));
-            let proposal = member.propose(regency, decree, batch.clone());
-            turn.send_to(node, &proposal.message());
-            stopped = decree;
+        if !holds_body && !turn.may_serve(from, batch.body().len()) {
+            return Err(Refusal::Share);
         }
-        let last = proposer.bound().last().map(|(decree, _)| decree);
-        // After the last one it begins again: some may be lost.
-        let next = if last == Some(stopped) { low } else { stopped };
-        proposer.repeat_above(node, next);
+        let proposal = turn.member.propose(self.regency, decree, batch.clone());
+        if holds_body {
+            turn.send_to(from, &proposal.without_body());
+        } else {
+            turn.send_to(from, &proposal.message());
+        }
+        turn.retransmitted(Retransmission::Propose);
+        Ok(())
     }
 
     /// The journal works again: votes for this leader's own proposals.

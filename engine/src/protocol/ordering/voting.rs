@@ -137,7 +137,7 @@ impl Ordering {
         let slot = self.early.get_mut(vote.decree)?;
         let kept = slot.take_if(|kept| kept.vote == vote)?;
         if held.is_none() && kept.body.is_empty() {
-            // The leader left out a body that most acceptors hold. It will repeat the whole proposal.
+            // The leader left out a body that most acceptors hold. This node will ask for it.
             return None;
         }
         let seal = kept.seal.map(|seal| *seal);
@@ -157,7 +157,7 @@ impl Ordering {
         let leader = member.configuration.leader(vote.regency);
         let proposal = fit().map_err(|why| turn.refuse(leader, why)).ok()?;
         self.keep_verified(vote.decree, &proposal.batch, member);
-        // The leader repeats what is bound.
+        // If it is early, this node will ask for it again.
         (!self.is_early(vote.decree, &proposal.batch, turn)).then_some(proposal)
     }
 

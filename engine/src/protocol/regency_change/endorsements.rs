@@ -15,6 +15,9 @@
 //! valid one. So f+1 acceptors must sign the same plan before anybody votes. One of them is correct, so the
 //! plan follows from a valid voucher. The next leader uses only the reports with the newest endorsed plan.
 //!
+//! An acceptor needs a proposal for each bound decree, up to a whole window of them. It asks the leader for
+//! those that were lost, a few at a time, and for the next one with each answer.
+//!
 //! Cost: one signature of each acceptor per leader change, and one delay for the leader's own vote (with
 //! f ≥ 2, for all votes).
 
@@ -29,7 +32,11 @@ use crate::protocol::ordering::Ordering;
 use crate::protocol::ordering::vote::{Proposal, Vote};
 use crate::protocol::regency_change::RegencyChange;
 use crate::protocol::turn::Turn;
-use crate::types::{Decree, NodeId, Party, Regency};
+use crate::timing::retransmission::Resend;
+use crate::types::{Decree, NodeId, Party, Regency, Time};
+
+/// An acceptor asks for this many proposals at once. A leader's window has room for sixteen batches.
+const ASKED_MAX: usize = 8;
 
 #[derive(Debug, Default)]
 pub(crate) struct Endorsements {
@@ -41,6 +48,10 @@ pub(crate) struct Endorsements {
     endorsed: Option<Arc<EndorsedPlan>>,
     /// The proposals for what it binds, as far as this node has verified them.
     verified: BTreeMap<Decree, Proposal>,
+    /// When to ask for the others. Each one that comes starts it anew.
+    resend: Resend,
+    /// The last decree that this node asked for.
+    asked: Option<Decree>,
 }
 
 impl Endorsements {
@@ -48,6 +59,11 @@ impl Endorsements {
     pub fn on_regency(&mut self) {
         (self.computed, self.endorsed) = (None, None);
         self.verified.clear();
+        (self.resend, self.asked) = (Resend::default(), None);
+    }
+
+    pub fn deadline(&self) -> Option<Time> {
+        self.resend.at()
     }
 
     /// After a restart, this node can still show the plan that it adopted.
@@ -86,6 +102,29 @@ impl Endorsements {
         if endorsements.len() == needed && self.endorsed.is_none() {
             let plan = plan.clone();
             self.endorsed = Some(Arc::new(EndorsedPlan { plan, endorsements }));
+        }
+    }
+
+    /// Asks for lacking proposals: for the first ones if none came for a while, and then for one more
+    /// with each that arrives.
+    fn ask(&mut self, plan: &BoundPlan, arrived: usize, ordering: &Ordering, turn: &mut Turn<'_>) {
+        let (now, t0, low) = (turn.now, turn.member.t0(), ordering.checkpoints.low);
+        if arrived > 0 || self.resend.at().is_none() {
+            self.resend = Resend::said(now, t0);
+        }
+        let (above, count) = match self.asked {
+            _ if self.resend.due(now, t0) => (low, ASKED_MAX),
+            Some(asked) => (asked.max(low), arrived),
+            // The first copies are still coming.
+            None => return,
+        };
+        let leader = turn.member.configuration.leader(plan.regency);
+        let open = plan.bound.iter().filter(|(decree, _)| *decree > above);
+        let lacking = open.filter(|(decree, _)| !self.verified.contains_key(decree));
+        for &(decree, value) in lacking.take(count) {
+            let holds_body = ordering.body(decree, value).is_some();
+            turn.send_to(leader, &Message::AskProposal { decree, holds_body });
+            self.asked = Some(decree);
         }
     }
 }
@@ -160,9 +199,11 @@ impl RegencyChange {
         let acceptor = ordering.acceptor.as_ref();
         let lacks_plan = acceptor.is_some_and(|acceptor| !acceptor.plan_held());
         if !lacks_plan || low < plan.low || !turn.outbox.is_writable() {
+            self.endorsements.resend.stop();
             return;
         }
         let verified = &mut self.endorsements.verified;
+        let before = verified.len();
         let open = plan.bound.iter().filter(|(decree, _)| *decree > low);
         for (decree, value) in open.clone() {
             if !verified.contains_key(decree)
@@ -178,11 +219,15 @@ impl RegencyChange {
         {
             let above = verified.split_off(&low.next());
             verified.clear();
+            self.endorsements.resend.stop();
             ordering.adopt_endorsed(&endorsed, above.into_values().collect(), turn);
             turn.agenda.replay_early = true;
             if self.is_leading() {
                 ordering.vote_for_proposals(turn);
             }
+        } else {
+            let arrived = verified.len() - before;
+            self.endorsements.ask(plan, arrived, ordering, turn);
         }
     }
 }

@@ -325,6 +325,7 @@ impl RegencyChange {
         let suspicion = suspicion.and_then(|suspicion| suspicion.deadline(regency));
         let suspicion = earlier(suspicion, self.hand_overs.deadline());
         let suspicion = earlier(suspicion, self.lease.deadline());
+        let suspicion = earlier(suspicion, self.endorsements.deadline());
         match &self.stage {
             Stage::Gathering(gathering) => earlier(suspicion, gathering.resend.at()),
             Stage::Following | Stage::Leading => suspicion,
