@@ -206,7 +206,8 @@ impl SubProtocols {
             Message::Endorse(signed) => change.on_endorse(from, signed, ordering, turn),
             Message::Endorsed(plan) => change.on_endorsed(*plan, ordering, turn),
             Message::AskProposal { decree, holds_body } => {
-                ordering.on_ask_proposal(from, decree, holds_body, turn)
+                ordering.on_ask_proposal(from, decree, holds_body, turn);
+                Ok(())
             }
             Message::Dispute(voucher) => change.on_dispute(from, &voucher, ordering, turn),
             Message::Verdict(verdict) => change.on_verdict(from, verdict, turn),

@@ -41,6 +41,7 @@ struct Peer {
     offers: RateLimit,
     served_bytes: RateLimit,
     chunk_bytes: RateLimit,
+    repeated_bytes: RateLimit,
     signatures: RateLimit,
     relays: RateLimit,
 }
@@ -172,6 +173,14 @@ impl Peers {
         let interval = self.interval;
         let peer = self.get_mut(node);
         peer.is_some_and(|peer| peer.chunk_bytes.take(bytes, CHUNK_BYTES_MAX, now, interval))
+    }
+
+    /// Whether a leader repeats a proposal of this length for a peer that may get `max` bytes.
+    pub fn may_repeat(&mut self, node: NodeId, bytes: u64, max: u64, now: Time) -> bool {
+        let [bytes, max] = [bytes, max].map(|number| usize::try_from(number).unwrap_or(usize::MAX));
+        let interval = self.interval;
+        let peer = self.get_mut(node);
+        peer.is_some_and(|peer| peer.repeated_bytes.take(bytes, max, now, interval))
     }
 
     pub fn may_check_relay(&mut self, node: NodeId, now: Time) -> bool {

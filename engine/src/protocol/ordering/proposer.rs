@@ -367,8 +367,9 @@ impl Proposer {
     }
 }
 
-/// About how many bytes a proposal takes on a link. The header counts: hundreds of NOOPs fill a link, too.
+/// About how many bytes a proposal without its body takes on a link. Hundreds of NOOPs fill a link, too.
+pub const HEADER_BYTES: u64 = 128;
+
 pub fn message_bytes(batch: &Batch) -> u64 {
-    const HEADER: usize = 128;
-    (HEADER + batch.body().len()) as u64
+    HEADER_BYTES + batch.body().len() as u64
 }

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use crate::machine::{Event, Record, Refusal, Retransmission};
+use crate::machine::{Event, Record, Retransmission};
 use crate::message::batch::Batch;
 use crate::protocol::member::Member;
 use crate::protocol::ordering::Ordering;
-use crate::protocol::ordering::proposer::Proposer;
+use crate::protocol::ordering::proposer::{HEADER_BYTES, Proposer, message_bytes};
 use crate::protocol::ordering::vote::Proposal;
 use crate::protocol::outbox::PendingSend;
 use crate::protocol::turn::Turn;
@@ -140,22 +140,35 @@ impl Ordering {
         decree: Decree,
         holds_body: bool,
         turn: &mut Turn<'_>,
-    ) -> Result<(), Refusal> {
-        // The question may be for a regency that is over, or for a decree that is certified by now.
-        let Some(batch) = self.proposer.as_ref().and_then(|one| one.sent(decree)) else {
-            return Ok(());
+    ) {
+        let Some(proposer) = &self.proposer else {
+            return;
         };
-        if !holds_body && !turn.may_serve(from, batch.body().len()) {
-            return Err(Refusal::Share);
+        // The question may be for a regency that is over, or for a decree that is certified by now.
+        let Some(batch) = proposer.sent(decree) else {
+            return;
+        };
+        let bytes = if holds_body {
+            HEADER_BYTES
+        } else {
+            message_bytes(batch)
+        };
+        // All other acceptors may ask. What is too much for the links follows with the next question.
+        let others = turn.member.acceptors().len().max(2) as u64 - 1;
+        if !turn
+            .peers
+            .may_repeat(from, bytes, proposer.room_to_repeat() / others, turn.now)
+        {
+            return;
         }
         let proposal = turn.member.propose(self.regency, decree, batch.clone());
-        if holds_body {
-            turn.send_to(from, &proposal.without_body());
+        let message = if holds_body {
+            proposal.without_body()
         } else {
-            turn.send_to(from, &proposal.message());
-        }
+            proposal.message()
+        };
+        turn.send_to(from, &message);
         turn.retransmitted(Retransmission::Propose);
-        Ok(())
     }
 
     /// The journal works again: votes for this leader's own proposals.

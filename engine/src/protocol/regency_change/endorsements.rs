@@ -16,7 +16,7 @@
 //! plan follows from a valid voucher. The next leader uses only the reports with the newest endorsed plan.
 //!
 //! An acceptor needs a proposal for each bound decree, up to a whole window of them. It asks the leader for
-//! those that were lost, a few at a time, and for the next one with each answer.
+//! those that it still lacks once none has come for T0/4.
 //!
 //! Cost: one signature of each acceptor per leader change, and one delay for the leader's own vote (with
 //! f ≥ 2, for all votes).
@@ -35,9 +35,6 @@ use crate::protocol::turn::Turn;
 use crate::timing::retransmission::Resend;
 use crate::types::{Decree, NodeId, Party, Regency, Time};
 
-/// An acceptor asks for this many proposals at once. A leader's window has room for sixteen batches.
-const ASKED_MAX: usize = 8;
-
 #[derive(Debug, Default)]
 pub(crate) struct Endorsements {
     /// What follows from the voucher of this regency.
@@ -48,10 +45,8 @@ pub(crate) struct Endorsements {
     endorsed: Option<Arc<EndorsedPlan>>,
     /// The proposals for what it binds, as far as this node has verified them.
     verified: BTreeMap<Decree, Proposal>,
-    /// When to ask for the others. Each one that comes starts it anew.
+    /// When to ask for the proposals that it lacks.
     resend: Resend,
-    /// The last decree that this node asked for.
-    asked: Option<Decree>,
 }
 
 impl Endorsements {
@@ -59,7 +54,7 @@ impl Endorsements {
     pub fn on_regency(&mut self) {
         (self.computed, self.endorsed) = (None, None);
         self.verified.clear();
-        (self.resend, self.asked) = (Resend::default(), None);
+        self.resend.stop();
     }
 
     pub fn deadline(&self) -> Option<Time> {
@@ -105,26 +100,21 @@ impl Endorsements {
         }
     }
 
-    /// Asks for lacking proposals: for the first ones if none came for a while, and then for one more
-    /// with each that arrives.
-    fn ask(&mut self, plan: &BoundPlan, arrived: usize, ordering: &Ordering, turn: &mut Turn<'_>) {
+    /// Asks for the proposals that it lacks, unless one `arrived` lately: more may be on their way.
+    fn ask(&mut self, plan: &BoundPlan, arrived: bool, ordering: &Ordering, turn: &mut Turn<'_>) {
         let (now, t0, low) = (turn.now, turn.member.t0(), ordering.checkpoints.low);
-        if arrived > 0 || self.resend.at().is_none() {
+        if arrived || self.resend.at().is_none() {
             self.resend = Resend::said(now, t0);
         }
-        let (above, count) = match self.asked {
-            _ if self.resend.due(now, t0) => (low, ASKED_MAX),
-            Some(asked) => (asked.max(low), arrived),
-            // The first copies are still coming.
-            None => return,
-        };
+        if !self.resend.due(now, t0) {
+            return;
+        }
         let leader = turn.member.configuration.leader(plan.regency);
-        let open = plan.bound.iter().filter(|(decree, _)| *decree > above);
+        let open = plan.bound.iter().filter(|(decree, _)| *decree > low);
         let lacking = open.filter(|(decree, _)| !self.verified.contains_key(decree));
-        for &(decree, value) in lacking.take(count) {
+        for &(decree, value) in lacking {
             let holds_body = ordering.body(decree, value).is_some();
             turn.send_to(leader, &Message::AskProposal { decree, holds_body });
-            self.asked = Some(decree);
         }
     }
 }
@@ -226,7 +216,7 @@ impl RegencyChange {
                 ordering.vote_for_proposals(turn);
             }
         } else {
-            let arrived = verified.len() - before;
+            let arrived = verified.len() > before;
             self.endorsements.ask(plan, arrived, ordering, turn);
         }
     }
