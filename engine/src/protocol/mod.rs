@@ -215,11 +215,12 @@ impl Replica {
             ordering.restarted = true;
             self.outbox.hold();
         }
+        self.protocols.restart.defers_inquiry = !member.roles.acceptor;
     }
 
-    /// Whether it still waits for what the learners say.
+    /// Whether the learners have yet to confirm its disk. The next epoch must then ask them.
     pub fn awaits_witnesses(&self) -> bool {
-        self.outbox.is_held()
+        self.outbox.is_held() || self.protocols.restart.defers_inquiry
     }
 
     /// The highest decree whose records no role needs any more. An acceptor needs those above its

@@ -36,6 +36,8 @@ pub(crate) struct Restart {
     pub recovery: Option<PromiseRecovery>,
     /// What a restarted node asks the learners.
     pub inquiry: Option<Inquiry>,
+    /// It was not an acceptor when it restarted, so it asks in the first epoch that makes it one.
+    pub defers_inquiry: bool,
     pub later_votes: LaterVotes,
     /// As leader: the nodes for which it fills the order, with the beginning and the last decree.
     filling: BTreeMap<NodeId, (Time, Decree)>,

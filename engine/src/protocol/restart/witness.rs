@@ -215,7 +215,13 @@ impl SubProtocols {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use super::*;
+    use crate::configuration::{Admission, Configuration, Limits, Member, Roles};
+    use crate::protocol::Replica;
+    use crate::protocol::testing::{identity, setup, six};
+    use crate::quorum::FaultModel;
 
     const T0: Duration = Duration::from_nanos(100);
 
@@ -259,6 +265,33 @@ mod tests {
         assert!(inquiry.ends(Time(0), T0));
         assert!(!inquiry.asks());
         assert!(Inquiry::new(NodeSet::EMPTY, 0).ends(Time(0), T0), "alone");
+    }
+
+    /// It may be an old copy of a node that has voted in the next epoch.
+    #[test]
+    fn a_restarted_node_that_is_no_acceptor_asks_in_a_later_epoch() {
+        let mut members = six(Admission::Mac).members().to_vec();
+        members[3].roles.learner = false;
+        members.push(Member {
+            roles: Roles {
+                proposer: false,
+                acceptor: false,
+                learner: true,
+            },
+            public: identity(6).public(),
+        });
+        let cluster = Configuration::new(
+            FaultModel::Fab,
+            1,
+            members,
+            Limits::default(),
+            Admission::Mac,
+            [0; 16],
+        );
+        let mut replica = Replica::new(setup(&Arc::new(cluster.unwrap()), 6)).unwrap();
+        assert!(!replica.awaits_witnesses());
+        replica.ask_witnesses();
+        assert!(replica.awaits_witnesses());
     }
 
     #[test]
