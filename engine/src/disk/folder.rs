@@ -2,7 +2,7 @@
 //!
 //! | call | durable when it returns |
 //! |---|---|
-//! | [`File::write_at`] | nothing |
+//! | [`File::write_at`], [`File::write_uncached`] | nothing |
 //! | [`File::sync`] | every byte written to the file before |
 //! | [`File::preallocate`] | the zeros, so that overwriting them changes no metadata |
 //! | [`Folder::create`], [`Folder::rename`], [`Folder::remove`] | nothing |
@@ -11,19 +11,19 @@
 //! A power cut may keep or lose unsynced changes in any order.
 //!
 //! *Cost.* Overwriting preallocated bytes and syncing them is one write to the disk. Growing a file
-//! costs two, because its size must become durable, too. [`File::drop_cache`] keeps journal pages,
-//! which only lagging learners read, from filling the memory. On the virtual machine of
-//! `bench/measurements.md`, it raised the throughput under load by a fifth.
+//! costs two, because its size must become durable, too.
 
 use std::fmt::Debug;
 use std::fs;
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, RwLock, RwLockWriteGuard};
 
 use rustix::fs::{Advice, FallocateFlags, fadvise, fallocate, fstatvfs};
 use rustix::io::Errno;
+
+use super::uncached::{PAGE_BYTES, UncachedWriter, aligned};
 
 /// Zeros are written in pieces of this size. Other files wait for the sync of one piece at most.
 const ZEROED_BYTES: usize = 1 << 20;
@@ -62,6 +62,10 @@ pub trait File: Debug + Send + Sync {
     fn read_at(&self, bytes: &mut [u8], offset: u64) -> io::Result<()>;
     /// Writes `bytes` from `offset` on. After an error, any part of them may have been written.
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
+    /// The same for bytes that are seldom read. It is cheaper if they end at a multiple of 4 KiB.
+    fn write_uncached(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
+        self.write_at(bytes, offset)
+    }
     /// Makes all written bytes and the length durable. After an error nobody knows which bytes are
     /// durable, and a second call may succeed without syncing them: write them again first.
     fn sync(&self) -> io::Result<()>;
@@ -128,13 +132,13 @@ impl Folder for DiskFolder {
         let mut options = fs::OpenOptions::new();
         let options = options.read(true).write(true).create_new(true);
         let options = options.mode(0o600);
-        Ok(Box::new(DiskFile(options.open(self.path.join(name))?)))
+        Ok(Box::new(DiskFile::new(options.open(self.path.join(name))?)))
     }
 
     fn open(&self, name: &str) -> io::Result<Box<dyn File>> {
         let mut options = fs::OpenOptions::new();
         let options = options.read(true).write(self.writable);
-        Ok(Box::new(DiskFile(options.open(self.path.join(name))?)))
+        Ok(Box::new(DiskFile::new(options.open(self.path.join(name))?)))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
@@ -173,46 +177,69 @@ impl Folder for DiskFolder {
 }
 
 #[derive(Debug)]
-struct DiskFile(fs::File);
+struct DiskFile {
+    file: fs::File,
+    /// Reads and writes hold this lock, because an uncached write changes the flags of the handle.
+    uncached: RwLock<UncachedWriter>,
+}
+
+impl DiskFile {
+    fn new(file: fs::File) -> DiskFile {
+        let uncached = RwLock::default();
+        DiskFile { file, uncached }
+    }
+
+    fn lock(&self) -> RwLockWriteGuard<'_, UncachedWriter> {
+        self.uncached.write().expect("a write does not panic")
+    }
+}
 
 impl File for DiskFile {
     fn size(&self) -> io::Result<u64> {
-        Ok(self.0.metadata()?.len())
+        Ok(self.file.metadata()?.len())
     }
 
     fn preallocate(&self, bytes: u64) -> io::Result<()> {
         // This reserves one stretch of the disk, if the file system supports it.
-        match fallocate(&self.0, FallocateFlags::empty(), 0, bytes) {
+        match fallocate(&self.file, FallocateFlags::empty(), 0, bytes) {
             Err(Errno::NOSYS | Errno::OPNOTSUPP | Errno::INVAL) | Ok(()) => {}
             Err(error) => return Err(error.into()),
         }
-        let zeros = vec![0; ZEROED_BYTES];
+        let mut zeros = vec![0; ZEROED_BYTES + PAGE_BYTES];
+        let zeros = aligned(&mut zeros);
         let mut offset = 0;
         while offset < bytes {
             let left = usize::try_from(bytes - offset).unwrap_or(usize::MAX);
             let piece = &zeros[..left.min(ZEROED_BYTES)];
-            self.0.write_all_at(piece, offset)?;
-            self.0.sync_data()?;
+            self.write_uncached(piece, offset)?;
+            self.file.sync_data()?;
             offset += piece.len() as u64;
         }
-        self.0.sync_all()
+        self.file.sync_all()
     }
 
     fn read_at(&self, bytes: &mut [u8], offset: u64) -> io::Result<()> {
-        self.0.read_exact_at(bytes, offset)
+        let _shared = self.uncached.read();
+        self.file.read_exact_at(bytes, offset)
     }
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
-        self.0.write_all_at(bytes, offset)
+        let mut uncached = self.lock();
+        uncached.forget();
+        self.file.write_all_at(bytes, offset)
+    }
+
+    fn write_uncached(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
+        self.lock().write(&self.file, bytes, offset)
     }
 
     fn sync(&self) -> io::Result<()> {
-        self.0.sync_data()
+        self.file.sync_data()
     }
 
     fn drop_cache(&self) {
         // A system that ignores the hint loses nothing.
-        let _ = fadvise(&self.0, 0, None, Advice::DontNeed);
+        let _ = fadvise(&self.file, 0, None, Advice::DontNeed);
     }
 }
 

@@ -3,6 +3,7 @@
 pub mod faults;
 pub mod folder;
 pub mod memory;
+pub(crate) mod uncached;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

@@ -22,14 +22,13 @@ use super::record;
 use super::scan::{ScannedJournal, UsedSegment};
 use super::segment::{self, RetiredSegment, Segment};
 use crate::disk::folder::Folder;
+use crate::disk::uncached::PAGE_BYTES;
 use crate::message::record::Record;
 use crate::types::Decree;
 
 /// Records leave this room at the end of a segment for marks and prune entries. If old segments are
 /// small, several of them must go before the next one fits. Bytes.
 const RESERVED_BYTES: usize = 32 * (ENTRY_HEADER_BYTES + 8);
-/// Segments end with a page. Bytes.
-const PAGE_BYTES: usize = 4096;
 /// The buffer shrinks to this size after a large group. Bytes.
 const BUFFER_KEPT_BYTES: usize = 4 << 20;
 
@@ -161,10 +160,10 @@ impl Appender {
         }
         let active = self.kept.back().expect("one is active");
         let (begin, length) = (active.end, self.buffer.len());
-        // A recycled file is not in memory, and the system would read a page to write a part of it.
+        // Only whole pages can bypass the cache. Segments end at a page boundary.
         let end = (begin + length).next_multiple_of(PAGE_BYTES);
         self.buffer.resize(end - begin, 0);
-        let written = self.active.file.write_at(&self.buffer, begin as u64);
+        let written = self.active.file.write_uncached(&self.buffer, begin as u64);
         self.buffer.truncate(length);
         written?;
         self.active.file.sync()?;

@@ -189,6 +189,24 @@ struct FaultyFile {
     unsynced: Unsynced,
 }
 
+impl FaultyFile {
+    fn write(
+        &self,
+        bytes: &[u8],
+        offset: u64,
+        pass_on: impl Fn(&(dyn File + 'static), &[u8], u64) -> io::Result<()>,
+    ) -> io::Result<()> {
+        let faults = self.handle.refuse_writes()?;
+        let mut unsynced = lock(&self.unsynced);
+        // Writes must not overtake earlier ones.
+        if faults.lose_unsynced || faults.failing_syncs || !unsynced.is_empty() {
+            unsynced.push((offset, bytes.to_owned()));
+            return Ok(());
+        }
+        pass_on(&*self.below, bytes, offset)
+    }
+}
+
 impl File for FaultyFile {
     fn size(&self) -> io::Result<u64> {
         let unsynced = lock(&self.unsynced);
@@ -234,14 +252,11 @@ impl File for FaultyFile {
     }
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
-        let faults = self.handle.refuse_writes()?;
-        let mut unsynced = lock(&self.unsynced);
-        // Writes must not overtake earlier ones.
-        if faults.lose_unsynced || faults.failing_syncs || !unsynced.is_empty() {
-            unsynced.push((offset, bytes.to_owned()));
-            return Ok(());
-        }
-        self.below.write_at(bytes, offset)
+        self.write(bytes, offset, File::write_at)
+    }
+
+    fn write_uncached(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
+        self.write(bytes, offset, File::write_uncached)
     }
 
     fn drop_cache(&self) {

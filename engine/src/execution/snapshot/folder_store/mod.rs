@@ -148,7 +148,7 @@ impl Store for FolderStore {
             return self.write(decree, FileKind::Manifest, &piece);
         };
         let offset = u64::from(chunk) * self.chunk_bytes as u64;
-        self.chunks(decree)?.write_at(&piece, offset)
+        self.chunks(decree)?.write_uncached(&piece, offset)
     }
 
     fn get(&mut self, decree: Decree, place: u32) -> io::Result<Body> {
