@@ -8,7 +8,7 @@
 //! image   for each piece: client [16] | session | deadline | bytes …       one frame, in postcard's format
 //! ```
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,18 +22,26 @@ const IDLE_MAX: Duration = Duration::from_secs(60);
 const OPEN_MAX: usize = 128;
 const PIECE_BYTES: usize = 512 << 10;
 
-/// A clone shares the bytes, and is an image.
-#[derive(Clone, Debug, Default)]
+#[derive(Debug, Default)]
 pub struct OpenTransactions {
-    open: BTreeMap<(ClientId, SessionId), Open>,
-    /// How much of the first one was read as an image.
-    read: usize,
+    open: BTreeMap<Name, Open>,
 }
 
-#[derive(Clone, Debug, Default)]
+/// The open transactions after one decree.
+#[derive(Debug, Default)]
+pub struct TransactionImage(VecDeque<(Name, Timestamp, Arc<Vec<u8>>)>);
+
+type Name = (ClientId, SessionId);
+
+/// It has its bytes twice. If an image shared the whole, the next part would copy all of it, and stop
+/// other operations for as long.
+#[derive(Debug, Default)]
 struct Open {
     deadline: Timestamp,
-    bytes: Arc<Vec<u8>>,
+    /// For the state machine.
+    bytes: Vec<u8>,
+    /// For images. All but the last one have [`PIECE_BYTES`].
+    pieces: Vec<Arc<Vec<u8>>>,
 }
 
 impl OpenTransactions {
@@ -63,7 +71,7 @@ impl OpenTransactions {
         let name = (context.client, context.session);
         self.append(name, context.time + IDLE_MAX, part.bytes);
         part.is_last
-            .then(|| self.open.remove(&name).unwrap_or_default().bytes)
+            .then(|| Arc::new(self.open.remove(&name).unwrap_or_default().bytes))
     }
 
     pub fn remove(&mut self, client: ClientId, session: SessionId) {
@@ -78,6 +86,15 @@ impl OpenTransactions {
         self.open.values().map(|open| open.deadline).min()
     }
 
+    pub fn image(&self) -> TransactionImage {
+        let pieces = self.open.iter().flat_map(|(name, open)| {
+            open.pieces
+                .iter()
+                .map(|piece| (*name, open.deadline, Arc::clone(piece)))
+        });
+        TransactionImage(pieces.collect())
+    }
+
     /// Takes the next frame of an image.
     pub fn feed(&mut self, frame: &[u8]) -> io::Result<()> {
         let ((client, decree, index, deadline), bytes) =
@@ -90,27 +107,33 @@ impl OpenTransactions {
         Ok(())
     }
 
-    fn append(&mut self, name: (ClientId, SessionId), deadline: Timestamp, bytes: &[u8]) {
+    fn append(&mut self, name: Name, deadline: Timestamp, mut bytes: &[u8]) {
         let open = self.open.entry(name).or_default();
         open.deadline = deadline;
-        Arc::make_mut(&mut open.bytes).extend_from_slice(bytes);
+        open.bytes.extend_from_slice(bytes);
+        if open.pieces.is_empty() {
+            open.pieces.push(Arc::default());
+        }
+        while let Some(last) = open.pieces.last_mut() {
+            let (now, later) = bytes.split_at(bytes.len().min(PIECE_BYTES - last.len()));
+            Arc::make_mut(last).extend_from_slice(now);
+            if later.is_empty() {
+                return;
+            }
+            open.pieces.push(Arc::new(Vec::with_capacity(PIECE_BYTES)));
+            bytes = later;
+        }
     }
 }
 
-impl SnapshotReader for OpenTransactions {
+impl SnapshotReader for TransactionImage {
     fn next(&mut self, chunk: &mut Vec<u8>) -> io::Result<bool> {
-        let Some(((client, session), open)) = self.open.first_key_value() else {
+        let Some(((client, session), deadline, piece)) = self.0.pop_front() else {
             return Ok(false);
         };
-        let head = (client.0, session.decree.0, session.index, open.deadline.0);
+        let head = (client.0, session.decree.0, session.index, deadline.0);
         postcard::to_io(&head, &mut *chunk).map_err(io::Error::other)?;
-        let end = open.bytes.len().min(self.read + PIECE_BYTES);
-        chunk.extend_from_slice(&open.bytes[self.read..end]);
-        self.read = end;
-        if end == open.bytes.len() {
-            self.read = 0;
-            self.open.pop_first();
-        }
+        chunk.extend_from_slice(&piece);
         Ok(true)
     }
 }

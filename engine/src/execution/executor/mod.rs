@@ -404,6 +404,10 @@ impl<S: StateMachine> Executor<S> {
                 number,
                 question,
             } => self.answer_query(*client, *number, question),
+            Question::OldestSnapshot(decree) => {
+                self.machine.forget_before(*decree);
+                None
+            }
             // The host's snapshot manager and journal answer these.
             Question::Succeed(_) | Question::Snapshot(_) | Question::Archive(_) => None,
         }
@@ -526,7 +530,7 @@ impl<S: StateMachine> Executor<S> {
         self.sessions.write_canonical(|bytes| {
             hasher.update(bytes);
         });
-        let (mut open, mut piece) = (self.transactions.clone(), Vec::new());
+        let (mut open, mut piece) = (self.transactions.image(), Vec::new());
         while let Ok(true) = open.next(&mut piece) {
             hasher.update(&piece);
             piece.clear();

@@ -4,7 +4,7 @@ use std::fmt;
 use std::io;
 
 use super::sizes::CHUNK_BYTES_MAX;
-use crate::execution::open_transactions::OpenTransactions;
+use crate::execution::open_transactions::{OpenTransactions, TransactionImage};
 use crate::execution::session::SessionImage;
 use crate::execution::state_machine::{ChunkSource, SnapshotReader};
 use crate::types::{Decree, Timestamp};
@@ -24,7 +24,7 @@ pub struct Image {
     clients: Vec<u8>,
     sessions: SessionImage,
     state: Box<dyn SnapshotReader>,
-    transactions: OpenTransactions,
+    transactions: TransactionImage,
     stage: Stage,
     /// The current frame, with its length in front, or first the agreed time. Its first `cut` bytes are in chunks already.
     frame: Vec<u8>,
@@ -55,7 +55,7 @@ impl Image {
             clients,
             sessions,
             state,
-            transactions: OpenTransactions::default(),
+            transactions: TransactionImage::default(),
             stage: Stage::Clients,
             frame: time.0.to_le_bytes().to_vec(),
             cut: 0,
@@ -65,7 +65,7 @@ impl Image {
 
     pub(crate) fn with_transactions(self, open: &OpenTransactions) -> Image {
         Image {
-            transactions: open.clone(),
+            transactions: open.image(),
             ..self
         }
     }

@@ -57,12 +57,13 @@ fn the_last_part_commits_once_also_after_a_snapshot() {
         results: first.results(),
         root: Digest::ZERO,
     };
-    second
-        .install(&snapshot, &mut Chunks(first.take_image().unwrap()))
-        .unwrap();
-    assert_eq!(first.state_digest(), second.state_digest());
+    // The transaction grows before the image is read.
+    let (image, digest) = (first.take_image().unwrap(), first.state_digest());
+    send(&mut first, &[0, 1]);
+    second.install(&snapshot, &mut Chunks(image)).unwrap();
+    assert_eq!(second.state_digest(), digest);
+    send(&mut second, &[0, 1]);
     for executor in [&mut first, &mut second] {
-        send(executor, &[0, 1]);
         assert!(executor.machine().is_empty());
         assert_eq!(
             [send(executor, &[2, 2]), send(executor, &[0, 1, 2])],
