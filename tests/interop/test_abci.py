@@ -14,7 +14,7 @@ from pathlib import Path
 from abci.types import Request, RequestQuery, Response
 from pure_protobuf.io.varint import read_unsigned_varint
 
-from support import HERE, PATIENCE_S, Cluster, eventually, free_port
+from support import HERE, PATIENCE_S, Cluster, eventually, free_port, get
 
 BANK = HERE.parents[1] / "examples/bank"
 MANY_SNAPSHOTS = "--window 16 --checkpoint-every 8 --snapshot-every 32"
@@ -149,6 +149,12 @@ class Failures(unittest.TestCase):
             cluster.wait_equal(range(4))
             # The application checks that it gets no height twice.
             self.assertEqual(cluster.log("app-0"), "")
+
+    def test_old_blocks_go_once_a_certified_snapshot_covers_them(self):
+        with AbciCluster("abci-store PORT") as cluster:
+            is_gone = lambda: "error" in json.loads(get(cluster.http_port, "/block?height=1")[1])
+            cluster.put(range(600))
+            eventually("block 1 is gone", lambda: cluster.commit("tick=1") and is_gone())
 
     def test_an_application_that_diverges_is_named_and_comes_back_empty(self):
         with AbciCluster("abci-store PORT", f"{MANY_SNAPSHOTS} --abci-snapshots false") as cluster:

@@ -16,7 +16,7 @@ use twostep_engine::execution::state_machine::{
 };
 use twostep_engine::node::tunables::Durability;
 use twostep_engine::node::{NodeConfig, Stall};
-use twostep_engine::types::Digest;
+use twostep_engine::types::{Decree, Digest};
 
 use super::application::Application;
 use super::block::{Block, ChainStatus, Header, Question, RecordKind};
@@ -35,8 +35,6 @@ const FAILURES_MAX: u32 = 3;
 const PATIENCE: Duration = Duration::from_secs(60);
 /// Questions may take half of the time, and this much more. Then they get no answer, so that decrees go on.
 const QUESTIONS_BURST: Duration = Duration::from_secs(4);
-/// The store keeps the blocks of this many images. A restart begins at the newest certified one.
-const IMAGES_KEPT: usize = 4;
 
 /// What a node knows about its application.
 #[derive(Debug)]
@@ -102,8 +100,8 @@ pub struct AbciMachine {
     patience: Cell<Duration>,
     /// When the questions so far will have taken half of the time.
     questions_paid_at: Cell<Instant>,
-    /// The first height of each recent image.
-    images: RefCell<VecDeque<i64>>,
+    /// Of each image that a restart may begin with: the decree of its last block, and its first height.
+    images: RefCell<VecDeque<(Decree, i64)>>,
     trouble: OnceCell<StateTrouble>,
 }
 
@@ -305,16 +303,22 @@ impl AbciMachine {
                  of the cluster copies them, and a new replica executes them all"
             );
         }
-        let mut images = self.images.borrow_mut();
-        images.push_back(earliest);
-        if images.len() > IMAGES_KEPT
-            && let Some(oldest) = images.pop_front()
-        {
-            let writer = self.store.write()?;
-            writer.remove_blocks(0..oldest.min(earliest))?;
-            writer.commit()?;
-        }
+        let image = (Decree(self.latest.decree), earliest);
+        self.images.borrow_mut().push_back(image);
         Ok(Image::new(self.store.read()?, height)?)
+    }
+
+    fn prune(&self, certified: Decree) -> Result<(), AbciError> {
+        let mut images = self.images.borrow_mut();
+        let old = images.partition_point(|(decree, _)| *decree <= certified);
+        let Some((_, earliest)) = images.drain(..old).next_back() else {
+            return Ok(());
+        };
+        // The next image needs all blocks since the present snapshot of the application.
+        let earliest = earliest.min(self.store.read()?.earliest(self.latest.height)?);
+        let writer = self.store.write()?;
+        writer.remove_blocks(0..earliest)?;
+        Ok(writer.commit()?)
     }
 
     /// Clears the reason in the status, and notes an error after which the node cannot go on.
@@ -398,9 +402,14 @@ impl StateMachine for AbciMachine {
         }
     }
 
+    fn forget_before(&mut self, decree: Decree) {
+        self.finish_attempt(self.prune(decree));
+    }
+
     fn restore(&mut self, chunks: &mut dyn ChunkSource) -> io::Result<()> {
         // The next connection checks the application against the new blocks.
         self.application.take();
+        self.images.take();
         let restored =
             self.finish_attempt(image::restore(&self.store, chunks).map_err(AbciError::Store));
         self.latest = restored.ok_or_else(|| io::Error::other("the block store has failed"))??;

@@ -112,6 +112,11 @@ pub trait StateMachine: Send {
     /// states must give equal chunks at every replica.
     fn snapshot(&self) -> Box<dyn SnapshotReader>;
 
+    /// The node holds a certified snapshot of this decree, so no restart repeats the decrees up to it. An
+    /// [external](StateMachine::is_external) state machine may drop what it kept to repeat them. Learners
+    /// get this call at different times, so it must not change the digest, or the result of any operation.
+    fn forget_before(&mut self, _decree: Decree) {}
+
     /// Replaces the state by that of a snapshot.
     ///
     /// # Errors
@@ -176,6 +181,9 @@ impl StateMachine for Box<dyn StateMachine> {
     }
     fn snapshot(&self) -> Box<dyn SnapshotReader> {
         (**self).snapshot()
+    }
+    fn forget_before(&mut self, decree: Decree) {
+        (**self).forget_before(decree);
     }
     fn restore(&mut self, chunks: &mut dyn ChunkSource) -> io::Result<()> {
         (**self).restore(chunks)

@@ -136,6 +136,8 @@ pub enum Question {
         number: u64,
         question: Vec<u8>,
     },
+    /// The oldest certified snapshot that the node keeps is now that of this decree. Nothing follows.
+    OldestSnapshot(Decree),
     /// A task for the snapshot manager. [`SnapshotOutcome`] may follow.
     Snapshot(SnapshotTask),
     /// A question about learned decrees. [`ArchiveAnswer`] may follow. Without a journal there is

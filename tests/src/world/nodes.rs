@@ -367,6 +367,7 @@ impl World<'_> {
             Question::Archive(task) => return self.ask_archive(node, task),
             Question::Succeed(ended) => return self.succeed(node, *ended),
             Question::Retried(_)
+            | Question::OldestSnapshot(_)
             | Question::Settled { .. }
             | Question::Tentative { .. }
             | Question::Query { .. } => {}

@@ -341,6 +341,9 @@ impl Snapshots {
             }
             keeps
         });
+        if let Some(oldest) = self.held.front().filter(|_| self.held.len() < place) {
+            turn.ask(Question::OldestSnapshot(oldest.snapshot.decree));
+        }
     }
 
     pub(super) fn on_dropped(&mut self, decree: Decree) {
