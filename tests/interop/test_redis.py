@@ -147,10 +147,13 @@ class Redis(unittest.TestCase):
         self.cluster.stop("node-3")
         self.assertRegex(exchange(self.port, ["set a 1", "client id"]), b"^-ERR .* may have been executed\r\n$")
 
-    def test_idle_connections_and_a_slow_reader_cost_little(self):
+    def connections_max(self):
         _, limit = resource.getrlimit(resource.RLIMIT_NOFILE)
         resource.setrlimit(resource.RLIMIT_NOFILE, (limit, limit))
-        count = min(10_000, limit - 200)
+        return min(10_000, limit - 200)
+
+    def test_idle_connections_and_a_slow_reader_cost_little(self):
+        count = self.connections_max()
         for _ in range(count):
             stream = self.enterContext(socket.create_connection(("127.0.0.1", self.port), PATIENCE_S))
             stream.sendall(b"ping\n")
@@ -164,6 +167,15 @@ class Redis(unittest.TestCase):
         self.assertLess(idle, 200)
         self.assertLess(slow, 32)
         self.assertEqual(self.redis.incr("n"), 1)
+
+    def test_idle_http_connections_cost_little(self):
+        for _ in range(self.connections_max()):
+            stream = self.enterContext(socket.create_connection(("127.0.0.1", self.cluster.http_port), PATIENCE_S))
+            stream.sendall(b"GET /health HTTP/1.1\r\nhost: localhost\r\n\r\n")
+            self.assertIn(b"HTTP/1.1", stream.recv(4096))
+        idle = self.cluster.resident_mib("gateway")
+        print(f"{self.connections_max()} HTTP connections: {idle:.0f} MiB")
+        self.assertLess(idle, 200)
 
     def test_a_password_and_a_browser(self):
         self.assertEqual(exchange(self.port, ["POST / HTTP/1.1", "set a 1"]), b"")

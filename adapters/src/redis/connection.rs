@@ -82,7 +82,11 @@ impl Connection {
         let (mut parser, mut input, mut goes_on) = (Parser::default(), Vec::new(), true);
         while goes_on && self.socket.receive(&mut input).await? {
             let mut rest = &input[..];
-            while goes_on && let Some(parsed) = parser.next(&mut rest).transpose() {
+            while goes_on
+                && let Some(parsed) = parser
+                    .next(&mut rest, self.check_authenticated().is_ok())
+                    .transpose()
+            {
                 goes_on = match parsed {
                     Ok(command) => self.on_command(&command).await?,
                     Err(why) => {

@@ -8,6 +8,9 @@ use std::io::Write;
 /// The longest command. Bytes.
 const COMMAND_BYTES_MAX: usize = 16 << 20;
 const ARGUMENTS_MAX: usize = 1 << 16;
+/// The same two for a client that has yet to send the password, as in Redis.
+const STRANGER_BYTES_MAX: usize = 16 << 10;
+const STRANGER_ARGUMENTS_MAX: usize = 10;
 const LINE_BYTES_MAX: usize = 64 << 10;
 
 /// The name and the arguments. Never empty.
@@ -26,19 +29,28 @@ pub struct Parser {
 
 impl Parser {
     /// Takes what it can use from the front of `input`. None if the command needs more.
-    pub fn next(&mut self, input: &mut &[u8]) -> Result<Option<Command>, ProtocolError> {
+    pub fn next(
+        &mut self,
+        input: &mut &[u8],
+        is_authenticated: bool,
+    ) -> Result<Option<Command>, ProtocolError> {
+        let (bytes_max, arguments_max) = if is_authenticated {
+            (COMMAND_BYTES_MAX, ARGUMENTS_MAX)
+        } else {
+            (STRANGER_BYTES_MAX, STRANGER_ARGUMENTS_MAX)
+        };
         while let Some((line, rest)) = split_line(input)? {
             if self.missing > 0 {
                 let length = line.strip_prefix(b"$").ok_or("expected '$'")?;
                 let length =
-                    bounded(length, COMMAND_BYTES_MAX - self.bytes).ok_or("invalid bulk length")?;
+                    bounded(length, bytes_max - self.bytes).ok_or("invalid bulk length")?;
                 let Some(after) = rest.get(length + 2..) else {
                     break;
                 };
                 self.command.push(rest[..length].to_vec());
                 (self.missing, self.bytes, *input) = (self.missing - 1, self.bytes + length, after);
             } else if let Some(count) = line.strip_prefix(b"*") {
-                self.missing = bounded(count, ARGUMENTS_MAX).ok_or("invalid multibulk length")?;
+                self.missing = bounded(count, arguments_max).ok_or("invalid multibulk length")?;
                 *input = rest;
             } else {
                 self.command = shlex::bytes::split(line).ok_or("unbalanced quotes in request")?;
@@ -165,7 +177,7 @@ mod tests {
             for piece in bytes.chunks(size) {
                 buffer.extend_from_slice(piece);
                 let mut input = &buffer[..];
-                while let Some(command) = parser.next(&mut input).unwrap() {
+                while let Some(command) = parser.next(&mut input, true).unwrap() {
                     found.push(command.join(&b'|'));
                 }
                 buffer = input.to_vec();
@@ -183,7 +195,15 @@ mod tests {
             b"*1\r\n$99999999\r\n",
             &endless,
         ] {
-            assert!(Parser::default().next(&mut input).is_err());
+            assert!(Parser::default().next(&mut input, true).is_err());
+        }
+    }
+
+    #[test]
+    fn a_stranger_may_send_only_short_commands() {
+        for input in [&b"*11\r\n"[..], b"*1\r\n$20000\r\n"] {
+            assert_eq!(Parser::default().next(&mut { input }, true), Ok(None));
+            assert!(Parser::default().next(&mut { input }, false).is_err());
         }
     }
 }
