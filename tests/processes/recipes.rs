@@ -132,6 +132,63 @@ fn a_command_and_its_children_end_with_the_lock() {
     }
 }
 
+#[test]
+fn commands_elect_share_permits_meet_and_watch() {
+    let testnet = Testnet::running(4, "");
+    let command = |what: &str, rest: &str| {
+        twostep(&format!(
+            "{what} --cluster {} {rest}",
+            testnet.client(0).display()
+        ))
+    };
+    let changes = testnet.dir.path().join("changes");
+    let mut watch = command("watch locks/", "");
+    let mut waiting = vec![
+        watch
+            .stdout(File::create(&changes).unwrap())
+            .spawn()
+            .unwrap(),
+    ];
+    for what in ["elect e --value me", "lock s --permits 2"] {
+        waiting.push(command(what, "-- sleep 600").spawn().unwrap());
+    }
+    eventually("the watch shows both tickets", || {
+        let changes = fs::read_to_string(&changes).unwrap();
+        (changes.contains("locks/e/") && changes.contains("locks/s/")).then_some(())
+    });
+    assert_eq!(run(command("elect e --show", "")).ok().stdout.trim(), "me");
+    run(command("lock s --permits 2", "-- true")).ok();
+
+    let mut first = command("barrier b 2", "").spawn().unwrap();
+    thread::sleep(MOMENT);
+    assert!(first.try_wait().unwrap().is_none(), "one party is too few");
+    run(command("barrier b 2", "")).ok();
+    end_of(first, PATIENCE).ok();
+    for child in waiting {
+        signal(&child, Signal::TERM);
+        end_of(child, PATIENCE);
+    }
+}
+
+#[test]
+fn a_cache_without_a_place_asks_the_cluster() -> Result<(), RecipeError> {
+    let testnet = Testnet::running(4, "");
+    let store = connect(&testnet, 0);
+    let cache = |ttl| store.cache(KeyRange::Prefix(b"k".into()), ttl);
+    block_on(async {
+        store.put(b"k", b"v").await?;
+        let mut caches = Vec::from_iter((0..257).map(|_| cache(3 * TTL)));
+        for cache in &mut caches {
+            assert_eq!(cache.get(b"k").await?.as_deref(), Some(&b"v"[..]));
+        }
+        assert!(
+            cache(4 * TTL).get(b"k").await.is_err(),
+            "no store grants that"
+        );
+        Ok(())
+    })
+}
+
 /// A history of reads and increments of the key `n`.
 struct History {
     recorder: Mutex<Recorder<BufWriter<File>>>,

@@ -94,6 +94,9 @@ impl Cache {
             self.next_grant = Instant::now() + 2 * POLL_EVERY;
             match self.store.grant(self.ttl, Some(self.range.clone())).await {
                 Err(RecipeError::Refused(KeyValueError::WriterWaits)) => {}
+                // Other caches have taken all places, so this one asks the cluster for now.
+                Err(RecipeError::Refused(KeyValueError::LeaseLimit))
+                    if self.range.may_be_cached_for(self.ttl) => {}
                 granted => self.lease = Some(granted?),
             }
         }

@@ -10,6 +10,8 @@
 
 #![deny(missing_docs)]
 
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
 
 use super::codec::BadReply;
@@ -32,6 +34,11 @@ pub enum KeyRange {
 }
 
 impl KeyRange {
+    /// Whether a store with room grants such a cache: a key or prefix of up to 128 bytes, for up to a minute.
+    pub fn may_be_cached_for(&self, ttl: Duration) -> bool {
+        self.first().len() <= 128 && ttl <= Duration::from_secs(60)
+    }
+
     /// Whether the key is one of them.
     pub fn contains(&self, key: &[u8]) -> bool {
         match self {

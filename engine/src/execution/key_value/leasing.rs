@@ -22,12 +22,10 @@ use super::map::Map;
 use crate::execution::state_machine::Context;
 use crate::types::Timestamp;
 
-/// The message of [`KeyValueError::LeaseLimit`] names these five.
+/// The message of [`KeyValueError::LeaseLimit`] names these three.
 const KEYS_MAX: usize = 64;
 const ALL_KEYS_BYTES_MAX: usize = 4096;
-const CACHED_RANGE_BYTES_MAX: usize = 128;
 const CACHES_MAX: usize = 256;
-const CACHE_TTL_MS_MAX: u32 = 60_000;
 const WRITERS_TURN: Duration = Duration::from_secs(10);
 /// Other writers may wait, too. `recipes::Store` tries more often than this.
 const TURN_AFTER_A_WRITE: Duration = Duration::from_millis(50);
@@ -157,8 +155,7 @@ impl<M: Map> Run<'_, M> {
     fn grant(&mut self, ttl_ms: u32, cached: Option<KeyRange>) -> Outcome {
         let leases = &mut self.deadlines.leases;
         if let Some(range) = &cached {
-            if range.first().len() > CACHED_RANGE_BYTES_MAX
-                || ttl_ms > CACHE_TTL_MS_MAX
+            if !range.may_be_cached_for(Duration::from_millis(ttl_ms.into()))
                 || leases.caches().count() >= CACHES_MAX
             {
                 return Err(KeyValueError::LeaseLimit);
