@@ -9,12 +9,15 @@ use clap::{Args, Subcommand};
 use tokio::time::{sleep, timeout};
 #[cfg(feature = "s3")]
 use twostep_adapters::objects::ObjectMemory;
-use twostep_engine::passive::{Clock, FolderMemory, Leader, Memory, SystemClock, Versioned};
+use twostep_engine::passive::{
+    Clock, FolderMemory, Leader, Memory, PassiveError, SystemClock, Versioned,
+};
 
 use crate::guarded::Ending;
 use crate::recipes::{Held, print_while_read};
 
 const FOLLOW_EVERY: Duration = Duration::from_millis(500);
+const RETRY_EVERY: Duration = Duration::from_millis(100);
 
 #[derive(Args)]
 pub struct PassiveArgs {
@@ -126,8 +129,16 @@ async fn hold(leader: &Leader<Store, SystemClock>, held: &Held) -> Result<ExitCo
             let left = lock.valid_until().since(SystemClock.now());
             if left > held.ttl * 2 / 3 {
                 sleep(Duration::from_millis(10)).await;
-            } else if !matches!(timeout(left, lock.renew()).await, Ok(Ok(()))) {
-                return;
+                continue;
+            }
+            match timeout(left, lock.renew()).await {
+                Ok(Ok(())) => {}
+                Ok(Err(PassiveError::Lost)) | Err(_) => return,
+                // The stores may be back before the lease runs out.
+                Ok(Err(_)) if lock.valid_until() > SystemClock.now() + 2 * RETRY_EVERY => {
+                    sleep(RETRY_EVERY).await
+                }
+                Ok(Err(_)) => return,
             }
         }
     };
