@@ -25,6 +25,9 @@ pub struct Row<'a> {
     pub leads: bool,
     pub condition: Condition,
     pub learned: Option<u64>,
+    /// How many it has sent so far. None if it did not answer.
+    pub proposals: Option<u64>,
+    pub votes: Option<u64>,
     /// From the witness.
     pub round_trip_ms: Option<f64>,
 }
@@ -110,12 +113,15 @@ impl<'a> Row<'a> {
         };
         let roles = peer.map_or(&witness.roles, |peer| &peer.roles);
         let learned = own.map(|own| own.learned).or_else(|| peer?.learned);
+        let counter = |name| own?.counters.get(name).copied();
         Row {
             node,
             roles,
             leads: witness.leader == node,
             condition,
             learned: learned.filter(|_| roles.contains("learner")),
+            proposals: counter("proposals"),
+            votes: counter("votes"),
             round_trip_ms: peer
                 .filter(|peer| peer.up)
                 .and_then(|peer| peer.round_trip_ms),
