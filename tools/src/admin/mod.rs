@@ -197,6 +197,8 @@ pub fn run(args: &ClusterArgs) -> Result<ExitCode> {
             });
         }
         ClusterCommand::Withdraw { how } => {
+            print_notice!("this takes back the change that waits for its new nodes");
+            how.ask_at_terminal()?;
             return propose(connection, how, async |_, _| Ok(Change::Withdraw));
         }
         ClusterCommand::Add { nodes, how } => (Edit::Add(nodes.clone()), how),
