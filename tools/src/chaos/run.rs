@@ -257,13 +257,15 @@ impl<'a> ChaosRun<'a> {
             let problem = format!("the learners {compared:?} do not agree at decree {decree}");
             self.problems.push(problem);
         }
-        if !behind.is_empty() && !self.is_interrupted() {
+        // An interrupt may come while a node is being replaced or started.
+        let are_complete = behind.is_empty() || self.is_interrupted();
+        if !are_complete {
             let (seconds, behind) = (REST_WITHIN.as_secs(), behind.join(", "));
             self.problems.push(format!(
                 "{seconds} s after the load not all learners are at decree {decree}: {behind}"
             ));
         }
-        agreement.agree && behind.is_empty()
+        agreement.agree && are_complete
     }
 
     fn judge(
