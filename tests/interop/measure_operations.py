@@ -5,6 +5,7 @@ import statistics
 import threading
 import time
 import unittest
+from pathlib import Path
 
 import redis
 
@@ -42,6 +43,24 @@ class Measure(unittest.TestCase):
             for every in 1, 0.11:
                 ratios = [round(one[every] / one[None], 3) for one in rounds]
                 print(f"every {every} s: median {statistics.median(ratios):.4f} of {sorted(ratios)}")
+
+    def test_cost_of_a_scrape(self):
+        """Throughput scatters too much to show half a percent. The CPU of idle nodes does not."""
+        with Cluster() as cluster:
+            cluster.start_nodes()
+            cluster.run("twostep bench --cluster client-0 --for 2s")
+            threads = [path for node in range(4) for path in Path(f"/proc/{cluster.processes[f'node-{node}'].pid}/task").iterdir()]
+            cpu_s = lambda: sum(int((path / "schedstat").read_text().split()[0]) for path in threads) / 1e9
+
+            def cpu_in_a_second(nodes):
+                before = cpu_s()
+                for node in nodes:
+                    get(cluster.ops_port + node, "/metrics")
+                time.sleep(1)
+                return cpu_s() - before
+
+            costs = [cpu_in_a_second(range(4)) - cpu_in_a_second([]) for _ in range(10)]
+            print(f"a scrape a second costs each node {statistics.median(costs) / 4:.3%} of one core")
 
     def test_restore_of_a_gibibyte(self):
         state = lambda cluster: {cluster.status(node)["status"]["digests"]["application"] for node in range(4)}

@@ -277,3 +277,21 @@ fn a_cluster_on_old_copies_of_its_folders_is_named_and_goes_on_with_the_newest()
     testnet.restart(0..6);
     assert_eq!(testnet.answer("incr n"), "7\n");
 }
+
+#[test]
+fn the_doctor_finds_an_open_key_file_until_its_advice_is_followed() {
+    let testnet = Testnet::running(4, "");
+    let (node, path) = (testnet.node(0), testnet.node(0).join("identity"));
+    let doctor = || run(twostep(&format!("doctor --dir {}", node.display())));
+    fs::set_permissions(&path, Permissions::from_mode(0o644)).unwrap();
+    let found = doctor();
+    assert!(!found.status.success(), "{found:?}");
+    assert!(
+        found
+            .stdout
+            .contains(&format!("chmod 600 {}", path.display())),
+        "{found:?}"
+    );
+    fs::set_permissions(&path, Permissions::from_mode(0o600)).unwrap();
+    assert!(doctor().ok().stdout.contains("only its owner can read it"));
+}

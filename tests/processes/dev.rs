@@ -66,6 +66,7 @@ fn the_nodes_may_change_under_load() {
             4,
             1,
         ),
+        ("--for 5s --reconfigure-at 1s=add", 5, 1),
         ("--for 6s --reconfigure-at 1s=remove", 4, 1),
         (
             "--mode crash --for 5s --reconfigure-at 1s=crash-to-fab",

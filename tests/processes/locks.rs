@@ -19,8 +19,8 @@ const TTL: Duration = Duration::from_secs(2);
 struct History {
     /// Fencing numbers, with two moments at which their holders believed that they had the lock.
     tenures: Mutex<Vec<(u64, Instant, Instant)>>,
-    /// What reached the resource, in order. Each holder reads a counter, and then writes it.
-    accesses: Mutex<Vec<(u64, Access)>>,
+    /// What reached the resource, in order: holder, fencing number, access. Each holder reads, and then writes.
+    accesses: Mutex<Vec<(u64, u64, Access)>>,
     holders: AtomicU64,
 }
 
@@ -37,7 +37,7 @@ impl History {
         self.accesses
             .lock()
             .unwrap()
-            .push((lock.fence(), Access::Read));
+            .push((number, lock.fence(), Access::Read));
         // A suspended holder renews nothing. This one still tells for how long it would believe in its lease.
         let wakes = since
             + if number % 100 == 5 {
@@ -58,7 +58,7 @@ impl History {
         self.accesses
             .lock()
             .unwrap()
-            .push((lock.fence(), Access::Write));
+            .push((number, lock.fence(), Access::Write));
         if number % 100 == 55 {
             // It dies with its runtime, and releases nothing.
             std::mem::forget(lock);
@@ -69,11 +69,11 @@ impl History {
 
     /// How many writes the resource took although another holder had used it since their read.
     fn interleaved(&self, checks_fences: bool) -> usize {
-        let (mut user, mut interleaved) = (0, 0);
-        for &(fence, access) in self.accesses.lock().unwrap().iter() {
-            if !checks_fences || fence >= user {
-                interleaved += usize::from(access == Access::Write && user != fence);
-                user = fence;
+        let (mut user, mut highest, mut interleaved) = (None, 0, 0);
+        for &(holder, fence, access) in self.accesses.lock().unwrap().iter() {
+            if !checks_fences || fence >= highest {
+                interleaved += usize::from(access == Access::Write && user != Some(holder));
+                (user, highest) = (Some(holder), fence);
             }
         }
         interleaved
