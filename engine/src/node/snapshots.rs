@@ -33,6 +33,8 @@ use crate::node::NodeError;
 const WORK_MAX: usize = 256;
 /// The thread reads no more of the archive while this many bytes wait for the replica.
 const ARCHIVED_BYTES_MAX: usize = 16 << 20;
+/// The thread gives way to the node's loops, but keeps a quarter of a busy core.
+const NICENESS: i32 = 5;
 
 #[derive(Debug)]
 pub(super) enum SnapshotWork {
@@ -246,6 +248,8 @@ struct Worker {
 
 impl Worker {
     fn run(mut self) {
+        // On Linux this changes the calling thread alone. Without it, snapshots only disturb more.
+        let _ = rustix::process::nice(NICENESS);
         while !self.stopping.load(Ordering::Acquire) && !self.outcomes.is_closed() {
             let now = Instant::now();
             let mut worked = false;
