@@ -347,6 +347,9 @@ impl<'f> World<'f> {
                     self.join(node);
                     Ok(())
                 }
+                End::Node(node) if epoch > self.nodes[node].epoch && self.knows_no_member(node) => {
+                    self.bring_birth(node)
+                }
                 _ if !self.is_of_epoch(from, to, epoch, &bytes) => Ok(()),
                 End::Node(node) if self.scenario.scale.is_some() => {
                     self.receive(from, node, volume, bytes);

@@ -214,6 +214,8 @@ fn the_cluster_changes_while_nodes_fail_and_lie() {
     run(FaultModel::Crash, 7_202_159..7_202_160);
     // f rose to 2, and only two correct learners had the state.
     run(FaultModel::Crash, 7_203_948..7_203_949);
+    // A node came back without its disk when all nodes of its first epoch had left.
+    run(FaultModel::Crash, 9_100_207..9_100_208);
 }
 
 #[test]

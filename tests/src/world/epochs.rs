@@ -160,6 +160,29 @@ impl World<'_> {
         false
     }
 
+    /// Whether a node runs in an epoch that all its other members have left. No address that it knows
+    /// leads to the cluster.
+    pub(super) fn knows_no_member(&self, node: NodeId) -> bool {
+        let known = self.cluster_of(node).nodes().minus(NodeSet::one(node));
+        let has_left = |other| {
+            self.epoch_of(End::Node(other)) > self.nodes[node].epoch
+                && !self.cluster_of(other).nodes().contains(other)
+        };
+        self.nodes[node].machine.is_some() && known.iter().all(has_left)
+    }
+
+    /// Its operator brings it the next birth, as `twostep join --from` does.
+    pub(super) fn bring_birth(&mut self, node: NodeId) -> Result<(), Finding> {
+        let birth = self.epochs.births[self.nodes[node].epoch].0.clone();
+        self.succeed(
+            node,
+            EpochEnd {
+                birth,
+                has_state: false,
+            },
+        )
+    }
+
     /// A node has reached the end of its epoch, and begins the next one.
     pub(super) fn succeed(&mut self, node: NodeId, ended: EpochEnd) -> Result<(), Finding> {
         let EpochEnd { birth, has_state } = ended;
