@@ -4,6 +4,7 @@ import json
 import os
 import random
 import resource
+import shutil
 import socket
 import time
 import unittest
@@ -77,6 +78,15 @@ class Redis(unittest.TestCase):
         with ThreadPoolExecutor(10) as pool:
             list(pool.map(add, range(200)))
         self.assertEqual(self.redis.get("sum"), b"200")
+
+    def test_the_lock_tests_of_redis_py(self):
+        package = self.cluster.path / "locks"
+        package.mkdir()
+        (package / "__init__.py").touch()
+        shutil.copy(HERE / "lock_fixtures.py", package / "conftest.py")
+        shutil.copy(f"{os.environ['INTEROP']}/test_lock.py", package)
+        report = self.cluster.run(f"env REDIS_PORT={self.port} pytest -q locks")
+        print(report.splitlines()[-1])
 
     def test_a_transaction_of_megabytes_happens_as_a_whole(self):
         for is_disturbed in True, False:

@@ -55,8 +55,8 @@ fn run(digest: &str, arguments: &[Vec<u8>]) -> Result<Plan, Reply> {
         return Err(Reply::error(SYNTAX_ERROR));
     };
     let ms = times.first().map_or(Ok(0), |ms| integer(ms))?;
-    let ms =
-        u64::try_from(ms).map_err(|_| Reply::error("the time of a lock must not be negative"))?;
+    // A negative time changes nothing. In Redis, a small one that is added would shorten the lock.
+    let ms = u64::try_from(ms).unwrap_or(0);
     let from_now = if ms == 0 {
         Expiry::Later(0)
     } else {
