@@ -26,6 +26,7 @@ class Throughput(unittest.TestCase):
     def test_abci(self):
         for durability in ["memory", "sync"]:
             with AbciCluster("abci-store PORT", f"--durability {durability}") as cluster:
-                for _ in range(ROUNDS):
-                    report = json.loads(cluster.run("twostep bench --cluster client-0 --unchecked --op-bytes 250 --for 3s --json"))
-                    print(f"durability {durability}: {report['ops_per_s']:.0f}/s, p50 {report['p50_us']} us")
+                for clients in [32, 128] * ROUNDS:
+                    load = f"--clients {clients} --unchecked --op-bytes 250 --for 3s --json"
+                    report = json.loads(cluster.run(f"twostep bench --cluster client-0 {load}"))
+                    print(f"durability {durability}, {clients} x 32 calls: {report['ops_per_s']:.0f}/s, p50 {report['p50_us']} us")
