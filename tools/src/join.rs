@@ -96,7 +96,7 @@ fn join_new(dir: &Path, file: &Path) -> Result<ExitCode> {
             cluster.addresses[usize::from(node.0)]
         ),
         None => print_notice!(
-            "this is a client. Once the nodes run:\n  twostep client put hello world --cluster {dir}"
+            "this is a client or an admin. Once the nodes run:\n  twostep client put hello world --cluster {dir}"
         ),
     }
     Ok(ExitCode::SUCCESS)

@@ -66,7 +66,7 @@ impl UncachedWriter {
         match (&self.prefix, self.last_page.take()) {
             (Some((at, known)), _) if *at == offset => prefix = *known,
             (_, Some((at, place))) if at == first => {
-                prefix.copy_from_slice(&pages[place..][..PAGE_BYTES])
+                prefix.copy_from_slice(&pages[place..][..PAGE_BYTES]);
             }
             _ => file.read_exact_at(&mut prefix[..before], first)?,
         }

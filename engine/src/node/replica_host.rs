@@ -121,7 +121,7 @@ impl Identification {
             "node {} ({}) of cluster {}: mode {}, f = {}, listens on {}; driver {driver}; lanes {lanes}; durability {durability}; state {state}",
             self.node,
             roles_in_words(member.map(|member| member.roles).unwrap_or_default()),
-            configuration.cluster(),
+            configuration.shared_scope().cluster(),
             configuration.model(),
             configuration.f(),
             self.listen,

@@ -129,11 +129,11 @@ pub fn write(path: &Path, signed: &SignedChange, folder: &ClientFolder) -> Resul
     let (found, needed) = (file.signature.len(), configuration.admins().needed);
     if found < needed {
         print_notice!(
-            "{name} has {found} of {needed} signatures. The next admin signs it:\n  twostep cluster sign {name} --cluster DIR/admin-K"
+            "{name} has {found} of {needed} signatures. The next admin signs it:\n  twostep cluster sign {name} --cluster ADMIN-FOLDER"
         );
     } else {
         print_notice!(
-            "{name} has all signatures:\n  twostep cluster submit {name} --cluster DIR/admin-K"
+            "{name} has all signatures:\n  twostep cluster submit {name} --cluster ADMIN-FOLDER"
         );
     }
     Ok(ExitCode::SUCCESS)

@@ -155,7 +155,7 @@ fn organisations_in_words(members: &[Named], f: usize, mode: FaultModel) -> Stri
         0 => {
             let most = sizes[0];
             format!(
-                "no organisation {may}: one has {most} nodes, and the cluster bears {f}. Give each organisation at most {f}"
+                "no organisation {may} as a whole: one has {most} nodes, and the cluster bears {f}. To change that, give each organisation at most {f}"
             )
         }
         bears => format!("any {bears} of {all} organisations {may}"),
@@ -179,7 +179,7 @@ mod tests {
             (
                 "a a b b c c",
                 1,
-                "no organisation may fail or lie: one has 2 nodes",
+                "no organisation may fail or lie as a whole: one has 2 nodes",
             ),
             ("a a b b c c d d e", 2, "any 1 of 5 organisations"),
             ("a b c d e f g h i", 2, "any 2 of 9 organisations"),

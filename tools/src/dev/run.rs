@@ -330,7 +330,7 @@ impl<'a> DevRun<'a> {
 
     fn name(&self, node: NodeId) -> String {
         if self.faults.leader.leader == Some(node) {
-            format!("node {node}, which leads,")
+            format!("the leader, node {node},")
         } else {
             format!("node {node}")
         }
