@@ -136,7 +136,7 @@ async fn hold(leader: &Leader<Store, SystemClock>, held: &Held) -> Result<ExitCo
                 Ok(Err(PassiveError::Lost)) | Err(_) => return,
                 // The stores may be back before the lease runs out.
                 Ok(Err(_)) if lock.valid_until() > SystemClock.now() + 2 * RETRY_EVERY => {
-                    sleep(RETRY_EVERY).await
+                    sleep(RETRY_EVERY).await;
                 }
                 Ok(Err(_)) => return,
             }

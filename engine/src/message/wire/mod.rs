@@ -319,7 +319,7 @@ pub fn encode_head<'m>(message: &'m Message<'_>, out: &mut Vec<u8>) -> &'m [u8] 
             full_links::write(message, out);
         }
         Message::Endorse(_) | Message::Endorsed(_) | Message::AskProposal { .. } => {
-            plans::write(message, out)
+            plans::write(message, out);
         }
         Message::Dispute(_) | Message::Verdict(_) => vouchers::write(message, out),
         Message::Query { .. }
