@@ -216,6 +216,8 @@ fn the_cluster_changes_while_nodes_fail_and_lie() {
     run(FaultModel::Crash, 7_203_948..7_203_949);
     // A node came back without its disk when all nodes of its first epoch had left.
     run(FaultModel::Crash, 9_100_207..9_100_208);
+    // The reads of a simulated client filled all places, and it took that for impossible.
+    run(FaultModel::Crash, 9_102_303..9_102_304);
 }
 
 #[test]

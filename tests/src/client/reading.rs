@@ -1,6 +1,6 @@
 //! Reads of a simulated client that nobody orders.
 
-use twostep_engine::client::{Freshness, SessionHandle, call_history};
+use twostep_engine::client::{CallRefused, Freshness, SessionHandle, call_history};
 use twostep_engine::types::{Decree, Seq, Time};
 
 use super::{Call, ClientAction, SimClient};
@@ -32,8 +32,11 @@ impl SimClient {
             Freshness::Stale
         };
         self.token += 1;
-        let begun = self.core.read(&question, freshness, self.token, now);
-        begun.expect("there is room for few reads");
+        match self.core.read(&question, freshness, self.token, now) {
+            // Calls go on while reads wait for a learner that is down, so reads may pile up.
+            Err(CallRefused::WouldBlock) => return,
+            begun => begun.expect("the question is short"),
+        }
         let read = Read {
             session,
             fresh,
