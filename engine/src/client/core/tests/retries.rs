@@ -364,3 +364,20 @@ fn a_call_that_a_former_leader_refuses_goes_to_all_without_a_timeout_and_only_on
     client.busy(0, 1, 0);
     assert_eq!(client.flush(), []);
 }
+
+#[test]
+fn a_new_epoch_gets_unanswered_calls_without_a_timeout() {
+    let (mut client, seq) = TestClient::with_sent_call();
+    let (next, identity) = (
+        client.sink.configuration.clone(),
+        client.sink.identity.clone(),
+    );
+    client
+        .core
+        .enter(next.clone(), identity, client.now)
+        .unwrap();
+    next.nodes()
+        .iter()
+        .for_each(|node| client.core.link_up(node));
+    assert_eq!(client.flush().first().map(|sent| sent.seq), Some(seq));
+}
