@@ -54,4 +54,6 @@ fn hosts_reach_each_other_after_the_delay_and_at_the_rate() {
         });
     });
     assert!(network.sent_bytes(1) >= SENT as u64);
+    let (segments, again) = network.tcp_segments().unwrap();
+    assert!(segments >= SENT as u64 / 1500 && again < segments / 2);
 }

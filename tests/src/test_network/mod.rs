@@ -13,7 +13,7 @@
 mod links;
 mod switch;
 
-use std::fs::File;
+use std::fs::{self, File};
 use std::io;
 use std::net::Ipv4Addr;
 use std::os::fd::AsFd;
@@ -84,6 +84,18 @@ impl TestNetwork {
     pub fn sent_bytes(&self, host: usize) -> u64 {
         self.switch.sent_bytes(host)
     }
+
+    /// How many TCP segments all hosts have sent, and how many of these were sent before.
+    pub fn tcp_segments(&self) -> io::Result<(u64, u64)> {
+        let (mut all, mut again) = (0, 0);
+        for host in &self.hosts {
+            let table = fs::read_to_string(format!("/proc/{}/net/snmp", host.0.id()))?;
+            let repeated = tcp_counter(&table, "RetransSegs")?;
+            all += tcp_counter(&table, "OutSegs")? + repeated;
+            again += repeated;
+        }
+        Ok((all, again))
+    }
 }
 
 impl Host {
@@ -145,6 +157,15 @@ impl Host {
         }
         Err(io::Error::other("`ip` cannot set up the tap of a host"))
     }
+}
+
+/// The kernel's table has a line of names for TCP, and then a line of counts.
+fn tcp_counter(table: &str, name: &str) -> io::Result<u64> {
+    let mut lines = table.lines().filter(|line| line.starts_with("Tcp:"));
+    let mut words = || lines.next().unwrap_or_default().split_whitespace();
+    let found = words().zip(words()).find(|(column, _)| *column == name);
+    let count = found.and_then(|(_, count)| count.parse().ok());
+    count.ok_or_else(|| io::Error::other(format!("the kernel does not count {name}")))
 }
 
 /// The last byte names the host, so the switch knows where a frame goes.

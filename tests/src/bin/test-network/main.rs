@@ -19,13 +19,14 @@ mod twostep;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
+use std::thread;
 use std::time::Duration;
 
 use clap::Parser;
 use twostep_tests::regions;
 use twostep_tests::test_network::{Links, Route, TestNetwork};
 
-use crate::system::{Measured, Result, Speed, System};
+use crate::system::{Result, Speed, System, percent};
 use crate::twostep::Twostep;
 
 /// Measure a cluster on links with a delay and a rate
@@ -51,6 +52,9 @@ struct Args {
     /// How many of 1000 packets are lost
     #[arg(long, value_name = "N", default_value_t = 0)]
     loss_per_mille: u64,
+    /// Kill node 0, the first leader of `twostep`, this long after the start. Milliseconds
+    #[arg(long, value_name = "MS")]
+    kill_leader_at_ms: Option<u64>,
     /// The number of measurements, each with a new cluster
     #[arg(long, value_name = "N", default_value_t = 1)]
     rounds: u32,
@@ -142,24 +146,34 @@ fn measure(args: &Args, system: &dyn System, folder: &Path) -> Result<(Speed, St
     }
     let network = TestNetwork::start(links)?;
     let started = (0..nodes).map(|node| start_node(system, folder, &network, node));
-    let _nodes = started.collect::<Result<Vec<_>>>()?;
+    let mut running = started.collect::<Result<Vec<_>>>()?;
     let sent = |host| network.sent_bytes(host);
     let before: Vec<u64> = (0..=nodes).map(sent).collect();
-    let measured = system.load(&network, folder, nodes)?;
+    let measured = thread::scope(|scope| {
+        if let Some(ms) = args.kill_leader_at_ms {
+            let leader = running.remove(0);
+            scope.spawn(move || {
+                thread::sleep(Duration::from_millis(ms));
+                drop(leader);
+            });
+        }
+        system.load(&network, folder, nodes)
+    })?;
     let sent = (0..=nodes).map(|host| (sent(host) - before[host]) / measured.operations.max(1));
-    Ok((
-        measured.speed,
-        describe(&measured, &sent.collect::<Vec<_>>(), rate),
-    ))
+    let (speed, failures) = (measured.speed, &measured.failures);
+    let links = describe_links(speed, &sent.collect::<Vec<_>>(), rate);
+    let (segments, again) = network.tcp_segments()?;
+    let again = percent(again, segments);
+    let line = format!("{speed}, {failures}; TCP repeated {again} of its segments; {links}");
+    Ok((speed, line))
 }
 
 /// `sent`: how many bytes each node, and then the load, sent for each operation.
-fn describe(measured: &Measured, sent: &[u64], rate: Option<u64>) -> String {
-    let (speed, failures) = (measured.speed, &measured.failures);
+fn describe_links(speed: Speed, sent: &[u64], rate: Option<u64>) -> String {
     let (load, nodes) = sent.split_last().expect("the load has a host");
     let busiest = nodes.iter().max().expect("there are nodes");
     let mut line = format!(
-        "{speed}, {failures}; the busiest node sent {busiest} bytes per operation, and the load {load}"
+        "the busiest node sent {busiest} bytes per operation, and the load {load}"
     );
     if let Some(rate) = rate {
         let most = rate as f64 / *busiest.max(load) as f64;

@@ -28,8 +28,13 @@ pub trait System {
 pub struct Measured {
     pub operations: u64,
     pub speed: Speed,
-    /// How many calls failed, in words.
+    /// What went wrong, in words.
     pub failures: String,
+}
+
+/// A part of a whole, in percent.
+pub fn percent(part: u64, whole: u64) -> String {
+    format!("{:.1} %", part as f64 * 100.0 / whole.max(1) as f64)
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]

@@ -6,9 +6,10 @@ use std::process::{Command, Stdio};
 
 use clap::Args;
 use serde::Deserialize;
+use twostep_engine::node::status::NodeStatus;
 use twostep_tests::test_network::TestNetwork;
 
-use crate::system::{Measured, Result, Speed, System};
+use crate::system::{Measured, Result, Speed, System, percent};
 
 const PORT: u16 = 27_100;
 
@@ -37,9 +38,42 @@ struct Report {
     ops_per_s: f64,
     p50_us: u64,
     p99_us: u64,
+    longest_pause_us: u64,
+    bundles: u64,
     retries: u64,
     busy: u64,
     unknown: u64,
+}
+
+impl Twostep {
+    /// The status of each node that runs.
+    fn statuses(&self, folder: &Path) -> Result<Vec<NodeStatus>> {
+        let output = Command::new(&self.twostep)
+            .args(["status", "--json", "--dir"])
+            .arg(folder)
+            .output()?;
+        let all: Vec<serde_json::Value> = serde_json::from_slice(&output.stdout)?;
+        let running = all.into_iter().filter(|one| one.get("error").is_none());
+        Ok(running
+            .map(serde_json::from_value)
+            .collect::<serde_json::Result<_>>()?)
+    }
+}
+
+/// What went wrong, in words. A body is sent twice if a leader repeats it, or if a node fetches it.
+fn failures(report: &Report, nodes: &[NodeStatus]) -> String {
+    let most = |figure: fn(&NodeStatus) -> u64| nodes.iter().map(figure).max().unwrap_or(0);
+    let sum = |name| -> u64 { nodes.iter().filter_map(|one| one.counters.get(name)).sum() };
+    let bodies = sum("retransmitted.propose") + sum("retransmitted.fetch");
+    format!(
+        "{} busy, {} unknown, {} leader changes, longest stall {} ms; sent twice: {} of bundles, {} of decrees",
+        report.busy,
+        report.unknown,
+        most(|node| node.regency),
+        report.longest_pause_us / 1000,
+        percent(report.retries, report.bundles),
+        percent(bodies, most(|node| node.learned)),
+    )
 }
 
 impl System for Twostep {
@@ -110,10 +144,7 @@ impl System for Twostep {
                 p50_ms: ms(report.p50_us),
                 p99_ms: ms(report.p99_us),
             },
-            failures: format!(
-                "{} retries, {} busy, {} unknown",
-                report.retries, report.busy, report.unknown
-            ),
+            failures: failures(&report, &self.statuses(folder)?),
         })
     }
 }
