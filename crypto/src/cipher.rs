@@ -9,7 +9,7 @@
 //! The link key proves who the ends are. The ephemeral keys give forward secrecy: a thief of both
 //! identities cannot read what was recorded earlier.
 
-use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
+use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use x25519_dalek::{PublicKey, StaticSecret};
 use zeroize::Zeroizing;
 
@@ -88,7 +88,7 @@ impl Cipher {
         tag: Tag,
     ) -> Result<(), BadTag> {
         self.key(counter)
-            .open_in_place_separate_tag(nonce(counter), Aad::from(header), tag.0.into(), body, 0..)
+            .open_in_place_separate_tag(nonce(counter), Aad::from(header), &tag.0, body)
             .map(drop)
             .map_err(|_| BadTag)
     }

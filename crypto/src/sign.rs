@@ -1,8 +1,11 @@
 //! Signatures: Ed25519 over a scoped digest, and a type that proves a valid signature.
 //!
 //! A signature covers `digest(key(context), signer ‖ content)`. The key stands for version,
-//! cluster, epoch and kind ([`Scope`]; protocol.md section 3). Cost: 25 µs to sign, 50 µs to
+//! cluster, epoch and kind ([`Scope`]; protocol.md section 3). Cost: 10 µs to sign, 50 µs to
 //! verify, about 30 µs each in batches.
+//!
+//! Two libraries share the work. AWS-LC signs in half the time, and in mode L each call waits for a
+//! signature. Only dalek can check batches, and the equation below.
 //!
 //! # Which signatures are valid
 //!
@@ -23,11 +26,12 @@
 
 use std::fmt;
 use std::str::FromStr;
+use std::sync::Arc;
 
+use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair};
 use curve25519_dalek::edwards::{CompressedEdwardsY, EdwardsPoint};
 use curve25519_dalek::scalar::Scalar;
 use curve25519_dalek::traits::IsIdentity;
-use ed25519_dalek::Signer;
 use sha2::{Digest as _, Sha512};
 
 use crate::digest::{Context, Digest};
@@ -70,7 +74,10 @@ pub struct Signature(pub [u8; 64]);
 
 /// A private Ed25519 key, wiped from memory when dropped.
 #[derive(Clone)]
-pub struct SigningKey(ed25519_dalek::SigningKey);
+pub struct SigningKey {
+    pair: Arc<Ed25519KeyPair>,
+    public: VerifyingKey,
+}
 
 /// A usable public Ed25519 key. It has exactly one form as bytes and one as text.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
@@ -136,13 +143,19 @@ impl<T> Verified<T> {
 impl SigningKey {
     /// The key of a secret seed, which is the private key of RFC 8032.
     pub fn from_seed(seed: &[u8; 32]) -> SigningKey {
-        SigningKey(ed25519_dalek::SigningKey::from_bytes(seed))
+        let pair = Ed25519KeyPair::from_seed_unchecked(seed).expect("any 32 bytes are a seed");
+        let public = ed25519_dalek::VerifyingKey::try_from(pair.public_key().as_ref());
+        SigningKey {
+            public: VerifyingKey(public.expect("a seed has a public key")),
+            pair: Arc::new(pair),
+        }
     }
 
     /// Signs `content` as `me`. The same content always gives the same signature.
     pub fn sign<T: Signable>(&self, scope: &Scope, me: Party, content: T) -> Verified<T> {
         let digest = signed_digest(scope, me, &content);
-        let signature = Signature(self.0.sign(&digest.0).to_bytes());
+        let signature = self.pair.sign(&digest.0);
+        let signature = Signature(signature.as_ref().try_into().expect("it has 64 bytes"));
         if memo::is_on() {
             // A simulation need not check what it has just signed.
             let key = self.verifying_key();
@@ -156,7 +169,7 @@ impl SigningKey {
     }
 
     pub fn verifying_key(&self) -> VerifyingKey {
-        VerifyingKey(self.0.verifying_key())
+        self.public
     }
 }
 
