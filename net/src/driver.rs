@@ -82,6 +82,13 @@ pub trait Driver: Send {
     /// Writes the front of `from`, perhaps not all of it. `WouldBlock` if there is no room.
     fn write(&mut self, key: Key, from: &[u8]) -> io::Result<usize>;
 
+    /// Writes all `bytes` without a copy, and leaves an empty buffer in their place. Returns false,
+    /// and does nothing, if the driver cannot do that now or has no use for it.
+    fn take_buffer(&mut self, key: Key, bytes: &mut Vec<u8>) -> bool {
+        let _ = (key, bytes);
+        false
+    }
+
     /// Tells the peer that we send nothing more. Reading goes on.
     fn shutdown_write(&mut self, key: Key);
 

@@ -275,6 +275,12 @@ impl Link {
         self.outbox.sent(count);
     }
 
+    /// Offers all of [`outgoing`](Self::outgoing) to `take`, which may exchange the buffer for an
+    /// empty one. Returns whether it did.
+    pub fn offer(&mut self, take: impl FnOnce(&mut Vec<u8>) -> bool) -> bool {
+        self.outbox.offer(take)
+    }
+
     /// Changes how many bytes may wait to be sent.
     pub fn limit_queue(&mut self, send_bytes_max: usize) {
         self.outbox.bytes_max = send_bytes_max;

@@ -466,19 +466,21 @@ impl Net {
         if !connection.writable {
             return;
         }
-        let bytes = connection.link.outgoing();
-        let waiting = bytes.len();
-        let outcome = if waiting == 0 {
-            Ok(0)
+        let waiting = connection.link.outgoing().len();
+        // Clients are too many to have two large buffers each.
+        let to_node = matches!(connection.phase, Phase::Up(Party::Node(_)));
+        let take = |bytes: &mut Vec<u8>| to_node && self.driver.take_buffer(Key(index), bytes);
+        let outcome = if waiting == 0 || connection.link.offer(take) {
+            Ok(waiting)
         } else {
-            self.driver.write(Key(index), bytes)
+            let written = self.driver.write(Key(index), connection.link.outgoing());
+            written.inspect(|count| connection.link.sent(*count))
         };
         let sealed = connection.link.newly_sealed();
         self.counters.packets_out += sealed;
         self.counters.macs += sealed;
         match outcome {
             Ok(count) => {
-                connection.link.sent(count);
                 self.counters.bytes_out += count as u64;
                 // A short write filled the socket. An event reports when there is room again.
                 connection.writable = count == waiting;

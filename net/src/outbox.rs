@@ -55,6 +55,13 @@ impl Outbox {
         }
     }
 
+    /// Offers all bytes to `take`, which may exchange the buffer for an empty one. Returns whether it
+    /// did. No packet may be open.
+    pub fn offer(&mut self, take: impl FnOnce(&mut Vec<u8>) -> bool) -> bool {
+        self.peak = self.peak.max(self.pending());
+        self.head == 0 && take(&mut self.bytes)
+    }
+
     /// Returns memory after a burst, but so rarely that steady load does not allocate.
     fn judge_capacity(&mut self) {
         self.drains += 1;

@@ -11,8 +11,8 @@
 //!   (`uring/buffers.rs`). `read` copies from there.
 //!   While the loop reads nothing of a socket for a time, the driver takes its bytes out of the ring
 //!   and receives no more, so that they do not use up the buffers of the others.
-//! * **Send**: `write` copies into the socket's own buffer, which the kernel owns until it has
-//!   finished. The kernel first tries to send at once and reports only a failure. So a normal send
+//! * **Send**: `write` copies into the socket's own buffer, and `take_buffer` exchanges it. The
+//!   kernel owns that buffer until it has finished. It first tries to send at once and reports only a failure. So a normal send
 //!   causes no completion and does not end the wait that the same call begins. If the socket is
 //!   full, the driver submits the rest again, to wait for room; until then `write` returns
 //!   `WouldBlock`.
@@ -29,8 +29,8 @@
 //!
 //! `uring/submission.rs` submits entries, and `uring/completion.rs` handles their completions.
 //!
-//! Bounds: 2 MiB of receive buffers per loop, 256 KiB of send buffer per socket, and one accepted
-//! connection per listener that the loop has not taken. The loop must stay on the thread
+//! Bounds: 2 MiB of receive buffers per loop, 256 KiB of send buffer per socket or one taken
+//! buffer, and one accepted connection per listener that the loop has not taken. The loop must stay on the thread
 //! of its first [`wait`](Driver::wait), which owns the ring (`uring/ring.rs`).
 
 #![expect(unsafe_code, reason = "descriptors and memory pass through the kernel")]
@@ -46,6 +46,7 @@ mod tests;
 use std::io;
 use std::mem;
 use std::net::{Shutdown, SocketAddr};
+use std::ops::Range;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::sync::Arc;
 use std::time::Duration;
@@ -69,6 +70,8 @@ pub use ring::Refused;
 
 const RECV_BUFFERS: u16 = 64;
 const RECV_BUFFER_BYTES: usize = 32 * 1024;
+/// The lengths of buffers that the driver takes over. Shorter ones are quickly copied.
+const TAKEN_BYTES: Range<usize> = 16 * 1024..2 * 1024 * 1024;
 /// How long a driver that ends waits for the kernel's last completions. They take microseconds.
 const END_PATIENCE: Duration = Duration::from_millis(100);
 
@@ -368,15 +371,28 @@ impl Driver for UringDriver {
         let count = from.len().min(SEND_BYTES_MAX);
         sending.bytes.clear();
         sending.bytes.extend_from_slice(&from[..count]);
-        sending.sent = 0;
-        sending.state = SendState::Trying;
         sending.wanted = count < from.len();
-        let needs_answer = sending.wanted;
-        let entry = slot.send_entry(index);
-        self.needs_answer |= needs_answer;
-        self.trying.push(index);
-        self.push(index, entry);
+        self.try_send(index);
         Ok(count)
+    }
+
+    fn take_buffer(&mut self, key: Key, bytes: &mut Vec<u8>) -> bool {
+        if !TAKEN_BYTES.contains(&bytes.len()) {
+            return false;
+        }
+        let Ok((index, slot)) = self.slot_of(key) else {
+            return false;
+        };
+        let is_open = |stream: &mut Stream| {
+            stream.end.is_none() && matches!(stream.connecting, Connecting::Done)
+        };
+        if slot.sending.state != SendState::Idle || !slot.stream().is_ok_and(is_open) {
+            return false;
+        }
+        slot.sending.bytes.clear();
+        mem::swap(&mut slot.sending.bytes, bytes);
+        self.try_send(index);
+        true
     }
 
     fn shutdown_write(&mut self, key: Key) {

@@ -13,7 +13,7 @@ use socket2::SockAddr;
 use super::buffers::{GROUP, ReceivedChunks};
 use crate::driver::Key;
 
-/// Most bytes that a socket takes at once. The rest waits in the link.
+/// Most bytes that a socket copies at once. The rest waits in the link.
 pub(super) const SEND_BYTES_MAX: usize = 256 * 1024;
 /// A larger send buffer shrinks when its socket closes.
 const SEND_BYTES_KEPT: usize = 64 * 1024;
@@ -197,7 +197,7 @@ impl SocketSlot {
         let unsent = &self.sending.bytes[self.sending.sent..];
         let (pointer, len) = (
             unsent.as_ptr(),
-            u32::try_from(unsent.len()).expect("bounded by SEND_BYTES_MAX"),
+            u32::try_from(unsent.len()).expect("send buffers are bounded"),
         );
         let tries = self.sending.state == SendState::Trying;
         let mut flags = RecvFlags::WAITALL.bits();

@@ -7,7 +7,7 @@ use io_uring::{opcode, squeue, types};
 use rustix::event::PollFlags;
 
 use super::UringDriver;
-use super::slot::{Operation, SocketRole, tag};
+use super::slot::{Operation, SendState, SocketRole, tag};
 
 impl UringDriver {
     /// Queues an entry for the slot at `index`. The kernel must report its completion.
@@ -16,9 +16,19 @@ impl UringDriver {
         // SAFETY: entries name three kinds of memory. Receive buffers are a mapping that outlives
         // the ring's use of it (see `drop`). A send buffer and the address of a connection belong
         // to the slot and are on the heap, so they stay in place when the slot moves. Neither is
-        // changed nor freed before the completion: `write` changes a send buffer only if it is
+        // changed nor freed before the completion: a send buffer is written or exchanged only if it is
         // idle, and `clear` requires that no operation is in flight.
         unsafe { self.ring.push(entry) };
+    }
+
+    /// Lets the kernel try to send the slot's buffer in the next call.
+    pub(super) fn try_send(&mut self, index: u32) {
+        let slot = &mut self.slots[index as usize];
+        (slot.sending.sent, slot.sending.state) = (0, SendState::Trying);
+        self.needs_answer |= slot.sending.wanted;
+        let entry = slot.send_entry(index);
+        self.trying.push(index);
+        self.push(index, entry);
     }
 
     pub(super) fn push_receive(&mut self, index: u32) {

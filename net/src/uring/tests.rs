@@ -104,6 +104,28 @@ fn two_small_buffers_carry_streams_of_any_length() {
 }
 
 #[test]
+fn a_large_buffer_is_taken_whole_unless_another_is_under_way() {
+    let Some(mut driver) = driver_with(2, 512) else {
+        return;
+    };
+    let mut a = connect(&mut driver, A);
+    let sent = pattern(1 << 20);
+    let (mut first, mut second) = (sent.clone(), sent.clone());
+    assert!(!driver.take_buffer(A, &mut b"short".to_vec()));
+    assert!(driver.take_buffer(A, &mut first) && first.is_empty());
+    assert!(!driver.take_buffer(A, &mut second) && second == sent);
+    let reader = thread::spawn(move || {
+        let mut read = vec![0; 1 << 20];
+        a.read_exact(&mut read).unwrap();
+        read
+    });
+    while !reader.is_finished() {
+        driver.wait(SOON, &mut Vec::new()).unwrap();
+    }
+    assert!(reader.join().unwrap() == sent);
+}
+
+#[test]
 fn a_paused_socket_leaves_the_buffers_to_others() {
     let Some(mut driver) = driver_with(2, 512) else {
         return;
