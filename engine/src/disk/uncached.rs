@@ -7,17 +7,24 @@
 //! The system takes such writes only in whole pages, from aligned memory. A write that begins within a
 //! page therefore repeats the bytes before it, as the cache would. A write goes through the cache if it ends
 //! within a page, or if the file system refuses it.
+//!
+//! Bytes are copied into aligned memory, unless they lie at the same place within a page of memory as
+//! within a page of the file ([`padding`]).
 
 use std::fs::File;
-use std::io;
+use std::io::{self, IoSlice};
 use std::os::unix::fs::FileExt;
 
 use rustix::fs::{OFlags, fcntl_setfl};
+use rustix::io::{Errno, pwritev};
 
 /// The unit of uncached writes. Bytes.
 pub const PAGE_BYTES: usize = 4096;
 /// Longer writes go in pieces. Bytes.
 const PIECE_BYTES: usize = 1 << 20;
+
+/// Fewer bytes are quickly copied.
+const IN_PLACE_BYTES_MIN: usize = 4 * PAGE_BYTES;
 
 /// Writes to one file. Nobody else may use that handle during a write.
 #[derive(Default)]
@@ -55,7 +62,7 @@ impl UncachedWriter {
         let is_aligned = (bytes.as_ptr().addr() as u64 | offset).is_multiple_of(PAGE_BYTES as u64);
         if is_aligned {
             self.forget();
-            return write_direct(file, bytes, offset);
+            return write_direct(file, [bytes], offset);
         }
         if self.buffer.is_empty() {
             self.buffer = vec![0; PIECE_BYTES + PAGE_BYTES];
@@ -72,12 +79,22 @@ impl UncachedWriter {
         }
         self.prefix = Some((offset, prefix));
         pages[..before].copy_from_slice(&prefix[..before]);
+        if let Some((head, rest)) = bytes.split_at_checked(PAGE_BYTES - before)
+            && rest.len() >= IN_PLACE_BYTES_MIN
+            && rest.as_ptr().addr().is_multiple_of(PAGE_BYTES)
+        {
+            pages[before..PAGE_BYTES].copy_from_slice(head);
+            write_direct(file, [&pages[..PAGE_BYTES], rest], first)?;
+            pages[..PAGE_BYTES].copy_from_slice(&rest[rest.len() - PAGE_BYTES..]);
+            self.last_page = Some((first + rest.len() as u64, 0));
+            return Ok(());
+        }
         let mut last_page = None;
         while !bytes.is_empty() {
             let (piece, rest) = bytes.split_at(bytes.len().min(PIECE_BYTES - before));
             let len = before + piece.len();
             pages[before..len].copy_from_slice(piece);
-            write_direct(file, &pages[..len], first)?;
+            write_direct(file, [&pages[..len]], first)?;
             (bytes, before, first) = (rest, 0, first + len as u64);
             last_page = Some((first - PAGE_BYTES as u64, len - PAGE_BYTES));
         }
@@ -86,18 +103,33 @@ impl UncachedWriter {
     }
 }
 
+/// How many bytes of `buffer` to skip, so that the rest can be written at `offset` without a copy.
+pub fn padding(buffer: &[u8], offset: usize) -> usize {
+    offset.wrapping_sub(buffer.as_ptr().addr()) % PAGE_BYTES
+}
+
 /// The part of a buffer that begins with a page of memory, and is one page shorter.
 pub(super) fn aligned(buffer: &mut [u8]) -> &mut [u8] {
-    let (skipped, len) = (
-        buffer.as_ptr().addr().wrapping_neg() % PAGE_BYTES,
-        buffer.len() - PAGE_BYTES,
-    );
+    let (skipped, len) = (padding(buffer, 0), buffer.len() - PAGE_BYTES);
     &mut buffer[skipped..][..len]
 }
 
-fn write_direct(file: &File, pages: &[u8], offset: u64) -> io::Result<()> {
+/// Writes the parts one after the other, usually with one system call.
+fn write_direct<const N: usize>(file: &File, parts: [&[u8]; N], mut offset: u64) -> io::Result<()> {
     fcntl_setfl(file, OFlags::DIRECT)?;
-    let written = file.write_all_at(pages, offset);
+    let mut left = &mut parts.map(IoSlice::new)[..];
+    let mut written = Ok(());
+    while written.is_ok() && left.iter().any(|part| !part.is_empty()) {
+        match pwritev(file, left, offset) {
+            Ok(0) => written = Err(io::ErrorKind::WriteZero.into()),
+            Ok(count) => {
+                IoSlice::advance_slices(&mut left, count);
+                offset += count as u64;
+            }
+            Err(Errno::INTR) => {}
+            Err(error) => written = Err(error.into()),
+        }
+    }
     fcntl_setfl(file, OFlags::empty())?;
     written
 }
@@ -134,21 +166,23 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(24))]
         #[test]
         fn any_mix_of_writes_gives_the_bytes_of_plain_ones(
-            writes in prop::collection::vec((0..3 * PAGE_BYTES, prop_oneof![9 => 0..2usize, 1 => Just(300)], 0..4u8), 1..16),
+            writes in prop::collection::vec((0..3 * PAGE_BYTES, prop_oneof![6 => 0..2usize, 3 => 4..7usize, 1 => Just(300)], 0..5u8), 1..16),
         ) {
             let parent = tempfile::tempdir().unwrap();
             let file = DiskFolder::open(parent.path()).unwrap().create("file").unwrap();
             let mut expected = Vec::new();
-            for (mark, (offset, pages, kind)) in (1..).zip(writes) {
+            for (mark, (offset, pages, kind)) in (1u8..).zip(writes) {
                 let whole = (offset + 1).next_multiple_of(PAGE_BYTES) + pages * PAGE_BYTES;
                 let end = if kind < 2 { offset + 9 } else { whole };
-                let bytes = vec![mark; end - offset];
+                let buffer: Vec<u8> = (0..end + PAGE_BYTES).map(|at| mark ^ (at % 251).to_le_bytes()[0]).collect();
+                let skipped = if kind < 3 { 0 } else { padding(&buffer, offset) };
+                let bytes = &buffer[skipped..][..end - offset];
                 match kind {
-                    0 => file.write_at(&bytes, offset as u64).unwrap(),
-                    _ => file.write_uncached(&bytes, offset as u64).unwrap(),
+                    0 => file.write_at(bytes, offset as u64).unwrap(),
+                    _ => file.write_uncached(bytes, offset as u64).unwrap(),
                 }
                 expected.resize(expected.len().max(end), 0);
-                expected[offset..end].fill(mark);
+                expected[offset..end].copy_from_slice(bytes);
                 let mut found = vec![0; expected.len()];
                 file.read_at(&mut found, 0).unwrap();
                 prop_assert!(found == expected && file.size().unwrap() == found.len() as u64);

@@ -22,7 +22,7 @@ use super::record;
 use super::scan::{ScannedJournal, UsedSegment};
 use super::segment::{self, RetiredSegment, Segment};
 use crate::disk::folder::Folder;
-use crate::disk::uncached::PAGE_BYTES;
+use crate::disk::uncached::{PAGE_BYTES, padding};
 use crate::message::record::Record;
 use crate::types::Decree;
 
@@ -41,8 +41,10 @@ pub struct Appender {
     kept: VecDeque<UsedSegment>,
     active: Segment,
     manifest: Manifest,
-    /// Entries that may not be durable yet. They follow the `end` of the active segment.
+    /// Padding, then the entries that may not be durable yet. They follow the `end` of the active segment.
     buffer: Vec<u8>,
+    /// The length of the padding. With it, the disk can read the entries where they are.
+    padding: usize,
     /// The number of the last record, buffered or not.
     seq: u64,
     /// The number of the last durable record.
@@ -67,6 +69,7 @@ impl Appender {
             active: found.active,
             manifest: found.manifest,
             buffer: Vec::new(),
+            padding: 0,
             seq: found.seq,
             durable: found.seq,
             marked: false,
@@ -95,6 +98,7 @@ impl Appender {
         let mut appender = Appender {
             kept: VecDeque::new(),
             buffer: Vec::new(),
+            padding: 0,
             seq: 0,
             durable: 0,
             marked: true,
@@ -155,25 +159,28 @@ impl Appender {
 
     /// Writes and syncs the buffer. After an error, the caller may try again.
     pub fn commit(&mut self) -> io::Result<()> {
-        if self.buffer.is_empty() {
+        if self.buffered() == 0 {
             return Ok(());
         }
         let active = self.kept.back().expect("one is active");
-        let (begin, length) = (active.end, self.buffer.len());
+        let (begin, length) = (active.end, self.buffered());
         // Only whole pages can bypass the cache. Segments end at a page boundary.
         let end = (begin + length).next_multiple_of(PAGE_BYTES);
-        self.buffer.resize(end - begin, 0);
-        let written = self.active.file.write_uncached(&self.buffer, begin as u64);
-        self.buffer.truncate(length);
+        self.buffer.resize(self.padding + end - begin, 0);
+        let pages = &self.buffer[self.padding..];
+        let written = self.active.file.write_uncached(pages, begin as u64);
+        self.buffer.truncate(self.padding + length);
         written?;
         self.active.file.sync()?;
         let span = self.needed();
         self.manifest.write(span)?;
         let active = self.kept.back_mut().expect("one is active");
-        active.end += self.buffer.len();
+        active.end += length;
         self.durable = self.seq;
         self.buffer.clear();
         self.buffer.shrink_to(BUFFER_KEPT_BYTES);
+        self.padding = padding(&self.buffer, active.end);
+        self.buffer.resize(self.padding, 0);
         Ok(())
     }
 
@@ -187,7 +194,7 @@ impl Appender {
     /// Buffers a mark: an entry that states how far the journal is durable. Does nothing if the
     /// last entry is a mark, or while other entries are buffered.
     pub fn mark(&mut self) {
-        if !self.marked && self.buffer.is_empty() {
+        if !self.marked && self.buffered() == 0 {
             // If it does not fit, the preamble of the next segment states it.
             let _ = self.entry(0, format::MARK, self.seq, |_| {});
             self.marked = true;
@@ -196,7 +203,7 @@ impl Appender {
 
     /// Begins the next segment. The buffer must be empty.
     pub fn begin_segment(&mut self, next: Segment) {
-        assert!(self.buffer.is_empty(), "all earlier entries are durable");
+        assert_eq!(self.buffered(), 0, "all earlier entries are durable");
         let number = self.active.header.number;
         assert_eq!(next.header.number, number + 1, "segments have no gaps");
         self.active.file.drop_cache();
@@ -227,7 +234,7 @@ impl Appender {
     /// recycles their files in this order.
     #[must_use]
     pub fn retire(&mut self) -> Vec<RetiredSegment> {
-        assert!(self.buffer.is_empty(), "the prune entry is durable");
+        assert_eq!(self.buffered(), 0, "the prune entry is durable");
         let mut retired = Vec::new();
         // Readers must not look for bodies in files that are being removed or recycled.
         self.index.forget(self.preamble.pruned);
@@ -246,7 +253,7 @@ impl Appender {
     }
 
     pub fn buffered(&self) -> usize {
-        self.buffer.len()
+        self.buffer.len() - self.padding
     }
 
     /// Whether the file states how far it is durable.
@@ -339,7 +346,7 @@ impl Appender {
 
     /// The offset of the next entry.
     fn end(&self) -> usize {
-        self.kept.back().expect("one is active").end + self.buffer.len()
+        self.kept.back().expect("one is active").end + self.buffered()
     }
 
     /// Buffers an entry if `reserved` bytes stay free behind it. Returns its payload's range in the
