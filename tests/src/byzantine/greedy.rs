@@ -15,12 +15,14 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use twostep_crypto::{Identity, MacKey, authenticator_key};
+use twostep_crypto::{Identity, MacKey, Scope, authenticator_key};
 use twostep_engine::client::host::OutgoingHook;
-use twostep_engine::configuration::Configuration;
-use twostep_engine::message::batch::{BundleWriter, Request, RequestKind, tagged_content};
+use twostep_engine::configuration::{Configuration, Limits};
+use twostep_engine::message::batch::{Bundle, BundleWriter, Request, RequestKind};
 use twostep_engine::message::{Message, wire};
+use twostep_engine::quorum::FaultModel;
 use twostep_engine::types::{NodeId, NodeSet, Seq, SessionId};
+use twostep_net::pool::Body;
 
 #[derive(Clone, Copy, Debug)]
 pub struct GreedyEntry {
@@ -105,6 +107,8 @@ pub fn greedy_by_name(name: &str) -> Option<&'static GreedyEntry> {
 /// A greedy client around the core of a correct one.
 pub struct Greedy {
     entry: &'static GreedyEntry,
+    scope: Scope,
+    limits: Limits,
     proposers: NodeSet,
     /// In wire form.
     messages: Vec<Vec<u8>>,
@@ -143,9 +147,15 @@ impl Greedy {
                 };
                 assert!(writer.push(&request), "the bundle has room");
             }
+            let model = configuration.model();
             let mut bundle = match entry.proof {
+                Proof::Tags | Proof::WrongTags if model == FaultModel::Lean => {
+                    writer.finish_signed_in(model, &scope, identity, &keys)
+                }
                 Proof::Tags | Proof::WrongTags => writer.finish_mac(&scope, &keys),
-                Proof::Signature | Proof::Junk => writer.finish_signed(&scope, identity.signing()),
+                Proof::Signature | Proof::Junk => {
+                    writer.finish_signed_in(model, &scope, identity, &[])
+                }
             }
             .to_vec();
             if entry.proof == Proof::Junk {
@@ -164,6 +174,8 @@ impl Greedy {
             entry,
             proposers: configuration.proposers().iter().copied().collect(),
             messages: (0..entry.bundles).map(message).collect(),
+            limits: *configuration.limits(),
+            scope,
             next: 0,
             begun: false,
             sent,
@@ -182,9 +194,12 @@ impl OutgoingHook for Greedy {
         let mut bytes = Vec::new();
         wire::encode(message, &mut bytes);
         send(to, &bytes);
-        // Opens are signed, and the first calls are tagged.
-        if let Message::Submit { bundle, .. } = message {
-            self.begun |= tagged_content(bundle).is_some();
+        if let Message::Submit { bundle, .. } = message
+            && !self.begun
+        {
+            let bundle = Bundle::parse(Body::from_vec(bundle.to_vec()), &self.scope, &self.limits);
+            let is_call = |request: Request<'_>| request.kind != RequestKind::Open;
+            self.begun = bundle.is_ok_and(|bundle| bundle.view().requests().any(is_call));
         }
     }
 
