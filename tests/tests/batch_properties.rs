@@ -14,6 +14,7 @@ use twostep_engine::message::batch::{
     Authenticator, Batch, Bundle, BundleWriter, Malformed, OPENS_MAX, Request, RequestKind,
 };
 use twostep_engine::message::wire;
+use twostep_engine::quorum::FaultModel;
 use twostep_engine::types::{
     ClientId, ClusterId, Decree, Epoch, Regency, Seq, SessionId, Timestamp, Value,
 };
@@ -42,6 +43,7 @@ proptest! {
         prop_assert_eq!(read, expected);
         match (written.proof, view.authenticator) {
             (Proof::None, Authenticator::None) | (Proof::Signature, Authenticator::Signature(_)) => {}
+            (Proof::Identified(count), Authenticator::Identified { tags, .. }) => prop_assert_eq!(tags.len(), count * 16),
             (Proof::Tags(count), Authenticator::Mac(_)) => {
                 for place in 0..count {
                     let tag = key(place).tag(&[&bundle.digest().0]);
@@ -102,9 +104,9 @@ proptest! {
             let (_, retried) = gaps_of(&submit(true));
             prop_assert!(retried.is_empty(), "many see a retry, and not all of them check it");
             let (head, gaps) = gaps_of(&submit(false));
-            let tagged = matches!(bundle.view().authenticator, Authenticator::Mac(_));
-            prop_assert_eq!(gaps.is_empty(), !tagged, "what only the link protects is never left out");
-            if tagged {
+            let checked = matches!(bundle.view().authenticator, Authenticator::Mac(_) | Authenticator::Identified { .. });
+            prop_assert_eq!(gaps.is_empty(), !checked, "what only the link protects is never left out");
+            if checked {
                 let mut bytes = bytes.to_vec();
                 flip(&mut bytes, &gaps, head, bit);
                 let changed = parse(&bytes);
@@ -423,6 +425,8 @@ enum Proof {
     None,
     Tags(usize),
     Signature,
+    /// Mode L: the identity, a signature and this many tags.
+    Identified(usize),
 }
 
 #[derive(Clone, Debug)]
@@ -444,6 +448,10 @@ impl Written {
                 writer.finish_mac(&scope(), &(0..count).map(key).collect::<Vec<_>>())
             }
             Proof::Signature => writer.finish_signed(&scope(), identity().signing()),
+            Proof::Identified(count) => {
+                let keys: Vec<_> = (0..count).map(key).collect();
+                writer.finish_signed_in(FaultModel::Lean, &scope(), &identity(), &keys)
+            }
         };
         bytes.to_vec()
     }
@@ -465,7 +473,8 @@ fn bundle() -> impl Strategy<Value = Written> {
     let proof = prop_oneof![
         Just(Proof::None),
         (0..7usize).prop_map(Proof::Tags),
-        Just(Proof::Signature)
+        Just(Proof::Signature),
+        (0..5usize).prop_map(Proof::Identified)
     ];
     let requests = vec((request(), any::<bool>()), 1..6);
     (any::<[u8; 16]>(), requests, proof).prop_map(|(client, requests, proof)| {

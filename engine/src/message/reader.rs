@@ -30,6 +30,7 @@ impl<'a, E: LengthError> Reader<'a, E> {
         self.rest.len()
     }
 
+    #[inline]
     pub(super) fn bytes(&mut self, len: usize, what: &'static str) -> Result<&'a [u8], E> {
         let split = self.rest.split_at_checked(len);
         let (taken, rest) = split.ok_or_else(|| E::truncated(what))?;
@@ -37,6 +38,7 @@ impl<'a, E: LengthError> Reader<'a, E> {
         Ok(taken)
     }
 
+    #[inline]
     pub(super) fn array<const N: usize>(&mut self, what: &'static str) -> Result<[u8; N], E> {
         let split = self.rest.split_first_chunk();
         let (taken, rest) = split.ok_or_else(|| E::truncated(what))?;
@@ -44,18 +46,22 @@ impl<'a, E: LengthError> Reader<'a, E> {
         Ok(*taken)
     }
 
+    #[inline]
     pub(super) fn u8(&mut self, what: &'static str) -> Result<u8, E> {
         self.array(what).map(u8::from_le_bytes)
     }
 
+    #[inline]
     pub(super) fn u16(&mut self, what: &'static str) -> Result<u16, E> {
         self.array(what).map(u16::from_le_bytes)
     }
 
+    #[inline]
     pub(super) fn u32(&mut self, what: &'static str) -> Result<u32, E> {
         self.array(what).map(u32::from_le_bytes)
     }
 
+    #[inline]
     pub(super) fn u64(&mut self, what: &'static str) -> Result<u64, E> {
         self.array(what).map(u64::from_le_bytes)
     }

@@ -249,6 +249,7 @@ impl<'a> BundleView<'a> {
     }
 }
 
+#[inline]
 fn read_request<'a>(reader: &mut Reader<'a>) -> Result<Request<'a>, Malformed> {
     let kind = match reader.u8("request")? {
         0 => RequestKind::Operation,
@@ -313,9 +314,12 @@ impl Bundle {
     }
 }
 
-/// The range of the content in an encoded bundle that has tags; none for any other bytes.
-pub fn tagged_content(bundle: &[u8]) -> Option<Range<usize>> {
+/// The range of the content in an encoded bundle that has tags or is of mode L; none for any other bytes.
+pub fn authenticated_content(bundle: &[u8]) -> Option<Range<usize>> {
     let view = BundleView::skim(&mut Reader::new(bundle)).ok()?;
-    let tagged = matches!(view.authenticator, Authenticator::Mac(_));
-    tagged.then_some(BUNDLE_HEADER..BUNDLE_HEADER + view.content.len())
+    let is_checked = matches!(
+        view.authenticator,
+        Authenticator::Mac(_) | Authenticator::Identified { .. }
+    );
+    is_checked.then_some(BUNDLE_HEADER..BUNDLE_HEADER + view.content.len())
 }

@@ -28,7 +28,7 @@ use twostep_net::pool::{Body, Pool};
 
 pub use bundle::{
     Authenticator, Bundle, BundleClaim, BundleView, Malformed, OPENS_MAX, Request, RequestKind,
-    TAG_BYTES, tagged_content,
+    TAG_BYTES, authenticated_content,
 };
 pub use writer::{BundleWriter, request_bytes};
 

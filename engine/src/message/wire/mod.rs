@@ -334,8 +334,8 @@ pub fn encode_head<'m>(message: &'m Message<'_>, out: &mut Vec<u8>) -> &'m [u8] 
 
 /// Adds to `gaps` the parts of the encoded `message` that the link's MAC need not cover, because
 /// the receiver checks them against other bytes of the message: the contents of bundles in a body,
-/// covered by the value, and the content of a new tagged bundle, covered by its tags. The MAC
-/// always covers authenticators, so that nobody blames a client for a damaged one. `head` is the
+/// covered by the value, and the content of a new bundle, covered by its tags or signature. The
+/// MAC always covers authenticators, so that nobody blames a client for a damaged one. `head` is the
 /// length of what [`encode_head`] appended. Contents shorter than `bytes_min` are not left out.
 pub fn gaps(message: &Message<'_>, head: usize, bytes_min: usize, gaps: &mut Vec<Range<usize>>) {
     let mut leave_out = |content: Range<usize>| {
@@ -348,7 +348,7 @@ pub fn gaps(message: &Message<'_>, head: usize, bytes_min: usize, gaps: &mut Vec
             retry: false,
             bundle,
             ..
-        } => batch::tagged_content(bundle)
+        } => batch::authenticated_content(bundle)
             .into_iter()
             .for_each(leave_out),
         Message::Propose { body, .. } | Message::Fetched { body, .. } => {
