@@ -140,6 +140,8 @@ pub(crate) fn micros(time: Duration) -> u64 {
 pub(crate) struct Latencies {
     second: Histogram<u64>,
     total: Histogram<u64>,
+    /// The latest latency and its count. The calls of a bundle usually take equally long.
+    run: (Duration, u64),
 }
 
 impl Latencies {
@@ -149,11 +151,22 @@ impl Latencies {
         Latencies {
             second: histogram(),
             total: histogram(),
+            run: (Duration::ZERO, 0),
         }
     }
 
     pub(crate) fn record(&mut self, latency: Duration) {
-        self.second.saturating_record(micros(latency));
+        if latency != self.run.0 {
+            self.end_run();
+        }
+        self.run = (latency, self.run.1 + 1);
+    }
+
+    fn end_run(&mut self) {
+        let (latency, count) = std::mem::take(&mut self.run);
+        if count > 0 {
+            self.record_many(latency, count);
+        }
     }
 
     pub(crate) fn record_many(&mut self, latency: Duration, count: u64) {
@@ -162,6 +175,7 @@ impl Latencies {
 
     /// Ends the second; returns its count, p50 and p99.
     pub(crate) fn end_second(&mut self) -> (u64, u64, u64) {
+        self.end_run();
         let (count, p50, p99) = (
             self.second.len(),
             quantile(&self.second, 0.5),

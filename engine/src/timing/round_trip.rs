@@ -19,6 +19,8 @@ pub struct RetryTime {
     most: Duration,
     smoothed: Option<Duration>,
     deviation: Duration,
+    /// Follows from these two. Each call of a client needs it.
+    expected: Duration,
     /// How often it was doubled since the last answer.
     doubled: u32,
     /// Time-outs of requests that were sent before this do not double it again.
@@ -34,6 +36,7 @@ impl RetryTime {
             most: most.max(least),
             smoothed: None,
             deviation: Duration::ZERO,
+            expected: Duration::ZERO,
             doubled: 0,
             since: Time(0),
         }
@@ -43,7 +46,10 @@ impl RetryTime {
     pub fn answered(&mut self, took: Duration) {
         let smoothed = self.smoothed.unwrap_or(took);
         self.deviation = (self.deviation * 3 + took.abs_diff(smoothed)) / 4;
-        self.smoothed = Some((smoothed * 7 + took) / 8);
+        let smoothed = (smoothed * 7 + took) / 8;
+        // After many equal answers, the next one may still take a little longer.
+        let spread = self.deviation.max(smoothed / 8) * 4;
+        (self.smoothed, self.expected) = (Some(smoothed), (smoothed + spread).min(self.most));
         self.doubled = 0;
     }
 
@@ -81,16 +87,16 @@ impl RetryTime {
 
     /// The time within which answers come, as far as it is measured.
     pub fn expected(&self) -> Duration {
-        // After many equal answers, the next one may still take a little longer.
-        let spread = |smoothed: Duration| self.deviation.max(smoothed / 8) * 4;
-        let expected = self.smoothed.map(|smoothed| smoothed + spread(smoothed));
-        expected.unwrap_or_default().min(self.most)
+        self.expected
     }
 
     fn times(&self, doublings: u32) -> Duration {
         let expected = self.smoothed.map(|_| self.expected());
         let wait = expected.unwrap_or(self.first).max(self.least);
-        wait.saturating_mul(1 << doublings.min(16)).min(self.most)
+        match doublings {
+            0 => wait.min(self.most),
+            _ => wait.saturating_mul(1 << doublings.min(16)).min(self.most),
+        }
     }
 }
 

@@ -263,7 +263,9 @@ impl ClientCore {
         self.reads.saw(decree);
         self.answered_at = Some(now);
         let call = &self.sessions[at.session as usize].calls[at.place];
-        if call.sent == 1 {
+        // The other calls of a bundle would measure the same again.
+        if call.sent == 1 && self.measured != (call.bundle, decree) {
+            self.measured = (call.bundle, decree);
             let (bundle, took) = (call.bundle, now.since(call.since));
             self.bundling.on_answer(bundle, decree, took);
             self.retry_time.answered(took);

@@ -136,6 +136,8 @@ pub struct ClientCore {
     held: bool,
     /// When the last call was answered. None if the leader has changed since then.
     answered_at: Option<Time>,
+    /// The bundle whose time was measured last, and its decree.
+    measured: (u64, Decree),
     /// When the leader last served a call that only it got. None if it has not.
     served_at: Option<Time>,
     /// Since when it does so without a pause.
@@ -198,6 +200,7 @@ impl ClientCore {
             room_at: None,
             held: false,
             answered_at: None,
+            measured: (0, Decree::NONE),
             served_at: None,
             served_since: Time(0),
             matching: Matching::new(

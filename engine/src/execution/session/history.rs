@@ -90,6 +90,7 @@ pub(super) enum SeqState<'a> {
 }
 
 impl History {
+    #[inline]
     pub(super) fn find(&self, seq: Seq, operation: Fingerprint) -> SeqState<'_> {
         if seq.0 > self.max {
             return if seq.0 - self.max > SEQS {
@@ -127,6 +128,7 @@ impl History {
     }
 
     /// Notes the execution of a new seq, and forgets the entries that leave the window.
+    #[inline]
     pub(super) fn execute(&mut self, seq: Seq, operation: Fingerprint, decree: Decree) {
         if seq.0 > self.max {
             self.advance(seq.0);
@@ -146,6 +148,7 @@ impl History {
     }
 
     /// Stores the reply of a seq that was just executed.
+    #[inline]
     pub(super) fn keep(&mut self, seq: Seq, reply: &[u8]) {
         self.reply_bytes += reply.len();
         let kept = match u8::try_from(reply.len()) {
@@ -165,6 +168,7 @@ impl History {
     }
 
     /// Forgets the replies of the smallest seqs until at most `bytes` are left. Empty replies stay.
+    #[inline]
     pub(super) fn forget_down_to(&mut self, bytes: usize) {
         if self.reply_bytes <= bytes {
             return;
@@ -277,7 +281,7 @@ impl History {
     /// Moves the end of the window up to `max`.
     fn advance(&mut self, max: u64) {
         for seq in self.seqs() {
-            if max - seq < SEQS {
+            if max - seq < SEQS || self.reply_bytes == 0 {
                 break;
             }
             self.forget(seq);

@@ -480,6 +480,10 @@ impl SessionTable {
 
     /// Makes a session the last used one.
     fn touch(&mut self, slot: u32) {
+        if self.idle.newest() == Some(slot) {
+            // So it is the newest one of its client, too.
+            return;
+        }
         self.idle.touch(slot);
         let share = self.session(slot).share;
         self.own.touch(&mut self.shares[share as usize].ends, slot);

@@ -20,7 +20,9 @@ impl Recency {
 
     /// Makes `slot` the last used one, whether it is listed or not.
     pub(super) fn touch(&mut self, slot: u32) {
-        self.links.touch(&mut self.ends, slot);
+        if self.ends.newest != slot {
+            self.links.touch(&mut self.ends, slot);
+        }
     }
 
     pub(super) fn remove(&mut self, slot: u32) {

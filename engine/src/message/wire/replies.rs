@@ -79,6 +79,7 @@ impl Default for ReplyWriter {
 
 impl ReplyWriter {
     /// Appends an entry after those that this writer wrote.
+    #[inline]
     pub fn write(&mut self, reply: &Reply<'_>, out: &mut Vec<u8>) {
         let new = self.before.new_in(reply);
         self.before = Before::of(reply);

@@ -172,9 +172,8 @@ fn measure(args: &Args, system: &dyn System, folder: &Path) -> Result<(Speed, St
 fn describe_links(speed: Speed, sent: &[u64], rate: Option<u64>) -> String {
     let (load, nodes) = sent.split_last().expect("the load has a host");
     let busiest = nodes.iter().max().expect("there are nodes");
-    let mut line = format!(
-        "the busiest node sent {busiest} bytes per operation, and the load {load}"
-    );
+    let mut line =
+        format!("the busiest node sent {busiest} bytes per operation, and the load {load}");
     if let Some(rate) = rate {
         let most = rate as f64 / *busiest.max(load) as f64;
         let part = speed.ops_per_s / most * 100.0;
