@@ -89,6 +89,11 @@ pub trait Driver: Send {
         false
     }
 
+    /// Lets the congestion control of a stream begin anew. `tcp.rs` says why.
+    fn restart_congestion_control(&mut self, key: Key) {
+        let _ = key;
+    }
+
     /// Tells the peer that we send nothing more. Reading goes on.
     fn shutdown_write(&mut self, key: Key);
 

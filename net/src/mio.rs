@@ -107,6 +107,12 @@ impl Driver for MioDriver {
         retry(|| self.stream(key)?.write(from))
     }
 
+    fn restart_congestion_control(&mut self, key: Key) {
+        if let Ok(stream) = self.stream(key) {
+            tcp::restart_congestion_control(stream);
+        }
+    }
+
     fn shutdown_write(&mut self, key: Key) {
         if let Ok(stream) = self.stream(key) {
             // It fails if the connection is gone already, which does not matter.

@@ -466,6 +466,10 @@ impl Net {
         if !connection.writable {
             return;
         }
+        if self.now >= connection.restarted_at + crate::tcp::RESTART_EVERY {
+            connection.restarted_at = self.now;
+            self.driver.restart_congestion_control(Key(index));
+        }
         let waiting = connection.link.outgoing().len();
         // Clients are too many to have two large buffers each.
         let to_node = matches!(connection.phase, Phase::Up(Party::Node(_)));

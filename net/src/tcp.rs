@@ -27,6 +27,10 @@ const USER_TIMEOUT_MS: u32 = 10_000;
 #[cfg(target_os = "linux")]
 const BBR: &str = "bbr";
 
+/// BBR almost stops a connection for 200 ms when its shortest round trip is 10 s old. That would delay
+/// two calls in a hundred. So links [restart](restart_congestion_control) it before.
+pub(crate) const RESTART_EVERY: Duration = Duration::from_secs(8);
+
 /// Most connections that wait to be accepted.
 pub(crate) const BACKLOG: i32 = 1024;
 
@@ -41,6 +45,17 @@ pub(crate) fn configure(socket: impl AsFd) -> Result<(), Errno> {
     #[cfg(target_os = "linux")]
     let _ = sockopt::set_tcp_congestion(&socket, BBR);
     Ok(())
+}
+
+/// Lets BBR begin anew, with the window that the connection has. It need not empty the queues of the
+/// network to measure: leaders and clients keep them short, and empty them from time to time.
+pub(crate) fn restart_congestion_control(socket: impl AsFd) {
+    // Only a change of the algorithm restarts it, and every kernel has Reno.
+    #[cfg(target_os = "linux")]
+    let _ = [BBR, "reno", BBR]
+        .into_iter()
+        .try_for_each(|name| sockopt::set_tcp_congestion(&socket, name));
+    let _ = socket;
 }
 
 /// A non-blocking listener at an address that several listeners of this process share. The kernel
@@ -96,6 +111,8 @@ mod tests {
         sockopt::set_tcp_congestion(&socket, other).unwrap();
         configure(&socket).unwrap();
         let expected = if has_bbr { BBR } else { other };
+        assert_eq!(sockopt::tcp_congestion(&socket).unwrap(), expected);
+        restart_congestion_control(&socket);
         assert_eq!(sockopt::tcp_congestion(&socket).unwrap(), expected);
     }
 

@@ -395,6 +395,14 @@ impl Driver for UringDriver {
         true
     }
 
+    fn restart_congestion_control(&mut self, key: Key) {
+        if let Ok((_, slot)) = self.slot_of(key)
+            && let Some(socket) = &slot.socket
+        {
+            tcp::restart_congestion_control(socket);
+        }
+    }
+
     fn shutdown_write(&mut self, key: Key) {
         let Ok((_, slot)) = self.slot_of(key) else {
             return;

@@ -46,6 +46,8 @@ pub(crate) struct Connection {
     pub(super) ready: bool,
     pub read_closed: bool,
     pub(super) liveness: Liveness,
+    /// When the congestion control of a stream began.
+    pub(super) restarted_at: Instant,
 }
 
 impl Connection {
@@ -150,6 +152,7 @@ impl Net {
             accepted,
             writable: phase != Phase::Connecting,
             dirty: false,
+            restarted_at: self.now,
             ready: false,
             read_closed: false,
             liveness: Liveness::new(self.now),
