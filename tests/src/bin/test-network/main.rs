@@ -17,6 +17,7 @@ mod system;
 mod twostep;
 
 use std::fs;
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
 use std::thread;
@@ -89,7 +90,7 @@ impl Drop for Running {
 }
 
 fn main() -> Result<()> {
-    let args = Args::parse();
+    let (args, mut out) = (Args::parse(), io::stdout());
     let twostep = Box::new(args.twostep.clone());
     let mut systems: Vec<(Box<dyn System>, Vec<Speed>)> = vec![(twostep, Vec::new())];
     #[cfg(feature = "comparison")]
@@ -110,19 +111,20 @@ fn main() -> Result<()> {
                 fs::remove_dir_all(&folder)?;
             }
             let (speed, line) = measured?;
-            println!("round {round}: {name}: {line}");
+            writeln!(out, "round {round}: {name}: {line}")?;
             speeds.push(speed);
         }
     }
     for (system, speeds) in &systems {
-        println!("median: {}: {}", system.name(), Speed::median(speeds));
+        writeln!(out, "median: {}: {}", system.name(), Speed::median(speeds))?;
     }
     for (system, _) in &systems {
-        println!(
+        writeln!(
+            out,
             "an operation that {} acknowledged: {}",
             system.name(),
             system.durability()
-        );
+        )?;
     }
     Ok(())
 }

@@ -46,6 +46,10 @@ struct Report {
 }
 
 impl Twostep {
+    fn is_in_memory(&self) -> bool {
+        self.testnet.contains("memory")
+    }
+
     /// The status of each node that runs.
     fn statuses(&self, folder: &Path) -> Result<Vec<NodeStatus>> {
         let output = Command::new(&self.twostep)
@@ -82,7 +86,7 @@ impl System for Twostep {
     }
 
     fn durability(&self) -> &'static str {
-        if self.testnet.contains("memory") {
+        if self.is_in_memory() {
             return "a quorum of nodes has it in memory";
         }
         "a quorum of nodes has synced it to disk"
@@ -121,6 +125,9 @@ impl System for Twostep {
         command
             .args(["node", "--config"])
             .arg(folder.join(format!("node-{node}/config.toml")));
+        if self.is_in_memory() {
+            command.arg("--first-start");
+        }
         command
     }
 
