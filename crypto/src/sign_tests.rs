@@ -60,7 +60,7 @@ fn agrees_with_rfc_8032() {
         let key = SigningKey::from_seed(&unhex(seed));
         assert_eq!(key.verifying_key().to_string(), public);
         let signature = Signature(unhex(signature));
-        assert_eq!(key.0.sign(message).to_bytes(), signature.0);
+        assert_eq!(key.pair.sign(message).as_ref(), signature.0);
         let holds = |message| equation_holds(&key.verifying_key(), message, &signature);
         assert_eq!(holds(message), Some(true));
         assert_eq!(holds(b"other"), Some(false));
