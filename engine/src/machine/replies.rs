@@ -53,6 +53,7 @@ impl Replies {
     }
 
     /// Adds one entry. Successive entries of one client form a group, up to its largest size.
+    #[inline]
     pub fn push(&mut self, client: ClientId, reply: &Reply<'_>) {
         self.digests.clear();
         let len = self.bytes.len() - self.start + reply_bytes_max(reply);

@@ -273,6 +273,7 @@ impl SessionTable {
     }
 
     /// Decides what to do with an ordered request.
+    #[inline]
     pub fn judge(
         &mut self,
         client: ClientId,
