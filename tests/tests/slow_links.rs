@@ -149,9 +149,14 @@ fn a_dead_leader_is_suspected_after_ten_round_trips() {
 /// Far more is called than the links carry. What does not fit ends as busy, and nothing waits for long.
 #[test]
 fn surplus_calls_end_as_busy_and_all_others_soon() {
-    for delay in [10, 40].map(Duration::from_millis) {
+    let cases = [(FaultModel::Fab, 3), (FaultModel::Lean, 2)];
+    let delays = [10, 40].map(Duration::from_millis);
+    for ((model, gain), delay) in cases
+        .into_iter()
+        .flat_map(|case| delays.map(|delay| (case, delay)))
+    {
         let rate = 20 * MBIT;
-        let mut scenario = scenario(delay, rate, 16_384);
+        let mut scenario = scenario_in(model, delay, rate, 16_384);
         scenario.clients.put_per_mille = 1000;
         let mut world = World::new(scenario, 1, &Honest, false);
         world.run(Duration::from_secs(4), |_| false).expect("clean");
@@ -163,13 +168,13 @@ fn surplus_calls_end_as_busy_and_all_others_soon() {
         let leader_alone = rate / (5 * request_bytes(workload::put(0, 1024).len()) as u64);
         let served = (world.committed - before) / lasting.as_secs();
         assert!(
-            served > leader_alone * 3,
-            "{delay:?}: {served}, {leader_alone}"
+            served > leader_alone * gain,
+            "{model}, {delay:?}: {served}, {leader_alone}"
         );
         let mut times = world.take_times();
         times.sort_unstable();
         let p99 = times[times.len() * 99 / 100];
-        assert!(p99 < delay * 2 * 10, "{delay:?}: {p99:?}");
+        assert!(p99 < delay * 2 * 10, "{model}, {delay:?}: {p99:?}");
     }
 }
 

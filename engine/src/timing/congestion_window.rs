@@ -6,7 +6,7 @@
 //!
 //! | measured | from |
 //! |---|---|
-//! | rate | what was acknowledged while a batch was in flight |
+//! | rate | what was acknowledged while a batch was in flight. The highest of the last 8 to 16 round trips counts, so that a slow disk does not look like a slow link |
 //! | round trip | the time from sending a lone batch to its acknowledgement |
 //!
 //! What the links carry in a round trip may be in flight, and a short queue. On long routes, batches
@@ -15,17 +15,19 @@
 //!
 //! While batches queue, all round trips are too long. So every 20 s two small batches travel alone,
 //! one after the other. The longer time counts: disks and busy processors make some round trips
-//! short by chance, and a window for the shortest one would leave the links almost idle. If even
-//! quick batches take much longer than the window explains, the route has become longer, and the next
-//! two batches travel alone at once. A batch that was sent while little was in flight says little
-//! about the rate, so it can only raise it.
+//! short by chance, and a window for the shortest one would leave the links almost idle. But it is
+//! never longer than batches take on average. If they take much longer than the window explains,
+//! the route has become longer, and the next two batches travel alone at once.
 //!
-//! Some batches take longer than a lone one on links that are not full, for example large ones. Then
-//! the window would never grow again after a slow moment. So the queue may be twice as long during some
-//! round trips, and if more is acknowledged in them, the window stays larger.
+//! A batch that was sent while little was in flight says little about the rate, so it can only raise it.
 //!
-//! At first, and on a longer route, the window is three times what the links seem to carry. So it
-//! triples in each round trip until batches begin to queue.
+//! Batches may take longer than a lone one on links that are not full: they are large, or disks and
+//! processors are busy. Then the window would shrink for ever. So two of eight round trips are a probe, in which
+//! more is in flight than is acknowledged. If the rate grows, the next probe follows at once, and the
+//! window takes the longer time into account.
+//!
+//! At first, and on a longer route, the window is twice what the links seem to carry. So it
+//! doubles in each round trip until batches begin to queue.
 //!
 //! A client shares the leader with others. Their bundles delay its own, even if these travel alone.
 //! So the leader also tells each client how much it may have in flight. The client's own measure then
@@ -40,20 +42,22 @@ use std::time::Duration;
 use crate::types::Time;
 
 /// The window has room for this many of the largest batches.
-const BATCHES: u64 = 16;
+const BATCHES: u64 = 12;
 /// It always has room for this many of the smallest batches, and at first for more.
 const BATCHES_MIN: u64 = 2;
 const BATCHES_AT_START: u64 = 8;
-/// The longest queue, once the links are full. Many routers drop what would wait for more than 100 ms.
-/// In one of [`PROBE_EVERY`] round trips it may be twice as long, to find out whether the links carry
-/// more by now.
-const QUEUE_MAX: Duration = Duration::from_millis(50);
-const PROBE_EVERY: u128 = 8;
-/// How long a measured round trip counts at least. Then, if even quick batches take longer than the
-/// window explains, the route may have become longer.
-const PERIOD_MIN: Duration = Duration::from_secs(2);
+/// Once the links are full, the queue takes half a round trip, within these bounds, and never more than a
+/// whole one. A probe doubles it, and many routers drop what would wait for more than 100 ms.
+const QUEUE_MIN: Duration = Duration::from_millis(15);
+const QUEUE_MAX: Duration = Duration::from_millis(40);
+/// A measured rate counts for one to two periods of this many round trips.
+const PERIOD_ROUNDS: u32 = 8;
+const PROBE_ROUNDS: u32 = 2;
+/// How long a measured round trip counts at least. Then, if batches take longer than the window
+/// explains, the route may have become longer.
+const MEASURE_EVERY_MIN: Duration = Duration::from_secs(2);
 /// How long a measured round trip counts.
-const PERIOD: Duration = Duration::from_secs(20);
+const MEASURE_EVERY: Duration = Duration::from_secs(20);
 const SECOND: u128 = 1_000_000_000;
 
 #[derive(Debug)]
@@ -67,9 +71,16 @@ pub struct CongestionWindow {
     in_flight_bytes: u64,
     /// All bytes acknowledged so far.
     acknowledged: u64,
-    /// Bytes per second.
-    rate: u64,
+    /// When the batch was sent that was acknowledged last, or the first one after a pause.
+    acknowledged_sent_at: Time,
+    /// The highest rates of this period and of the one before. Bytes per second.
+    rates: [u64; 2],
+    period_ends: Time,
+    /// Each period begins with one.
+    probe: Probe,
     round_trip: Duration,
+    /// How long recent batches took on average.
+    usual: Duration,
     /// The time of the quickest recent batches. It rises slowly.
     quickest: Duration,
     /// The first of two measured round trips, until the second one is there.
@@ -86,6 +97,15 @@ pub struct CongestionWindow {
     busy: bool,
 }
 
+/// A larger window for a short time.
+#[derive(Debug, Default)]
+struct Probe {
+    until: Time,
+    bytes: u64,
+    /// The rate before. Bytes per second.
+    rate: u64,
+}
+
 #[derive(Clone, Copy, Debug)]
 struct SentBatch {
     number: u64,
@@ -94,6 +114,8 @@ struct SentBatch {
     at: Option<Time>,
     /// What was acknowledged by then.
     acknowledged: u64,
+    /// How long it took to send what was in flight then.
+    sending: Duration,
     alone: bool,
     /// Whether enough was in flight then to keep the links busy.
     fills: bool,
@@ -109,8 +131,12 @@ impl CongestionWindow {
             in_flight: VecDeque::new(),
             in_flight_bytes: 0,
             acknowledged: 0,
-            rate: 0,
+            acknowledged_sent_at: Time(0),
+            rates: [0; 2],
+            period_ends: Time(0),
+            probe: Probe::default(),
             round_trip: Duration::ZERO,
+            usual: Duration::ZERO,
             quickest: Duration::ZERO,
             first_round_trip: None,
             measure_at: Time(0),
@@ -133,9 +159,10 @@ impl CongestionWindow {
         (fits || self.in_flight.is_empty()).then_some(batch)
     }
 
-    /// Whether batches wait on the links: even quick ones take a quarter longer than a lone one.
+    /// Whether batches wait on the links: even quick ones take clearly longer than a lone one.
     pub fn queues(&self) -> bool {
-        !self.round_trip.is_zero() && self.quickest * 4 > self.round_trip * 5
+        let queue = (self.round_trip / 4).min(QUEUE_MAX / 2);
+        !self.round_trip.is_zero() && self.quickest > self.round_trip + queue
     }
 
     /// All bytes acknowledged so far.
@@ -145,8 +172,20 @@ impl CongestionWindow {
 
     /// The route becomes longer by a third, and may carry more.
     pub fn lengthen(&mut self) {
-        self.round_trip = self.round_trip * 4 / 3;
+        self.scale_route(4, 3);
         self.starts = true;
+    }
+
+    /// The route becomes as long as it was before [`lengthen`](Self::lengthen), and may carry less.
+    pub fn shorten(&mut self) {
+        self.scale_route(3, 4);
+    }
+
+    fn scale_route(&mut self, times: u32, by: u32) {
+        self.round_trip = self.round_trip * times / by;
+        self.usual = self.usual * times / by;
+        // These take the old route, so their times say nothing.
+        self.in_flight.iter_mut().for_each(|batch| batch.at = None);
     }
 
     /// When there will be room, although nothing is acknowledged before.
@@ -165,9 +204,18 @@ impl CongestionWindow {
     }
 
     fn window(&self, now: Time) -> u64 {
-        let round = u128::from(now.0) / self.expected().as_nanos();
-        let probes = round.is_multiple_of(PROBE_EVERY);
-        self.carried_in(self.expected() + self.queue() * if probes { 2 } else { 1 })
+        let probes = now < self.probe.until && !self.opens();
+        let bytes = self.bytes();
+        if probes {
+            bytes.max(self.probe.bytes)
+        } else {
+            bytes
+        }
+    }
+
+    /// How long batches take on average, unless the route has changed.
+    fn round(&self) -> Duration {
+        self.usual.clamp(self.expected(), self.expected() * 3)
     }
 
     /// How many bytes may be in flight.
@@ -175,24 +223,38 @@ impl CongestionWindow {
         self.carried_in(self.expected() + self.queue())
     }
 
+    /// How many bytes all clients of a leader may have in flight, if `waiting` bytes wait at the leader.
+    /// Their way has four delays, not three. It may be longer still, so they also get what the window
+    /// has left.
+    pub fn bytes_of_clients(&self, waiting: u64) -> u64 {
+        let unused = self.bytes().saturating_sub(self.in_flight_bytes + waiting);
+        self.carried_in(self.expected() * 4 / 3 + self.queue()) + unused
+    }
+
     /// How long the last batch in flight may wait for those before it.
     fn queue(&self) -> Duration {
         let expected = self.expected();
-        if self.opens() {
+        if self.granted < u64::MAX {
             expected * 2
+        } else if self.starts {
+            expected
         } else {
-            expected.min(QUEUE_MAX)
+            (expected / 2).clamp(QUEUE_MIN, QUEUE_MAX).min(expected)
         }
     }
 
-    /// Whether the window may triple in a round trip.
+    fn rate(&self) -> u64 {
+        self.rates[0].max(self.rates[1])
+    }
+
+    /// Whether the window may double in a round trip.
     fn opens(&self) -> bool {
         self.starts || self.granted < u64::MAX
     }
 
     /// What the links carry in this time, within the bounds.
     fn carried_in(&self, time: Duration) -> u64 {
-        let window = u128::from(self.rate) * time.as_nanos() / SECOND;
+        let window = u128::from(self.rate()) * time.as_nanos() / SECOND;
         let window = u64::try_from(window).unwrap_or(u64::MAX);
         let measured = !self.round_trip.is_zero();
         let least = if measured {
@@ -229,6 +291,9 @@ impl CongestionWindow {
     fn add(&mut self, number: u64, bytes: usize, busy: bool, at: Option<Time>) {
         let (alone, bytes) = (self.in_flight.is_empty(), bytes as u64);
         self.in_flight_bytes += bytes;
+        if let Some(now) = at.filter(|_| alone) {
+            self.acknowledged_sent_at = now;
+        }
         // More may wait elsewhere: the senders of these batches may have a window as well.
         let window = self.bytes();
         let half = self.in_flight_bytes * 2 >= window;
@@ -238,6 +303,7 @@ impl CongestionWindow {
             bytes,
             at,
             acknowledged: self.acknowledged,
+            sending: at.map_or(Duration::ZERO, |now| now.since(self.acknowledged_sent_at)),
             alone,
             fills: self.busy && half,
         });
@@ -245,7 +311,7 @@ impl CongestionWindow {
 
     /// More waits, on a long route: the next batch leaves a little sooner than the links need it.
     fn pace(&mut self, bytes: usize, now: Time) {
-        let rate = self.rate.max(1) * if self.opens() { 12 } else { 5 } / 4;
+        let rate = self.rate().max(1) * if self.opens() { 12 } else { 5 } / 4;
         let lasts = bytes as u128 * SECOND / u128::from(rate);
         let lasts = Duration::from_nanos(u64::try_from(lasts).unwrap_or(u64::MAX));
         self.next_at = self.next_at.max(now) + lasts.min(self.round_trip / 4);
@@ -296,33 +362,58 @@ impl CongestionWindow {
         let took = now.since(at).max(Duration::from_nanos(1));
         let slower = self.quickest + self.quickest / 16 + Duration::from_millis(1);
         self.quickest = took.min(slower);
+        self.usual = (self.usual * 15 + took) / 16;
         self.measure_round_trip(batch.alone, took, now);
+        // Lone batches may have been slow by chance.
+        self.round_trip = self.round_trip.min(self.usual);
+        self.acknowledged_sent_at = at;
+        // After a stall many acknowledgements come at once, but the links carried no more than was sent.
+        let span = took.max(batch.sending).as_nanos();
         let acknowledged = u128::from(self.acknowledged - batch.acknowledged);
-        let rate = u64::try_from(acknowledged * SECOND / took.as_nanos()).unwrap_or(u64::MAX);
-        if rate > self.rate {
-            self.rate = rate;
-        } else if batch.fills {
-            self.rate -= (self.rate - rate) / 8;
+        let rate = u64::try_from(acknowledged * SECOND / span).unwrap_or(u64::MAX);
+        self.measure_rate(rate, batch.fills, now);
+    }
+
+    fn measure_rate(&mut self, rate: u64, fills: bool, now: Time) {
+        let has_grown = rate / 9 > self.probe.rate / 8;
+        if fills && (has_grown || now >= self.period_ends) {
+            if has_grown && !self.opens() {
+                // The links were not full, so something else delays the batches.
+                let least = self.round().saturating_sub(self.queue());
+                self.round_trip = self.round_trip.max(least);
+            }
+            self.rates = [rate, self.rates[0]];
+            let rounds = if self.opens() { 0 } else { PROBE_ROUNDS };
+            let time = self.round().max(self.expected() + self.queue()) + self.queue();
+            self.probe = Probe {
+                until: now + self.round() * rounds,
+                bytes: self.carried_in(time).max(self.bytes() + self.batch_min),
+                rate: self.rate(),
+            };
+            self.period_ends = now + self.round() * PERIOD_ROUNDS;
         }
+        self.rates[0] = self.rates[0].max(rate);
     }
 
     fn measure_round_trip(&mut self, alone: bool, took: Duration, now: Time) {
         let expected = self.expected();
         if self.round_trip.is_zero() {
             // It may be long by chance. So the next lone batches count as well.
-            (self.round_trip, self.measure_at) = (took, now + PERIOD);
+            (self.round_trip, self.usual, self.measure_at) = (took, took, now + MEASURE_EVERY);
         } else if alone && (self.starts || now >= self.measure_at) {
             match self.first_round_trip.take() {
                 Some(first) => {
-                    (self.round_trip, self.measure_at) = (took.max(first), now + PERIOD);
+                    (self.round_trip, self.measure_at) = (took.max(first), now + MEASURE_EVERY);
+                    self.usual = self.round_trip;
                     self.starts |= self.expected() > expected * 2;
                 }
                 None => self.first_round_trip = Some(took),
             }
-        } else if took > expected * 3 / 2 {
-            self.starts &= took < expected * 7 / 4;
-            let measured_lately = self.measure_at > now + (PERIOD - PERIOD_MIN);
-            if self.quickest > expected * 3 && !measured_lately {
+        } else {
+            // Not if only some batches are late.
+            self.starts &= self.quickest < expected + (expected / 2).min(QUEUE_MAX);
+            let measured_lately = self.measure_at > now + (MEASURE_EVERY - MEASURE_EVERY_MIN);
+            if self.usual > expected * 3 && !measured_lately {
                 self.measure_at = self.measure_at.min(now);
             }
         }
@@ -405,10 +496,42 @@ mod tests {
     #[test]
     fn a_link_is_kept_busy_if_some_answers_come_much_sooner() {
         let ways = [30, 8, 50, 20, 40, 5, 45].map(Duration::from_millis);
-        for seconds in [5, 25, 55] {
+        // The lone batches may get any of these times.
+        for (seconds, first) in [5, 25, 55]
+            .into_iter()
+            .flat_map(|end| (0..7).map(move |at| (end, at)))
+        {
+            let mut ways = ways;
+            ways.rotate_left(first);
             let (carried, _) = busy_link(20_000, &ways, seconds);
-            assert!(carried > 20_000 * 700, "{seconds} s: {carried}");
+            assert!(carried > 20_000 * 700, "{seconds} s, {first}: {carried}");
         }
+    }
+
+    /// A disk that stalls holds back all answers, and then they come at once.
+    #[test]
+    fn stalls_neither_empty_a_link_nor_lengthen_its_queue() {
+        let mut ways = [Duration::from_millis(30); 100];
+        ways[99] *= 4;
+        let (carried, longest) = busy_link(500, &ways, 15);
+        assert!(carried > 500 * 900, "{carried}");
+        assert!(longest < ways[99] * 2, "{longest:?}");
+    }
+
+    #[test]
+    fn a_first_batch_that_was_slow_by_chance_leaves_no_long_queue() {
+        let mut ways = vec![Duration::from_millis(30); 100_000];
+        ways[1] *= 5;
+        let (carried, longest) = busy_link(20_000, &ways, 10);
+        assert!(carried > 20_000 * 950, "{carried}");
+        assert!(longest < ways[0] * 4, "{longest:?}");
+    }
+
+    #[test]
+    fn distant_clients_get_what_the_window_has_left() {
+        let window = CongestionWindow::new(BATCH_MIN, ROUND_TRIP_MIN);
+        let (idle, full) = (window.bytes_of_clients(0), window.bytes_of_clients(1 << 30));
+        assert_eq!(idle - full, window.bytes());
     }
 
     /// How long it takes until a link carries half of its rate within a tenth of a second, after a start

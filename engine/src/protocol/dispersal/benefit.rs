@@ -5,10 +5,10 @@
 //! with shards, and keeps what is better:
 //!
 //! ```text
-//!          links are full             trial ends              a fifth more, or nothing waits
-//!   Whole ────────────────► TryWhole ────────────► TryShards ──────────────────────────────► Shards
-//!     ▲                                                │ hardly more, and batches still wait
-//!     └──────────── after a minute ────────── Rest ◄───┘
+//!          links are full                                                a fifth more, or nothing waits
+//!   Whole ────────────────► TryWhole ───► OpenWindow ───► TryShards ──────────────────────────────► Shards
+//!     ▲                                                      │ hardly more, and batches still wait
+//!     └───────────────── after a minute ─────────── Rest ◄───┘
 //! ```
 //!
 //! When the links are no longer full, it sends whole bodies again.
@@ -38,7 +38,9 @@ enum State {
     #[default]
     Whole,
     TryWhole(Trial),
-    /// Also how much was acknowledged with whole bodies. Bytes per second.
+    /// Shards are sent, but the windows of this leader and of TCP have to grow until then. Also how much
+    /// was acknowledged with whole bodies. Bytes per second.
+    OpenWindow(Time, u64),
     TryShards(Trial, u64),
     Shards,
     Rest {
@@ -69,18 +71,18 @@ impl ShardBenefit {
 
     /// Whether to send a new proposal in shards. They take longer, so the window of the links grows.
     pub fn choose(&mut self, links: &mut CongestionWindow, now: Time) -> bool {
-        let full = self.are_full(now, FULL_FOR);
+        let (full, sent_shards) = (self.are_full(now, FULL_FOR), self.sends_shards());
         self.state = match self.state {
             State::Rest { until } if now < until => return false,
             _ if !full => State::Whole,
             State::Whole | State::Rest { .. } => State::TryWhole(Trial::new(links, now)),
             State::TryWhole(trial) if trial.is_over(now) => match trial.rate(links, now) {
-                Some(rate) => {
-                    links.lengthen();
-                    State::TryShards(Trial::new(links, now), rate)
-                }
+                Some(rate) => State::OpenWindow(now + trial.span / 2, rate),
                 None => State::TryWhole(Trial::new(links, now)),
             },
+            State::OpenWindow(until, before) if now >= until => {
+                State::TryShards(Trial::new(links, now), before)
+            }
             State::TryShards(trial, before) if trial.is_over(now) => match trial.rate(links, now) {
                 Some(rate) if rate / 6 >= before / 5 => State::Shards,
                 Some(_) if self.are_full(now, trial.span / 4) => State::Rest { until: now + REST },
@@ -90,7 +92,19 @@ impl ShardBenefit {
             },
             state => state,
         };
-        matches!(self.state, State::TryShards(..) | State::Shards)
+        match (sent_shards, self.sends_shards()) {
+            (false, true) => links.lengthen(),
+            (true, false) => links.shorten(),
+            _ => {}
+        }
+        self.sends_shards()
+    }
+
+    fn sends_shards(&self) -> bool {
+        matches!(
+            self.state,
+            State::OpenWindow(..) | State::TryShards(..) | State::Shards
+        )
     }
 
     #[cfg(test)]

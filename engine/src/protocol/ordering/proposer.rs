@@ -197,15 +197,14 @@ impl Proposer {
         self.shards.fill_links(now);
     }
 
-    /// How much a client may have in flight, if it is time to tell it. All clients together may have
-    /// half as much again as this leader: their way is longer.
+    /// How much a client may have in flight, if it is time to tell it.
     pub fn grant(&mut self, client: ClientId, now: Time) -> Option<u32> {
         let every = self.in_flight.round_trip();
         if every.is_zero() || !self.waiting.grants(client, every, now) {
             return None;
         }
         let clients = self.waiting.active(every, now) as u64;
-        let bytes = self.in_flight.bytes() * 3 / 2 / clients;
+        let bytes = self.in_flight.bytes_of_clients(self.waiting.bytes() as u64) / clients;
         Some(u32::try_from(bytes).unwrap_or(u32::MAX))
     }
 

@@ -143,6 +143,10 @@ impl WaitingBundles {
         self.sizes.iter().map(|size| size.bundles).sum()
     }
 
+    pub fn bytes(&self) -> usize {
+        self.sizes.iter().map(|size| size.bytes).sum()
+    }
+
     /// Whether a client waits that may be served now.
     pub fn has_turns(&self) -> bool {
         !self.turns.is_empty()
