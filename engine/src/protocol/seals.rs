@@ -3,7 +3,7 @@
 //! The link shows the receiver who proposed, and nobody else. Acceptors show the tags in their reports, and
 //! each other acceptor can check its own. `regency_change/disputes.rs` says who needs that.
 //!
-//! Cost: 0.1 µs for each tag. A signature would cost the leader 20 µs and each acceptor 40 µs.
+//! Cost: 0.1 µs for each tag. A signature would cost the leader 10 µs and each acceptor 40 µs.
 
 use twostep_crypto::{Identity, MacKey, Tag, WeakKey, seal_key};
 

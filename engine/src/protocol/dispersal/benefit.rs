@@ -23,6 +23,9 @@ const FULL_FOR: Duration = Duration::from_secs(10);
 /// A trial takes this many round trips, but not less than [`TRIAL_MIN`].
 const TRIAL_ROUNDS: u32 = 8;
 const TRIAL_MIN: Duration = Duration::from_millis(200);
+/// The windows grow for as long as this many trials. The links between the other acceptors were almost
+/// idle, and TCP needs about ten round trips to fill a fast one.
+const OPEN_TRIALS: u32 = 2;
 /// How long the leader sends whole bodies after shards did not help.
 const REST: Duration = Duration::from_mins(1);
 
@@ -77,7 +80,7 @@ impl ShardBenefit {
             _ if !full => State::Whole,
             State::Whole | State::Rest { .. } => State::TryWhole(Trial::new(links, now)),
             State::TryWhole(trial) if trial.is_over(now) => match trial.rate(links, now) {
-                Some(rate) => State::OpenWindow(now + trial.span / 2, rate),
+                Some(rate) => State::OpenWindow(now + trial.span * OPEN_TRIALS, rate),
                 None => State::TryWhole(Trial::new(links, now)),
             },
             State::OpenWindow(until, before) if now >= until => {
