@@ -513,8 +513,8 @@ mod tests {
     fn stalls_neither_empty_a_link_nor_lengthen_its_queue() {
         let mut ways = [Duration::from_millis(30); 100];
         ways[99] *= 4;
-        let (carried, longest) = busy_link(500, &ways, 15);
-        assert!(carried > 500 * 900, "{carried}");
+        let (carried, longest) = busy_link(5000, &ways, 15);
+        assert!(carried > 5000 * 900, "{carried}");
         assert!(longest < ways[99] * 2, "{longest:?}");
     }
 
