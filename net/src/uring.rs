@@ -12,10 +12,10 @@
 //!   While the loop reads nothing of a socket for a time, the driver takes its bytes out of the ring
 //!   and receives no more, so that they do not use up the buffers of the others.
 //! * **Send**: `write` copies into the socket's own buffer, and `take_buffer` exchanges it. The
-//!   kernel owns that buffer until it has finished. It first tries to send at once and reports only a failure. So a normal send
-//!   causes no completion and does not end the wait that the same call begins. If the socket is
-//!   full, the driver submits the rest again, to wait for room; until then `write` returns
-//!   `WouldBlock`.
+//!   kernel owns that buffer until it has finished. It first tries to send at once and reports only
+//!   a failure. So a normal send causes no completion and does not end the wait that the same call
+//!   begins. If the socket is full, the driver submits the rest again, to wait for room; until then
+//!   `write` returns `WouldBlock`.
 //! * **Accept**: one connection at a time. A multishot accept takes all that wait, and strangers could
 //!   use up the process's descriptors. **Connect**: one entry. **Wake-up**: a multishot poll of an
 //!   eventfd.
@@ -30,8 +30,8 @@
 //! `uring/submission.rs` submits entries, and `uring/completion.rs` handles their completions.
 //!
 //! Bounds: 2 MiB of receive buffers per loop, 256 KiB of send buffer per socket or one taken
-//! buffer, and one accepted connection per listener that the loop has not taken. The loop must stay on the thread
-//! of its first [`wait`](Driver::wait), which owns the ring (`uring/ring.rs`).
+//! buffer, and one accepted connection per listener that the loop has not taken. The loop must
+//! stay on the thread of its first [`wait`](Driver::wait), which owns the ring (`uring/ring.rs`).
 
 #![expect(unsafe_code, reason = "descriptors and memory pass through the kernel")]
 
@@ -70,7 +70,7 @@ pub use ring::Refused;
 
 const RECV_BUFFERS: u16 = 64;
 const RECV_BUFFER_BYTES: usize = 32 * 1024;
-/// The lengths of buffers that the driver takes over. Shorter ones are quickly copied.
+/// The lengths of buffers that the driver takes over. It copies all others.
 const TAKEN_BYTES: Range<usize> = 16 * 1024..2 * 1024 * 1024;
 /// How long a driver that ends waits for the kernel's last completions. They take microseconds.
 const END_PATIENCE: Duration = Duration::from_millis(100);

@@ -149,6 +149,7 @@ fn a_dead_leader_is_suspected_after_ten_round_trips() {
 /// Far more is called than the links carry. What does not fit ends as busy, and nothing waits for long.
 #[test]
 fn surplus_calls_end_as_busy_and_all_others_soon() {
+    // Without shards the gain is 1 with six nodes, and 5/3 with four.
     let cases = [(FaultModel::Fab, 3), (FaultModel::Lean, 2)];
     let delays = [10, 40].map(Duration::from_millis);
     for ((model, gain), delay) in cases

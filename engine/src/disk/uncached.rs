@@ -8,8 +8,8 @@
 //! page therefore repeats the bytes before it, as the cache would. A write goes through the cache if it ends
 //! within a page, or if the file system refuses it.
 //!
-//! Bytes are copied into aligned memory, unless they lie at the same place within a page of memory as
-//! within a page of the file ([`padding`]).
+//! The writer copies bytes into aligned memory. It saves that copy if the caller has aligned them with
+//! [`padding`].
 
 use std::fs::File;
 use std::io::{self, IoSlice};
@@ -23,7 +23,7 @@ pub const PAGE_BYTES: usize = 4096;
 /// Longer writes go in pieces. Bytes.
 const PIECE_BYTES: usize = 1 << 20;
 
-/// Fewer bytes are quickly copied.
+/// The writer copies shorter writes even if they are aligned. Bytes.
 const IN_PLACE_BYTES_MIN: usize = 4 * PAGE_BYTES;
 
 /// Writes to one file. Nobody else may use that handle during a write.

@@ -71,7 +71,7 @@ pub struct CongestionWindow {
     in_flight_bytes: u64,
     /// All bytes acknowledged so far.
     acknowledged: u64,
-    /// When the batch was sent that was acknowledged last, or the first one after a pause.
+    /// The send time of the last acknowledged batch, or of the first batch after a pause.
     acknowledged_sent_at: Time,
     /// The highest rates of this period and of the one before. Bytes per second.
     rates: [u64; 2],
@@ -170,13 +170,13 @@ impl CongestionWindow {
         self.acknowledged
     }
 
-    /// The route becomes longer by a third, and may carry more.
+    /// The leader now sends shards. They take a third longer, and the links may carry more of them.
     pub fn lengthen(&mut self) {
         self.scale_route(4, 3);
         self.starts = true;
     }
 
-    /// The route becomes as long as it was before [`lengthen`](Self::lengthen), and may carry less.
+    /// The leader sends whole bodies again. This undoes the longer round trip of [`lengthen`](Self::lengthen).
     pub fn shorten(&mut self) {
         self.scale_route(3, 4);
     }
@@ -184,7 +184,7 @@ impl CongestionWindow {
     fn scale_route(&mut self, times: u32, by: u32) {
         self.round_trip = self.round_trip * times / by;
         self.usual = self.usual * times / by;
-        // These take the old route, so their times say nothing.
+        // The batches in flight took the old route, so the window ignores their times.
         self.in_flight.iter_mut().for_each(|batch| batch.at = None);
     }
 
@@ -247,7 +247,7 @@ impl CongestionWindow {
         self.rates[0].max(self.rates[1])
     }
 
-    /// Whether the window may double in a round trip.
+    /// Whether the window grows fast: at the start, or while a grant bounds it.
     fn opens(&self) -> bool {
         self.starts || self.granted < u64::MAX
     }
@@ -410,7 +410,7 @@ impl CongestionWindow {
                 None => self.first_round_trip = Some(took),
             }
         } else {
-            // Not if only some batches are late.
+            // The start ends when even quick batches queue.
             self.starts &= self.quickest < expected + (expected / 2).min(QUEUE_MAX);
             let measured_lately = self.measure_at > now + (MEASURE_EVERY - MEASURE_EVERY_MIN);
             if self.usual > expected * 3 && !measured_lately {

@@ -41,8 +41,8 @@ enum State {
     #[default]
     Whole,
     TryWhole(Trial),
-    /// Shards are sent, but the windows of this leader and of TCP have to grow until then. Also how much
-    /// was acknowledged with whole bodies. Bytes per second.
+    /// The leader sends shards, and lets its window and those of TCP grow until this time. The number is
+    /// the rate with whole bodies. Bytes per second.
     OpenWindow(Time, u64),
     TryShards(Trial, u64),
     Shards,
