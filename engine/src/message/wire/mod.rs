@@ -106,6 +106,7 @@ mod auth_failures;
 mod bounds;
 mod full_links;
 mod plans;
+mod prefix;
 mod proofs;
 mod reads;
 mod relays;
@@ -121,6 +122,10 @@ use twostep_net::pool::Pool;
 
 pub use crate::message::WireError;
 pub use bounds::Bounds;
+pub use prefix::{
+    carries_requests, is_newer, is_retry, short, shows_birth, shows_signatures, split_epoch,
+    write_epoch,
+};
 pub use proofs::write_report;
 pub use replies::{ReplyWriter, reply_bytes_max, write_replies};
 pub use snapshots::{read_snapshot_certificate, write_snapshot_certificate};
@@ -132,15 +137,14 @@ use crate::message::{
     Message, NAME_BYTES, NAMES_MAX, ReplyEntries, RequestNames, SeenVotes, TENTATIVE_BYTES_MAX,
     Values,
 };
-use crate::types::{Decree, Epoch, Regency, Timestamp, Value};
+use crate::types::{Decree, Regency, Timestamp, Value};
 use tags::{
     ACCEPTED, ACK, ASK_BIRTHS, ASK_CLIENTS, ASK_PROMISES, ASK_PROPOSAL, ASK_RELAY, ASK_SETTLED,
     BIRTH, BUNDLE_SIGNATURE, BUSY, CERTIFICATE, CHECKPOINT, CHUNK, CLIENTS, DENIED, DISPUTE,
     ENDORSE, ENDORSED, FETCH, FETCHED, FOUND, GATHER, GRANT, HAND_OVER, JUDGED_NEW_REGENCY, LEASE,
     NACK_AUTH, NEW_REGENCY, PING, PONG, PROMISES, PROOF, PROPOSE, PROPOSE_SHARD, PULL, PULLED,
     QUERY, RELAY, REPLIES, REPLIES_DIGEST, REPORT, SEALED_PROPOSE, SEALED_PROPOSE_SHARD,
-    SEEN_VOTES, SETTLED, SHARD, SNAPSHOT, SNAPSHOT_CERTIFICATE, STATUS, SUBMIT, TENTATIVE, VERDICT,
-    VOTE,
+    SEEN_VOTES, SETTLED, SHARD, SNAPSHOT, STATUS, SUBMIT, TENTATIVE, VERDICT, VOTE,
 };
 
 /// Appends the encoded `message` to `out`, also if [`decode`] would refuse it. Panics if a part is
@@ -366,77 +370,6 @@ pub fn decode<'a>(bytes: &'a [u8], pool: &Pool, bounds: &Bounds) -> Result<Messa
     let message = read_message(&mut reader, pool, bounds)?;
     reader.end()?;
     Ok(message)
-}
-
-/// Messages of later epochs begin with the number of their epoch, in two bytes. The top bit of the first one is set.
-pub fn write_epoch(epoch: Epoch, out: &mut Vec<u8>) {
-    if epoch > Epoch(0) {
-        out.extend_from_slice(&(short(epoch) | EPOCH_MARK).to_be_bytes());
-    }
-}
-
-/// Splits the number of its epoch from a message, as [`short`] gives it.
-pub fn split_epoch(bytes: &[u8]) -> (u16, &[u8]) {
-    match bytes {
-        [high, low, message @ ..] if high & 0x80 != 0 => {
-            (u16::from_be_bytes([*high, *low]) & !EPOCH_MARK, message)
-        }
-        _ => (0, bytes),
-    }
-}
-
-const EPOCH_MARK: u16 = 1 << 15;
-
-/// The part of an epoch's number that its messages have.
-pub fn short(epoch: Epoch) -> u16 {
-    u16::try_from(epoch.0 % u32::from(EPOCH_MARK)).expect("15 bits")
-}
-
-/// Whether the number of a message is that of a later epoch than `present`.
-pub fn is_newer(epoch: u16, present: Epoch) -> bool {
-    let ahead = epoch.wrapping_sub(short(present)) & !EPOCH_MARK;
-    (1..EPOCH_MARK / 2).contains(&ahead)
-}
-
-/// Whether these bytes show the end of an epoch.
-pub fn shows_birth(bytes: &[u8]) -> bool {
-    bytes.first() == Some(&BIRTH)
-}
-
-/// Whether these bytes carry requests to be ordered, judged by the tag.
-pub fn carries_requests(bytes: &[u8]) -> bool {
-    matches!(bytes.first(), Some(&SUBMIT | &PROPOSE | &SEALED_PROPOSE))
-}
-
-/// Whether these bytes are a client's retry, judged by the first two.
-pub fn is_retry(bytes: &[u8]) -> bool {
-    matches!(bytes, [SUBMIT, 1, ..])
-}
-
-/// Whether these bytes carry signatures of nodes, judged by the tag.
-pub fn shows_signatures(bytes: &[u8]) -> bool {
-    let signed = [
-        CHECKPOINT,
-        CERTIFICATE,
-        VOTE,
-        HAND_OVER,
-        PROOF,
-        GATHER,
-        REPORT,
-        NEW_REGENCY,
-        DENIED,
-        SNAPSHOT,
-        SNAPSHOT_CERTIFICATE,
-        PROMISES,
-        ENDORSE,
-        ENDORSED,
-        ASK_PROPOSAL,
-        DISPUTE,
-        VERDICT,
-        JUDGED_NEW_REGENCY,
-        BIRTH,
-    ];
-    bytes.first().is_some_and(|tag| signed.contains(tag))
 }
 
 fn read_message<'a>(
