@@ -8,7 +8,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 
 use crate::support::{
-    Ended, Testnet, control, end_of, in_folder, nothing_is_left, run, signal, twostep,
+    Ended, Testnet, control, end_of, eventually, in_folder, nothing_is_left, run, signal, twostep,
 };
 
 /// How long a small run may take. Each round may wait 45 s for a cluster that does not come back.
@@ -141,10 +141,14 @@ fn clocks_that_jump_stop_nothing() {
         }
         assert_eq!(testnet.answer("get n"), format!("{calls}\n"));
         testnet.wait_ready();
-        for node in 0..6 {
-            let status = testnet.wait_status(node);
-            assert_eq!(status["journal"]["state"], "ok", "{status}");
-        }
+        // The loops are an hour ahead of the journal's thread now. By their clocks, each write has hung.
+        testnet.control([5], r#"{"request":"disk-fault","slow_ms":600}"#);
+        eventually("node 5 finds its disk slow, and not failed", || {
+            testnet.answer("incr n");
+            (testnet.status(5)?["journal"]["state"] == "slow").then_some(())
+        });
+        testnet.control([5], r#"{"request":"disk-fault"}"#);
+        (0..6).for_each(|node| testnet.wait_journal(node, "ok"));
         let refused = control(&testnet, 0, &jump(86_400_001));
         let named = refused.contains("expected -86400000 to 86400000 ms");
         assert!(named, "{refused}");

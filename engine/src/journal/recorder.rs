@@ -161,20 +161,22 @@ impl Recorder {
     }
 
     /// The state of the journal, if it has changed since the last call.
-    pub fn changed(&mut self, now: Instant) -> Option<JournalState> {
-        let state = self.state(now);
+    pub fn changed(&mut self) -> Option<JournalState> {
+        let state = self.state();
         (state != self.state).then(|| {
             self.state = state;
             state
         })
     }
 
-    pub fn state(&self, now: Instant) -> JournalState {
+    /// The state of the journal. It reads the machine's clock, as the writer does: the clock of a loop may
+    /// be shifted.
+    pub fn state(&self) -> JournalState {
         // The writer ends before the recorder only if it panicked.
         if self.thread.as_ref().is_some_and(JoinHandle::is_finished) {
             return JournalState::Failed;
         }
-        self.shared.state(now)
+        self.shared.state(Instant::now())
     }
 
     /// Whether the host may take input that can lead to records.

@@ -370,8 +370,7 @@ impl ReplicaHost {
         let Some(recorder) = &mut self.outbox.recorder else {
             return false;
         };
-        // The journal's thread uses the real clock, which no injected offset moves.
-        let (stored, changed) = (recorder.stored(), recorder.changed(Instant::now()));
+        let (stored, changed) = (recorder.stored(), recorder.changed());
         let time = self.time(now);
         if let Some(state) = changed {
             match state {

@@ -98,7 +98,7 @@ impl ReplicaHost {
         let uptime = now.saturating_duration_since(self.started);
         let recorder = self.outbox.recorder.as_ref();
         let figures = recorder.map(|recorder| (recorder, recorder.stats()));
-        let (real, now) = (now, self.time(now));
+        let now = self.time(now);
         let (replica, who) = (self.machine.replica(), &self.identification);
         let report = replica.report();
         let readiness = replica.readiness(now);
@@ -222,7 +222,7 @@ impl ReplicaHost {
             durability: if figures.is_some() { "sync" } else { "memory" }.to_owned(),
             state: who.state.to_string(),
             journal: figures.as_ref().map(|(recorder, figures)| JournalStatus {
-                state: format!("{:?}", recorder.state(real)).to_lowercase(),
+                state: format!("{:?}", recorder.state()).to_lowercase(),
                 error: figures.error.clone(),
                 bytes: figures.bytes,
                 segments: figures.segments,

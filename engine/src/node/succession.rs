@@ -84,7 +84,7 @@ impl EpochResources {
         let Some(ended) = host.outbox.ended.take() else {
             return;
         };
-        if let Err(error) = self.enter(host, links, execution, *ended) {
+        if let Err(error) = self.enter(host, links, execution, *ended, now) {
             self.ended = Some(Err(error));
         }
         if self.ended.is_none() {
@@ -135,6 +135,7 @@ impl EpochResources {
         links: &mut impl EpochLinks,
         execution: &mut impl EpochExecution,
         ended: EpochEnd,
+        now: Time,
     ) -> Result<(), NodeError> {
         let EpochEnd { birth, has_state } = ended;
         let (before, me) = (
@@ -183,7 +184,6 @@ impl EpochResources {
         self.discovery.enter(&cluster, births, &self.identity);
         execution.enter(&configuration, Arc::clone(&verifier), snapshots);
         host.outbox.begin_epoch();
-        let now = host.time(std::time::Instant::now());
         host.outbox.timeline.on_epoch(&configuration, now);
         host.bounds = Bounds::of(&configuration);
         host.replace_machine(Box::new(replica));

@@ -81,8 +81,8 @@ impl Recording {
 
     fn wait_for(&mut self, state: JournalState) {
         let until = Instant::now() + PATIENCE;
-        while self.recorder.state(Instant::now()) != state {
-            let found = self.recorder.state(Instant::now());
+        while self.recorder.state() != state {
+            let found = self.recorder.state();
             assert!(Instant::now() < until, "{found:?}");
             std::thread::sleep(Duration::from_millis(1));
         }
@@ -176,7 +176,7 @@ fn a_hung_disk_is_reported_and_the_waiting_records_are_bounded() {
     journal.set(|_| {});
     journal.wait(journal.stored.len());
     assert!(journal.recorder.takes_more());
-    assert_eq!(journal.recorder.state(Instant::now()), JournalState::Ok);
+    journal.wait_for(JournalState::Ok);
 }
 
 #[test]
@@ -244,7 +244,7 @@ fn learned_values_wait_for_other_records_but_not_for_ever() {
 fn what_was_stored_before_the_quota_becomes_durable() {
     let mut journal = Recording::new(MemoryFolder::new(), DiskFaults::default(), 300_000);
     let mut decree = 20;
-    while journal.recorder.state(Instant::now()) != JournalState::Full {
+    while journal.recorder.state() != JournalState::Full {
         journal.store(&votes(decree..decree + 20));
         decree += 20;
         std::thread::sleep(Duration::from_millis(1));
