@@ -10,6 +10,24 @@ pub struct Route {
     pub jitter: Duration,
     /// Of 1000 frames this many are lost.
     pub loss_per_mille: u64,
+    pub detour: Detour,
+}
+
+/// A route becomes longer while connections use it.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct Detour {
+    /// When it begins, counted from the start of the network.
+    pub at: Duration,
+    /// How much longer frames take from then on.
+    pub extra: Duration,
+}
+
+impl Route {
+    /// How long a frame takes that leaves at this time, without jitter.
+    pub(super) fn delay_at(&self, now: Duration) -> Duration {
+        let Detour { at, extra } = self.detour;
+        self.delay + if now < at { Duration::ZERO } else { extra }
+    }
 }
 
 #[derive(Clone, Debug)]

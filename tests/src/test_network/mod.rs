@@ -26,7 +26,7 @@ use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use tappers::Interface;
 use tappers::linux::Tap;
 
-pub use self::links::{Links, Route};
+pub use self::links::{Detour, Links, Route};
 use self::switch::Switch;
 
 #[derive(Debug)]

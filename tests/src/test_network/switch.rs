@@ -152,7 +152,7 @@ impl Forwarding {
             let jitter = u64::try_from(route.jitter.as_nanos()).expect("short");
             let jitter = Duration::from_nanos(self.random.below(jitter + 1));
             let last = &mut self.last[from][to];
-            *last = (left + route.delay + jitter).max(*last);
+            *last = (left + route.delay_at(left) + jitter).max(*last);
             self.count += 1;
             self.waiting.insert((*last, self.count), (to, frame));
         }

@@ -25,7 +25,7 @@ use std::time::Duration;
 
 use clap::Parser;
 use twostep_tests::regions;
-use twostep_tests::test_network::{Links, Route, TestNetwork};
+use twostep_tests::test_network::{Detour, Links, Route, TestNetwork};
 
 use crate::system::{Result, Speed, System, percent};
 use crate::twostep::Twostep;
@@ -53,6 +53,12 @@ struct Args {
     /// How many of 1000 packets are lost
     #[arg(long, value_name = "N", default_value_t = 0)]
     loss_per_mille: u64,
+    /// How much longer each message takes once the detour has begun. Milliseconds
+    #[arg(long, value_name = "MS", default_value_t = 0.0)]
+    detour_ms: f64,
+    /// Begin the detour this long after the start. Milliseconds
+    #[arg(long, value_name = "MS", default_value_t = 3000.0)]
+    detour_at_ms: f64,
     /// Kill node 0, the first leader of `twostep`, this long after the start. Milliseconds
     #[arg(long, value_name = "MS")]
     kill_leader_at_ms: Option<u64>,
@@ -138,6 +144,10 @@ fn measure(args: &Args, system: &dyn System, folder: &Path) -> Result<(Speed, St
             delay: args.delay(one, other),
             jitter: milliseconds(args.jitter_ms),
             loss_per_mille: args.loss_per_mille,
+            detour: Detour {
+                at: milliseconds(args.detour_at_ms),
+                extra: milliseconds(args.detour_ms),
+            },
         };
         links.set_route(one, other, route);
     }
