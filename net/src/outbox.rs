@@ -13,6 +13,8 @@ pub(crate) struct Outbox {
 
 /// The capacity never shrinks below this.
 const KEPT_BYTES: usize = 128 * 1024;
+/// The largest capacity that another owner may get.
+const OFFERED_BYTES_MAX: usize = 4 << 20;
 /// How often the buffer runs empty between two checks of its capacity.
 const DRAINS_PER_JUDGEMENT: u32 = 256;
 
@@ -59,7 +61,9 @@ impl Outbox {
     /// did. No packet may be open.
     pub fn offer(&mut self, take: impl FnOnce(&mut Vec<u8>) -> bool) -> bool {
         self.peak = self.peak.max(self.pending());
-        self.head == 0 && take(&mut self.bytes)
+        // The taker would keep the memory of a burst for as long as the link lasts.
+        let is_small = self.bytes.capacity() <= OFFERED_BYTES_MAX;
+        self.head == 0 && is_small && take(&mut self.bytes)
     }
 
     /// Returns memory after a burst, but so rarely that steady load does not allocate.
@@ -110,6 +114,8 @@ mod tests {
         let mut outbox = Outbox::new(1 << 24);
         outbox.bytes.resize(1 << 22, 0);
         outbox.sent(1 << 22);
+        outbox.bytes.reserve(1 << 23);
+        assert!(!outbox.offer(|_| true));
         for _ in 0..2 * DRAINS_PER_JUDGEMENT {
             outbox.bytes.push(1);
             outbox.sent(1);
