@@ -89,9 +89,11 @@ pub trait Driver: Send {
         false
     }
 
-    /// Lets the congestion control of a stream begin anew. `tcp.rs` says why.
-    fn restart_congestion_control(&mut self, key: Key) {
+    /// Lets the congestion control of a stream begin anew. `tcp.rs` says why. Returns the time until
+    /// the next call, or None if the key names no TCP stream.
+    fn restart_congestion_control(&mut self, key: Key) -> Option<Duration> {
         let _ = key;
+        None
     }
 
     /// Tells the peer that we send nothing more. Reading goes on.

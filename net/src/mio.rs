@@ -107,10 +107,8 @@ impl Driver for MioDriver {
         retry(|| self.stream(key)?.write(from))
     }
 
-    fn restart_congestion_control(&mut self, key: Key) {
-        if let Ok(stream) = self.stream(key) {
-            tcp::restart_congestion_control(stream);
-        }
+    fn restart_congestion_control(&mut self, key: Key) -> Option<Duration> {
+        self.stream(key).ok().map(tcp::restart_congestion_control)
     }
 
     fn shutdown_write(&mut self, key: Key) {

@@ -466,9 +466,9 @@ impl Net {
         if !connection.writable {
             return;
         }
-        if self.now >= connection.restarted_at + crate::tcp::RESTART_EVERY {
-            connection.restarted_at = self.now;
-            self.driver.restart_congestion_control(Key(index));
+        if self.now >= connection.restart_at {
+            let next = self.driver.restart_congestion_control(Key(index));
+            connection.restart_at = self.now + next.unwrap_or(crate::tcp::RESTART_EVERY);
         }
         let waiting = connection.link.outgoing().len();
         // Clients are too many to have two large buffers each.

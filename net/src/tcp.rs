@@ -1,5 +1,8 @@
 //! Socket options of TCP, and when to dial again.
 
+#[cfg(target_os = "linux")]
+mod round_trips;
+
 use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::os::fd::AsFd;
@@ -10,6 +13,9 @@ use rustix::net::sockopt;
 use socket2::{Domain, Protocol, Socket, Type};
 
 use twostep_crypto::SplitMix;
+
+#[cfg(target_os = "linux")]
+use self::round_trips::RoundTrips;
 
 /// The shortest pause between two attempts to connect.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
@@ -30,6 +36,9 @@ const BBR: &str = "bbr";
 /// BBR almost stops a connection for 200 ms when its shortest round trip is 10 s old. That would delay
 /// two calls in a hundred. So links [restart](restart_congestion_control) it before.
 pub(crate) const RESTART_EVERY: Duration = Duration::from_secs(8);
+/// If a restart must wait, the link tries again after this time.
+#[cfg(target_os = "linux")]
+const RETRY_RESTART_AFTER: Duration = Duration::from_millis(250);
 
 /// Most connections that wait to be accepted.
 pub(crate) const BACKLOG: i32 = 1024;
@@ -49,13 +58,22 @@ pub(crate) fn configure(socket: impl AsFd) -> Result<(), Errno> {
 
 /// Lets BBR begin anew, with the window that the connection has. It need not empty the queues of the
 /// network to measure: leaders and clients keep them short, and empty them from time to time.
-pub(crate) fn restart_congestion_control(socket: impl AsFd) {
-    // Only a change of the algorithm restarts it, and every kernel has Reno.
+///
+/// A new BBR takes over the shortest round trip of the last five minutes. On a route that has become much
+/// longer, it would throttle the link until they end. So there the old one goes on, and measures by itself.
+///
+/// Returns the time until the next call.
+pub(crate) fn restart_congestion_control(socket: impl AsFd) -> Duration {
     #[cfg(target_os = "linux")]
-    let _ = [BBR, "reno", BBR]
-        .into_iter()
-        .try_for_each(|name| sockopt::set_tcp_congestion(&socket, name));
+    if sockopt::tcp_congestion(&socket).is_ok_and(|name| name == BBR) {
+        if !RoundTrips::of(&socket).is_some_and(RoundTrips::suit_a_restart) {
+            return RETRY_RESTART_AFTER;
+        }
+        // Only a change of the algorithm restarts it, and every kernel has Reno.
+        let _ = ["reno", BBR].map(|name| sockopt::set_tcp_congestion(&socket, name));
+    }
     let _ = socket;
+    RESTART_EVERY
 }
 
 /// A non-blocking listener at an address that several listeners of this process share. The kernel

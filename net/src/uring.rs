@@ -395,12 +395,9 @@ impl Driver for UringDriver {
         true
     }
 
-    fn restart_congestion_control(&mut self, key: Key) {
-        if let Ok((_, slot)) = self.slot_of(key)
-            && let Some(socket) = &slot.socket
-        {
-            tcp::restart_congestion_control(socket);
-        }
+    fn restart_congestion_control(&mut self, key: Key) -> Option<Duration> {
+        let (_, slot) = self.slot_of(key).ok()?;
+        slot.socket.as_ref().map(tcp::restart_congestion_control)
     }
 
     fn shutdown_write(&mut self, key: Key) {

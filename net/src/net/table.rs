@@ -46,8 +46,8 @@ pub(crate) struct Connection {
     pub(super) ready: bool,
     pub read_closed: bool,
     pub(super) liveness: Liveness,
-    /// When the congestion control of a stream began.
-    pub(super) restarted_at: Instant,
+    /// When the congestion control of a stream should begin anew.
+    pub(super) restart_at: Instant,
 }
 
 impl Connection {
@@ -152,7 +152,7 @@ impl Net {
             accepted,
             writable: phase != Phase::Connecting,
             dirty: false,
-            restarted_at: self.now,
+            restart_at: self.now + crate::tcp::RESTART_EVERY,
             ready: false,
             read_closed: false,
             liveness: Liveness::new(self.now),
