@@ -7,6 +7,7 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::os::fd::BorrowedFd;
 use std::time::Duration;
 
 use crate::cookie::Cookies;
@@ -89,9 +90,8 @@ pub trait Driver: Send {
         false
     }
 
-    /// Lets the congestion control of a stream begin anew. `tcp.rs` says why. Returns the time until
-    /// the next call, or None if the key names no TCP stream.
-    fn restart_congestion_control(&mut self, key: Key) -> Option<Duration> {
+    /// The socket of a stream, for its options. None if the key names no TCP stream.
+    fn tcp_socket(&mut self, key: Key) -> Option<BorrowedFd<'_>> {
         let _ = key;
         None
     }

@@ -2,6 +2,7 @@
 
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, SocketAddr};
+use std::os::fd::{AsFd, BorrowedFd};
 use std::time::Duration;
 
 use mio::Interest;
@@ -107,8 +108,9 @@ impl Driver for MioDriver {
         retry(|| self.stream(key)?.write(from))
     }
 
-    fn restart_congestion_control(&mut self, key: Key) -> Option<Duration> {
-        self.stream(key).ok().map(tcp::restart_congestion_control)
+    fn tcp_socket(&mut self, key: Key) -> Option<BorrowedFd<'_>> {
+        let stream = &*self.stream(key).ok()?;
+        Some(stream.as_fd())
     }
 
     fn shutdown_write(&mut self, key: Key) {

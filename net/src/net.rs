@@ -466,10 +466,8 @@ impl Net {
         if !connection.writable {
             return;
         }
-        if self.now >= connection.restart_at {
-            let next = self.driver.restart_congestion_control(Key(index));
-            connection.restart_at = self.now + next.unwrap_or(crate::tcp::RESTART_EVERY);
-        }
+        let (restarts, driver) = (&mut connection.bbr_restarts, &mut self.driver);
+        restarts.tend(self.now, || driver.tcp_socket(Key(index)));
         let waiting = connection.link.outgoing().len();
         // Clients are too many to have two large buffers each.
         let to_node = matches!(connection.phase, Phase::Up(Party::Node(_)));

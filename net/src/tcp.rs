@@ -1,7 +1,6 @@
 //! Socket options of TCP, and when to dial again.
 
-#[cfg(target_os = "linux")]
-mod round_trips;
+pub(crate) mod bbr;
 
 use std::io;
 use std::net::{SocketAddr, TcpListener};
@@ -14,9 +13,6 @@ use socket2::{Domain, Protocol, Socket, Type};
 
 use twostep_crypto::SplitMix;
 
-#[cfg(target_os = "linux")]
-use self::round_trips::RoundTrips;
-
 /// The shortest pause between two attempts to connect.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
@@ -27,18 +23,6 @@ const GOOD_AFTER: Duration = Duration::from_secs(1);
 const KEEP_ALIVE_AFTER: Duration = Duration::from_secs(30);
 /// If data stays unacknowledged for this time, the connection has failed.
 const USER_TIMEOUT_MS: u32 = 10_000;
-
-/// This congestion control measures what a link carries. Others take each lost packet for a full link,
-/// so that 1 % loss costs most of the throughput. Not all kernels have it.
-#[cfg(target_os = "linux")]
-const BBR: &str = "bbr";
-
-/// BBR almost stops a connection for 200 ms when its shortest round trip is 10 s old. That would delay
-/// two calls in a hundred. So links [restart](restart_congestion_control) it before.
-pub(crate) const RESTART_EVERY: Duration = Duration::from_secs(8);
-/// If a restart must wait, the link tries again after this time.
-#[cfg(target_os = "linux")]
-const RETRY_RESTART_AFTER: Duration = Duration::from_millis(250);
 
 /// Most connections that wait to be accepted.
 pub(crate) const BACKLOG: i32 = 1024;
@@ -51,29 +35,8 @@ pub(crate) fn configure(socket: impl AsFd) -> Result<(), Errno> {
     // Not all kernels have this option. Without it keep-alive detects a dead peer, but later.
     #[cfg(target_os = "linux")]
     let _ = sockopt::set_tcp_user_timeout(&socket, USER_TIMEOUT_MS);
-    #[cfg(target_os = "linux")]
-    let _ = sockopt::set_tcp_congestion(&socket, BBR);
+    bbr::choose(socket.as_fd());
     Ok(())
-}
-
-/// Lets BBR begin anew, with the window that the connection has. It need not empty the queues of the
-/// network to measure: leaders and clients keep them short, and empty them from time to time.
-///
-/// A new BBR takes over the shortest round trip of the last five minutes. On a route that has become much
-/// longer, it would throttle the link until they end. So there the old one goes on, and measures by itself.
-///
-/// Returns the time until the next call.
-pub(crate) fn restart_congestion_control(socket: impl AsFd) -> Duration {
-    #[cfg(target_os = "linux")]
-    if sockopt::tcp_congestion(&socket).is_ok_and(|name| name == BBR) {
-        if !RoundTrips::of(&socket).is_some_and(RoundTrips::suit_a_restart) {
-            return RETRY_RESTART_AFTER;
-        }
-        // Only a change of the algorithm restarts it, and every kernel has Reno.
-        let _ = ["reno", BBR].map(|name| sockopt::set_tcp_congestion(&socket, name));
-    }
-    let _ = socket;
-    RESTART_EVERY
 }
 
 /// A non-blocking listener at an address that several listeners of this process share. The kernel
@@ -118,21 +81,6 @@ impl Backoff {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    #[cfg(target_os = "linux")]
-    fn a_lost_packet_does_not_count_as_a_full_link_if_the_kernel_can_tell() {
-        let socket = Socket::new(Domain::IPV4, Type::STREAM, Some(Protocol::TCP)).unwrap();
-        let has_bbr = sockopt::set_tcp_congestion(&socket, BBR).is_ok();
-        // Every kernel has this one.
-        let other = "reno";
-        sockopt::set_tcp_congestion(&socket, other).unwrap();
-        configure(&socket).unwrap();
-        let expected = if has_bbr { BBR } else { other };
-        assert_eq!(sockopt::tcp_congestion(&socket).unwrap(), expected);
-        restart_congestion_control(&socket);
-        assert_eq!(sockopt::tcp_congestion(&socket).unwrap(), expected);
-    }
 
     #[test]
     fn pauses_double_up_to_a_second_and_fall_back_after_a_good_link() {

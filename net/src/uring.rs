@@ -47,7 +47,7 @@ use std::io;
 use std::mem;
 use std::net::{Shutdown, SocketAddr};
 use std::ops::Range;
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -395,9 +395,9 @@ impl Driver for UringDriver {
         true
     }
 
-    fn restart_congestion_control(&mut self, key: Key) -> Option<Duration> {
+    fn tcp_socket(&mut self, key: Key) -> Option<BorrowedFd<'_>> {
         let (_, slot) = self.slot_of(key).ok()?;
-        slot.socket.as_ref().map(tcp::restart_congestion_control)
+        slot.socket.as_ref().map(AsFd::as_fd)
     }
 
     fn shutdown_write(&mut self, key: Key) {

@@ -8,6 +8,7 @@ use twostep_crypto::Party;
 use super::Net;
 use crate::driver::Key;
 use crate::link::{Link, LinkId};
+use crate::tcp::bbr::Restarts;
 
 pub(super) struct ConnectionSlot {
     pub(super) generation: u32,
@@ -46,8 +47,7 @@ pub(crate) struct Connection {
     pub(super) ready: bool,
     pub read_closed: bool,
     pub(super) liveness: Liveness,
-    /// When the congestion control of a stream should begin anew.
-    pub(super) restart_at: Instant,
+    pub(super) bbr_restarts: Restarts,
 }
 
 impl Connection {
@@ -152,7 +152,7 @@ impl Net {
             accepted,
             writable: phase != Phase::Connecting,
             dirty: false,
-            restart_at: self.now + crate::tcp::RESTART_EVERY,
+            bbr_restarts: Restarts::new(self.now),
             ready: false,
             read_closed: false,
             liveness: Liveness::new(self.now),
