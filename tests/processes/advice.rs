@@ -51,8 +51,7 @@ fn a_node_with_a_damaged_or_foreign_journal_comes_back_as_its_error_says() {
     testnet.wait_until(3, "takes part again", |status| {
         status["abstaining"].is_null() && status["ready"] == true
     });
-    let log = testnet.log(3);
-    assert!(log.contains("no journal, so this node has lost its disk"));
+    testnet.wait_log(3, "no journal, so this node has lost its disk");
     assert_eq!(testnet.answer("incr n"), "2\n");
     testnet.wait_equal(3);
 }
@@ -172,6 +171,7 @@ fn a_node_with_few_descriptors_says_which_limit_to_raise() {
     for limit in [160, 1024] {
         testnet.start_under(&format!("prlimit --nofile={limit}"), 0, "");
         testnet.wait_status(0);
+        testnet.wait_log(0, "raise `ulimit -Hn`");
         testnet.kill(0);
         let log = testnet.log(0);
         assert_eq!(log.matches("raise `ulimit -Hn`").count(), 1, "{log}");
@@ -187,9 +187,8 @@ fn nodes_without_journals_start_for_the_first_time_as_their_log_says() {
             "orders: NO, 0 of 6 acceptors, 5 needed; nodes 0, 1, 2, 3, 4, 5 lost their disks";
         status(&testnet).stdout.starts_with(line).then_some(())
     });
-    let log = testnet.log(0);
     let advice = "if this node has never run, start it with --first-start";
-    assert!(log.contains(advice), "{log}");
+    testnet.wait_log(0, advice);
     (0..6).for_each(|node| testnet.kill(node));
     (0..6).for_each(|node| testnet.start(node, "--first-start"));
     testnet.wait_ready();

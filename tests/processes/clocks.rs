@@ -4,7 +4,7 @@ use std::thread;
 use std::time::Duration;
 
 use crate::members::under_load;
-use crate::support::{Testnet, eventually, run, twostep};
+use crate::support::{Testnet, eventually};
 
 #[test]
 fn a_key_runs_out_although_one_clock_is_a_day_behind() {
@@ -26,13 +26,10 @@ fn a_key_runs_out_although_one_clock_is_a_day_behind() {
         testnet.wait_until(3, "knows that its clock is wrong", |status| {
             status["clock_offset_ms"].as_i64() < Some(-86_000_000)
         });
-        let shown = run(twostep(&format!(
-            "status --dir {}",
-            testnet.dir.path().display()
-        )));
-        let lines = shown.stdout.lines();
-        let blamed = lines.filter(|line| line.contains("ITS CLOCK IS WRONG"));
-        assert_eq!(blamed.count(), 1, "{shown:?}");
+        testnet.wait_shown("", |shown| {
+            let words = &shown.stdout;
+            words.matches("ITS CLOCK IS WRONG").count() == 1 && words.contains("3: ITS CLOCK")
+        });
     }
 }
 

@@ -137,7 +137,7 @@ fn a_node_that_kept_only_its_keys_does_not_vote_as_a_new_one() {
     lose_epoch(&mut testnet, new);
     testnet.start(new, "");
     testnet.wait_status(new);
-    assert!(testnet.log(new).contains("abstaining: lost disk"));
+    testnet.wait_log(new, "abstaining: lost disk");
 
     // A node of the first epoch says how it gets its births again.
     lose_epoch(&mut testnet, 2);

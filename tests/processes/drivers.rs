@@ -29,7 +29,7 @@ fn a_cluster_and_its_client_run_over_io_uring() {
         let status = testnet.status(node).unwrap();
         uring_or_why_not(&status);
         let driver = format!("driver {}", status["driver"].as_str().unwrap());
-        assert!(testnet.log(node).contains(&driver), "the log names it, too");
+        testnet.wait_log(node, &driver);
     }
     assert_eq!(testnet.status(4).unwrap()["driver"], "mio (asked for)");
     let call = |words: &str| testnet.answer(&format!("{words} --driver uring"));

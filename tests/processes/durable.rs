@@ -35,8 +35,8 @@ fn a_killed_node_comes_back_as_what_it_was() {
             status["counters"]["votes"].as_u64() > Some(0)
         });
     }
+    testnet.wait_journal(0, "ok");
     let status = testnet.wait_status(0);
-    assert_eq!(status["journal"]["state"], "ok");
     for path in ["/journal/records", "/journal/bytes", "/stages/sync/count"] {
         positive(&status, path);
     }
@@ -149,9 +149,7 @@ fn memory_and_journal_do_not_mix() {
     testnet.kill(5);
     testnet.start(5, "");
     testnet.wait_until(5, "rejoins", |status| status["abstaining"].is_null());
-    let log = testnet.log(5);
-    let rejoined = log.contains("takes part again after a lost disk");
-    assert!(rejoined, "{log}");
+    testnet.wait_log(5, "takes part again after a lost disk");
 }
 
 /// An old copy is a sound journal, but the node has voted since.

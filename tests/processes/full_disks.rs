@@ -37,7 +37,8 @@ fn without_room(full: &[usize], goes_on: bool) {
         assert!(told > acknowledged, "{told} after {acknowledged}");
         acknowledged = told;
     };
-    acknowledge(call(&testnet).0.ok());
+    let patient_call = || testnet.call(&testnet.client(1), "incr n");
+    acknowledge(patient_call().ok());
     thread::sleep(Duration::from_millis(500));
 
     set_full(&testnet, full, true);
@@ -53,17 +54,14 @@ fn without_room(full: &[usize], goes_on: bool) {
             full[0]
         )
     };
-    eventually("status says whether it orders", || {
-        let dir = testnet.dir.path().display();
-        let ended = run(twostep(&format!("status --dir {dir}")));
-        let says = ended.stdout.starts_with(&orders);
-        (says && ended.status.success() == goes_on).then_some(())
+    testnet.wait_shown("", |shown| {
+        shown.stdout.starts_with(&orders) && shown.status.success() == goes_on
     });
     for _ in 0..3 {
-        let (ended, took) = call(&testnet);
         if goes_on {
-            acknowledge(ended.ok());
+            acknowledge(patient_call().ok());
         } else {
+            let (ended, took) = call(&testnet);
             ended.refused("twostep: no session: ");
             assert!(took < Duration::from_secs(10), "refused after {took:?}");
         }

@@ -27,8 +27,8 @@ fn limits_change_under_load_also_for_a_learner_that_was_away() {
         change(testnet, &format!("set {lower}"));
     });
     testnet.wait_learners_equal();
-    assert!(testnet.log(3).contains("installed the snapshot"));
-    assert!(testnet.log(0).contains("log_decrees = 32 does not fit"));
+    testnet.wait_log(3, "installed the snapshot");
+    testnet.wait_log(0, "log_decrees = 32 does not fit");
 }
 
 #[test]

@@ -235,9 +235,8 @@ fn a_node_of_another_cluster_is_refused_and_both_logs_say_so() {
         let counted = status["refused_by_peers"]["cluster"].as_u64() > Some(0);
         (why.contains("cluster") && counted).then_some(())
     });
-    for log in [testnet.log(5), other.log(0)] {
-        assert!(log.contains("cluster"), "{log}");
-    }
+    testnet.wait_log(5, "cluster");
+    other.wait_log(0, "cluster");
 }
 
 /// A stranger holds 400 connections to a node that may open 256 files. A member still reaches it.

@@ -139,14 +139,10 @@ fn a_new_node_whose_address_is_taken_is_not_ready() {
     let waits = administer(
         &testnet,
         0,
-        &format!("replace 3 {member} --yes --timeout 1s"),
+        &format!("replace 3 {member} --yes --timeout 3s"),
     );
     waits.refused("the change waits for its new nodes");
-    eventually("the new node says why", || {
-        let log = testnet.log(new);
-        log.contains("not ready yet: cannot listen at")
-            .then_some(())
-    });
+    testnet.wait_log(new, "not ready yet: cannot listen at");
     let shown = administer(&testnet, 0, "show").ok().stdout.clone();
     assert!(shown.contains("waits for"), "{shown}");
     drop(taken);
@@ -187,7 +183,7 @@ fn a_change_waits_for_its_new_node_and_can_be_withdrawn() {
     let waits = administer(
         &testnet,
         0,
-        &format!("replace 3 {member} --yes --timeout 1s"),
+        &format!("replace 3 {member} --yes --timeout 3s"),
     );
     waits.refused("the change waits for its new nodes");
     assert_eq!(testnet.answer("put a 1"), "");

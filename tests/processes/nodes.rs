@@ -28,12 +28,11 @@ fn clients_read_what_others_wrote_and_all_learners_have_it() {
         .refused("the key has no value");
     let status = testnet.wait_learners_equal();
     assert!(status["digests"]["decree"].as_u64() >= Some(7), "{status}");
-    let dir = testnet.dir.path().to_str().unwrap();
-    let words = run(twostep(&format!("status --details --dir {dir}")));
-    let named = words.ok().stdout.contains("node 5 (acceptor): ready");
-    assert!(named, "{words:?}");
-    let first = words.stdout.lines().next();
-    assert_eq!(first, Some("orders: yes, 6 of 6 acceptors, 5 needed"));
+    testnet.wait_shown("--details", |shown| {
+        let (words, first) = (&shown.stdout, "orders: yes, 6 of 6 acceptors, 5 needed\n");
+        let named = words.starts_with(first) && words.contains("node 5 (acceptor): ready");
+        named && shown.status.success()
+    });
 }
 
 #[test]
@@ -45,8 +44,7 @@ fn a_restarted_node_without_a_journal_abstains_reports_it_and_rejoins() {
     // The folder knows that the node has run, although the flag says otherwise.
     testnet.start(3, "--first-start");
     testnet.wait_status(3);
-    let log = testnet.log(3);
-    assert!(log.contains("abstaining: lost disk"), "{log}");
+    testnet.wait_log(3, "abstaining: lost disk");
     assert_eq!(testnet.answer("incr n"), "1\n");
     // It learns what was decided meanwhile, and what is decided now.
     testnet.wait_equal(3);
@@ -54,8 +52,7 @@ fn a_restarted_node_without_a_journal_abstains_reports_it_and_rejoins() {
     testnet.wait_until(3, "takes part again", |status| {
         status["abstaining"].is_null() && status["abstains_until"].is_null()
     });
-    let log = testnet.log(3);
-    assert!(log.contains("takes part again after a lost disk"), "{log}");
+    testnet.wait_log(3, "takes part again after a lost disk");
     let votes = |status: &Value| status["counters"]["votes"].as_u64();
     let before = votes(&testnet.wait_status(3));
     assert_eq!(testnet.answer("incr n"), "2\n");
@@ -94,17 +91,11 @@ fn a_missing_peer_is_named_with_the_reason() {
         let why = missing.find(|one| one["node"] == 5)?["why"].as_str()?;
         (why.contains("not connected to 127.0.0.1:") && why.contains("refused")).then_some(())
     });
-    eventually("node 0 logs it", || {
-        testnet.log(0).contains("waiting for node 5").then_some(())
+    testnet.wait_log(0, "waiting for node 5");
+    testnet.wait_shown("", |shown| {
+        let first = "orders: NO, 4 of 6 acceptors, 5 needed; node 4: ";
+        shown.stdout.starts_with(first) && !shown.status.success()
     });
-    let dir = testnet.dir.path().display();
-    let words = run(twostep(&format!("status --dir {dir}")));
-    assert!(!words.status.success(), "{words:?}");
-    let first = words.stdout.lines().next().unwrap_or_default();
-    assert!(
-        first.starts_with("orders: NO, 4 of 6 acceptors, 5 needed; node 4: "),
-        "{first}"
-    );
     // An old reason would be read as the present one.
     testnet.start(5, "--first-start");
     testnet.wait_until(0, "reaches node 5", |status| {
@@ -185,11 +176,10 @@ fn a_cluster_that_is_spread_over_machines_has_a_status() {
             machine.path().display()
         )))
     };
-    let words = status().ok().stdout.clone();
-    assert!(
-        words.starts_with("orders: yes, 6 of 6 acceptors, 5 needed\n"),
-        "{words}"
-    );
+    let words = eventually("all six take part", || {
+        let (shown, first) = (status(), "orders: yes, 6 of 6 acceptors, 5 needed\n");
+        (shown.stdout.starts_with(first) && shown.status.success()).then_some(shown.stdout)
+    });
     let elsewhere = format!(
         "node-5: it runs on another machine, at 127.0.0.1:{}",
         testnet.base_port + 5
@@ -204,7 +194,10 @@ fn a_cluster_that_is_spread_over_machines_has_a_status() {
 
 #[test]
 fn an_operator_lets_another_node_lead() {
-    let testnet = Testnet::running(6, "");
+    // The test counts regencies, so no time-out may add one.
+    let mut testnet = Testnet::new(6, "");
+    (0..6).for_each(|node| testnet.start(node, "--first-start --t0-ms 2000"));
+    testnet.wait_ready();
     testnet.answer("put a 1");
     let dir = testnet.dir.path().display();
     let lead = |node: u16, folder: &str| run(twostep(&format!("lead {node} --dir {dir}{folder}")));
@@ -268,7 +261,7 @@ fn a_hangup_reloads_what_it_can_and_says_so() {
     ] {
         crate::support::edit(&testnet.node(0).join("config.toml"), old, new);
         testnet.signal(0, Signal::HUP);
-        eventually(line, || testnet.log(0).contains(line).then_some(()));
+        testnet.wait_log(0, line);
     }
     testnet.signal(0, Signal::TERM);
     end_of(testnet.take(0), PATIENCE).ok();

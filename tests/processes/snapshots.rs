@@ -65,9 +65,7 @@ fn nodes_go_on_from_their_snapshots_and_replace_those_that_are_damaged() {
     }
     assert!(damaged > 0, "it had snapshots on its disk");
     testnet.restart(0..6);
-    let log = testnet.log(0);
-    let begins = log.contains("the state begins at the snapshot after decree");
-    assert!(begins, "{log}");
+    testnet.wait_log(0, "the state begins at the snapshot after decree");
     let status = testnet.wait_equal(3);
     assert!(status["learned"].as_u64() >= before, "nothing is lost");
     assert!(status["abstaining"].is_null(), "its journal has promises");

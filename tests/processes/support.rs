@@ -392,6 +392,24 @@ impl Testnet {
         }
     }
 
+    /// Waits until a node has logged this. Its log may lag behind its status.
+    pub fn wait_log(&self, node: usize, text: &str) {
+        eventually(&format!("node {node} logs \"{text}\""), || {
+            self.log(node).contains(text).then_some(())
+        });
+    }
+
+    /// Waits until `status` for all nodes ends and prints as expected. A disk that stalls can change
+    /// both for a moment.
+    pub fn wait_shown(&self, arguments: &str, holds: impl Fn(&Ended) -> bool) {
+        let command = format!("status {arguments} --dir {}", self.dir.path().display());
+        eventually("status shows what is expected", || {
+            let shown = run(twostep(&command));
+            println!("{shown:?}");
+            holds(&shown).then_some(())
+        });
+    }
+
     pub fn log(&self, node: usize) -> String {
         fs::read_to_string(self.node(node).join("log")).unwrap_or_default()
     }

@@ -15,7 +15,7 @@ use twostep_engine::types::{Digest, Timestamp};
 
 use crate::clients::administer;
 use crate::members::{change, under_load};
-use crate::support::{PATIENCE, Testnet, eventually, run};
+use crate::support::{PATIENCE, Testnet, run};
 
 const SHORT: &str = "--window 32 --checkpoint-every 8";
 
@@ -121,12 +121,9 @@ fn an_old_program_neither_enters_nor_joins_a_newer_epoch() {
     testnet.wait_equal(3);
 
     let (new, member) = testnet.newcomer();
-    let waits = administer(&testnet, 0, &format!("add {member} --yes --timeout 2s"));
+    let waits = administer(&testnet, 0, &format!("add {member} --yes --timeout 3s"));
     waits.refused("the change waits for its new nodes");
-    eventually("the new node says why", || {
-        let why = "not ready yet: the cluster needs release 1";
-        testnet.log(new).contains(why).then_some(())
-    });
+    testnet.wait_log(new, "not ready yet: the cluster needs release 1");
     let shown = administer(&testnet, 0, "show").ok().stdout.clone();
     assert!(shown.starts_with("epoch 1"), "{shown}");
 }
