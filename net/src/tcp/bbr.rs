@@ -13,7 +13,7 @@
 
 #![expect(
     unsafe_code,
-    reason = "`TCP_INFO` has no safe form in the libraries used"
+    reason = "the libraries used cannot read `TCP_INFO`, and allocate to read `TCP_CONGESTION`"
 )]
 
 use std::os::fd::BorrowedFd;
@@ -91,7 +91,19 @@ mod kernel {
     }
 
     pub fn uses_bbr(socket: BorrowedFd<'_>) -> bool {
-        sockopt::tcp_congestion(socket).is_ok_and(|name| name == "bbr")
+        let (mut name, mut length) = ([0u8; 4], 4);
+        // SAFETY: pointer and length describe `name`, which lives through the call. The kernel writes no
+        // more than this length.
+        let outcome = unsafe {
+            libc::getsockopt(
+                socket.as_raw_fd(),
+                libc::IPPROTO_TCP,
+                libc::TCP_CONGESTION,
+                name.as_mut_ptr().cast(),
+                &raw mut length,
+            )
+        };
+        outcome == 0 && name == *b"bbr\0"
     }
 
     /// Only a change of the algorithm restarts it, and every kernel has Reno.
