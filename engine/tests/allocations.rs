@@ -63,6 +63,7 @@ struct Caller {
     began: Option<(u64, u64)>,
     /// Allocations and decrees of each counted interval.
     counted: Vec<(u64, u64)>,
+    counted_min: usize,
     /// The number of allocations at the end of the last interval.
     ended: Option<u64>,
     /// Allocations around each checkpoint in between.
@@ -145,7 +146,8 @@ impl Application for Caller {
             self.at,
             self.counted
         );
-        self.counted.len() == COUNTED_MAX || self.clean() == CLEAN
+        let is_enough = self.clean() >= CLEAN && self.counted.len() >= self.counted_min;
+        self.counted.len() == COUNTED_MAX || is_enough
     }
 }
 
@@ -223,6 +225,8 @@ fn steady_state<S: StateMachine + 'static>(
         at: 0,
         began: None,
         counted: Vec::with_capacity(COUNTED_MAX),
+        // Mode C once refused the 13th checkpoint of an interval, as if it had a signature to verify.
+        counted_min: if mode == FaultModel::Crash { 10 } else { 0 },
         ended: None,
         checkpoints: Vec::with_capacity(COUNTED_MAX),
         until: Instant::now() + PATIENCE,
@@ -237,9 +241,8 @@ fn steady_state<S: StateMachine + 'static>(
         "{:?}",
         caller.counted
     );
-    assert_eq!(
-        caller.clean(),
-        CLEAN,
+    assert!(
+        caller.clean() >= CLEAN,
         "{mode}, {driver}: allocations in {} operations: {:?}",
         decrees * CALLS,
         caller.counted

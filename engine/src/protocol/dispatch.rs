@@ -92,13 +92,14 @@ impl SubProtocols {
         message: Message<'_>,
         turn: &mut Turn<'_>,
     ) -> Result<(), Refusal> {
-        // Signatures cost most, so this node checks a bounded number of each peer.
+        // Signatures cost most, so this node checks a bounded number of each peer. In mode C it checks none.
         let (signatures, now) = (message.signatures(), turn.now);
-        if signatures > 0 && !turn.peers.may_check(from, signatures, now) {
+        let is_costly = signatures > 0 && !turn.member.crash_only();
+        if is_costly && !turn.peers.may_check(from, signatures, now) {
             return Err(Refusal::Share);
         }
         let taken = self.route(from, message, turn);
-        if signatures > 0 && taken == Err(Refusal::BadSignature) {
+        if is_costly && taken == Err(Refusal::BadSignature) {
             turn.peers.on_bad_signature(from, now);
         }
         taken
