@@ -150,9 +150,8 @@ impl CongestionWindow {
     /// How many bytes the next batch may have, or one item. None while the links are full.
     pub fn room(&self, now: Time) -> Option<usize> {
         let measured = !self.round_trip.is_zero();
-        // Under a grant, the bundles of others delay even lone ones. So only a longer route is worth the pause.
-        let is_worth = self.granted == u64::MAX || self.is_route_longer();
-        let measures = self.busy && is_worth && measured && now >= self.measure_at;
+        let own = self.granted == u64::MAX;
+        let measures = self.busy && own && measured && now >= self.measure_at;
         let window = if measures { 0 } else { self.window(now) };
         let batch = (window / BATCHES).max(self.batch_min);
         let fits = self.in_flight_bytes + batch <= window && self.next_at <= now;
@@ -212,11 +211,6 @@ impl CongestionWindow {
         } else {
             bytes
         }
-    }
-
-    /// Whether batches take longer than the window explains.
-    fn is_route_longer(&self) -> bool {
-        self.usual > self.expected() * 3
     }
 
     /// How long batches take on average, unless the route has changed.
@@ -419,7 +413,7 @@ impl CongestionWindow {
             // The start ends when even quick batches queue.
             self.starts &= self.quickest < expected + (expected / 2).min(QUEUE_MAX);
             let measured_lately = self.measure_at > now + (MEASURE_EVERY - MEASURE_EVERY_MIN);
-            if self.is_route_longer() && !measured_lately {
+            if self.usual > expected * 3 && !measured_lately {
                 self.measure_at = self.measure_at.min(now);
             }
         }
@@ -433,5 +427,164 @@ impl CongestionWindow {
 }
 
 #[cfg(test)]
-#[path = "congestion_window_tests.rs"]
-mod tests;
+mod tests {
+    use super::*;
+
+    const MS: u64 = 1_000_000;
+    const BATCH_MIN: u64 = 16 << 10;
+    const ROUND_TRIP_MIN: Duration = Duration::from_millis(5);
+
+    /// A link that carries this many bytes per millisecond, and answers after these times in turn, in
+    /// order. More waits all the time. Returns the bytes carried in the last second, and the longest
+    /// time that a batch took then.
+    fn busy_link(rate: u64, ways: &[Duration], seconds: u64) -> (u64, Duration) {
+        let (mut window, mut now, mut free_at, mut number) = (
+            CongestionWindow::new(BATCH_MIN, ROUND_TRIP_MIN),
+            Time(0),
+            Time(0),
+            0,
+        );
+        let (mut answers, mut answered_at) = (VecDeque::new(), Time(0));
+        let (mut carried, mut longest) = (0, Duration::ZERO);
+        let end = Time(seconds * 1000 * MS);
+        while now < end {
+            while let Some(room) = window.room(now) {
+                number += 1;
+                window.on_sent(number, room, true, now);
+                free_at = free_at.max(now) + Duration::from_nanos(room as u64 * MS / rate);
+                let way = ways[usize::try_from(number).unwrap() % ways.len()];
+                answered_at = answered_at.max(free_at + way);
+                answers.push_back((answered_at, now, room as u64));
+            }
+            let (at, sent_at, bytes) = answers[0];
+            if let Some(room_at) = window.room_at(now).filter(|room_at| *room_at < at) {
+                now = room_at;
+                continue;
+            }
+            answers.pop_front();
+            now = at;
+            window.on_acknowledged_up_to(number - answers.len() as u64, now);
+            if now + Duration::from_secs(1) > end {
+                carried += bytes;
+                longest = longest.max(now.since(sent_at));
+            }
+        }
+        (carried, longest)
+    }
+
+    #[test]
+    fn a_link_is_kept_busy_and_its_queue_short() {
+        for (rate, way) in [
+            (500, 30),
+            (5000, 30),
+            (500, 120),
+            (25_000, 120),
+            (100_000, 1),
+        ] {
+            let way = Duration::from_millis(way);
+            for seconds in [5, 60] {
+                let (carried, longest) = busy_link(rate, &[way], seconds);
+                assert!(carried > rate * 950, "{rate} {way:?}: {carried}");
+                // The smallest batches take a while on a slow link.
+                let least =
+                    Duration::from_nanos(BATCH_MIN * BATCHES * MS / rate).max(ROUND_TRIP_MIN * 2);
+                assert!(longest < (way + least) * 3, "{rate} {way:?}: {longest:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_link_is_kept_busy_if_some_answers_come_much_sooner() {
+        let ways = [30, 8, 50, 20, 40, 5, 45].map(Duration::from_millis);
+        // The lone batches may get any of these times.
+        for (seconds, first) in [5, 25, 55]
+            .into_iter()
+            .flat_map(|end| (0..7).map(move |at| (end, at)))
+        {
+            let mut ways = ways;
+            ways.rotate_left(first);
+            let (carried, _) = busy_link(20_000, &ways, seconds);
+            assert!(carried > 20_000 * 700, "{seconds} s, {first}: {carried}");
+        }
+    }
+
+    /// A disk that stalls holds back all answers, and then they come at once.
+    #[test]
+    fn stalls_neither_empty_a_link_nor_lengthen_its_queue() {
+        let mut ways = [Duration::from_millis(30); 100];
+        ways[99] *= 4;
+        let (carried, longest) = busy_link(5000, &ways, 15);
+        assert!(carried > 5000 * 900, "{carried}");
+        assert!(longest < ways[99] * 2, "{longest:?}");
+    }
+
+    #[test]
+    fn a_first_batch_that_was_slow_by_chance_leaves_no_long_queue() {
+        let mut ways = vec![Duration::from_millis(30); 100_000];
+        ways[1] *= 5;
+        let (carried, longest) = busy_link(20_000, &ways, 10);
+        assert!(carried > 20_000 * 950, "{carried}");
+        assert!(longest < ways[0] * 4, "{longest:?}");
+    }
+
+    #[test]
+    fn distant_clients_get_what_the_window_has_left() {
+        let window = CongestionWindow::new(BATCH_MIN, ROUND_TRIP_MIN);
+        let (idle, full) = (window.bytes_of_clients(0), window.bytes_of_clients(1 << 30));
+        assert_eq!(idle - full, window.bytes());
+    }
+
+    /// How long it takes until a link carries half of its rate within a tenth of a second, after a start
+    /// or after the route became longer.
+    #[test]
+    fn a_long_link_is_soon_busy_at_the_start_and_after_its_route_became_longer() {
+        let ways = |now: Time| if now < Time(15_000 * MS) { 16 } else { 160 };
+        let (mut window, mut now, mut free_at, mut number) = (
+            CongestionWindow::new(512, Duration::from_millis(50)),
+            Time(0),
+            Time(0),
+            0,
+        );
+        let (mut answers, mut carried) = (VecDeque::new(), vec![0; 201]);
+        while now < Time(20_000 * MS) {
+            while let Some(room) = window.room(now) {
+                number += 1;
+                window.on_sent(number, room, true, now);
+                free_at = free_at.max(now) + Duration::from_nanos(room as u64 * MS / 2500);
+                answers.push_back((free_at + Duration::from_millis(ways(now)), room));
+            }
+            let (at, bytes) = answers[0];
+            if let Some(room_at) = window.room_at(now).filter(|room_at| *room_at < at) {
+                now = room_at;
+                continue;
+            }
+            answers.pop_front();
+            now = now.max(at);
+            window.on_acknowledged_up_to(number - answers.len() as u64, now);
+            let tenth = usize::try_from(now.0 / (100 * MS)).unwrap().min(200);
+            carried[tenth] += bytes;
+        }
+        let busy_after = |tenth: usize| {
+            let busy = |carried: &usize| *carried > 2500 * 100 / 2;
+            carried[tenth..]
+                .iter()
+                .position(busy)
+                .expect("it gets busy")
+        };
+        assert!(busy_after(0) <= 3, "{:?}", &carried[..20]);
+        assert!(busy_after(152) <= 15, "{:?}", &carried[145..180]);
+    }
+
+    #[test]
+    fn a_lost_batch_makes_room_once() {
+        let mut window = CongestionWindow::new(BATCH_MIN, ROUND_TRIP_MIN);
+        while let Some(room) = window.room(Time(0)) {
+            window.on_sent(window.in_flight.len() as u64, room, false, Time(0));
+        }
+        assert!(window.forget(1));
+        assert!(!window.forget(1));
+        assert!(window.room(Time(0)).is_some());
+        window.on_acknowledged_up_to(9, Time(5));
+        assert_eq!(window.in_flight_bytes, 0);
+    }
+}

@@ -116,10 +116,7 @@ impl ShardBenefit {
     }
 
     /// Another node leads.
-    pub fn step_down(&mut self, links: &mut CongestionWindow) {
-        if self.sends_shards() {
-            links.shorten();
-        }
+    pub fn step_down(&mut self) {
         *self = ShardBenefit::default();
     }
 }
@@ -154,18 +151,17 @@ mod tests {
     const MS: u64 = 1_000_000;
     const BATCH: usize = 10_000;
 
-    /// For 100 s, batches wait for room. One is acknowledged each millisecond. In shards it is this many,
-    /// once TCP has needed some milliseconds to fill the links. Returns for how many seconds shards were sent.
-    fn seconds_of_shards(with_shards: u64, after_ms: u64) -> u64 {
+    /// For 100 s, batches wait for room. One is acknowledged each millisecond, or this many if they are
+    /// sent in shards. Returns for how many seconds shards were sent.
+    fn seconds_of_shards(with_shards: u64) -> u64 {
         let mut links = CongestionWindow::new(1 << 10, Duration::from_millis(5));
         let mut benefit = ShardBenefit::default();
-        let (mut sent, mut acknowledged, mut shards, mut in_a_row) = (0, 0, 0, 0);
+        let (mut sent, mut acknowledged, mut shards) = (0, 0, 0);
         for ms in 0..100_000 {
             let now = Time(ms * MS);
             let sends = benefit.choose(&mut links, now);
             shards += u64::from(sends);
-            in_a_row = if sends { in_a_row + 1 } else { 0 };
-            for _ in 0..if in_a_row > after_ms { with_shards } else { 1 } {
+            for _ in 0..if sends { with_shards } else { 1 } {
                 sent += 1;
                 links.on_sent(sent, BATCH, true, now);
             }
@@ -180,26 +176,7 @@ mod tests {
 
     #[test]
     fn shards_are_sent_only_if_they_help() {
-        assert!(seconds_of_shards(4, 0) > 95);
-        assert!(seconds_of_shards(1, 0) < 5);
-    }
-
-    #[test]
-    fn shards_are_judged_after_tcp_has_filled_the_links() {
-        assert!(seconds_of_shards(4, 400) > 95);
-    }
-
-    #[test]
-    fn a_deposed_leader_keeps_the_round_trip_of_whole_bodies() {
-        let mut links = CongestionWindow::new(1 << 10, Duration::from_millis(5));
-        links.on_sent(1, BATCH, false, Time(0));
-        links.on_acknowledged(1, Time(30 * MS));
-        let mut benefit = ShardBenefit::default();
-        benefit.fill_links(Time(30 * MS));
-        links.lengthen();
-        for _ in 0..2 {
-            benefit.step_down(&mut links);
-            assert_eq!(links.round_trip(), Duration::from_millis(30));
-        }
+        assert!(seconds_of_shards(4) > 95);
+        assert!(seconds_of_shards(1) < 5);
     }
 }

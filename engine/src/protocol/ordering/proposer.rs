@@ -238,7 +238,7 @@ impl Proposer {
         self.seen.clear();
         self.resend = Earliest::default();
         self.in_flight.clear();
-        self.shards.step_down(&mut self.in_flight);
+        self.shards.step_down();
     }
 
     pub fn recover(&mut self, decree: Decree, batch: Batch) {
