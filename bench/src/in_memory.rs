@@ -13,7 +13,9 @@ use twostep_engine::client::{
     OpenError, SessionHandle,
 };
 use twostep_engine::clients::{Admins, ClientDirectory, ClientEntry};
-use twostep_engine::configuration::{Admission, Configuration, Limits, Member, Tuning};
+use twostep_engine::configuration::{
+    Admission, Configuration, Limits, Member, PROTOCOL_VERSION, Tuning,
+};
 use twostep_engine::execution::executor::Executor;
 use twostep_engine::execution::state_machine::StateMachine;
 use twostep_engine::machine::{Effects, Input, Machine, Question, Record, To};
@@ -100,7 +102,11 @@ pub fn configuration(model: FaultModel, f: usize) -> Arc<Configuration> {
     let clients = ClientDirectory::new([ClientEntry::new(client_identity().public())]);
     let configuration = Configuration::new(model, f, members, limits, admission, [0; 16])
         .and_then(|one| one.with_clients(clients, Admins::default()));
-    Arc::new(configuration.expect("a sound configuration"))
+    Arc::new(
+        configuration
+            .expect("a sound configuration")
+            .with_version(PROTOCOL_VERSION),
+    )
 }
 
 pub fn client(configuration: &Arc<Configuration>) -> ClientSetup {

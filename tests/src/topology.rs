@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use twostep_crypto::Identity;
 use twostep_engine::clients::{Admins, ClientDirectory, ClientEntry};
 use twostep_engine::configuration::{
-    Admission, Configuration, ConfigurationError, Limits, Member, Roles,
+    Admission, Configuration, ConfigurationError, Limits, Member, PROTOCOL_VERSION, Roles,
 };
 use twostep_engine::protocol::client_auth::verifier::RequestVerifier;
 use twostep_engine::quorum::FaultModel;
@@ -153,6 +153,7 @@ pub fn configuration_of(
     let clients = ClientDirectory::new([ClientEntry::new(client_identity(0).public())]);
     Configuration::new(model, f, members, limits, admission, *b"twostep simulate")
         .and_then(|one| one.with_clients(clients, Admins::default()))
+        .map(|one| one.with_version(PROTOCOL_VERSION))
 }
 
 /// What a node knows of the first clients.

@@ -27,6 +27,7 @@ pub use self::member::{Member, Roles};
 pub use self::renewal::Renewal;
 pub use self::successor::{Origin, Successor};
 pub use self::tuning::{LeaderLimits, READ_LEASE, Tuning};
+pub(crate) use self::version::FIRST_VERSION;
 pub use self::version::{Outdated, PROTOCOL_VERSION};
 use crate::clients::{Admins, ClientDirectory, ClientEntry};
 use crate::quorum::{FaultModel, QuorumError, Quorums};
@@ -87,7 +88,8 @@ pub enum ConfigurationError {
 }
 
 impl Configuration {
-    /// Checks a definition. `nonce` distinguishes clusters that have the same members.
+    /// Checks a definition. `nonce` distinguishes clusters that have the same members. The
+    /// cluster begins with protocol version 1, unless [`with_version`](Self::with_version) names another.
     pub fn new(
         model: FaultModel,
         f: usize,
@@ -150,7 +152,7 @@ impl Configuration {
             model,
             f,
             epoch: Epoch(0),
-            version: version::FIRST_VERSION,
+            version: FIRST_VERSION,
             release: 0,
             origin: None,
             shared_scope: None,
@@ -194,6 +196,14 @@ impl Configuration {
         (self.clients, self.admins) = (Arc::new(clients), Arc::new(admins));
         self.cluster = self.digest();
         Ok(self)
+    }
+
+    /// The same definition of a first epoch, with this protocol version. It has another cluster id.
+    #[must_use]
+    pub fn with_version(mut self, version: u32) -> Configuration {
+        self.version = version;
+        self.cluster = self.digest();
+        self
     }
 
     /// The cluster after this epoch. `clients`: those of that moment.
@@ -460,6 +470,9 @@ impl Configuration {
         for admin in &self.admins.identities {
             bytes.extend_from_slice(&admin.to_bytes());
         }
+        if self.version != FIRST_VERSION {
+            bytes.extend_from_slice(&self.version.to_le_bytes());
+        }
         ClusterId(digest_unscoped(Context::Configuration, &bytes).0)
     }
 }
@@ -512,5 +525,6 @@ pub(crate) mod testing {
         Configuration::new(model, f, members, limits, admission, [0; 16])
             .and_then(|one| one.with_clients(clients, Admins::default()))
             .expect("a consistent configuration")
+            .with_version(super::PROTOCOL_VERSION)
     }
 }

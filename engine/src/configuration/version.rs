@@ -3,9 +3,9 @@
 use thiserror::Error;
 
 /// The newest protocol version that this program speaks. It speaks all earlier ones, too.
-pub const PROTOCOL_VERSION: u32 = 1;
-/// The version of every first epoch. It never changes, because cluster ids do not include it.
-pub(super) const FIRST_VERSION: u32 = 1;
+pub const PROTOCOL_VERSION: u32 = 2;
+/// The version of a cluster whose definition names none.
+pub(crate) const FIRST_VERSION: u32 = 1;
 
 /// An epoch needs a newer program.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]

@@ -87,6 +87,11 @@ pub trait StateMachine: Send {
         0
     }
 
+    /// The following decrees have this protocol version. The host says so before the first decree, and
+    /// when an epoch begins. The state machines of this project keep their old rules for old versions.
+    /// Applications use [`Context::release`] for that.
+    fn enter_version(&mut self, _version: u32) {}
+
     /// A decree begins, at this agreed time. Its operations follow, if it has any. Do what is due, but
     /// only a bounded amount: all learners wait for it. This must not panic.
     fn begin(&mut self, _time: Timestamp) {}
@@ -166,6 +171,9 @@ impl StateMachine for Box<dyn StateMachine> {
     }
     fn release(&self) -> u32 {
         (**self).release()
+    }
+    fn enter_version(&mut self, version: u32) {
+        (**self).enter_version(version);
     }
     fn begin(&mut self, time: Timestamp) {
         (**self).begin(time);

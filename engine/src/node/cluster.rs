@@ -5,6 +5,7 @@
 //! cluster = "3f0c…"          # digest of all below except addresses, transport, encryption, tentative, read_lease and misbehaviour
 //! mode = "fab"               # or "lean", "crash"
 //! f = 1
+//! version = 2                # the protocol version of the first epoch; 1 by default
 //! admission = "mac"          # or "signed"; "link" in mode crash
 //! nonce = "90ab…"            # makes two clusters of the same members different
 //! backup = "41c7…"           # the snapshot that the cluster began with, after `twostep restore`
@@ -35,7 +36,7 @@ use twostep_crypto::PublicIdentity;
 use twostep_net::{Address, Carrier, Transport};
 
 use crate::clients::{Admins, ClientDirectory, ClientEntry};
-use crate::configuration::{Admission, Configuration, Limits, Member, Roles};
+use crate::configuration::{Admission, Configuration, FIRST_VERSION, Limits, Member, Roles};
 use crate::node::file::{self, FileError};
 use crate::quorum::FaultModel;
 use crate::types::{Digest, NodeId};
@@ -75,6 +76,8 @@ struct Document {
     cluster: String,
     mode: FaultModel,
     f: usize,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    version: Option<u32>,
     #[serde(default)]
     admission: Admission,
     nonce: String,
@@ -213,12 +216,13 @@ impl ClusterFile {
         };
         let configuration = configuration
             .and_then(|one| one.with_clients(ClientDirectory::new(clients), admins))
-            .map_err(|error| wrong(error.to_string()))?;
+            .map_err(|error| wrong(error.to_string()))?
+            .with_version(document.version.unwrap_or(FIRST_VERSION));
         let computed = configuration.cluster().to_string();
         if computed != document.cluster {
             return Err(wrong(format!(
                 "cluster = \"{}\", but the rest of the file makes {computed}: something that all nodes share was \
-                 changed (mode, f, admission, nonce, backup, limits, clients, admins, or a node's roles or keys). They are fixed when \
+                 changed (mode, f, version, admission, nonce, backup, limits, clients, admins, or a node's roles or keys). They are fixed when \
                  a cluster is made: copy the file of another node or client, or make a new cluster. `twostep cluster` changes \
                  the nodes and clients of a running one",
                 document.cluster
@@ -260,6 +264,7 @@ impl ClusterFile {
             cluster: configuration.cluster().to_string(),
             mode: configuration.model(),
             f: configuration.f(),
+            version: Some(configuration.version()).filter(|version| *version != FIRST_VERSION),
             admission: configuration.admission(),
             nonce: hex::encode(masked(configuration.nonce(), self.backup)),
             backup: self.backup.map(|root| hex::encode(root.0)),

@@ -23,7 +23,9 @@ use twostep_crypto::{Identity, KeyError, PublicIdentity};
 use twostep_net::{Address, Carrier};
 
 use crate::clients::{Admins, ClientDirectory, ClientEntry};
-use crate::configuration::{Admission, Configuration, ConfigurationError, Limits, Member, Roles};
+use crate::configuration::{
+    Admission, Configuration, ConfigurationError, Limits, Member, PROTOCOL_VERSION, Roles,
+};
 use crate::journal::JournalError;
 use crate::node::backup::Backup;
 use crate::node::cluster::{CLUSTER_FILE, ClusterFile, IDENTITY_FILE, check_tentative};
@@ -247,7 +249,7 @@ pub fn define(
     plan.options.check(&limits).map_err(TestnetError::Options)?;
     Ok(ClusterFile {
         path: PathBuf::from(CLUSTER_FILE),
-        configuration: Arc::new(configuration),
+        configuration: Arc::new(configuration.with_version(PROTOCOL_VERSION)),
         addresses: plan.addresses.clone(),
         carrier: plan.carrier,
         tentative: plan.tentative,

@@ -103,6 +103,7 @@ pub struct Executor<S: StateMachine> {
     transactions: OpenTransactions,
     scope: Scope,
     limits: Limits,
+    version: u32,
     release: u32,
     reply_bytes_max: usize,
     decree_reply_bytes_max: usize,
@@ -142,7 +143,8 @@ enum Duplicates {
 
 impl<S: StateMachine> Executor<S> {
     /// Starts with `machine` in its initial state and an empty session table.
-    pub fn new(configuration: &Configuration, machine: S) -> Executor<S> {
+    pub fn new(configuration: &Configuration, mut machine: S) -> Executor<S> {
+        machine.enter_version(configuration.version());
         Executor {
             machine,
             caller: None,
@@ -152,6 +154,7 @@ impl<S: StateMachine> Executor<S> {
             transactions: OpenTransactions::default(),
             scope: configuration.scope(),
             limits: *configuration.limits(),
+            version: configuration.version(),
             release: configuration.release(),
             reply_bytes_max: configuration.limits().reply_bytes_max as usize,
             decree_reply_bytes_max: configuration.limits().decree_reply_bytes_max as usize,
@@ -472,6 +475,8 @@ impl<S: StateMachine> Executor<S> {
         self.undo_tentative();
         // No learner of this epoch would sign an image of the one before.
         self.image = None;
+        self.version = configuration.version();
+        self.machine.enter_version(self.version);
         self.release = configuration.release();
         self.limits = *configuration.limits();
         self.reply_bytes_max = self.limits.reply_bytes_max as usize;
