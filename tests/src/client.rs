@@ -31,6 +31,7 @@ use crate::byzantine::clients::{ClientMessage, ClientSendHook};
 use crate::byzantine::collusion::Lies;
 use crate::checkers::history::Counter;
 use crate::random::Random;
+use crate::reached::Reached;
 use crate::scenario::ClientLoad;
 use crate::topology::client_identity;
 use crate::visit::Visit;
@@ -47,6 +48,7 @@ pub struct SimClient {
     random: Random,
     /// None if the client is there from the start, with all links.
     visit: Option<Visit>,
+    pub reached: Reached,
     sessions: BTreeMap<SessionHandle, OpenSession>,
     calls: BTreeMap<u64, Call>,
     /// The reads that nobody orders.
@@ -267,6 +269,7 @@ impl SimClient {
             gone: false,
             random,
             visit,
+            reached: Reached::default(),
             sessions: BTreeMap::new(),
             calls: BTreeMap::new(),
             reads: BTreeMap::new(),
@@ -435,6 +438,7 @@ impl SimClient {
         let Some(visit) = &mut self.visit else { return };
         let nodes = self.fx.configuration.nodes();
         if self.busy && visit.calls_left == 0 {
+            self.reached.note("client came back");
             let late_max = self.load.late_max.expect("it visits");
             *visit = Visit::draw(&mut self.random, now, nodes, late_max);
             let seed = self.random.word();

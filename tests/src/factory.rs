@@ -14,6 +14,7 @@ use twostep_engine::protocol::{Execute, Replica, RestoreError, Setup};
 use twostep_engine::types::{NodeId, NodeSet};
 
 use crate::byzantine::collusion::Lies;
+use crate::reached::Reached;
 
 pub trait NodeFactory {
     fn machine(&self, setup: Setup) -> Box<dyn Machine> {
@@ -42,6 +43,11 @@ pub trait NodeFactory {
 
     /// A correct party receives a message of a Byzantine node.
     fn arrived(&self, _from: NodeId, _bytes: &[u8]) {}
+
+    /// The situations that the nodes have noted.
+    fn reached(&self) -> Reached {
+        Reached::default()
+    }
 
     /// How often each strategy lied.
     fn lies(&self) -> BTreeMap<&'static str, Lies> {

@@ -17,6 +17,7 @@
 //! | [`scale`] | how fast large clusters can be: processors, narrow links, and who sends bodies |
 //! | [`checkers`] | agreement, order, validity, exactly once, chosen, durability, I3′ |
 //! | [`trace`], [`describe`] | the hash of a run, and its transcript for people |
+//! | [`reached`] | how often a run reached each situation |
 //! | [`runner`] | runs one seed, or a range of them on all cores, for `twostep sim` |
 //! | [`rules`], [`mutants`] | wrong rules, and clusters in which the checkers must find them |
 //! | `test_network` | links with delays and rates for real processes (feature `network`) |
@@ -39,6 +40,7 @@ pub mod mutants;
 pub mod network;
 pub mod node;
 pub mod random;
+pub mod reached;
 pub mod regions;
 pub mod rules;
 pub mod runner;

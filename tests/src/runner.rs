@@ -25,6 +25,7 @@ use crate::byzantine::collusion::Lies;
 use crate::byzantine::nodes::ByzantineNodes;
 use crate::checkers::Violation;
 use crate::factory::NodeFactory;
+use crate::reached::{Frequency, Reached};
 use crate::scenario::{CHECKPOINTS_MIN, OPERATIONS_MIN, Scenario, SimOptions};
 use crate::world::World;
 
@@ -52,6 +53,7 @@ pub struct SeedReport {
     /// Changes of the cluster, by kind.
     pub changes: BTreeMap<String, u64>,
     pub lies: BTreeMap<&'static str, Lies>,
+    pub reached: Reached,
     /// The property that was violated, and how.
     pub violation: Option<String>,
     /// What did not happen in time.
@@ -82,6 +84,7 @@ pub struct SimReport {
     /// Changes of the cluster in all seeds, by kind.
     pub changes: BTreeMap<String, u64>,
     pub strategies: BTreeMap<&'static str, Played>,
+    pub reached: BTreeMap<&'static str, Frequency>,
     /// The first [`FAILURES_MAX`] seeds that violated or stalled.
     pub failures: Vec<SeedReport>,
 }
@@ -122,6 +125,7 @@ impl SeedReport {
         self.violation.is_none() && self.stall.is_none()
     }
 }
+
 pub fn run_seed(options: &SimOptions, seed: u64) -> SeedReport {
     run_byzantine(Scenario::draw(options, seed), seed)
 }
@@ -131,6 +135,7 @@ pub fn run_byzantine(scenario: Scenario, seed: u64) -> SeedReport {
     let nodes = ByzantineNodes::new(scenario.byzantine_nodes.clone(), seed);
     run_scenario(scenario, seed, &nodes)
 }
+
 pub fn run_scenario(scenario: Scenario, seed: u64, nodes: &dyn NodeFactory) -> SeedReport {
     let mut world = World::new(scenario, seed, nodes, false);
     let result = run_phases(&mut world, &mut |_| Ok(()));
@@ -139,7 +144,15 @@ pub fn run_scenario(scenario: Scenario, seed: u64, nodes: &dyn NodeFactory) -> S
 
 /// Runs one seed and writes each event as a line.
 pub fn trace(options: &SimOptions, seed: u64, out: &mut dyn Write) -> io::Result<SeedReport> {
-    let scenario = Scenario::draw(options, seed);
+    trace_byzantine(Scenario::draw(options, seed), seed, out)
+}
+
+/// The same for a scenario with its Byzantine nodes.
+pub fn trace_byzantine(
+    scenario: Scenario,
+    seed: u64,
+    out: &mut dyn Write,
+) -> io::Result<SeedReport> {
     let nodes = ByzantineNodes::new(scenario.byzantine_nodes.clone(), seed);
     trace_scenario(scenario, seed, &nodes, out)
 }
@@ -264,6 +277,7 @@ impl Totals {
             played.lies_sent += lies.sent;
             played.lies_received += lies.received;
         }
+        seed.reached.add_to(&mut sum.reached);
         if !seed.is_clean() && sum.failures.len() < FAILURES_MAX {
             sum.failures.push(seed);
         }
@@ -429,6 +443,7 @@ fn report(world: &World<'_>, seed: u64, result: Result<Recovery, Failure>) -> Se
         reads: world.reads(),
         changes: world.change_counts(),
         lies: world.lies(),
+        reached: world.situations(),
         violation,
         stall,
         trace: world.trace_hash(),

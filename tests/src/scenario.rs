@@ -8,6 +8,7 @@ mod clients;
 mod clocks;
 mod epochs;
 mod links;
+mod mix;
 mod restarts;
 
 use std::time::Duration;
@@ -19,6 +20,7 @@ use twostep_engine::types::{NodeId, NodeSet, Time};
 
 pub use self::clients::{ClientLoad, Gullible};
 pub use self::epochs::EpochChanges;
+pub use self::mix::Mix;
 use crate::byzantine::clients::ByzantineClient;
 use crate::byzantine::nodes::ByzantineNode;
 use crate::disk::{DiskFate, SyncProfile};

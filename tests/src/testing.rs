@@ -237,9 +237,9 @@ pub fn run_clean(options: &SimOptions, seeds: Range<u64>) -> SimReport {
     let count = seeds.end - seeds.start;
     let report = run_range(options, seeds, |_| true);
     for failure in &report.failures {
-        let (mode, f, seed) = (&failure.mode, failure.f, failure.seed);
+        let seed = failure.seed;
         let what = failure.violation.as_ref().or(failure.stall.as_ref());
-        eprintln!("twostep sim --mode {mode} --f {f} --trace --seed {seed}: {what:?} {options:?}");
+        eprintln!("seed {seed} of {options:?}: {what:?}");
     }
     assert_eq!((report.violations, report.stalls), (0, 0));
     assert_eq!(report.seeds, count);

@@ -20,6 +20,7 @@ mod progress;
 mod queue;
 mod retried;
 mod scale;
+mod situations;
 mod snapshots;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -52,6 +53,7 @@ use crate::membership::Membership;
 use crate::network::{End, Network};
 use crate::node::{Effect, SimNode};
 use crate::random::Random;
+use crate::reached::Reached;
 use crate::scale::model::{ClientPart, Volume};
 use crate::scenario::{Fault, Scenario};
 use crate::snapshot_disk::SnapshotDisk;
@@ -90,6 +92,7 @@ pub struct World<'f> {
     stuck_journals: usize,
     ticks_at_once: usize,
     pub trace: Trace,
+    pub reached: Reached,
     order: OrderChecker,
     statements: StatementChecker,
     history: HistoryChecker,
@@ -216,6 +219,7 @@ impl<'f> World<'f> {
             stuck_journals: 0,
             ticks_at_once: 0,
             trace: Trace::new(keep_lines),
+            reached: Reached::default(),
             order: OrderChecker::new(nodes),
             statements: StatementChecker::new(&first, nodes, scenario.limits.window, byzantine),
             history,

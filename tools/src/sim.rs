@@ -1,23 +1,22 @@
 //! `twostep sim`: clusters in one thread and in virtual time, with faults drawn from a seed.
 
+mod worlds;
+
 use std::io::{self, BufWriter, IsTerminal, Write};
 use std::ops::Range;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, bail};
-use clap::{Args, ValueEnum};
+use anyhow::Result;
+use clap::Args;
 use serde_json::json;
 use twostep_engine::quorum::FaultModel;
-use twostep_tests::byzantine::STRATEGIES;
-use twostep_tests::byzantine::clients::CLIENT_STRATEGIES;
 use twostep_tests::lesson::ALGORITHMS;
 use twostep_tests::mutants::{self, MUTANTS, Mutant};
-use twostep_tests::runner::{SeedReport, SimReport, run_range, run_seed, trace};
-use twostep_tests::scenario::{EpochChanges, Faults, SimOptions};
-use twostep_tests::topology::Topology;
+use twostep_tests::runner::{SeedReport, SimReport, run_byzantine, run_seeds, trace_byzantine};
+use twostep_tests::scenario::Faults;
 
-use crate::arguments::{LearnersFlag, Mode, TentativeFlag};
+use self::worlds::{WorldFlags, Worlds};
 use crate::exit_code;
 use crate::load::grouped;
 
@@ -38,44 +37,12 @@ pub struct SimArgs {
     /// Print every event of the seed. Use it to understand a violation
     #[arg(long, requires = "seed")]
     trace: bool,
-    /// Which kind of faults the clusters tolerate [default: fab; drawn from the seed with `--faults
-    /// all`]
-    #[arg(long, value_enum)]
-    mode: Option<Mode>,
-    /// How many faulty nodes the clusters tolerate [default: 1; drawn from the seed with `--faults
-    /// all`]
-    #[arg(long, value_name = "N")]
-    f: Option<usize>,
-    /// How nodes share the roles [default: drawn from the seed]
-    #[arg(long, value_enum)]
-    topology: Option<TopologyFlag>,
     #[command(flatten)]
-    learners: LearnersFlag,
-
-    /// Stop the first leader too, so that another proposer must take over
-    #[arg(long)]
-    leader_stops: bool,
-    /// Let up to f nodes lie; in mode crash the first leader stops instead
-    #[arg(long, value_enum, default_value_t = FaultsFlag::None)]
-    faults: FaultsFlag,
-    /// Keep almost no log in memory, so that learners that lag read from journals
-    #[arg(long)]
-    archives: bool,
-    #[command(flatten)]
-    tentative: TentativeFlag,
-    /// Let clients come late, go and come back, with room for few sessions
-    #[arg(long)]
-    visits: bool,
-    /// Change members, roles, f and the mode up to three times while the other faults strike
-    #[arg(long)]
-    epochs: bool,
-    /// Let a node lie by this strategy in every seed, such as `slow-leader`; implies `--faults all`
-    #[arg(long, value_name = "NAME", value_parser = strategy)]
-    strategy: Option<&'static str>,
+    worlds: WorldFlags,
     /// Let replicas follow a wrong rule, such as `s1-literal`, to test the checkers. The command
     /// succeeds once a seed violates safety
     #[arg(long, value_name = "NAME", value_parser = rules, default_value = "standard",
-        conflicts_with_all = ["mode", "f", "topology", "learners", "leader_stops", "faults", "strategy", "archives", "visits", "epochs", "tentative"])]
+        conflicts_with_all = ["mode", "f", "topology", "learners", "leader_stops", "faults", "strategy", "archives", "visits", "epochs", "tentative", "unmixed"])]
     rules: RulesFlag,
     /// Print the report as a last line of JSON
     #[arg(long)]
@@ -88,22 +55,6 @@ enum RulesFlag {
     Wrong(&'static Mutant),
 }
 
-#[derive(Clone, Copy, Debug, ValueEnum)]
-enum TopologyFlag {
-    /// A node has several roles, as in a real cluster
-    Shared,
-    /// Each role has a node of its own
-    Separate,
-}
-
-#[derive(Clone, Copy, Debug, ValueEnum)]
-enum FaultsFlag {
-    /// No node lies
-    None,
-    /// Nodes lie by all strategies
-    All,
-}
-
 fn seeds(text: &str) -> Result<Range<u64>, String> {
     let wrong = || format!("expected A..B such as 0..1000, found \"{text}\"");
     let (start, end) = text.split_once("..").ok_or_else(wrong)?;
@@ -113,14 +64,6 @@ fn seeds(text: &str) -> Result<Range<u64>, String> {
     } else {
         Ok(range)
     }
-}
-
-fn strategy(text: &str) -> Result<&'static str, String> {
-    let nodes = STRATEGIES.iter().map(|entry| entry.name);
-    let clients = CLIENT_STRATEGIES.iter().map(|entry| entry.name);
-    let names: Vec<&'static str> = nodes.chain(clients).collect();
-    let found = names.iter().find(|name| **name == text).copied();
-    found.ok_or_else(|| format!("expected one of {}", names.join(", ")))
 }
 
 fn rules(text: &str) -> Result<RulesFlag, String> {
@@ -146,46 +89,10 @@ pub fn run(args: &SimArgs) -> Result<ExitCode> {
     if let RulesFlag::Wrong(mutant) = args.rules {
         return hunt(args, mutant);
     }
-    if let Some(f) = args.f.filter(|f| !(1..=8).contains(f)) {
-        bail!("--f {f}: expected 1 to 8");
-    }
-    if args.strategy.is_some() && args.mode.map(FaultModel::from) == Some(FaultModel::Crash) {
-        bail!("--strategy: no node lies in mode crash; use --mode fab or lean");
-    }
-    let (mut model, mut f) = (args.mode.map(FaultModel::from), args.f);
-    let mut few_learners = false;
-    if args.learners.is_given() {
-        // The number fits only one f, so the seed draws none.
-        let (drawn_model, drawn_f) = (model.unwrap_or(FaultModel::Fab), f.unwrap_or(1));
-        (model, f) = (Some(drawn_model), Some(drawn_f));
-        few_learners = args.learners.number(drawn_model, drawn_f)? < drawn_model.learners(drawn_f);
-    }
-    let options = SimOptions {
-        model,
-        f,
-        topology: args.topology.map(|topology| match topology {
-            TopologyFlag::Shared => Topology::Shared,
-            TopologyFlag::Separate => Topology::Separate,
-        }),
-        few_learners,
-        leader_stops: args.leader_stops,
-        faults: match args.faults {
-            FaultsFlag::None if args.strategy.is_none() => Faults::None,
-            _ => Faults::All,
-        },
-        strategy: args.strategy,
-        archives: args.archives,
-        visits: args.visits,
-        epochs: if args.epochs {
-            EpochChanges::All
-        } else {
-            EpochChanges::None
-        },
-        tentative: args.tentative.checked(model.unwrap_or(FaultModel::Fab))?,
-    };
+    let worlds = args.worlds.worlds()?;
     match args.seed {
-        Some(seed) => one(args, &options, seed),
-        None => many(args, &options),
+        Some(seed) => one(args, &worlds, seed),
+        None => many(args, &worlds),
     }
 }
 
@@ -201,11 +108,11 @@ fn print_trace(
     }
 }
 
-fn one(args: &SimArgs, options: &SimOptions, seed: u64) -> Result<ExitCode> {
+fn one(args: &SimArgs, worlds: &Worlds, seed: u64) -> Result<ExitCode> {
     let report = if args.trace {
-        print_trace(|out| trace(options, seed, out))?
+        print_trace(|out| trace_byzantine(worlds.scenario(seed), seed, out))?
     } else {
-        Some(run_seed(options, seed))
+        Some(run_byzantine(worlds.scenario(seed), seed))
     };
     let Some(report) = report else {
         return Ok(ExitCode::SUCCESS);
@@ -213,7 +120,7 @@ fn one(args: &SimArgs, options: &SimOptions, seed: u64) -> Result<ExitCode> {
     if args.json {
         print_line!("{}", serde_json::to_string(&report)?);
     } else {
-        print_line!("{}", seed_line(args, &report));
+        print_line!("{}", seed_line(args, worlds, &report));
     }
     Ok(exit_code(report.is_clean()))
 }
@@ -254,14 +161,15 @@ fn hunt(args: &SimArgs, mutant: &Mutant) -> Result<ExitCode> {
     Ok(exit_code(found.is_some()))
 }
 
-fn many(args: &SimArgs, options: &SimOptions) -> Result<ExitCode> {
+fn many(args: &SimArgs, worlds: &Worlds) -> Result<ExitCode> {
     let began = Instant::now();
     let shows_progress = io::stderr().is_terminal();
     let (mut shown_at, mut done) = (began, 0_u64);
-    let report = run_range(options, args.seeds.clone(), |seed| {
+    let run = |seed| run_byzantine(worlds.scenario(seed), seed);
+    let report = run_seeds(args.seeds.clone(), run, |seed| {
         done += 1;
         if !seed.is_clean() {
-            print_line!("{}", seed_line(args, seed));
+            print_line!("{}", seed_line(args, worlds, seed));
         }
         if shows_progress && shown_at.elapsed() >= PROGRESS_EVERY {
             shown_at = Instant::now();
@@ -279,6 +187,7 @@ fn many(args: &SimArgs, options: &SimOptions) -> Result<ExitCode> {
     }
     if args.json {
         let mut line = serde_json::to_value(&report)?;
+        let options = worlds.fixed();
         let drawn = options.faults == Faults::All;
         line["mode"] = match options.model {
             None if drawn => json!("drawn"),
@@ -320,9 +229,19 @@ fn print_report(report: &SimReport, took: Duration) {
             .collect();
         print_line!("changes: {}", counts.join(", "));
     }
+    print_line!("{:<40} {:>8} {:>12}", "reached", "seeds", "times");
+    let situations = report.reached.iter();
+    let situations = situations.map(|(name, sum)| ((*name).to_owned(), sum.seeds, sum.times));
+    let lies = report.strategies.iter().map(|(name, played)| {
+        let name = format!("lie received: {name}");
+        (name, played.seeds_received, played.lies_received)
+    });
+    for (name, seeds, times) in situations.chain(lies) {
+        print_line!("  {name:<38} {:>8} {:>12}", grouped(seeds), grouped(times));
+    }
 }
 
-fn seed_line(args: &SimArgs, report: &SeedReport) -> String {
+fn seed_line(args: &SimArgs, worlds: &Worlds, report: &SeedReport) -> String {
     let what = match (&report.violation, &report.stall) {
         (Some(violation), _) => format!("VIOLATION: {violation}"),
         (None, Some(stall)) => format!("STALL: {stall}"),
@@ -334,26 +253,7 @@ fn seed_line(args: &SimArgs, report: &SeedReport) -> String {
     let hint = if report.is_clean() || args.trace {
         String::new()
     } else {
-        let faults = match (args.strategy, args.faults) {
-            (Some(strategy), _) => format!(" --strategy {strategy}"),
-            (None, FaultsFlag::None) => String::new(),
-            (None, FaultsFlag::All) => " --faults all".to_owned(),
-        };
-        // The seed decides the flags that were not given.
-        let mode = args.mode.map_or(String::new(), |mode| {
-            format!(" --mode {}", FaultModel::from(mode))
-        });
-        let f = args.f.map_or(String::new(), |f| format!(" --f {f}"));
-        let topology = match args.topology {
-            Some(TopologyFlag::Shared) => " --topology shared",
-            Some(TopologyFlag::Separate) => " --topology separate",
-            None => "",
-        };
-        let epochs = if args.epochs { " --epochs" } else { "" };
-        format!(
-            "\n  see it: twostep sim{mode}{f}{topology}{faults}{epochs} --seed {} --trace",
-            report.seed
-        )
+        format!("\n  see it: {}", worlds.replay(report.seed))
     };
     format!(
         "seed {} ({}, f = {}): {what}{hint}",

@@ -7,6 +7,8 @@ use twostep_crypto::Signed;
 use twostep_engine::message::{Message, NewRegency, Report};
 use twostep_engine::types::{Decree, NodeId, NodeSet, Regency, Value};
 
+use crate::reached::Reached;
+
 /// The collusion remembers the values of this many decrees.
 const DECREES_MAX: usize = 1024;
 /// Remembered values of one decree.
@@ -31,6 +33,7 @@ pub struct Collusion {
     /// digests of them.
     alone: bool,
     pub(super) lies: BTreeMap<&'static str, Lies>,
+    pub reached: Reached,
     /// The strategy behind each false message, by sender and digest, to count those that arrive.
     sent: BTreeMap<(NodeId, [u8; 32]), &'static str>,
     values: BTreeMap<Decree, Vec<Value>>,

@@ -12,6 +12,7 @@ use super::collusion::{Collusion, Lies};
 use super::replica::ByzantineReplica;
 use crate::factory::{Honest, NodeFactory, replica};
 use crate::random::Random;
+use crate::reached::Reached;
 
 /// A node and the names of the strategies that it plays, in the order in which they see a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -95,6 +96,10 @@ impl NodeFactory for ByzantineNodes {
 
     fn arrived(&self, from: NodeId, bytes: &[u8]) {
         self.collusion().arrived(from, bytes);
+    }
+
+    fn reached(&self) -> Reached {
+        self.collusion().reached.clone()
     }
 
     fn lies(&self) -> BTreeMap<&'static str, Lies> {

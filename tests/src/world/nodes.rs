@@ -366,10 +366,10 @@ impl World<'_> {
             Question::Snapshot(task) => return self.perform_snapshot_task(node, task),
             Question::Archive(task) => return self.ask_archive(node, task),
             Question::Succeed(ended) => return self.succeed(node, *ended),
+            Question::Tentative { .. } => self.reached.note("tentative execution"),
             Question::Retried(_)
             | Question::OldestSnapshot(_)
             | Question::Settled { .. }
-            | Question::Tentative { .. }
             | Question::Query { .. } => {}
         }
         let mut executor = self.take_executor(node);

@@ -1,0 +1,112 @@
+//! The mixed draw of `twostep sim --faults all`: each seed draws all that the options leave open,
+//! and all of it together.
+
+use twostep_engine::quorum::FaultModel;
+
+use super::{EpochChanges, Faults, Scenario, SimOptions};
+use crate::random::Random;
+use crate::topology::Topology;
+
+/// The choices that hold for all seeds.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Mix {
+    /// What is set here holds, and the seed draws the rest. Nodes and clients may always lie.
+    pub fixed: SimOptions,
+    /// Whether `fixed.few_learners` also holds if it is false.
+    pub fixes_learners: bool,
+}
+
+impl Mix {
+    pub fn scenario(&self, seed: u64) -> Scenario {
+        // What only mixed worlds have is added here, so that pinned seeds of `Scenario::draw` keep
+        // their worlds.
+        Scenario::draw(&self.options(seed), seed)
+    }
+
+    /// Each choice has its own stream, so that fixing one leaves the others as they are.
+    pub fn options(&self, seed: u64) -> SimOptions {
+        let chance = |part, per_mille| Random::fork(seed, part).chance(per_mille);
+        let fixed = self.fixed;
+        let model = fixed.model.unwrap_or_else(|| self.draw_model(seed));
+        let epochs = match fixed.epochs {
+            EpochChanges::None if chance("mix changes", 300) => EpochChanges::All,
+            EpochChanges::None if chance("mix renewals", 70) => EpochChanges::Renewals,
+            epochs => epochs,
+        };
+        // Mode C has 2f+1 learners anyway, but a later epoch may have another mode.
+        let may_have_few = model != FaultModel::Crash || epochs == EpochChanges::All;
+        let draws_few = !self.fixes_learners && may_have_few && chance("mix learners", 300);
+        let draws_tentative = model == FaultModel::Lean && chance("mix tentative", 500);
+        SimOptions {
+            model: Some(model),
+            faults: Faults::All,
+            few_learners: fixed.few_learners || draws_few,
+            tentative: fixed.tentative || draws_tentative,
+            archives: fixed.archives || chance("mix archives", 250),
+            visits: fixed.visits || chance("mix visits", 250),
+            epochs,
+            ..fixed
+        }
+    }
+
+    /// A mode that fits the fixed choices.
+    fn draw_model(&self, seed: u64) -> FaultModel {
+        let random = &mut Random::fork(seed, "mix mode");
+        let (crash, lean) = (random.chance(200), random.chance(550));
+        let fixed = self.fixed;
+        if fixed.tentative {
+            FaultModel::Lean
+        } else if crash && fixed.strategy.is_none() && !self.fixes_learners {
+            FaultModel::Crash
+        } else if lean && fixed.topology != Some(Topology::Separate) {
+            FaultModel::Lean
+        } else {
+            FaultModel::Fab
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn each_combination_of_the_features_is_drawn() {
+        let drawn = (0..3000).map(|seed| Mix::default().options(seed));
+        let lean = drawn.filter(|options| options.model == Some(FaultModel::Lean));
+        let features = lean.map(|one| {
+            let epochs = one.epochs == EpochChanges::All;
+            [
+                one.tentative,
+                one.few_learners,
+                one.archives,
+                one.visits,
+                epochs,
+            ]
+        });
+        assert_eq!(features.collect::<BTreeSet<_>>().len(), 32);
+    }
+
+    #[test]
+    fn fixed_choices_hold() {
+        let fixed = SimOptions {
+            f: Some(2),
+            tentative: true,
+            archives: true,
+            epochs: EpochChanges::Renewals,
+            ..SimOptions::default()
+        };
+        let mix = Mix {
+            fixed,
+            fixes_learners: true,
+        };
+        for seed in 0..100 {
+            let scenario = mix.scenario(seed);
+            assert_eq!((scenario.model, scenario.f), (FaultModel::Lean, 2));
+            assert!(scenario.tuning.tentative && scenario.archives);
+            assert!(!scenario.few_learners && scenario.spares == 0);
+        }
+    }
+}

@@ -1,0 +1,253 @@
+//! The flags that decide which world a seed draws, and the command that draws it again.
+
+use anyhow::{Result, bail};
+use clap::{Args, ValueEnum};
+use twostep_engine::quorum::FaultModel;
+use twostep_tests::byzantine::STRATEGIES;
+use twostep_tests::byzantine::clients::CLIENT_STRATEGIES;
+use twostep_tests::scenario::{EpochChanges, Faults, Mix, Scenario, SimOptions};
+use twostep_tests::topology::Topology;
+
+use crate::arguments::{LearnersFlag, Mode, TentativeFlag};
+
+#[derive(Args)]
+pub struct WorldFlags {
+    /// Which kind of faults the clusters tolerate [default: fab; drawn from the seed with `--faults
+    /// all`]
+    #[arg(long, value_enum)]
+    mode: Option<Mode>,
+    /// How many faulty nodes the clusters tolerate [default: 1; drawn from the seed with `--faults
+    /// all`]
+    #[arg(long, value_name = "N")]
+    f: Option<usize>,
+    /// How nodes share the roles [default: drawn from the seed]
+    #[arg(long, value_enum)]
+    topology: Option<TopologyFlag>,
+    #[command(flatten)]
+    learners: LearnersFlag,
+    /// Stop the first leader too, so that another proposer must take over
+    #[arg(long)]
+    leader_stops: bool,
+    /// Let nodes and clients lie. Each seed then also draws what no flag fixes: mode, f, learners,
+    /// tentative execution, epochs, archives and visits
+    #[arg(long, value_enum, default_value_t = FaultsFlag::None)]
+    faults: FaultsFlag,
+    /// Keep almost no log in memory, so that learners that lag read from journals
+    #[arg(long)]
+    archives: bool,
+    #[command(flatten)]
+    tentative: TentativeFlag,
+    /// Let clients come late, go and come back, with room for few sessions
+    #[arg(long)]
+    visits: bool,
+    /// Change members, roles, f and the mode up to three times while the other faults strike
+    #[arg(long)]
+    epochs: bool,
+    /// Let a node lie by this strategy in every seed, such as `slow-leader`; implies `--faults all`
+    #[arg(long, value_name = "NAME", value_parser = strategy)]
+    strategy: Option<&'static str>,
+    /// With `--faults all`: draw no feature that no flag names. Use it to find out which feature a
+    /// failure needs
+    #[arg(long)]
+    unmixed: bool,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum TopologyFlag {
+    /// A node has several roles, as in a real cluster
+    Shared,
+    /// Each role has a node of its own
+    Separate,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum FaultsFlag {
+    /// No node lies
+    None,
+    /// Nodes lie by all strategies
+    All,
+}
+
+/// What the flags have fixed.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Worlds {
+    mix: Mix,
+    /// Whether seeds draw the features that no flag names.
+    mixed: bool,
+}
+
+impl WorldFlags {
+    pub fn worlds(&self) -> Result<Worlds> {
+        if let Some(f) = self.f.filter(|f| !(1..=8).contains(f)) {
+            bail!("--f {f}: expected 1 to 8");
+        }
+        let (mut model, mut f) = (self.mode.map(FaultModel::from), self.f);
+        if self.strategy.is_some() && model == Some(FaultModel::Crash) {
+            bail!("--strategy: no node lies in mode crash; use --mode fab or lean");
+        }
+        let faults = match self.faults {
+            FaultsFlag::None if self.strategy.is_none() => Faults::None,
+            _ => Faults::All,
+        };
+        let mixed = faults == Faults::All && !self.unmixed;
+        // Mode lean takes all other flags, so a mixed draw finds a mode that fits them.
+        let widest = model.unwrap_or(if mixed {
+            FaultModel::Lean
+        } else {
+            FaultModel::Fab
+        });
+        let mut few_learners = false;
+        if self.learners.is_given() {
+            // The number fits only one f, so the seed draws none.
+            let f = *f.get_or_insert(1);
+            model = model.or((!mixed).then_some(widest));
+            few_learners = self.learners.number(widest, f)? < widest.learners(f);
+        }
+        let fixed = SimOptions {
+            model,
+            f,
+            topology: self.topology.map(|topology| match topology {
+                TopologyFlag::Shared => Topology::Shared,
+                TopologyFlag::Separate => Topology::Separate,
+            }),
+            few_learners,
+            leader_stops: self.leader_stops,
+            faults,
+            strategy: self.strategy,
+            archives: self.archives,
+            visits: self.visits,
+            epochs: if self.epochs {
+                EpochChanges::All
+            } else {
+                EpochChanges::None
+            },
+            tentative: self.tentative.checked(widest)?,
+        };
+        let fixes_learners = self.learners.is_given();
+        let mix = Mix {
+            fixed,
+            fixes_learners,
+        };
+        Ok(Worlds { mix, mixed })
+    }
+}
+
+impl Worlds {
+    pub fn fixed(&self) -> &SimOptions {
+        &self.mix.fixed
+    }
+
+    pub fn scenario(&self, seed: u64) -> Scenario {
+        if self.mixed {
+            self.mix.scenario(seed)
+        } else {
+            Scenario::draw(self.fixed(), seed)
+        }
+    }
+
+    /// The command that traces this very run.
+    pub fn replay(&self, seed: u64) -> String {
+        format!("twostep sim{} --seed {seed} --trace", self.flags())
+    }
+
+    fn flags(&self) -> String {
+        // Without `..`, so that a new option does not compile until it has its flag here.
+        let SimOptions {
+            model,
+            f,
+            topology,
+            few_learners,
+            leader_stops,
+            faults,
+            strategy,
+            archives,
+            tentative,
+            visits,
+            epochs,
+        } = self.mix.fixed;
+        let learners = f.filter(|_| self.mix.fixes_learners).map(|f| {
+            let model = model.unwrap_or(FaultModel::Lean);
+            if few_learners {
+                model.learners_min(f)
+            } else {
+                model.learners(f)
+            }
+        });
+        let topology = topology.map(|topology| match topology {
+            Topology::Shared => "shared",
+            Topology::Separate => "separate",
+        });
+        let values = [
+            model.map(|model| format!(" --mode {model}")),
+            f.map(|f| format!(" --f {f}")),
+            learners.map(|learners| format!(" --learners {learners}")),
+            topology.map(|topology| format!(" --topology {topology}")),
+            strategy.map(|strategy| format!(" --strategy {strategy}")),
+        ];
+        let switches = [
+            (faults == Faults::All, " --faults all"),
+            (faults == Faults::All && !self.mixed, " --unmixed"),
+            (leader_stops, " --leader-stops"),
+            (epochs == EpochChanges::All, " --epochs"),
+            (tentative, " --tentative"),
+            (archives, " --archives"),
+            (visits, " --visits"),
+        ];
+        let switches = switches.map(|(set, flag)| set.then(|| flag.to_owned()));
+        values.into_iter().chain(switches).flatten().collect()
+    }
+}
+
+fn strategy(text: &str) -> Result<&'static str, String> {
+    let nodes = STRATEGIES.iter().map(|entry| entry.name);
+    let clients = CLIENT_STRATEGIES.iter().map(|entry| entry.name);
+    let names: Vec<&'static str> = nodes.chain(clients).collect();
+    let found = names.iter().find(|name| **name == text).copied();
+    found.ok_or_else(|| format!("expected one of {}", names.join(", ")))
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::{Command, FromArgMatches};
+
+    use super::*;
+
+    fn parse(flags: &str) -> Result<Worlds> {
+        let command = WorldFlags::augment_args(Command::new("sim")).no_binary_name(true);
+        let matches = command.try_get_matches_from(flags.split_whitespace())?;
+        WorldFlags::from_arg_matches(&matches)?.worlds()
+    }
+
+    #[test]
+    fn the_printed_flags_draw_the_same_worlds() {
+        let flags = [
+            "--mode lean",
+            "--f 2",
+            "--topology shared",
+            "--learners 3",
+            "--leader-stops",
+            "--faults all",
+            "--archives",
+            "--tentative",
+            "--visits",
+            "--epochs",
+            "--strategy silent",
+            "--unmixed",
+        ];
+        let command = WorldFlags::augment_args(Command::new("sim"));
+        assert_eq!(command.get_arguments().count(), flags.len());
+        let mut valid = 0;
+        for subset in 0..1_u32 << flags.len() {
+            let given = (0..flags.len()).filter(|place| subset >> place & 1 == 1);
+            let given = given
+                .map(|place| flags[place])
+                .collect::<Vec<_>>()
+                .join(" ");
+            if let Ok(worlds) = parse(&given) {
+                assert_eq!(parse(&worlds.flags()).unwrap(), worlds, "{given}");
+                valid += 1;
+            }
+        }
+        assert!(valid > 2000, "{valid}");
+    }
+}
