@@ -5,6 +5,8 @@ use std::net::{TcpListener, TcpStream};
 use std::thread;
 use std::time::{Duration, Instant};
 
+#[allow(unused_imports, reason = "it is a released path")]
+use twostep_tests::test_network::Detour;
 use twostep_tests::test_network::{Links, Route, TestNetwork};
 
 const DELAY: Duration = Duration::from_millis(20);
