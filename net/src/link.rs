@@ -58,6 +58,11 @@ impl LinkId {
         Self { index, generation }
     }
 
+    /// Another number for each link of a loop.
+    pub fn number(self) -> u64 {
+        u64::from(self.generation) << 32 | u64::from(self.index)
+    }
+
     pub(crate) fn index(self) -> u32 {
         self.index
     }

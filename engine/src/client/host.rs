@@ -143,7 +143,7 @@ pub struct ClientLoop {
 
 impl ClientLoop {
     /// Makes a client that dials every proposer and learner among `nodes`. It adds randomness to
-    /// the seed, so the nonces of its Opens start at a random number.
+    /// the seed, so no other process has its nonces or the numbers of its reads.
     pub fn new(
         mut setup: ClientSetup,
         nodes: &[(NodeId, Address)],

@@ -84,8 +84,8 @@ pub struct ClientSetup {
     pub identity: Arc<Identity>,
     pub keys: AuthenticatorKeys,
     pub tuning: ClientTuning,
-    /// The first nonce of its Opens. It must be random and new at every start of the client: a
-    /// repeated nonce gets the old session.
+    /// Chooses the nonces of its Opens and the numbers of its reads. It must be random and new at
+    /// every start of the client: a repeated nonce gets the old session.
     pub seed: u64,
 }
 

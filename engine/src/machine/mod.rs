@@ -133,6 +133,7 @@ pub enum Question {
     /// What does the state machine say to a client's question? The host always answers.
     Query {
         client: ClientId,
+        /// The machine's own number for it, which [`Input::Answered`] repeats.
         number: u64,
         question: Vec<u8>,
     },
@@ -155,10 +156,27 @@ pub enum To {
     Client(ClientId),
 }
 
+/// The link over which a client asked. Several processes may have one identity, and each numbers its
+/// own reads. So only this link may get the answer. A host never gives two links the same name.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Asker {
+    /// The loop that has the link.
+    pub lane: usize,
+    pub link: u64,
+}
+
 /// What a machine wants its host to do. Nothing fails: the host may drop messages, since machines
 /// retransmit them.
 pub trait Effects {
     fn send(&mut self, to: To, message: &Message<'_>);
+    /// The link of the [`Input::Message`] that the machine handles now.
+    fn asker(&self) -> Asker {
+        Asker::default()
+    }
+    /// Send a message to one link of a client, if that is still up. By default all its links get it.
+    fn send_to_asker(&mut self, client: ClientId, _asker: Asker, message: &Message<'_>) {
+        self.send(To::Client(client), message);
+    }
     /// Make a record durable, then pass [`Input::Stored`].
     fn store(&mut self, seq: RecordSeq, record: &Record);
     /// Execute the next decree, then pass [`Input::Executed`].

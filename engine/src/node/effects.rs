@@ -8,7 +8,7 @@ use twostep_net::{LinkId, Net, SendOutcome};
 
 use crate::journal::Recorder;
 use crate::machine::{
-    Effects, EpochEnd, Event, Path, Question, Record, Refusal, Retransmission, To,
+    Asker, Effects, EpochEnd, Event, Path, Question, Record, Refusal, Retransmission, To,
 };
 use crate::message::Message;
 use crate::message::batch::Batch;
@@ -23,6 +23,9 @@ pub(super) trait Links {
     /// Sends a message. Without a link or room it is lost and counted: the protocol retransmits
     /// what matters.
     fn send(&mut self, to: To, message: &Message<'_>);
+
+    /// Sends a message to one link of a client, in the same way.
+    fn send_to_asker(&mut self, client: ClientId, asker: Asker, message: &Message<'_>);
 }
 
 /// The links of all clients that are connected to one loop.
@@ -50,6 +53,12 @@ impl ClientLinks {
 
     pub fn of(&self, client: ClientId) -> &[LinkId] {
         self.0.get(&client).map_or(&[], Vec::as_slice)
+    }
+
+    /// The link of an asker at this loop, if it is still up.
+    pub fn of_asker(&self, client: ClientId, asker: Asker) -> Option<LinkId> {
+        let mut links = self.of(client).iter().copied();
+        links.find(|link| link.number() == asker.link)
     }
 
     /// All connected clients.
@@ -89,10 +98,18 @@ impl Links for LoopLinks<'_> {
             }
         }
     }
+
+    fn send_to_asker(&mut self, client: ClientId, asker: Asker, message: &Message<'_>) {
+        if let Some(link) = self.clients.of_asker(client, asker) {
+            let _: SendOutcome = self.encoder.encode(message).send(self.net, link);
+        }
+    }
 }
 
 /// The effects of a step that the host has to carry out.
 pub(super) struct Outbox {
+    /// The link of the message that is handled.
+    pub asker: Asker,
     /// Without a journal: the last record, which counts as stored at once.
     pub stored: Option<RecordSeq>,
     /// The journal, if there is one.
@@ -122,6 +139,7 @@ pub(super) struct Outbox {
 impl Outbox {
     pub fn new(window: u64, timeline: Timeline) -> Outbox {
         Outbox {
+            asker: Asker::default(),
             stored: None,
             recorder: None,
             delivered: VecDeque::new(),
@@ -185,6 +203,14 @@ impl<L: Links> Effects for Sink<'_, L> {
             self.outbox.wasted.push((client, answered));
         }
         self.links.send(to, message);
+    }
+
+    fn asker(&self) -> Asker {
+        self.outbox.asker
+    }
+
+    fn send_to_asker(&mut self, client: ClientId, asker: Asker, message: &Message<'_>) {
+        self.links.send_to_asker(client, asker, message);
     }
 
     fn store(&mut self, seq: RecordSeq, record: &Record) {

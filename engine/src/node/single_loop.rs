@@ -23,7 +23,7 @@ use super::succession::{EpochExecution, EpochLinks};
 use crate::configuration::Configuration;
 use crate::execution::executor::{Executed, Executor};
 use crate::execution::state_machine::StateMachine;
-use crate::machine::{Input, Question};
+use crate::machine::{Asker, Input, Question};
 use crate::message::batch::Batch;
 use crate::message::encoder::MessageEncoder;
 use crate::protocol::client_auth::verifier::RequestVerifier;
@@ -161,7 +161,9 @@ impl<S: StateMachine> SingleLoop<S> {
 }
 
 impl<S: StateMachine> Service for SingleLoop<S> {
-    fn message(&mut self, net: &mut Net, _link: LinkId, from: Party, bytes: &[u8]) {
+    fn message(&mut self, net: &mut Net, link: LinkId, from: Party, bytes: &[u8]) {
+        let (lane, link) = (0, link.number());
+        self.host.outbox.asker = Asker { lane, link };
         let now = self.host.time(net.now());
         let links = &mut LoopLinks {
             net,

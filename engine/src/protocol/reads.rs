@@ -13,6 +13,8 @@
 //! | `AskFrontier` | an acceptor tells its frontier |
 //! | `Query` for the newest state, at a leader with a [lease](crate::protocol::regency_change::lease) | it says that its answer is the newest. It looks at its clock once more after the query came, in the next turn |
 //!
+//! Answers and frontiers go only to the link that asked ([`Asker`]).
+//!
 //! A learner that diverged does not answer, and an acceptor that may not know all of its votes does
 //! not tell its frontier.
 //!
@@ -24,10 +26,10 @@
 //! client wait here, and 4096 of all. Beyond that the query leaves that needs the highest
 //! decree. Its client has the question ordered.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use crate::machine::{Question, Refusal, To};
+use crate::machine::{Asker, Question, Refusal};
 use crate::message::Message;
 use crate::protocol::ordering::Ordering;
 use crate::protocol::regency_change::RegencyChange;
@@ -44,9 +46,19 @@ const WAITING_BYTES_MAX: usize = 16 << 20;
 
 #[derive(Debug)]
 struct Query {
-    client: ClientId,
-    number: u64,
+    origin: Origin,
     question: Vec<u8>,
+}
+
+/// Who gets an answer, and what it says besides the reply.
+#[derive(Clone, Copy, Debug)]
+struct Origin {
+    client: ClientId,
+    asker: Asker,
+    /// The asker's number for its read. Other askers of the same client may use it, too.
+    number: u64,
+    /// Whether the leader answers with its lease.
+    alone: bool,
 }
 
 /// The queries that this node has not answered yet.
@@ -58,12 +70,10 @@ pub(crate) struct Reads {
     arrived: u64,
     /// How many of each client wait or are asked.
     by_client: BTreeMap<ClientId, usize>,
-    /// The queries that the host answers now.
-    asked: usize,
+    /// The queries that the host answers now, by their arrival.
+    asked: BTreeMap<u64, Origin>,
     /// Those for the newest state that came to the leader in this turn, with the decrees that they need.
     for_leader: VecDeque<(Time, Decree, Query)>,
-    /// Those that the leader answers with its lease.
-    alone: BTreeSet<(ClientId, u64)>,
 }
 
 impl Reads {
@@ -87,11 +97,13 @@ impl Reads {
                     tell_frontier(client, number, decree, turn);
                 }
                 let question = question.to_vec();
-                let query = Query {
+                let origin = Origin {
                     client,
+                    asker: turn.fx.asker(),
                     number,
-                    question,
+                    alone: false,
                 };
+                let query = Query { origin, question };
                 self.count(client)?;
                 let needed = frontier.unwrap_or_default().max(floor);
                 if fresh && change.is_leading() && change.lease.is_on() {
@@ -137,13 +149,15 @@ impl Reads {
             return;
         }
         let came_before = |(at, ..): &(Time, Decree, Query)| *at < turn.now;
-        while let Some((_, needed, query)) = self.for_leader.pop_front_if(|one| came_before(one)) {
+        while let Some((_, needed, mut query)) =
+            self.for_leader.pop_front_if(|one| came_before(one))
+        {
             let ending = ordering.checkpoints.ending();
             let goes_on = ending.goes_on_after(ordering.highest_proposed());
             let alone = goes_on && change.is_leading();
             let alone = alone && change.lease.is_held(turn.member, turn.now);
             let needed = if alone {
-                self.alone.insert((query.client, query.number));
+                query.origin.alone = true;
                 needed.max(ordering.highest_proposed())
             } else {
                 needed
@@ -163,27 +177,22 @@ impl Reads {
         while self.waiting.len() > WAITING_MAX || self.waiting_bytes > WAITING_BYTES_MAX {
             let (_, query) = self.waiting.pop_last().expect("some query waits");
             self.waiting_bytes -= query.question.len();
-            self.alone.remove(&(query.client, query.number));
-            self.forget(query.client);
+            self.forget(query.origin.client);
         }
     }
 
     /// Passes the queries to the host that its state can answer.
     pub fn release(&mut self, ordering: &Ordering, turn: &mut Turn<'_>) {
-        while self.asked < ASKED_MAX
+        while self.asked.len() < ASKED_MAX
             && ordering.answers_questions()
             && let Some(next) = self.waiting.first_entry()
             && next.key().0 <= ordering.execution.executed
         {
-            let Query {
-                client,
-                number,
-                question,
-            } = next.remove();
+            let ((_, number), Query { origin, question }) = next.remove_entry();
             self.waiting_bytes -= question.len();
-            self.asked += 1;
+            self.asked.insert(number, origin);
             turn.ask(Question::Query {
-                client,
+                client: origin.client,
                 number,
                 question,
             });
@@ -199,17 +208,19 @@ impl Reads {
         ordering: &Ordering,
         turn: &mut Turn<'_>,
     ) {
-        self.asked -= 1;
+        let Some(origin) = self.asked.remove(&number) else {
+            return;
+        };
+        assert_eq!(origin.client, client, "the host answers what it was asked");
         self.forget(client);
-        let newest = self.alone.remove(&(client, number));
         if ordering.answers_questions() {
             let answer = Message::Answer {
-                number,
+                number: origin.number,
                 decree,
-                newest,
+                newest: origin.alone,
                 reply,
             };
-            turn.fx.send(To::Client(client), &answer);
+            turn.fx.send_to_asker(client, origin.asker, &answer);
         }
         self.release(ordering, turn);
     }
@@ -238,14 +249,15 @@ fn frontier(ordering: &Ordering, turn: &Turn<'_>) -> Option<Decree> {
 
 fn tell_frontier(client: ClientId, number: u64, decree: Decree, turn: &mut Turn<'_>) {
     let frontier = Message::Frontier { number, decree };
-    turn.fx.send(To::Client(client), &frontier);
+    let asker = turn.fx.asker();
+    turn.fx.send_to_asker(client, asker, &frontier);
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::configuration::Admission;
-    use crate::machine::Input;
+    use crate::machine::{Input, To};
     use crate::message::batch::Batch;
     use crate::protocol::ordering::vote::Proposal;
     use crate::protocol::testing::{Effect, TestNode, scope};

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use twostep_crypto::{Digest, Identity, Scope, Signable, Signed};
 use twostep_engine::configuration::Configuration;
-use twostep_engine::machine::{Effects, Event, Input, Machine, To};
+use twostep_engine::machine::{Asker, Effects, Event, Input, Machine, To};
 use twostep_engine::message::batch::{Authenticator, Batch, Bundle, Malformed, TAG_BYTES};
 use twostep_engine::message::{Message, Seal, wire};
 use twostep_engine::protocol::ordering::vote::Vote;
@@ -435,6 +435,16 @@ impl Effects for Hooks<'_> {
         self.learn(message);
         if !self.until(|strategy, ctx| strategy.on_send(to, message, ctx)) {
             self.outer.send(to, message);
+        }
+    }
+
+    fn asker(&self) -> Asker {
+        self.outer.asker()
+    }
+
+    fn send_to_asker(&mut self, client: ClientId, asker: Asker, message: &Message<'_>) {
+        if !self.until(|strategy, ctx| strategy.on_send(To::Client(client), message, ctx)) {
+            self.outer.send_to_asker(client, asker, message);
         }
     }
 

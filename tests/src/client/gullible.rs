@@ -29,7 +29,7 @@ impl SimClient {
                     ..
                 },
             ) => {
-                self.told.retain(|told| told.number + 16 > number);
+                self.told.retain(|told| told.number.abs_diff(number) < 16);
                 self.told.push(ToldAnswer {
                     from,
                     number,

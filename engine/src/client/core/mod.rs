@@ -213,7 +213,7 @@ impl ClientCore {
                 quorums.learn,
                 KEPT_MESSAGES * TENTATIVE_BYTES_MAX,
             ),
-            reads: Reads::default(),
+            reads: Reads::new(mix(seed)),
             retry_time: RetryTime::new(tuning.retry, tuning.retry, tuning.retry_max),
             counters: ClientCounters::default(),
             sender: Sender::new(configuration, identity, keys, client, &tuning),
@@ -581,11 +581,15 @@ impl ClientCore {
     /// (SplitMix64).
     fn nonce(&mut self) -> Seq {
         self.nonces = self.nonces.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.nonces;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        Seq(mixed ^ (mixed >> 31))
+        Seq(mix(self.nonces))
     }
+}
+
+/// Maps numbers one to one, and near ones far apart.
+fn mix(mut mixed: u64) -> u64 {
+    mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+    mixed ^ (mixed >> 31)
 }
 
 #[cfg(test)]

@@ -7,6 +7,9 @@
 //! | enough equal answers | ends the read |
 //! | all learners have answered, and too few equally; or the time of a first retry has passed | ends it as unanswered. The host lets the cluster order the question |
 //!
+//! A node of release 0.1 answers on all links of an identity. So each run of a client has its own
+//! range of numbers for its reads, and ignores the answers to other processes.
+//!
 //! protocol.md gives a read T0/4. A client does not know T0, so it waits as long as for a call.
 
 use std::collections::BTreeMap;
@@ -18,7 +21,7 @@ use crate::message::Message;
 use crate::protocol::reads::QUERIES_MAX;
 use crate::types::{Decree, NodeId, NodeSet, Time};
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Reads {
     /// By their numbers.
     under_way: BTreeMap<u64, Read>,
@@ -30,6 +33,17 @@ pub(super) struct Reads {
 }
 
 impl Reads {
+    /// The numbers begin at one of 2^62 places, which `random` chooses. All are above those of
+    /// release 0.1, whose clients count from 1, and 2^62 reads fit above each.
+    pub(super) fn new(random: u64) -> Reads {
+        Reads {
+            under_way: BTreeMap::new(),
+            last: 1 << 63 | random >> 2,
+            floor: Decree::NONE,
+            preferred: 0,
+        }
+    }
+
     pub(super) fn len(&self) -> usize {
         self.under_way.len()
     }

@@ -31,10 +31,20 @@ pub(super) struct Chunk {
 
 #[derive(Clone, Copy, Debug)]
 enum Arrival {
-    Bytes { from: Party, len: usize },
+    Bytes {
+        link: LinkId,
+        from: Party,
+        len: usize,
+    },
     Prechecked,
-    Up { link: LinkId, party: Party },
-    Down { link: LinkId, party: Party },
+    Up {
+        link: LinkId,
+        party: Party,
+    },
+    Down {
+        link: LinkId,
+        party: Party,
+    },
     Report,
     Entered,
 }
@@ -42,7 +52,11 @@ enum Arrival {
 #[derive(Debug)]
 pub(super) enum Item<'a> {
     /// A message as it came.
-    Bytes { from: Party, bytes: &'a [u8] },
+    Bytes {
+        link: LinkId,
+        from: Party,
+        bytes: &'a [u8],
+    },
     /// A message that the lane has checked.
     Prechecked(Prechecked),
     /// A link of the lane is up.
@@ -65,9 +79,9 @@ impl Chunk {
         self.bytes.len() >= FULL_BYTES || self.prechecked.len() >= FULL_PRECHECKED
     }
 
-    pub fn push_bytes(&mut self, from: Party, bytes: &[u8]) {
+    pub fn push_bytes(&mut self, link: LinkId, from: Party, bytes: &[u8]) {
         let len = bytes.len();
-        self.arrivals.push(Arrival::Bytes { from, len });
+        self.arrivals.push(Arrival::Bytes { link, from, len });
         self.bytes.extend_from_slice(bytes);
     }
 
@@ -126,10 +140,10 @@ impl<'a> Iterator for Items<'a> {
 
     fn next(&mut self) -> Option<Item<'a>> {
         Some(match self.arrivals.next()? {
-            Arrival::Bytes { from, len } => {
+            Arrival::Bytes { link, from, len } => {
                 let (bytes, rest) = self.bytes.split_at(len);
                 self.bytes = rest;
-                Item::Bytes { from, bytes }
+                Item::Bytes { link, from, bytes }
             }
             Arrival::Prechecked => Item::Prechecked(
                 self.prechecked

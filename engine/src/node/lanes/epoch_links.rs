@@ -11,7 +11,7 @@ use super::chunk::Chunk;
 use super::lane::LaneEpoch;
 use super::lane_sender::LaneSender;
 use super::output::{LinkTable, Outputs};
-use crate::machine::To;
+use crate::machine::{Asker, To};
 use crate::message::{Message, wire};
 use crate::node::effects::Links;
 use crate::node::link_change::LinkChange;
@@ -86,6 +86,11 @@ impl LaneLinks<'_> {
 impl Links for LaneLinks<'_> {
     fn send(&mut self, to: To, message: &Message<'_>) {
         self.outputs.router(self.table).send(to, message);
+    }
+
+    fn send_to_asker(&mut self, client: ClientId, asker: Asker, message: &Message<'_>) {
+        let mut router = self.outputs.router(self.table);
+        router.send_to_asker(client, asker, message);
     }
 }
 

@@ -10,7 +10,7 @@ use twostep_net::pool::Pool;
 use twostep_net::{Address, LinkDown, LinkId, Net, RemoteEnd, SendOutcome, Service, queue};
 
 use super::chunk::Chunk;
-use super::output::Output;
+use super::output::{Output, Route};
 use crate::machine::To;
 use crate::message::wire::{self, Bounds};
 use crate::node::control::Fault;
@@ -115,7 +115,7 @@ impl LaneState {
 
 impl Lane {
     /// Checks a message and adds it to the chunk.
-    pub fn take(&mut self, from: Party, bytes: &[u8]) {
+    pub fn take(&mut self, link: LinkId, from: Party, bytes: &[u8]) {
         let chunk = &mut self.state.chunk;
         let (epoch, message) = wire::split_epoch(bytes);
         if wire::carries_requests(message)
@@ -126,7 +126,7 @@ impl Lane {
             chunk.push_prechecked(found);
             self.state.prechecked += 1;
         } else {
-            chunk.push_bytes(from, bytes);
+            chunk.push_bytes(link, from, bytes);
         }
         if self.state.chunk.is_full() && !self.state.stalled {
             self.hand_over();
@@ -171,14 +171,20 @@ impl Lane {
     fn send(&self, net: &mut Net, output: &Output) {
         for (to, message) in output.messages() {
             match to {
-                To::Nodes(nodes) => {
+                Route::Asker(client, asker) => {
+                    let link = self.state.clients.of_asker(client, asker);
+                    if let Some(link) = link.filter(|_| asker.lane == self.index) {
+                        let _: SendOutcome = message.send(net, link);
+                    }
+                }
+                Route::All(To::Nodes(nodes)) => {
                     for node in nodes.minus(nodes.minus(self.state.nodes)).iter() {
                         if let Some(link) = net.link_to(node) {
                             let _: SendOutcome = message.send(net, link);
                         }
                     }
                 }
-                To::Client(client) => {
+                Route::All(To::Client(client)) => {
                     for link in self.state.clients.of(client) {
                         let _: SendOutcome = message.send(net, *link);
                     }
@@ -211,8 +217,8 @@ impl Lane {
 }
 
 impl Service for Lane {
-    fn message(&mut self, _net: &mut Net, _link: LinkId, from: Party, bytes: &[u8]) {
-        self.take(from, bytes);
+    fn message(&mut self, _net: &mut Net, link: LinkId, from: Party, bytes: &[u8]) {
+        self.take(link, from, bytes);
     }
 
     fn link_up(&mut self, _net: &mut Net, link: LinkId, party: Party) {

@@ -18,7 +18,7 @@ use super::lane::SharedHorizon;
 use super::outcome::ExecutionOutcome;
 use super::output::{LinkTable, Outputs};
 use super::status_collector::{CollectedReports, Purpose, ROUND_TIME_MAX, StatusCollector};
-use crate::machine::Input;
+use crate::machine::{Asker, Input};
 use crate::message::wire;
 use crate::node::NodeError;
 use crate::node::control::{Answer, PendingRequest, Request};
@@ -106,7 +106,9 @@ impl OrderLoop {
                     self.host
                         .on_other_epoch(links, time, from, wire::short(epoch));
                 }
-                Item::Bytes { from, bytes } => {
+                Item::Bytes { link, from, bytes } => {
+                    let link = link.number();
+                    self.host.outbox.asker = Asker { lane, link };
                     let links = &mut self.outputs.router(&self.table);
                     self.host
                         .on_message(links, &mut self.execution, time, from, bytes);

@@ -7,7 +7,7 @@ use twostep_net::LinkId;
 use twostep_net::packet::GAP_BYTES_MIN;
 use twostep_net::pool::Body;
 
-use crate::machine::To;
+use crate::machine::{Asker, To};
 use crate::message::encoder::EncodedMessage;
 use crate::message::{Message, wire};
 use crate::node::effects::Links;
@@ -26,9 +26,16 @@ pub(super) struct Output {
     messages: Vec<Outgoing>,
 }
 
+/// The links that get a message.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Route {
+    All(To),
+    Asker(ClientId, Asker),
+}
+
 #[derive(Debug)]
 struct Outgoing {
-    to: To,
+    to: Route,
     /// Where its bytes end in `Output::bytes`.
     end: usize,
     /// Where its gaps end in `Output::gaps`.
@@ -38,7 +45,7 @@ struct Outgoing {
 }
 
 impl Output {
-    fn push(&mut self, epoch: Epoch, to: To, message: &Message<'_>) {
+    fn push(&mut self, epoch: Epoch, to: Route, message: &Message<'_>) {
         let start = self.bytes.len();
         wire::write_epoch(epoch, &mut self.bytes);
         let rest = wire::encode_head(message, &mut self.bytes);
@@ -66,7 +73,7 @@ impl Output {
         self.messages.clear();
     }
 
-    pub fn messages(&self) -> impl Iterator<Item = (To, EncodedMessage<'_>)> {
+    pub fn messages(&self) -> impl Iterator<Item = (Route, EncodedMessage<'_>)> {
         let (mut start, mut gaps_start) = (0, 0);
         self.messages.iter().map(move |message| {
             let head = &self.bytes[start..message.end];
@@ -218,14 +225,23 @@ pub(super) struct Router<'a> {
     table: &'a LinkTable,
 }
 
-impl Links for Router<'_> {
-    fn send(&mut self, to: To, message: &Message<'_>) {
-        let lanes = self.table.lanes(to);
+impl Router<'_> {
+    fn push(&mut self, lanes: u64, to: Route, message: &Message<'_>) {
         if lanes != 0 {
             self.outputs.lanes |= lanes;
             Arc::get_mut(&mut self.outputs.current)
                 .expect("no lane has the current output yet")
                 .push(self.outputs.epoch, to, message);
         }
+    }
+}
+
+impl Links for Router<'_> {
+    fn send(&mut self, to: To, message: &Message<'_>) {
+        self.push(self.table.lanes(to), Route::All(to), message);
+    }
+
+    fn send_to_asker(&mut self, client: ClientId, asker: Asker, message: &Message<'_>) {
+        self.push(1 << asker.lane, Route::Asker(client, asker), message);
     }
 }

@@ -22,7 +22,7 @@ use super::{COMMANDS_MAX, Loops, LoopsPlan};
 use crate::configuration::Limits;
 use crate::execution::executor::Executor;
 use crate::execution::key_value::{KeyValue, Operation};
-use crate::machine::{Input, To};
+use crate::machine::{Asker, Input, To};
 use crate::message::Message;
 use crate::message::batch::{BundleWriter, Request, RequestKind};
 use crate::message::wire::encode;
@@ -41,7 +41,7 @@ use crate::protocol::client_auth::prechecked::Precheck;
 use crate::protocol::client_auth::verifier::RequestVerifier;
 use crate::protocol::{DiskHistory, Replica, Setup};
 use crate::quorum::FaultModel;
-use crate::types::{Decree, Digest, NodeId, NodeSet, Party, Seq, SessionId};
+use crate::types::{ClientId, Decree, Digest, NodeId, NodeSet, Party, Seq, SessionId};
 
 const NODES: u16 = 6;
 const ROUNDS: u64 = 60;
@@ -232,6 +232,10 @@ impl Links for Sent {
         encode(message, &mut bytes);
         self.0.push((to, bytes));
     }
+
+    fn send_to_asker(&mut self, client: ClientId, _asker: Asker, message: &Message<'_>) {
+        self.send(To::Client(client), message);
+    }
 }
 
 /// The messages that a node received in one turn.
@@ -351,7 +355,7 @@ fn replay(cluster: &Cluster, node: u16, log: &[Turn], lanes: usize) -> (Digests,
         let mut waiting = turn.iter().peekable();
         while let Some((from, bytes)) = waiting.next() {
             let lane = lane_of(*from, lanes);
-            all[lane].take(*from, bytes);
+            all[lane].take(LinkId::NONE, *from, bytes);
             // The next messages of the same lane go into the same chunk.
             if waiting
                 .peek()
@@ -407,7 +411,7 @@ fn chunks_keep_the_order_of_arrival() {
     let mut chunk = Chunk::default();
     let from = Party::Node(NodeId(3));
     for number in 0..10_u8 {
-        chunk.push_bytes(from, &vec![number; usize::from(number)]);
+        chunk.push_bytes(LinkId::NONE, from, &vec![number; usize::from(number)]);
     }
     let lengths: Vec<usize> = chunk
         .drain()
@@ -600,12 +604,12 @@ fn a_replaced_node_is_not_heard_until_its_lane_has_closed_the_link() {
     order.lanes[1].lag.on_epoch(NodeSet::one(NodeId(2)));
     // The host counts each of these empty messages that it gets.
     let mut chunk = Chunk::default();
-    chunk.push_bytes(Party::Node(NodeId(2)), &[]);
-    chunk.push_bytes(Party::Node(NodeId(3)), &[]);
+    chunk.push_bytes(LinkId::NONE, Party::Node(NodeId(2)), &[]);
+    chunk.push_bytes(LinkId::NONE, Party::Node(NodeId(3)), &[]);
     order.take(1, &mut chunk, time);
     assert_eq!(order.host.outbox.refused, 1);
     chunk.push_entered();
-    chunk.push_bytes(Party::Node(NodeId(2)), &[]);
+    chunk.push_bytes(LinkId::NONE, Party::Node(NodeId(2)), &[]);
     order.take(1, &mut chunk, time);
     assert_eq!(order.host.outbox.refused, 2);
 }

@@ -21,6 +21,7 @@ mod reads;
 mod retries;
 mod tentative;
 
+const SEED: u64 = 42;
 const SESSION: SessionId = SessionId::new(3, 7);
 
 /// A request that the client sent.
@@ -191,7 +192,7 @@ impl TestClient {
         };
         let configuration = Arc::new(cluster(model, 1, admission, limits));
         let identity = Arc::new(Identity::from_seed([200; 32]));
-        let mut setup = ClientSetup::new(configuration.clone(), identity.clone(), 42).unwrap();
+        let mut setup = ClientSetup::new(configuration.clone(), identity.clone(), SEED).unwrap();
         setup.tuning.retry = Duration::from_millis(100);
         setup.tuning.deadline = Duration::from_secs(5);
         tune(&mut setup.tuning);

@@ -11,10 +11,15 @@ fn read(client: &mut TestClient, freshness: Freshness) -> Vec<SentQuery> {
     std::mem::take(&mut client.sink.queries)
 }
 
-/// A learner answers the client's read with this number, from a state with `decree`.
-fn answer(client: &mut TestClient, from: u16, number: u64, decree: u64, reply: &[u8]) {
+/// The number of the client's n-th read.
+fn number(nth: u64) -> u64 {
+    (1 << 63 | crate::client::core::mix(SEED) >> 2) + nth
+}
+
+/// A learner answers the client's n-th read, from a state with `decree`.
+fn answer(client: &mut TestClient, from: u16, nth: u64, decree: u64, reply: &[u8]) {
     let answer = Message::Answer {
-        number,
+        number: number(nth),
         decree: Decree(decree),
         newest: false,
         reply: Some(reply),
@@ -22,8 +27,8 @@ fn answer(client: &mut TestClient, from: u16, number: u64, decree: u64, reply: &
     client.receive(from, &answer);
 }
 
-fn frontier(client: &mut TestClient, from: u16, number: u64, decree: u64) {
-    let decree = Decree(decree);
+fn frontier(client: &mut TestClient, from: u16, nth: u64, decree: u64) {
+    let (number, decree) = (number(nth), Decree(decree));
     client.receive(from, &Message::Frontier { number, decree });
 }
 
@@ -52,6 +57,32 @@ fn two_equal_answers_end_a_read_and_raise_the_floor() {
     assert_eq!(sent, [(vec![0, 1, 2, 3], Some((7, false)))]);
     let later = read(&mut client, Freshness::After(Decree(20)));
     assert_eq!(later[0].1, Some((20, false)));
+}
+
+#[test]
+fn answers_and_frontiers_for_other_processes_of_the_identity_do_not_count() {
+    let mut client = TestClient::open();
+    read(&mut client, Freshness::Fresh);
+    // A client of release 0.1, and one with the next seed.
+    let other = (1 << 63 | crate::client::core::mix(SEED + 1) >> 2) + 1;
+    for (number, from) in [1, other]
+        .into_iter()
+        .flat_map(|n| (0..4).map(move |i| (n, i)))
+    {
+        let decree = Decree(5);
+        let answer = Message::Answer {
+            number,
+            decree,
+            newest: false,
+            reply: Some(b"theirs"),
+        };
+        client.receive(from, &Message::Frontier { number, decree });
+        client.receive(from, &answer);
+    }
+    (0..2).for_each(|from| answer(&mut client, from, 1, 6, b"mine"));
+    assert_eq!(client.ended(), [], "no frontier has come");
+    (0..3).for_each(|from| frontier(&mut client, from, 1, 6));
+    assert_eq!(client.ended(), answered(6, b"mine"));
 }
 
 #[test]
@@ -137,7 +168,7 @@ fn a_leader_with_its_lease_answers_alone() {
     let sent = read(&mut client, Freshness::Fresh);
     assert_eq!(sent, [(vec![1], Some((0, true))), (vec![0, 2], None)]);
     let answer = |newest| Message::Answer {
-        number: 1,
+        number: number(1),
         decree: Decree(9),
         newest,
         reply: Some(b"a"),
