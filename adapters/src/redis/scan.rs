@@ -6,7 +6,7 @@ use std::time::SystemTime;
 
 use tokio::sync::Mutex;
 use twostep_engine::execution::key_value::KEY_BYTES_MAX;
-use twostep_engine::execution::key_value::transaction::{Action, Step};
+use twostep_engine::execution::key_value::transaction::Step;
 
 use super::glob;
 use super::plan::{Plan, Shape};
@@ -105,12 +105,12 @@ async fn page(
     if pattern.len() > 2 * KEY_BYTES_MAX {
         return Err(Reply::error("the pattern is much longer than any key"));
     }
-    let mut keys = store
-        .strings(Plan::new(
-            Shape::First,
-            [Step::new(after, Action::Keys(count))],
-        ))
-        .await?;
+    let plan = Plan::new(Shape::First, [Step::scan(after, count)]);
+    let mut keys = match store.strings(plan).await {
+        // The store has passed only keys that have run out, up to this one.
+        Err(Reply::Bulk(passed)) => return Ok((Some(passed), Vec::new())),
+        keys => keys?,
+    };
     let last = keys.last().cloned();
     keys.retain(|key| glob::matches(pattern, key));
     Ok((last, keys))

@@ -110,6 +110,18 @@ pub trait StateMachine: Send {
         Err(Unsupported)
     }
 
+    /// Answers a question that nobody ordered, as of this agreed time. It is not before the time of the
+    /// newest decree. Implement it if things run out, and [`begin`](StateMachine::begin) may leave some
+    /// of them for later. By default [`query`](StateMachine::query) answers.
+    fn query_at(
+        &self,
+        _time: Timestamp,
+        question: &[u8],
+        reply: &mut Vec<u8>,
+    ) -> Result<(), Unsupported> {
+        self.query(question, reply)
+    }
+
     /// A digest of the whole state, equal at replicas with equal states. It may be slow.
     fn digest(&self) -> Digest;
 
@@ -183,6 +195,14 @@ impl StateMachine for Box<dyn StateMachine> {
     }
     fn query(&self, question: &[u8], reply: &mut Vec<u8>) -> Result<(), Unsupported> {
         (**self).query(question, reply)
+    }
+    fn query_at(
+        &self,
+        time: Timestamp,
+        question: &[u8],
+        reply: &mut Vec<u8>,
+    ) -> Result<(), Unsupported> {
+        (**self).query_at(time, question, reply)
     }
     fn digest(&self) -> Digest {
         (**self).digest()

@@ -121,6 +121,9 @@ impl Store {
             else {
                 return Err(BadReply.into());
             };
+            if has_more && keys.is_empty() {
+                tokio::time::sleep(5 * POLL_EVERY).await;
+            }
             all.extend(keys);
             if !has_more {
                 return Ok(all);

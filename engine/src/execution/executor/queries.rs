@@ -3,7 +3,7 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use super::Executor;
-use crate::execution::state_machine::StateMachine;
+use crate::execution::state_machine::{StateMachine, Unsupported};
 use crate::execution::stream::PageQuestion;
 use crate::machine::Input;
 use crate::types::ClientId;
@@ -23,7 +23,7 @@ impl<S: StateMachine> Executor<S> {
                 .answer(&page, self.reply_bytes_max, &mut self.reply);
             true
         } else {
-            ask(&self.machine, question, &mut self.reply)
+            answers(|| self.machine.query_at(self.time, question, &mut self.reply))
         };
         let answers = answers && self.reply.len() <= self.reply_bytes_max;
         if self.machine.trouble().is_some() {
@@ -40,7 +40,6 @@ impl<S: StateMachine> Executor<S> {
 
 /// Asks the state machine, and returns whether it answers. If it panics it does not. That cannot have
 /// changed the state, and must not stop the learners: nobody ordered the question.
-pub(super) fn ask(machine: &impl StateMachine, question: &[u8], reply: &mut Vec<u8>) -> bool {
-    let asked = catch_unwind(AssertUnwindSafe(|| machine.query(question, reply)));
-    matches!(asked, Ok(Ok(())))
+pub(super) fn answers(query: impl FnOnce() -> Result<(), Unsupported>) -> bool {
+    matches!(catch_unwind(AssertUnwindSafe(query)), Ok(Ok(())))
 }

@@ -193,7 +193,7 @@ pub(super) fn run<'a>(
     reply.clear();
     let answers = match request.kind {
         RequestKind::Query => {
-            !machine.is_external() && queries::ask(machine, request.operation, reply)
+            !machine.is_external() && queries::answers(|| machine.query(request.operation, reply))
         }
         _ => {
             machine.execute(context, request.operation, reply);

@@ -5,10 +5,12 @@
 //! | a put or swap with a time to live sets it | runs out that long after the agreed time of its decree |
 //! | another put or swap sets it | lives until it is deleted |
 //! | an increment changes it | keeps its deadline |
-//! | a decree begins after its deadline | is removed |
+//! | a decree begins after its deadline | does not exist any more ([`super::living`]), and is removed soon |
 //!
-//! At most [`EXPIRED_MAX`] keys are removed with one decree, the earliest first. The store asks for a
-//! decree when the next key runs out, so the rest follows soon.
+//! A decree begins by removing up to [`EXPIRED_MAX`] keys, the earliest first. The store asks for a
+//! decree when the next key runs out, so the rest follows. From protocol version 2 on, an operation
+//! also removes [`REMOVED_PER_ADDED`] such keys for each deadline that it adds. So the store never holds
+//! more keys with a deadline than once existed at the same time, however fast they come.
 //!
 //! *Cost.* Nothing for stores without such keys. The deadlines are in memory, also those of the store on
 //! disk: twice the key and about 100 bytes for each.
@@ -25,6 +27,7 @@ use crate::execution::state_machine::Context;
 use crate::types::Timestamp;
 
 pub(super) const EXPIRED_MAX: usize = 1000;
+pub(super) const REMOVED_PER_ADDED: usize = 2;
 
 /// The length of a deadline in front of a key. Bytes.
 const DEADLINE_BYTES: usize = 8;
@@ -36,11 +39,48 @@ pub(super) struct Deadlines {
     /// By key: its entry in `by_time`.
     by_key: Pages,
     pub leases: LeaseTable,
-    /// These three at the savepoint.
-    saved: Option<(Pages, Pages, LeaseTable)>,
+    /// The time of the newest decree. None if none has begun since the last snapshot was restored.
+    pub now: Option<Timestamp>,
+    /// These four at the savepoint.
+    saved: Option<(Pages, Pages, LeaseTable, Option<Timestamp>)>,
+    /// Whether the rules of protocol version 2 hold.
+    pub is_strict: bool,
 }
 
 impl Deadlines {
+    pub(super) fn enter_version(&mut self, version: u32) {
+        self.is_strict = version >= 2;
+    }
+
+    /// No deadlines, and the same rules.
+    pub(super) fn emptied(&self) -> Deadlines {
+        Deadlines {
+            is_strict: self.is_strict,
+            ..Deadlines::default()
+        }
+    }
+
+    /// The time at which ordered questions are judged.
+    pub(super) fn ordered_now(&self) -> Option<Timestamp> {
+        self.now.filter(|_| self.is_strict)
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.by_key.len()
+    }
+
+    /// The number of keys whose deadlines have passed.
+    pub(super) fn count(&self, has_passed: impl Fn(Timestamp) -> bool) -> u64 {
+        self.by_time.count_low(|entry| has_passed(deadline(entry))) as u64
+    }
+
+    /// Whether a stored key has run out.
+    #[inline]
+    pub(super) fn is_due(&self, now: Timestamp) -> bool {
+        let first = self.by_time.next(&mut (0, 0));
+        first.is_some_and(|(entry, _)| deadline(entry) <= now)
+    }
+
     pub(super) fn next(&self) -> Option<Timestamp> {
         let of_key = self
             .by_time
@@ -115,12 +155,13 @@ impl Deadlines {
             self.by_time.clone(),
             self.by_key.clone(),
             self.leases.clone(),
+            self.now,
         ));
     }
 
     pub(super) fn roll_back(&mut self) {
         if let Some(saved) = self.saved.take() {
-            (self.by_time, self.by_key, self.leases) = saved;
+            (self.by_time, self.by_key, self.leases, self.now) = saved;
         }
     }
 
@@ -181,13 +222,14 @@ pub(super) fn execute<M: Map>(
     Ok(())
 }
 
-/// Removes the keys that have run out.
+/// Removes up to `count_max` keys that have run out.
 pub(super) fn expire<M: Map>(
     map: &mut M,
     (deadlines, log): (&mut Deadlines, &mut Option<UndoLog>),
     now: Timestamp,
+    count_max: usize,
 ) -> Result<(), M::Failure> {
-    for _ in 0..EXPIRED_MAX {
+    for _ in 0..count_max {
         let Some(key) = deadlines.take_due(now) else {
             return Ok(());
         };

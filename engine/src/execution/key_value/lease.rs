@@ -99,7 +99,8 @@ pub enum LeaseReply {
     Ended,
     /// The fencing number of the new ticket.
     Ticket(u64),
-    /// Ascending, each with the [`checksum`] of its value.
+    /// Ascending, each with the [`checksum`] of its value. While many keys of the range have run out
+    /// and are not removed yet, there may be no keys and still more: ask again soon.
     Keys {
         keys: Vec<(Vec<u8>, u128)>,
         has_more: bool,

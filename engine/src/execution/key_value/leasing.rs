@@ -15,9 +15,10 @@
 use std::time::Duration;
 
 use super::codec::{KEY_BYTES_MAX, KeyValueError, KeyValueReply};
-use super::deadlines::{Deadlines, EXPIRED_MAX};
+use super::deadlines::{Deadlines, REMOVED_PER_ADDED};
 use super::lease::{KeyRange, LeaseId, LeaseReply, LeaseRequest, TAG, checksum, ticket_key};
 use super::lease_table::{Lease, LeaseTable, Phase};
+use super::living::{Living, Next};
 use super::map::Map;
 use crate::execution::state_machine::Context;
 use crate::types::Timestamp;
@@ -57,14 +58,16 @@ pub(super) fn execute<M: Map>(
 }
 
 pub(super) fn query<M: Map>(
-    map: &M,
-    leases: &LeaseTable,
+    living: &Living<'_, M>,
     question: &[u8],
     reply: &mut Vec<u8>,
 ) -> Result<(), M::Failure> {
     let outcome = match postcard::from_bytes(question) {
-        Ok(LeaseRequest::Show(id)) => Ok(show(leases, id)),
-        Ok(LeaseRequest::List { range, after }) => Ok(list(map, &range, after)?),
+        Ok(LeaseRequest::Show(id)) => Ok(match living.deadlines.leases.get(id) {
+            Some(lease) if living.has_passed(Timestamp(lease.deadline_ns)) => LeaseReply::Ended,
+            _ => show(&living.deadlines.leases, id),
+        }),
+        Ok(LeaseRequest::List { range, after }) => Ok(list(living, &range, after)?),
         Ok(_) => Err(KeyValueError::NotAQuestion),
         Err(_) => Err(KeyValueError::Malformed),
     };
@@ -72,14 +75,23 @@ pub(super) fn query<M: Map>(
     Ok(())
 }
 
-/// Ends the leases whose deadlines have passed.
-pub(super) fn expire(leases: &mut LeaseTable, now: Timestamp) {
-    for _ in 0..EXPIRED_MAX {
+/// Ends up to `count_max` leases whose deadlines have passed.
+pub(super) fn expire(leases: &mut LeaseTable, now: Timestamp, count_max: usize) {
+    for _ in 0..count_max {
         let due = leases.next().filter(|(deadline, _)| *deadline <= now);
         let Some(lease) = due.and_then(|(_, id)| leases.get(id)) else {
             return;
         };
         end(leases, lease, now);
+    }
+}
+
+/// Ends all caches whose deadlines have passed, so that no writer waits for one behind other leases.
+pub(super) fn expire_caches(leases: &mut LeaseTable, now: Timestamp) {
+    if leases.next().is_some_and(|(deadline, _)| deadline <= now) {
+        let caches = leases.caches().filter_map(|(id, _)| leases.get(id));
+        let due: Vec<Lease> = caches.filter(|cache| cache.deadline_ns <= now.0).collect();
+        due.into_iter().for_each(|cache| end(leases, cache, now));
     }
 }
 
@@ -154,6 +166,9 @@ impl<M: Map> Run<'_, M> {
 
     fn grant(&mut self, ttl_ms: u32, cached: Option<KeyRange>) -> Outcome {
         let leases = &mut self.deadlines.leases;
+        if self.deadlines.is_strict {
+            expire(leases, self.context.time, REMOVED_PER_ADDED);
+        }
         if let Some(range) = &cached {
             if !range.may_be_cached_for(Duration::from_millis(ttl_ms.into()))
                 || leases.caches().count() >= CACHES_MAX
@@ -259,31 +274,34 @@ fn show(leases: &LeaseTable, lease: LeaseId) -> LeaseReply {
     }
 }
 
-fn list<M: Map>(map: &M, range: &KeyRange, after: &[u8]) -> Result<LeaseReply, M::Failure> {
-    let (mut keys, mut bytes, mut value_bytes) = (Vec::new(), 0, 0);
+fn list<M: Map>(
+    living: &Living<'_, M>,
+    range: &KeyRange,
+    after: &[u8],
+) -> Result<LeaseReply, M::Failure> {
+    let (mut keys, mut bytes, mut value_bytes, mut skipped) = (Vec::new(), 0, 0, 0);
     let mut next = if after < range.first() {
-        Some(range.first().to_vec())
+        Next::Key(range.first().to_vec())
     } else {
-        map.key_after(after)?
+        living.next(after, |key| range.contains(key), &mut skipped)?
     };
-    while let Some(key) = next.filter(|key| range.contains(key)) {
+    let has_more = loop {
+        let key = match next {
+            Next::Key(key) => key,
+            Next::GaveUp(_) => break true,
+            Next::End => break false,
+        };
         if bytes > PAGE_BYTES || value_bytes > PAGE_VALUE_BYTES {
-            return Ok(LeaseReply::Keys {
-                keys,
-                has_more: true,
-            });
+            break true;
         }
-        next = map.key_after(&key)?;
-        if let Some(value) = map.get(&key)? {
+        next = living.next(&key, |key| range.contains(key), &mut skipped)?;
+        if let Some(value) = living.get(&key)? {
             bytes += key.len() + size_of::<u128>();
             value_bytes += value.as_ref().len();
             keys.push((key, checksum(value.as_ref())));
         }
-    }
-    Ok(LeaseReply::Keys {
-        keys,
-        has_more: false,
-    })
+    };
+    Ok(LeaseReply::Keys { keys, has_more })
 }
 
 fn encode(outcome: Outcome, reply: &mut Vec<u8>) {

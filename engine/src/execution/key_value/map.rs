@@ -42,7 +42,7 @@ pub(super) fn execute<M: Map>(
         return refuse(KeyValueError::ValueLength, reply);
     }
     match operation {
-        Operation::Get { key } => return read(map, key, reply),
+        Operation::Get { key } => show(map.get(key)?, reply),
         Operation::Put { key, value } => {
             map.put(key, value)?;
             KeyValueReply::Done.encode(reply);
@@ -88,25 +88,24 @@ pub(super) fn execute<M: Map>(
     Ok(())
 }
 
-/// Answers an encoded [`Operation::Get`], and refuses all others.
-pub(super) fn query<M: Map>(
-    map: &M,
+/// Answers an encoded [`Operation::Get`] with what `get` finds, and refuses all others.
+pub(super) fn query<V: AsRef<[u8]>, F>(
+    get: impl FnOnce(&[u8]) -> Result<Option<V>, F>,
     question: &[u8],
     reply: &mut Vec<u8>,
-) -> Result<(), M::Failure> {
+) -> Result<(), F> {
     match Operation::decode(question) {
-        Ok(Operation::Get { key }) => read(map, key, reply),
+        Ok(Operation::Get { key }) => get(key).map(|value| show(value, reply)),
         Ok(_) => refuse(KeyValueError::NotAQuestion, reply),
         Err(error) => refuse(error, reply),
     }
 }
 
-fn read<M: Map>(map: &M, key: &[u8], reply: &mut Vec<u8>) -> Result<(), M::Failure> {
-    match map.get(key)? {
+fn show(value: Option<impl AsRef<[u8]>>, reply: &mut Vec<u8>) {
+    match value {
         Some(value) => KeyValueReply::Value(value.as_ref()).encode(reply),
         None => KeyValueReply::Absent.encode(reply),
     }
-    Ok(())
 }
 
 fn refuse<F>(error: KeyValueError, reply: &mut Vec<u8>) -> Result<(), F> {

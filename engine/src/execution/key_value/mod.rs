@@ -33,6 +33,7 @@ mod image;
 pub mod lease;
 mod lease_table;
 mod leasing;
+mod living;
 mod map;
 mod pages;
 mod steps;
@@ -55,6 +56,7 @@ pub use disk::{DATABASE_FILE, DiskKeyValue};
 
 use deadlines::Deadlines;
 use image::{Image, digest};
+use living::Living;
 use map::Map;
 use pages::Pages;
 use undo::UndoLog;
@@ -73,6 +75,7 @@ impl KeyValue {
         KeyValue::default()
     }
 
+    /// The number of stored keys. Some may have run out.
     pub fn len(&self) -> usize {
         self.pages.len()
     }
@@ -81,8 +84,19 @@ impl KeyValue {
         self.pages.len() == 0
     }
 
+    /// The value that an ordered get would find in the newest decree.
     pub fn get(&self, key: &[u8]) -> Option<&[u8]> {
-        self.pages.get(key)
+        let Ok(value) = self.living(self.deadlines.ordered_now()).get(key);
+        value
+    }
+
+    fn living(&self, now: Option<Timestamp>) -> Living<'_, Pages> {
+        let (map, deadlines) = (&self.pages, &self.deadlines);
+        Living {
+            map,
+            deadlines,
+            now,
+        }
     }
 }
 
@@ -96,6 +110,10 @@ impl StateMachine for KeyValue {
         self.pages.lend(operation);
     }
 
+    fn enter_version(&mut self, version: u32) {
+        self.deadlines.enter_version(version);
+    }
+
     fn begin(&mut self, time: Timestamp) {
         self.pages.copy_one_borrowed();
         let undoable = (&mut self.deadlines, &mut self.undo);
@@ -107,7 +125,17 @@ impl StateMachine for KeyValue {
     }
 
     fn query(&self, question: &[u8], reply: &mut Vec<u8>) -> Result<(), Unsupported> {
-        let Ok(()) = steps::query(&self.pages, &self.deadlines, question, reply);
+        let Ok(()) = steps::query(&self.living(self.deadlines.ordered_now()), question, reply);
+        Ok(())
+    }
+
+    fn query_at(
+        &self,
+        time: Timestamp,
+        question: &[u8],
+        reply: &mut Vec<u8>,
+    ) -> Result<(), Unsupported> {
+        let Ok(()) = steps::query(&self.living(Some(time)), question, reply);
         Ok(())
     }
 
@@ -122,7 +150,7 @@ impl StateMachine for KeyValue {
     }
 
     fn restore(&mut self, chunks: &mut dyn ChunkSource) -> io::Result<()> {
-        let (mut pages, mut deadlines) = (Pages::default(), Deadlines::default());
+        let (mut pages, mut deadlines) = (Pages::default(), self.deadlines.emptied());
         let keep = |key: &[u8], value: &[u8]| {
             pages.put(key, |kept| kept.extend_from_slice(value));
             Ok(())
@@ -192,6 +220,8 @@ fn replace(kept: &mut Vec<u8>, value: &[u8]) {
     kept.extend_from_slice(value);
 }
 
+#[cfg(test)]
+mod backlog_tests;
 #[cfg(test)]
 mod lease_tests;
 #[cfg(test)]

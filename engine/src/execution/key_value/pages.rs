@@ -189,6 +189,18 @@ impl Pages {
         )
     }
 
+    /// The number of keys that meet `is_low`. They must all be below the others.
+    pub(super) fn count_low(&self, is_low: impl Fn(&[u8]) -> bool) -> usize {
+        let begun = self
+            .pages
+            .partition_point(|page| is_low(&page.entries[0].key));
+        let Some((last, whole)) = self.pages[..begun].split_last() else {
+            return 0;
+        };
+        let in_whole: usize = whole.iter().map(|page| page.entries.len()).sum();
+        in_whole + last.entries.partition_point(|entry| is_low(&entry.key))
+    }
+
     /// The number of entries, and all entries as they are now.
     pub(super) fn entries(&self) -> (u64, PageEntries) {
         let entries = PageEntries {

@@ -8,12 +8,13 @@ use std::borrow::Cow;
 use twostep_crypto::{Context as DigestContext, digest_unscoped};
 
 use super::codec::{KEY_BYTES_MAX, KeyValueError, KeyValueReply, Operation, split_ttl};
-use super::deadlines::{self, Deadlines};
+use super::deadlines::{self, Deadlines, EXPIRED_MAX, REMOVED_PER_ADDED};
+use super::living::{Living, Next};
 use super::map::{self, Map};
 use super::transaction::{
     Action, Condition, Expiry, SHORT_REPLY_BYTES, Step, StepReply, TAG, decode_all, steps_max,
 };
-use super::undo::{Logged, UndoLog};
+use super::undo::{self, Logged, UndoLog};
 use super::{lease, leasing};
 use crate::execution::state_machine::Context;
 use crate::types::{Digest, Timestamp};
@@ -25,6 +26,58 @@ const NS_PER_MS: u64 = 1_000_000;
 /// Executes a transaction, or any other operation.
 #[inline]
 pub(super) fn execute<M: Map>(
+    map: &mut M,
+    (deadlines, log): (&mut Deadlines, &mut Option<UndoLog>),
+    context: &Context,
+    operation: &[u8],
+    reply: &mut Vec<u8>,
+) -> Result<(), M::Failure> {
+    let now = context.time;
+    let has_backlog = deadlines.is_due(now) && deadlines.is_strict;
+    if has_backlog {
+        remove_if_run_out(map, (deadlines, log), operation, now)?;
+    }
+    let before = deadlines.len();
+    dispatch(map, (deadlines, log), context, operation, reply)?;
+    if has_backlog {
+        let added = deadlines.len().saturating_sub(before);
+        deadlines::expire(map, (deadlines, log), now, added * REMOVED_PER_ADDED)?;
+    }
+    Ok(())
+}
+
+/// A plain operation works on the map itself. So its key leaves the map first, if it has run out.
+#[inline(never)]
+fn remove_if_run_out<M: Map>(
+    map: &mut M,
+    (deadlines, log): (&mut Deadlines, &mut Option<UndoLog>),
+    operation: &[u8],
+    now: Timestamp,
+) -> Result<(), M::Failure> {
+    use Operation::{CompareAndSwap, Delete, Get, Increment, Put};
+    let now = Some(now);
+    if let Ok(
+        Get { key }
+        | Put { key, .. }
+        | Delete { key }
+        | Increment { key, .. }
+        | CompareAndSwap { key, .. },
+    ) = split_ttl(operation).and_then(|(_, plain)| Operation::decode(plain))
+        && (Living {
+            map,
+            deadlines,
+            now,
+        })
+        .has_run_out(key)
+    {
+        undo::remove(map, log, key)?;
+        deadlines.set(key, None);
+    }
+    Ok(())
+}
+
+#[inline]
+fn dispatch<M: Map>(
     map: &mut M,
     (deadlines, log): (&mut Deadlines, &mut Option<UndoLog>),
     context: &Context,
@@ -54,10 +107,14 @@ pub(super) fn begin<M: Map>(
     (deadlines, log): (&mut Deadlines, &mut Option<UndoLog>),
     now: Timestamp,
 ) -> Result<(), M::Failure> {
+    deadlines.now = Some(now);
     if !deadlines.leases.is_empty() {
-        leasing::expire(&mut deadlines.leases, now);
+        leasing::expire(&mut deadlines.leases, now, EXPIRED_MAX);
+        if deadlines.is_strict {
+            leasing::expire_caches(&mut deadlines.leases, now);
+        }
     }
-    deadlines::expire(map, (deadlines, log), now)
+    deadlines::expire(map, (deadlines, log), now, EXPIRED_MAX)
 }
 
 /// Whether the operation writes no key that a client caches. Otherwise this revokes those caches.
@@ -82,23 +139,23 @@ fn admit(deadlines: &mut Deadlines, operation: &[u8], now: Timestamp) -> bool {
 
 /// Answers a transaction as far as it only reads, or any other question.
 pub(super) fn query<M: Map>(
-    map: &M,
-    deadlines: &Deadlines,
+    living: &Living<'_, M>,
     question: &[u8],
     reply: &mut Vec<u8>,
 ) -> Result<(), M::Failure> {
     let transaction = match question {
         [TAG, transaction @ ..] => transaction,
-        [lease::TAG, rest @ ..] => return leasing::query(map, &deadlines.leases, rest, reply),
-        _ => return map::query(map, question, reply),
+        [lease::TAG, rest @ ..] => return leasing::query(living, rest, reply),
+        _ => return map::query(|key| living.get(key), question, reply),
     };
     let (steps, mut run) = Run::begin(transaction, Timestamp::NONE, ANSWER_BYTES_MAX, reply);
     // It stops when the answer is full: an ordered retry may have a higher limit.
     run.is_divisible = true;
     for step in &steps {
         // Only a decree knows whether a deadline has passed.
-        let needs_order = step.writes() || deadlines.of(step.key).is_some();
-        if needs_order || matches!(run.step(map, deadlines, step)?, Effect::Stop) {
+        let is_cursor = step.scans() && !step.returns_value && living.now.is_some();
+        let needs_order = step.writes() || !is_cursor && living.deadlines.of(step.key).is_some();
+        if needs_order || matches!(run.step(living, step)?, Effect::Stop) {
             break;
         }
     }
@@ -115,7 +172,15 @@ fn transact<M: Map>(
 ) -> Result<(), M::Failure> {
     let (steps, mut run) = Run::begin(transaction, context.time, context.reply_bytes_max, reply);
     for step in &steps {
-        match run.step(map, deadlines, step)? {
+        let now = deadlines.is_strict.then_some(context.time);
+        match run.step(
+            &Living {
+                map,
+                deadlines,
+                now,
+            },
+            step,
+        )? {
             Effect::Nothing => {}
             Effect::Stop => break,
             Effect::Change(_, Some(deadline)) if deadline <= context.time => {
@@ -141,8 +206,10 @@ enum Effect<'a> {
     Change(Option<Cow<'a, [u8]>>, Option<Timestamp>),
 }
 
+type Page = Result<Vec<Vec<u8>>, Vec<u8>>;
+
 /// A key before a step.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy)]
 struct Entry<'a> {
     value: Option<&'a [u8]>,
     deadline: Option<Timestamp>,
@@ -188,24 +255,26 @@ impl<'r> Run<'r> {
     /// Appends the reply of a step, and returns what else it does.
     fn step<'a, M: Map>(
         &mut self,
-        map: &M,
-        deadlines: &Deadlines,
+        living: &Living<'_, M>,
         step: &Step<'a>,
     ) -> Result<Effect<'a>, M::Failure> {
         self.steps_left -= 1;
-        let stored = map.get(step.key)?;
-        let entry = match deadlines.of(step.key) {
-            // It has run out, but one decree removes a bounded number of keys.
-            Some(deadline) if deadline <= self.now => Entry::default(),
-            deadline => Entry {
-                value: stored.as_ref().map(AsRef::as_ref),
-                deadline,
-            },
+        let stored = living.at(self.now).get(step.key)?;
+        let entry = Entry {
+            value: stored.as_ref().map(AsRef::as_ref),
+            deadline: stored.as_ref().and_then(|_| living.deadlines.of(step.key)),
         };
-        let fingerprint;
+        let (fingerprint, passed);
         let (mut reply, effect) = match step.action {
-            Action::Count => (number(map.count()?), Effect::Nothing),
-            Action::Keys(count) => (self.keys(map, step.key, count)?, Effect::Nothing),
+            Action::Count => (number(living.count()?), Effect::Nothing),
+            Action::Keys(count) => match self.keys(living, step.key, count)? {
+                Ok(keys) => (StepReply::Keys(keys), Effect::Nothing),
+                Err(key) if step.condition == Condition::Present => {
+                    passed = key;
+                    (StepReply::Value(Some(&passed)), Effect::Nothing)
+                }
+                Err(_) => (StepReply::NoRoom, Effect::Nothing),
+            },
             _ if !(1..=KEY_BYTES_MAX).contains(&step.key.len()) => failed(KeyValueError::KeyLength),
             _ if !entry.meets(step.condition) => (StepReply::Skipped, Effect::Nothing),
             Action::Fingerprint => {
@@ -269,21 +338,29 @@ impl<'r> Run<'r> {
         }
     }
 
+    /// The next keys, or how far it looked without finding one.
     fn keys<M: Map>(
         &self,
-        map: &M,
+        living: &Living<'_, M>,
         after: &[u8],
         count: u16,
-    ) -> Result<StepReply<'static>, M::Failure> {
-        let (mut keys, mut bytes) = (Vec::new(), 0);
-        while keys.len() < count.into()
-            && bytes < self.reply_bytes_max / 2
-            && let Some(key) = map.key_after(keys.last().map_or(after, Vec::as_slice))?
-        {
-            bytes += key.len() + size_of::<u16>();
-            keys.push(key);
+    ) -> Result<Page, M::Failure> {
+        let (mut keys, mut bytes, mut skipped) = (Vec::new(), 0, 0);
+        while keys.len() < count.into() && bytes < self.reply_bytes_max / 2 {
+            match living.next(
+                keys.last().map_or(after, Vec::as_slice),
+                |_| true,
+                &mut skipped,
+            )? {
+                Next::Key(key) => {
+                    bytes += key.len() + size_of::<u16>();
+                    keys.push(key);
+                }
+                Next::GaveUp(passed) if keys.is_empty() => return Ok(Err(passed)),
+                Next::GaveUp(_) | Next::End => break,
+            }
         }
-        Ok(StepReply::Keys(keys))
+        Ok(Ok(keys))
     }
 
     /// Appends a reply if that leaves room for short replies of all further steps.

@@ -85,6 +85,9 @@ pub enum Action<'a> {
     /// Replies with the number of keys. A transaction may have one `Count` or `Keys`.
     Count,
     /// Replies with at most this many of the next keys above the step's key. No keys mean the end.
+    ///
+    /// It passes at most 32,768 keys that have run out and are not removed yet. If it finds nothing
+    /// else, the reply is [`StepReply::NoRoom`]. A [`Step::scan`] can continue from there.
     Keys(u16),
     /// Skipped, and ends the transaction, unless the key has a value.
     Require,
@@ -131,6 +134,12 @@ impl<'a> Step<'a> {
             action,
             returns_value: false,
         }
+    }
+
+    /// A step with [`Action::Keys`] that never gets stuck among keys that have run out. If it passes too
+    /// many, it replies with the last one as a [`StepReply::Value`]. Continue after that key.
+    pub fn scan(after: &'a [u8], count: u16) -> Step<'a> {
+        Step::new(after, Action::Keys(count)).only_if(Condition::Present)
     }
 
     /// The same step with a condition.

@@ -41,6 +41,7 @@ use redb::{
 use super::checked_file::CheckedFile;
 use super::deadlines::{Deadlines, WithDeadlines};
 use super::image::{self, Entries, Image};
+use super::living::Living;
 use super::map::Map;
 use super::steps;
 use super::undo::UndoLog;
@@ -148,6 +149,22 @@ impl DiskKeyValue {
         changed
     }
 
+    fn answer(&self, now: Option<Timestamp>, question: &[u8], reply: &mut Vec<u8>) {
+        if self.trouble.get().is_none() {
+            let (map, deadlines) = (self, &self.deadlines);
+            let outcome = steps::query(
+                &Living {
+                    map,
+                    deadlines,
+                    now,
+                },
+                question,
+                reply,
+            );
+            self.told(outcome, "read it", reply);
+        }
+    }
+
     /// Notes a failure, and clears the reply if there ever was one.
     fn told(&self, outcome: io::Result<()>, doing: &str, reply: &mut Vec<u8>) {
         if let Err(why) = outcome {
@@ -169,6 +186,10 @@ impl StateMachine for DiskKeyValue {
         }
     }
 
+    fn enter_version(&mut self, version: u32) {
+        self.deadlines.enter_version(version);
+    }
+
     fn begin(&mut self, time: Timestamp) {
         if self.trouble.get().is_none() {
             let outcome = self.change(|store, undoable| steps::begin(store, undoable, time));
@@ -181,10 +202,17 @@ impl StateMachine for DiskKeyValue {
     }
 
     fn query(&self, question: &[u8], reply: &mut Vec<u8>) -> Result<(), Unsupported> {
-        if self.trouble.get().is_none() {
-            let outcome = steps::query(self, &self.deadlines, question, reply);
-            self.told(outcome, "read it", reply);
-        }
+        self.answer(self.deadlines.ordered_now(), question, reply);
+        Ok(())
+    }
+
+    fn query_at(
+        &self,
+        time: Timestamp,
+        question: &[u8],
+        reply: &mut Vec<u8>,
+    ) -> Result<(), Unsupported> {
+        self.answer(Some(time), question, reply);
         Ok(())
     }
 
@@ -213,7 +241,7 @@ impl StateMachine for DiskKeyValue {
         }
         self.waiting.clear();
         self.committed = empty(&self.database).map_err(|why| self.trouble.note(doing, &why))?;
-        let mut deadlines = Deadlines::default();
+        let mut deadlines = self.deadlines.emptied();
         let keep = |key: &[u8], value: &[u8]| {
             let set = self.set(key, Some(value));
             set.map_err(|why| self.trouble.note(doing, &why).into())
