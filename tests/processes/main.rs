@@ -19,6 +19,7 @@ mod formats;
 mod founding;
 mod full_disks;
 mod greedy;
+mod jobs;
 mod lanes;
 mod lies;
 mod limits;

@@ -1,24 +1,25 @@
 //! Runs a command only while a lock is held.
 
+pub mod keeper;
+mod process_tree;
+
 use std::ffi::OsString;
-use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::pin::pin;
-use std::process::{Command, ExitCode, Stdio};
+use std::process::{Command, ExitCode};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use rustix::process::{Pid, Signal, kill_process_group};
+use rustix::process::{Pid, Signal, kill_process};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM, SIGTSTP};
 use tokio::time::timeout;
+
+use self::process_tree::ProcessTree;
 
 /// `EX_TEMPFAIL` of sysexits.h.
 const EXIT_LOST: u8 = 75;
 const LOOK_EVERY: Duration = Duration::from_millis(5);
-/// Leads the process group of the command, and kills it when its input ends. That also works if this
-/// process is killed.
-const KEEPER: &str = "trap '' HUP INT TERM TTIN TTOU; read _; kill -KILL 0";
 
 /// Whether a signal has asked this process to end.
 pub struct Ending(Arc<AtomicBool>);
@@ -53,16 +54,11 @@ impl Ending {
         fence: u64,
         lost: impl Future<Output = ()>,
     ) -> Result<ExitCode> {
-        let status = if let [program, arguments @ ..] = command {
-            let mut command = Command::new(program);
-            self.run(
-                command
-                    .args(arguments)
-                    .env("FENCING_NUMBER", fence.to_string()),
-                lost,
-            )
-            .await
-            .with_context(|| format!("cannot run {}", program.display()))?
+        let status = if let [program, ..] = command {
+            let mut keeper = keeper::of(command)?;
+            self.run(keeper.env("FENCING_NUMBER", fence.to_string()), lost)
+                .await
+                .with_context(|| format!("cannot run {}", program.display()))?
         } else {
             print_line!("{fence}");
             self.or(lost).await.is_none().then_some(0)
@@ -73,37 +69,30 @@ impl Ending {
         Ok(status.unwrap_or(EXIT_LOST).into())
     }
 
-    /// The exit status as a shell gives it. None if the lock was lost.
+    /// The exit status as a shell gives it. None if the lock was lost. No process of the command
+    /// is left afterwards.
     async fn run(
         &self,
-        command: &mut Command,
+        keeper: &mut Command,
         lost: impl Future<Output = ()>,
     ) -> Result<Option<u8>> {
         let mut lost = pin!(lost);
-        let mut keeper = Command::new("sh")
-            .args(["-c", KEEPER])
-            .stdin(Stdio::piped())
-            .process_group(0)
-            .spawn()?;
-        let group = Pid::from_child(&keeper);
+        let _tree = ProcessTree::begin()?;
         let (mut child, mut status) = (None, None);
         while status.is_none() && timeout(LOOK_EVERY, &mut lost).await.is_err() {
             let Some(running) = &mut child else {
-                child = Some(command.process_group(group.as_raw_pid()).spawn()?);
+                child = Some(keeper.spawn()?);
                 continue;
             };
             if self.0.swap(false, Ordering::SeqCst) {
-                kill_process_group(group, Signal::TERM)?;
+                kill_process(Pid::from_child(running), Signal::TERM)?;
             }
             status = running.try_wait()?;
         }
-        kill_process_group(group, Signal::KILL)?;
-        for process in child.iter_mut().chain([&mut keeper]) {
-            // It may have left the group.
-            process.kill()?;
-            process.wait()?;
+        if let Some(mut keeper) = child {
+            keeper.kill()?;
+            keeper.wait()?;
         }
-        let code = status.map(|status| status.code().unwrap_or(128 + status.signal().unwrap_or(0)));
-        Ok(code.map(|code| u8::try_from(code).unwrap_or(1)))
+        Ok(status.map(keeper::shell_status))
     }
 }

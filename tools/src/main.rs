@@ -119,6 +119,9 @@ enum What {
     /// Run one process of the baseline; `bench --baseline` starts it
     #[command(hide = true)]
     BaselineNode(baseline::BaselineNodeArgs),
+    /// Run the command of a lock, and end all its processes with the holder; `lock` starts it
+    #[command(hide = true)]
+    LockKeeper(guarded::keeper::KeeperArgs),
     /// Run the deterministic simulator with seeded faults and checks after every step
     Sim(sim::SimArgs),
     /// Print completions for a shell
@@ -161,6 +164,7 @@ fn main() -> ExitCode {
         What::Chaos(args) => chaos::run(&args),
         What::Check(args) => check::run(&args),
         What::BaselineNode(args) => baseline::run(&args),
+        What::LockKeeper(args) => guarded::keeper::run(&args),
         What::Sim(args) => sim::run(&args),
         What::Completions { shell } => Ok(print_completions(shell)),
         What::Man { dir } => write_man_pages(&dir),
