@@ -10,9 +10,10 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 use tempfile::TempDir;
 
+use crate::members::{change, under_load};
 use crate::support::{
-    PATIENCE, dev, end_of, eventually, in_folder, nothing_is_left, positive, processes_of, run,
-    signal,
+    PATIENCE, Testnet, dev, end_of, eventually, in_folder, nothing_is_left, positive, processes_of,
+    run, signal,
 };
 
 /// Starts `dev` and reads its output until it is ready, and the rest in the background so that it
@@ -148,12 +149,12 @@ fn ctrl_c_twice_ends_it_at_once_and_leaves_nothing_either() {
     nothing_is_left(&folder);
 }
 
-/// Keys in a terminal of 100 columns: a killed leader uses up f, so no acceptor may lie.
-#[test]
-fn keys_say_what_they_did_in_lines_that_fit() {
+/// Runs `dev` in a terminal of 100 columns, and presses each key after the line before it. Returns
+/// the lines after the last key.
+fn press(keys_after: &[(&str, &str)]) -> String {
     let (command, folder) = in_folder("dev");
     let program = command.get_program().to_str().unwrap();
-    let inside = format!("stty cols 100 && exec {program} dev");
+    let inside = format!("stty cols 100 && exec {program} dev --no-browser --rate 200 --for 90s");
     let mut terminal = Command::new("script");
     terminal.args(["-qec", &inside, "/dev/null"]);
     terminal.env("TMPDIR", folder.path());
@@ -161,22 +162,69 @@ fn keys_say_what_they_did_in_lines_that_fit() {
     let mut child = pipes.spawn().unwrap();
     let mut keys = child.stdin.take().unwrap();
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
-    for (expected, key) in [
-        ("quit", "k"),
-        ("is killed (SIGKILL)", "l"),
-        ("at most f = 1 nodes may be faulty, and 0 is down", "q"),
-    ] {
+    for (expected, key) in keys_after {
         let mut read = lines.by_ref().map_while(Result::ok);
         let shown = read.any(|line| {
+            println!("{line}");
             assert!(line.trim_end().chars().count() <= 100, "{line}");
             line.contains(expected)
         });
         assert!(shown, "it ended before \"{expected}\"");
         keys.write_all(key.as_bytes()).unwrap();
     }
-    thread::spawn(move || lines.count());
-    end_of(child, PATIENCE);
+    let rest = thread::spawn(move || lines.map_while(Result::ok).collect::<Vec<_>>().join("\n"));
+    let ended = end_of(child, PATIENCE);
+    let rest = rest.join().unwrap();
+    assert!(ended.status.success(), "{rest}");
     nothing_is_left(&folder);
+    rest
+}
+
+/// A killed leader uses up f, so no acceptor may lie.
+#[test]
+fn keys_say_what_they_did_in_lines_that_fit() {
+    press(&[
+        ("quit", ""),
+        ("ops/s", "k"),
+        ("is killed (SIGKILL)", "l"),
+        ("at most f = 1 nodes may be faulty, and 0 is down", "q"),
+    ]);
+}
+
+#[test]
+fn a_tour_of_the_keys_ends_clean() {
+    let rest = press(&[
+        ("quit", ""),
+        ("ops/s", "k"),
+        ("regency 1", "h"),
+        ("runs again", ""),
+        ("nodes 4/4", "e"),
+        // Node 0 has lost its disk, so no other one may lie.
+        ("at most f = 1 nodes may be faulty", "p"),
+        ("PARTITION", "h"),
+        ("all links are up again", "r"),
+        ("epoch 1 has begun", ""),
+        ("ops/s", "e"),
+        ("lies from now on", "a"),
+        ("epoch 2 has begun", "f"),
+        ("epoch 3 has begun", "q"),
+    ]);
+    assert!(rest.contains("verdict: CLEAN"), "{rest}");
+}
+
+#[test]
+fn a_liar_goes_on_lying_in_the_next_epoch() {
+    let mut testnet = Testnet::running(4, "--allow-misbehaviour");
+    testnet.control([2], r#"{"request":"misbehave","strategy":"double-voter"}"#);
+    under_load(&mut testnet, |testnet| {
+        change(testnet, "set window=512");
+        testnet.wait_log(2, "epoch 1 begins");
+        let before = testnet.wait_status(2);
+        let lies = |status: &serde_json::Value| status["misbehaviour"]["lies"].as_u64();
+        assert_eq!(before["misbehaviour"]["strategy"], "double-voter");
+        testnet.wait_until(2, "lies again", |status| lies(status) > lies(&before));
+        testnet.control([2], r#"{"request":"misbehave","strategy":null}"#);
+    });
 }
 
 #[test]

@@ -60,7 +60,8 @@ impl NodeBuilder {
         self
     }
 
-    /// Wraps the replica, so that a Byzantine strategy can take its place.
+    /// Wraps the replica, so that a Byzantine strategy can take its place. In later epochs,
+    /// [`Hosted::succeed`] does that.
     #[must_use]
     pub fn machine(
         mut self,

@@ -36,7 +36,7 @@ use crate::message::Message;
 use crate::message::batch::Batch;
 use crate::message::wire::{self, Bounds};
 use crate::protocol::client_auth::prechecked::Prechecked;
-use crate::protocol::{DiskHistory, Replica};
+use crate::protocol::{DiskHistory, Replica, Setup};
 use crate::types::{ClientId, Decree, Epoch, NodeId, NodeSet, Party, Time, Timestamp};
 
 /// How often the node checks whether it is ready, to log a change.
@@ -66,6 +66,12 @@ pub trait Hosted: Machine + Send {
             "this node does not lie; nodes of a cluster made with `twostep testnet --allow-misbehaviour` can be told to"
                 .to_owned(),
         )
+    }
+
+    /// The machine of the next epoch, around the `replica` that `setup` has made. By default that
+    /// is the plain replica, so a wrapper that must outlast its epoch implements this.
+    fn succeed(&mut self, replica: Replica, _setup: &Setup) -> Box<dyn Hosted> {
+        Box::new(replica)
     }
 
     /// The present strategy and the number of lies. `None` for a machine that cannot lie.

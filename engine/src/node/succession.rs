@@ -166,7 +166,9 @@ impl EpochResources {
             cluster: cluster.path.clone(),
             source,
         };
-        let (mut replica, verifier) = self.next_replica(host, &cluster, node).map_err(weak)?;
+        let setup = self.next_setup(host, &cluster, node).map_err(weak)?;
+        let mut replica = Replica::new(setup.clone()).map_err(weak)?;
+        let verifier = Arc::clone(&setup.verifier);
         if !has_state {
             if configuration.learners().contains(node) {
                 warn!("this node enters epoch {epoch} without its state, and installs a snapshot");
@@ -186,7 +188,8 @@ impl EpochResources {
         host.outbox.begin_epoch();
         host.outbox.timeline.on_epoch(&configuration, now);
         host.bounds = Bounds::of(&configuration);
-        host.replace_machine(Box::new(replica));
+        let machine = host.machine.succeed(replica, &setup);
+        host.replace_machine(machine);
         self.directory.enter(&configuration, verifier);
         let change = LinkChange::new(node, &self.identity, &before, &cluster);
         (host.identification.cluster, host.identification.node) = (cluster, node);
@@ -201,12 +204,12 @@ impl EpochResources {
         Ok(())
     }
 
-    fn next_replica(
+    fn next_setup(
         &self,
         host: &ReplicaHost,
         cluster: &ClusterFile,
         node: NodeId,
-    ) -> Result<(Replica, Arc<RequestVerifier>), WeakKey> {
+    ) -> Result<Setup, WeakKey> {
         let (configuration, identity) = (&cluster.configuration, &self.identity);
         let verifier = Arc::new(RequestVerifier::new(
             configuration,
@@ -217,11 +220,11 @@ impl EpochResources {
             DiskHistory::LostDisk => DiskHistory::LostDisk,
             DiskHistory::Fresh | DiskHistory::Rejoined => DiskHistory::Fresh,
         };
-        let replica = Replica::new(Setup {
+        Ok(Setup {
             configuration: Arc::clone(configuration),
             me: node,
             identity: Arc::clone(identity),
-            verifier: Arc::clone(&verifier),
+            verifier,
             tuning: Tuning {
                 tentative: cluster.tentative && self.can_undo,
                 read_lease: cluster.read_lease.then_some(READ_LEASE),
@@ -229,8 +232,7 @@ impl EpochResources {
             },
             pool: host.pool.clone(),
             disk_history,
-        })?;
-        Ok((replica, verifier))
+        })
     }
 
     /// Begins another journal and other snapshots.

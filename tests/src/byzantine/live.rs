@@ -22,13 +22,13 @@ use twostep_crypto::Signed;
 use twostep_engine::client::ClientSetup;
 use twostep_engine::client::host::OutgoingHook;
 use twostep_engine::configuration::Roles;
-use twostep_engine::machine::To;
+use twostep_engine::machine::{Effects, Input, Machine, To};
 use twostep_engine::message::{
     Message, NewRegency, ProofOfLeadership, RegencyVote, Report, ReportedVote, Status,
 };
 use twostep_engine::node::status::Misbehaviour;
 use twostep_engine::node::{Hosted, NodeConfig, cpu_seconds};
-use twostep_engine::protocol::Replica;
+use twostep_engine::protocol::{Replica, Setup};
 use twostep_engine::types::{ClientId, NodeId, NodeSet, Party, Regency, Time};
 use twostep_net::pool::Pool;
 
@@ -208,15 +208,78 @@ pub fn hook(
         Arc::clone(&config.identity),
         Pool::new(POOL_BYTES),
     );
-    let collusion = Arc::new(Mutex::new(Collusion::alone(config.node)));
-    let random = Random::fork(u64::from(std::process::id()), "live");
     let strategy = strategy.map(str::to_owned);
     move |replica| {
-        let mut replica = ByzantineReplica::around(replica, node, collusion, random);
-        replica
-            .misbehave(strategy.as_deref())
+        let mut liar = LiveLiar::around(replica, node);
+        liar.misbehave(strategy.as_deref())
             .expect("the strategy was checked");
-        Box::new(replica)
+        Box::new(liar)
+    }
+}
+
+/// The replica of a real node. It goes on lying in each later epoch.
+struct LiveLiar {
+    replica: ByzantineReplica,
+    /// As the operator wrote it.
+    strategy: Option<String>,
+    earlier_lies: u64,
+}
+
+impl LiveLiar {
+    fn around(replica: Replica, node: LocalNode) -> LiveLiar {
+        let collusion = Arc::new(Mutex::new(Collusion::alone(node.me)));
+        let random = Random::fork(u64::from(std::process::id()), "live");
+        LiveLiar {
+            replica: ByzantineReplica::around(replica, node, collusion, random),
+            strategy: None,
+            earlier_lies: 0,
+        }
+    }
+}
+
+impl Machine for LiveLiar {
+    fn step(&mut self, now: Time, input: Input<'_>, fx: &mut dyn Effects) {
+        self.replica.step(now, input, fx);
+    }
+
+    fn deadline(&self) -> Option<Time> {
+        self.replica.deadline()
+    }
+}
+
+impl Hosted for LiveLiar {
+    fn replica(&self) -> &Replica {
+        self.replica.replica()
+    }
+
+    fn misbehave(&mut self, strategy: Option<&str>) -> Result<(), String> {
+        self.replica.misbehave(strategy)?;
+        self.strategy = strategy.map(str::to_owned);
+        Ok(())
+    }
+
+    fn succeed(&mut self, replica: Replica, setup: &Setup) -> Box<dyn Hosted> {
+        let node = LocalNode::new(
+            Arc::clone(&setup.configuration),
+            setup.me,
+            setup.tuning.t0,
+            Arc::clone(&setup.identity),
+            Pool::new(POOL_BYTES),
+        );
+        let mut next = LiveLiar {
+            strategy: self.strategy.take(),
+            earlier_lies: self.misbehaviour().map_or(0, |so_far| so_far.lies),
+            ..LiveLiar::around(replica, node)
+        };
+        // The strategy rests during an epoch in which the node lacks the role for it.
+        let _ = next.replica.misbehave(next.strategy.as_deref());
+        Box::new(next)
+    }
+
+    fn misbehaviour(&self) -> Option<Misbehaviour> {
+        let mut misbehaviour = self.replica.misbehaviour()?;
+        misbehaviour.lies += self.earlier_lies;
+        Some(misbehaviour)
     }
 }
 

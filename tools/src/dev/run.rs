@@ -26,6 +26,8 @@ use crate::screen::{Button, Key, Screen};
 const REST_WITHIN: Duration = Duration::from_secs(5);
 /// The same after Ctrl-C, when the user does not want to wait.
 const REST_WITHIN_INTERRUPTED: Duration = Duration::from_millis(1000);
+/// How long a change of the nodes may still take after Ctrl-C.
+const CHANGE_ENDS_WITHIN_INTERRUPTED: Duration = Duration::from_secs(10);
 /// How often the run checks keys, children and the clock.
 const CHECK_EVERY: Duration = Duration::from_millis(50);
 
@@ -351,6 +353,10 @@ impl<'a> DevRun<'a> {
     }
 
     fn misbehave(&mut self, strategy: &str, node: NodeId) -> Result<()> {
+        if self.faults.cluster.leaves(node) {
+            self.screen.line(&format!("node {node} is just leaving"));
+            return Ok(());
+        }
         if !self.accepts_fault(node) {
             return Ok(());
         }
@@ -362,7 +368,7 @@ impl<'a> DevRun<'a> {
         Ok(())
     }
 
-    /// Lets an admin change the nodes. It takes a dead node, or else one that does not lead.
+    /// Lets an admin change the nodes. It takes a dead node, a faulty one, or else one that does not lead.
     fn change(&mut self, change: NodeChange) -> Result<()> {
         if self.faults.cluster.changes() {
             self.screen.line("the nodes are just changing");
@@ -375,7 +381,11 @@ impl<'a> DevRun<'a> {
             .into_iter()
             .filter(|node| Some(*node) != leader);
         let dead = cluster.down().first().copied();
-        let node = dead.or_else(|| others.next()).unwrap_or(NodeId(0));
+        let faulty = cluster.faulty().first().copied();
+        let node = dead
+            .or(faulty)
+            .or_else(|| others.next())
+            .unwrap_or(NodeId(0));
         self.screen.line(&match change {
             NodeChange::Add => "a new node joins".to_owned(),
             NodeChange::Remove => format!("node {node} leaves"),
@@ -461,12 +471,16 @@ impl<'a> DevRun<'a> {
 
     /// Waits until the learners rest, compares them, and judges the run.
     pub fn judge(&mut self, load: LoadReport, ready_ms: u64) -> Result<DevVerdict> {
-        let patience = if self.faults.interrupt.is_raised() {
+        let patience = if self.faults.interrupt.is_raised() && !self.faults.cluster.changes() {
             REST_WITHIN_INTERRUPTED
         } else {
             REST_WITHIN
         };
-        while self.faults.cluster.changes() && !self.faults.interrupt.is_raised() {
+        // During a change, nobody can say which nodes must agree.
+        let until = Instant::now() + CHANGE_ENDS_WITHIN_INTERRUPTED;
+        while self.faults.cluster.changes()
+            && (!self.faults.interrupt.is_raised() || Instant::now() < until)
+        {
             self.follow_change()?;
             std::thread::sleep(CHECK_EVERY);
         }
