@@ -18,6 +18,7 @@
 
 mod announcement;
 pub(crate) mod pages;
+pub(crate) mod reachability;
 #[cfg(test)]
 mod tests;
 
@@ -31,6 +32,7 @@ use twostep_net::{Address, Transport, WakeUp};
 
 pub use self::announcement::{Announcement, SignedAnnouncement};
 pub use self::pages::News;
+pub use self::reachability::Reachability;
 use crate::configuration::Configuration;
 use crate::types::{NodeId, Time};
 

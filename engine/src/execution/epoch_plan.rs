@@ -9,7 +9,7 @@
 //! So a node that does not run cannot stop the cluster: without it the epoch does not end.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError, RwLock};
 
 use crate::clients::{ClientDirectory, ClientEntry};
 use crate::configuration::{Configuration, Member, Successor};
@@ -24,6 +24,23 @@ pub struct EpochPlan {
     absent: BTreeSet<ClientId>,
     /// None until all are ready.
     next: Option<NextEpoch>,
+}
+
+/// The encoded successor that the order names at present. The executor writes it, and the node's
+/// other threads read it.
+#[derive(Clone, Debug, Default)]
+pub struct PlannedSuccessor(Arc<RwLock<Option<Arc<[u8]>>>>);
+
+impl PlannedSuccessor {
+    pub fn get(&self) -> Option<Arc<[u8]>> {
+        let shared = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        shared.clone()
+    }
+
+    pub(super) fn set(&self, plan: Option<&EpochPlan>) {
+        let mut shared = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        *shared = plan.map(|plan| Arc::clone(&plan.successor));
+    }
 }
 
 impl EpochPlan {

@@ -1,6 +1,6 @@
 //! Execution of decided batches: the session table, the state machine, and their snapshots.
 
-mod epoch_plan;
+pub(crate) mod epoch_plan;
 pub mod executor;
 pub mod key_value;
 pub mod null;

@@ -12,7 +12,7 @@ use twostep_crypto::Scope;
 
 use crate::clients::{Admins, CLIENT_BYTES, ClientDirectory, ClientEntry};
 use crate::configuration::{Configuration, Origin};
-use crate::execution::epoch_plan::EpochPlan;
+use crate::execution::epoch_plan::{EpochPlan, PlannedSuccessor};
 use crate::execution::safe_change;
 use crate::message::admin::{AdminReply, AdminRequest, Change, ChangeRefused, SignedChange};
 use crate::message::{DroppedEnd, EpochDecision, NextEpoch};
@@ -31,6 +31,8 @@ pub struct Registry {
     list_bytes_max: usize,
     clients: Arc<ClientDirectory>,
     plan: Option<EpochPlan>,
+    /// Follows the plan.
+    pub planned: PlannedSuccessor,
     /// Since the last installed snapshot. At most [`DROPPED_MAX`].
     dropped: Vec<DroppedEnd>,
     /// Whether the host has yet to learn what was decided about the end of the epoch.
@@ -49,6 +51,7 @@ impl Registry {
             list_bytes_max: configuration.limits().body_bytes_max as usize,
             clients: Arc::clone(configuration.clients()),
             plan: None,
+            planned: PlannedSuccessor::default(),
             dropped: Vec::new(),
             decided: false,
             snapshot_requested: false,
@@ -135,8 +138,10 @@ impl Registry {
         }
         *self = Registry {
             clients: Arc::new(clients),
+            planned: self.planned.clone(),
             ..Registry::new(configuration)
         };
+        self.planned.set(None);
         if let Some(verifier) = verifier {
             self.inform(verifier);
         }
@@ -165,6 +170,7 @@ impl Registry {
     }
 
     fn publish(&self) {
+        self.planned.set(self.plan.as_ref());
         if let Some(verifier) = &self.verifier {
             verifier.update(&self.clients);
         }

@@ -16,6 +16,7 @@ use super::faults::ControlPort;
 use super::lanes::{Loops, LoopsPlan};
 use super::links::LinkDirectory;
 use super::node_discovery::{NodeDiscovery, announcement};
+use super::prober::Prober;
 use super::replica_host::{Hosted, Identification, LineLimit, ReplicaHost};
 use super::single_loop::{LocalExecution, SingleLoop};
 use super::snapshots::Snapshots;
@@ -240,8 +241,13 @@ impl NodeBuilder {
             executor.machine().release(),
         );
         let (births, pages) = (host.epochs.since(0), Arc::clone(&directory.pages));
+        let transport = identification.cluster.carrier.transport;
+        let prober = Prober::new(executor.planned_successor(), transport, &pages);
+        let mut discovery =
+            NodeDiscovery::new(&clusters, births, own, &identity, pages, waker.clone());
+        discovery.prober = Some(prober);
         let succession = EpochResources {
-            discovery: NodeDiscovery::new(&clusters, births, own, &identity, pages, waker.clone()),
+            discovery,
             identity_path,
             identity,
             options: configured,

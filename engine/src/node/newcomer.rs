@@ -1,38 +1,43 @@
 //! A new node that waits for its epoch (protocol.md section 9).
 //!
 //! ```text
-//! keys, cluster file ─► connects as a client, once an admin's change names it ─► finds its address free
-//!                    ─► says that it is ready ─► the epoch ends ─► keeps the births, and begins as a member
+//! keys, cluster file ─► connects as a client, once an admin's change names it ─► listens at its address
+//!                    ─► members reach it there, and it reaches the other new nodes ─► says that it is ready
+//!                    ─► the epoch ends ─► keeps the births, and begins as a member
 //! ```
 
 use std::error::Error;
 use std::future::poll_fn;
 use std::io;
-use std::net::{SocketAddr, TcpListener, UdpSocket};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::Poll;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tracing::{info, warn};
-use twostep_crypto::PublicIdentity;
-use twostep_net::{Address, Transport};
+use twostep_net::Address;
 
 use super::config::{ConfigError, NodeFiles, Override};
 use super::epochs::{Epochs, present_keys};
+use super::newcomer_port::NewcomerPort;
 use super::tunables::{Durability, NodeOptions};
 use super::{ClientFolder, NodeError, folder};
 use crate::client::{AdminError, Client, Cluster, ConnectError};
 use crate::configuration::{Configuration, Outdated, Successor};
-use crate::discovery::News;
+use crate::discovery::reachability::Probe;
+use crate::discovery::{News, Reachability};
 use crate::message::Birth;
 use crate::message::admin::{AdminReply, AdminRequest};
+use crate::types::NodeId;
 
 /// How long one attempt to connect takes.
 const ATTEMPT: Duration = Duration::from_secs(3);
 /// After this time the node says again that it is ready: admins may have made another change.
 const AGAIN_AFTER: Duration = Duration::from_secs(2);
+/// How often the node asks the members whether they have reached it.
+const ASK_EVERY: Duration = Duration::from_millis(100);
 
 /// A node that is no member yet.
 pub struct Newcomer(NodeFiles);
@@ -134,11 +139,18 @@ impl Newcomer {
         let is_member = |cluster: &Cluster| self.is_member(&cluster.configuration);
         let mut joined = pin!(client.wait_for_cluster(is_member));
         let mut ready = pin!(async {
+            let mut port = None;
             loop {
-                if let Err(why) = self.say_ready(&client, release).await {
+                let again_at = Instant::now() + AGAIN_AFTER;
+                let obstacle = self.say_ready(&client, release, &mut port).await.err();
+                let obstacle = obstacle.map(|why| why.to_string());
+                if let Some(why) = &obstacle {
                     warn!("not ready yet: {why}");
                 }
-                tokio::time::sleep(AGAIN_AFTER).await;
+                if let Some(port) = &port {
+                    port.show(obstacle);
+                }
+                tokio::time::sleep_until(again_at.into()).await;
             }
         });
         let joined = poll_fn(|context| {
@@ -158,17 +170,12 @@ impl Newcomer {
         &self,
         client: &Client,
         release: u32,
+        port: &mut Option<NewcomerPort>,
     ) -> Result<(), Box<dyn Error + Send + Sync>> {
-        let NodeFiles {
-            folder,
-            cluster,
-            identity,
-            options,
-            ..
-        } = &self.0;
+        let own = self.0.identity.public();
         let session = client.session().await?;
         let next = session.administer(&AdminRequest::ShowNext).await?;
-        let (now, AdminReply::Next { successor, .. }) = (client.cluster().configuration, next)
+        let (now, AdminReply::Next { successor, absent }) = (client.cluster().configuration, next)
         else {
             return Err("the cluster has not said what its next epoch needs".into());
         };
@@ -177,20 +184,33 @@ impl Newcomer {
         }
         if successor.is_empty() {
             now.check_spoken(release)?;
+            // The change may be too long for a reply. Then only the probes name the address.
+            let nodes = client.cluster().nodes;
+            let probes = Reachability::ask(&now, &nodes, self.0.cluster.carrier.transport);
+            let address = probes.address_of(&own);
+            address.map_or(Ok(()), |address| self.listen(address, port))?;
+            probes.check(&own, address.unwrap_or_default())?;
         } else {
             let next = Successor::parse(&successor).map_err(|why| {
                 format!("cannot read the next epoch: {why}; start this node with a newer program")
             })?;
+            let Some(node) = next.find(&own) else {
+                return Ok(());
+            };
+            let listens = self.listen(&next.addresses[usize::from(node.0)], port);
             let version = next.version.unwrap_or(now.version());
             Outdated::check(version, next.release.unwrap_or(now.release()), release)?;
-            can_listen(
-                &next,
-                &identity.public(),
-                options,
-                cluster.carrier.transport,
-            )?;
+            listens?;
+            if absent.contains(&own.client_id()) {
+                self.wait_for_links(client, &next, node).await?;
+                // Admins may have named another address meanwhile.
+                let again = session.administer(&AdminRequest::ShowNext).await?;
+                if !matches!(again, AdminReply::Next { successor: same, .. } if same == successor) {
+                    return Ok(());
+                }
+            }
         }
-        folder::mark_never_ran(folder)?;
+        folder::mark_never_ran(&self.0.folder)?;
         match session.administer(&AdminRequest::Ready).await {
             Ok(_) => info!("ready: waiting for the end of the epoch"),
             // It was ready already, or no change names it yet.
@@ -199,32 +219,65 @@ impl Newcomer {
         }
         Ok(())
     }
-}
 
-/// Whether this node could listen at the address that the next epoch gives it. Otherwise the epoch would begin without it.
-fn can_listen(
-    successor: &Successor,
-    own: &PublicIdentity,
-    options: &NodeOptions,
-    transport: Transport,
-) -> Result<(), String> {
-    let Some(node) = successor.find(own) else {
-        return Ok(());
-    };
-    let address = &successor.addresses[usize::from(node.0)];
-    let tried = match options.listen {
-        Some(listen) => Ok(listen),
-        None => resolve(address),
-    };
-    let tried = tried.and_then(|listen| match transport {
-        Transport::Tcp => TcpListener::bind(listen).map(drop),
-        Transport::Udp => UdpSocket::bind(listen).map(drop),
-    });
-    tried.map_err(|error| {
-        format!(
-            "cannot listen at {address}: {error}. Stop what uses this address, or pass --listen with another one of this machine"
-        )
-    })
+    /// Listens at the address that the next epoch gives this node.
+    fn listen(&self, address: &str, port: &mut Option<NewcomerPort>) -> Result<(), String> {
+        let NodeFiles {
+            cluster,
+            identity,
+            options,
+            ..
+        } = &self.0;
+        let cannot = |error: &dyn Error| {
+            format!(
+                "cannot listen at {address}: {error}. Stop what uses this address, or pass --listen with another one of this machine"
+            )
+        };
+        let listen = options.listen.map_or_else(|| resolve(address), Ok);
+        let listen = listen.map_err(|error| cannot(&error))?;
+        port.take_if(|port| port.address != listen);
+        if port.is_none() {
+            let opened = NewcomerPort::open(listen, cluster, identity);
+            *port = Some(opened.map_err(|error| cannot(&error))?);
+        }
+        Ok(())
+    }
+
+    /// Waits a moment until this node would have its links in the next epoch. The error says which
+    /// ones it would lack.
+    async fn wait_for_links(
+        &self,
+        client: &Client,
+        next: &Successor,
+        node: NodeId,
+    ) -> Result<(), String> {
+        let until = Instant::now() + AGAIN_AFTER;
+        loop {
+            tokio::time::sleep(ASK_EVERY).await;
+            let is_last = Instant::now() > until;
+            let checked = self.check_links(&client.cluster(), next, node);
+            if checked.is_ok() || is_last {
+                return checked;
+            }
+        }
+    }
+
+    fn check_links(&self, cluster: &Cluster, next: &Successor, node: NodeId) -> Result<(), String> {
+        let (now, transport) = (&cluster.configuration, self.0.cluster.carrier.transport);
+        let address = &next.addresses[usize::from(node.0)];
+        Reachability::ask(now, &cluster.nodes, transport)
+            .check(&self.0.identity.public(), address)
+            .map_err(|why| format!("the members do not reach this node at {address}: {why}"))?;
+        // Of two nodes, the one with the lower number dials.
+        let dialled = next.members.iter().zip(&next.addresses);
+        for (member, address) in dialled.skip(usize::from(node.0) + 1) {
+            if member.is_present() && now.find(&member.public).is_none() {
+                let found = Probe::take(member.public, address, transport).found;
+                found.map_err(|why| format!("cannot reach the new node at {address}: {why}"))?;
+            }
+        }
+        Ok(())
+    }
 }
 
 fn resolve(address: &str) -> io::Result<SocketAddr> {

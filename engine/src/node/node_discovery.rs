@@ -8,6 +8,7 @@ use twostep_crypto::Identity;
 use twostep_net::{Address, WakeUp};
 
 use super::cluster::ClusterFile;
+use super::prober::Prober;
 use super::public_pages::PublicPages;
 use crate::configuration::{Configuration, PROTOCOL_VERSION, Renewal};
 use crate::discovery::pages::{
@@ -29,6 +30,8 @@ pub(super) struct NodeDiscovery {
     /// If this node has moved: those that do not show it yet. Clients learn from them where it is.
     uninformed: NodeSet,
     poll_at: Time,
+    /// None in tests without an executor.
+    pub prober: Option<Prober>,
 }
 
 /// What the host has to act on.
@@ -79,6 +82,7 @@ impl NodeDiscovery {
             own,
             uninformed: NodeSet::default(),
             poll_at: Time(0),
+            prober: None,
         };
         made.enter(present, births, identity);
         made
@@ -107,6 +111,9 @@ impl NodeDiscovery {
             return None;
         }
         self.poll_at = now + POLL_EVERY;
+        if let Some(prober) = &mut self.prober {
+            prober.poll(&self.configuration, &self.pages);
+        }
         self.discovery
             .on_turn(now, !self.uninformed.is_empty() || is_missing());
         let notes = self.pages.take_notes().into_iter();

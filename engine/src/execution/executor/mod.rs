@@ -48,6 +48,7 @@ use self::reply_budget::ReplyBudget;
 use self::tentative::Tentative;
 use crate::clients::ClientDirectory;
 use crate::configuration::{Configuration, Limits};
+use crate::execution::epoch_plan::PlannedSuccessor;
 use crate::execution::open_transactions::OpenTransactions;
 use crate::execution::registry::Registry;
 use crate::execution::session::{Fingerprint, SessionReader, SessionTable};
@@ -457,6 +458,11 @@ impl<S: StateMachine> Executor<S> {
     /// Keeps the list of clients of this verifier up to date from now on.
     pub fn inform(&mut self, verifier: Arc<RequestVerifier>) {
         self.registry.inform(verifier);
+    }
+
+    /// Shows other threads which next epoch the order names.
+    pub(crate) fn planned_successor(&self) -> PlannedSuccessor {
+        self.registry.planned.clone()
     }
 
     /// Whether the state machine can execute decrees before they are decided.
