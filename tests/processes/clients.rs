@@ -95,7 +95,12 @@ fn a_client_comes_and_goes_while_the_cluster_runs() {
     administer(&testnet, 0, &format!("clients revoke {id}")).ok();
     call("1s").refused("an admin has to add this client");
     assert_eq!(testnet.answer("get n"), "2\n");
-    let unknown = administer(&testnet, 0, &format!("clients revoke {id}"));
+    administer(&testnet, 0, &format!("clients revoke {id}")).ok();
+    let unknown = administer(
+        &testnet,
+        0,
+        &format!("clients revoke {}", "1".repeat(id.len())),
+    );
     unknown.refused("the cluster has no such client");
 }
 
@@ -111,8 +116,14 @@ fn several_admins_sign_one_change() {
     administer(&testnet, 1, &format!("submit {file}")).refused("2 admins must sign a change");
     administer(&testnet, 1, &format!("sign {file}")).ok();
     administer(&testnet, 2, &format!("submit {file}")).ok();
-    let again = administer(&testnet, 2, &format!("submit {file}"));
-    again.refused("then sign this one as number 2");
+    administer(&testnet, 2, &format!("submit {file}")).ok();
+    edit(
+        file.to_string().as_ref(),
+        "read_only = false",
+        "read_only = true",
+    );
+    let other = administer(&testnet, 2, &format!("submit {file}"));
+    other.refused("then sign this one as number 2");
 
     // An escape sequence in an address would rewrite the lines that the next admin reads.
     administer(&testnet, 0, &format!("move 3 hidden:1 --yes --out {file}")).ok();

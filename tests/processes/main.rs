@@ -31,6 +31,7 @@ mod newcomers;
 mod nodes;
 mod passive;
 mod recipes;
+mod repeats;
 mod snapshots;
 mod starts;
 mod states;

@@ -189,7 +189,10 @@ fn a_change_waits_for_its_new_node_and_can_be_withdrawn() {
     assert_eq!(testnet.answer("put a 1"), "");
     change(&testnet, "withdraw");
     let again = administer(&testnet, 0, "withdraw --yes");
-    again.refused("no change of the members is under way");
+    assert!(
+        again.ok().stderr.contains("nothing to take back"),
+        "{again:?}"
+    );
     let shown = administer(&testnet, 0, "show").ok().stdout.clone();
     assert!(shown.starts_with("epoch 0"), "{shown}");
 }

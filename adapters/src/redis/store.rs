@@ -129,7 +129,11 @@ impl Store {
         match self.sessions.call(&operation).await {
             Ok(committed) => match KeyValueReply::decode(&committed.reply) {
                 Ok(KeyValueReply::Value(value)) => Reply::bulk(value),
-                _ => Reply::Null,
+                Ok(KeyValueReply::Absent) => Reply::Null,
+                Ok(KeyValueReply::Error(error)) => Reply::error(error),
+                _ => {
+                    Reply::error("the reply is no value; does the cluster run the key-value store?")
+                }
             },
             Err(error) => Reply::error(error),
         }

@@ -103,17 +103,25 @@ impl Server {
         tx.len() + QUESTION_HEADER_BYTES > self.chain.sessions.client().request_bytes_max()
     }
 
-    /// Asks once, because CheckTx may change the application. Answers that differ do not stop a
-    /// transaction. `ResponseCheckTx` has the same fields as `ExecTxResult`.
+    /// Asks once, because CheckTx may change the application. `ResponseCheckTx` has the same fields
+    /// as `ExecTxResult`.
     async fn check(&self, tx: &[u8]) -> Result<ExecTxResult, RpcError> {
         if self.is_large(tx) {
-            return Ok(ExecTxResult::default());
+            return Ok(ExecTxResult {
+                log: "not checked: the transaction exceeds request_bytes_max".to_owned(),
+                ..ExecTxResult::default()
+            });
         }
         let answer = self
             .chain
             .try_ask(Question::CheckTx(tx), Freshness::Fresh, 1)
             .await?;
-        decode(&answer.unwrap_or_default())
+        decode(&answer.ok_or_else(|| {
+            RpcError::internal(
+                "the applications give no answer to CheckTx in time, or no f+1 equal ones. The transaction was not \
+                 sent; check `twostep status`, and send it again",
+            )
+        })?)
     }
 
     async fn broadcast(&self, tx: Vec<u8>) -> Result<Value, RpcError> {
@@ -151,6 +159,11 @@ impl Server {
                     .map_err(RpcError::internal)?
                     .reply,
             )?;
+            if executed.result.is_none() {
+                return Err(RpcError::internal(
+                    "the transaction has no result; do the nodes run with --state-machine abci?",
+                ));
+            }
             // The transaction is committed, with or without its log and events.
             if let Ok(full) = self.chain.block(executed.height).await
                 && let Some(result) = full.response.tx_results.get(executed.index as usize)

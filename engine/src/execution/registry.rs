@@ -292,6 +292,12 @@ impl Registry {
             Change::RevokeClient(client) if self.admins.get(client).is_some() => {
                 return Err(ChangeRefused::Admin);
             }
+            // An admin repeats its command. Version 1 answers that there is no such client.
+            Change::RevokeClient(client)
+                if self.clients.has_revoked(client) && self.configuration.version() >= 2 =>
+            {
+                return Ok(None);
+            }
             Change::RevokeClient(client) => {
                 if !clients.revoke(client) {
                     return Err(ChangeRefused::UnknownClient);
@@ -325,6 +331,10 @@ impl Registry {
             let planned = self.plan.as_ref().map(|_| None);
             return planned.ok_or(ChangeRefused::NothingToWithdraw);
         };
+        // In version 1 it takes the place of the change that waits.
+        if self.plan.is_some() && self.configuration.version() >= 2 {
+            return Err(ChangeRefused::Over);
+        }
         let origin = Origin {
             decree,
             chain: Digest::ZERO,

@@ -150,7 +150,9 @@ pub enum ChangeRefused {
     Learners { needed: u64 },
     #[error("no change of the members is under way")]
     NothingToWithdraw,
-    #[error("the members are just changing; try again")]
+    #[error(
+        "the members are just changing; try again when that change has begun, or take it back with `twostep cluster withdraw`"
+    )]
     Over,
     #[error("no change that is under way makes this node a member")]
     NotPlanned,

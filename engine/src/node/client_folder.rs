@@ -114,6 +114,11 @@ impl ClientFolder {
         Ok(())
     }
 
+    /// How the epochs before [`cluster`](Self::cluster) ended, from the first one on.
+    pub fn births(&self) -> &[Birth] {
+        self.epochs.since(0)
+    }
+
     /// The options for [`Client::connect`](crate::client::Client::connect), with default time-outs.
     pub fn options(&self) -> Result<ClientOptions, ClientFolderError> {
         let configuration = Arc::clone(&self.cluster.configuration);

@@ -17,6 +17,8 @@ pub struct EndingChecker {
     pub plan: Option<Plan>,
     pub replaced: u64,
     pub withdrawn: u64,
+    /// Whether a change was ordered in this epoch.
+    has_planned: bool,
     /// What the order says at each checkpoint.
     endings: BTreeMap<Decree, Ending>,
 }
@@ -67,6 +69,7 @@ impl EndingChecker {
     /// The first node begins the next epoch.
     pub fn born(&mut self, birth: &Birth) -> Result<(), Finding> {
         let end = birth.certificate.decree;
+        self.has_planned = false;
         let planned = |plan: Plan| plan.end == Some(end) && *plan.successor == *birth.successor;
         if self.plan.take().is_some_and(planned) {
             return Ok(());
@@ -82,9 +85,10 @@ impl EndingChecker {
             return;
         }
         match numbered.change {
+            Change::NextEpoch(_) if self.plan.is_some() && now.version() >= 2 => return,
             Change::NextEpoch(successor) => {
-                let before = self.plan.replace(Plan::new(successor, now));
-                self.replaced += u64::from(before.is_some());
+                self.plan = Some(Plan::new(successor, now));
+                self.replaced += u64::from(std::mem::replace(&mut self.has_planned, true));
             }
             Change::Withdraw if self.plan.take().is_some() => self.withdrawn += 1,
             _ => return,

@@ -103,6 +103,14 @@ impl World<'_> {
         }
         if self.admin.sent.is_none() {
             match self.admin.second.take() {
+                // From version 2 on, a change cannot take the place of one that waits.
+                Some((0, change @ Change::NextEpoch(_)))
+                    if self.statements.endings.plan.is_some()
+                        && self.configuration.version() >= 2 =>
+                {
+                    self.admin.second = Some((0, change));
+                    self.send_change(Change::Withdraw);
+                }
                 Some((0, change)) => self.send_change(change),
                 later => self.admin.second = later.map(|(after, change)| (after - 1, change)),
             }

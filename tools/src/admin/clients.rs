@@ -10,8 +10,9 @@ use twostep_engine::clients::ClientEntry;
 use twostep_engine::configuration::Configuration;
 use twostep_engine::message::admin::Change;
 
+use super::how::How;
 use super::members::show_change;
-use super::{How, page, propose};
+use super::ordering::{page, propose};
 use crate::connection::Connection;
 
 #[derive(Subcommand)]
@@ -70,7 +71,7 @@ pub fn run(what: &ClientsCommand, connection: &Connection) -> Result<ExitCode> {
     };
     show_change(&connection.folder()?.cluster, &change)?;
     how.ask_at_terminal()?;
-    propose(connection, how, async |_, _| Ok(change))
+    propose(connection, change, how)
 }
 
 async fn list(session: &Session, now: &Configuration) -> Result<ExitCode> {

@@ -8,11 +8,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail};
 use twostep_crypto::{ClientId, PublicIdentity};
-use twostep_engine::client::{Cluster, Session};
+use twostep_engine::client::Cluster;
 use twostep_engine::clients::Admins;
 use twostep_engine::configuration::{Configuration, Origin, Successor};
 use twostep_engine::execution::safe_change;
-use twostep_engine::message::admin::{AdminReply, AdminRequest, Change};
+use twostep_engine::message::admin::Change;
 use twostep_engine::node::{ClusterFile, roles_in_words};
 use twostep_engine::quorum::FaultModel;
 use twostep_engine::types::{Decree, Digest, NodeId, NodeSet};
@@ -68,44 +68,14 @@ impl FromStr for NewNode {
     }
 }
 
-/// Prints the nodes of a cluster, and those for which a change waits.
-pub async fn show_all(survey: &Survey, session: &Session) -> Result<ExitCode> {
-    let (shown, now) = (show(&survey.cluster), &survey.cluster.configuration);
-    print_line!("cluster {}", now.shared_scope().cluster());
-    for node in now
-        .nodes()
-        .iter()
-        .filter(|node| !survey.has_answered(*node))
-    {
-        print_line!("node {node} does not answer");
-    }
-    let next = session.administer(&AdminRequest::ShowNext).await?;
-    if let AdminReply::Next { successor, absent } = next
-        && let Ok(next) = Successor::parse(&successor)
-    {
-        let members = next.members.iter().zip(&next.addresses);
-        print_line!("a change of the nodes is under way");
-        for (_, address) in
-            members.filter(|(member, _)| absent.contains(&member.public.client_id()))
-        {
-            print_line!("  it waits for the new node at {address}");
-        }
-    }
-    Ok(shown)
-}
-
 /// Prints the nodes of a cluster.
-pub fn show(cluster: &Cluster) -> ExitCode {
+pub fn show(cluster: &Cluster, leader: Option<NodeId>) -> ExitCode {
     let now = &cluster.configuration;
     print_line!("epoch {}: {}", now.epoch(), in_words(now));
     for node in now.nodes().iter() {
         let member = now.member(node).expect("it is a node of the cluster");
         let address = address_of(cluster, node);
-        let leads = if node == cluster.leader {
-            "  leads"
-        } else {
-            ""
-        };
+        let leads = if Some(node) == leader { "  leads" } else { "" };
         print_line!(
             "  node {node}  {address}  {}{leads}",
             roles_in_words(member.roles)

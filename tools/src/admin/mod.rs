@@ -8,36 +8,33 @@
 
 mod change_file;
 mod clients;
+mod history;
+mod how;
 mod members;
 mod new;
+mod ordering;
 mod settings;
 mod survey;
+mod waiting;
 
 use std::io::{self, IsTerminal};
 use std::path::PathBuf;
 use std::process::ExitCode;
-use std::time::Duration;
 
-use anyhow::{Result, anyhow, bail};
+use anyhow::Result;
 use clap::{Args, Subcommand};
 use twostep_crypto::{ClientId, PublicIdentity};
-use twostep_engine::client::{Client, Cluster, Session};
-use twostep_engine::clients::ClientEntry;
-use twostep_engine::configuration::Successor;
-use twostep_engine::message::admin::{
-    AdminReply, AdminRequest, Change, NumberedChange, SignedChange,
-};
-use twostep_engine::node::ClientFolder;
+use twostep_engine::message::admin::Change;
 use twostep_engine::types::NodeId;
 use twostep_net::Address;
 
 use self::change_file::{read, write};
 use self::clients::ClientsCommand;
+use self::how::How;
 use self::members::{Edit, NewNode};
 pub use self::members::{confirm, in_words};
 use self::new::NewArgs;
 use self::settings::Setting;
-use self::survey::Survey;
 use crate::connection::Connection;
 
 #[derive(Args)]
@@ -135,33 +132,13 @@ enum ClusterCommand {
     Submit { change: PathBuf },
 }
 
-#[derive(Args)]
-pub struct How {
-    /// Write the signed change into this file, for other admins to sign
-    #[arg(long, value_name = "FILE")]
-    out: Option<PathBuf>,
-    /// Do not ask before the change
-    #[arg(long)]
-    yes: bool,
-}
-
-impl How {
-    /// Asks a person before a change that is easy to take back. Scripts need no `--yes` for it.
-    fn ask_at_terminal(&self) -> Result<()> {
-        if self.yes || !io::stdin().is_terminal() {
-            return Ok(());
-        }
-        confirm()
-    }
-}
-
 pub fn run(args: &ClusterArgs) -> Result<ExitCode> {
     let connection = &args.connection;
     let (edit, how) = match &args.what {
         ClusterCommand::New(args) => return new::run(args),
         ClusterCommand::Show => {
             return connection.with_session(async |client, session| {
-                members::show_all(&survey(connection, client)?, session).await
+                waiting::show_all(connection, client, session).await
             });
         }
         ClusterCommand::Snapshot => return connection.with_session(crate::backup::order_snapshot),
@@ -179,27 +156,16 @@ pub fn run(args: &ClusterArgs) -> Result<ExitCode> {
             if io::stdin().is_terminal() {
                 confirm()?;
             }
-            sign(&mut signed, &folder);
+            ordering::sign(&mut signed, &folder);
             return write(change, &signed, &folder);
         }
         ClusterCommand::Submit { change } => {
-            let signed = read(change, &connection.folder()?)?;
-            if let Change::NextEpoch(bytes) = &signed.numbered.change {
-                let next = |_: &Cluster| Successor::parse(bytes).map_err(|why| anyhow!(why));
-                members::wait_for_state(connection, next)?;
-            }
-            return connection.with_session(async |client, session| {
-                if let Change::NextEpoch(bytes) = &signed.numbered.change {
-                    // Days may have passed since the first admin asked the nodes.
-                    members::check(&survey(connection, client)?, bytes)?;
-                }
-                submit(client, session, signed, connection.timeout).await
-            });
+            return ordering::submit(connection, read(change, &connection.folder()?)?);
         }
         ClusterCommand::Withdraw { how } => {
             print_notice!("this takes back the change that waits for its new nodes");
             how.ask_at_terminal()?;
-            return propose(connection, how, async |_, _| Ok(Change::Withdraw));
+            return ordering::propose(connection, Change::Withdraw, how);
         }
         ClusterCommand::Add { nodes, how } => (Edit::Add(nodes.clone()), how),
         ClusterCommand::Remove { nodes, how } => (
@@ -234,82 +200,5 @@ pub fn run(args: &ClusterArgs) -> Result<ExitCode> {
             (Edit::Set(settings.clone(), add.clone()), how)
         }
     };
-    members::wait_for_state(connection, |cluster| members::successor(cluster, &edit))?;
-    propose(connection, how, async |client, _| {
-        members::plan(&survey(connection, client)?, &edit, how.yes)
-    })
-}
-
-fn survey(connection: &Connection, client: &Client) -> Result<Survey> {
-    let transport = connection.folder()?.cluster.carrier.transport;
-    Ok(Survey::take(client.cluster(), transport))
-}
-
-/// Signs the change that `make` returns. Writes it for other admins, or lets the cluster make it.
-fn propose(
-    connection: &Connection,
-    how: &How,
-    make: impl AsyncFnOnce(&Client, &Session) -> Result<Change>,
-) -> Result<ExitCode> {
-    let folder = connection.folder()?;
-    connection.with_session(async |client, session| {
-        let change = make(client, session).await?;
-        let (changes, _) = page(session, ClientId([0; 16])).await?;
-        let mut signed = SignedChange {
-            numbered: NumberedChange {
-                number: changes + 1,
-                change,
-            },
-            signatures: Vec::new(),
-        };
-        sign(&mut signed, &folder);
-        match &how.out {
-            Some(path) => write(path, &signed, &folder),
-            None => submit(client, session, signed, connection.timeout).await,
-        }
-    })
-}
-
-/// The number of changes so far, and the next clients.
-async fn page(session: &Session, after: ClientId) -> Result<(u64, Vec<ClientEntry>)> {
-    let request = AdminRequest::ListClients { after };
-    match session.administer(&request).await? {
-        AdminReply::Page {
-            changes, clients, ..
-        } => Ok((changes, clients)),
-        other => Err(anyhow!("the cluster answered {other:?} in place of a list")),
-    }
-}
-
-async fn submit(
-    client: &Client,
-    session: &Session,
-    signed: SignedChange,
-    patience: Duration,
-) -> Result<ExitCode> {
-    let number = signed.numbered.number;
-    let ends = matches!(signed.numbered.change, Change::NextEpoch(_));
-    let before = client.cluster().configuration.epoch();
-    session.administer(&AdminRequest::Change(signed)).await?;
-    if !ends {
-        print_notice!("change {number} is done: it holds for the next request");
-        return Ok(ExitCode::SUCCESS);
-    }
-    print_notice!("change {number} is ordered. It begins once all new nodes have joined");
-    let entered = |cluster: &Cluster| cluster.configuration.epoch() > before;
-    let cluster = tokio::time::timeout(patience, client.wait_for_cluster(entered)).await;
-    let Ok(Some(cluster)) = cluster else {
-        bail!(
-            "the change waits for its new nodes: start them, and `twostep cluster show` tells when it begins. \
-             `twostep cluster withdraw` takes it back"
-        );
-    };
-    Ok(members::show(&cluster))
-}
-
-fn sign(signed: &mut SignedChange, admin: &ClientFolder) {
-    let scope = admin.cluster.configuration.shared_scope();
-    let signature = signed.numbered.sign(&scope, &admin.identity);
-    signed.signatures.retain(|(admin, _)| *admin != signature.0);
-    signed.signatures.push(signature);
+    ordering::edit(connection, &edit, how)
 }

@@ -53,6 +53,17 @@ impl FromStr for Setting {
 }
 
 impl Setting {
+    /// Whether the cluster has this value.
+    pub fn holds(&self, now: &Configuration) -> bool {
+        match self {
+            Setting::Faults(f) => now.f() == *f,
+            Setting::Mode(mode) => now.model() == *mode,
+            Setting::Version(version) => now.version() == *version,
+            Setting::Release(release) => now.release() == *release,
+            Setting::Limit(name, value) => by_name(now.limits()).get(name) == Some(value),
+        }
+    }
+
     pub fn apply(&self, now: &Configuration, next: &mut Successor) -> Result<()> {
         match self {
             Setting::Faults(f) => next.f = *f,

@@ -29,12 +29,17 @@ struct Cluster {
 
 impl Cluster {
     fn new() -> Cluster {
+        Cluster::of_version(1)
+    }
+
+    fn of_version(version: u32) -> Cluster {
         let clients = ClientDirectory::new([ClientEntry::new(identity(CLIENT).public())]);
         let admins = Admins {
             identities: ADMINS.map(|seed| identity(seed).public()).to_vec(),
             needed: 2,
         };
         let configuration = small().with_clients(clients, admins).unwrap();
+        let configuration = configuration.with_version(version);
         let mut executor = Executor::new(&configuration, KeyValue::new());
         let opens = [
             (client_id(ADMINS[0]), &[open(1)][..]),
@@ -336,5 +341,44 @@ fn no_mistake_of_an_admin_takes_the_cluster_from_all_of_them() {
         let change = Change::NextEpoch(next.to_bytes());
         let inconsistent = refused(ChangeRefused::Successor);
         assert_eq!(cluster.change(3, &change, &[50, 51]), inconsistent);
+    }
+}
+
+#[test]
+fn only_in_version_1_a_change_replaces_one_that_waits() {
+    let done = |changes| AdminReply::Done { changes };
+    for (version, reply, waits) in [(1, done(2), 71), (2, refused(ChangeRefused::Over), 70)] {
+        let mut cluster = Cluster::of_version(version);
+        let (first, second) = (successor(&cluster, 70), successor(&cluster, 71));
+        assert_eq!(cluster.change(1, &first, &[50, 51]), done(1));
+        assert_eq!(cluster.change(2, &second, &[50, 51]), reply);
+        let AdminReply::Next { absent, .. } = cluster.administer(&AdminRequest::ShowNext) else {
+            panic!("expected the change that waits");
+        };
+        assert_eq!(absent, [client_id(waits)]);
+        let number = cluster.executor.clients().changes() + 1;
+        assert_eq!(
+            cluster.change(number, &Change::Withdraw, &[50, 51]),
+            done(number)
+        );
+        assert_eq!(
+            cluster.change(number + 1, &second, &[50, 51]),
+            done(number + 1)
+        );
+    }
+}
+
+#[test]
+fn from_version_2_on_a_revocation_may_be_repeated() {
+    let (done, unknown) = (
+        AdminReply::Done { changes: 1 },
+        refused(ChangeRefused::UnknownClient),
+    );
+    for (version, again) in [(1, &unknown), (2, &done)] {
+        let mut cluster = Cluster::of_version(version);
+        let revoke = |seed| Change::RevokeClient(client_id(seed));
+        assert_eq!(cluster.change(1, &revoke(CLIENT), &[50, 51]), done);
+        assert_eq!(cluster.change(2, &revoke(CLIENT), &[50, 51]), *again);
+        assert_eq!(cluster.change(2, &revoke(99), &[50, 51]), unknown);
     }
 }

@@ -1,0 +1,29 @@
+//! The flags that all changes share.
+
+use std::io::{self, IsTerminal};
+use std::path::PathBuf;
+
+use anyhow::Result;
+use clap::Args;
+
+use super::members::confirm;
+
+#[derive(Args)]
+pub struct How {
+    /// Write the signed change into this file, for other admins to sign
+    #[arg(long, value_name = "FILE")]
+    pub out: Option<PathBuf>,
+    /// Do not ask before the change
+    #[arg(long)]
+    pub yes: bool,
+}
+
+impl How {
+    /// Asks a person before a change that is easy to take back. Scripts need no `--yes` for it.
+    pub fn ask_at_terminal(&self) -> Result<()> {
+        if self.yes || !io::stdin().is_terminal() {
+            return Ok(());
+        }
+        confirm()
+    }
+}
