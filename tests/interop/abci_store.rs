@@ -4,6 +4,7 @@
 //! | transaction | effect |
 //! |---|---|
 //! | `fatal` | ends the process |
+//! | `upgrade` | fails with an exception, unless the process started in a folder with the file `upgraded` |
 //! | `diverge=PID` | changes the `app_hash` of this process |
 //! | `dismiss` | removes the first validator |
 
@@ -36,6 +37,9 @@ struct State {
 #[derive(Default)]
 struct Store {
     divergence: Bytes,
+    is_upgraded: bool,
+    /// A real application would still hold the changes of the block that failed.
+    has_failed: bool,
     validators: Vec<ValidatorUpdate>,
     state: State,
     /// The transactions and the hash of the block that waits for Commit.
@@ -69,6 +73,14 @@ impl Store {
                 ..Default::default()
             }),
             Ask::CheckTx(_) => Answer::CheckTx(Default::default()),
+            Ask::FinalizeBlock(block)
+                if !self.is_upgraded && block.txs.iter().any(|tx| tx == "upgrade") =>
+            {
+                assert!(!self.has_failed, "a block again, without a restart");
+                self.has_failed = true;
+                let error = "upgrade needed".to_owned();
+                Answer::Exception(abci::ResponseException { error })
+            }
             Ask::FinalizeBlock(block) => Answer::FinalizeBlock(self.finalize(block)),
             Ask::Commit(_) => {
                 self.commit();
@@ -173,6 +185,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         .parse()?;
     let store = &Mutex::new(Store {
         divergence: format!("diverge={}", process::id()).into(),
+        is_upgraded: std::path::Path::new("upgraded").exists(),
         ..Store::default()
     });
     let listener = TcpListener::bind(("127.0.0.1", port))?;

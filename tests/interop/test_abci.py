@@ -3,6 +3,7 @@
 import base64
 import json
 import os
+import re
 import shutil
 import signal
 import socket
@@ -73,6 +74,12 @@ class AbciCluster(Cluster):
             responses = [frames.read(read_unsigned_varint(frames)) for _ in range(len(requests) + 1)]
             return [int(Response.loads(one).query.value) for one in responses[:-1]]
 
+    def wait_halted(self, nodes):
+        """The height of the block that halts these nodes."""
+        advice = lambda node: re.search(r"HALTED.*skip_block=(\d+)", self.status(node).get("error", ""))
+        (height,) = {eventually(f"node {node} halts", lambda node=node: advice(node))[1] for node in nodes}
+        return int(height)
+
     def wait_error(self, node, words):
         eventually(words, lambda: self.commit("tick=1") and words in self.status(node).get("error", ""))
 
@@ -120,14 +127,61 @@ class Applications(unittest.TestCase):
 
 
 class Failures(unittest.TestCase):
-    def test_a_transaction_that_ends_all_applications_fails_and_the_order_goes_on(self):
+    def test_a_planned_upgrade_halts_each_learner_until_its_application_takes_the_block(self):
         with AbciCluster("abci-store PORT") as cluster:
-            self.assertEqual(cluster.commit("fatal")["codespace"], "twostep")
             cluster.wait_equal(range(4))
+            cluster.rpc("broadcast_tx_sync", tx="upgrade")
+            height = cluster.wait_halted(range(4))
+            self.assertIn("upgrade needed", cluster.log("node-0"))
+            for node in range(4):
+                (cluster.path / f"app-{node}/upgraded").touch()
+                if node >= 2:
+                    cluster.stop(f"node-{node}")
+                cluster.processes[f"app-{node}"].kill()
+                if node >= 2:
+                    cluster.start_node(node)
+            cluster.wait_equal(range(4))
+            self.assertEqual(cluster.rpc("block_results", height=height)["txs_results"][0]["code"], 0)
+            self.assertEqual([cluster.log(f"app-{node}") for node in range(4)], [""] * 4)
+            with self.assertRaisesRegex(AssertionError, "too late"):
+                cluster.run(f"twostep cluster set skip_block={height} --yes --cluster admin-0")
+
+    def test_a_transaction_that_nobody_checked_is_not_accepted(self):
+        with AbciCluster("abci-store PORT") as cluster:
+            cluster.commit("first=1")
+            for node in range(4):
+                cluster.stop(f"node-{node}")
+            for method in ["sync", "async", "commit"]:
+                answer = json.loads(get(cluster.http_port, f"/broadcast_tx_{method}?tx=0x61")[1])
+                self.assertIn("The transaction was not sent", str(answer.get("error")))
+
+    def test_admins_skip_a_block_that_ends_all_applications(self):
+        with AbciCluster("abci-store PORT", "--admins 2 --admins-needed 2 --abci-snapshots false") as cluster:
+            cluster.wait_equal(range(4))
+            cluster.rpc("broadcast_tx_sync", tx="fatal")
+            height = cluster.wait_halted(range(4))
+            # Nodes that start at that block must still order the decision.
+            for node in range(4):
+                cluster.stop(f"node-{node}")
+            for node in range(4):
+                cluster.start_node(node)
+            self.assertEqual(cluster.wait_halted(range(4)), height)
+            skip = f"twostep cluster set skip_block={height} --yes --cluster admin-0"
+            with self.assertRaisesRegex(AssertionError, "2 admins must sign"):
+                cluster.run(skip)
+            cluster.run(f"{skip} --out skip.toml")
+            cluster.run("twostep cluster sign skip.toml --cluster admin-1")
+            for _ in range(2):
+                cluster.run("twostep cluster submit skip.toml --timeout 30s --cluster admin-1")
+            self.assertEqual(cluster.rpc("block_results", height=height)["txs_results"][0]["codespace"], "twostep")
+            cluster.wait_equal(range(4))
+            # The journal, the block store and an empty application repeat the skipped block.
+            cluster.stop("node-2")
+            cluster.start_node(2)
             cluster.processes["app-2"].kill()
             cluster.commit("dismiss")
             cluster.wait_equal(range(4))
-            self.assertIn("twostep cluster remove 0 --out", cluster.log("node-2"))
+            self.assertIn("twostep cluster remove 0 --out", cluster.log("node-0"))
 
     def test_a_transaction_above_the_limit_of_a_request(self):
         with AbciCluster("abci-store PORT") as cluster:

@@ -36,10 +36,12 @@ macro_rules! call {
     };
 }
 
-/// Decrees wait behind a question, so it gets less time than a block.
+/// Decrees wait behind a question. Blocks and snapshots have no time-out: the application would
+/// get the request again while it still works on the first copy.
 const QUESTION_PATIENCE: Duration = Duration::from_secs(10);
 
-/// After any error, drop it and connect again.
+/// After any error, drop it and connect again. If it [is in a block](Self::is_in_block), wait for
+/// its restart first.
 pub struct Application {
     consensus: Connection,
     mempool: Connection,
@@ -50,6 +52,8 @@ pub struct Application {
     pub height: i64,
     /// Whether it has had InitChain, or a snapshot.
     has_state: bool,
+    /// Whether it may hold changes of a block that it has not committed.
+    pub is_in_block: bool,
 }
 
 impl Application {
@@ -57,18 +61,18 @@ impl Application {
     pub fn connect(
         address: &Address,
         stall: &Stall,
-        patience: Duration,
         store: &BlockStore,
     ) -> Result<Application, AbciError> {
         let open = |patience| Connection::open(address, stall, patience);
         let mut application = Application {
             query: open(QUESTION_PATIENCE)?,
-            snapshot: open(patience)?,
+            snapshot: open(Duration::MAX)?,
             mempool: open(QUESTION_PATIENCE)?,
-            consensus: open(patience)?,
+            consensus: open(Duration::MAX)?,
             stall: stall.clone(),
             height: 0,
             has_state: false,
+            is_in_block: false,
         };
         application.read_height(&store.read()?)?;
         if let Some(replaced) = store.read()?.first_key(REPLACED)? {
@@ -87,6 +91,11 @@ impl Application {
     /// False if it has ended since the last request.
     pub fn is_connected(&self) -> bool {
         self.consensus.is_open()
+    }
+
+    /// False once its process has ended. An error in a block closes only the consensus connection.
+    pub fn is_running(&self) -> bool {
+        self.query.is_open()
     }
 
     fn read_height(&mut self, store: &Reader) -> Result<(), AbciError> {
@@ -234,6 +243,7 @@ impl Application {
     ) -> Result<ResponseFinalizeBlock, AbciError> {
         let request = genesis.finalize_block(block);
         let sent = request.txs.len();
+        self.is_in_block = true;
         let response = call!(self.consensus, FinalizeBlock, request);
         match response.tx_results.len() {
             found if found > sent => Err(AbciError::Nonsense(format!(
@@ -245,7 +255,7 @@ impl Application {
 
     pub fn commit(&mut self) -> Result<(), AbciError> {
         call!(self.consensus, Commit, RequestCommit {});
-        self.height += 1;
+        (self.height, self.is_in_block) = (self.height + 1, false);
         Ok(())
     }
 

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use tendermint_proto::google::protobuf::Timestamp;
 use tendermint_proto::v0_38::abci::{ExecTxResult, ResponseFinalizeBlock};
 
-/// The code of all transactions in a block that crashes the application. Its codespace is `twostep`.
+/// The code of all transactions in a block that is skipped. Its codespace is `twostep`.
 const CODE_FATAL: u32 = 1;
 
 /// Equal at all correct learners.
@@ -29,7 +29,7 @@ pub struct Header {
     /// After this block. Empty if the application gives none.
     #[prost(bytes = "bytes", tag = "7")]
     pub app_hash: Bytes,
-    /// Whether the transactions crashed the application. It then gets the block without them.
+    /// Whether the block is skipped: the application gets it without its transactions.
     #[prost(bool, tag = "8")]
     pub is_fatal: bool,
 }

@@ -23,6 +23,8 @@ const VARINT_BYTES_MAX: usize = 10;
 pub const POLL_EVERY: Duration = Duration::from_millis(100);
 /// After this time the status says that the node waits.
 const SLOW_AFTER: Duration = Duration::from_secs(1);
+/// The time between two TCP keep-alive probes.
+const PROBE_EVERY: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Debug)]
 pub enum Address {
@@ -67,7 +69,13 @@ impl Connection {
                 for address in address.to_socket_addrs()? {
                     stream = stream.or_else(|_| TcpStream::connect_timeout(&address, SLOW_AFTER));
                 }
-                Box::new(stream.and_then(|stream| stream.set_nodelay(true).map(|()| stream))?)
+                let stream = stream?;
+                stream.set_nodelay(true)?;
+                // A block has no time-out, so only this notices a machine that is gone.
+                sockopt::set_socket_keepalive(&stream, true)?;
+                sockopt::set_tcp_keepidle(&stream, PROBE_EVERY)?;
+                sockopt::set_tcp_keepintvl(&stream, PROBE_EVERY)?;
+                Box::new(stream)
             }
         };
         for direction in [Timeout::Recv, Timeout::Send] {
@@ -101,10 +109,9 @@ impl Connection {
             sent += self.progress(written, begun)?;
         }
         match self.receive(begun)? {
-            response::Value::Exception(exception) => Err(AbciError::Nonsense(format!(
-                "it reports {:.200}",
-                exception.error
-            ))),
+            response::Value::Exception(exception) => {
+                Err(AbciError::Exception(format!("{:.200}", exception.error)))
+            }
             response if matches!(self.receive(begun)?, response::Value::Flush(_)) => Ok(response),
             _ => Err(AbciError::Nonsense("it does not answer Flush".to_owned())),
         }

@@ -25,6 +25,10 @@ pub(super) enum AbciError {
     Timeout,
     #[error("{0}; check that it speaks ABCI 2.0")]
     Nonsense(String),
+    #[error("it reports {0:?}")]
+    Exception(String),
+    #[error("it failed in a block ({0}); restart it, with a program that takes the block")]
+    NeedsRestart(String),
     #[error("{0}; delete the data of the application, and restart the application")]
     OtherState(String),
     #[error(transparent)]

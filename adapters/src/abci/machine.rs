@@ -1,4 +1,7 @@
 //! The state machine that drives an application, and what it does when the application fails.
+//!
+//! A learner never gives a block up by itself: another learner's application may take it. It waits
+//! for an application that takes the block, or for the ordered decision of admins to skip it.
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::VecDeque;
@@ -24,15 +27,11 @@ use super::connection::{Address, POLL_EVERY};
 use super::error::{AbciError, OptionsError};
 use super::genesis::Genesis;
 use super::image::{self, Image, NoImage};
-use super::store::{BLOCKS, BlockStore, RESPONSES};
+use super::store::{BLOCKS, BlockStore, HALTED, RESPONSES};
 
 /// In the node's folder.
 const STORE_FILE: &str = "blocks.redb";
 const APP_STATE_FILE: &str = "app_state.json";
-/// A block is fatal if its FinalizeBlock fails this often, although the application was in order before.
-const FAILURES_MAX: u32 = 3;
-/// How long a block may take at first. Each time-out doubles it, so a slow block eventually finishes.
-const PATIENCE: Duration = Duration::from_secs(60);
 /// Questions may take half of the time, and this much more. Then they get no answer, so that decrees go on.
 const QUESTIONS_BURST: Duration = Duration::from_secs(4);
 
@@ -97,7 +96,8 @@ pub struct AbciMachine {
     /// Of the last executed block. After a restart the store is ahead of it.
     latest: Header,
     application: RefCell<Option<Application>>,
-    patience: Cell<Duration>,
+    /// One that failed in a block, and why. It gets no request until it has restarted.
+    failed: RefCell<Option<(Application, String)>>,
     /// When the questions so far will have taken half of the time.
     questions_paid_at: Cell<Instant>,
     /// Of each image that a restart may begin with: the decree of its last block, and its first height.
@@ -113,13 +113,17 @@ impl AbciMachine {
     pub fn open(options: AbciOptions, stall: Stall) -> Result<AbciMachine, StateTrouble> {
         let store = BlockStore::open(&options.store, options.syncs)
             .map_err(|error| options.store_trouble(&error))?;
+        let halted = store.read().and_then(|store| store.halted_at());
+        if let Some(decree) = halted.map_err(|error| options.store_trouble(&error))? {
+            stall.halted_at(Decree(decree));
+        }
         Ok(AbciMachine {
             options,
             stall,
             store,
             latest: Header::default(),
             application: RefCell::default(),
-            patience: Cell::new(PATIENCE),
+            failed: RefCell::default(),
             questions_paid_at: Cell::new(Instant::now()),
             images: RefCell::default(),
             trouble: OnceCell::new(),
@@ -137,41 +141,59 @@ impl AbciMachine {
             app_state,
             ..
         } = &self.options;
+        let mut failed = self.failed.borrow_mut();
+        failed.take_if(|(application, _)| !application.is_running());
+        if let Some((_, why)) = &*failed {
+            return Err(AbciError::NeedsRestart(why.clone()));
+        }
         let mut application = match self.application.take().filter(Application::is_connected) {
             Some(application) => application,
-            None => Application::connect(address, &self.stall, self.patience.get(), &self.store)?,
+            None => Application::connect(address, &self.stall, &self.store)?,
         };
-        application.catch_up(self.latest.height, &self.store, genesis, app_state)?;
-        let done = work(&mut application)?;
-        self.application.replace(Some(application));
-        Ok(done)
+        let done = application
+            .catch_up(self.latest.height, &self.store, genesis, app_state)
+            .and_then(|()| work(&mut application));
+        match &done {
+            Ok(_) => drop(self.application.replace(Some(application))),
+            // It would execute the block a second time, on top of the first.
+            Err(error) if application.is_in_block => {
+                *failed = Some((application, error.to_string()))
+            }
+            Err(_) => {}
+        }
+        done
     }
 
     /// Gives the block its results. Waits for the application without a time limit.
     fn execute_block(&self, mut block: Block) -> Result<Block, AbciError> {
-        let (height, mut failures, mut logged) = (block.header.height, 0, None);
+        let Header { height, decree, .. } = block.header;
+        let (mut logged, mut has_failed) = (None, false);
         loop {
             if let Some(stored) = self.store.read()?.block(height)?
                 && stored.header.hash == block.header.hash
             {
                 return Ok(stored);
             }
-            block.header.is_fatal = failures >= FAILURES_MAX;
-            let error = match self.with_application(|application| {
-                self.try_block(application, &mut block, &mut failures)
-            }) {
+            let attempt = self.with_application(|application| {
+                block.header.is_fatal = self
+                    .stall
+                    .is_skipped(height.cast_unsigned(), Decree(decree));
+                let tried = self.try_block(application, &mut block);
+                has_failed |= tried.is_err() && application.is_in_block;
+                tried
+            });
+            let error = match attempt {
                 Ok(()) => break,
-                Err(error @ (AbciError::Store(_) | AbciError::Interrupted)) => return Err(error),
-                Err(_) if self.stall.is_interrupted() => return Err(AbciError::Interrupted),
+                Err(error @ AbciError::Store(_)) => return Err(error),
                 Err(error) => error,
             };
-            if matches!(error, AbciError::Timeout) {
-                self.patience.update(|patience| patience.saturating_mul(2));
+            if logged.is_none() {
+                self.note_halt(&block.header)?;
             }
-            let reason = format!(
-                "block {height} waits for the application at {}: {error}",
-                self.options.url
-            );
+            if self.stall.is_interrupted() {
+                return Err(AbciError::Interrupted);
+            }
+            let reason = self.why_it_waits(&block.header, &error, has_failed);
             if logged.as_ref() != Some(&reason) {
                 warn!("{reason}");
             }
@@ -180,21 +202,39 @@ impl AbciMachine {
             thread::sleep(POLL_EVERY);
         }
         if block.header.is_fatal {
-            warn!(
-                "block {height} crashed the application {FAILURES_MAX} times, so it goes without its transactions"
-            );
+            warn!("block {height} goes without its transactions, as admins have decided");
         } else if logged.is_some() {
             info!("the application is back at block {height}");
         }
         Ok(block)
     }
 
-    fn try_block(
-        &self,
-        application: &mut Application,
-        block: &mut Block,
-        failures: &mut u32,
-    ) -> Result<(), AbciError> {
+    fn why_it_waits(&self, header: &Header, error: &AbciError, has_failed: bool) -> String {
+        let (height, url) = (header.height, &self.options.url);
+        let waits = format!("block {height} waits for the application at {url}: {error}");
+        if self
+            .stall
+            .is_skipped(height.cast_unsigned(), Decree(header.decree))
+        {
+            format!("{waits}. Admins have decided to skip its transactions")
+        } else if has_failed {
+            format!(
+                "HALTED: {waits}. If no program can take the block, admins skip it: twostep cluster set skip_block={height}"
+            )
+        } else {
+            waits
+        }
+    }
+
+    /// Lets the next start of the node go on without this block.
+    fn note_halt(&self, header: &Header) -> Result<(), redb::Error> {
+        let writer = self.store.write()?;
+        writer.clear(HALTED)?;
+        writer.put(HALTED, header.height, &header.decree.encode_to_vec())?;
+        writer.commit()
+    }
+
+    fn try_block(&self, application: &mut Application, block: &mut Block) -> Result<(), AbciError> {
         let height = block.header.height;
         if application.height >= height {
             return Err(AbciError::OtherState(format!(
@@ -202,12 +242,7 @@ impl AbciMachine {
                 application.height
             )));
         }
-        let response = application.finalize(&self.options.genesis, block);
-        *failures += u32::from(matches!(
-            response,
-            Err(AbciError::Connection(_) | AbciError::Nonsense(_))
-        ));
-        let response = response?;
+        let response = application.finalize(&self.options.genesis, block)?;
         block.set_results(&response);
         self.keep(block, &response)?;
         for update in &response.validator_updates {

@@ -19,10 +19,12 @@ mod application;
 pub(crate) mod block;
 mod connection;
 mod error;
+mod fate;
 pub(crate) mod genesis;
 mod image;
 mod machine;
 mod store;
 
 pub use self::error::OptionsError;
+pub use self::fate::{BlockFate, block_fate};
 pub use self::machine::{AbciMachine, AbciOptions};

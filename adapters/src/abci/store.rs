@@ -25,6 +25,8 @@ pub const SNAPSHOT: Table = Table::new("snapshot");
 pub const DESCRIPTION: i64 = -1;
 /// The heights at which the application may have committed another block than the store has now.
 pub const REPLACED: Table = Table::new("replaced");
+/// The height of the last block that the application did not take at once, with its decree.
+pub const HALTED: Table = Table::new("halted");
 
 const CACHE_BYTES: usize = 16 << 20;
 
@@ -46,7 +48,7 @@ impl BlockStore {
                 .create_with_backend(Backend { file, syncs })?,
         );
         let writer = store.write()?;
-        for table in [BLOCKS, RESPONSES, SNAPSHOT, REPLACED] {
+        for table in [BLOCKS, RESPONSES, SNAPSHOT, REPLACED, HALTED] {
             writer.0.open_table(table)?;
         }
         writer.commit()?;
@@ -84,6 +86,15 @@ impl Reader {
 
     pub fn block(&self, height: i64) -> Result<Option<Block>, Error> {
         self.decoded(BLOCKS, height)
+    }
+
+    /// The decree of the block that waits for the application, if one does.
+    pub fn halted_at(&self) -> Result<Option<u64>, Error> {
+        let Some(height) = self.first_key(HALTED)? else {
+            return Ok(None);
+        };
+        let waits = self.get(BLOCKS, height)?.is_none();
+        Ok(self.decoded(HALTED, height)?.filter(|_| waits))
     }
 
     /// The snapshot, unless it is above this height.

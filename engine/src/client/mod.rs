@@ -37,6 +37,7 @@ mod service;
 mod session;
 mod setup;
 mod silence;
+mod skipping;
 mod tally;
 mod transaction;
 
@@ -57,6 +58,7 @@ pub use self::service::{
     AdminError, Answer, CallError, ClientOptions, Committed, ConnectError, ReadError, SessionError,
 };
 pub use self::setup::{AuthenticatorKeys, ClientSetup, ClientTuning};
+pub use self::skipping::send_skip;
 pub use self::transaction::Transaction;
 pub use crate::execution::stream::OrderedOperation;
 

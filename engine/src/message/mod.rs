@@ -77,6 +77,7 @@ pub mod record;
 mod regency;
 mod replies;
 mod seal;
+pub mod skip;
 mod snapshots;
 pub mod wire;
 

@@ -131,7 +131,7 @@ impl NodeBuilder {
         let (sender, requests) = queue::bounded(control::REQUESTS_MAX, waker.clone());
         let stall = Stall::default();
         let server = control::Server::start(&folder, sender, stall.clone())?;
-        let durable = match options.durability {
+        let mut durable = match options.durability {
             Durability::Sync => Some(Durable::open(
                 &epochs.newest(),
                 &configuration,
@@ -143,6 +143,9 @@ impl NodeBuilder {
         let disk_faults = durable.as_ref().and_then(|durable| durable.faults.clone());
         let place = StatePlace::new(&folder, disk_faults.as_ref(), &options, stall.clone());
         let mut state_machine = make(&place)?;
+        if let Some(durable) = &mut durable {
+            durable.halted_at = stall.halt();
+        }
         let release = state_machine.release();
         configuration.check_spoken(release)?;
         let tentative = cluster.tentative && can_undo(&mut *state_machine);
@@ -210,7 +213,7 @@ impl NodeBuilder {
         let net = reactors[0].net();
         let driver = format!("{} ({})", net.driver_name(), net.driver_why());
         identification.log(replica.disk_history(), self.first_start, &driver, &options);
-        let stopping = stall.stopping;
+        let stopping = Arc::clone(&stall.stopping);
         let stopper = Stopper {
             stopping: Arc::clone(&stopping),
             waker: waker.clone(),
@@ -223,6 +226,7 @@ impl NodeBuilder {
             pool,
             now,
         );
+        host.stall = executor.machine().is_external().then_some(stall);
         host.wall_clock = Some(WallClock::new(clock.clone()));
         if let Some(Durable { journal, .. }) = durable {
             let recorder = Recorder::start(journal, waker.clone(), options.journal_quota_bytes)?;

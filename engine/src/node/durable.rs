@@ -33,7 +33,7 @@ use crate::node::journal_room;
 use crate::node::stall::Stall;
 use crate::node::tunables::NodeOptions;
 use crate::protocol::{DiskHistory, Replica, RestoreError, Setup};
-use crate::types::{Digest, NodeId};
+use crate::types::{Decree, Digest, NodeId};
 
 /// The folder of the journal in a node's folder.
 pub const JOURNAL_FOLDER: &str = "journal";
@@ -50,6 +50,8 @@ pub(super) struct Durable {
     snapshots: Arc<dyn Folder>,
     /// Controls the faults of the disk. `None` if the node does not allow faults.
     pub faults: Option<DiskFaultHandle>,
+    /// The decree at which the state machine waits. The node learns it again when it runs.
+    pub halted_at: Option<Decree>,
 }
 
 impl Durable {
@@ -80,6 +82,7 @@ impl Durable {
                 disk_history: DiskHistory::LostDisk,
                 snapshots,
                 faults,
+                halted_at: None,
             });
         };
         if let Some(cut) = journal.cut() {
@@ -114,6 +117,7 @@ impl Durable {
             journal,
             snapshots,
             faults,
+            halted_at: None,
         })
     }
 
@@ -143,9 +147,12 @@ impl Durable {
         let base = install_newest(executor, manager)?;
         let mut learned = base.map_or(setup.configuration.base(), |base| base.decree);
         let mut left_out = 0_u64;
+        let halted_at = self.halted_at.filter(|decree| *decree > learned);
         let sound = std::iter::from_fn(|| {
             loop {
                 match records.next()? {
+                    Ok(Record::Learned { decree, .. })
+                        if halted_at.is_some_and(|at| decree >= at) => {}
                     Ok(Record::Learned { decree, .. }) if decree > learned.next() => {
                         left_out += 1;
                     }

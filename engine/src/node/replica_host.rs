@@ -23,6 +23,7 @@ use super::epochs::Epochs;
 use super::refused_time::{Begun, RefusedTime};
 use super::sleep::SleepWatch;
 use super::stages::Stage;
+use super::stall::Stall;
 use super::status::{Misbehaviour, missing};
 use super::timeline::Timeline;
 use super::tunables::{Durability, StateForm};
@@ -166,6 +167,8 @@ pub(super) struct ReplicaHost {
     /// The last [`Input::Wake`].
     wake_at: Option<Timestamp>,
     pub sleep: SleepWatch,
+    /// Only if the state machine is in another process.
+    pub stall: Option<Stall>,
 }
 
 /// What the host measures while it handles one message.
@@ -200,6 +203,7 @@ impl ReplicaHost {
             refused: RefusedTime::default(),
             pauses: ClientPauses::default(),
             wall_clock: None,
+            stall: None,
             wake_at: None,
         }
     }
@@ -263,6 +267,9 @@ impl ReplicaHost {
             if let Some(seq) = outbox.stored.take() {
                 machine.step(now, Input::Stored(seq), &mut Sink { now, links, outbox });
             } else if let Some((decree, batch)) = outbox.delivered.pop_front() {
+                if let Some(stall) = &self.stall {
+                    stall.read_skips(decree, &batch, &self.identification.cluster.configuration);
+                }
                 let begun = Instant::now();
                 if let Some(executed) = execution.execute(decree, batch) {
                     let done = Instant::now();

@@ -41,27 +41,39 @@ enum ChangeEntry {
 
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct SignatureEntry {
+pub struct SignatureEntry {
     admin: ClientId,
     signature: String,
+}
+
+impl SignatureEntry {
+    pub fn encode_all(signatures: &[(ClientId, Signature)]) -> Vec<SignatureEntry> {
+        let encode = |(admin, signature): &(ClientId, Signature)| SignatureEntry {
+            admin: *admin,
+            signature: hex::encode(signature.0),
+        };
+        signatures.iter().map(encode).collect()
+    }
+
+    pub fn decode_all(
+        path: &Path,
+        entries: Vec<SignatureEntry>,
+    ) -> Result<Vec<(ClientId, Signature)>> {
+        let decode = |entry: SignatureEntry| {
+            let mut bytes = [0; 64];
+            hex::decode_to_slice(&entry.signature, &mut bytes)
+                .with_context(|| format!("{}: the signature of {}", path.display(), entry.admin))?;
+            Ok((entry.admin, Signature(bytes)))
+        };
+        entries.into_iter().map(decode).collect()
+    }
 }
 
 pub fn read(path: &Path, folder: &ClientFolder) -> Result<SignedChange> {
     let name = path.display();
     let text = fs::read_to_string(path).with_context(|| format!("cannot read {name}"))?;
     let file: ChangeFile = toml::from_str(&text).with_context(|| name.to_string())?;
-    let cluster = folder
-        .cluster
-        .configuration
-        .shared_scope()
-        .cluster()
-        .to_string();
-    if file.cluster != cluster {
-        bail!(
-            "{name}: is for cluster {}, and the folder belongs to {cluster}",
-            file.cluster
-        );
-    }
+    check_cluster(path, &file.cluster, folder)?;
     let change = match file.change {
         ChangeEntry::AddClient {
             keys,
@@ -78,27 +90,16 @@ pub fn read(path: &Path, folder: &ClientFolder) -> Result<SignedChange> {
         ChangeEntry::Nodes(successor) => Change::NextEpoch(successor.to_bytes()),
         ChangeEntry::Withdraw => Change::Withdraw,
     };
-    let signature = |entry: SignatureEntry| {
-        let mut bytes = [0; 64];
-        hex::decode_to_slice(&entry.signature, &mut bytes)
-            .with_context(|| format!("{name}: the signature of {}", entry.admin))?;
-        Ok((entry.admin, Signature(bytes)))
-    };
     Ok(SignedChange {
         numbered: NumberedChange {
             number: file.number,
             change,
         },
-        signatures: file
-            .signature
-            .into_iter()
-            .map(signature)
-            .collect::<Result<_>>()?,
+        signatures: SignatureEntry::decode_all(path, file.signature)?,
     })
 }
 
 pub fn write(path: &Path, signed: &SignedChange, folder: &ClientFolder) -> Result<ExitCode> {
-    let configuration = &folder.cluster.configuration;
     let change = match &signed.numbered.change {
         Change::SetClient(entry) => ChangeEntry::AddClient {
             keys: entry.public,
@@ -112,21 +113,37 @@ pub fn write(path: &Path, signed: &SignedChange, folder: &ClientFolder) -> Resul
         }
         Change::Withdraw => ChangeEntry::Withdraw,
     };
-    let signatures = signed.signatures.iter();
     let file = ChangeFile {
-        cluster: configuration.shared_scope().cluster().to_string(),
+        cluster: cluster_id(folder),
         number: signed.numbered.number,
         change,
-        signature: signatures
-            .map(|(admin, signature)| SignatureEntry {
-                admin: *admin,
-                signature: hex::encode(signature.0),
-            })
-            .collect(),
+        signature: SignatureEntry::encode_all(&signed.signatures),
     };
     let name = path.display();
     fs::write(path, toml::to_string(&file)?).with_context(|| format!("cannot write {name}"))?;
-    let (found, needed) = (file.signature.len(), configuration.admins().needed);
+    Ok(say_next_step(path, file.signature.len(), folder))
+}
+
+pub fn cluster_id(folder: &ClientFolder) -> String {
+    folder
+        .cluster
+        .configuration
+        .shared_scope()
+        .cluster()
+        .to_string()
+}
+
+pub fn check_cluster(path: &Path, named: &str, folder: &ClientFolder) -> Result<()> {
+    let (name, cluster) = (path.display(), cluster_id(folder));
+    if named != cluster {
+        bail!("{name}: is for cluster {named}, and the folder belongs to {cluster}");
+    }
+    Ok(())
+}
+
+/// Says what to do with a file that has `found` signatures.
+pub fn say_next_step(path: &Path, found: usize, folder: &ClientFolder) -> ExitCode {
+    let (name, needed) = (path.display(), folder.cluster.configuration.admins().needed);
     if found < needed {
         print_notice!(
             "{name} has {found} of {needed} signatures. The next admin signs it:\n  twostep cluster sign {name} --cluster ADMIN-FOLDER"
@@ -136,5 +153,5 @@ pub fn write(path: &Path, signed: &SignedChange, folder: &ClientFolder) -> Resul
             "{name} has all signatures:\n  twostep cluster submit {name} --cluster ADMIN-FOLDER"
         );
     }
-    Ok(ExitCode::SUCCESS)
+    ExitCode::SUCCESS
 }

@@ -14,6 +14,7 @@ mod members;
 mod new;
 mod ordering;
 mod settings;
+mod skip;
 mod survey;
 mod waiting;
 
@@ -95,7 +96,8 @@ enum ClusterCommand {
     },
     /// Change the number of faults that the cluster bears, the fault model, limits or versions
     Set {
-        /// f=2, mode=fab|lean|crash, version=N, release=N, or any limit of the cluster file, such as window=512
+        /// f=2, mode=fab|lean|crash, version=N, release=N, or any limit of the cluster file, such as window=512.
+        /// skip_block=HEIGHT drops the transactions of a block that no ABCI application can take
         #[arg(required = true, value_name = "KEY=VALUE")]
         settings: Vec<Setting>,
         /// A node that joins at the same time
@@ -144,6 +146,9 @@ pub fn run(args: &ClusterArgs) -> Result<ExitCode> {
         ClusterCommand::Snapshot => return connection.with_session(crate::backup::order_snapshot),
         ClusterCommand::Clients(what) => return clients::run(what, connection),
         ClusterCommand::Sign { change } => {
+            if let Some(decision) = skip::read(change, &connection.folder()?)? {
+                return skip::sign(change, decision, &connection.folder()?);
+            }
             if let Err(error) = connection.follow() {
                 print_notice!(
                     "the cluster does not answer, so the folder may not know its last changes: {error:#}"
@@ -160,6 +165,9 @@ pub fn run(args: &ClusterArgs) -> Result<ExitCode> {
             return write(change, &signed, &folder);
         }
         ClusterCommand::Submit { change } => {
+            if let Some(decision) = skip::read(change, &connection.folder()?)? {
+                return skip::submit(connection, &decision);
+            }
             return ordering::submit(connection, read(change, &connection.folder()?)?);
         }
         ClusterCommand::Withdraw { how } => {
@@ -197,6 +205,9 @@ pub fn run(args: &ClusterArgs) -> Result<ExitCode> {
         }
         ClusterCommand::Rekey { node, keys, how } => (Edit::Rekey(NodeId(*node), *keys), how),
         ClusterCommand::Set { settings, add, how } => {
+            if let ([Setting::SkipBlock(height)], []) = (&settings[..], &add[..]) {
+                return skip::propose(connection, *height, how);
+            }
             (Edit::Set(settings.clone(), add.clone()), how)
         }
     };

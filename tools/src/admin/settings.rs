@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::str::FromStr;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use clap::ValueEnum;
 use serde_json::json;
 use twostep_engine::configuration::{Configuration, Limits, Successor};
@@ -13,7 +13,7 @@ use twostep_engine::quorum::FaultModel;
 use crate::arguments::Mode;
 
 /// The keys that are no limits.
-const KEYS: &[&str] = &["f", "mode", "version", "release"];
+const KEYS: &[&str] = &["f", "mode", "version", "release", "skip_block"];
 
 /// For example `f=2`, `mode=fab` or `window=512`.
 #[derive(Clone)]
@@ -23,6 +23,8 @@ pub enum Setting {
     Version(u32),
     Release(u32),
     Limit(String, u64),
+    /// The height of a block that halts an ABCI application. It stands alone, and ends no epoch.
+    SkipBlock(u64),
 }
 
 impl FromStr for Setting {
@@ -36,6 +38,7 @@ impl FromStr for Setting {
             "f" => Setting::Faults(value.parse().map_err(no_number)?),
             "version" => Setting::Version(value.parse().map_err(no_number)?),
             "release" => Setting::Release(value.parse().map_err(no_number)?),
+            "skip_block" => Setting::SkipBlock(value.parse().map_err(no_number)?),
             "mode" => {
                 let known = "expected mode=fab, mode=lean or mode=crash";
                 Setting::Mode(Mode::from_str(value, false).map_err(|_| known)?.into())
@@ -61,6 +64,7 @@ impl Setting {
             Setting::Version(version) => now.version() == *version,
             Setting::Release(release) => now.release() == *release,
             Setting::Limit(name, value) => by_name(now.limits()).get(name) == Some(value),
+            Setting::SkipBlock(_) => false,
         }
     }
 
@@ -70,6 +74,7 @@ impl Setting {
             Setting::Mode(mode) => next.model = *mode,
             Setting::Version(version) => next.version = Some(*version),
             Setting::Release(release) => next.release = Some(*release),
+            Setting::SkipBlock(_) => bail!("give skip_block a command of its own"),
             Setting::Limit(name, value) => {
                 let mut limits = by_name(next.limits.as_ref().unwrap_or(now.limits()));
                 limits.insert(name.clone(), *value);

@@ -28,6 +28,7 @@ mod answers;
 mod epochs;
 mod reading;
 mod retries;
+mod sessionless;
 mod tentative;
 
 use std::collections::{BTreeMap, VecDeque};
