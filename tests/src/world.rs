@@ -42,6 +42,7 @@ use self::clocks::Clocks;
 use self::epochs::Epochs;
 use self::queue::{NodeEvent, Queue, ScheduledEvent};
 use self::retried::RetriedRequests;
+use crate::byzantine::clients::BAD_SIGNATURE;
 use crate::checkers::history::HistoryChecker;
 use crate::checkers::order::OrderChecker;
 use crate::checkers::statements::StatementChecker;
@@ -165,7 +166,9 @@ impl<'f> World<'f> {
         let (model, f, roles) = (scenario.model, scenario.f, scenario.roles());
         let configuration = configuration_of(model, f, roles.clone(), scenario.limits);
         let entries = (0..scenario.clients.count).map(|place| ClientEntry {
-            trusted: is_trusted(place) && scenario.strategy_of(place).is_none(),
+            trusted: scenario
+                .strategy_of(place)
+                .map_or(is_trusted(place), |name| name == BAD_SIGNATURE.name),
             ..ClientEntry::new(client_identity(place).public())
         });
         let clients = ClientDirectory::new(entries);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use twostep_engine::machine::Event;
 use twostep_engine::quorum::FaultModel;
-use twostep_engine::types::NodeId;
+use twostep_engine::types::{Decree, NodeId};
 use twostep_tests::byzantine::nodes::{ByzantineNode, ByzantineNodes};
 use twostep_tests::factory::Honest;
 use twostep_tests::scenario::Scenario;
@@ -79,4 +79,73 @@ fn liars_do_not_keep_the_lead_by_passing_it_around() {
         let open = world.run(bound, World::sessions_open);
         assert_eq!(open, Ok(true), "seed {seed}, {} leads", world.leader());
     }
+}
+
+/// Runs a cluster whose first two leaders play this strategy, and hand the lead back to each other. Returns
+/// whether `done` comes true.
+fn done_despite_keepers(
+    strategy: &'static str,
+    model: FaultModel,
+    done: impl Fn(&World<'_>) -> bool,
+) -> bool {
+    let liars = [0, 1].map(|node| ByzantineNode::new(node, &["lead-keeper", strategy]));
+    let mut scenario = scenario(model, 2);
+    scenario.clients.count = 1;
+    scenario.limits.clock_error_max_us = 50_000;
+    scenario.byzantine_nodes = liars.to_vec();
+    let liars = ByzantineNodes::new(liars.to_vec(), 1);
+    let mut world = World::new(scenario, 1, &liars, false);
+    let done = world.run(T0 * 60, done).expect("clean");
+    assert!(
+        world.lies()["lead-keeper"].received > 0,
+        "{model}: no hand-over was tried"
+    );
+    done
+}
+
+/// The liars let one correct learner learn, and call the client's request settled. So no proposer tracks it.
+#[test]
+fn liars_do_not_keep_the_lead_while_learners_lack_a_decree() {
+    let all_have_it = |world: &World<'_>| {
+        let mut learners = world.correct_learners().iter();
+        world.regency_changes() > 1 && learners.all(|node| world.delivered_by(node) >= Decree(1))
+    };
+    for model in [FaultModel::Fab, FaultModel::Lean] {
+        assert!(
+            done_despite_keepers("favouring-leader", model, all_have_it),
+            "{model}"
+        );
+    }
+}
+
+/// A new leader is not blamed for old times, so no work waits when the second liar hands the lead back.
+#[test]
+fn liars_do_not_keep_the_lead_while_they_hold_back_the_time() {
+    let follows_clocks = |world: &World<'_>| {
+        let (agreed, clock) = (world.agreed_time(), world.wall_clock(NodeId(2)));
+        world.regency_changes() > 1 && agreed.is_some_and(|agreed| agreed + T0 > clock)
+    };
+    assert!(done_despite_keepers(
+        "backdating-leader",
+        FaultModel::Fab,
+        follows_clocks
+    ));
+}
+
+#[test]
+fn the_operator_can_hand_over_again_after_a_probation() {
+    let mut world = World::new(scenario(FaultModel::Lean, 1), 1, &Honest, false);
+    assert_eq!(world.run(UNIT * 100, World::sessions_open), Ok(true));
+    world.hand_over(NodeId(1)).expect("clean");
+    assert_eq!(world.run(T0, |world| world.leader() == NodeId(1)), Ok(true));
+    world.stop(NodeId(1)).expect("clean");
+    assert_eq!(
+        world.run(T0 * 10, |world| world.leader() == NodeId(2)),
+        Ok(true)
+    );
+    world.run(T0, |_| false).expect("clean");
+    world.hand_over(NodeId(0)).expect("clean");
+    let handed = |world: &World<'_>| world.leader() == NodeId(0);
+    assert_eq!(world.run(T0 * 2, handed), Ok(false), "the probation lasts");
+    assert_eq!(world.run(T0 * 8, handed), Ok(true));
 }

@@ -118,6 +118,8 @@ struct RecentDecree {
     decree: Decree,
     time: Timestamp,
     batch: Batch,
+    /// The length of its body, as all learners count it.
+    length: usize,
     /// The requests that were not executed, ascending.
     skipped: Box<[u32]>,
     assembled: Vec<Assembled>,
@@ -147,12 +149,14 @@ impl RecentDecrees {
         self.assembled.push((index, operation));
     }
 
-    pub fn push(&mut self, decree: Decree, time: Timestamp, batch: &Batch) {
+    /// `length` is that of the body, as all learners count it. It decides where pages end.
+    pub fn push(&mut self, decree: Decree, time: Timestamp, batch: &Batch, length: usize) {
         let (batch, skipped) = (batch.clone(), self.skipped.drain(..).collect());
         let new = RecentDecree {
             decree,
             time,
             batch,
+            length,
             skipped,
             assembled: std::mem::take(&mut self.assembled),
         };
@@ -183,7 +187,7 @@ impl RecentDecrees {
             if one.decree.0 > question.until || work > PAGE_WORK_BYTES {
                 break;
             }
-            work += one.bytes();
+            work += one.length + one.bytes_beside_body();
             let room = bytes_max - page.bytes.len();
             // `rest` counts the bytes of this decree from the offset on.
             let (mut skip, mut rest) = (page.next.offset, 0);
@@ -208,12 +212,16 @@ impl RecentDecrees {
 
 impl RecentDecree {
     fn bytes(&self) -> usize {
+        self.batch.body().len() + self.bytes_beside_body()
+    }
+
+    fn bytes_beside_body(&self) -> usize {
         let assembled: usize = self
             .assembled
             .iter()
             .map(|(_, operation)| operation.len())
             .sum();
-        self.batch.body().len() + assembled + DECREE_BYTES
+        assembled + DECREE_BYTES
     }
 
     fn write_stream(&self, mut write: impl FnMut(&[u8])) {

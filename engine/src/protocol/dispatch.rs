@@ -421,7 +421,7 @@ impl SubProtocols {
         held.or_else(|| self.regency_change.body(decree, value))
     }
 
-    /// A body came, for which this node asked as a learner or as a new leader.
+    /// A body came, for which this node asked as a learner, as a new leader, or for a plan.
     fn on_fetched(
         &mut self,
         from: NodeId,
@@ -433,22 +433,22 @@ impl SubProtocols {
         let learner = ordering.learner.as_ref();
         let lacked = learner.is_some_and(|learner| learner.lacks_body(decree, value));
         let gathered = change.lacks(decree, value);
-        if !lacked && !gathered {
+        let doubted = ordering.doubts(decree, value);
+        if !lacked && !gathered && !doubted {
             // A repeated question may get two answers.
             let learned = ordering.learned();
             let held = self.body(decree, value).is_some() || decree <= learned;
             return held.then_some(()).ok_or(Refusal::Unasked);
         }
-        if turn.member.is_lean() && turn.peers.has_spent_checks(from, turn.now) {
-            return Err(Refusal::Share);
-        }
-        let batch = turn.member.parse_value(body, value);
+        let batch = ordering.take_body(from, (decree, value), body, turn);
         if batch == Err(Refusal::Unauthentic) {
             turn.peers.on_bad_signature(from, turn.now);
         }
         let batch = batch?;
-        if gathered {
+        if gathered || doubted {
             ordering.keep_verified(decree, &batch, turn.member);
+        }
+        if gathered {
             change.keep_body(decree, batch.clone(), turn);
         }
         if lacked {

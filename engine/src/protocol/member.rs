@@ -15,7 +15,7 @@ use crate::protocol::client_auth::verifier::RequestVerifier;
 use crate::protocol::ordering::vote::{Proposal, Vote};
 use crate::protocol::seals::SealKeys;
 use crate::quorum::{FaultModel, Quorums};
-use crate::types::{Decree, NodeId, NodeSet, Party, Regency, Value};
+use crate::types::{Decree, NodeId, NodeSet, Party, Regency};
 
 pub(crate) struct Member {
     pub configuration: Arc<Configuration>,
@@ -125,25 +125,13 @@ impl Member {
         self.seals.as_ref().map_or(seal.is_none(), genuine)
     }
 
-    /// Mode L: whether clients made all bundles of a batch.
-    fn verify(&self, batch: &Batch) -> Result<(), Refusal> {
+    /// Mode L: whether clients made all bundles of a batch that is reported, bound or decided.
+    pub fn verify(&self, batch: &Batch) -> Result<(), Refusal> {
         let mut verifier = self.verifier.bound_batch();
         for bundle in batch.bundles() {
             verifier.check(&bundle, &bundle.digest(&self.scope));
         }
         verifier.finish()
-    }
-
-    /// Parses the body of a value that is reported, bound or decided. In mode L its clients must have signed it.
-    pub fn parse_value(&self, body: Body, value: Value) -> Result<Batch, Refusal> {
-        let batch = self.parse(body)?;
-        if batch.value() != value {
-            return Err(Refusal::WrongBody);
-        }
-        if self.is_lean() {
-            self.verify(&batch)?;
-        }
-        Ok(batch)
     }
 
     pub fn leads(&self, regency: Regency) -> bool {
@@ -213,9 +201,6 @@ mod tests {
         );
         let batch = batch(&scope, &[bundle]);
         let replica = Replica::new(setup(&Arc::new(configuration), 1)).expect("no key is weak");
-        let parsed = replica
-            .member
-            .parse_value(batch.body().clone(), batch.value());
-        assert_eq!(parsed.map(drop), Ok(()));
+        assert_eq!(replica.member.verify(&batch), Ok(()));
     }
 }

@@ -41,10 +41,16 @@ impl SubProtocols {
             turn.ask(Question::Retried(bundle.clone()));
         }
         let leading = self.regency_change.takes_bundles();
+        let doubts_tags = leading && turn.member.is_lean() && !self.is_established(turn);
         let taken = if let Some(proposer) = self.ordering.proposer.as_mut().filter(|_| leading) {
             self.auth.refuse_tags(&bundle, regency, turn)?;
             let verifier = &turn.member.verifier;
-            authentic.unwrap_or_else(|| verifier.check(&bundle.view(), &bundle.digest()))?;
+            let digest = bundle.digest();
+            if doubts_tags {
+                verifier.check_for_all(&bundle.view(), &digest)?;
+            } else {
+                authentic.unwrap_or_else(|| verifier.check_submitted(&bundle.view(), &digest))?;
+            }
             if turn.is_in_trouble() {
                 Err(Refusal::Full)
             } else {
@@ -68,6 +74,15 @@ impl SubProtocols {
             turn.fx.send(To::Client(client), &message);
         }
         taken
+    }
+
+    /// As leader: whether n − f acceptors are known to have left the votes of earlier regencies behind. Until
+    /// then, in mode L, a bundle with a bad signature could spoil one report too many (lean.md).
+    fn is_established(&self, turn: &Turn<'_>) -> bool {
+        let ordering = &self.ordering;
+        let decided = |proposer: &Proposer| ordering.progress(turn.member) > proposer.began_above();
+        let leads = self.regency_change.is_leading();
+        ordering.regency == Regency(0) || leads && ordering.proposer.as_ref().is_some_and(decided)
     }
 }
 

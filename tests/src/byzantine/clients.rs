@@ -7,6 +7,7 @@
 //! | `bad-tags-f1` | spoils the tags of f+1 acceptors | the others attest, and the client signs when asked |
 //! | `bad-tags-all-but-leader` | spoils all tags but that of the leader | the client signs when asked |
 //! | … `-mute` | the same, but signs only the opening of its sessions | one leader change per client, then its tags are refused |
+//! | `bad-signature` | is trusted, and sends bad signatures with good tags for some nodes, also as retries | f+1 acceptors vouch for a body; leaders check its signatures (lean.md) |
 //! | `seq-reuser` | sends two operations under each number: one to the leader and one, signed, to everyone | the session table executes the first one that is ordered |
 
 use std::collections::BTreeSet;
@@ -21,6 +22,7 @@ use twostep_engine::message::{Message, wire};
 use twostep_engine::types::{NodeId, NodeSet};
 use twostep_net::pool::{Body, Pool};
 
+use super::bad_signature::{good_tags, with_bad_signature};
 use super::collusion::Lies;
 use crate::workload::{self, SHARED_COUNTER};
 
@@ -39,6 +41,7 @@ enum Attack {
     SpoilTags,
     SpoilAllButLeader,
     ReuseNumbers,
+    SpoilSignature,
 }
 
 pub const CLIENT_STRATEGIES: [ClientEntry; 7] = [
@@ -55,6 +58,10 @@ pub const CLIENT_STRATEGIES: [ClientEntry; 7] = [
     entry("seq-reuser", Attack::ReuseNumbers, true),
 ];
 
+/// Mode L: a client that the nodes trust. The order bears it only while all nodes are correct, so it is not drawn
+/// with the others.
+pub const BAD_SIGNATURE: ClientEntry = entry("bad-signature", Attack::SpoilSignature, true);
+
 const fn entry(name: &'static str, attack: Attack, signs: bool) -> ClientEntry {
     ClientEntry {
         name,
@@ -64,7 +71,8 @@ const fn entry(name: &'static str, attack: Attack, signs: bool) -> ClientEntry {
 }
 
 pub fn client_by_name(name: &str) -> Option<&'static ClientEntry> {
-    CLIENT_STRATEGIES.iter().find(|entry| entry.name == name)
+    let mut entries = CLIENT_STRATEGIES.iter().chain([&BAD_SIGNATURE]);
+    entries.find(|entry| entry.name == name)
 }
 
 /// A client of a world and the name of its strategy.
@@ -209,6 +217,16 @@ impl ClientSendHook {
                 messages.push(self.reuse_numbers(&view, pool));
             }
             messages
+        } else if self.entry.attack == Attack::SpoilSignature {
+            // Each bundle gets other good tags. Its true copy follows as a retry.
+            let good = good_tags(&self.configuration, bundle, leader);
+            let spoilt = with_bad_signature(&self.configuration, &self.identity, bundle, good);
+            let spoilt = spoilt
+                .filter(|_| !opens)
+                .map(|bytes| self.parse(pool.copy(&bytes)));
+            let lie = spoilt.map(|spoilt| self.lie(to, retry, &spoilt, pool));
+            let honest = (retry || lie.is_none()).then(honest);
+            lie.into_iter().chain(honest).collect()
         } else if tagged || !self.entry.signs && !opens {
             // A mute client tags its retries as well, where a correct one signs them.
             vec![self.spoil_tags(to, &view, leader, pool)]
@@ -249,7 +267,7 @@ impl ClientSendHook {
         let count = match self.entry.attack {
             Attack::SpoilOneTag => 1,
             Attack::SpoilTags => self.configuration.quorums().f + 1,
-            Attack::SpoilAllButLeader | Attack::ReuseNumbers => {
+            Attack::SpoilAllButLeader | Attack::ReuseNumbers | Attack::SpoilSignature => {
                 let voting: NodeSet = self.configuration.voting().iter().copied().collect();
                 return voting.minus(NodeSet::one(leader));
             }

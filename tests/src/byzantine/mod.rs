@@ -21,6 +21,8 @@
 //! | `proof-hoarder` | proposer | withholds proofs and sends them later | votes go to all (4) |
 //! | `vote-inflater` | proposer | votes for regency 2^64 − 1 | f+1 votes amplify, 2f+1 prove (4) |
 //! | `restless-leader` | proposer | hands its place over as often as it can, and tells only some | no second hand-over before W decrees; no new time (4) |
+//! | `lead-keeper` | proposer | hands the lead back to the first liar before a correct proposer has its turn | no hand-over while work waits, or during a probation (4) |
+//! | `tag-padder` | proposer | sends each node the same value with another number of tags, and signs no snapshot | snapshots are due by what the value covers (5.4) |
 //! | `lying-learner` | learner | sends wrong values, acks, checkpoints, replies and statuses | f+1 equal answers, 2f+1 checkpoints (5) |
 //! | `snapshot-liar` | learner | signs invented snapshots, forges certificates, sends wrong chunks or none | f+1 signatures, every chunk under the signed root (5.4) |
 //! | `censoring-leader` | proposer | ignores the requests of some clients | overdue requests (4) |
@@ -32,15 +34,18 @@
 //! | `favouring-leader` | any | lets one correct learner learn, slowly, and no other | n_l − f learners make progress (4) |
 //! | `flooder` | any | sends votes, gathers, far decrees and statuses without end | bounded state (3, 4) |
 
+pub mod bad_signature;
 pub mod clients;
 pub mod collusion;
 pub mod electing;
 pub mod favouring;
 pub mod greedy;
+pub mod keeping;
 pub mod leading;
 pub mod learning;
 pub mod live;
 pub mod nodes;
+pub mod padding;
 pub mod replica;
 pub mod twins;
 pub mod voting;
@@ -57,8 +62,10 @@ use self::electing::{
     Flooder, Hoarder, Inflater, ProofForger, RepeatedSigner, Restless, VoucherForger,
 };
 use self::favouring::Favourer;
+use self::keeping::LeadKeeper;
 use self::leading::{Backdater, Censor, Equivocator, Poisoner, Slow, Stale, TagSpoiler};
 use self::learning::{BackdatingLearner, LyingLearner, SnapshotLiar};
+use self::padding::TagPadder;
 use self::replica::Context;
 use self::twins::Twins;
 use self::voting::{DoubleVoter, FalseDoubter, Reporter, Silent, Withholder};
@@ -124,6 +131,12 @@ const REPEATED_SIGNER: Entry = entry("repeated-signer", proposer, make::<Repeate
 /// Nor this one: only there do clients believe it.
 const BACKDATER: Entry = entry("backdating-learner", learner, make::<BackdatingLearner>);
 
+/// These need a world that suits them, so only `Scenario::add_scheme` draws them.
+const SCHEMES: [Entry; 2] = [
+    entry("lead-keeper", proposer, make::<LeadKeeper>),
+    entry("tag-padder", proposer, make::<TagPadder>),
+];
+
 /// Strategies for simulated nodes only. In a real cluster a twin would need its own link to each
 /// node.
 pub const SIMULATED: [&str; 2] = ["twins", REPEATED_SIGNER.name];
@@ -157,7 +170,10 @@ fn learner(roles: &Roles) -> bool {
 }
 
 pub fn by_name(name: &str) -> Option<&'static Entry> {
-    let mut entries = STRATEGIES.iter().chain([&REPEATED_SIGNER, &BACKDATER]);
+    let mut entries = STRATEGIES
+        .iter()
+        .chain(&SCHEMES)
+        .chain([&REPEATED_SIGNER, &BACKDATER]);
     entries.find(|entry| entry.name == name)
 }
 

@@ -31,6 +31,7 @@
 //!   gets `ExecutedReplyGone`. It answers no duplicate that would need more.
 //! - An answer to a retry has the same bound. The client retries again to get the rest.
 
+mod body_length;
 mod external;
 mod parts;
 mod queries;
@@ -44,6 +45,7 @@ use std::sync::Arc;
 
 use twostep_crypto::{Context as DigestContext, Scope};
 
+use self::body_length::BodyLength;
 use self::reply_budget::ReplyBudget;
 use self::tentative::Tentative;
 use crate::clients::ClientDirectory;
@@ -122,6 +124,7 @@ pub struct Executor<S: StateMachine> {
     /// which some learners may have entered without a state.
     extra_image: Option<Decree>,
     bytes_since_image: u64,
+    body_length: BodyLength,
     operations: u64,
     /// The newest image, until [`Executor::take_image`] takes it.
     image: Option<Image>,
@@ -168,6 +171,7 @@ impl<S: StateMachine> Executor<S> {
             imaged: Decree::NONE,
             extra_image: first_checkpoint(configuration),
             bytes_since_image: 0,
+            body_length: BodyLength::new(configuration),
             operations: 0,
             image: None,
             tentative: None,
@@ -237,7 +241,8 @@ impl<S: StateMachine> Executor<S> {
             self.machine.begin(time);
             state = self.execute_requests(decree, time, batch);
         }
-        self.recent.push(decree, time, batch);
+        let length = self.body_length.of(batch);
+        self.recent.push(decree, time, batch, length);
         (self.executed, self.time) = (decree, time);
         let mut hasher = self.scope.hasher(DigestContext::Results);
         hasher
@@ -250,7 +255,7 @@ impl<S: StateMachine> Executor<S> {
             hasher.update(&state.0);
         }
         self.results = hasher.finish();
-        self.bytes_since_image += batch.body().len() as u64;
+        self.bytes_since_image += length as u64;
         let limits = &self.limits;
         if self.registry.take_snapshot_request() {
             self.extra_image = Some(Decree(decree.0.next_multiple_of(limits.checkpoint_every)));
@@ -492,6 +497,7 @@ impl<S: StateMachine> Executor<S> {
         self.sessions.set_limits(&self.limits);
         self.scope = configuration.scope();
         self.extra_image = first_checkpoint(configuration);
+        self.body_length = BodyLength::new(configuration);
         self.registry.enter(configuration, verifier);
     }
 

@@ -151,6 +151,14 @@ impl Batch {
         self.body.len() - BODY_HEADER
     }
 
+    /// The length of what the value covers, with the headers. All bodies of one value have the same.
+    pub(crate) fn len_without_authenticators(&self) -> usize {
+        let bundles = self
+            .bundles()
+            .map(|view| BUNDLE_HEADER + view.content().len());
+        BODY_HEADER + bundles.sum::<usize>()
+    }
+
     pub fn has_several_requests(&self) -> bool {
         self.len() > 1 || self.bundles().any(|bundle| bundle.count > 1)
     }

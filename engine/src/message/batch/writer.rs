@@ -128,7 +128,7 @@ impl BundleWriter {
         let claim = identity.signing().sign(scope, me, BundleClaim(digest));
         self.bytes.extend_from_slice(&identity.public().to_bytes());
         self.bytes.extend_from_slice(&claim.signed().signature.0);
-        // They cover the signature, so a node with a good tag can show others a good signature.
+        // They cover the signature, so nobody else can spoil it for a node that checks only its tag.
         for key in keys {
             let tag = key.tag(&[&digest.0, &claim.signed().signature.0]);
             self.bytes.extend_from_slice(&tag.0);

@@ -4,7 +4,7 @@
 //! executes what is decided, whatever its own tag says.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
 use twostep_crypto::{
@@ -29,6 +29,9 @@ pub struct RequestVerifier {
     admission: Admission,
     /// Mode L: authenticators name the client's keys.
     identified: bool,
+    /// Mode L: whether a leader may propose a bundle for its tag alone. With f ≥ 2, a few bundles with bad
+    /// signatures could spoil the reports of more than f acceptors, each with too few holders to vouch for it.
+    proposes_tagged: bool,
     me: NodeId,
     identity: Arc<Identity>,
     /// This node's place among the tags. None if it neither accepts nor proposes.
@@ -53,6 +56,16 @@ struct KnownClients {
 struct ClientKeys {
     mac: Option<MacKey>,
     entry: ClientEntry,
+    /// Whether this node has seen a bad signature in the client's name.
+    doubted: Arc<AtomicBool>,
+}
+
+/// Mode L: when the tag of a trusted client replaces its signature.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum TagsCount {
+    Always,
+    UnlessDoubted,
+    Never,
 }
 
 impl RequestVerifier {
@@ -70,6 +83,7 @@ impl RequestVerifier {
             scope: configuration.scope(),
             admission: configuration.admission(),
             identified: configuration.model() == FaultModel::Lean,
+            proposes_tagged: configuration.f() == 1,
             place: configuration.voting().iter().position(|node| *node == me),
             tags_bytes: configuration.voting().len() * TAG_BYTES,
             known: RwLock::new(Arc::new(known)),
@@ -122,7 +136,11 @@ impl RequestVerifier {
         let mac =
             tagged.then(|| authenticator_key(&self.scope, &self.identity, public, client, self.me));
         let mac = mac.transpose()?;
-        Ok(ClientKeys { mac, entry })
+        Ok(ClientKeys {
+            mac,
+            entry,
+            doubted: Arc::default(),
+        })
     }
 
     pub fn checked(&self) -> SignatureCounts {
@@ -165,7 +183,42 @@ impl RequestVerifier {
 
     /// Checks the authenticator of one bundle.
     pub fn check(&self, bundle: &BundleView<'_>, digest: &Digest) -> Result<(), Refusal> {
-        let mut batch = self.batch();
+        self.check_one(bundle, digest, TagsCount::Always)
+    }
+
+    /// The same for a bundle that this node would propose. In mode L it checks the signature of a trusted
+    /// client once it has seen a bad one, so the client cannot depose one leader after the other.
+    pub(crate) fn check_submitted(
+        &self,
+        bundle: &BundleView<'_>,
+        digest: &Digest,
+    ) -> Result<(), Refusal> {
+        if self.proposes_tagged {
+            self.check_one(bundle, digest, TagsCount::UnlessDoubted)
+        } else {
+            self.check_for_all(bundle, digest)
+        }
+    }
+
+    /// The same with a result that all nodes share: in mode L only the signature counts.
+    pub(crate) fn check_for_all(
+        &self,
+        bundle: &BundleView<'_>,
+        digest: &Digest,
+    ) -> Result<(), Refusal> {
+        self.check_one(bundle, digest, TagsCount::Never)
+    }
+
+    fn check_one(
+        &self,
+        bundle: &BundleView<'_>,
+        digest: &Digest,
+        tags: TagsCount,
+    ) -> Result<(), Refusal> {
+        let mut batch = BatchVerifier {
+            tags,
+            ..self.batch()
+        };
         batch.check(bundle, digest);
         batch.finish()
     }
@@ -186,9 +239,11 @@ impl RequestVerifier {
             verifier: self,
             known: self.known(),
             listed,
+            tags: TagsCount::Always,
             bundles: 0,
             result: Ok(()),
             signed: Vec::new(),
+            trusted: Vec::new(),
         }
     }
 }
@@ -199,9 +254,12 @@ pub struct BatchVerifier<'a> {
     known: Arc<KnownClients>,
     /// Whether all clients must be in the list.
     listed: bool,
+    tags: TagsCount,
     bundles: usize,
     result: Result<(), Refusal>,
     signed: Vec<(Signed<BundleClaim>, VerifyingKey)>,
+    /// The places of trusted clients in `signed`, each with its [`ClientKeys::doubted`].
+    trusted: Vec<(usize, Arc<AtomicBool>)>,
 }
 
 impl BatchVerifier<'_> {
@@ -226,8 +284,16 @@ impl BatchVerifier<'_> {
         verifier
             .checked
             .fetch_add(self.signed.len() as u64, Ordering::Relaxed);
-        let mut results = verify_batch(&verifier.scope, self.signed).into_iter();
-        results.try_for_each(|result| result.map(drop).map_err(|_| Refusal::Unauthentic))
+        let results = verify_batch(&verifier.scope, self.signed);
+        let mut result = Ok(());
+        for (place, _) in results.iter().enumerate().filter(|(_, one)| one.is_err()) {
+            result = Err(Refusal::Unauthentic);
+            let mut trusted = self.trusted.iter();
+            if let Some((_, doubted)) = trusted.find(|(at, _)| *at == place) {
+                doubted.store(true, Ordering::Relaxed);
+            }
+        }
+        result
     }
 
     fn check_next(&mut self, bundle: &BundleView<'_>, digest: &Digest) -> Result<(), Refusal> {
@@ -249,8 +315,20 @@ impl BatchVerifier<'_> {
                 let tag = bundle.authenticator.tag(verifier.place?)?;
                 key.verify(&[&digest.0, &signature.0], &Tag(tag)).ok()
             };
-            if tags.len() == verifier.tags_bytes && tag().is_some() {
+            let counts = match self.tags {
+                TagsCount::Always => true,
+                TagsCount::UnlessDoubted => {
+                    known.is_some_and(|keys| !keys.doubted.load(Ordering::Relaxed))
+                }
+                TagsCount::Never => false,
+            };
+            if counts && tags.len() == verifier.tags_bytes && tag().is_some() {
                 return Ok(());
+            }
+            if let Some(keys) = known.filter(|keys| keys.entry.trusted && verifier.proposes_tagged)
+            {
+                self.trusted
+                    .push((self.signed.len(), Arc::clone(&keys.doubted)));
             }
             let key = match known {
                 Some(keys) => keys.entry.public.sign,

@@ -203,6 +203,11 @@ impl AgreedTime {
         }
     }
 
+    /// Another leader begins by a hand-over. It answers for the old times of the one before.
+    pub fn on_hand_over(&mut self) {
+        (self.owes, self.proposed) = (false, Timestamp::NONE);
+    }
+
     pub fn on_proposed(&mut self, time: Timestamp, now: Time) {
         self.proposed = self.proposed.max(time);
         self.wake.take_if(|wake| *wake <= time);

@@ -26,6 +26,7 @@ pub mod rules;
 pub mod tentative;
 pub mod vote;
 mod voting;
+mod vouching;
 mod waiting_bundles;
 pub mod window;
 
@@ -75,6 +76,7 @@ pub(crate) struct Ordering {
     pub acceptor: Option<Acceptor>,
     /// Mode L: verified bodies that no role holds yet. The next leader change needs them again.
     verified: BTreeMap<(Decree, Value), Batch>,
+    senders: vouching::Senders,
     /// Proposals that came before the plan of their regency.
     early: Window<Option<ReceivedProposal>>,
     pub learner: Option<Learner>,
@@ -119,6 +121,7 @@ impl Ordering {
             proposer: None,
             acceptor: None,
             verified: BTreeMap::new(),
+            senders: BTreeMap::new(),
             early: Window::empty(base, member.window()),
             learner,
             witness: Witness::new(configuration.members().len()),
@@ -219,6 +222,7 @@ impl Ordering {
         self.early.advance(low);
         self.early.cut(end);
         self.verified.retain(|(decree, _), _| *decree > low);
+        self.senders.retain(|(decree, _), _| *decree > low);
         if let Some(acceptor) = &mut self.acceptor {
             acceptor.advance(low, end);
         }

@@ -44,6 +44,8 @@ pub struct Proposer {
     /// The bundles of the next batch. It keeps its memory.
     next: VecDeque<Waiting>,
     proposed: Decree,
+    /// The decrees above this one are new in its regency.
+    began_above: Decree,
     proposals: Window<Option<OpenProposal>>,
     /// When the first proposal is due for retransmission.
     resend: Earliest,
@@ -75,6 +77,7 @@ impl Proposer {
             waiting: WaitingBundles::default(),
             next: VecDeque::new(),
             proposed: Decree::NONE,
+            began_above: Decree::NONE,
             proposals: Window::empty(Decree::NONE, window),
             resend: Earliest::default(),
             pace: Pace::new(t0),
@@ -254,7 +257,11 @@ impl Proposer {
 
     /// A new leader goes on above `top`.
     pub fn begin(&mut self, top: Decree) {
-        self.proposed = top;
+        (self.proposed, self.began_above) = (top, top);
+    }
+
+    pub(crate) fn began_above(&self) -> Decree {
+        self.began_above
     }
 
     pub fn mark_sent(&mut self, decree: Decree, now: Time) {

@@ -13,7 +13,7 @@ use crate::protocol::ordering::vote::{CheckedBatch, Proposal, ReceivedProposal, 
 use crate::protocol::ordering::{DiskHistory, Ordering};
 use crate::protocol::outbox::PendingSend;
 use crate::protocol::turn::Turn;
-use crate::types::{Decree, NodeId};
+use crate::types::{Decree, NodeId, NodeSet};
 
 impl Ordering {
     /// A leader proposes. The acceptor judges the vote before it looks at the body.
@@ -55,8 +55,7 @@ impl Ordering {
             && !auth.is_still_unverified(&proposal, turn);
         // If the plan binds this decree, f+1 correct acceptors voted for the value, and the first of them
         // verified its bundles. Others skip that check: one bad tag could block a recovery for ever
-        // (protocol.md section 3). Mode L always checks: fewer acceptors voted, and a signature is valid for
-        // all nodes or for none.
+        // (protocol.md section 3). Mode L always checks: fewer acceptors voted.
         let lean = turn.member.is_lean();
         let acceptor = self.acceptor.as_ref();
         let bound = acceptor.is_some_and(|acceptor| acceptor.is_bound(decree));
@@ -78,8 +77,8 @@ impl Ordering {
             if batch.value() != vote.value {
                 return Err(Refusal::WrongBody);
             }
-            // A learner executes what is decided, even if this node cannot verify it. In mode L any node
-            // can, and new leaders need bodies that verify. So nobody keeps others.
+            // A learner executes what is decided, even if this node cannot verify it. In mode L a node
+            // vouches for each body that it holds, so it fetches the others (`vouching`).
             if wanted && (!lean || authentic.is_ok()) {
                 self.keep_body(decree, batch.clone(), turn);
             }
@@ -141,21 +140,22 @@ impl Ordering {
             return None;
         }
         let seal = kept.seal.map(|seal| *seal);
-        let fit = || {
-            if !member.is_genuine(vote, seal) {
-                return Err(Refusal::BadSeal);
-            }
-            // A node keeps only what it has verified.
-            let batch = match held {
-                Some(batch) => batch,
-                None => member.parse_value(kept.body, vote.value)?,
-            };
-            let mut proposal = Proposal::new(vote.regency, vote.decree, batch);
-            proposal.seal = seal;
-            Ok(proposal)
-        };
         let leader = member.configuration.leader(vote.regency);
-        let proposal = fit().map_err(|why| turn.refuse(leader, why)).ok()?;
+        let batch = match held {
+            _ if !member.is_genuine(vote, seal) => Err(Refusal::BadSeal),
+            // A node keeps only bodies that count.
+            Some(batch) => Ok(batch),
+            None => self.take_body(leader, (vote.decree, vote.value), kept.body, turn),
+        };
+        if self.doubts(vote.decree, vote.value) && batch.is_err() {
+            // Other acceptors may vouch for it.
+            let (decree, value) = (vote.decree, vote.value);
+            let others = member.acceptors().minus(NodeSet::one(leader));
+            turn.send(others, &Message::Fetch { decree, value });
+        }
+        let batch = batch.map_err(|why| turn.refuse(leader, why)).ok()?;
+        let mut proposal = Proposal::new(vote.regency, vote.decree, batch);
+        proposal.seal = seal;
         self.keep_verified(vote.decree, &proposal.batch, member);
         // If it is early, this node will ask for it again.
         (!self.is_early(vote.decree, &proposal.batch, turn)).then_some(proposal)

@@ -12,8 +12,11 @@
 //!
 //! Liars must not pass the lead around. So a proposer does not follow
 //!
-//! - while it tracks a request that waits. Otherwise two liars could ignore a client for ever: when
-//!   the second one has the lead, it would hand it back, over the heads of all correct proposers.
+//! - while work of any kind waits for the leader. Otherwise two liars could leave it undone for ever:
+//!   when the second one has the lead, it would hand it back, over the heads of all correct proposers.
+//! - during a *probation*, which begins when a leader that got the lead by a hand-over is replaced. It
+//!   ends when one leader has kept the lead for as long as a request may wait. So the lead goes on in
+//!   turn, also if the work takes a while to show under a new leader.
 //! - if r itself began by a hand-over, unless r has decided W decrees since then. A leader that lacks
 //!   them fills the order with NOOPs first.
 //!
@@ -22,13 +25,15 @@
 //!
 //! In mode C there are no votes. The node that shall lead enters its regency at once.
 
+use std::time::Duration;
+
 use twostep_crypto::{Signature, Signed};
 
 use crate::machine::Refusal;
 use crate::message::{HandOver, Message, ProofOfLeadership};
 use crate::protocol::member::Member;
 use crate::protocol::ordering::Ordering;
-use crate::protocol::regency_change::RegencyChange;
+use crate::protocol::regency_change::{RegencyChange, Suspicion};
 use crate::protocol::turn::Turn;
 use crate::timing::retransmission::Resend;
 use crate::types::{Decree, NodeId, Party, Regency, Time};
@@ -42,6 +47,8 @@ pub(crate) struct HandOvers {
     newest: Option<(Signed<HandOver>, bool)>,
     /// What n_l − f learners had acknowledged when the regency began.
     began_at: Decree,
+    /// Since when the present leader is on probation.
+    probation: Option<Time>,
 }
 
 impl HandOvers {
@@ -54,11 +61,28 @@ impl HandOvers {
         })
     }
 
-    /// A regency begins. Returns the hand-over that led to it.
-    pub fn on_regency(&mut self, regency: Regency, common: Decree) -> Option<Signed<HandOver>> {
+    /// A regency begins after `before`. Returns the hand-over that led to it.
+    pub fn on_regency(
+        &mut self,
+        (before, regency): (Regency, Regency),
+        common: Decree,
+        now: Time,
+    ) -> Option<Signed<HandOver>> {
+        let newest = self.newest.as_ref();
+        let replaced =
+            newest.is_some_and(|(signed, _)| (before..regency).contains(&signed.content.to));
+        if replaced || self.probation.is_some() {
+            self.probation = Some(now);
+        }
         (self.successor, self.resend, self.began_at) = (None, Resend::default(), common);
         let newest = self.newest.as_ref().filter(|_| self.began(regency));
         newest.map(|(signed, _)| signed.clone())
+    }
+
+    /// No work waits. Ends the probation of a leader that has kept the lead for `patience`.
+    pub fn on_served(&mut self, now: Time, patience: Duration) {
+        self.probation
+            .take_if(|since| now.since(*since) >= patience);
     }
 
     /// Whether this node votes for the regency after `current` because of a hand-over.
@@ -95,9 +119,9 @@ impl RegencyChange {
     }
 
     fn may_hand_over(&self, regency: Regency, member: &Member) -> bool {
-        let mut suspicion = self.suspicion.iter();
-        let waits = suspicion.any(|suspicion| !suspicion.waiting.is_empty());
-        self.has_served(regency, member) && (member.crash_only() || !waits)
+        let waits = self.suspicion.as_ref().is_some_and(Suspicion::is_owed_work);
+        let trusted = !waits && self.hand_overs.probation.is_none();
+        self.has_served(regency, member) && (member.crash_only() || trusted)
     }
 
     /// As leader: tells the others who shall lead, again and again until they follow.

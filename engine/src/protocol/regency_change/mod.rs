@@ -123,11 +123,15 @@ impl RegencyChange {
         turn: &mut Turn<'_>,
     ) {
         assert!(regency > ordering.regency, "regencies rise");
-        ordering.regency = regency;
+        let before = std::mem::replace(&mut ordering.regency, regency);
         (self.stage, self.proof) = (Stage::Following, proof);
         (self.report, self.shown) = (None, None);
         self.endorsements.on_regency();
-        ordering.agreed_time.on_regency();
+        if self.hand_overs.began(regency) {
+            ordering.agreed_time.on_hand_over();
+        } else {
+            ordering.agreed_time.on_regency();
+        }
         self.lease.on_regency();
         turn.agenda.entered = true;
         turn.agenda.suspect = false;
@@ -135,7 +139,9 @@ impl RegencyChange {
         if let Some(proposer) = &mut ordering.proposer {
             proposer.step_down();
         }
-        let handed = self.hand_overs.on_regency(regency, self.common());
+        let handed = self
+            .hand_overs
+            .on_regency((before, regency), self.common(), turn.now);
         if let Some(suspicion) = &mut self.suspicion {
             suspicion.on_regency(handed.is_some(), turn.now);
             if let Some(handed) = handed {

@@ -64,6 +64,11 @@ impl Pacemaker {
         self.armed_at.map(|at| at + self.timeout())
     }
 
+    /// For how long the timer has run.
+    pub(super) fn waited(&self, now: Time) -> Duration {
+        self.armed_at.map_or(Duration::ZERO, |at| now.since(at))
+    }
+
     /// Starts the timer if work begins to wait, and stops it if none waits any more.
     pub fn set_waiting(&mut self, now: Time, waiting: bool) {
         let armed_at = self.armed_at.unwrap_or(now);

@@ -333,8 +333,11 @@ impl RegencyChange {
     }
 }
 
+/// Proposers judge the leader by a retry, so it must be as good for the leader as for this node.
 fn verified(bundle: Bundle, member: &Member) -> Result<Bundle, Refusal> {
-    member.verifier.check(&bundle.view(), &bundle.digest())?;
+    member
+        .verifier
+        .check_for_all(&bundle.view(), &bundle.digest())?;
     Ok(bundle)
 }
 

@@ -51,6 +51,10 @@ pub(crate) struct Suspicion {
     /// these. The leader is judged by this: otherwise, with f lying learners, it could serve a
     /// single correct one.
     common: Decree,
+    /// What f+1 learners had acknowledged when the regency began.
+    inherited: Decree,
+    /// Whether the leader owed other work than tracked requests at the end of the last turn.
+    owed: bool,
     /// When to ask the learners what is settled, and how far they must be to answer.
     pub(super) ask_at: Option<(Time, Decree)>,
     /// When to send the waiting requests to the leader again. None while nothing waits.
@@ -81,6 +85,8 @@ impl Suspicion {
             resend: Resend::default(),
             progress: Decree::NONE,
             common: Decree::NONE,
+            inherited: Decree::NONE,
+            owed: false,
             ask_at: None,
             relay_at: None,
             relay_counts: RelayCounts::default(),
@@ -113,6 +119,11 @@ impl Suspicion {
         (self.pacemaker.timeout() * 4).max(self.request_patience_min)
     }
 
+    /// Whether work waits that the leader must do before it may hand its place over.
+    pub(super) fn is_owed_work(&self) -> bool {
+        self.owed || self.common < self.inherited || !self.waiting.is_empty()
+    }
+
     pub fn voted(&self) -> Regency {
         self.voted
     }
@@ -128,6 +139,7 @@ impl Suspicion {
             self.pacemaker.on_regency(now, self.progress);
             self.waiting.restart(now, self.progress);
         }
+        self.inherited = self.progress;
         self.unordered.clear();
     }
 
@@ -187,9 +199,10 @@ impl RegencyChange {
             .is_some_and(|(status, _)| status.abstaining);
         // A decree that most learners lack waits too: see `Suspicion::common`. So does a leader
         // without its disk: it recovers only if another leader fills the idle order.
-        let lacks = common < progress || ordering.keeps_waiting(turn);
+        let lacks = common < progress;
         let wakes = ordering.agreed_time.keeps_waiting(now, member);
-        let waits = !suspicion.waiting.is_empty() || auth.waits() || lacks || abstains || wakes;
+        let owed = ordering.keeps_waiting(turn) || auth.waits() || abstains || wakes;
+        let waits = !suspicion.waiting.is_empty() || lacks || owed;
         suspicion.pacemaker.set_waiting(now, waits);
         let timeout = suspicion.pacemaker.timeout();
         let limits = OverdueLimits {
@@ -203,6 +216,12 @@ impl RegencyChange {
         let late_since = late.then(|| suspicion.late_since.unwrap_or(now));
         let held_back = late_since.is_some_and(|since| now.since(since) >= timeout);
         suspicion.late_since = if held_back { Some(now) } else { late_since };
+        // In a busy cluster some learners always lack the newest decrees for a moment.
+        let stands = lacks && suspicion.pacemaker.waited(now) >= member.t0() / 2;
+        suspicion.owed = owed || late || stands;
+        if !suspicion.is_owed_work() {
+            self.hand_overs.on_served(now, limits.time);
+        }
         let overdue = suspicion.waiting.is_overdue(now, progress, limits);
         let unsigned = auth.gives_up(now, timeout / 2);
         turn.agenda.suspect |=

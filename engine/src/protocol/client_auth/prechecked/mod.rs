@@ -198,8 +198,10 @@ impl Precheck {
     ) -> Prechecked {
         let leads = self.configuration.leader(horizon.regency) == self.me;
         // The replica may know a retry already. Then it does not check the signature again.
-        let authentic =
-            (leads && !retry).then(|| self.verifier.check(&bundle.view(), &bundle.digest()));
+        let authentic = (leads && !retry).then(|| {
+            self.verifier
+                .check_submitted(&bundle.view(), &bundle.digest())
+        });
         Prechecked(Content::Submit {
             client,
             retry,

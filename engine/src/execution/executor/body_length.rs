@@ -1,0 +1,39 @@
+//! The length of a body, as all learners count it.
+//!
+//! The value of a batch does not cover authenticators, so correct learners may hold bodies of one value with
+//! different lengths. From protocol version 2 on, each authenticator counts with the usual length.
+
+use crate::configuration::{Admission, Configuration};
+use crate::message::batch::{Batch, TAG_BYTES};
+use crate::quorum::FaultModel;
+
+const SIGNATURE_BYTES: usize = 64;
+const IDENTITY_BYTES: usize = 64;
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct BodyLength {
+    /// What each authenticator counts. None in version 1, where it counts with its own length.
+    authenticator_bytes: Option<usize>,
+}
+
+impl BodyLength {
+    pub fn new(configuration: &Configuration) -> BodyLength {
+        let usual = match configuration.admission() {
+            _ if configuration.model() == FaultModel::Lean => IDENTITY_BYTES + SIGNATURE_BYTES,
+            Admission::Mac => configuration.voting().len() * TAG_BYTES,
+            Admission::Signed => SIGNATURE_BYTES,
+            Admission::Link => 0,
+        };
+        let authenticator_bytes = (configuration.version() >= 2).then_some(usual);
+        BodyLength {
+            authenticator_bytes,
+        }
+    }
+
+    pub fn of(self, batch: &Batch) -> usize {
+        match self.authenticator_bytes {
+            Some(each) => batch.len_without_authenticators() + batch.len() as usize * each,
+            None => batch.body().len(),
+        }
+    }
+}
