@@ -259,9 +259,6 @@ impl Scenario {
             scenario.archives = true;
             let bytes = Random::fork(seed, "archives").count(1, LOG_BYTES_MAX);
             scenario.tuning.log_bytes_max = bytes;
-            // A learner repairs a damaged state from its own log, which is too short here.
-            let damages = |fault: &Fault| matches!(fault.what, FaultKind::Corrupt { .. });
-            scenario.faults.retain(|fault| !damages(fault));
         }
         scenario.tuning.tentative = options.tentative;
         let epochs = &mut Random::fork(seed, "epochs");

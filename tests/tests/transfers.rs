@@ -1,16 +1,22 @@
 //! State transfer: a learner that is beyond all logs, or whose state is damaged, installs a
 //! certified snapshot.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use twostep_engine::configuration::Limits;
+use twostep_engine::machine::{Event, Input, Machine};
+use twostep_engine::message::Message;
+use twostep_engine::protocol::Setup;
 use twostep_engine::quorum::FaultModel;
-use twostep_engine::types::{NodeId, NodeSet};
+use twostep_engine::types::{Decree, NodeId, NodeSet};
 use twostep_tests::byzantine::nodes::ByzantineNode;
 use twostep_tests::disk::DiskFate;
 use twostep_tests::runner::{SeedReport, run_byzantine};
 use twostep_tests::scenario::{Fault, FaultKind, Scenario, SimOptions};
+use twostep_tests::testing::{UNIT_NS, limits, machines, stepped_by};
 use twostep_tests::topology::Topology;
+use twostep_tests::world::{Observation, Observed, World};
 
 const SEEDS: u64 = 4;
 const LAGGARD: NodeId = NodeId(2);
@@ -138,4 +144,87 @@ fn a_node_without_its_disk_learns_from_a_snapshot() {
 fn a_state_that_is_damaged_is_found_and_taken_from_others() {
     let damage = |_: &Scenario| FaultKind::Corrupt { node: LAGGARD };
     assert!(installed(FaultModel::Fab, false, damage) > 0);
+}
+
+const T0: Duration = Duration::from_millis(20);
+
+/// The laggard's state is damaged after 60 calls, and its log in memory holds nothing. Chunks take `delay` to
+/// reach it, so newer snapshots come meanwhile. Without `journals` the others have long logs. Returns whether it
+/// catches up, while clients are `busy` or after they have stopped.
+fn is_repaired(journals: bool, busy: bool, delay: Duration) -> bool {
+    let mut scenario = Scenario::unit(FaultModel::Lean, 1, Topology::Shared, UNIT_NS);
+    scenario.limits = limits(16, 4, if delay.is_zero() { 32 } else { 4 });
+    (scenario.tuning.t0, scenario.archives) = (T0 * 4, journals);
+    let what = FaultKind::Corrupt { node: LAGGARD };
+    scenario.faults = vec![Fault { at: 60, what }];
+    let factory = machines(NodeSet::EMPTY, move |mut setup: Setup| {
+        if journals || setup.me == LAGGARD {
+            setup.tuning.log_bytes_max = 1;
+        }
+        let mut chunks = VecDeque::new();
+        stepped_by(setup, move |replica, now, input, fx| {
+            match input {
+                Input::Message {
+                    from,
+                    message:
+                        Message::Chunk {
+                            decree,
+                            place,
+                            bytes,
+                        },
+                } => {
+                    chunks.push_back((
+                        now + delay,
+                        from,
+                        Message::Chunk {
+                            decree,
+                            place,
+                            bytes,
+                        },
+                    ));
+                }
+                input => replica.step(now, input, fx),
+            }
+            while let Some((_, from, message)) = chunks.pop_front_if(|(at, ..)| *at <= now) {
+                replica.step(now, Input::Message { from, message }, fx);
+            }
+        })
+    });
+    let mut world = World::new(scenario, 1, &factory, false);
+    world.keep_observed();
+    let diverged = |seen: &Observed| {
+        matches!(
+            seen.what,
+            Observation::Event(LAGGARD, Event::Diverged { .. })
+        )
+    };
+    while !world.take_observed().iter().any(diverged) {
+        assert!(world.step() == Ok(true) && world.committed < 1000);
+    }
+    let certified = world.run(T0 * 100, |world| world.snapshot > Decree::NONE);
+    assert_eq!(certified, Ok(true));
+    world.set_clients_busy(busy);
+    let top = world.decrees();
+    let repaired = |world: &World<'_>| {
+        world.snapshots_installed > 0
+            && world.executed_by(LAGGARD) >= top.max(Decree(world.decrees().0 - 1))
+    };
+    let repaired = world.run(T0 * 100, repaired).expect("clean");
+    world.compare_states().expect("equal states");
+    repaired && world.snapshots_installed == 1
+}
+
+#[test]
+fn a_damaged_state_is_repaired_from_a_snapshot_below_the_log() {
+    for (journals, busy) in [(true, true), (true, false), (false, true), (false, false)] {
+        assert!(
+            is_repaired(journals, busy, Duration::ZERO),
+            "journals: {journals}, busy: {busy}"
+        );
+    }
+}
+
+#[test]
+fn a_repair_may_take_longer_than_several_snapshots() {
+    assert!(is_repaired(true, true, T0 * 3));
 }

@@ -32,8 +32,9 @@ use crate::disk::lock;
 use crate::machine::{ArchiveAnswer, ArchiveTask};
 use crate::types::{Decree, Value};
 
-/// The most decrees in the index. With the default limits, they span eight snapshots.
-pub const DECREES_MAX: usize = 1 << 17;
+/// The most decrees in the index. It usually spans two snapshots, and more only while a learner receives an
+/// older one: that learner needs all decrees that are ordered meanwhile.
+pub const DECREES_MAX: usize = 1 << 22;
 
 /// The position of an entry in the journal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -430,6 +430,11 @@ impl SubProtocols {
         turn: &mut Turn<'_>,
     ) -> Result<(), Refusal> {
         let (ordering, change) = (&mut self.ordering, &mut self.regency_change);
+        if self.transfer.refetches(decree, value, ordering) {
+            return self
+                .transfer
+                .on_refetched(from, (decree, value), body, ordering, turn);
+        }
         let learner = ordering.learner.as_ref();
         let lacked = learner.is_some_and(|learner| learner.lacks_body(decree, value));
         let gathered = change.lacks(decree, value);

@@ -348,7 +348,7 @@ impl SubProtocols {
                 let ordering = &mut self.ordering;
                 self.transfer.on_snapshot_outcome(outcome, ordering, turn);
             }
-            Input::Archive(answer) => self.transfer.on_archive(answer, turn),
+            Input::Archive(answer) => self.transfer.on_archive(answer, &mut self.ordering, turn),
             // [`Replica::step`] has taken it.
             Input::Epoch(_) | Input::Limits(_) => {}
             Input::Journal(state) => self.on_journal(state, turn),
@@ -483,6 +483,7 @@ impl SubProtocols {
         self.transfer.pull_if_due(ordering, turn);
         self.transfer.snapshots.continue_transfer(ordering, turn);
         self.transfer.hold_log(ordering, turn);
+        self.transfer.refetch(ordering, turn);
         if self.status_at <= turn.now {
             self.send_status(turn);
         }

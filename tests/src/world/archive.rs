@@ -12,6 +12,9 @@ impl World<'_> {
     pub(super) fn ask_archive(&mut self, node: NodeId, task: ArchiveTask) -> Result<(), Finding> {
         let answer = self.read_archive(node, task);
         self.archived += u64::from(self.scenario.archives && answer.is_some());
+        if matches!(answer, Some(ArchiveAnswer::Body { asker, .. }) if asker == node) {
+            self.reached.note("snapshot below the log");
+        }
         match answer {
             Some(answer) => self.step_machine(node, Input::Archive(answer)),
             None => Ok(()),

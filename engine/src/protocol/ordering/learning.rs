@@ -1,6 +1,6 @@
 //! From votes to executed decrees: what a learner delivers, replies and compares.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use crate::machine::{Event, Lie, Record, Refusal, Replies, To};
 use crate::message::batch::Batch;
@@ -23,6 +23,8 @@ pub(crate) struct Execution {
     pub delivered: Decree,
     /// The chain at `delivered`, while that is below what is learned.
     chain: Digest,
+    /// Bodies above `delivered` that the log had dropped, and that this node has fetched again.
+    pub refetched: BTreeMap<Decree, Batch>,
     /// The journal has every learned decree up to here.
     pub recorded: Decree,
     /// The node's own checkpoints up to here may be about a state that a snapshot has replaced.
@@ -44,6 +46,7 @@ impl Execution {
             executed: base,
             delivered: base,
             chain: Digest::ZERO,
+            refetched: BTreeMap::new(),
             recorded: base,
             superseded: Decree::NONE,
             chains: VecDeque::new(),
@@ -189,8 +192,10 @@ impl Ordering {
                 return false;
             }
             let decree = execution.delivered.next();
-            let batch = learner.log.get(decree);
-            let batch = batch.expect("the log holds what is not executed");
+            let refetched = execution.refetched.remove(&decree);
+            let Some(batch) = learner.log.get(decree).or(refetched.as_ref()) else {
+                return false;
+            };
             execution.chain = chain(&turn.member.scope, execution.chain, decree, batch.value());
             if decree.0.is_multiple_of(limits.checkpoint_every) {
                 execution.chains.push_back((decree, execution.chain));
@@ -392,8 +397,13 @@ impl Ordering {
         if self.execution.diverged.is_some() {
             return;
         }
-        self.execution.diverged = Some(decree);
         turn.observe(Event::Diverged { decree });
+        self.give_up_state(decree, turn);
+    }
+
+    /// This learner stops executing and needs a snapshot.
+    pub fn give_up_state(&mut self, decree: Decree, turn: &mut Turn<'_>) {
+        self.execution.diverged = Some(decree);
         self.skip_execution(self.learned(), None, turn);
         self.sign_without_results(turn);
         turn.agenda.learn = true;
@@ -405,8 +415,8 @@ impl Ordering {
         let decree = snapshot.decree;
         let learner = self.learner.as_mut().expect("only a learner installs");
         let learned = learner.learned();
-        if decree < learner.log.base() {
-            // While the chunks came, the log dropped the decrees that come next.
+        if decree < learner.log.values_base() {
+            // While the chunks came, the log forgot the decrees that come next.
             return false;
         }
         // The node signs no checkpoint again, so it still repeats what it signed about its old state.

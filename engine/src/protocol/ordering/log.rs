@@ -9,15 +9,25 @@
 //! What the bound of bytes drops is in the journal, or in the next snapshot. The bound doubles
 //! while others catch up ([`Log::hold`]): without a journal, only the log leads on from their
 //! snapshot.
+//!
+//! The log keeps the *values* of dropped decrees above the last but one snapshot. A learner that installs a
+//! snapshot below its log needs them to fetch the bodies again.
 
 use std::collections::VecDeque;
 
 use crate::message::batch::Batch;
-use crate::types::Decree;
+use crate::types::{Decree, Value};
+
+/// The most values of dropped decrees: as many as a journal can read back.
+const DROPPED_MAX: usize = 1 << 22;
 
 #[derive(Debug, Default)]
 pub struct Log {
     batches: VecDeque<Batch>,
+    /// The values of the decrees right below `batches`.
+    dropped: VecDeque<Value>,
+    /// This node is about to execute the decrees above this one again.
+    replays_above: Option<Decree>,
     newest: Decree,
     /// The node itself needs the decrees above this one.
     needed_above: Decree,
@@ -51,6 +61,7 @@ impl Log {
     /// Drops everything and goes on above `decree`.
     pub fn resume(&mut self, decree: Decree) {
         self.batches.clear();
+        self.dropped.clear();
         self.bytes = 0;
         (self.newest, self.needed_above) = (decree, decree);
     }
@@ -86,7 +97,34 @@ impl Log {
         Decree(self.newest.0 - self.batches.len() as u64)
     }
 
+    /// This node is about to execute the decrees above this one again, if there is one.
+    pub(crate) fn replay_above(&mut self, decree: Option<Decree>) {
+        self.replays_above = decree;
+    }
+
+    /// The decree below the oldest one whose value it knows.
+    pub(crate) fn values_base(&self) -> Decree {
+        Decree(self.base().0 - self.dropped.len() as u64)
+    }
+
+    /// The value of a decree whose body it has dropped.
+    pub(crate) fn dropped_value(&self, decree: Decree) -> Option<Value> {
+        let place = decree.0.checked_sub(self.values_base().next().0)?;
+        self.dropped.get(usize::try_from(place).ok()?).copied()
+    }
+
     fn trim(&mut self) {
+        self.drop_bodies();
+        let needed = self.covered.min(self.needed_above);
+        let needed = self.replays_above.map_or(needed, |own| own.min(needed));
+        while self.dropped.len() > DROPPED_MAX
+            || !self.dropped.is_empty() && self.values_base() < needed
+        {
+            self.dropped.pop_front();
+        }
+    }
+
+    fn drop_bodies(&mut self) {
         loop {
             let many = self.batches.len() > self.decrees_max && self.base() < self.covered;
             let held = self.held_above.is_some_and(|held| held <= self.base());
@@ -100,6 +138,7 @@ impl Log {
                 .pop_front()
                 .expect("a log above a bound is not empty");
             self.bytes -= cost(&dropped);
+            self.dropped.push_back(dropped.value());
         }
     }
 }
@@ -179,6 +218,24 @@ mod tests {
         assert_eq!(log.base(), Decree(5), "there is a bound all the same");
         log.hold(None);
         assert_eq!(log.base(), Decree(7));
+    }
+
+    #[test]
+    fn values_stay_above_the_older_snapshot_and_above_one_that_the_node_receives() {
+        let mut log = small();
+        grow(&mut log, 1..=9);
+        assert_eq!((log.values_base(), log.base()), (Decree(0), Decree(7)));
+        log.replay_above(Some(Decree(2)));
+        log.cover(Decree(4));
+        let known = |log: &Log| {
+            (1..=9)
+                .filter(|at| log.dropped_value(Decree(*at)).is_some())
+                .collect::<Vec<_>>()
+        };
+        assert_eq!(known(&log), [3, 4, 5, 6, 7]);
+        log.replay_above(None);
+        log.release(Decree(9));
+        assert_eq!(known(&log), [5, 6, 7]);
     }
 
     #[test]

@@ -33,6 +33,7 @@ impl StateTransfer {
         if !turn.may_serve(from, bytes) {
             return Err(Refusal::Share);
         }
+        self.snapshots.on_pull(from, first, turn);
         if first <= learner.log.base() {
             // The log has dropped this decree. It is in a snapshot or in the journal, which begins
             // below the newest snapshot and below those that others receive.
@@ -151,6 +152,7 @@ impl StateTransfer {
         let own = self.snapshots.transfer().filter(|_| diverged);
         if let Some(learner) = &mut ordering.learner {
             let own = own.map(|(decree, _)| decree);
+            learner.log.replay_above(own);
             learner.log.hold(others.into_iter().chain(own).min());
         }
     }
@@ -184,7 +186,12 @@ impl StateTransfer {
         Ok(())
     }
 
-    pub fn on_archive(&mut self, answer: ArchiveAnswer, turn: &mut Turn<'_>) {
+    pub fn on_archive(
+        &mut self,
+        answer: ArchiveAnswer,
+        ordering: &mut Ordering,
+        turn: &mut Turn<'_>,
+    ) {
         match answer {
             ArchiveAnswer::Values {
                 asker,
@@ -193,6 +200,19 @@ impl StateTransfer {
             } => {
                 if !send_values(asker, first, &values, turn) {
                     self.snapshots.offer(asker, first, turn);
+                }
+            }
+            ArchiveAnswer::Body {
+                asker,
+                decree,
+                value,
+                body,
+            } if asker == turn.member.me => {
+                if self.refetches(decree, value, ordering)
+                    && let Err(why) =
+                        self.on_refetched(asker, (decree, value), body, ordering, turn)
+                {
+                    turn.refuse(asker, why);
                 }
             }
             ArchiveAnswer::Body {

@@ -8,6 +8,7 @@ use twostep_net::pool::Body;
 use crate::machine::{Event, Question, Refusal, Retransmission, SnapshotOutcome, SnapshotTask};
 use crate::message::{Message, SnapshotCertificate};
 use crate::protocol::ordering::Ordering;
+use crate::protocol::ordering::learner::Learner;
 use crate::protocol::state_transfer::StateTransfer;
 use crate::protocol::state_transfer::snapshots::Snapshots;
 use crate::protocol::state_transfer::transfer::{Offer, STALLED_T0, Transfer};
@@ -117,7 +118,7 @@ impl Snapshots {
             return;
         };
         let decree = transfer.decree();
-        if transfer.completes() {
+        if leads_on(decree, ordering) && transfer.completes() {
             turn.ask(Question::Snapshot(SnapshotTask::Install { decree }));
             return;
         }
@@ -142,7 +143,7 @@ impl Snapshots {
         }
         let received = self.transfer.as_ref().map(Transfer::decree);
         let learner = ordering.learner.as_ref();
-        let base = learner.map(|learner| learner.log.base());
+        let base = learner.map(|learner| learner.log.values_base());
         // This includes the snapshot that is received: more nodes may hold it by now.
         let above = Decree(received.or(base).unwrap_or_default().0.saturating_sub(1));
         turn.send(turn.member.learners(), &Message::AskSnapshot { above });
@@ -279,12 +280,21 @@ impl StateTransfer {
 }
 
 /// Whether a snapshot at `decree` helps this learner: it is above what is learned, or the state
-/// diverged and the log leads on from it.
+/// diverged and the log knows the values above it.
 fn needs(decree: Decree, ordering: &Ordering) -> bool {
     ordering.learner.as_ref().is_some_and(|learner| {
-        let continued = ordering.execution.diverged.is_some() && decree >= learner.log.base();
+        let continued =
+            ordering.execution.diverged.is_some() && decree >= learner.log.values_base();
         decree > learner.learned() || continued
     })
+}
+
+/// Whether the learner could go on after a snapshot at `decree`. If some log or journal has the next body, it has
+/// the later ones too.
+fn leads_on(decree: Decree, ordering: &Ordering) -> bool {
+    let logged = |learner: &Learner| decree >= learner.log.base();
+    ordering.learner.as_ref().is_some_and(logged)
+        || ordering.execution.refetched.contains_key(&decree.next())
 }
 
 #[cfg(test)]

@@ -6,12 +6,14 @@
 //! this learner diverged ───► AskSnapshot ─┘
 //! ```
 //!
-//! `snapshots` has the snapshots that a learner makes, signs, keeps and serves.
+//! `snapshots` has the snapshots that a learner makes, signs, keeps and serves. `refetching` closes the gap
+//! between a snapshot and a log that has gone on.
 
 mod catch_up;
 mod certified_values;
 mod installation;
 pub mod pull;
+mod refetching;
 mod snapshots;
 pub mod transfer;
 
@@ -19,6 +21,7 @@ use std::time::Duration;
 
 use self::certified_values::CertifiedValues;
 use self::pull::Pull;
+use self::refetching::Refetching;
 use self::snapshots::Snapshots;
 use crate::configuration::Configuration;
 use crate::timing::retransmission::Pace;
@@ -33,6 +36,7 @@ pub(crate) struct StateTransfer {
     /// Whether a body came since the last decree was learned.
     body_came: bool,
     values: Vec<u8>,
+    refetching: Option<Refetching>,
     pub snapshots: Snapshots,
 }
 
@@ -44,11 +48,13 @@ impl StateTransfer {
             pace: Pace::new(t0),
             body_came: false,
             values: Vec::new(),
+            refetching: None,
             snapshots: Snapshots::new(configuration),
         }
     }
 
     pub fn deadline(&self, t0: Duration) -> Option<Time> {
-        earlier(self.pull.at, self.snapshots.deadline(t0))
+        let refetch = self.refetching.as_ref().map(|state| state.again_at);
+        earlier(earlier(self.pull.at, refetch), self.snapshots.deadline(t0))
     }
 }

@@ -36,6 +36,9 @@ const SUPPORT_T0: u32 = 4;
 /// How long a snapshot is kept for a learner that asks for no chunk of it. In intervals.
 const TAKING_INTERVALS: u32 = 64;
 
+/// The same if that learner has acknowledged the newest snapshot. It may still execute older decrees again.
+const REPLAYING_INTERVALS: u32 = 8;
+
 pub(crate) struct Snapshots {
     pub(super) certification: Certification,
     /// The bound of `open` and `own`: how many snapshots learners can be apart.
@@ -92,6 +95,14 @@ impl Snapshots {
     pub fn transfer(&self) -> Option<(Decree, Option<(usize, usize)>)> {
         let transfer = self.transfer.as_ref()?;
         Some((transfer.decree(), transfer.progress()))
+    }
+
+    /// The snapshot of which this node has received all chunks.
+    pub(super) fn received(&self) -> Option<Decree> {
+        let transfer = self.transfer.as_ref();
+        transfer
+            .filter(|transfer| transfer.is_complete())
+            .map(Transfer::decree)
     }
 
     pub fn checked(&self) -> SignatureCounts {
@@ -281,10 +292,17 @@ impl Snapshots {
 
     /// The snapshots that other learners receive from here.
     fn taken(&mut self, ordering: &Ordering, turn: &Turn<'_>) -> Vec<Decree> {
-        let (now, patience) = (turn.now, turn.member.interval() * TAKING_INTERVALS);
         let newest = self.certification.decree();
-        self.taking
-            .retain(|node, (_, at)| now.since(*at) < patience && ordering.acks.of(*node) < newest);
+        self.taking.retain(|node, (_, at)| {
+            // A learner without a state acknowledges all decrees.
+            let needs = ordering.acks.of(*node) < newest || lacks_state(*node, turn);
+            let intervals = if needs {
+                TAKING_INTERVALS
+            } else {
+                REPLAYING_INTERVALS
+            };
+            turn.now.since(*at) < turn.member.interval() * intervals
+        });
         self.taking.values().map(|(decree, _)| *decree).collect()
     }
 
@@ -292,6 +310,19 @@ impl Snapshots {
     pub(super) fn goes_on_above(&self, node: NodeId, first: Decree) -> bool {
         let taken = self.taking.get(&node);
         taken.is_some_and(|(taken, _)| *taken < first)
+    }
+
+    /// A learner pulls from `first` on. If it took a snapshot from here, the journal stays for it until it has
+    /// caught up, however long that takes.
+    pub(super) fn on_pull(&mut self, node: NodeId, first: Decree, turn: &Turn<'_>) {
+        let taken = self.taking.get_mut(&node);
+        if let Some(taken) = taken.filter(|(taken, _)| *taken < first && !lacks_state(node, turn)) {
+            let held = self.held.iter().map(|held| held.snapshot.decree);
+            let below = held
+                .filter(|decree| *decree < first)
+                .fold(taken.0, Ord::max);
+            *taken = (below, turn.now);
+        }
     }
 
     fn compare(&self, ordering: &mut Ordering, turn: &mut Turn<'_>) {
@@ -409,6 +440,11 @@ impl Snapshots {
         }));
         Ok(())
     }
+}
+
+fn lacks_state(node: NodeId, turn: &Turn<'_>) -> bool {
+    let status = turn.peers.status(node);
+    status.is_some_and(|(status, _)| status.diverged)
 }
 
 fn push_bounded(queue: &mut VecDeque<Snapshot>, snapshot: Snapshot, max: usize) {

@@ -102,10 +102,14 @@ impl Transfer {
         self.installing
     }
 
+    /// Whether all pieces are held.
+    pub(crate) fn is_complete(&self) -> bool {
+        self.ready && self.held.is_some() && self.missing == 0
+    }
+
     /// Returns true once: when all pieces are held, so that the snapshot can be installed.
     pub fn completes(&mut self) -> bool {
-        let complete = self.ready && self.held.is_some() && self.missing == 0;
-        let completes = complete && !self.installing;
+        let completes = self.is_complete() && !self.installing;
         self.installing |= completes;
         completes
     }

@@ -1,0 +1,186 @@
+//! A learner whose snapshot is older than its log fetches the bodies in between again.
+//!
+//! ```text
+//!  snapshot s          log.base()          learned
+//!      ├── values only ────┼── values, bodies ──┤
+//! ```
+//!
+//! A learner without a state goes on learning while it receives a snapshot, since the window may need its
+//! signatures. Its log in memory may drop the decrees above the snapshot meanwhile, but keeps their values.
+//!
+//! | event | rule (protocol.md section 5.4) |
+//! |---|---|
+//! | it has all chunks | it fetches the body of s + 1, and installs the snapshot only then |
+//! | it has installed the snapshot | it fetches the next bodies and executes them. It learns nothing new until it has reached its log |
+//! | a body is missing | it reads its own journal. After T0/4 it also asks f+1 other learners, in turn |
+//! | no body comes for 8·T0 | it gives the state up, and learns again. Nobody has a journal, so it needs a newer snapshot |
+//!
+//! *Bounds.* At most [`IN_FLIGHT_MAX`] bodies are asked for or wait for their execution.
+
+use std::ops::RangeInclusive;
+
+use twostep_net::pool::Body;
+
+use crate::machine::{ArchiveTask, Question, Refusal, Retransmission};
+use crate::message::Message;
+use crate::protocol::ordering::Ordering;
+use crate::protocol::state_transfer::StateTransfer;
+use crate::protocol::turn::Turn;
+use crate::types::{Decree, NodeId, NodeSet, Time, Value};
+
+const IN_FLIGHT_MAX: u64 = 16;
+
+/// How long a learner waits for the next body. In T0.
+const PATIENCE_T0: u32 = 8;
+
+#[derive(Debug)]
+pub(super) struct Refetching {
+    /// The decrees whose bodies it needs now.
+    wanted: RangeInclusive<u64>,
+    /// Since when it needs the first one, or waited for its own execution.
+    moved_at: Time,
+    asked_up_to: u64,
+    /// When it asks again, for the bodies that it had asked for one round before.
+    pub again_at: Time,
+    overdue_up_to: u64,
+    rounds: usize,
+    /// The learner that sent the newest body. None if that came from the journal.
+    source: Option<NodeId>,
+}
+
+impl StateTransfer {
+    /// Asks for the bodies between a snapshot and the log.
+    pub fn refetch(&mut self, ordering: &mut Ordering, turn: &mut Turn<'_>) {
+        let Some(wanted) = self.dropped_range(ordering) else {
+            if self.refetching.take().is_some() {
+                ordering.execution.refetched.clear();
+            }
+            return;
+        };
+        let (now, t0, first) = (turn.now, turn.member.t0(), *wanted.start());
+        let refetched = &mut ordering.execution.refetched;
+        refetched.retain(|decree, _| wanted.contains(&decree.0));
+        let holds_first = refetched.contains_key(&Decree(first));
+        self.refetching
+            .take_if(|state| first < *state.wanted.start());
+        let state = self.refetching.get_or_insert_with(|| Refetching {
+            wanted: wanted.clone(),
+            moved_at: now,
+            asked_up_to: 0,
+            again_at: now + t0 / 4,
+            overdue_up_to: 0,
+            rounds: 0,
+            source: None,
+        });
+        if first != *state.wanted.start() || holds_first {
+            state.moved_at = now;
+        }
+        state.wanted = wanted;
+        if ordering.execution.diverged.is_none() && now.since(state.moved_at) >= t0 * PATIENCE_T0 {
+            self.refetching = None;
+            return ordering.give_up_state(Decree(first), turn);
+        }
+        state.ask(ordering, turn);
+    }
+
+    /// The next decrees to execute, as far as the log has dropped them.
+    fn dropped_range(&self, ordering: &Ordering) -> Option<RangeInclusive<u64>> {
+        let above = match ordering.execution.diverged {
+            Some(_) => self.snapshots.received()?,
+            None => ordering.execution.delivered,
+        };
+        let base = ordering.learner.as_ref()?.log.base();
+        (above < base).then(|| above.next().0..=above.plus(IN_FLIGHT_MAX).min(base).0)
+    }
+
+    /// Whether this node fetches the body of this value again.
+    pub fn refetches(&self, decree: Decree, value: Value, ordering: &Ordering) -> bool {
+        let state = self.refetching.as_ref();
+        state.is_some_and(|state| state.wanted.contains(&decree.0))
+            && lacking(decree, ordering) == Some(value)
+    }
+
+    /// A body that it [refetches](Self::refetches) came. The value is decided, so it proves the body.
+    pub fn on_refetched(
+        &mut self,
+        from: NodeId,
+        (decree, value): (Decree, Value),
+        body: Body,
+        ordering: &mut Ordering,
+        turn: &mut Turn<'_>,
+    ) -> Result<(), Refusal> {
+        let batch = turn.member.parse(body)?;
+        if batch.value() != value {
+            return Err(Refusal::WrongBody);
+        }
+        if let Some(state) = &mut self.refetching {
+            state.source = Some(from).filter(|from| *from != turn.member.me);
+        }
+        ordering.execution.refetched.insert(decree, batch);
+        turn.agenda.learn = true;
+        Ok(())
+    }
+}
+
+impl Refetching {
+    fn ask(&mut self, ordering: &Ordering, turn: &mut Turn<'_>) {
+        let (member, (first, last)) = (turn.member, self.wanted.clone().into_inner());
+        let source = self.source.map_or(NodeSet::EMPTY, NodeSet::one);
+        fetch(
+            first.max(self.asked_up_to + 1)..=last,
+            source,
+            ordering,
+            turn,
+        );
+        self.asked_up_to = last;
+        if self.rounds == 0 && self.overdue_up_to == 0 {
+            self.overdue_up_to = last;
+        }
+        if self.again_at > turn.now {
+            return;
+        }
+        let others = member.learners().minus(NodeSet::one(member.me));
+        let circle = others.iter().chain(others.iter());
+        let chosen = circle
+            .skip(self.rounds % others.len())
+            .take(member.quorums().pull);
+        if fetch(
+            first..=self.overdue_up_to.min(last),
+            chosen.collect(),
+            ordering,
+            turn,
+        ) {
+            turn.retransmitted(Retransmission::Fetch);
+        }
+        self.rounds = self.rounds.wrapping_add(1);
+        (self.overdue_up_to, self.again_at) = (last, turn.now + member.t0() / 4);
+    }
+}
+
+/// The value of a dropped decree, unless its body is here again.
+fn lacking(decree: Decree, ordering: &Ordering) -> Option<Value> {
+    let value = ordering.learner.as_ref()?.log.dropped_value(decree);
+    value.filter(|_| !ordering.execution.refetched.contains_key(&decree))
+}
+
+/// Asks the own journal and these learners for the missing bodies. Returns whether any is missing.
+fn fetch(
+    decrees: RangeInclusive<u64>,
+    others: NodeSet,
+    ordering: &Ordering,
+    turn: &mut Turn<'_>,
+) -> bool {
+    let (asker, mut asked) = (turn.member.me, false);
+    for decree in decrees.map(Decree) {
+        if let Some(value) = lacking(decree, ordering) {
+            turn.ask(Question::Archive(ArchiveTask::Body {
+                asker,
+                decree,
+                value,
+            }));
+            turn.send(others, &Message::Fetch { decree, value });
+            asked = true;
+        }
+    }
+    asked
+}
