@@ -68,6 +68,20 @@ fn rejoined(world: &mut World<'_>) -> NodeSet {
     rejoined.collect()
 }
 
+/// One link comes up late, so the last answer names a checkpoint at the end of the leader's NOOPs.
+#[test]
+fn an_idle_cluster_heals_soon_if_the_last_answer_comes_late() {
+    let mut world = observed_world(scenario(FaultModel::Lean, Vec::new()), 7);
+    twostep_tests::testing::open_sessions(&mut world);
+    let (lost, late) = (NodeSet::one(NodeId(3)), NodeSet::one(NodeId(2)));
+    world.cut(lost, late, T0 * 4);
+    world.restart(NodeId(3), DiskFate::AllLost, UNIT).unwrap();
+    world.run(T0 * 4, |_| false).unwrap();
+    assert!(world.certified.0 >= 3 * 16 && rejoined(&mut world).is_empty());
+    world.run(T0 * 12, |_| false).unwrap();
+    assert_eq!(rejoined(&mut world), lost);
+}
+
 #[test]
 fn an_idle_cluster_heals() {
     for model in [FaultModel::Fab, FaultModel::Lean, FaultModel::Crash] {

@@ -22,7 +22,7 @@ use self::lost_disk::PromiseRecovery;
 use self::witness::{Inquiry, LaterVotes};
 use crate::message::batch::Batch;
 use crate::message::{BoundPlan, Checkpoint};
-use crate::types::{Decree, Digest, NodeId, Time};
+use crate::types::{Decree, Digest, NodeId};
 
 /// Executes a decree again. Returns the digest of all results up to it, and whether the host makes a
 /// snapshot of the state after it.
@@ -39,8 +39,8 @@ pub(crate) struct Restart {
     /// It was not an acceptor when it restarted, so it asks in the first epoch that makes it one.
     pub defers_inquiry: bool,
     pub later_votes: LaterVotes,
-    /// As leader: the nodes for which it fills the order, with the beginning and the last decree.
-    filling: BTreeMap<NodeId, (Time, Decree)>,
+    /// As leader: the nodes for which it fills the order.
+    filling: BTreeMap<NodeId, rejoin::Filling>,
 }
 
 #[derive(Debug, Default)]

@@ -12,8 +12,8 @@
 //! ```
 //!
 //! Until then it learns and executes. A proposer then votes for the next regency, once. Bounds: it asks each node once in T0/4 to T0. A leader fills
-//! at most 3W + K decrees for each node that abstains, and not again for 64 intervals, so a liar costs no
-//! more.
+//! 3W + K decrees for each node that abstains. The node may get its last answer only after that, and then
+//! needs as many again. So the leader fills again, after pauses that double from one interval to 64. A liar costs no more.
 
 use crate::machine::{Event, Record, Refusal, Retransmission};
 use crate::message::{Ending, Message, Promises, ProofOfLeadership};
@@ -31,8 +31,18 @@ use crate::types::{Decree, NodeId, NodeSet, Regency, Time};
 /// About how large an answer to `AskPromises` is. Bytes.
 const ANSWER_BYTES: usize = 1024;
 
-/// How long a leader waits before it fills again for the same node. In intervals.
+/// The longest pause before a leader fills again for the same node. In intervals.
 const FILL_AGAIN_INTERVALS: u32 = 64;
+
+/// How a leader fills the order for one node.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Filling {
+    up_to: Decree,
+    /// When it last saw that the order was below that.
+    filled_at: Time,
+    /// How long it waits after that. In intervals.
+    pause: u32,
+}
 
 /// The nodes that say that they have lost their disks, possibly this one too.
 pub(crate) fn without_disks(member: &Member, peers: &Peers, disk_history: DiskHistory) -> NodeSet {
@@ -180,11 +190,22 @@ impl Restart {
             if heard.is_none_or(|at| now.since(at) > member.interval() * 3) {
                 continue;
             }
-            let filled = self.filling.entry(node).or_insert((now, up_to));
-            if low >= filled.1 && now.since(filled.0) >= member.interval() * FILL_AGAIN_INTERVALS {
-                *filled = (now, up_to);
+            let first = Filling {
+                up_to,
+                filled_at: now,
+                pause: 1,
+            };
+            let filling = self.filling.entry(node).or_insert(first);
+            let rested = now.since(filling.filled_at);
+            if rested >= member.interval() * FILL_AGAIN_INTERVALS * 2 {
+                *filling = first;
+            } else if ordering.progress(member) < filling.up_to {
+                filling.filled_at = now;
+            } else if rested >= member.interval() * filling.pause {
+                let pause = (filling.pause * 2).min(FILL_AGAIN_INTERVALS);
+                *filling = Filling { pause, ..first };
             }
-            highest = highest.max(Some(filled.1));
+            highest = highest.max(Some(filling.up_to));
         }
         highest
     }
