@@ -58,3 +58,17 @@ fn a_seed_runs_twice_the_same_and_ranges_are_reported() {
     run(twostep("sim --seeds 5")).refused("expected A..B such as 0..1000, found \"5\"");
     run(twostep("sim --trace")).refused("--seed");
 }
+
+#[test]
+fn the_version_names_commit_features_and_formats() {
+    let line = run(twostep("--version")).ok().stdout.clone();
+    let (release, rest) = line.split_once(" (commit ").unwrap();
+    assert_eq!(release, concat!("twostep ", env!("CARGO_PKG_VERSION")));
+    let (commit, rest) = rest.split_once("; features: ").unwrap();
+    assert!(commit == "unknown" || u64::from_str_radix(commit, 16).is_ok());
+    let (features, formats) = rest.split_once("; formats: ").unwrap();
+    assert_eq!(features.contains("redis"), cfg!(feature = "redis"));
+    assert_eq!(features.contains("abci"), cfg!(feature = "abci"));
+    let protocol = twostep_engine::configuration::PROTOCOL_VERSION;
+    assert!(formats.starts_with(&format!("protocol {protocol}, wire ")));
+}

@@ -58,6 +58,7 @@ mod sim;
 mod status;
 mod testnet;
 mod top;
+mod version;
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -69,7 +70,7 @@ use clap::{CommandFactory, Parser, Subcommand};
 
 /// A Byzantine fault-tolerant ordering service that commits in two message delays.
 #[derive(Parser)]
-#[command(name = "twostep", version, max_term_width = 110)]
+#[command(name = "twostep", version = version::line(), max_term_width = 110)]
 struct Command {
     #[command(subcommand)]
     what: What,
