@@ -12,7 +12,7 @@
 //! At the end each worker reads every key. *Bounds*: [`PIPELINE`] calls of each worker under way.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use serde::Serialize;
@@ -58,11 +58,17 @@ struct MonitorState {
     requested: AtomicU64,
     read: AtomicU64,
     committed: AtomicU64,
+    paused: AtomicBool,
 }
 
 impl LoadMonitor {
     pub fn committed(&self) -> u64 {
         self.0.committed.load(Ordering::Acquire)
+    }
+
+    /// Stops or resumes the calls. Such a pause does not count as a time without commits.
+    pub fn pause(&self, paused: bool) {
+        self.0.paused.store(paused, Ordering::Release);
     }
 
     /// Asks every worker to read its counter; returns the number of the round.
@@ -215,6 +221,10 @@ impl MixedLoad {
         if self.config.load.stop.is_set() {
             self.phase = Phase::Draining;
             self.until = self.now + self.config.load.drain;
+            return;
+        }
+        if self.config.monitor.0.paused.load(Ordering::Acquire) {
+            (self.due, self.committed_at) = (self.now + CHECK_EVERY, Some(self.now));
             return;
         }
         let rounds = self.config.monitor.0.requested.load(Ordering::Acquire);

@@ -56,6 +56,23 @@ fn nothing_is_lost_under_any_fault() {
 }
 
 #[test]
+fn users_of_one_folder_get_right_answers_around_idle_spells() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("users");
+    let flags = "--only kill-one --rounds 2 --idle-every 1 --seed 1 --users-history";
+    let (_, verdict) = sound_run(&format!("{flags} {}", file.display()));
+    let users = &verdict["users"];
+    for counted in ["gateway_calls", "commands", "locks", "with_ttl"] {
+        assert!(users[counted].as_u64() > Some(0), "{counted}: {verdict}");
+    }
+    assert_eq!(users["idle_spells"], 2);
+    assert_eq!(users["clocks_right"], true);
+    let history = std::fs::read_to_string(file).unwrap();
+    let head: Value = serde_json::from_str(history.lines().next().unwrap()).unwrap();
+    assert_eq!(head["calls"], history.lines().count() - 1);
+}
+
+#[test]
 fn all_nodes_lose_their_power_again_and_again() {
     let (_, verdict) = sound_run("--only kill-all --rounds 3 --disk-fault lose-unsynced");
     assert_eq!(verdict["kills"], 3 * 4);

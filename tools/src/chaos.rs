@@ -12,9 +12,14 @@
 //! may be killed, cut off or slowed down until they are healed. Faults of logs stay: nodes must serve
 //! with them. Snapshots are frequent and logs are short, so a node that was away for a second needs a
 //! transfer. Every wait has a bound. [`generator`] draws the faults, [`run`](mod@run) injects them.
+//!
+//! Beside the load, [`users`] run gateways, commands and locks. Between some rounds all of them rest
+//! for an [`idle`] spell.
 
 mod generator;
+mod idle;
 mod run;
+mod users;
 mod verdict;
 
 use std::path::PathBuf;
@@ -30,6 +35,7 @@ use twostep_tests::random::Random;
 
 use self::generator::FaultKind;
 use self::run::ChaosRun;
+use self::users::Users;
 use crate::arguments::{LocalClusterFlags, duration};
 use crate::cluster::{LocalCluster, LocalClusterConfig};
 use crate::exit_code;
@@ -56,6 +62,8 @@ const SMALL_BODY_BYTES: u32 = 64 << 10;
 const LASTS: Duration = Duration::from_secs(60);
 /// The most calls of a run: the judge keeps the whole history in memory.
 const CALLS_MAX: u64 = 5_000_000;
+/// The default of `--idle-every`. Rounds.
+const IDLE_EVERY: u64 = 5;
 /// The longest time of one round, if `--rounds` ends the run.
 const ROUND_TIME_MAX: Duration = Duration::from_secs(90);
 
@@ -92,7 +100,13 @@ pub struct ChaosArgs {
     /// Keep the history in this new file, for `twostep check`
     #[arg(long, value_name = "FILE")]
     history: Option<PathBuf>,
-    /// Keep the cluster's folder if the verdict is not clean: logs, journals and the history
+    /// Keep the history of gateways, commands and locks in this new file, as lines of JSON
+    #[arg(long, value_name = "FILE")]
+    users_history: Option<PathBuf>,
+    /// Let all clients rest after every N rounds; 0 never does [default: 5, or 0 with --only]
+    #[arg(long, value_name = "N")]
+    idle_every: Option<u64>,
+    /// Keep the cluster's folder if the verdict is not clean: logs, journals and the histories
     #[arg(long)]
     keep: bool,
     /// Print the verdict as a last line of JSON
@@ -110,6 +124,12 @@ impl ChaosArgs {
             }
             (None, None) => LASTS,
         }
+    }
+
+    /// Whether an idle spell follows this many rounds.
+    fn rests_after(&self, rounds: u64) -> bool {
+        let default = if self.only.is_empty() { IDLE_EVERY } else { 0 };
+        rounds.is_multiple_of(self.idle_every.unwrap_or(default))
     }
 
     fn check(&self, options: &NodeOptions) -> Result<()> {
@@ -170,7 +190,9 @@ pub fn run(args: &ChaosArgs) -> Result<ExitCode> {
     }
     let disk_faults = config.options.disk_faults.0;
     let cluster = LocalCluster::start_ready(&config, &interrupt)?;
-    let verdict = ChaosRun::new(args, seed, disk_faults, cluster, screen, interrupt).run()?;
+    let users = Users::start(cluster.client(2), seed, args.lasts(), &interrupt)?;
+    let verdict =
+        ChaosRun::new(args, seed, disk_faults, cluster, users, screen, interrupt).run()?;
     if args.json {
         print_line!("{}", serde_json::to_string(&verdict)?);
     } else {
@@ -193,8 +215,8 @@ fn config(args: &ChaosArgs, seed: u64) -> Result<LocalClusterConfig> {
     })?;
     config.limits.snapshot_every = SNAPSHOT_EVERY;
     config.misbehaviour = config.model != FaultModel::Crash;
-    // The second one misbehaves.
-    config.clients = 2;
+    // The first one makes the load, the second one misbehaves, and the users share the third one.
+    config.clients = 3;
     let options = &mut config.options;
     let no_faults = options.disk_faults == StartFaults::default();
     let default = (no_faults && options.durability == Durability::Sync).then_some(DISK_FAULT);

@@ -33,6 +33,9 @@ pub struct GatewayArgs {
     /// Serve an ABCI application to clients of CometBFT at this address, such as 127.0.0.1:26657
     #[arg(long, value_name = "ADDR", group = "listen")]
     http: Option<SocketAddr>,
+    /// End when the standard input ends. Use it if another program starts the gateway
+    #[arg(long)]
+    exit_with_parent: bool,
     #[command(flatten)]
     connection: Connection,
 }
@@ -80,6 +83,13 @@ async fn serve(args: &GatewayArgs) -> Result<ExitCode> {
         args.connection.timeout,
     ));
     let interrupt = Interrupt::install()?;
+    if args.exit_with_parent {
+        let interrupt = interrupt.clone();
+        std::thread::Builder::new().spawn(move || {
+            crate::node::wait_for_end_of_input();
+            interrupt.raise();
+        })?;
+    }
     #[cfg(feature = "redis")]
     if let Some(listener) = redis {
         print_line!("READY for Redis clients at {}", listener.local_addr()?);

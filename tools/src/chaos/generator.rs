@@ -70,7 +70,7 @@ pub enum FaultKind {
     DiskReadOnly,
     /// The disks of at most f nodes lose data and report that its sync failed
     DiskFailing,
-    /// Clocks that jump forward and backward
+    /// Clocks that jump forward and backward: those of at most f nodes in half of all runs
     Clock,
     /// At most f nodes lie
     Lie,
@@ -279,7 +279,11 @@ impl<'a> FaultGenerator<'a> {
                 FaultAction::Disk(self.faulty(), failing)
             }
             FaultKind::Clock => {
-                let jumping = self.some(random, nodes.len());
+                let mut jumping = self.some(random, nodes.len());
+                // Only runs with at most f wrong clocks can judge deadlines to their end.
+                if Random::fork(self.seed, "clocks").chance(500) {
+                    jumping = self.faulty();
+                }
                 let jump = |node| {
                     let ms = i64::try_from(random.below(2 * JUMP_MS_MAX)).expect("small");
                     (node, ms - i64::try_from(JUMP_MS_MAX).expect("small"))

@@ -19,6 +19,8 @@ use twostep_tests::checkers::calls::judge;
 
 use super::ChaosArgs;
 use super::generator::{FaultGenerator, FaultKind, Round};
+use super::idle::IdleSpell;
+use super::users::{Users, UsersReport};
 use super::verdict::{ChaosVerdict, FaultSummary};
 use crate::agreement::compare_learners;
 use crate::cluster::{LocalCluster, missing_in_words};
@@ -42,6 +44,9 @@ const CHECK_EVERY: Duration = Duration::from_millis(10);
 pub struct ChaosRun<'a> {
     args: &'a ChaosArgs,
     seed: u64,
+    /// They stand before the cluster, so they end before its folder is deleted.
+    users: Users,
+    idle_spells: u64,
     faults: FaultRunner,
     screen: Screen,
     began: Instant,
@@ -50,7 +55,7 @@ pub struct ChaosRun<'a> {
     away: Option<(NodeId, u64)>,
     summaries: BTreeMap<String, FaultSummary>,
     longest_recovery: Duration,
-    /// What was wrong, apart from the history.
+    /// What was wrong, apart from the history of the load.
     problems: Vec<String>,
 }
 
@@ -63,12 +68,15 @@ impl<'a> ChaosRun<'a> {
         seed: u64,
         disk_faults: DiskFaults,
         cluster: LocalCluster,
+        users: Users,
         screen: Screen,
         interrupt: Interrupt,
     ) -> ChaosRun<'a> {
         ChaosRun {
             args,
             seed,
+            users,
+            idle_spells: 0,
             faults: FaultRunner::new(cluster, interrupt, disk_faults),
             screen,
             began: Instant::now(),
@@ -84,6 +92,7 @@ impl<'a> ChaosRun<'a> {
     pub fn run(mut self) -> Result<ChaosVerdict> {
         let history = self.args.history.clone();
         let history = history.unwrap_or_else(|| self.faults.cluster.folder().join("history"));
+        let users_history = self.create_users_history()?;
         let (monitor, stop) = (LoadMonitor::default(), StopFlag::default());
         let load = self.start_load(history.clone(), &monitor, &stop)?;
         let cluster = &self.faults.cluster;
@@ -93,7 +102,8 @@ impl<'a> ChaosRun<'a> {
         while self.goes_on() && !load.is_finished() {
             let round = generator.round(self.rounds);
             self.rounds += 1;
-            if let Err(error) = self.round(&round, &monitor) {
+            let passed = self.round(&round, &generator.faulty(), &monitor);
+            if let Err(error) = passed.and_then(|()| self.rest(&monitor)) {
                 let (number, name) = (self.rounds, round.name());
                 let problem = format!("round {number} ({name}): {error:#}");
                 self.problems.push(problem);
@@ -107,6 +117,7 @@ impl<'a> ChaosRun<'a> {
         {
             self.problems.push(format!("healing at the end: {error:#}"));
         }
+        let users = self.end_users(&users_history);
         stop.stop();
         let report = load
             .join()
@@ -118,7 +129,7 @@ impl<'a> ChaosRun<'a> {
                 "{unread} workers could not read everything at the end, within {within} s"
             ));
         }
-        self.judge(&generator, report, &history)
+        self.judge(&generator, report, users?, &history)
     }
 
     fn is_interrupted(&self) -> bool {
@@ -147,8 +158,47 @@ impl<'a> ChaosRun<'a> {
         Ok(load.spawn(move || run_mixed_load(config))?)
     }
 
+    fn create_users_history(&self) -> Result<File> {
+        let own = self.faults.cluster.folder().join("users-history");
+        let path = self.args.users_history.as_ref().unwrap_or(&own);
+        File::create_new(path).with_context(|| format!("cannot make {}", path.display()))
+    }
+
+    /// Ends the users and judges their history.
+    fn end_users(&mut self, history: &File) -> Result<UsersReport> {
+        // A cluster that has stalled serves no gateway either.
+        if self.problems.is_empty()
+            && let Err(error) = self.users.expect_service(PROGRESS_WITHIN)
+        {
+            self.problems.push(format!("at the end: {error:#}"));
+        }
+        let limits = self.faults.cluster.configuration().limits();
+        let clock_error = Duration::from_micros(limits.clock_error_max_us);
+        let (mut report, problems) = self.users.finish(clock_error, history)?;
+        report.idle_spells = self.idle_spells;
+        self.problems.extend(problems);
+        Ok(report)
+    }
+
+    /// Passes an idle spell, if one is due.
+    fn rest(&mut self, monitor: &LoadMonitor) -> Result<()> {
+        if !self.args.rests_after(self.rounds) || self.is_interrupted() {
+            return Ok(());
+        }
+        let spell = IdleSpell::with_number(self.idle_spells);
+        self.idle_spells += 1;
+        let (seconds, words) = (self.began.elapsed().as_secs(), spell.words());
+        self.screen.line(&format!("{seconds:>4} s  idle: {words}"));
+        monitor.pause(true);
+        self.users.pause(true);
+        let passed = spell.pass(&mut self.faults, &self.users);
+        monitor.pause(false);
+        self.users.pause(false);
+        passed.context("the idle spell after it")
+    }
+
     /// Injects the faults of a round, heals them, and waits for progress.
-    fn round(&mut self, round: &Round, monitor: &LoadMonitor) -> Result<()> {
+    fn round(&mut self, round: &Round, faulty: &[NodeId], monitor: &LoadMonitor) -> Result<()> {
         let committed = monitor.committed();
         for injection in &round.injections {
             self.faults.wait(injection.after, || false)?;
@@ -158,7 +208,12 @@ impl<'a> ChaosRun<'a> {
             self.screen
                 .line(&format!("{seconds:>4} s  round {number}: {kind}  {action}"));
             self.summaries.entry(kind).or_default().times += 1;
-            self.inject(&injection.action)?;
+            if let FaultAction::Clock(jumps) = action
+                && jumps.iter().any(|(node, _)| !faulty.contains(node))
+            {
+                self.users.distrust_clocks();
+            }
+            self.inject(action)?;
         }
         self.faults.wait(round.lasts, || false)?;
         self.heal()?;
@@ -272,6 +327,7 @@ impl<'a> ChaosRun<'a> {
         mut self,
         generator: &FaultGenerator<'_>,
         load: MixedLoadReport,
+        users: UsersReport,
         path: &Path,
     ) -> Result<ChaosVerdict> {
         let seconds = self.began.elapsed().as_secs_f64();
@@ -305,6 +361,7 @@ impl<'a> ChaosRun<'a> {
             learners_agree,
             problems: self.problems,
             load,
+            users,
             history,
         };
         if self.args.keep && !verdict.is_clean() {

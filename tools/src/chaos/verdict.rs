@@ -6,6 +6,7 @@ use serde::Serialize;
 use twostep_bench::mixed_load::MixedLoadReport;
 use twostep_tests::checkers::calls::Judgement;
 
+use super::users::UsersReport;
 use crate::check;
 use crate::load::{grouped, time};
 
@@ -41,9 +42,10 @@ pub struct ChaosVerdict {
     pub longest_recovery_ms: u64,
     /// Whether all truthful learners came to the same decree and have equal digests.
     pub learners_agree: bool,
-    /// What was wrong, apart from the history.
+    /// What was wrong, apart from the history of the load.
     pub problems: Vec<String>,
     pub load: MixedLoadReport,
+    pub users: UsersReport,
     pub history: Judgement,
 }
 
@@ -57,6 +59,21 @@ pub struct FaultSummary {
 impl ChaosVerdict {
     pub fn is_clean(&self) -> bool {
         self.violations == 0 && self.linearizable && self.learners_agree && self.history.is_clean()
+    }
+
+    fn users_in_words(&self) -> String {
+        let users = &self.users;
+        let unjudged =
+            "; more than f clocks jumped, so later deadlines and holders were not judged";
+        format!(
+            "  one shared folder: {} calls through gateways, {} commands, {} locks, {} idle spells; {} wrong{}",
+            grouped(users.gateway_calls),
+            grouped(users.commands),
+            grouped(users.locks),
+            users.idle_spells,
+            users.wrong,
+            if users.clocks_right { "" } else { unjudged }
+        )
     }
 
     /// The verdict in words.
@@ -90,6 +107,7 @@ impl ChaosVerdict {
         ];
         let judgement = check::lines(&self.history);
         lines.extend(judgement.iter().map(|line| format!("  {line}")));
+        lines.push(self.users_in_words());
         let agree = if self.learners_agree {
             "agree"
         } else {
