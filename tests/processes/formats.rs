@@ -1,102 +1,162 @@
-//! The folders that earlier versions wrote still open (docs/upgrading.md).
+//! The folders that releases wrote still open (docs/upgrading.md).
 //!
-//! `formats/VERSION.tar.gz` has the folders of a cluster: journals, snapshots, an epoch that ended, and a new one. With
-//! `TWOSTEP_BLESS=1` the test makes the one of the present version anew. Do that only before its release.
+//! `formats/README.md` says what each archive holds. No test writes an archive.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use rustix::process::Signal;
+use serde_json::Value;
 use tempfile::TempDir;
+use twostep_engine::configuration::PROTOCOL_VERSION;
 
 use crate::clients::administer;
-use crate::support::{PATIENCE, SMALL, Testnet, end_of, run, twostep};
+use crate::support::{Testnet, base_port, run, twostep};
 
-/// The addresses are in the folders, and no other test uses them.
-const HOST: &str = "127.61.0.1";
-const PORT: u16 = 29_300;
-/// Node 2 got new keys, so its later folder is that of node 3.
-const NODES: [usize; 3] = [0, 1, 3];
+/// The output of `sha256sum`. If new code cannot read an archive, mend the code.
+const ARCHIVES: &str = "\
+6154be2f935d647b508b1767dc9c85a0a2bf798f0eec43ce377b852c9ce43063  0.1.0-all.tar.gz
+d57a636ac5d88f69650f60b121c786250c0825301a22b05f5e05c25fcac6b60d  0.1.0.tar.gz
+";
+/// The host in the folders of `0.1.0-all`.
+const HOST: &str = "127.61.0.2";
+/// The fencing number of the lock in `0.1.0-all/first`.
+const FENCE: u64 = 1_798_270_575_056_985;
 
 fn archives() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/processes/formats")
 }
 
-#[test]
-fn folders_of_all_versions_open() {
-    if std::env::var_os("TWOSTEP_BLESS").is_some() {
-        make(env!("CARGO_PKG_VERSION"));
-    }
-    let archives: Vec<PathBuf> = fs::read_dir(archives())
-        .unwrap()
-        .map(|one| one.unwrap().path())
-        .collect();
-    let present = format!("{}.tar.gz", env!("CARGO_PKG_VERSION"));
-    assert!(
-        archives.iter().any(|one| one.ends_with(&present)),
-        "{present} is missing"
-    );
-    for archive in archives {
-        let dir = TempDir::new().unwrap();
-        let mut tar = Command::new("tar");
-        tar.arg("xzf").arg(&archive).arg("-C").arg(dir.path());
-        assert!(tar.status().unwrap().success());
-        let mut testnet = Testnet::open(dir, 4);
-        for node in NODES {
-            testnet.start(node, "");
-        }
-        testnet.wait_ready();
-        for (key, value) in [("before", "1\n"), ("after", "2\n")] {
-            assert_eq!(testnet.answer(&format!("get {key}")), value, "{archive:?}");
-        }
-        testnet.answer("put now 3");
-        testnet.wait_equal(3);
+/// Unpacks what is within one folder of an archive.
+fn unpack(archive: &str, folder: &str) -> TempDir {
+    let dir = TempDir::new().unwrap();
+    let mut tar = Command::new("tar");
+    tar.args(["xzf", &format!("{archive}.tar.gz"), "--no-same-owner"]);
+    tar.args(["--strip-components=1", "-C"]).arg(dir.path());
+    tar.arg(folder).current_dir(archives());
+    assert!(tar.status().unwrap().success());
+    dir
+}
+
+fn run_in(dir: &TempDir, arguments: &str) -> String {
+    let mut command = twostep(arguments);
+    command.current_dir(dir.path());
+    run(command).ok().stdout.clone()
+}
+
+/// Gives the nodes of a first epoch free ports.
+fn change_addresses(testnet: &Testnet) {
+    let base = base_port(4);
+    for folder in testnet.dir.path().read_dir().unwrap() {
+        let file = folder.unwrap().path().join("cluster.toml");
+        let Ok(text) = fs::read_to_string(&file) else {
+            continue;
+        };
+        let mut ports = base..;
+        let change = |line: &str| match line.contains(HOST) {
+            true => format!("address = \"127.0.0.1:{}\"\n", ports.next().unwrap()),
+            false => format!("{line}\n"),
+        };
+        fs::write(file, text.lines().map(change).collect::<String>()).unwrap();
     }
 }
 
-/// Lets a cluster of this version write all that a folder may have.
-fn make(version: &str) {
-    let dir = TempDir::new().unwrap();
-    let path = dir.path().display();
-    let made = format!(
-        "testnet --dir {path} --mode crash --host {HOST} --base-port {PORT} --journal-segment-bytes 1048576 {SMALL}"
-    );
-    run(twostep(&made)).ok();
-    let mut testnet = Testnet::open(dir, 4);
-    (0..3).for_each(|node| testnet.start(node, ""));
-    testnet.wait_ready();
-    testnet.answer("put before 1");
-    testnet.bench("--for 1s --rate 100").ok();
-    testnet.kill(2);
-    let (folder, cluster) = (testnet.node(3), testnet.client(0).join("cluster.toml"));
-    let keygen = format!(
-        "keygen {} --node --cluster {} --journal-segment-bytes 1048576",
-        folder.display(),
-        cluster.display()
-    );
-    let keys = run(twostep(&keygen)).ok().stdout.trim().to_owned();
-    testnet.start(3, "");
-    administer(&testnet, 0, &format!("rekey 2 {keys} --yes --timeout 20s")).ok();
-    testnet.answer("put after 2");
-    testnet.bench("--for 1s --rate 100").ok();
-    testnet.wait_equal(3);
-    for node in NODES {
-        testnet.signal(node, Signal::TERM);
-        let ended = testnet.take(node);
-        end_of(ended, PATIENCE).ok();
+/// Checks what the cluster had stored by the end of the step `name`.
+fn assert_has_keys(testnet: &Testnet, name: &str) {
+    for key in [name, &format!("{name}-for-a-century")] {
+        assert_eq!(testnet.answer(&format!("get {key}")), "kept\n");
     }
-    fs::create_dir_all(archives()).unwrap();
-    let mut tar = Command::new("tar");
-    tar.env("GZIP", "-9").args([
-        "--exclude=log",
-        "--exclude=*.sock",
-        "--exclude=lock",
-        "-Sczf",
-    ]);
-    tar.arg(archives().join(format!("{version}.tar.gz")))
-        .arg("-C")
-        .arg(testnet.dir.path())
-        .arg(".");
-    assert!(tar.status().unwrap().success());
+    for key in ["for-a-moment", "expired"] {
+        let read = testnet.call(&testnet.client(0), &format!("get {name}-{key}"));
+        read.refused("the key has no value");
+    }
+}
+
+#[test]
+fn no_archive_has_changed() {
+    let mut sums = Command::new("sh");
+    sums.args(["-c", "sha256sum *.tar.gz"]).env("LC_ALL", "C");
+    let sums = sums.current_dir(archives()).output().unwrap();
+    assert_eq!(String::from_utf8_lossy(&sums.stdout), ARCHIVES);
+}
+
+/// Its second epoch has fixed addresses, which no other test uses.
+#[test]
+fn a_cluster_with_a_rekeyed_node_opens() {
+    let mut testnet = Testnet::open(unpack("0.1.0", "."), 4);
+    // Node 2 got new keys, so its later folder is that of node 3.
+    for node in [0, 1, 3] {
+        testnet.start(node, "");
+    }
+    testnet.wait_ready();
+    for (key, value) in [("before", "1\n"), ("after", "2\n")] {
+        assert_eq!(testnet.answer(&format!("get {key}")), value);
+    }
+    testnet.answer("put now 3");
+    testnet.wait_equal(3);
+}
+
+/// A node alone orders nothing, so today's date changes neither leases nor open transactions.
+#[test]
+fn each_journal_replays_to_the_replies_and_the_state_of_the_release() {
+    for cluster in ["first", "later"] {
+        let mut testnet = Testnet::open(unpack("0.1.0-all", cluster), 2);
+        let digests = fs::read(testnet.dir.path().join("digests.json")).unwrap();
+        let digests: [Value; 2] = serde_json::from_slice(&digests).unwrap();
+        for (node, digests) in digests.into_iter().enumerate() {
+            testnet.start(node, &format!("--listen 127.0.0.1:{}", base_port(1)));
+            let is_through = |status: &Value| status["digests"]["decree"] == digests["decree"];
+            let status = testnet.wait_until(node, "has replayed its journal", is_through);
+            assert_eq!(status["digests"], digests, "node {node} of {cluster}");
+            testnet.kill(node);
+        }
+    }
+}
+
+#[test]
+fn a_cluster_of_the_release_serves_and_switches_to_the_newest_version() {
+    let mut testnet = Testnet::open(unpack("0.1.0-all", "first"), 4);
+    change_addresses(&testnet);
+    testnet.restart(0..4);
+    assert_has_keys(&testnet, "first");
+    assert_eq!(testnet.answer("incr counter"), "22\n");
+    let switch = format!("set version={PROTOCOL_VERSION} --yes --timeout 20s");
+    administer(&testnet, 0, &switch).ok();
+    assert_has_keys(&testnet, "first");
+    assert_eq!(testnet.answer("incr counter"), "23\n");
+    let lock = "lock other --cluster client-0 -- printenv FENCING_NUMBER";
+    let fence: u64 = run_in(&testnet.dir, lock).trim().parse().unwrap();
+    assert!(
+        fence > FENCE,
+        "the holder in the archive has a higher number"
+    );
+    testnet.wait_learners_equal();
+}
+
+#[test]
+fn a_backup_of_the_release_gives_a_new_cluster_its_state() {
+    let backup = unpack("0.1.0-all", "backup");
+    let mut testnet = Testnet::open(TempDir::new().unwrap(), 4);
+    let (backup_dir, port) = (backup.path().display(), base_port(4));
+    let restore = format!("restore {backup_dir} --dir . --base-port {port} --t0-ms 200");
+    run_in(&testnet.dir, &restore);
+    testnet.restart(0..4);
+    assert_has_keys(&testnet, "first");
+    assert_has_keys(&testnet, "later");
+    assert_eq!(testnet.answer("incr counter"), "42\n");
+}
+
+#[test]
+fn a_passive_log_of_the_release_goes_on() {
+    let stores = unpack("0.1.0-all", "passive");
+    let passive = |words| {
+        run_in(
+            &stores,
+            &format!("passive --store a --store b --store c {words}"),
+        )
+    };
+    assert_eq!(passive("tail"), "1 one\n2 two\n3 three\n");
+    assert_eq!(passive("append four --after 3"), "4\n");
+    let fence = passive("lock job -- printenv FENCING_NUMBER");
+    assert!(fence.trim().parse::<u64>().unwrap() > 1, "{fence}");
 }
