@@ -53,7 +53,7 @@ def get(port, path):
 
 
 class Cluster:
-    def __init__(self, flags="", make="testnet"):
+    def __init__(self, flags="", make="testnet", program="twostep"):
         self._folder = tempfile.TemporaryDirectory()
         self.path = Path(self._folder.name)
         self.processes, self.supervised = {}, {}
@@ -61,7 +61,7 @@ class Cluster:
         self.redis_port, self.http_port = free_port(), free_port()
         self.url = f"http://127.0.0.1:{self.http_port}"
         self.base_port, self.ops_port = free_port(), free_port()
-        self.run(f"twostep {make} --dir . --base-port {self.base_port} --ops 127.0.0.1:{self.ops_port} {flags}")
+        self.run(f"{program} {make} --dir . --base-port {self.base_port} --ops 127.0.0.1:{self.ops_port} {flags}")
         threading.Thread(target=self._supervise, daemon=True).start()
 
     def __enter__(self):

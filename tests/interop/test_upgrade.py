@@ -1,0 +1,106 @@
+"""A cluster of release 0.1.0 gets this program node by node, while old and new clients write."""
+
+import os
+import subprocess
+import threading
+import time
+import unittest
+
+import redis
+from support import PATIENCE_S, Cluster, eventually, free_port, listens
+
+PROGRAMS = {"old": os.environ["RELEASED"], "new": "twostep"}
+
+
+class Counter(threading.Thread):
+    """Counts up a key of its own, and reads it. Any failed or wrong call ends it."""
+
+    def __init__(self, name, increment, read):
+        super().__init__(name=name, daemon=True)
+        self.increment, self.read = increment, read
+        self.count, self.error, self.ends = 0, None, False
+        self.start()
+
+    def run(self):
+        try:
+            while not self.ends:
+                answers = int(self.increment(self.name)), int(self.read(self.name))
+                self.count += 1
+                assert answers == (self.count, self.count), f"{answers} after {self.count} increments"
+                time.sleep(0.01)
+        except Exception as error:
+            self.error = error
+
+    def goes_on(self):
+        before = self.count
+        eventually(f"{self.name} counts", lambda: self.error or self.count > before + 2)
+        assert not self.error, f"{self.name}: {self.error!r}"
+
+
+class Upgrade(unittest.TestCase):
+    def counters(self, cluster, age, command_folder, gateway_folder):
+        """One for the command of this program, and one for its gateway."""
+        program, port = PROGRAMS[age], free_port()
+        client = f"{program} client --cluster {command_folder} --timeout 30s"
+        cluster.start(f"{age}-gateway", f"{program} gateway --cluster ../{gateway_folder} --timeout 30s --redis 127.0.0.1:{port}")
+        eventually("the gateway listens", lambda: listens(port))
+        store = redis.Redis(port=port, retry=None, socket_timeout=PATIENCE_S)
+        self.addCleanup(store.close)
+        counters = [
+            Counter(f"{age}-command", lambda key: cluster.run(f"{client} incr {key}"), lambda key: cluster.run(f"{client} get {key} --fresh")),
+            Counter(f"{age}-gateway", store.incr, store.get),
+        ]
+        for counter in counters:
+            self.addCleanup(setattr, counter, "ends", True)
+        return counters
+
+    def test_node_by_node_and_then_to_version_2(self):
+        # Each process has an identity of its own: old nodes mix up the reads of old processes that share one.
+        with Cluster("--clients 5 --snapshot-every 256", program=PROGRAMS["old"]) as cluster:
+            for node in range(4):
+                cluster.start(f"node-{node}", f"{PROGRAMS['old']} node --config config.toml --first-start")
+            cluster.wait_ready()
+            counters = self.counters(cluster, "old", "client-0", "client-1") + self.counters(cluster, "new", "client-2", "client-3")
+            cluster.start("load", f"{PROGRAMS['old']} bench --cluster ../client-4 --for 10m --rate 500 --history calls")
+
+            def all_go_on():
+                for counter in counters:
+                    counter.goes_on()
+
+            def versions():
+                return [cluster.status(node)["status"]["version"] for node in range(4)]
+
+            all_go_on()
+            self.assertEqual(versions(), ["0.1.0"] * 4)
+            switch = "twostep cluster set version=2 --yes --timeout 30s --cluster admin-0"
+            for node in range(4):
+                self.assertRaises(AssertionError, cluster.run, switch)
+                self.assertEqual(cluster.terminate(f"node-{node}"), 0)
+                cluster.start_nodes([node])
+                all_go_on()
+            self.assertNotIn("0.1.0", versions())
+
+            cluster.run(switch)
+            self.assertIn("version = 2", cluster.run("twostep cluster show --cluster admin-0"))
+            all_go_on()
+            self.old_recipes_work(cluster)
+
+            for counter in counters:
+                counter.ends = True
+                counter.join()
+                self.assertIsNone(counter.error)
+            cluster.terminate("load")
+            cluster.run("twostep check load/calls")
+            for node in range(4):
+                cluster.stop(f"node-{node}")
+            cluster.start_nodes()
+            for counter in counters:
+                self.assertEqual(cluster.run(f"{PROGRAMS['old']} client get {counter.name} --cluster client-0"), f"{counter.count}\n")
+            eventually("equal digests", lambda: len({str(cluster.status(node)["status"]["digests"]) for node in range(4)}) == 1)
+
+    def old_recipes_work(self, cluster):
+        fences = [int(cluster.run(f"{program} lock job --cluster admin-0 -- printenv FENCING_NUMBER")) for program in PROGRAMS.values()]
+        self.assertLess(*fences)
+        cluster.run(f"{PROGRAMS['old']} client put brief 1 --ttl 1s --cluster admin-0")
+        read = f"{PROGRAMS['old']} client get brief --cluster admin-0".split()
+        eventually("it runs out", lambda: b"has no value" in subprocess.run(read, cwd=cluster.path, capture_output=True).stderr)
