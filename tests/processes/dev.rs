@@ -206,7 +206,8 @@ fn a_tour_of_the_keys_ends_clean() {
         ("epoch 1 has begun", ""),
         ("ops/s", "e"),
         ("lies from now on", "a"),
-        ("epoch 2 has begun", "f"),
+        ("epoch 2 has begun", "a"),
+        ("has no work for", "f"),
         ("epoch 3 has begun", "q"),
     ]);
     assert!(rest.contains("verdict: CLEAN"), "{rest}");

@@ -44,6 +44,8 @@ pub struct DevRun<'a> {
     quiet_since: Instant,
     load_began: Instant,
     is_partitioned: bool,
+    /// Whether a key asked for the change under way. Then the run goes on if that is refused.
+    is_change_by_key: bool,
 }
 
 impl<'a> DevRun<'a> {
@@ -67,6 +69,7 @@ impl<'a> DevRun<'a> {
             quiet_since: ready_at,
             load_began: ready_at,
             is_partitioned: false,
+            is_change_by_key: false,
         }
     }
 
@@ -216,6 +219,8 @@ impl<'a> DevRun<'a> {
     }
 
     fn on_key(&mut self, key: Key) -> Result<()> {
+        self.is_change_by_key |= !self.faults.cluster.changes()
+            && matches!(key, Key::Add | Key::Replace | Key::TwoFaults);
         match key {
             Key::Quit => self.faults.interrupt.raise(),
             Key::KillLeader | Key::Equivocate => {
@@ -319,6 +324,13 @@ impl<'a> DevRun<'a> {
 
     /// Whether a fault may hit this node now; if not, prints the reason.
     fn accepts_fault(&self, node: NodeId) -> bool {
+        let cluster = &self.faults.cluster;
+        let is_new = cluster.changes() && !cluster.configuration().nodes().contains(node);
+        if is_new || cluster.leaves(node) {
+            self.screen
+                .line(&format!("node {node} is just joining or leaving"));
+            return false;
+        }
         if self.faults.cluster.down().contains(&node) {
             self.screen.line(&format!("node {node} is down already"));
             return false;
@@ -353,10 +365,6 @@ impl<'a> DevRun<'a> {
     }
 
     fn misbehave(&mut self, strategy: &str, node: NodeId) -> Result<()> {
-        if self.faults.cluster.leaves(node) {
-            self.screen.line(&format!("node {node} is just leaving"));
-            return Ok(());
-        }
         if !self.accepts_fault(node) {
             return Ok(());
         }
@@ -399,7 +407,12 @@ impl<'a> DevRun<'a> {
 
     /// Tells when a change of the nodes has ended.
     fn follow_change(&mut self) -> Result<()> {
-        if self.faults.cluster.finish_change()? {
+        let finished = self.faults.cluster.finish_change();
+        let has_ended = !self.faults.cluster.changes();
+        let was_by_key = has_ended && std::mem::take(&mut self.is_change_by_key);
+        if let (Err(why), true) = (&finished, was_by_key) {
+            self.screen.line(&format!("{why:#}"));
+        } else if finished? {
             let now = self.faults.cluster.configuration();
             let (epoch, mode, f, nodes) = (now.epoch(), now.model(), now.f(), now.nodes().len());
             self.screen.line(&format!(
