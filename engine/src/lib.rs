@@ -68,3 +68,4 @@ pub mod protocol;
 pub mod quorum;
 pub mod timing;
 pub mod types;
+mod wall_clock;

@@ -32,17 +32,12 @@ pub fn block_on<T>(work: impl Future<Output = T>) -> T {
         .block_on(work)
 }
 
-/// Waits until the nodes know each other's clocks. Before that, leases have no time.
 pub fn connect(testnet: &Testnet, client: usize) -> Store {
     let options = ClientFolder::load(&testnet.client(client))
         .unwrap()
         .options()
         .unwrap();
-    let store = Store::new(block_on(Client::connect(options)).unwrap(), PATIENCE);
-    eventually("a lease is valid", || {
-        block_on(async { store.lease(TTL).await.ok()?.is_valid().then_some(()) })
-    });
-    store
+    Store::new(block_on(Client::connect(options)).unwrap(), PATIENCE)
 }
 
 #[test]

@@ -22,7 +22,7 @@ use twostep_engine::message::admin::AdminRequest;
 use twostep_engine::message::batch::Bundle;
 use twostep_engine::message::{Birth, Message};
 use twostep_engine::quorum::FaultModel;
-use twostep_engine::types::{ClientId, Decree, NodeId, NodeSet, Seq, SessionId, Time};
+use twostep_engine::types::{ClientId, Decree, NodeId, NodeSet, Seq, SessionId, Time, Timestamp};
 use twostep_net::pool::Pool;
 
 use self::gullible::ToldAnswer;
@@ -32,7 +32,7 @@ use crate::byzantine::collusion::Lies;
 use crate::checkers::history::Counter;
 use crate::random::Random;
 use crate::reached::Reached;
-use crate::scenario::ClientLoad;
+use crate::scenario::{CLOCKS_BEGIN, ClientLoad};
 use crate::topology::client_identity;
 use crate::visit::Visit;
 use crate::workload::{self, SHARED_COUNTER, VALUE_BYTES_MAX};
@@ -300,6 +300,13 @@ impl SimClient {
         self.core.client()
     }
 
+    /// What its wall clock shows: the earliest or the latest time of a correct one.
+    pub fn wall_clock(&self, now: Time) -> Timestamp {
+        let error_us = self.cluster.configuration.limits().clock_error_max_us;
+        let ahead_us = error_us.saturating_sub(1) * (self.place % 2) as u64;
+        Timestamp(CLOCKS_BEGIN.0 + now.0 + ahead_us * 1000)
+    }
+
     pub fn epoch(&self) -> usize {
         self.cluster.configuration.epoch().0 as usize
     }
@@ -408,6 +415,7 @@ impl SimClient {
             }
         }
         self.fx.leader = self.core.leader();
+        self.core.set_clock(self.wall_clock(now), now);
         self.core.flush(now, &mut self.fx);
         self.handle_ends(now);
     }

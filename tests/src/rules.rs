@@ -24,6 +24,7 @@ pub struct RuleSet {
     pub disputes: fn(&[Option<Reported>]) -> bool,
     pub is_newest: fn(Regency, &[Regency]) -> bool,
     pub clock: fn(usize, &[u64]) -> u64,
+    pub kept_clock: fn(u64, u64) -> u64,
     pub looks_at_clock: fn(FaultModel, bool) -> bool,
     pub late: fn(&Quorums) -> usize,
 }
@@ -58,6 +59,9 @@ impl Rules for RuleSet {
     fn clock(&self, f: usize, clocks: &[u64]) -> u64 {
         (self.clock)(f, clocks)
     }
+    fn kept_clock(&self, own: u64, reached: u64) -> u64 {
+        (self.kept_clock)(own, reached)
+    }
     fn looks_at_clock(&self, model: FaultModel, bound: bool) -> bool {
         (self.looks_at_clock)(model, bound)
     }
@@ -76,6 +80,7 @@ pub const RIGHT: RuleSet = RuleSet {
     disputes: names_two_values,
     is_newest: |plan, plans| Standard.is_newest(plan, plans),
     clock: |f, clocks| Standard.clock(f, clocks),
+    kept_clock: |own, reached| Standard.kept_clock(own, reached),
     looks_at_clock: |model, bound| Standard.looks_at_clock(model, bound),
     late: |quorums| Standard.late(quorums),
 };
@@ -152,6 +157,12 @@ pub const SMALLEST_CLOCK: RuleSet = RuleSet {
 /// A new value gets the f-th largest one.
 pub const LARGEST_CLOCK: RuleSet = RuleSet {
     clock: |f, clocks| clocks[clocks.len() - f],
+    ..RIGHT
+};
+
+/// Mode L: a node keeps whatever its wall clock has shown.
+pub const KEEPS_OWN_CLOCK: RuleSet = RuleSet {
+    kept_clock: |own, _| own,
     ..RIGHT
 };
 

@@ -19,6 +19,7 @@ use twostep_engine::quorum::FaultModel;
 use twostep_engine::types::{NodeId, NodeSet, Time};
 
 pub use self::clients::{ClientLoad, Gullible};
+pub use self::clocks::{CLOCKS_BEGIN, Slips};
 pub use self::epochs::EpochChanges;
 pub use self::mix::Mix;
 use crate::byzantine::clients::ByzantineClient;
@@ -202,6 +203,8 @@ pub enum FaultKind {
     Reconfigure,
     /// The wall clocks of all correct nodes are set forward by this time, or back. Nanoseconds.
     Clocks { by_ns: i64 },
+    /// The wall clocks of correct nodes slip, one after the other.
+    Slips(Slips),
     /// The operator lets another node lead.
     HandOver { to: NodeId },
     /// Messages from one side to the other are lost for a while.
@@ -267,7 +270,7 @@ impl Scenario {
             scenario.limit_losses(&mut Random::fork(seed, "losses"));
             scenario.add_spares(options.faults, epochs);
         }
-        scenario.draw_clocks(&mut Random::fork(seed, "clocks"));
+        scenario.draw_clocks(f, &mut Random::fork(seed, "clocks"));
         match options.epochs {
             EpochChanges::None => {}
             EpochChanges::Renewals => scenario.add_ends(FaultKind::Renew, epochs),

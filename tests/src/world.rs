@@ -384,6 +384,14 @@ impl<'f> World<'f> {
             },
             ScheduledEvent::ClientTurn(client) => self.client_turn(client),
             ScheduledEvent::Restart(node) => self.rejoin(node),
+            ScheduledEvent::Slip(slips) => {
+                self.slip(slips);
+                Ok(())
+            }
+            ScheduledEvent::Repair(node, slips) => {
+                self.repair(node, slips);
+                Ok(())
+            }
             ScheduledEvent::JournalRecovers { node, run } => self.recover_journal(node, run),
         }
     }

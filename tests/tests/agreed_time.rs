@@ -14,7 +14,8 @@ use twostep_engine::types::{ClientId, Decree, NodeId, Seq, SessionId, Timestamp}
 use twostep_tests::byzantine::nodes::{ByzantineNode, ByzantineNodes};
 use twostep_tests::factory::{NodeFactory, Restart, with_rules};
 use twostep_tests::rules::{
-    CLOCK_UNDER_MUST, LARGEST_CLOCK, ONE_LATE_LEARNER, RIGHT, RuleSet, SMALLEST_CLOCK,
+    CLOCK_UNDER_MUST, KEEPS_OWN_CLOCK, LARGEST_CLOCK, ONE_LATE_LEARNER, RIGHT, RuleSet,
+    SMALLEST_CLOCK,
 };
 use twostep_tests::scenario::Scenario;
 use twostep_tests::testing::{UNIT, UNIT_NS, nodes, open_sessions};
@@ -94,6 +95,78 @@ fn one_wrong_clock_does_nothing() {
     assert!(!bears_clock(FaultModel::Fab, LARGEST_CLOCK, YEAR_NS));
 }
 
+/// Two clocks are an hour ahead, one after the other. Returns whether the agreed time stays right.
+fn bears_two_slips(model: FaultModel, rules: RuleSet) -> bool {
+    let nodes = Nodes(rules);
+    let mut world = World::new(scenario(model), 1, &nodes, false);
+    let steps = [(1, HOUR_NS), (1, -HOUR_NS), (2, HOUR_NS), (2, -HOUR_NS)];
+    let clean = steps.into_iter().all(|(node, by_ns)| {
+        world.shift_clock(NodeId(node), by_ns);
+        world.run(T0 * 3, |_| false) == Ok(false)
+    });
+    clean && world.regency_changes() == 0 && follows_clocks(&world)
+}
+
+#[test]
+fn a_repaired_clock_is_no_fault() {
+    for model in MODELS {
+        assert!(bears_two_slips(model, RIGHT), "{model}");
+    }
+    assert!(!bears_two_slips(FaultModel::Lean, KEEPS_OWN_CLOCK));
+}
+
+/// The leader hears only the wrong clock and its own one.
+#[test]
+fn in_mode_crash_a_wrong_clock_does_nothing_while_another_node_is_silent() {
+    for by_ns in [HOUR_NS, -HOUR_NS] {
+        let factory = Nodes(RIGHT);
+        let mut world = World::new(scenario(FaultModel::Crash), 1, &factory, false);
+        assert_eq!(world.run(T0 * 2, |_| false), Ok(false));
+        world.cut(nodes([2]), nodes([0]), T0 * 100);
+        world.shift_clock(NodeId(1), by_ns);
+        assert_eq!(world.run(T0 * 20, |_| false), Ok(false));
+        assert!(follows_clocks(&world), "{by_ns}");
+    }
+}
+
+/// An idle leader has not heard the others for a while, and gets a call just before they are back.
+/// Without the protocol's dates, too, it must not order the call at the time of the last decree.
+#[test]
+fn a_call_after_a_pause_runs_at_the_present_time() {
+    for model in MODELS {
+        let factory = Nodes(RIGHT);
+        let mut world = World::new(scenario(model), 1, &factory, false);
+        open_sessions(&mut world);
+        assert_eq!(world.run(TTL * 2, |_| false), Ok(false));
+        let (idle, all) = (world.decrees(), world.configuration().nodes());
+        world.cut(all.minus(nodes([0])), nodes([0]), T0 * 30);
+        assert_eq!(world.run(T0 * 30 - UNIT * 5, |_| false), Ok(false));
+        world.ask(0, 1);
+        assert_eq!(world.run(T0 * 20, |world| world.decrees() > idle), Ok(true));
+        let executed = world.run(UNIT * 5, follows_clocks);
+        assert_eq!(
+            (executed, world.decrees()),
+            (Ok(true), idle.next()),
+            "{model}"
+        );
+    }
+}
+
+/// Its dates are an hour ahead of all nodes.
+#[test]
+fn a_client_with_a_wrong_clock_is_served_and_deposes_nobody() {
+    for model in MODELS {
+        let mut scenario = scenario(model);
+        scenario.clocks = vec![-HOUR_NS; scenario.roles().len()];
+        let factory = Nodes(RIGHT);
+        let mut world = World::new(scenario, 1, &factory, false);
+        // So the world knows that the clients' clocks are wrong.
+        world.set_clock(NodeId(0), -1);
+        let served = world.run(T0 * 10, |world| world.committed >= 100);
+        assert_eq!((served, world.regency_changes()), (Ok(true), 0), "{model}");
+    }
+}
+
 /// The first leader stops while some acceptors have voted for its last proposal, and all clocks are set
 /// back. Returns whether the next leader recovers that.
 fn recovers_after_clocks_went_back(model: FaultModel, rules: RuleSet) -> bool {
@@ -144,7 +217,7 @@ fn one_learner_cannot_depose_a_leader_for_its_times() {
 }
 
 #[test]
-fn a_leader_that_holds_back_the_time_is_replaced_although_it_serves_everybody() {
+fn a_leader_that_holds_back_the_time_runs_no_call_and_is_replaced() {
     for model in [FaultModel::Fab, FaultModel::Lean] {
         let liar = vec![ByzantineNode::new(0, &["backdating-leader"])];
         let mut scenario = scenario(model);
@@ -152,7 +225,8 @@ fn a_leader_that_holds_back_the_time_is_replaced_although_it_serves_everybody() 
         let liar = ByzantineNodes::new(liar, 1);
         let mut world = World::new(scenario, 1, &liar, false);
         assert_eq!(world.run(T0, |_| false), Ok(false));
-        assert!(world.decrees() > Decree(5) && !follows_clocks(&world));
+        assert!(world.decrees() > Decree::NONE && !follows_clocks(&world));
+        assert_eq!(world.committed, 0);
         let replaced = world.run(T0 * 30, follows_clocks);
         assert_eq!(
             (replaced, world.regency_changes()),

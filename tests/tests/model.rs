@@ -13,8 +13,8 @@
 //! mode F, the fourth of modes C and L, f = 2 in mode L, and S7, which needs three.
 //!
 //! Mode L has a model of its own in `model/lean/`, described in `model/lean/decree.rs`. Another one,
-//! `model/boundary/`, has many decrees and two epochs; `two_epochs.rs` there describes it. The rest of
-//! this page is about one decree in modes F and C.
+//! `model/boundary/`, has many decrees and two epochs; `two_epochs.rs` there describes it.
+//! `model/clocks.rs` has the clocks of mode L. The rest of this page is about one decree in modes F and C.
 //!
 //! # What a state is
 //! | who | in the state |
@@ -75,6 +75,7 @@ mod model {
         mod two_epochs;
     }
     mod broken;
+    mod clocks;
     mod counterexample;
     mod decree;
     mod form;

@@ -5,6 +5,7 @@ mod nearest;
 mod orders;
 mod overview;
 mod source;
+mod switch;
 mod words;
 
 use std::collections::BTreeMap;
@@ -24,6 +25,7 @@ use self::nearest::nearer_leader;
 use self::orders::{differing_states, listed};
 pub use self::overview::Overview;
 pub use self::source::{Source, ask_all};
+use self::switch::due_switch;
 use self::words::in_words;
 use crate::exit_code;
 
@@ -98,6 +100,7 @@ pub fn run(args: &StatusArgs) -> Result<ExitCode> {
                 .map(|status| in_words(status)),
         );
         notes.extend(nearer_leader(&known));
+        notes.extend(due_switch(&known));
         let clients = known
             .iter()
             .map(|status| (status.node, status.clients_digest.as_str()));

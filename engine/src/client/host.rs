@@ -19,8 +19,8 @@ use std::time::{Duration, Instant};
 use twostep_crypto::Identity;
 use twostep_net::pool::Pool;
 use twostep_net::{
-    Address, Carrier, DriverChoice, Idle, Limits, LinkDown, LinkId, Net, NetError, Reactor,
-    ReactorConfig, Refusal, RemoteEnd, Service, WakeUp,
+    Address, Carrier, ClockOffset, DriverChoice, Idle, Limits, LinkDown, LinkId, Net, NetError,
+    Reactor, ReactorConfig, Refusal, RemoteEnd, Service, WakeUp,
 };
 
 use super::epochs::{Cluster, NodeKeys, change_links, dial};
@@ -34,6 +34,7 @@ use crate::message::encoder::MessageEncoder;
 use crate::message::wire::{self, Bounds};
 use crate::message::{Birth, Message};
 use crate::types::{NodeId, NodeSet, Party, SessionId, Time, earlier};
+use crate::wall_clock::WallClock;
 
 /// Makes calls and gets their outcomes. All callbacks run on the loop's thread and must not block
 /// it.
@@ -216,6 +217,7 @@ impl ClientLoop {
             encoder,
             outgoing_hook: &mut self.outgoing_hook,
             silence: Silence::new(),
+            wall_clock: WallClock::new(ClockOffset::default()),
             now: Time(0),
             asks_at: Time(0),
             is_news: false,
@@ -242,6 +244,7 @@ struct ClientHost<'a> {
     encoder: MessageEncoder,
     outgoing_hook: &'a mut Option<Box<dyn OutgoingHook>>,
     silence: Silence,
+    wall_clock: WallClock,
     /// The time of the newest turn.
     now: Time,
     /// Before this time it does not ask for births again.
@@ -375,6 +378,9 @@ impl Service for ClientHost<'_> {
     fn turn(&mut self, net: &mut Net, now: Instant) {
         let now = self.time(now);
         self.now = now;
+        if let Some(clock) = self.wall_clock.read(now) {
+            self.core.set_clock(clock, now);
+        }
         self.discover(net, now);
         self.application.turn(&mut ClientTurn {
             core: self.core,

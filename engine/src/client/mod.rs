@@ -23,6 +23,7 @@ mod belief;
 pub mod bundling;
 pub mod call_history;
 mod core;
+mod dates;
 pub(crate) mod epochs;
 pub mod facade;
 mod follower;

@@ -9,8 +9,10 @@ use super::sent_bundles::SentBundles;
 use super::setup::{AuthenticatorKeys, ClientTuning};
 use crate::configuration::{Admission, Configuration};
 use crate::message::Message;
-use crate::message::batch::{BundleClaim, BundleWriter, Request, RequestKind, request_bytes};
-use crate::types::{ClientId, Digest, NodeSet, Party};
+use crate::message::batch::{
+    Batch, BundleClaim, BundleWriter, Request, RequestKind, request_bytes,
+};
+use crate::types::{ClientId, Digest, NodeSet, Party, Timestamp};
 
 /// How a bundle proves that this client made it.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -35,6 +37,8 @@ pub(super) struct Sender {
     /// Sign until the leader changes: the present leader asked for it.
     signed_for_now: bool,
     sent: SentBundles,
+    /// The least time of the next bundles.
+    pub(super) least_time: Option<Timestamp>,
     /// The most bytes of a bundle without its proof. With the proof it still fits a body.
     bundle_bytes_max: usize,
     tagged: BundleWriter,
@@ -51,18 +55,18 @@ impl Sender {
         tuning: &ClientTuning,
     ) -> Sender {
         let proof_bytes_max = configuration.voting().len() * 16 + 64 + 64;
-        let body_header = 4;
         Sender {
             scope: configuration.scope(),
             trusted: tuning.trusted,
             signed: tuning.signed || configuration.admission() == Admission::Signed,
             bundle_bytes_max: configuration.limits().body_bytes_max as usize
-                - body_header
+                - Batch::HEADER_BYTES
                 - proof_bytes_max,
             tagged: BundleWriter::new(client),
             other: BundleWriter::new(client),
             signed_for_now: false,
             sent: SentBundles::new(),
+            least_time: None,
             configuration,
             identity,
             keys,
@@ -123,10 +127,16 @@ impl Sender {
     }
 
     fn writer(&mut self, proof: Proof) -> &mut BundleWriter {
-        match proof {
+        let writer = match proof {
             Proof::Tags => &mut self.tagged,
             Proof::Signature | Proof::Link => &mut self.other,
+        };
+        if writer.is_empty()
+            && let Some(least_time) = self.least_time
+        {
+            writer.begin_dated(least_time);
         }
+        writer
     }
 
     /// Sends all bundles. Returns their number.

@@ -27,11 +27,11 @@ pub use self::member::{Member, Roles};
 pub use self::renewal::Renewal;
 pub use self::successor::{Origin, Successor};
 pub use self::tuning::{LeaderLimits, READ_LEASE, Tuning};
-pub(crate) use self::version::FIRST_VERSION;
+pub(crate) use self::version::{DATED_VERSION, FIRST_VERSION};
 pub use self::version::{Outdated, PROTOCOL_VERSION};
 use crate::clients::{Admins, ClientDirectory, ClientEntry};
 use crate::quorum::{FaultModel, QuorumError, Quorums};
-use crate::types::{ClusterId, Decree, Epoch, NODES_MAX, NodeId, NodeSet, Regency};
+use crate::types::{ClusterId, Decree, Epoch, NODES_MAX, NodeId, NodeSet, Regency, Timestamp};
 
 /// The shared definition of a cluster. Only consistent definitions can be constructed.
 #[derive(Clone, Debug)]
@@ -41,6 +41,7 @@ pub struct Configuration {
     epoch: Epoch,
     version: u32,
     release: u32,
+    time_set_back: Option<Timestamp>,
     /// Where this epoch begins. None in the first one.
     origin: Option<Origin>,
     /// The scope of the links, which stay from epoch to epoch.
@@ -154,6 +155,7 @@ impl Configuration {
             epoch: Epoch(0),
             version: FIRST_VERSION,
             release: 0,
+            time_set_back: None,
             origin: None,
             shared_scope: None,
             members,
@@ -218,6 +220,11 @@ impl Configuration {
     ) -> Result<Configuration, ConfigurationError> {
         let wrong = |what: String| ConfigurationError::Successor(what);
         let digest = Successor::digest(successor);
+        let time_set_back = Successor::time_set_back(successor);
+        if time_set_back.is_some() && self.version < DATED_VERSION {
+            let what = "only protocol version 2 sets the time back; first run `twostep cluster set version=2`";
+            return Err(wrong(what.to_owned()));
+        }
         let mut successor = Successor::parse(successor).map_err(wrong)?;
         for (node, member) in self.members.iter().enumerate() {
             let found = successor.find(&member.public);
@@ -267,6 +274,7 @@ impl Configuration {
         next.epoch = Epoch(self.epoch.0 + 1);
         next.version = successor.version.unwrap_or(self.version);
         next.release = successor.release.unwrap_or(self.release);
+        next.time_set_back = time_set_back;
         (next.origin, next.shared_scope) = (Some(origin), Some(self.shared_scope()));
         (next.clients, next.admins) = (clients, admins);
         Ok(next)
@@ -295,6 +303,11 @@ impl Configuration {
     /// The release of the application in this epoch. 0 in the first one.
     pub fn release(&self) -> u32 {
         self.release
+    }
+
+    /// The latest agreed time with which this epoch begins, if admins have set it back.
+    pub fn time_set_back(&self) -> Option<Timestamp> {
+        self.time_set_back
     }
 
     /// Checks that this program can take part, with a state machine of `own_release`.

@@ -10,7 +10,7 @@ use super::member::{Member, Roles};
 use super::renewal::Renewal;
 use crate::clients::Admins;
 use crate::quorum::FaultModel;
-use crate::types::{Decree, Digest, NODES_MAX, NodeId, NodeSet};
+use crate::types::{Decree, Digest, NODES_MAX, NodeId, NodeSet, Timestamp};
 
 /// What an admin proposes, and what follows when this epoch has ended. Clients stay.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,6 +43,14 @@ pub struct Successor {
     /// The release of the application from then on. None if it does not change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub release: Option<u32>,
+}
+
+/// The encoding of a successor whose epoch begins with an earlier agreed time.
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct SetBack {
+    time_ns: u64,
+    successor: Successor,
 }
 
 impl Successor {
@@ -222,9 +230,26 @@ impl Successor {
         serde_json::to_vec(self).expect("a definition has a form in JSON")
     }
 
+    /// The same for an epoch that sets the agreed time back to `time`, if it is later (protocol.md
+    /// section 11). The present epoch needs protocol version 2.
+    pub fn to_bytes_setting_back(&self, time: Timestamp) -> Vec<u8> {
+        let (time_ns, successor) = (time.0, self.clone());
+        let set_back = SetBack { time_ns, successor };
+        serde_json::to_vec(&set_back).expect("a definition has a form in JSON")
+    }
+
     /// Decodes a definition. The error says what is wrong, in words.
     pub fn parse(bytes: &[u8]) -> Result<Successor, String> {
-        serde_json::from_slice(bytes).map_err(|error| error.to_string())
+        match serde_json::from_slice::<SetBack>(bytes) {
+            Ok(set_back) => Ok(set_back.successor),
+            Err(_) => serde_json::from_slice(bytes).map_err(|error| error.to_string()),
+        }
+    }
+
+    /// The time to which an encoded definition sets the agreed time back, if it does.
+    pub fn time_set_back(bytes: &[u8]) -> Option<Timestamp> {
+        let set_back = serde_json::from_slice::<SetBack>(bytes);
+        set_back.ok().map(|set_back| Timestamp(set_back.time_ns))
     }
 
     /// The digest of an encoded definition.

@@ -20,8 +20,9 @@ use crate::types::{ClientId, Decree, Digest, Seq, SessionId, Timestamp};
 pub struct Context {
     /// The decree that ordered the operation.
     pub decree: Decree,
-    /// The agreed time of the decree (protocol.md section 11). It rises with every decree, and is
-    /// close to the clocks of most nodes. Use it wherever an operation depends on the time.
+    /// The agreed time of the decree (protocol.md section 11). It is close to the clocks of most
+    /// nodes, and rises with every decree unless admins set it back. Use it wherever an operation
+    /// depends on the time.
     pub time: Timestamp,
     /// The client that sent the operation. Authenticated.
     pub client: ClientId,

@@ -23,7 +23,7 @@
 //! | `Pulled`, `Fetched` | learner, any node | the node that asked | link MAC; the body's digest | when asked |
 //! | `AskSettled` | proposer that does not learn | learners | link MAC | every T0/4 while it waits for requests |
 //! | `Settled` | learner | the node that asked | link MAC; f+1 equal answers count | when asked |
-//! | `Busy` | node | client | link MAC | for every bundle that finds no room, and every first try at a node that does not lead |
+//! | `Busy` | node | client | link MAC | for every bundle that finds no room, every first try at a node that does not lead, and every bundle whose least time is too far ahead |
 //! | `RegencyVote` | proposer | proposers | signature | until the proposer has entered the regency |
 //! | `HandOver` | leader(r), then proposers that follow it | proposers | signature (mode C: link MAC) | by the leader until r ends |
 //! | `Proof` | any node | all | the signatures inside | when a `Status` shows a lower regency |
@@ -98,6 +98,9 @@ pub use seal::{SEAL_BYTES, Seal};
 pub use snapshots::{SignedSnapshot, Snapshot, SnapshotCertificate, SnapshotSignature};
 
 use crate::types::{ClientId, Decree, Digest, Regency, Time, Timestamp, Value};
+
+/// In [`Message::Busy`]: the least time of the bundle is too far ahead, so waiting does not help.
+pub const TOO_EARLY: u32 = 1 << 31;
 
 /// A message. The table in this module's documentation says who sends it, and when. Small parts
 /// borrow the receive buffer; bodies are counted handles to pooled memory.
@@ -235,7 +238,7 @@ pub enum Message<'a> {
     /// The leader has no room for a bundle, or the node does not lead.
     Busy {
         regency: Regency,
-        /// When the client should try again. Milliseconds.
+        /// When the client should try again. Milliseconds, or [`TOO_EARLY`].
         retry_after_ms: u32,
     },
     RegencyVote(Signed<RegencyVote>),

@@ -22,7 +22,6 @@ use super::single_loop::{LocalExecution, SingleLoop};
 use super::snapshots::Snapshots;
 use super::stall::Stall;
 use super::tunables::{Durability, NodeOptions};
-use super::wall_clock::WallClock;
 use super::{Node, NodeConfig, NodeError, Stopper, folder, links};
 use crate::configuration::{Configuration, READ_LEASE, Tuning};
 use crate::execution::executor::Executor;
@@ -33,6 +32,7 @@ use crate::message::encoder::MessageEncoder;
 use crate::protocol::client_auth::verifier::RequestVerifier;
 use crate::protocol::{DiskHistory, Replica, Setup};
 use crate::types::NodeId;
+use crate::wall_clock::WallClock;
 
 /// Makes the state machine of a node.
 type MakeState<'a> = dyn FnMut(&StatePlace) -> Result<Box<dyn StateMachine>, StateTrouble> + 'a;

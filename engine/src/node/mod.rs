@@ -102,7 +102,6 @@ mod succession;
 pub mod testnet;
 mod timeline;
 pub mod tunables;
-mod wall_clock;
 
 pub use builder::NodeBuilder;
 pub use client_folder::ClientFolder;

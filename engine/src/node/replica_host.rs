@@ -27,7 +27,6 @@ use super::stall::Stall;
 use super::status::{Misbehaviour, missing};
 use super::timeline::Timeline;
 use super::tunables::{Durability, StateForm};
-use super::wall_clock::WallClock;
 use super::{ClusterFile, NodeOptions, roles_in_words};
 use crate::configuration::LeaderLimits;
 use crate::execution::executor::Executed;
@@ -39,6 +38,7 @@ use crate::message::wire::{self, Bounds};
 use crate::protocol::client_auth::prechecked::Prechecked;
 use crate::protocol::{DiskHistory, Replica, Setup};
 use crate::types::{ClientId, Decree, Epoch, NodeId, NodeSet, Party, Time, Timestamp};
+use crate::wall_clock::WallClock;
 
 /// How often the node checks whether it is ready, to log a change.
 const READINESS_EVERY: Duration = Duration::from_millis(250);

@@ -156,6 +156,7 @@ impl ReplicaHost {
             roles: roles_in_words(roles),
             may_lead: roles.proposer,
             version: env!("CARGO_PKG_VERSION").to_owned(),
+            protocol_version: configuration.version(),
             pid: std::process::id(),
             listen: who.listen.to_string(),
             driver: links.driver,
@@ -199,6 +200,8 @@ impl ReplicaHost {
             clock_offset_ms: report
                 .clock_offset
                 .map(|ns| i64::try_from(ns / 1_000_000).unwrap_or(i64::MAX)),
+            clock_s: (self.wall_clock.as_ref())
+                .and_then(|clock| Some(Duration::from_nanos(clock.shows(now)?.0).as_secs_f64())),
             clock_error_max_ms: configuration.limits().clock_error_max_us / 1000,
             t0_ms: in_ms(report.t0),
             quorum_ms: report.to_quorum.map(in_ms),

@@ -31,6 +31,9 @@ pub struct NodeStatus {
     #[serde(default)]
     pub may_lead: bool,
     pub version: String,
+    /// The protocol version of the epoch. 0 if the program is too old to say it.
+    #[serde(default)]
+    pub protocol_version: u32,
     pub pid: u32,
     pub listen: String,
     /// The network driver, and why the node uses it.
@@ -112,6 +115,9 @@ pub struct NodeStatus {
     /// while the node knows too few other clocks.
     #[serde(default)]
     pub clock_offset_ms: Option<i64>,
+    /// What the node's wall clock shows. Seconds since 1970.
+    #[serde(default)]
+    pub clock_s: Option<f64>,
     /// How wrong a clock may be. Milliseconds.
     #[serde(default)]
     pub clock_error_max_ms: u64,

@@ -353,8 +353,8 @@ impl SubProtocols {
             Input::Epoch(_) | Input::Limits(_) => {}
             Input::Journal(state) => self.on_journal(state, turn),
             Input::Clock(clock) => {
-                let agreed_time = &mut self.ordering.agreed_time;
-                agreed_time.set_clock(clock, turn.now, turn.member);
+                let (clocks, rules) = (&mut self.ordering.agreed_time.clocks, &self.ordering.rules);
+                clocks.set(clock, turn.now, turn.member, &**rules);
             }
             Input::Wake(at) => self.ordering.agreed_time.own_wake = at,
             Input::Ahead(node) => self.succession.on_ahead(node),

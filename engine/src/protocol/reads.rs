@@ -16,7 +16,8 @@
 //! Answers and frontiers go only to the link that asked ([`Asker`]).
 //!
 //! A learner that diverged does not answer, and an acceptor that may not know all of its votes does
-//! not tell its frontier.
+//! not tell its frontier. A state that has waited for a decree for more than D is not the newest: it
+//! holds keys that have run out.
 //!
 //! *Cost.* Nothing is stored or signed, and the leader has no part in it. While no client reads, a step
 //! costs one look at an empty map.
@@ -57,6 +58,7 @@ struct Origin {
     asker: Asker,
     /// The asker's number for its read. Other askers of the same client may use it, too.
     number: u64,
+    fresh: bool,
     /// Whether the leader answers with its lease.
     alone: bool,
 }
@@ -101,6 +103,7 @@ impl Reads {
                     client,
                     asker: turn.fx.asker(),
                     number,
+                    fresh,
                     alone: false,
                 };
                 let query = Query { origin, question };
@@ -213,7 +216,8 @@ impl Reads {
         };
         assert_eq!(origin.client, client, "the host answers what it was asked");
         self.forget(client);
-        if ordering.answers_questions() {
+        let is_outdated = origin.fresh && ordering.agreed_time.is_overdue(turn.now);
+        if ordering.answers_questions() && !is_outdated {
             let answer = Message::Answer {
                 number: origin.number,
                 decree,
@@ -301,6 +305,33 @@ mod tests {
         };
         node.step(Input::Message { from, message });
         node.take_notes().0
+    }
+
+    #[test]
+    fn a_state_that_waits_too_long_for_a_decree_answers_no_fresh_read() {
+        let noon = crate::types::Timestamp(1 << 60);
+        for (waits_ms, fresh, answers) in [(900, true, 1), (1100, true, 0), (1100, false, 1)] {
+            let mut node = TestNode::one_of_six(0, Admission::Mac, |sent: &mut u32, effect| {
+                *sent += u32::from(matches!(effect, Effect::Send(_, Message::Answer { .. })));
+            });
+            node.step(Input::Clock(noon));
+            node.step(Input::Wake(Some(noon - Duration::from_millis(waits_ms))));
+            let message = Message::Query {
+                number: 7,
+                floor: Decree::NONE,
+                fresh,
+                question: b"?",
+            };
+            let from = Party::Client(CLIENT);
+            node.step(Input::Message { from, message });
+            node.step(Input::Answered {
+                client: CLIENT,
+                number: 1,
+                decree: Decree::NONE,
+                reply: Some(b"!"),
+            });
+            assert_eq!(node.take_notes().0, answers, "{waits_ms} {fresh}");
+        }
     }
 
     #[test]

@@ -87,7 +87,7 @@ impl Replica {
             waiting: proposer.map_or(0, Proposer::waiting),
             made: member.signed.get(),
             checked,
-            clock_offset: ordering.agreed_time.clock_offset(),
+            clock_offset: ordering.agreed_time.clocks.offset(),
             t0: member.t0(),
             to_quorum: protocols.round_trips.to_quorum(),
             to_clients: protocols.round_trips.to_clients(),

@@ -1,8 +1,8 @@
 //! What a node does with a bundle that a client submits.
 
 use crate::machine::{Question, Refusal, To};
-use crate::message::Message;
 use crate::message::batch::Bundle;
+use crate::message::{Message, TOO_EARLY};
 use crate::protocol::SubProtocols;
 use crate::protocol::ordering::proposer::Proposer;
 use crate::protocol::turn::Turn;
@@ -30,6 +30,18 @@ impl SubProtocols {
         if retry {
             // The client may follow a leader that was replaced.
             self.tell_status(Party::Client(client), turn);
+        }
+        let (time, view) = (&self.ordering.agreed_time, bundle.view());
+        if time.is_ahead(&view, turn.now) {
+            let retry_after_ms = TOO_EARLY;
+            let message = Message::Busy {
+                regency,
+                retry_after_ms,
+            };
+            turn.fx.send(To::Client(client), &message);
+        }
+        if !time.is_due(&view, turn.member.leads(regency), turn.now) {
+            return Err(Refusal::EarlyTime);
         }
         if retry && self.regency_change.suspicion.is_some() {
             self.auth.refuse_tags(&bundle, regency, turn)?;

@@ -129,6 +129,7 @@ impl World<'_> {
                 self.history.replied(id, decree, counter, value)?;
             }
             ClientAction::Committed { decree, called } => {
+                self.check_least_time(client, decree, called)?;
                 self.committed += 1;
                 self.answered = self.answered.max(decree);
                 self.trace

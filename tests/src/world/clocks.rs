@@ -4,19 +4,25 @@ use std::collections::BTreeMap;
 
 use twostep_engine::execution::executor::Executor;
 use twostep_engine::machine::Input;
-use twostep_engine::types::{Decree, NodeId, Timestamp};
+use twostep_engine::types::{Decree, NodeId, Time, Timestamp};
 
 use super::World;
+use super::queue::ScheduledEvent;
 use crate::checkers::{Finding, Property, found};
+pub use crate::scenario::CLOCKS_BEGIN;
+use crate::scenario::Slips;
 use crate::topology::PerNode;
-
-/// All clocks begin near this time, in the year 2006.
-pub const CLOCKS_BEGIN: Timestamp = Timestamp(1 << 60);
 
 pub(super) struct Clocks {
     clocks: PerNode<WallClock>,
     /// The agreed time of each decree, from the first learner that executed it.
     agreed: BTreeMap<Decree, Timestamp>,
+    /// The least time of decrees that clients know and no correct learner has executed yet.
+    least: BTreeMap<Decree, Timestamp>,
+    /// Whether a clock was set back for good. Those of the clients are wrong from then on.
+    set_back: bool,
+    /// Whether clocks slip now, or will.
+    pub slip: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -47,6 +53,9 @@ impl Clocks {
         Clocks {
             clocks: PerNode((0..nodes).map(clock).collect()),
             agreed: BTreeMap::new(),
+            least: BTreeMap::new(),
+            set_back: false,
+            slip: false,
         }
     }
 
@@ -73,14 +82,44 @@ impl World<'_> {
         self.clocks.newest()
     }
 
-    /// Sets the clock of a node forward, or back.
+    /// Sets the clock of a node forward, or back. It counts as a correct clock.
     pub fn set_clock(&mut self, node: NodeId, by_ns: i64) {
+        self.shift_clock(node, by_ns);
+        let clock = &mut self.clocks.clocks[node];
+        clock.ahead_max = clock.ahead_max.max(clock.ahead);
+        self.clocks.set_back |= by_ns < 0;
+    }
+
+    /// The same for a clock that is wrong for a while, and for its repair.
+    pub fn shift_clock(&mut self, node: NodeId, by_ns: i64) {
         let clock = &mut self.clocks.clocks[node];
         (clock.ahead, clock.told) = (clock.ahead.saturating_add_signed(by_ns), false);
-        clock.ahead_max = clock.ahead_max.max(clock.ahead);
         self.trace
             .line(|| format!("the clock of n{} is set by {by_ns} ns", node.0));
         self.schedule_tick(node, self.now);
+    }
+
+    pub(super) fn slip(&mut self, slips: Slips) {
+        let correct = self.configuration.acceptors().minus(self.byzantine);
+        let node = correct
+            .iter()
+            .nth((slips.first + slips.count) % correct.len());
+        let node = node.expect("some acceptor is correct");
+        self.clocks.slip = true;
+        self.shift_clock(node, slips.by_ns);
+        let repair = ScheduledEvent::Repair(node, slips);
+        self.queue.push(self.now + slips.lasting, repair);
+    }
+
+    pub(super) fn repair(&mut self, node: NodeId, slips: Slips) {
+        self.reached.note("clock slipped and was repaired");
+        self.shift_clock(node, -slips.by_ns);
+        let count = slips.count - 1;
+        self.clocks.slip = count > 0;
+        if count > 0 {
+            let next = ScheduledEvent::Slip(Slips { count, ..slips });
+            self.queue.push(self.now + slips.pause, next);
+        }
     }
 
     /// Before the turn of a node ends, its host says what is new.
@@ -95,6 +134,38 @@ impl World<'_> {
         let told = &mut self.clocks.clocks[node].wake;
         if std::mem::replace(told, wake) != wake {
             self.step_machine(node, Input::Wake(wake))?;
+        }
+        Ok(())
+    }
+
+    /// A call that a client made at `called` was executed in this decree. From protocol version 2 on, that
+    /// has no time more than 2·D before the client's clock.
+    pub(super) fn check_least_time(
+        &mut self,
+        client: usize,
+        decree: Decree,
+        called: Time,
+    ) -> Result<(), Finding> {
+        let mut clusters = self.epochs.clusters.iter();
+        let cluster = clusters.rfind(|cluster| cluster.base() < decree);
+        let cluster = cluster.filter(|cluster| cluster.version() >= 2);
+        let client = &self.clients[client];
+        if let Some(cluster) = cluster.filter(|_| !self.clocks.set_back && !client.is_byzantine()) {
+            let error_ns = cluster.limits().clock_error_max_us * 1000;
+            let least = self.clocks.least.entry(decree).or_default();
+            *least = Timestamp(client.wall_clock(called).0 - 2 * error_ns).max(*least);
+        }
+        self.compare_least_time(decree)
+    }
+
+    fn compare_least_time(&mut self, decree: Decree) -> Result<(), Finding> {
+        if let Some(time) = self.clocks.agreed.get(&decree)
+            && let Some(least) = self.clocks.least.remove(&decree)
+            && *time < least
+        {
+            let early = least.0 - time.0;
+            let what = format!("decree {decree} ran a call {early} ns before its least time");
+            return found(Property::AgreedTime, what);
         }
         Ok(())
     }
@@ -128,6 +199,6 @@ impl World<'_> {
             let what = format!("{time:?} at decree {decree}, above {latest}");
             return found(Property::AgreedTime, what);
         }
-        Ok(())
+        self.compare_least_time(decree)
     }
 }

@@ -163,11 +163,13 @@ impl World<'_> {
                     self.cut(from, to, lasting);
                 }
                 FaultKind::Clocks { by_ns } => {
+                    self.reached.note("all clocks were set");
                     let all: NodeSet = (0..self.nodes.0.len()).map(node_id).collect();
                     for node in all.minus(self.byzantine).iter() {
                         self.set_clock(node, by_ns);
                     }
                 }
+                FaultKind::Slips(slips) => self.slip(slips),
                 FaultKind::HandOver { to } => {
                     self.step_machine(self.leader(), Input::HandOver(to))?;
                 }

@@ -57,6 +57,7 @@ impl<'f> World<'f> {
             || self.changes()
             || self.restarting > 0
             || self.stuck_journals > 0
+            || self.clocks.slip
             || self.network.is_faulty(self.now)
     }
 

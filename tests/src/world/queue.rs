@@ -11,6 +11,7 @@ use twostep_net::pool::Body;
 
 use crate::network::End;
 use crate::scale::model::Volume;
+use crate::scenario::Slips;
 
 #[derive(Default)]
 pub(super) struct Queue {
@@ -55,6 +56,10 @@ pub(super) enum ScheduledEvent {
     },
     ClientTurn(usize),
     Restart(NodeId),
+    /// The next clock slips.
+    Slip(Slips),
+    /// The clock of this node is repaired.
+    Repair(NodeId, Slips),
     /// A stuck journal of this run stores records again.
     JournalRecovers {
         node: NodeId,

@@ -28,6 +28,7 @@ const HOSTS: [&str; 15] = [
     "client/transaction.rs",
     "passive",
     "message/encoder.rs",
+    "wall_clock.rs",
 ];
 
 /// What protocol code may not name, and what to use instead.

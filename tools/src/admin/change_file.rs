@@ -11,6 +11,7 @@ use twostep_engine::clients::ClientEntry;
 use twostep_engine::configuration::Successor;
 use twostep_engine::message::admin::{Change, NumberedChange, SignedChange};
 use twostep_engine::node::ClientFolder;
+use twostep_engine::types::Timestamp;
 
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -36,6 +37,10 @@ enum ChangeEntry {
     },
     RevokeClient(ClientId),
     Nodes(Successor),
+    TimeSetBack {
+        time_ns: u64,
+        nodes: Successor,
+    },
     Withdraw,
 }
 
@@ -88,6 +93,9 @@ pub fn read(path: &Path, folder: &ClientFolder) -> Result<SignedChange> {
         })),
         ChangeEntry::RevokeClient(client) => Change::RevokeClient(client),
         ChangeEntry::Nodes(successor) => Change::NextEpoch(successor.to_bytes()),
+        ChangeEntry::TimeSetBack { time_ns, nodes } => {
+            Change::NextEpoch(nodes.to_bytes_setting_back(Timestamp(time_ns)))
+        }
         ChangeEntry::Withdraw => Change::Withdraw,
     };
     Ok(SignedChange {
@@ -109,7 +117,11 @@ pub fn write(path: &Path, signed: &SignedChange, folder: &ClientFolder) -> Resul
         },
         Change::RevokeClient(client) => ChangeEntry::RevokeClient(*client),
         Change::NextEpoch(successor) => {
-            ChangeEntry::Nodes(Successor::parse(successor).map_err(|why| anyhow!(why))?)
+            let nodes = Successor::parse(successor).map_err(|why| anyhow!(why))?;
+            match Successor::time_set_back(successor) {
+                Some(Timestamp(time_ns)) => ChangeEntry::TimeSetBack { time_ns, nodes },
+                None => ChangeEntry::Nodes(nodes),
+            }
         }
         Change::Withdraw => ChangeEntry::Withdraw,
     };

@@ -140,13 +140,22 @@ pub fn plan(survey: &Survey, edit: &Edit, yes: bool) -> Result<Change> {
     let cluster = &survey.cluster;
     let mut next = successor(cluster, edit)?;
     survey.renew(&mut next);
-    let bytes = next.to_bytes();
+    let bytes = encode(&next, edit);
     let after = check(survey, &bytes)?;
     explain(cluster, &after, &next);
     if !yes {
         confirm()?;
     }
     Ok(Change::NextEpoch(bytes))
+}
+
+pub fn encode(next: &Successor, edit: &Edit) -> Vec<u8> {
+    match edit {
+        Edit::Set(all, _) if all.iter().any(|one| matches!(one, Setting::Time)) => {
+            next.to_bytes_setting_back(settings::wall_clock())
+        }
+        _ => next.to_bytes(),
+    }
 }
 
 /// The epoch that an encoded successor defines, if the nodes can run it.

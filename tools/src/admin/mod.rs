@@ -97,6 +97,7 @@ enum ClusterCommand {
     /// Change the number of faults that the cluster bears, the fault model, limits or versions
     Set {
         /// f=2, mode=fab|lean|crash, version=N, release=N, or any limit of the cluster file, such as window=512.
+        /// time=now sets an agreed time that ran ahead back to the clock of this machine.
         /// skip_block=HEIGHT drops the transactions of a block that no ABCI application can take
         #[arg(required = true, value_name = "KEY=VALUE")]
         settings: Vec<Setting>,

@@ -51,7 +51,8 @@ pub fn edit(connection: &Connection, edit: &Edit, how: &How) -> Result<ExitCode>
     with_view(connection, &folder, async |view| {
         let survey = survey(connection, view.client)?;
         if let Some(waiting) = &view.waiting {
-            waiting.check_is(&members::successor(&survey.cluster, edit)?.to_bytes())?;
+            let wanted = members::successor(&survey.cluster, edit)?;
+            waiting.check_is(&members::encode(&wanted, edit))?;
             return view.wait_again(waiting).await;
         }
         view.check_epoch()?;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
+use std::time::UNIX_EPOCH;
 
 use anyhow::{Context, Result, bail};
 use clap::ValueEnum;
@@ -9,11 +10,12 @@ use serde_json::json;
 use twostep_engine::configuration::{Configuration, Limits, Successor};
 use twostep_engine::node::file::unknown_key;
 use twostep_engine::quorum::FaultModel;
+use twostep_engine::types::Timestamp;
 
 use crate::arguments::Mode;
 
 /// The keys that are no limits.
-const KEYS: &[&str] = &["f", "mode", "version", "release", "skip_block"];
+const KEYS: &[&str] = &["f", "mode", "version", "release", "time", "skip_block"];
 
 /// For example `f=2`, `mode=fab` or `window=512`.
 #[derive(Clone)]
@@ -23,6 +25,8 @@ pub enum Setting {
     Version(u32),
     Release(u32),
     Limit(String, u64),
+    /// Sets the agreed time back to the clock of this machine.
+    Time,
     /// The height of a block that halts an ABCI application. It stands alone, and ends no epoch.
     SkipBlock(u64),
 }
@@ -39,6 +43,8 @@ impl FromStr for Setting {
             "version" => Setting::Version(value.parse().map_err(no_number)?),
             "release" => Setting::Release(value.parse().map_err(no_number)?),
             "skip_block" => Setting::SkipBlock(value.parse().map_err(no_number)?),
+            "time" if value == "now" => Setting::Time,
+            "time" => return Err("expected time=now: the clock of this machine".to_owned()),
             "mode" => {
                 let known = "expected mode=fab, mode=lean or mode=crash";
                 Setting::Mode(Mode::from_str(value, false).map_err(|_| known)?.into())
@@ -64,7 +70,7 @@ impl Setting {
             Setting::Version(version) => now.version() == *version,
             Setting::Release(release) => now.release() == *release,
             Setting::Limit(name, value) => by_name(now.limits()).get(name) == Some(value),
-            Setting::SkipBlock(_) => false,
+            Setting::Time | Setting::SkipBlock(_) => false,
         }
     }
 
@@ -74,6 +80,8 @@ impl Setting {
             Setting::Mode(mode) => next.model = *mode,
             Setting::Version(version) => next.version = Some(*version),
             Setting::Release(release) => next.release = Some(*release),
+            // The encoding of the successor says it.
+            Setting::Time => {}
             Setting::SkipBlock(_) => bail!("give skip_block a command of its own"),
             Setting::Limit(name, value) => {
                 let mut limits = by_name(next.limits.as_ref().unwrap_or(now.limits()));
@@ -84,6 +92,10 @@ impl Setting {
         }
         Ok(())
     }
+}
+
+pub fn wall_clock() -> Timestamp {
+    Timestamp::NONE + UNIX_EPOCH.elapsed().unwrap_or_default()
 }
 
 /// Prints the version, the release, and the limits that differ from their defaults.
@@ -104,6 +116,14 @@ pub fn explain(now: &Configuration, after: &Configuration) {
         if before != then {
             print_notice!("  {name} changes from {before} to {then}: older programs cannot return");
         }
+    }
+    if let Some(time) = after.time_set_back() {
+        let ago = i128::from(wall_clock().0) - i128::from(time.0);
+        print_notice!(
+            "  the agreed time is set back to {} s before this machine's clock, and goes on with the nodes' clocks. \
+             Clients of release 0.1.0 cannot follow",
+            ago / 1_000_000_000
+        );
     }
     let (before, then) = (now.admission(), after.admission());
     if before != then {

@@ -49,12 +49,14 @@ impl Waiting {
     /// Fails unless this is the change that the admin wants. Who leads and which nodes offer new
     /// keys depends on the moment, so that may differ.
     pub fn check_is(&self, wanted: &[u8]) -> Result<()> {
+        let sets_back = |bytes| Successor::time_set_back(bytes).is_some();
+        let has_other_time = sets_back(wanted) != sets_back(&self.bytes);
         let wanted = Successor {
             first_leader: self.next.first_leader,
             renewals: self.next.renewals.clone(),
             ..Successor::parse(wanted).map_err(|why| anyhow!(why))?
         };
-        if wanted != self.next {
+        if wanted != self.next || has_other_time {
             bail!(
                 "nothing changed: another change of the nodes is under way, and `twostep cluster show` says whom it \
                  waits for. Try again when it has begun, or take it back with `twostep cluster withdraw`"

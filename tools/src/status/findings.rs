@@ -41,6 +41,10 @@ const DIVERGED: Remedy = Remedy(
     "Check that all nodes run the same program and state machine.",
 );
 const CLOCK: Remedy = Remedy("Clock wrong", "Repair its time service.");
+const TIME_AHEAD: Remedy = Remedy(
+    "Time ran ahead",
+    "If the nodes' clocks are right, run `twostep cluster set time=now`.",
+);
 const LIES: Remedy = Remedy(
     "Key leaked",
     "It counts among the f faulty nodes. Treat its machine as broken into, and replace the node.",
@@ -100,8 +104,37 @@ pub fn findings(known: &[&NodeStatus], witness: &NodeStatus, orders: bool) -> Ve
             found.push(ASK_IT.of(format!("Node {node} does not take part: {why}.")));
         }
     }
-    found.extend(known.iter().flat_map(|status| own_troubles(status)));
+    let ahead_s = time_ahead_s(known);
+    found.extend(ahead_s.map(|seconds| {
+        TIME_AHEAD.of(format!(
+            "THE AGREED TIME IS AHEAD of the nodes' clocks by {seconds:.0} s, so keys and leases run out late."
+        ))
+    }));
+    for status in known {
+        found.extend(own_troubles(status, ahead_s.is_some()));
+    }
     found
+}
+
+/// How far the time of the cluster is ahead of its clocks, if f wrong clocks cannot explain that.
+fn time_ahead_s(known: &[&NodeStatus]) -> Option<f64> {
+    let (mut behind, mut ahead_of_all) = (Vec::new(), None);
+    for status in known {
+        let Some((clock_s, offset_ms)) = status.clock_s.zip(status.clock_offset_ms) else {
+            continue;
+        };
+        // In mode lean the nodes keep the time that they chose, so all of their clocks look wrong.
+        let chosen_s = clock_s - offset_ms as f64 / 1000.0;
+        let allowed_s = 2.0 * status.clock_error_max_ms as f64 / 1000.0;
+        let ahead_s = status.agreed_time_s.max(chosen_s) - clock_s;
+        behind.extend((ahead_s > allowed_s).then_some(ahead_s));
+        if status.agreed_time_s - chosen_s > allowed_s {
+            ahead_of_all = Some(status.agreed_time_s - chosen_s);
+        }
+    }
+    let are_many = known.iter().all(|status| behind.len() > status.f);
+    let least = behind.into_iter().reduce(f64::min);
+    least.filter(|_| are_many).or(ahead_of_all)
 }
 
 /// The other nodes that have seen `node` lie, and whether a correct one is among them.
@@ -135,8 +168,8 @@ fn lies(known: &[&NodeStatus]) -> impl Iterator<Item = Finding> {
         })
 }
 
-/// What a node says about itself.
-fn own_troubles(status: &NodeStatus) -> impl Iterator<Item = Finding> {
+/// What a node says about itself. If the `time_is_ahead`, a right clock seems to be behind.
+fn own_troubles(status: &NodeStatus, time_is_ahead: bool) -> impl Iterator<Item = Finding> {
     let node = status.node;
     let diverged = status.diverged.map(|decree| {
         DIVERGED.of(format!("Node {node} DIVERGED at decree {decree}: its results differ from those of other learners."))
@@ -162,7 +195,8 @@ fn own_troubles(status: &NodeStatus) -> impl Iterator<Item = Finding> {
     });
     let clock = status
         .clock_offset_ms
-        .filter(|ms| ms.unsigned_abs() > status.clock_error_max_ms);
+        .filter(|ms| ms.unsigned_abs() > status.clock_error_max_ms)
+        .filter(|ms| *ms > 0 || !time_is_ahead);
     let clock = clock.map(|ms| CLOCK.of(format!("Node {node}: ITS CLOCK IS WRONG by {ms:+} ms.")));
     [diverged, abstains, journal, clock].into_iter().flatten()
 }

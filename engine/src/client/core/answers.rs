@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::{CallPlace, ClientCore};
 use crate::client::session::State;
 use crate::client::{CallOutcome, ClientEffects, OpenError, Rejection};
-use crate::message::{Message, Outcome, Reply, ReplyEntries};
+use crate::message::{Message, Outcome, Reply, ReplyEntries, TOO_EARLY};
 use crate::types::{Digest, NodeId, NodeSet, Regency, SessionId, Time};
 
 /// A leader on a long route renews what it grants in each round trip.
@@ -57,7 +57,18 @@ impl ClientCore {
             }
             Message::Status(status) => {
                 self.newest.update(from, status.learned);
+                self.dates.on_clock(from, status.clock, now);
                 self.on_regency(now, from, status.regency);
+            }
+            Message::Busy {
+                retry_after_ms: TOO_EARLY,
+                ..
+            } => {
+                if self.dates.on_objection(from, now) {
+                    self.retransmit_all(now);
+                } else if from == self.leader() {
+                    self.retransmit_where(now, |call| call.sent == 1);
+                }
             }
             Message::Busy {
                 regency,

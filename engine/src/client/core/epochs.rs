@@ -27,6 +27,7 @@ impl ClientCore {
             reply_quorum,
             belief,
             mut newest,
+            dates,
             matching,
             tentative,
             request_bytes_max,
@@ -39,6 +40,7 @@ impl ClientCore {
             tuning: self.tuning,
             seed: self.nonces,
         });
+        self.dates.enter(dates);
         newest.raise(self.newest.get());
         (self.scope, self.sender) = (scope, sender);
         (self.learners, self.proposers, self.contacts) = (learners, proposers, contacts);

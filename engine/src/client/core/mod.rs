@@ -10,6 +10,7 @@
 //! | `Status` of a node | believes in the newest decree that f+1 replicas have reached, and names it in its Opens |
 //! | an Open is refused as too old | opens the session again with the newest decree |
 //! | `Busy` of the leader | holds new calls and retries back, for at most one time-out |
+//! | `Busy` because a bundle is too early | asks all nodes, and goes by their clocks if f+1 say the same (`dates.rs`) |
 //! | `Grant` of the leader | has at most this much in flight |
 //! | `WantSignature` for a bundle sent with tags | sends the signature. If the leader asks, it signs all bundles until the leader changes, and retransmits what it had sent with tags |
 //! | time-out of a call | retransmits it, *signed*, to all proposers and learners, at growing intervals |
@@ -39,6 +40,7 @@ use twostep_crypto::Scope;
 use self::reading::Reads;
 use super::belief::Belief;
 use super::bundling::Bundling;
+use super::dates::Dates;
 use super::matching::Matching;
 use super::sender::Sender;
 use super::session::{Session, State};
@@ -49,7 +51,9 @@ use crate::message::batch::{Request, RequestKind, request_bytes};
 use crate::message::wire::Bounds;
 use crate::timing::congestion_window::CongestionWindow;
 use crate::timing::round_trip::RetryTime;
-use crate::types::{ClientId, Decree, NodeId, NodeSet, Regency, Seq, SessionId, Time, earlier};
+use crate::types::{
+    ClientId, Decree, NodeId, NodeSet, Regency, Seq, SessionId, Time, Timestamp, earlier,
+};
 
 /// How many messages of the largest size the client keeps for each learner until others agree.
 const KEPT_MESSAGES: usize = 4;
@@ -109,6 +113,7 @@ pub struct ClientCore {
     belief: Belief<Regency>,
     /// The newest decree. Opens name it.
     newest: Belief<Decree>,
+    dates: Dates,
     links: NodeSet,
     nonces: u64,
     sessions: Vec<Session>,
@@ -182,6 +187,7 @@ impl ClientCore {
             reply_quorum: quorums.reply,
             belief: Belief::new(nodes, classes, quorums.reply),
             newest: Belief::new(nodes, classes, quorums.reply),
+            dates: Dates::new(&configuration, classes, tuning.retry_max),
             links: NodeSet::EMPTY,
             nonces: seed,
             sessions: Vec::new(),
@@ -278,6 +284,12 @@ impl ClientCore {
         }
     }
 
+    /// The host says what its wall clock shows: at the start, and when that clock jumps. Requests then run
+    /// at no agreed time that is more than 2·D older than this clock (protocol.md section 11).
+    pub fn set_clock(&mut self, clock: Timestamp, now: Time) {
+        self.dates.set_clock(clock, now);
+    }
+
     /// The host has a link to `node` now.
     pub fn link_up(&mut self, node: NodeId) {
         self.links.insert(node);
@@ -289,6 +301,7 @@ impl ClientCore {
         let linked = self.links.contains(node);
         self.links.remove(node);
         self.reads.on_link_down(node);
+        self.dates.forget(node);
         if linked && node == self.leader() {
             self.retransmit_all(now);
         }
@@ -421,6 +434,7 @@ impl ClientCore {
 
     /// Ends the calls past their deadline, retransmits those that are due, and sends the new ones.
     pub fn flush(&mut self, now: Time, fx: &mut dyn ClientEffects) {
+        self.sender.least_time = self.dates.least_time(now);
         if self.sweep_at.is_some_and(|at| at <= now) {
             self.sweep(now, fx);
         }

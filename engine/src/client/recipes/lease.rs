@@ -1,8 +1,8 @@
 //! A lease that renews itself.
 //!
 //! The holder compares the lease's deadline with its own wall clock, and stops 2·D early (protocol.md
-//! section 11). It must not count the time to live from its request instead: a lying leader can give
-//! that decree an old time.
+//! section 11). It also stops once the time to live has passed since it asked, by a clock that nobody
+//! sets. So neither an agreed time that is ahead nor a wall clock that goes back prolongs its belief.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -32,6 +32,11 @@ struct Shared {
     id: LeaseId,
     /// By the holder's wall clock. 0 once it was revoked or has ended.
     valid_until_ns: AtomicU64,
+    ttl: Duration,
+    /// When the holder asked for the lease.
+    asked: Instant,
+    /// How long after that it asked for the last renewal that it got.
+    renewed_ns: AtomicU64,
 }
 
 impl Store {
@@ -63,6 +68,7 @@ impl Store {
             .ok()
             .filter(|_| ttl >= 3 * clock_error);
         let ttl_ms = ttl_ms.ok_or(RecipeError::Ttl(3 * clock_error))?;
+        let asked = Instant::now();
         let LeaseReply::Lasts { lease, deadline_ns } =
             self.request(LeaseRequest::Grant { ttl_ms, cached }).await?
         else {
@@ -72,8 +78,11 @@ impl Store {
             store: self.clone(),
             id: lease,
             valid_until_ns: AtomicU64::new(0),
+            ttl,
+            asked,
+            renewed_ns: AtomicU64::new(0),
         });
-        shared.extend(deadline_ns);
+        shared.extend(deadline_ns, asked);
         let renewal = Arc::clone(&shared).keep_alive((ttl - 2 * clock_error) / 3, is_cache);
         Ok(Lease {
             shared,
@@ -100,15 +109,18 @@ impl Lease {
         self.shared.id
     }
 
-    /// Whether the lease surely lasts at this moment. It costs one look at the clock.
+    /// Whether the lease surely lasts at this moment. It costs a look at two clocks.
     pub fn is_valid(&self) -> bool {
         self.is_valid_for(Duration::ZERO)
     }
 
     /// Whether it lasts this much longer even without a renewal.
     pub fn is_valid_for(&self, time: Duration) -> bool {
-        let until = Duration::from_nanos(self.shared.valid_until_ns.load(SeqCst));
+        let shared = &*self.shared;
+        let until = Duration::from_nanos(shared.valid_until_ns.load(SeqCst));
+        let lives = Duration::from_nanos(shared.renewed_ns.load(SeqCst)) + shared.ttl;
         SystemTime::now() < SystemTime::UNIX_EPOCH + until.saturating_sub(time)
+            && shared.asked.elapsed() < lives.saturating_sub(time)
     }
 
     /// Waits until the lease is revoked or about to run out. Then stop the work, and release it.
@@ -158,7 +170,11 @@ impl Drop for Lease {
 }
 
 impl Shared {
-    fn extend(&self, deadline_ns: u64) {
+    /// The request that the holder made at `asked` gave the lease this deadline.
+    fn extend(&self, deadline_ns: u64, asked: Instant) {
+        let renewed = asked.duration_since(self.asked).as_nanos();
+        let renewed = u64::try_from(renewed).expect("less than 500 years");
+        self.renewed_ns.store(renewed, SeqCst);
         let until = Timestamp(deadline_ns) - 2 * self.store.clock_error();
         self.valid_until_ns.store(until.0, SeqCst);
     }
@@ -175,9 +191,10 @@ impl Shared {
             } else {
                 LeaseRequest::Show
             };
+            let asked = Instant::now();
             match self.store.request(request(self.id)).await {
                 Ok(LeaseReply::Lasts { deadline_ns, .. }) if is_due => {
-                    self.extend(deadline_ns);
+                    self.extend(deadline_ns, asked);
                     renewed = Instant::now();
                 }
                 Ok(LeaseReply::Lasts { .. }) | Err(_) => {}

@@ -49,7 +49,7 @@ use self::body_length::BodyLength;
 use self::reply_budget::ReplyBudget;
 use self::tentative::Tentative;
 use crate::clients::ClientDirectory;
-use crate::configuration::{Configuration, Limits};
+use crate::configuration::{Configuration, DATED_VERSION, Limits};
 use crate::execution::epoch_plan::PlannedSuccessor;
 use crate::execution::open_transactions::OpenTransactions;
 use crate::execution::registry::Registry;
@@ -330,9 +330,13 @@ impl<S: StateMachine> Executor<S> {
         Ok(())
     }
 
-    /// Begins with the state and the time of another cluster's snapshot, before decree 1.
+    /// Begins with the state of another cluster's snapshot, before decree 1.
     pub fn begin_with(&mut self, snapshot: SealedSnapshot) -> io::Result<()> {
-        self.time = snapshot.load_state(&mut self.machine)?;
+        let time = snapshot.load_state(&mut self.machine)?;
+        // The time of the other cluster may have run ahead.
+        if self.version < DATED_VERSION {
+            self.time = time;
+        }
         Ok(())
     }
 
@@ -489,6 +493,11 @@ impl<S: StateMachine> Executor<S> {
         self.version = configuration.version();
         self.machine.enter_version(self.version);
         self.release = configuration.release();
+        if let Some(time) = configuration.time_set_back()
+            && self.executed == configuration.base()
+        {
+            self.time = self.time.min(time);
+        }
         self.limits = *configuration.limits();
         self.reply_bytes_max = self.limits.reply_bytes_max as usize;
         self.decree_reply_bytes_max = self.limits.decree_reply_bytes_max as usize;

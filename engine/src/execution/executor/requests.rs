@@ -21,8 +21,11 @@ impl<S: StateMachine> Executor<S> {
         let is_external = self.machine.is_external();
         for bundle in batch.bundles() {
             let read_only = self.registry.clients().is_read_only(bundle.client);
+            let may_run = bundle.may_run_at(time);
             for request in bundle.requests() {
                 match request.kind {
+                    // The leader chose an old time. The request counts as lost, and its client repeats it.
+                    _ if !may_run => self.recent.skip(index),
                     // This ends its session, so the refusal also holds if the client may write later.
                     RequestKind::Operation | RequestKind::Part if read_only => {
                         self.recent.skip(index);

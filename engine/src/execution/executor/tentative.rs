@@ -134,6 +134,7 @@ impl<S: StateMachine> Executor<S> {
         let mut bundles = batch.bundles();
         let all_new = bundles.all(|bundle| {
             !self.clients().is_read_only(bundle.client)
+                && bundle.may_run_at(self.next_time(batch))
                 && bundle.requests().all(|request| {
                     let (session, seq) = (request.session, request.seq);
                     request.kind == RequestKind::Operation

@@ -35,6 +35,11 @@ impl Store {
             Vec::new(),
         );
         self.memory.snapshot().next(&mut image).unwrap();
+        disk.enter_version(if self.memory.deadlines.is_strict {
+            2
+        } else {
+            1
+        });
         disk.restore(&mut Chunks([image].into())).unwrap();
         self.memory.savepoint();
         run(&mut self.memory);
@@ -180,4 +185,22 @@ fn each_kind_of_write_waits_for_all_caches_and_then_has_its_turn() {
     assert_eq!(store.grant(Some("")), Err(KeyValueError::WriterWaits));
     store.now_ms = 151;
     store.grant(Some("")).unwrap();
+}
+
+/// The lease was granted an hour ahead, and admins have set the time back.
+#[test]
+fn a_revoked_lease_does_not_outlast_a_time_that_was_set_back() {
+    let mut store = Store {
+        now_ms: 3_600_000,
+        ..Store::default()
+    };
+    store.memory.enter_version(2);
+    let lease = store.grant(None).unwrap();
+    let (key, value) = (&b"lock"[..], &b""[..]);
+    store.lease(&Put { lease, key, value }).unwrap();
+    for (now_ms, reply) in [(1000, Revoked), (1199, Revoked), (1200, Ended)] {
+        store.now_ms = now_ms;
+        assert_eq!(store.lease(&Revoke(lease)), Ok(reply), "{now_ms}");
+    }
+    assert_eq!(store.memory.get(key), None);
 }

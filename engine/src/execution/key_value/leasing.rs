@@ -138,7 +138,10 @@ impl<M: Map> Run<'_, M> {
             return Ok(Ok(LeaseReply::Ended));
         };
         match request {
-            Revoke(_) => revoke(&mut self.deadlines.leases, lease),
+            Revoke(_) => {
+                self.shorten(&mut lease);
+                revoke(&mut self.deadlines.leases, lease);
+            }
             _ if lease.holder != self.context.client.0 => return Ok(Err(KeyValueError::NotHolder)),
             Release(_) => self.release(lease)?,
             _ if lease.phase == Phase::Revoked => {}
@@ -202,7 +205,20 @@ impl<M: Map> Run<'_, M> {
         // A part of a millisecond sets its deadline apart from those that keys and other leases get in this decree.
         let apart = Duration::from_nanos(1000 + lease.id.0 % 900_000);
         let deadline = self.context.time + Duration::from_millis(lease.ttl_ms.into()) + apart;
-        lease.deadline_ns = lease.deadline_ns.max(deadline.0);
+        self.set_deadline(lease, lease.deadline_ns.max(deadline.0));
+    }
+
+    /// After admins have set the time back, a lease may have far more left than its time to live. Its
+    /// holder does not believe in more than that, so twice as much is safe at any time that a request gets.
+    fn shorten(&mut self, lease: &mut Lease) {
+        let latest = self.context.time + Duration::from_millis(lease.ttl_ms.into()) * 2;
+        if self.deadlines.is_strict && lease.deadline_ns > (latest + Duration::from_millis(1)).0 {
+            self.set_deadline(lease, latest.0);
+        }
+    }
+
+    fn set_deadline(&mut self, lease: &mut Lease, deadline_ns: u64) {
+        lease.deadline_ns = deadline_ns;
         self.deadlines.leases.set(lease);
         for key in &lease.keys {
             self.deadlines.set(key, Some(Timestamp(lease.deadline_ns)));

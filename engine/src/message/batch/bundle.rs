@@ -9,7 +9,7 @@ use twostep_net::pool::Body;
 use crate::configuration::Limits;
 use crate::message::error::LengthError;
 use crate::message::reader;
-use crate::types::{ClientId, Digest, Seq, SessionId};
+use crate::types::{ClientId, Digest, Seq, SessionId, Timestamp};
 
 /// The length of one tag of an authenticator.
 pub const TAG_BYTES: usize = 16;
@@ -18,7 +18,8 @@ pub const TAG_BYTES: usize = 16;
 pub const OPENS_MAX: usize = 64;
 
 pub(super) const BUNDLE_HEADER: usize = 4 + 1 + 2;
-const CONTENT_HEADER: usize = 16 + 2;
+/// What a least time adds to the header of the content.
+pub(super) const DATE_BYTES: usize = 2 + TIME_BYTES;
 pub(super) const REQUEST_HEADER: usize = 1 + 8 + 4 + 8 + 4;
 pub(super) const TIME_BYTES: usize = 8;
 pub(super) const BODY_HEADER: usize = TIME_BYTES + 4;
@@ -142,7 +143,9 @@ pub struct BundleView<'a> {
     pub authenticator: Authenticator<'a>,
     /// The number of requests, at least 1.
     pub count: usize,
+    least_time: Option<Timestamp>,
     content: &'a [u8],
+    requests: &'a [u8],
     encoded: &'a [u8],
 }
 
@@ -153,8 +156,18 @@ impl<'a> BundleView<'a> {
     }
 
     pub fn requests(&self) -> impl Iterator<Item = Request<'a>> + use<'a> {
-        let mut reader = Reader::new(&self.content[CONTENT_HEADER..]);
+        let mut reader = Reader::new(self.requests);
         (0..self.count).map_while(move |_| read_request(&mut reader).ok())
+    }
+
+    /// Learners execute its requests at no earlier agreed time (protocol.md section 11).
+    pub fn least_time(&self) -> Option<Timestamp> {
+        self.least_time
+    }
+
+    /// Whether its requests may run in a decree with this agreed time.
+    pub fn may_run_at(&self, time: Timestamp) -> bool {
+        self.least_time.is_none_or(|least| least <= time)
     }
 
     pub fn encoded(&self) -> &'a [u8] {
@@ -174,7 +187,7 @@ impl<'a> BundleView<'a> {
         if view.count == 0 {
             return Err(Malformed::Empty);
         }
-        let mut requests = Reader::new(&view.content[CONTENT_HEADER..]);
+        let mut requests = Reader::new(view.requests);
         let signed = !matches!(view.authenticator, Authenticator::Mac(_));
         let mut opens = 0;
         for _ in 0..view.count {
@@ -237,13 +250,19 @@ impl<'a> BundleView<'a> {
         };
         let mut header = Reader::new(content);
         let client = ClientId(header.array("bundle")?);
-        let count = usize::from(header.u16("bundle")?);
+        let (mut count, mut least_time) = (header.u16("bundle")?, None);
+        if count == 0 && header.remaining() > 0 {
+            least_time = Some(Timestamp(header.u64("bundle")?));
+            count = header.u16("bundle")?;
+        }
         let encoded = &whole[..whole.len() - reader.remaining()];
         Ok(BundleView {
             client,
             authenticator,
-            count,
+            count: usize::from(count),
+            least_time,
             content,
+            requests: header.rest(),
             encoded,
         })
     }

@@ -3,7 +3,8 @@
 //! ```text
 //! body      time u64 | count u32 | bundle …                            the batch of one decree
 //! bundle    content_len u32 | kind u8 | auth_len u16 | content | authenticator
-//! content   client [16] | count u16 | request …                        the bundle's digest covers it
+//! content   client [16] | date? | count u16 | request …                the bundle's digest covers it
+//! date      0 u16 | least time u64                                     from protocol version 2 on
 //! request   kind u8 | session decree u64 | session index u32 | seq u64 | len u32 | operation
 //! ```
 //!

@@ -3,16 +3,19 @@
 use twostep_crypto::{Context, Identity, MacKey, Scope, SigningKey};
 
 use super::bundle::{
-    BUNDLE_HEADER, BundleClaim, OPENS_MAX, REQUEST_HEADER, Request, RequestKind, TAG_BYTES,
+    BUNDLE_HEADER, BundleClaim, DATE_BYTES, OPENS_MAX, REQUEST_HEADER, Request, RequestKind,
+    TAG_BYTES,
 };
 use crate::quorum::FaultModel;
-use crate::types::{ClientId, Digest, Party};
+use crate::types::{ClientId, Digest, Party, Timestamp};
 
 /// Encodes bundles, one after the other, in one buffer.
 #[derive(Debug)]
 pub struct BundleWriter {
     client: ClientId,
     count: u16,
+    /// Where the count stands.
+    count_at: usize,
     opens: usize,
     bytes: Vec<u8>,
     digest: Digest,
@@ -23,6 +26,7 @@ impl BundleWriter {
         let mut writer = BundleWriter {
             client,
             count: 0,
+            count_at: 0,
             opens: 0,
             bytes: Vec::new(),
             digest: Digest::ZERO,
@@ -37,6 +41,15 @@ impl BundleWriter {
         self.bytes.clear();
         self.bytes.resize(BUNDLE_HEADER, 0);
         self.bytes.extend_from_slice(&self.client.0);
+        self.count_at = self.bytes.len();
+        self.bytes.extend_from_slice(&[0, 0]);
+    }
+
+    /// Begins a new bundle whose requests run at no earlier agreed time. Needs protocol version 2.
+    pub fn begin_dated(&mut self, least_time: Timestamp) {
+        self.clear();
+        self.count_at += DATE_BYTES;
+        self.bytes.extend_from_slice(&least_time.0.to_le_bytes());
         self.bytes.extend_from_slice(&[0, 0]);
     }
 
@@ -149,8 +162,7 @@ impl BundleWriter {
         self.bytes[..4].copy_from_slice(&content_len.to_le_bytes());
         self.bytes[4] = kind;
         self.bytes[5..7].copy_from_slice(&auth_len.to_le_bytes());
-        let count_at = BUNDLE_HEADER + 16;
-        self.bytes[count_at..count_at + 2].copy_from_slice(&self.count.to_le_bytes());
+        self.bytes[self.count_at..self.count_at + 2].copy_from_slice(&self.count.to_le_bytes());
         self.digest = scope.digest(Context::Bundle, &self.bytes[BUNDLE_HEADER..]);
         self.digest
     }

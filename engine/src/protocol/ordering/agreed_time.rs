@@ -2,55 +2,45 @@
 //!
 //! | who | sees | does |
 //! |---|---|---|
-//! | the leader | a new value | gives it the (f+1)-th smallest clock of the acceptors, or 0 while it knows fewer than n − f |
+//! | the leader | a new value | gives it the (f+1)-th smallest clock of the acceptors. While it knows fewer than n − f, it proposes no requests |
 //! | an acceptor | a time more than D ahead of its own clock | does not vote yet; the leader repeats the proposal |
 //! | a learner | the next decree | `time_d = max(time_{d−1} + 1, time of the batch)` ([`Executor`](crate::execution::executor::Executor)) |
+//! | a learner | a bundle whose least time is above `time_d` | executes none of its requests |
+//! | any node | a bundle from a clock more than D ahead | tells the client, and does not track the bundle |
 //! | a proposer | that f+1 learners learned a decree whose time is too old | suspects the leader after a time-out |
 //! | the leader | that its last batch has an old time, or that f+1 learners wait for a time | proposes an empty batch |
 //!
-//! Nodes compare clocks by how far each is ahead of their own `now`, so a proposer needs no good clock.
+//! [`Clocks`] has the clocks themselves.
 //!
 //! *An old time* is measured from when a learner last said that it lacked the decree, not from now: who was
 //! cut off hears late of decrees that were in time.
-//!
-//! *Mode L.* One report can bind a value there, so acceptors look at their clocks for bound values, too. That
-//! must not block a recovery after the clocks were set back. So a node's clock never goes back: it goes at
-//! half its speed until the wall clock has caught up. It is also never more than D/2 behind f+1 others,
-//! since a node may have forgotten what its clock showed.
 //!
 //! *Cost*: one comparison per vote and acknowledgement. The rest is done when a `Status` comes.
 
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use crate::configuration::Configuration;
+use crate::configuration::{Configuration, DATED_VERSION};
 use crate::message::Status;
+use crate::message::batch::{Batch, BundleView};
 use crate::protocol::member::Member;
+use crate::protocol::ordering::clocks::Clocks;
 use crate::protocol::ordering::rules::Rules;
 use crate::types::{Decree, NodeId, Time, Timestamp};
 
-/// For how many intervals the clock of a silent acceptor counts.
-const CLOCK_INTERVALS: u32 = 4;
 /// How long after f+1 learners wanted a decree it counts as work that waits, in intervals.
 const WAKE_INTERVALS: u32 = 2;
-
-/// How far a clock is ahead of this node's `now`. Nanoseconds.
-type Ahead = u64;
 
 #[derive(Debug)]
 pub(crate) struct AgreedTime {
     /// D of protocol.md.
     error_max: Duration,
-    own: Ahead,
-    /// Mode L: what the clock showed before it was set back, and when.
-    before: (Ahead, Time),
-    /// After a restart: what the clock showed at least.
-    least: Timestamp,
+    /// Whether bundles may name a least time.
+    dated: bool,
+    pub clocks: Clocks,
     /// When the state machine of this node wants a decree.
     pub own_wake: Option<Timestamp>,
     peers: Vec<Peer>,
-    /// The clock that gives new values their time. None while too few are known.
-    chosen: Option<Ahead>,
     /// By how much the newest decrees are late, as f+1 learners say.
     late: Duration,
     /// For what time f+1 learners wait.
@@ -63,7 +53,6 @@ pub(crate) struct AgreedTime {
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Peer {
-    clock: Option<(Ahead, Time)>,
     learned: Decree,
     /// The latest time up to there.
     time: Timestamp,
@@ -75,14 +64,13 @@ struct Peer {
 
 impl AgreedTime {
     pub fn new(configuration: &Configuration) -> AgreedTime {
+        let error_max = Duration::from_micros(configuration.limits().clock_error_max_us);
         AgreedTime {
-            error_max: Duration::from_micros(configuration.limits().clock_error_max_us),
-            own: 0,
-            before: (0, Time(0)),
-            least: Timestamp::NONE,
+            error_max,
+            dated: configuration.version() >= DATED_VERSION,
+            clocks: Clocks::new(error_max, configuration.members().len()),
             own_wake: None,
             peers: vec![Peer::default(); configuration.members().len()],
-            chosen: None,
             late: Duration::ZERO,
             wake: None,
             proposed: Timestamp::NONE,
@@ -90,34 +78,53 @@ impl AgreedTime {
         }
     }
 
-    pub fn set_clock(&mut self, clock: Timestamp, now: Time, member: &Member) {
-        if member.is_lean() {
-            let shown = self.clock(now).max(self.least);
-            self.before = (ahead(shown, now), now);
-        }
-        self.own = ahead(clock, now);
-    }
-
-    /// Mode L, after a restart: this node saw this time, so its clock was not more than D behind.
-    pub fn restore(&mut self, seen: Timestamp) {
-        self.least = seen - self.error_max;
-    }
-
-    pub fn clock(&self, now: Time) -> Timestamp {
-        let (before, since) = self.before;
-        let caught_up = now.since(since).as_nanos() / 2;
-        let caught_up = u64::try_from(caught_up).unwrap_or(u64::MAX);
-        at(now, self.own.max(before.saturating_sub(caught_up)))
-    }
-
-    /// The time for a new value.
+    /// The time for a new value without requests. It says nothing while too few clocks are known.
     pub fn choose(&self, now: Time) -> Timestamp {
-        self.chosen.map_or(Timestamp::NONE, |ahead| at(now, ahead))
+        self.clocks.chosen(now).unwrap_or(Timestamp::NONE)
     }
 
-    /// Whether a time is too far ahead for this acceptor.
-    pub fn is_early(&self, time: Timestamp, now: Time) -> bool {
-        time > self.clock(now) + self.error_max
+    /// The time for a new value with requests. None while too few clocks are known: the requests would
+    /// run at the time of the decree before, however old that is.
+    pub fn choose_for_requests(&self, now: Time) -> Option<Timestamp> {
+        let untimed = (!self.clocks.is_set()).then_some(Timestamp::NONE);
+        self.clocks.chosen(now).or(untimed)
+    }
+
+    /// Whether the time of a batch is too far ahead for this acceptor.
+    pub fn is_early(&self, batch: &Batch, now: Time) -> bool {
+        batch.time() > self.clocks.own(now) + self.error_max
+    }
+
+    /// Whether all nodes of this protocol version can read a batch.
+    pub fn is_readable(&self, batch: &Batch) -> bool {
+        self.dated || batch.bundles().all(|one| one.least_time().is_none())
+    }
+
+    /// Whether this node takes a bundle now. A leader takes what can run in its next batch. Another
+    /// proposer judges the leader by what it takes, so every correct clock must have reached its time.
+    pub fn is_due(&self, bundle: &BundleView<'_>, leads: bool, now: Time) -> bool {
+        let Some(least) = bundle.least_time() else {
+            return true;
+        };
+        match self.clocks.chosen(now) {
+            _ if !self.dated => false,
+            Some(chosen) if leads => least <= chosen,
+            Some(_) => !self.is_ahead(bundle, now),
+            None => least + self.error_max <= self.clocks.own(now),
+        }
+    }
+
+    /// Whether the clock of the bundle's client is more than D ahead of this node's, and of the chosen one.
+    pub fn is_ahead(&self, bundle: &BundleView<'_>, now: Time) -> bool {
+        let is_ahead_of = |clock: Timestamp| !bundle.may_run_at(clock - self.error_max);
+        self.clocks.chosen(now).is_some_and(is_ahead_of) && is_ahead_of(self.clocks.own(now))
+    }
+
+    /// Whether the state machine has waited for a decree for more than D. Its state then holds what has
+    /// run out.
+    pub fn is_overdue(&self, now: Time) -> bool {
+        let overdue = |wake: Timestamp| wake + self.error_max < self.clocks.own(now);
+        self.own_wake.is_some_and(overdue)
     }
 
     pub fn on_ack(&mut self, learner: NodeId, learned: Decree, time: Timestamp, now: Time) {
@@ -140,34 +147,19 @@ impl AgreedTime {
     ) {
         self.on_ack(node, status.learned, status.time, now);
         if let Some(peer) = self.peers.get_mut(usize::from(node.0)) {
-            peer.clock = Some((ahead(status.clock, now), now));
             peer.wake = status.wake;
         }
+        self.clocks.hear(node, status.clock, now, (member, rules));
         let quorums = member.quorums();
         let peer = |node: NodeId| self.peers[usize::from(node.0)];
-        let patience = member.interval() * CLOCK_INTERVALS;
-        let clocks = member.acceptors().iter().filter_map(|node| {
-            let (ahead, at) = peer(node).clock?;
-            (now.since(at) <= patience).then_some(ahead)
-        });
-        let mut clocks: Vec<Ahead> = clocks.collect();
-        clocks.sort_unstable();
-        let enough = clocks.len() >= quorums.report;
-        self.chosen = enough.then(|| rules.clock(quorums.f, &clocks));
-        if enough && member.is_lean() {
-            let others = at(now, clocks[clocks.len() - 1 - quorums.f]) - self.error_max / 2;
-            if others > self.clock(now) {
-                self.before = (ahead(others, now), now);
-            }
-        }
 
         // If several learners know the same, the one that heard of it longest ago counts first.
         let said = |peer: Peer| (Reverse(peer.time), peer.lacked_at);
         let mut times: Vec<_> = member.learners().iter().map(peer).map(said).collect();
         times.sort_unstable();
         let (Reverse(reached), lacked_at) = times[rules.late(quorums) - 1];
-        let due = self.chosen.zip(lacked_at);
-        let due = due.map_or(reached, |(ahead, since)| at(since, ahead));
+        let due = lacked_at.and_then(|since| self.clocks.chosen(since));
+        let due = due.unwrap_or(reached);
         self.late = Duration::from_nanos(due.0.saturating_sub(reached.0));
 
         let wakes = member.learners().iter().map(|node| peer(node).wake);
@@ -180,11 +172,6 @@ impl AgreedTime {
     /// Whether the leader holds back the time. Besides, a decree may take as long as `timeout`.
     pub fn is_late(&self, timeout: Duration) -> bool {
         self.late > self.error_max * 2 + timeout
-    }
-
-    /// How far the clock of this node is ahead of the time that a new value would get. Nanoseconds.
-    pub fn clock_offset(&self) -> Option<i128> {
-        Some(i128::from(self.own) - i128::from(self.chosen?))
     }
 
     /// Whether learners have waited for a decree for too long.
@@ -211,29 +198,21 @@ impl AgreedTime {
     pub fn on_proposed(&mut self, time: Timestamp, now: Time) {
         self.proposed = self.proposed.max(time);
         self.wake.take_if(|wake| *wake <= time);
-        self.owes = self.chosen.is_none() || time + self.error_max < self.choose(now);
+        let chosen = self.clocks.chosen(now);
+        self.owes = chosen.is_none_or(|chosen| time + self.error_max < chosen);
     }
 
     /// As leader: whether to propose an empty batch if nothing else waits.
     pub fn wants_decree(&mut self, now: Time) -> bool {
         let chosen = self.choose(now);
         self.owes |= self.wake.take_if(|wake| *wake <= chosen).is_some();
-        self.owes && self.chosen.is_some()
+        self.owes && self.clocks.chosen(now).is_some()
     }
 
     /// When it will.
     pub fn deadline(&self) -> Option<Time> {
-        let (wake, ahead) = self.wake.zip(self.chosen)?;
-        Some(Time(wake.0.saturating_sub(ahead)))
+        self.clocks.reaches(self.wake?)
     }
-}
-
-fn ahead(clock: Timestamp, now: Time) -> Ahead {
-    clock.0.saturating_sub(now.0)
-}
-
-fn at(now: Time, ahead: Ahead) -> Timestamp {
-    Timestamp(now.0.saturating_add(ahead))
 }
 
 #[cfg(test)]
@@ -299,6 +278,26 @@ mod tests {
             assert_eq!(judge.agreed.choose(judge.now), NOON);
             assert!(!judge.agreed.is_late(SECOND));
         }
+    }
+
+    /// The leader was paused, and reads the statuses that waited for it.
+    #[test]
+    fn old_statuses_choose_no_old_time() {
+        let mut judge = Judge::new();
+        let (member, now) = (&judge.node.replica.member, judge.now);
+        let interval = member.interval();
+        judge.agreed.clocks.set(NOON, now, member, &Standard);
+        assert_eq!(judge.agreed.choose_for_requests(now), None);
+        (0..6).for_each(|node| judge.hear(node, NOON, 0, Timestamp::NONE));
+        assert_eq!(judge.agreed.choose_for_requests(now), Some(NOON));
+        judge.now = now + SECOND * 10;
+        (0..6).for_each(|node| judge.hear(node, NOON + SECOND, 0, Timestamp::NONE));
+        assert_eq!(judge.agreed.choose_for_requests(judge.now), None);
+        judge.now = judge.now + interval;
+        let behind = NOON + SECOND + interval;
+        (0..6).for_each(|node| judge.hear(node, behind, 0, Timestamp::NONE));
+        let chosen = judge.agreed.choose_for_requests(judge.now);
+        assert_eq!(chosen, Some(behind), "the clocks did go back");
     }
 
     #[test]

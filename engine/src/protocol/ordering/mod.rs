@@ -16,6 +16,7 @@ pub mod acks;
 mod agreed_time;
 pub mod checkpoint;
 mod checkpointing;
+mod clocks;
 mod idle_laggards;
 pub mod learner;
 mod learning;
@@ -245,7 +246,7 @@ impl Ordering {
             learned: self.learned(),
             changes: member.verifier.directory().changes(),
             time: self.time(),
-            clock: self.agreed_time.clock(now),
+            clock: self.agreed_time.clocks.own(now),
             wake: self.agreed_time.own_wake.unwrap_or(Timestamp::NONE),
         }
     }
@@ -270,12 +271,14 @@ impl Ordering {
         agreed_time.on_status(from, status, now, (member, &*self.rules));
     }
 
-    /// Whether this acceptor does not vote for a batch yet, because its time is too far ahead.
+    /// Whether this acceptor does not vote for a batch yet, because its time is too far ahead, or because
+    /// it needs a later protocol version.
     fn is_early(&self, decree: Decree, batch: &Batch, turn: &Turn<'_>) -> bool {
         let model = turn.member.configuration.model();
         let acceptor = self.acceptor.as_ref();
         let bound = acceptor.is_some_and(|acceptor| acceptor.is_bound(decree));
-        self.agreed_time.is_early(batch.time(), turn.now) && self.rules.looks_at_clock(model, bound)
+        let early = self.agreed_time.is_early(batch, turn.now);
+        early && self.rules.looks_at_clock(model, bound) || !self.agreed_time.is_readable(batch)
     }
 
     pub fn deadline(&self, member: &Member) -> Option<Time> {

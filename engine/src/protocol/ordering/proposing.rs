@@ -23,7 +23,11 @@ impl Ordering {
 
     pub fn propose_next(&mut self, turn: &mut Turn<'_>) {
         let (member, now) = (turn.member, turn.now);
-        let (time, progress) = (self.agreed_time.choose(now), self.progress(member));
+        let Some(time) = self.agreed_time.choose_for_requests(now) else {
+            self.proposer.iter_mut().for_each(Proposer::rest);
+            return;
+        };
+        let progress = self.progress(member);
         while let Some(proposer) = &mut self.proposer
             && let Some((decree, batch, since)) = proposer.next(now, time, progress, member)
         {

@@ -8,6 +8,7 @@
 //! | a voucher binds | [`select`] | S7: pairs of value and psn |
 //! | mode L: a decree is disputed | [`names_two_values`] | the report of a lying leader hides what was chosen |
 //! | a leader chooses a time | the (f+1)-th smallest clock | f wrong clocks decide it |
+//! | mode L: a node keeps a time when its clock is set back | only one that f+1 clocks reached | clocks that slip one after the other add up |
 //! | an acceptor looks at its clock | unless a value is bound; in mode L always | a recovery after clocks were set back |
 //! | a leader holds back the time | f+1 learners say so | one of them deposes good leaders |
 //! | a node without its disk abstains | see [`crate::protocol::restart::lost_disk`] | S12: until a window has passed |
@@ -113,6 +114,17 @@ pub trait Rules {
     /// (protocol.md section 11).
     fn clock(&self, f: usize, clocks: &[u64]) -> u64 {
         clocks[f]
+    }
+
+    /// Which of the same clocks a correct one has reached.
+    fn reached_clock(&self, f: usize, clocks: &[u64]) -> u64 {
+        clocks[clocks.len() - 1 - f]
+    }
+
+    /// Mode L: which time a node keeps when its wall clock, which showed `own`, is set. `reached` is
+    /// the last result of [`reached_clock`](Self::reached_clock).
+    fn kept_clock(&self, own: u64, reached: u64) -> u64 {
+        own.min(reached)
     }
 
     /// Whether an acceptor looks at its clock before it votes. In mode F, f+1 correct acceptors did for what

@@ -61,7 +61,8 @@ impl RegencyChange {
         };
         let (rules, quorums) = (&*ordering.rules, turn.member.quorums());
         let mut reports = if turn.member.is_lean() {
-            let early = |batch: &Batch| ordering.agreed_time.is_early(batch.time(), turn.now);
+            let time = &ordering.agreed_time;
+            let early = |batch: &Batch| time.is_early(batch, turn.now) || !time.is_readable(batch);
             gathering.with_bodies(ordering.checkpoints.low, early)
         } else {
             gathering.reports().to_vec()

@@ -138,6 +138,10 @@ impl RegencyChange {
         if !is_signed(&bundle, member) {
             return Err(Refusal::Unauthentic);
         }
+        let leads = member.leads(ordering.regency);
+        if !ordering.agreed_time.is_due(&bundle.view(), leads, now) {
+            return Err(Refusal::EarlyTime);
+        }
         let bundle = match self.kept(&bundle) {
             Some(kept) => kept,
             None if !turn.peers.may_check_relay(from, now) => return Err(Refusal::Share),

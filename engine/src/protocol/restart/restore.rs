@@ -152,7 +152,7 @@ impl SubProtocols {
         if member.is_lean() {
             let voted = replay.votes.values().map(|vote| vote.batch.time());
             let seen = voted.fold(ordering.time(), Ord::max);
-            ordering.agreed_time.restore(seen);
+            ordering.agreed_time.clocks.restore(seen);
         }
         if let Some(certificate) = replay.low.take() {
             let checkpoints = &mut ordering.checkpoints;

@@ -1,4 +1,6 @@
-//! The wall clock of a node, for [`Input::Clock`](crate::machine::Input::Clock).
+//! The wall clock of a host, for [`Input::Clock`](crate::machine::Input::Clock) and for the client.
+
+#![expect(clippy::disallowed_types, reason = "hosts read the clock")]
 
 use std::time::{Duration, SystemTime};
 
@@ -10,7 +12,7 @@ const READ_EVERY: Duration = Duration::from_millis(100);
 /// The machine hears of the clock if it differs from what the machine expects by more than this.
 const TOLD_ABOVE_NS: u64 = 1_000_000;
 
-pub(super) struct WallClock {
+pub(crate) struct WallClock {
     /// Tests shift it.
     offset: ClockOffset,
     read_at: Option<Time>,
@@ -30,6 +32,12 @@ impl WallClock {
     /// A new machine has to hear of the clock.
     pub fn begin(&mut self) {
         (self.read_at, self.told) = (None, 0);
+    }
+
+    /// What the clock shows, once it was read.
+    pub fn shows(&self, now: Time) -> Option<Timestamp> {
+        self.read_at
+            .map(|_| Timestamp(now.0.saturating_add(self.told)))
     }
 
     /// What the machine needs to hear, if anything. Most calls do not read the clock.

@@ -1,0 +1,172 @@
+//! The least time at which the requests of a bundle may run (protocol.md section 11).
+//!
+//! It is 2·D before what the client's wall clock shows, so no leader can execute a request at an older
+//! time. A clock that is far ahead would name times that nothing reaches. Nodes say so. Once f+1 of them
+//! have, the client goes by their clocks, until these agree with its own one again.
+
+use std::time::Duration;
+
+use crate::configuration::{Configuration, DATED_VERSION};
+use crate::types::{NodeId, NodeSet, Time, Timestamp};
+
+/// How far a clock is ahead of the client's `now`. Nanoseconds.
+type Ahead = u64;
+
+#[derive(Debug)]
+pub(super) struct Dates {
+    /// D. None if the protocol version has no dates.
+    error_max: Option<Duration>,
+    /// The learners and the proposers: f of each may lie.
+    classes: [NodeSet; 2],
+    quorum: usize,
+    /// For how long the objection of a node counts.
+    patience: Duration,
+    /// The wall clock. None until the host has told it.
+    own: Option<Ahead>,
+    /// Whether f+1 nodes found the wall clock too far ahead.
+    is_ahead: bool,
+    nodes: Vec<Said>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Said {
+    clock: Ahead,
+    objected_at: Option<Time>,
+}
+
+impl Dates {
+    pub(super) fn new(
+        configuration: &Configuration,
+        classes: [NodeSet; 2],
+        patience: Duration,
+    ) -> Dates {
+        let error_max = Duration::from_micros(configuration.limits().clock_error_max_us);
+        Dates {
+            error_max: (configuration.version() >= DATED_VERSION).then_some(error_max),
+            classes,
+            quorum: configuration.quorums().reply,
+            patience,
+            own: None,
+            is_ahead: false,
+            nodes: vec![Said::default(); configuration.members().len()],
+        }
+    }
+
+    /// Goes on in the next epoch, whose nodes judge the clock anew.
+    pub(super) fn enter(&mut self, next: Dates) {
+        *self = Dates {
+            own: self.own,
+            ..next
+        };
+    }
+
+    pub(super) fn set_clock(&mut self, clock: Timestamp, now: Time) {
+        self.own = Some(clock.0.saturating_sub(now.0));
+        self.trust_if_near();
+    }
+
+    /// The least time of a bundle that leaves now.
+    pub(super) fn least_time(&self, now: Time) -> Option<Timestamp> {
+        let (error_max, own) = self.error_max.zip(self.own)?;
+        let ahead = if self.is_ahead { self.reached() } else { own };
+        Some(Timestamp(now.0.saturating_add(ahead)) - error_max * 2)
+    }
+
+    /// A node says what its clock shows.
+    pub(super) fn on_clock(&mut self, node: NodeId, clock: Timestamp, now: Time) {
+        if let Some(said) = self.nodes.get_mut(usize::from(node.0)) {
+            said.clock = clock.0.saturating_sub(now.0);
+        }
+        self.trust_if_near();
+    }
+
+    /// What a node said before it lost its link may be wrong by now.
+    pub(super) fn forget(&mut self, node: NodeId) {
+        if let Some(said) = self.nodes.get_mut(usize::from(node.0)) {
+            *said = Said::default();
+        }
+    }
+
+    /// A node found a bundle too early. Returns whether f+1 have by now. The client then goes by the
+    /// clocks that they have just told, and sends its calls again.
+    pub(super) fn on_objection(&mut self, node: NodeId, now: Time) -> bool {
+        if let Some(said) = self.nodes.get_mut(usize::from(node.0)) {
+            said.objected_at = Some(now);
+        }
+        let objects = |node: &NodeId| {
+            let at = self.nodes[usize::from(node.0)].objected_at;
+            at.is_some_and(|at| now.since(at) <= self.patience)
+        };
+        let enough = |class: &NodeSet| class.iter().filter(objects).count() >= self.quorum;
+        let is_proved = self.classes.iter().any(enough);
+        if is_proved {
+            self.is_ahead = true;
+            self.nodes
+                .iter_mut()
+                .for_each(|said| said.objected_at = None);
+        }
+        is_proved
+    }
+
+    fn trust_if_near(&mut self) {
+        if self.is_ahead
+            && let Some((error_max, own)) = self.error_max.zip(self.own)
+        {
+            self.is_ahead = Duration::from_nanos(own.saturating_sub(self.reached())) > error_max;
+        }
+    }
+
+    /// The latest clock that f+1 nodes of one class have reached, so a correct node has.
+    fn reached(&self) -> Ahead {
+        let clock = |node: NodeId| self.nodes[usize::from(node.0)].clock;
+        let of_class = |class: NodeSet| {
+            let count = move |least: &Ahead| class.iter().filter(|n| clock(*n) >= *least).count();
+            let clocks = class.iter().map(clock);
+            clocks.filter(move |one| count(one) >= self.quorum).max()
+        };
+        let reached = self.classes.into_iter().filter_map(of_class);
+        reached.max().unwrap_or(0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::configuration::{Admission, Limits, testing};
+    use crate::quorum::FaultModel;
+
+    const NOON: Timestamp = Timestamp(1 << 60);
+    const SECOND: Duration = Duration::from_secs(1);
+    const HOUR: Duration = Duration::from_secs(3600);
+
+    fn dates(version: u32) -> Dates {
+        let cluster = testing::cluster(FaultModel::Lean, 1, Admission::Signed, Limits::default());
+        let all = cluster.learners();
+        let mut dates = Dates::new(&cluster.with_version(version), [all, all], SECOND);
+        dates.set_clock(NOON, Time(0));
+        dates
+    }
+
+    #[test]
+    fn version_1_has_no_dates() {
+        assert_eq!(dates(1).least_time(Time(0)), None);
+    }
+
+    #[test]
+    fn only_f_plus_one_fresh_objections_replace_the_wall_clock() {
+        let (mut dates, mut now) = (dates(2), Time(0));
+        // Old messages look like clocks that are behind, so these alone change nothing.
+        (0..4).for_each(|node| dates.on_clock(NodeId(node), NOON - HOUR, now));
+        assert!(!dates.on_objection(NodeId(0), now) && !dates.on_objection(NodeId(0), now));
+        assert_eq!(dates.least_time(now), Some(NOON - SECOND * 2));
+        now = now + SECOND * 2;
+        assert!(!dates.on_objection(NodeId(1), now), "the first one is old");
+        assert!(dates.on_objection(NodeId(2), now));
+        // The nodes' clocks may go at half speed, so it gets ahead of them again.
+        assert!(!dates.on_objection(NodeId(2), now) && dates.on_objection(NodeId(1), now));
+        dates.on_clock(NodeId(3), NOON + HOUR, now);
+        assert_eq!(dates.least_time(now), Some(NOON - HOUR), "one may lie");
+        dates.on_clock(NodeId(2), NOON + HOUR, now);
+        assert_eq!(dates.least_time(now), Some(NOON), "its own clock again");
+    }
+}

@@ -1,0 +1,187 @@
+//! The clock of a node, and what it knows of the clocks of the others (protocol.md section 11).
+//!
+//! Nodes compare clocks by how far each is ahead of their own `now`, so a proposer needs no good clock.
+//!
+//! *Mode L.* One report can bind a value there, so acceptors look at their clocks for bound values, too. That
+//! must not block a recovery after all clocks were set back. So a node *keeps* a time that f+1 clocks
+//! showed: its clock goes on from there at half speed, until the wall clock has caught up. It keeps no time
+//! that only its own wall clock showed, so a clock that was ahead is right again as soon as it is repaired.
+
+use std::time::Duration;
+
+use crate::protocol::member::Member;
+use crate::protocol::ordering::rules::Rules;
+use crate::types::{NodeId, Time, Timestamp};
+
+/// For how many intervals the clock of a silent acceptor counts.
+const CLOCK_INTERVALS: u32 = 4;
+
+/// How far a clock is ahead of this node's `now`. Nanoseconds.
+type Ahead = u64;
+
+#[derive(Debug)]
+pub(crate) struct Clocks {
+    /// D of protocol.md.
+    error_max: Duration,
+    /// The wall clock. None until the host has told it.
+    own: Option<Ahead>,
+    /// Mode L: the time that the node keeps, and since when.
+    kept: (Ahead, Time),
+    /// After a restart: what the clock showed at least.
+    least: Timestamp,
+    peers: Vec<Option<Heard>>,
+    /// The clock that gives new values their time. None while too few are known.
+    chosen: Option<Ahead>,
+    /// What f+1 clocks had reached when the node last knew enough of them.
+    reached: Ahead,
+    /// Mode C: the last clock that was chosen, or since when none could be.
+    settled: Result<Ahead, Option<Time>>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Heard {
+    clock: Ahead,
+    at: Time,
+    /// Since when the node says a much earlier time.
+    doubted_since: Option<Time>,
+}
+
+impl Clocks {
+    pub fn new(error_max: Duration, nodes: usize) -> Clocks {
+        Clocks {
+            error_max,
+            own: None,
+            kept: (0, Time(0)),
+            least: Timestamp::NONE,
+            peers: vec![None; nodes],
+            chosen: None,
+            reached: 0,
+            settled: Err(None),
+        }
+    }
+
+    /// The wall clock shows another time than this node expects.
+    pub fn set(&mut self, clock: Timestamp, now: Time, member: &Member, rules: &dyn Rules) {
+        if member.is_lean() {
+            let shown = rules.kept_clock(self.own.unwrap_or(0), self.reached);
+            let least = ahead(self.least, now);
+            self.kept = (self.kept(now).max(shown).max(least), now);
+        }
+        self.own = Some(ahead(clock, now));
+    }
+
+    /// Mode L, after a restart: this node saw this time, so its clock was not more than D behind.
+    pub fn restore(&mut self, seen: Timestamp) {
+        self.least = seen - self.error_max;
+    }
+
+    /// The clock of this node.
+    pub fn own(&self, now: Time) -> Timestamp {
+        at(now, self.own.unwrap_or(0).max(self.kept(now)))
+    }
+
+    /// The time for a new value. None while this node knows fewer than n − f clocks.
+    pub fn chosen(&self, now: Time) -> Option<Timestamp> {
+        self.chosen.map(|ahead| at(now, ahead))
+    }
+
+    /// When the chosen clock shows this time.
+    pub fn reaches(&self, time: Timestamp) -> Option<Time> {
+        self.chosen.map(|ahead| Time(time.0.saturating_sub(ahead)))
+    }
+
+    /// Whether the host tells a wall clock. Without one there is no agreed time.
+    pub fn is_set(&self) -> bool {
+        self.own.is_some()
+    }
+
+    /// How far the wall clock is ahead of the time that a new value would get. Nanoseconds.
+    pub fn offset(&self) -> Option<i128> {
+        Some(i128::from(self.own.unwrap_or(0)) - i128::from(self.chosen?))
+    }
+
+    /// A node, perhaps this one, says what its clock shows.
+    pub fn hear(
+        &mut self,
+        node: NodeId,
+        clock: Timestamp,
+        now: Time,
+        (member, rules): (&Member, &dyn Rules),
+    ) {
+        self.note(node, ahead(clock, now), now, member.interval());
+        let (quorums, patience) = (member.quorums(), member.interval() * CLOCK_INTERVALS);
+        let acceptors = member.acceptors().iter();
+        let heard = acceptors.filter_map(|node| self.peers[usize::from(node.0)]);
+        let heard = heard.filter(|heard| now.since(heard.at) <= patience);
+        let mut clocks: Vec<Ahead> = heard.map(|heard| heard.clock).collect();
+        clocks.sort_unstable();
+        let enough = clocks.len() >= quorums.report;
+        self.chosen = enough.then(|| rules.clock(quorums.f, &clocks));
+        let Some(chosen) = self.chosen else {
+            return;
+        };
+        self.reached = rules.reached_clock(quorums.f, &clocks);
+        if member.crash_only() {
+            self.chosen = self.settle(chosen, now, patience);
+        } else if member.is_lean() {
+            // This node may have forgotten what its clock showed.
+            let others = at(now, self.reached) - self.error_max / 2;
+            if others > self.own(now) {
+                self.kept = (ahead(others, now), now);
+            }
+        }
+    }
+
+    /// Mode C: of fewer than 2f+1 clocks, `chosen` may be a wrong one, and so may the earlier one that f+1
+    /// have reached. The node goes on with its last choice, within these two. After its start it has none,
+    /// and gives the missing acceptors some time.
+    fn settle(&mut self, chosen: Ahead, now: Time, patience: Duration) -> Option<Ahead> {
+        let earliest = self.reached.min(chosen);
+        let settled = match &mut self.settled {
+            Ok(before) => (*before).clamp(earliest, chosen),
+            Err(since) => {
+                let differ = Duration::from_nanos(chosen - earliest) > self.error_max;
+                if differ && now.since(*since.get_or_insert(now)) < patience {
+                    return None;
+                }
+                chosen
+            }
+        };
+        self.settled = Ok(settled);
+        Some(settled)
+    }
+
+    /// A message that waited in a queue looks like a clock that went back. So a clock that falls far behind
+    /// both its last value and this node's clock counts only if it still does half an interval later.
+    fn note(&mut self, node: NodeId, clock: Ahead, now: Time, interval: Duration) {
+        let Some(place) = self.peers.get_mut(usize::from(node.0)) else {
+            return;
+        };
+        if let Some(before) = place {
+            let expected = before.clock.min(self.own.unwrap_or(0));
+            let fell = Duration::from_nanos(expected.saturating_sub(clock)) > interval;
+            if fell && now.since(*before.doubted_since.get_or_insert(now)) < interval / 2 {
+                return;
+            }
+        }
+        *place = Some(Heard {
+            clock,
+            at: now,
+            doubted_since: None,
+        });
+    }
+
+    fn kept(&self, now: Time) -> Ahead {
+        let (kept, since) = self.kept;
+        let lost = u64::try_from(now.since(since).as_nanos() / 2);
+        kept.saturating_sub(lost.unwrap_or(u64::MAX))
+    }
+}
+
+fn ahead(clock: Timestamp, now: Time) -> Ahead {
+    clock.0.saturating_sub(now.0)
+}
+
+fn at(now: Time, ahead: Ahead) -> Timestamp {
+    Timestamp(now.0.saturating_add(ahead))
+}

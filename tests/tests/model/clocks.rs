@@ -1,0 +1,135 @@
+//! The clocks of mode L with n = 4 and f = 1: which time a node keeps (protocol.md section 11).
+//!
+//! Three times are enough: the right one, one far ahead, and the one to which all clocks are set back. One
+//! wall clock at a time is wrong, and may show any of them. It may be repaired, and then another one may
+//! slip, any number of times. A node hears n − f or all clocks at once, and may restart.
+//!
+//! - *A repaired clock is right*: a node whose wall clock is right never shows the time far ahead.
+//! - *Nothing is forgotten*: after all clocks were set back, nodes that knew the right time still show it,
+//!   and so does a node that hears f+1 of them. So all accept the values for which they voted.
+
+use std::collections::BTreeSet;
+
+use twostep_engine::protocol::ordering::rules::Rules;
+use twostep_tests::rules::{KEEPS_OWN_CLOCK, RIGHT, RuleSet};
+
+const NODES: usize = 4;
+const F: usize = 1;
+const BACK: u64 = 1;
+const NOW: u64 = 2;
+const FAR: u64 = 3;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Node {
+    wall: u64,
+    kept: u64,
+    reached: u64,
+    /// Whether it has heard f+1 nodes show the right time since its start.
+    knows: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct State {
+    /// What right wall clocks show.
+    right: u64,
+    /// Sorted.
+    nodes: [Node; NODES],
+}
+
+impl Node {
+    fn started(wall: u64) -> Node {
+        Node {
+            wall,
+            kept: 0,
+            reached: 0,
+            knows: false,
+        }
+    }
+
+    fn shown(self) -> u64 {
+        self.wall.max(self.kept)
+    }
+
+    fn set(self, wall: u64, rules: &RuleSet) -> Node {
+        let kept = self.kept.max(rules.kept_clock(self.wall, self.reached));
+        Node { wall, kept, ..self }
+    }
+
+    /// The node keeps what others show once its own clock is behind that.
+    fn heard(self, clocks: &[u64], rules: &RuleSet) -> Node {
+        let reached = rules.reached_clock(F, clocks);
+        let is_behind = reached > self.shown();
+        Node {
+            kept: if is_behind { reached } else { self.kept },
+            reached,
+            knows: clocks.iter().filter(|clock| **clock >= NOW).count() > F,
+            ..self
+        }
+    }
+}
+
+fn next_states(state: State, rules: &RuleSet) -> Vec<State> {
+    let State { right, nodes } = state;
+    let mut next = Vec::new();
+    if nodes.iter().all(|node| node.wall == NOW) {
+        let nodes = nodes.map(|node| node.set(BACK, rules));
+        next.push(State { right: BACK, nodes });
+    }
+    for (place, node) in nodes.into_iter().enumerate() {
+        let others = || (0..NODES).filter(move |other| *other != place);
+        let mut after = vec![Node::started(node.wall)];
+        if others().all(|other| nodes[other].wall == right) {
+            after.extend([BACK, NOW, FAR].map(|wall| node.set(wall, rules)));
+        }
+        for silent in others().map(Some).chain([None]) {
+            let heard = (0..NODES).filter(|other| Some(*other) != silent);
+            let mut clocks: Vec<u64> = heard.map(|other| nodes[other].shown()).collect();
+            clocks.sort_unstable();
+            after.push(node.heard(&clocks, rules));
+        }
+        next.extend(after.into_iter().map(|node| {
+            let mut nodes = nodes;
+            nodes[place] = node;
+            State { right, nodes }
+        }));
+    }
+    next.iter_mut().for_each(|one| one.nodes.sort_unstable());
+    next
+}
+
+/// The number of all states, or the property that one of them breaks.
+fn search(rules: &RuleSet) -> Result<usize, &'static str> {
+    let start = State {
+        right: NOW,
+        nodes: [Node::started(NOW); NODES],
+    };
+    let (mut seen, mut waiting) = (BTreeSet::from([start]), vec![start]);
+    while let Some(state) = waiting.pop() {
+        for node in state.nodes {
+            if node.wall == state.right && node.shown() == FAR {
+                return Err("a repaired clock is right");
+            }
+            if node.knows && node.shown() < NOW {
+                return Err("nothing is forgotten");
+            }
+        }
+        let next = next_states(state, rules).into_iter();
+        waiting.extend(next.filter(|next| seen.insert(*next)));
+    }
+    Ok(seen.len())
+}
+
+#[test]
+fn clocks_that_slip_one_after_the_other_do_not_add_up() {
+    assert_eq!(search(&RIGHT), Ok(586));
+}
+
+#[test]
+fn a_node_that_keeps_its_own_clock_or_none() {
+    assert_eq!(search(&KEEPS_OWN_CLOCK), Err("a repaired clock is right"));
+    let keeps_none = RuleSet {
+        kept_clock: |_, _| 0,
+        ..RIGHT
+    };
+    assert_eq!(search(&keeps_none), Err("nothing is forgotten"));
+}
