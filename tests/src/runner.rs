@@ -385,6 +385,10 @@ fn run_phases(world: &mut World<'_>, on_step: OnStep<'_>) -> Result<Recovery, Fa
         );
         format!("{calls} calls have not ended; of {decrees} decrees executed: {behind}")
     })?;
+    let certified = |world: &World<'_>| world.snapshot >= world.images.newest;
+    run_until(world, bound, on_step, certified, |world| {
+        format!("the snapshot of {} is not certified", world.images.newest)
+    })?;
     world.compare_states()?;
     world.judge_calls()?;
     Ok(recovery)

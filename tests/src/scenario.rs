@@ -10,6 +10,7 @@ mod epochs;
 mod links;
 mod mix;
 mod restarts;
+mod schemes;
 
 use std::time::Duration;
 

@@ -44,6 +44,7 @@ use self::queue::{NodeEvent, Queue, ScheduledEvent};
 use self::retried::RetriedRequests;
 use crate::byzantine::clients::BAD_SIGNATURE;
 use crate::checkers::history::HistoryChecker;
+use crate::checkers::images::ImageChecker;
 use crate::checkers::order::OrderChecker;
 use crate::checkers::statements::StatementChecker;
 use crate::checkers::{Finding, Violation};
@@ -97,6 +98,7 @@ pub struct World<'f> {
     order: OrderChecker,
     statements: StatementChecker,
     history: HistoryChecker,
+    pub images: ImageChecker,
     /// The digest of the state at each snapshot, from the first correct learner there.
     states: BTreeMap<Decree, Digest>,
     /// Nodes whose state was ever corrupted.
@@ -226,6 +228,7 @@ impl<'f> World<'f> {
             order: OrderChecker::new(nodes),
             statements: StatementChecker::new(&first, nodes, scenario.limits.window, byzantine),
             history,
+            images: ImageChecker::default(),
             states: BTreeMap::new(),
             corrupted: NodeSet::EMPTY,
             forged: NodeSet::EMPTY,

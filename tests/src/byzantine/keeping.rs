@@ -35,6 +35,7 @@ impl Strategy for LeadKeeper {
         let before = std::mem::replace(&mut self.handing, hand_over.map(|one| one.from));
         let due = self.every.due(ctx.now, ctx.node.t0 / 4) || before != self.handing;
         if let Some(hand_over) = hand_over.filter(|_| due) {
+            ctx.collusion.reached.note("liar hands the lead back");
             let signed = ctx.node.sign(hand_over);
             ctx.lie(ctx.node.proposers(), &Message::HandOver(signed));
         }

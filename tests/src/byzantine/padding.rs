@@ -35,6 +35,9 @@ impl Strategy for TagPadder {
         let body = proposal.body.clone();
         for node in proposal.to.iter() {
             let longer = padded(ctx.node, &body, usize::from(node.0) * STEP);
+            ctx.collusion
+                .reached
+                .note_times("tags padded", u64::from(longer.is_some()));
             proposal.body = longer.unwrap_or_else(|| body.clone());
             ctx.lie(NodeSet::one(node), &proposal.message());
         }

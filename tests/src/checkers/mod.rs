@@ -20,6 +20,7 @@ pub mod calls;
 pub mod consensus;
 pub mod endings;
 pub mod history;
+pub mod images;
 pub mod order;
 pub mod statements;
 

@@ -20,7 +20,11 @@ impl Mix {
     pub fn scenario(&self, seed: u64) -> Scenario {
         // What only mixed worlds have is added here, so that pinned seeds of `Scenario::draw` keep
         // their worlds.
-        Scenario::draw(&self.options(seed), seed)
+        let mut scenario = Scenario::draw(&self.options(seed), seed);
+        if self.fixed.strategy.is_none() {
+            scenario.add_scheme(&mut Random::fork(seed, "schemes"));
+        }
+        scenario
     }
 
     /// Each choice has its own stream, so that fixing one leaves the others as they are.

@@ -25,7 +25,11 @@ impl World<'_> {
         decree: Decree,
         executor: &mut Executor<Box<dyn StateMachine>>,
     ) -> Result<(), Finding> {
-        let Some(image) = executor.take_image() else {
+        let image = executor.take_image();
+        if !self.nodes[node].corrupt && !self.byzantine.contains(node) {
+            self.images.executed(node, decree, image.is_some())?;
+        }
+        let Some(image) = image else {
             return Ok(());
         };
         self.nodes[node].snapshots.image(image);

@@ -1,0 +1,108 @@
+//! Faults that show only in a world that suits them. Independent draws would hardly ever make one.
+
+use twostep_engine::quorum::FaultModel;
+use twostep_engine::types::NodeId;
+
+use super::{Fault, FaultKind, OPERATIONS_MIN, Scenario, is_restart};
+use crate::byzantine::clients::{BAD_SIGNATURE, ByzantineClient};
+use crate::random::Random;
+use crate::topology::node_id;
+
+/// How liars that keep the lead leave work undone. With the first one no request is tracked.
+const NEGLECTS: [&str; 4] = [
+    "favouring-leader",
+    "backdating-leader",
+    "censoring-leader",
+    "slow-leader",
+];
+
+impl Scenario {
+    /// Turns some scenarios into one of these.
+    pub(super) fn add_scheme(&mut self, random: &mut Random) {
+        let lean = self.model == FaultModel::Lean;
+        let lies = |node| {
+            self.byzantine_nodes
+                .iter()
+                .any(|one| one.node == NodeId(node))
+        };
+        let same_members = self.faults.iter().all(|fault| !fault.what.ends_epoch());
+        if lies(0) && lies(1) && self.f > 1 && random.chance(600) {
+            self.keep_the_lead(random);
+        } else if lean && lies(0) && random.chance(120) {
+            self.pad_tags();
+        } else if lean && same_members && self.clients.count > 1 && random.chance(100) {
+            self.trust_a_liar();
+        } else if self.archives
+            && self.model != FaultModel::Crash
+            && same_members
+            && random.chance(200)
+        {
+            self.damage_a_state(random);
+        }
+    }
+
+    fn keep_the_lead(&mut self, random: &mut Random) {
+        let neglect = if random.chance(400) {
+            NEGLECTS[0]
+        } else {
+            *random.pick(&NEGLECTS)
+        };
+        if neglect == NEGLECTS[0] && random.chance(600) {
+            // With several calls at a time, proposers always track a request, and no other work would count.
+            (
+                self.clients.count,
+                self.clients.sessions,
+                self.clients.pipeline,
+            ) = (1, 1, 1);
+            self.byzantine_clients.clear();
+        }
+        let roles = self.roles();
+        for liar in &mut self.byzantine_nodes {
+            match roles.get(usize::from(liar.node.0)) {
+                Some(roles) if roles.proposer => liar.strategies = vec!["lead-keeper", neglect],
+                Some(_) if neglect == NEGLECTS[0] => liar.strategies = vec![neglect],
+                Some(_) | None => {}
+            }
+        }
+    }
+
+    /// The first leader pads tags, and snapshots are due by bytes.
+    fn pad_tags(&mut self) {
+        let liars = self.byzantine_nodes.iter_mut();
+        for liar in liars.filter(|one| one.node == NodeId(0)) {
+            liar.strategies = vec!["tag-padder"];
+        }
+        self.limits.snapshot_every = self.limits.checkpoint_every << 20;
+    }
+
+    /// A trusted client lies. Nodes may restart, but none is faulty (lean.md, "Trusted clients").
+    fn trust_a_liar(&mut self) {
+        self.remove_faulty_nodes();
+        let (client, strategy) = (self.clients.count - 1, BAD_SIGNATURE.name);
+        self.byzantine_clients = vec![ByzantineClient { client, strategy }];
+    }
+
+    /// A learner with a short log in memory needs a snapshot. It is the only faulty node.
+    fn damage_a_state(&mut self, random: &mut Random) {
+        self.remove_faulty_nodes();
+        let roles = self.roles();
+        let learners: Vec<usize> = (0..roles.len())
+            .filter(|node| roles[*node].learner)
+            .collect();
+        let what = FaultKind::Corrupt {
+            node: node_id(*random.pick(&learners)),
+        };
+        let at = random.below(OPERATIONS_MIN);
+        self.faults.push(Fault { at, what });
+        self.faults.sort_by_key(|fault| fault.at);
+    }
+
+    fn remove_faulty_nodes(&mut self) {
+        self.byzantine_nodes.clear();
+        self.faults.retain(|fault| match fault.what {
+            FaultKind::Crash { .. } => is_restart(fault),
+            FaultKind::Loss { .. } | FaultKind::Corrupt { .. } => false,
+            _ => true,
+        });
+    }
+}
