@@ -19,18 +19,19 @@ pub(super) struct Dates {
     /// The learners and the proposers: f of each may lie.
     classes: [NodeSet; 2],
     quorum: usize,
-    /// For how long the objection of a node counts.
+    /// For how long an objection counts, and how old the clocks may be that replace its own one.
     patience: Duration,
     /// The wall clock. None until the host has told it.
     own: Option<Ahead>,
-    /// Whether f+1 nodes found the wall clock too far ahead.
-    is_ahead: bool,
+    /// If f+1 nodes found the wall clock too far ahead: what their clocks showed then.
+    replaced_by: Option<Ahead>,
     nodes: Vec<Said>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Said {
     clock: Ahead,
+    at: Time,
     objected_at: Option<Time>,
 }
 
@@ -47,7 +48,7 @@ impl Dates {
             quorum: configuration.quorums().reply,
             patience,
             own: None,
-            is_ahead: false,
+            replaced_by: None,
             nodes: vec![Said::default(); configuration.members().len()],
         }
     }
@@ -68,14 +69,14 @@ impl Dates {
     /// The least time of a bundle that leaves now.
     pub(super) fn least_time(&self, now: Time) -> Option<Timestamp> {
         let (error_max, own) = self.error_max.zip(self.own)?;
-        let ahead = if self.is_ahead { self.reached() } else { own };
+        let ahead = self.replaced_by.map_or(own, |_| self.reached());
         Some(Timestamp(now.0.saturating_add(ahead)) - error_max * 2)
     }
 
     /// A node says what its clock shows.
     pub(super) fn on_clock(&mut self, node: NodeId, clock: Timestamp, now: Time) {
         if let Some(said) = self.nodes.get_mut(usize::from(node.0)) {
-            said.clock = clock.0.saturating_sub(now.0);
+            (said.clock, said.at) = (clock.0.saturating_sub(now.0), now);
         }
         self.trust_if_near();
     }
@@ -87,8 +88,8 @@ impl Dates {
         }
     }
 
-    /// A node found a bundle too early. Returns whether f+1 have by now. The client then goes by the
-    /// clocks that they have just told, and sends its calls again.
+    /// A node found a bundle too early. Once f+1 have, the client goes by the clocks that it heard lately.
+    /// Returns whether that gives much earlier dates, so that it pays to send the calls again at once.
     pub(super) fn on_objection(&mut self, node: NodeId, now: Time) -> bool {
         if let Some(said) = self.nodes.get_mut(usize::from(node.0)) {
             said.objected_at = Some(now);
@@ -98,21 +99,26 @@ impl Dates {
             at.is_some_and(|at| now.since(at) <= self.patience)
         };
         let enough = |class: &NodeSet| class.iter().filter(objects).count() >= self.quorum;
-        let is_proved = self.classes.iter().any(enough);
-        if is_proved {
-            self.is_ahead = true;
-            self.nodes
-                .iter_mut()
-                .for_each(|said| said.objected_at = None);
+        if !self.classes.iter().any(enough) {
+            return false;
         }
-        is_proved
+        for said in &mut self.nodes {
+            said.objected_at = None;
+            if now.since(said.at) > self.patience {
+                said.clock = 0;
+            }
+        }
+        let (reached, error_max) = (self.reached(), self.error_max.unwrap_or_default());
+        let before = self.replaced_by.replace(reached);
+        before.is_none_or(|before| lead(before, reached) > error_max / 2)
     }
 
     fn trust_if_near(&mut self) {
-        if self.is_ahead
+        if self.replaced_by.is_some()
             && let Some((error_max, own)) = self.error_max.zip(self.own)
+            && lead(own, self.reached()) <= error_max
         {
-            self.is_ahead = Duration::from_nanos(own.saturating_sub(self.reached())) > error_max;
+            self.replaced_by = None;
         }
     }
 
@@ -127,6 +133,10 @@ impl Dates {
         let reached = self.classes.into_iter().filter_map(of_class);
         reached.max().unwrap_or(0)
     }
+}
+
+fn lead(one: Ahead, other: Ahead) -> Duration {
+    Duration::from_nanos(one.saturating_sub(other))
 }
 
 #[cfg(test)]
@@ -154,19 +164,30 @@ mod tests {
 
     #[test]
     fn only_f_plus_one_fresh_objections_replace_the_wall_clock() {
-        let (mut dates, mut now) = (dates(2), Time(0));
+        let (mut dates, now) = (dates(2), Time(0) + SECOND * 2);
+        assert!(!dates.on_objection(NodeId(0), Time(0)));
         // Old messages look like clocks that are behind, so these alone change nothing.
         (0..4).for_each(|node| dates.on_clock(NodeId(node), NOON - HOUR, now));
-        assert!(!dates.on_objection(NodeId(0), now) && !dates.on_objection(NodeId(0), now));
-        assert_eq!(dates.least_time(now), Some(NOON - SECOND * 2));
-        now = now + SECOND * 2;
         assert!(!dates.on_objection(NodeId(1), now), "the first one is old");
+        assert!(!dates.on_objection(NodeId(1), now));
+        assert_eq!(dates.least_time(now), Some(NOON));
         assert!(dates.on_objection(NodeId(2), now));
-        // The nodes' clocks may go at half speed, so it gets ahead of them again.
-        assert!(!dates.on_objection(NodeId(2), now) && dates.on_objection(NodeId(1), now));
         dates.on_clock(NodeId(3), NOON + HOUR, now);
-        assert_eq!(dates.least_time(now), Some(NOON - HOUR), "one may lie");
+        let least = NOON - HOUR - SECOND * 2;
+        assert_eq!(dates.least_time(now), Some(least), "one may lie");
         dates.on_clock(NodeId(2), NOON + HOUR, now);
         assert_eq!(dates.least_time(now), Some(NOON), "its own clock again");
+    }
+
+    /// All clocks were set back. Node 2 has been silent since then, and node 3 lies.
+    #[test]
+    fn old_clocks_do_not_count_and_equal_objections_cause_no_storm() {
+        let (mut dates, now) = (dates(2), Time(0) + SECOND * 2);
+        dates.on_clock(NodeId(2), NOON, Time(0));
+        dates.on_clock(NodeId(3), NOON + HOUR, now);
+        (0..2).for_each(|node| dates.on_clock(NodeId(node), NOON - HOUR, now));
+        let mut object = || [0, 1].map(|node| dates.on_objection(NodeId(node), now));
+        assert_eq!([object(), object()], [[false, true], [false, false]]);
+        assert_eq!(dates.least_time(now), Some(NOON - HOUR - SECOND * 2));
     }
 }

@@ -187,7 +187,7 @@ impl ClientCore {
             reply_quorum: quorums.reply,
             belief: Belief::new(nodes, classes, quorums.reply),
             newest: Belief::new(nodes, classes, quorums.reply),
-            dates: Dates::new(&configuration, classes, tuning.retry_max),
+            dates: Dates::new(&configuration, classes, tuning.retry),
             links: NodeSet::EMPTY,
             nonces: seed,
             sessions: Vec::new(),
