@@ -256,6 +256,7 @@ impl Mutant {
         let mut found = None;
         let on_report = |report: &SeedReport| {
             each();
+            assert!(!report.panicked(), "{report:?}");
             found = report.violation.is_some().then(|| report.clone());
             found.is_none()
         };

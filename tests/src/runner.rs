@@ -14,6 +14,7 @@
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::ops::Range;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc;
 use std::time::Duration;
@@ -23,11 +24,11 @@ use twostep_engine::types::{Decree, NodeId, NodeSet};
 
 use crate::byzantine::collusion::Lies;
 use crate::byzantine::nodes::ByzantineNodes;
-use crate::checkers::Violation;
+use crate::checkers::{Property, Violation};
 use crate::factory::NodeFactory;
 use crate::reached::{Frequency, Reached};
 use crate::scenario::{CHECKPOINTS_MIN, OPERATIONS_MIN, Scenario, SimOptions};
-use crate::world::World;
+use crate::world::{Goal, World};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct SeedReport {
@@ -124,6 +125,13 @@ impl SeedReport {
     pub fn is_clean(&self) -> bool {
         self.violation.is_none() && self.stall.is_none()
     }
+
+    /// Whether an assertion failed, and no checker.
+    pub fn panicked(&self) -> bool {
+        self.violation
+            .as_ref()
+            .is_some_and(|what| what.contains(PANIC))
+    }
 }
 
 pub fn run_seed(options: &SimOptions, seed: u64) -> SeedReport {
@@ -138,7 +146,7 @@ pub fn run_byzantine(scenario: Scenario, seed: u64) -> SeedReport {
 
 pub fn run_scenario(scenario: Scenario, seed: u64, nodes: &dyn NodeFactory) -> SeedReport {
     let mut world = World::new(scenario, seed, nodes, false);
-    let result = run_phases(&mut world, &mut |_| Ok(()));
+    let result = run_guarded(&mut world, &mut |_| Ok(()));
     report(&world, seed, result)
 }
 
@@ -170,7 +178,7 @@ pub fn trace_scenario(
         let mut lines = world.take_lines().into_iter();
         lines.try_for_each(|line| writeln!(out, "{line}"))
     };
-    let result = match run_phases(&mut world, &mut write_lines) {
+    let result = match run_guarded(&mut world, &mut write_lines) {
         Err(Failure::Output(error)) => return Err(error),
         result => result,
     };
@@ -310,6 +318,11 @@ impl From<Violation> for Failure {
 /// The longest first phase, in units of T0: far above what 300 operations take with 30 % loss.
 const FAULTS_T0_MAX: u32 = 20_000;
 
+const PANIC: &str = "panic: ";
+
+/// The most events of a seed. Most seeds need less than a hundredth of them.
+const EVENTS_MAX: u64 = 20_000_000;
+
 /// The calls that clients make on narrow links after healing.
 const SERVED: usize = 100;
 
@@ -318,13 +331,30 @@ type Recovery = u64;
 
 type OnStep<'a> = &'a mut dyn FnMut(&mut World<'_>) -> io::Result<()>;
 
+/// A failed assertion of the engine is a violation of its seed, and the other seeds go on.
+fn run_guarded(world: &mut World<'_>, on_step: OnStep<'_>) -> Result<Recovery, Failure> {
+    catch_unwind(AssertUnwindSafe(|| run_phases(world, on_step))).unwrap_or_else(|panic| {
+        let text = panic.downcast_ref::<String>().map(String::as_str);
+        let text = text.or_else(|| panic.downcast_ref::<&str>().copied());
+        Err(Failure::Violation(Violation {
+            property: Property::Conduct,
+            at: world.now,
+            what: format!("{PANIC}{}", text.unwrap_or_default()),
+        }))
+    })
+}
+
 fn run_phases(world: &mut World<'_>, on_step: OnStep<'_>) -> Result<Recovery, Failure> {
     let checkpoints = CHECKPOINTS_MIN * world.scenario.limits.checkpoint_every;
     let enough = |world: &World<'_>| {
         world.committed >= OPERATIONS_MIN && world.certified.0 >= checkpoints && !world.has_faults()
     };
     let limit = world.scenario.tuning.t0 * FAULTS_T0_MAX;
-    run_until(world, limit, on_step, enough, |world| {
+    let goal = Goal {
+        committed: OPERATIONS_MIN,
+        decree: Decree(checkpoints),
+    };
+    run_until(world, (limit, goal), on_step, enough, |world| {
         format!(
             "{} operations committed, checkpoint {} certified, {} delivered; behind epoch {}: {:?}",
             world.committed,
@@ -348,11 +378,15 @@ fn run_phases(world: &mut World<'_>, on_step: OnStep<'_>) -> Result<Recovery, Fa
     let patience = retries + settled.since(world.now) + catch_up;
     let starts =
         |world: &World<'_>| world.now >= settled && world.work_is_known() || all_moved(world);
-    run_until(world, patience, on_step, starts, |_| {
+    let goal = Goal {
+        decree: before.next(),
+        ..goal
+    };
+    run_until(world, (patience, goal), on_step, starts, |_| {
         "no retried request reached a correct proposer after healing".to_owned()
     })?;
     let since = world.now;
-    run_until(world, bound, on_step, all_moved, |world| {
+    run_until(world, (bound, goal), on_step, all_moved, |world| {
         let learners = world.correct_learners();
         let stuck = behind(learners, |node| world.delivered_by(node), before.next());
         format!("no decree above {before} after healing at {stuck}")
@@ -363,7 +397,11 @@ fn run_phases(world: &mut World<'_>, on_step: OnStep<'_>) -> Result<Recovery, Fa
     if let Some(bound) = world.service_bound(SERVED) {
         let enough = world.committed + SERVED as u64;
         let served = |world: &World<'_>| world.committed >= enough;
-        run_until(world, bound, on_step, served, |world| {
+        let goal = Goal {
+            committed: enough,
+            ..goal
+        };
+        run_until(world, (bound, goal), on_step, served, |world| {
             let missing = enough - world.committed;
             format!("{missing} of {SERVED} calls on narrow links have no answer")
         })?;
@@ -376,7 +414,12 @@ fn run_phases(world: &mut World<'_>, on_step: OnStep<'_>) -> Result<Recovery, Fa
         let ended = world.unresolved() == 0 && world.answered <= world.decrees();
         ended && learners.all(|node| world.executed_by(node) == world.decrees())
     };
-    run_until(world, bound, on_step, at_rest, |world| {
+    // The last calls and the NOOPs after them fit into a few windows.
+    let goal = Goal {
+        decree: world.decrees().plus(4 * world.scenario.limits.window),
+        ..goal
+    };
+    run_until(world, (bound, goal), on_step, at_rest, |world| {
         let (calls, decrees) = (world.unresolved(), world.decrees());
         let behind = behind(
             world.live_learners(),
@@ -386,7 +429,7 @@ fn run_phases(world: &mut World<'_>, on_step: OnStep<'_>) -> Result<Recovery, Fa
         format!("{calls} calls have not ended; of {decrees} decrees executed: {behind}")
     })?;
     let certified = |world: &World<'_>| world.snapshot >= world.images.newest;
-    run_until(world, bound, on_step, certified, |world| {
+    run_until(world, (bound, goal), on_step, certified, |world| {
         format!("the snapshot of {} is not certified", world.images.newest)
     })?;
     world.compare_states()?;
@@ -403,19 +446,37 @@ fn behind(nodes: NodeSet, reached: impl Fn(NodeId) -> Decree, decree: Decree) ->
     behind.join(", ")
 }
 
-/// Runs until `done`. If that takes longer than `limit`, the run has stalled.
+/// Runs until `done`. The run has stalled if that takes longer than `limit`, if it comes no nearer to
+/// its goal for too long, or if it needs too many events.
 fn run_until(
     world: &mut World<'_>,
-    limit: Duration,
+    (limit, goal): (Duration, Goal),
     on_step: OnStep<'_>,
     done: impl Fn(&World<'_>) -> bool,
     describe: impl Fn(&World<'_>) -> String,
 ) -> Result<(), Failure> {
-    let until = world.now + limit;
+    let (until, t0) = (world.now + limit, world.scenario.tuning.t0);
+    let (mut milestones, mut moved_at) = (world.milestones(goal), world.now);
+    let mut look_at = world.now + t0;
     while !done(world) {
+        let stall =
+            |world: &World<'_>, why: String| Failure::Stall(format!("{why}: {}", describe(world)));
         if world.next_at().is_none_or(|at| at > until) {
-            let what = describe(world);
-            return Err(Failure::Stall(format!("after {limit:?}: {what}")));
+            return Err(stall(world, format!("after {limit:?}")));
+        }
+        if world.events() > EVENTS_MAX {
+            return Err(stall(world, format!("after {EVENTS_MAX} events")));
+        }
+        if world.now >= look_at {
+            look_at = world.now + t0;
+            let still = world.now.since(moved_at);
+            let before = std::mem::replace(&mut milestones, world.milestones(goal));
+            if milestones != before {
+                moved_at = world.now;
+            } else if world.is_too_long(still) {
+                let times = still.div_duration_f64(t0);
+                return Err(stall(world, format!("no progress for {times:.0} T0")));
+            }
         }
         world.step()?;
         on_step(world).map_err(Failure::Output)?;

@@ -9,12 +9,14 @@ mod clocks;
 mod epochs;
 mod links;
 mod mix;
+mod rare_lies;
 mod restarts;
 mod schemes;
+mod versions;
 
 use std::time::Duration;
 
-use twostep_engine::configuration::{Limits, Roles, Tuning};
+use twostep_engine::configuration::{Limits, PROTOCOL_VERSION, Roles, Tuning};
 use twostep_engine::machine::JournalState;
 use twostep_engine::quorum::FaultModel;
 use twostep_engine::types::{NodeId, NodeSet, Time};
@@ -141,6 +143,8 @@ pub struct Scenario {
     pub model: FaultModel,
     pub f: usize,
     pub topology: Topology,
+    /// The protocol version of the first epoch.
+    pub version: u32,
     /// Whether 2f+1 nodes learn, and not 3f+1.
     pub few_learners: bool,
     /// How many nodes wait outside the cluster. Their numbers follow those of the first members.
@@ -268,7 +272,6 @@ impl Scenario {
         let epochs = &mut Random::fork(seed, "epochs");
         if options.epochs == EpochChanges::All {
             scenario.shrink_window(epochs);
-            scenario.limit_losses(&mut Random::fork(seed, "losses"));
             scenario.add_spares(options.faults, epochs);
         }
         scenario.draw_clocks(f, &mut Random::fork(seed, "clocks"));
@@ -363,6 +366,7 @@ impl Scenario {
             model,
             f,
             topology,
+            version: PROTOCOL_VERSION,
             few_learners: false,
             spares: 0,
             members: None,

@@ -22,6 +22,7 @@ mod retried;
 mod scale;
 mod situations;
 mod snapshots;
+mod standstill;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -42,6 +43,7 @@ use self::clocks::Clocks;
 use self::epochs::Epochs;
 use self::queue::{NodeEvent, Queue, ScheduledEvent};
 use self::retried::RetriedRequests;
+pub use self::standstill::{Goal, Milestones};
 use crate::byzantine::clients::BAD_SIGNATURE;
 use crate::checkers::history::HistoryChecker;
 use crate::checkers::images::ImageChecker;
@@ -167,6 +169,7 @@ impl<'f> World<'f> {
     ) -> World<'f> {
         let (model, f, roles) = (scenario.model, scenario.f, scenario.roles());
         let configuration = configuration_of(model, f, roles.clone(), scenario.limits);
+        let configuration = configuration.map(|one| one.with_version(scenario.version));
         let entries = (0..scenario.clients.count).map(|place| ClientEntry {
             trusted: scenario
                 .strategy_of(place)

@@ -109,6 +109,7 @@ fn print_trace(
 }
 
 fn one(args: &SimArgs, worlds: &Worlds, seed: u64) -> Result<ExitCode> {
+    twostep_crypto::remember_signatures();
     let report = if args.trace {
         print_trace(|out| trace_byzantine(worlds.scenario(seed), seed, out))?
     } else {

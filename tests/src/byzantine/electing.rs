@@ -290,14 +290,17 @@ impl Strategy for Flooder {
             let number = ctx.random.word() >> ctx.random.below(64);
             let (regency, decree) = (Regency(number), Decree(number));
             let value = invented_value(ctx);
-            let vote = ctx.node.sign(RegencyVote { regency });
-            let proof = ProofOfLeadership {
-                votes: vec![vote.clone()],
-            };
+            let node = ctx.node;
+            let vote = || node.sign(RegencyVote { regency });
             let (client, bundle) = (ClientId([7; 16]), value.0);
             let message = match ctx.random.below(9) {
-                0 => Message::RegencyVote(vote),
-                1 => Message::Gather { regency, proof },
+                0 => Message::RegencyVote(vote()),
+                1 => Message::Gather {
+                    regency,
+                    proof: ProofOfLeadership {
+                        votes: vec![vote()],
+                    },
+                },
                 2 => Message::Accepted {
                     regency,
                     decree,
@@ -322,7 +325,7 @@ impl Strategy for Flooder {
                 7 => Message::BundleSignature {
                     client,
                     bundle,
-                    signature: vote.signature,
+                    signature: vote().signature,
                 },
                 _ => Message::Status(Status {
                     regency,

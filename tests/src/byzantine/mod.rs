@@ -33,11 +33,18 @@
 //! | `false-doubter` | acceptor | says that it cannot verify any bundle, and attests all that others doubt | f+1 must doubt or attest (5.1) |
 //! | `favouring-leader` | any | lets one correct learner learn, slowly, and no other | n_l − f learners make progress (4) |
 //! | `flooder` | any | sends votes, gathers, far decrees and statuses without end | bounded state (3, 4) |
+//! | `shard-liar` | acceptor | passes on wrong shards or none | the leader's digests; f shards may be missing (3) |
+//! | `shard-forger` | proposer | proposes shards of no body, or of another one | the value is the digest of the body (3) |
+//! | `false-endorser` | acceptor | endorses invented plans, also in the names of others | f+1 verified endorsements (lean.md) |
+//! | `verdict-forger` | acceptor | causes disputes, and makes or changes their verdicts | only the referee's signature counts (lean.md) |
+//! | `birth-forger` | any | shows nodes and clients epochs that no admin asked for | the certificate names the successor (9) |
+//! | `promise-liar` | any | tells a node without its disk too little or too much of the past | proofs; f+1 answers (5.5) |
 
 pub mod bad_signature;
 pub mod clients;
 pub mod collusion;
 pub mod electing;
+pub mod endorsing;
 pub mod favouring;
 pub mod greedy;
 pub mod keeping;
@@ -46,7 +53,9 @@ pub mod learning;
 pub mod live;
 pub mod nodes;
 pub mod padding;
+pub mod rejoining;
 pub mod replica;
+pub mod sharding;
 pub mod twins;
 pub mod voting;
 
@@ -61,12 +70,15 @@ use twostep_engine::types::{Decree, NodeSet, Party, Regency, Time};
 use self::electing::{
     Flooder, Hoarder, Inflater, ProofForger, RepeatedSigner, Restless, VoucherForger,
 };
+use self::endorsing::{FalseEndorser, VerdictForger};
 use self::favouring::Favourer;
 use self::keeping::LeadKeeper;
 use self::leading::{Backdater, Censor, Equivocator, Poisoner, Slow, Stale, TagSpoiler};
 use self::learning::{BackdatingLearner, LyingLearner, SnapshotLiar};
 use self::padding::TagPadder;
+use self::rejoining::{BirthForger, PromiseLiar};
 use self::replica::Context;
+use self::sharding::{ShardForger, ShardLiar};
 use self::twins::Twins;
 use self::voting::{DoubleVoter, FalseDoubter, Reporter, Silent, Withholder};
 
@@ -126,6 +138,17 @@ pub const STRATEGIES: [Entry; 23] = [
     entry("twins", any, make::<Twins>),
 ];
 
+/// Lies on paths that few runs take. Only the mixed draw of the simulator has them, because it also
+/// leads the cluster onto these paths.
+pub const RARE_STRATEGIES: [Entry; 6] = [
+    entry("shard-liar", acceptor, make::<ShardLiar>),
+    entry("shard-forger", proposer, make::<ShardForger>),
+    entry("false-endorser", acceptor, make::<FalseEndorser>),
+    entry("verdict-forger", acceptor, make::<VerdictForger>),
+    entry("birth-forger", any, make::<BirthForger>),
+    entry("promise-liar", any, make::<PromiseLiar>),
+];
+
 /// No seed draws this one: only [`crate::mutants`] have a replica that can receive what it sends.
 const REPEATED_SIGNER: Entry = entry("repeated-signer", proposer, make::<RepeatedSigner>);
 /// Nor this one: only there do clients believe it.
@@ -173,6 +196,7 @@ pub fn by_name(name: &str) -> Option<&'static Entry> {
     let mut entries = STRATEGIES
         .iter()
         .chain(&SCHEMES)
+        .chain(&RARE_STRATEGIES)
         .chain([&REPEATED_SIGNER, &BACKDATER]);
     entries.find(|entry| entry.name == name)
 }

@@ -139,7 +139,7 @@ impl Strategy for Reporter {
 
 /// Mode L: makes a false report look valid, as far as one node can. Its votes are for the regency of its
 /// plan, and those that it proposed itself have good tags.
-fn fit_plan(report: &mut Report, ctx: &Context<'_>) {
+pub(super) fn fit_plan(report: &mut Report, ctx: &Context<'_>) {
     if ctx.node.configuration.model() != FaultModel::Lean {
         return;
     }

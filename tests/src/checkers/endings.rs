@@ -27,7 +27,9 @@ pub struct EndingChecker {
 #[derive(Debug)]
 pub struct Plan {
     pub successor: Vec<u8>,
-    /// The new nodes that are not ready.
+    /// The nodes that join, as clients.
+    new: BTreeSet<ClientId>,
+    /// Those of them that are not ready.
     pub absent: BTreeSet<ClientId>,
     pub end: Option<Decree>,
 }
@@ -35,18 +37,39 @@ pub struct Plan {
 impl EndingChecker {
     /// Follows a decree of the cluster `now`, given the admin requests that sessions let through.
     pub fn apply(&mut self, decree: Decree, requests: &[(ClientId, Vec<u8>)], now: &Configuration) {
-        let (window, every) = (now.limits().window, now.limits().checkpoint_every);
         for (client, request) in requests {
-            match (AdminRequest::parse(request), &mut self.plan) {
-                (Ok(AdminRequest::Change(signed)), _) => self.change(decree, signed.numbered, now),
-                (Ok(AdminRequest::Ready), Some(plan)) => plan.absent.retain(|one| one != client),
-                _ => {}
-            }
-            if let Some(plan) = self.plan.as_mut().filter(|plan| plan.absent.is_empty()) {
-                let end = (decree.0 + window).div_ceil(every) * every;
-                plan.end.get_or_insert(Decree(end));
-            }
+            self.request(decree, (*client, request), now, &mut BTreeSet::new());
         }
+        self.finish(decree, now);
+    }
+
+    /// Follows one of these requests. The new nodes of a plan that is given up become `barred`: they
+    /// are clients no more, from the next request on.
+    pub fn request(
+        &mut self,
+        decree: Decree,
+        (client, request): (ClientId, &[u8]),
+        now: &Configuration,
+        barred: &mut BTreeSet<ClientId>,
+    ) {
+        let (window, every) = (now.limits().window, now.limits().checkpoint_every);
+        barred.extend(self.plan.iter().flat_map(|plan| &plan.new));
+        match (AdminRequest::parse(request), &mut self.plan) {
+            (Ok(AdminRequest::Change(signed)), _) => self.change(decree, signed.numbered, now),
+            (Ok(AdminRequest::Ready), Some(plan)) => plan.absent.retain(|one| *one != client),
+            _ => {}
+        }
+        let Some(plan) = &mut self.plan else { return };
+        barred.retain(|client| !plan.new.contains(client));
+        if plan.absent.is_empty() {
+            let end = (decree.0 + window).div_ceil(every) * every;
+            plan.end.get_or_insert(Decree(end));
+        }
+    }
+
+    /// All requests of a decree are followed.
+    pub fn finish(&mut self, decree: Decree, now: &Configuration) {
+        let every = now.limits().checkpoint_every;
         if decree.0.is_multiple_of(every) {
             let ending = self.plan.as_ref().and_then(Plan::ending);
             self.endings.insert(decree, ending.unwrap_or(Ending::OPEN));
@@ -102,8 +125,10 @@ impl Plan {
         let next = Successor::parse(&successor).expect("the admin is correct");
         let members = (0..).map(NodeId).zip(&next.members);
         let new = members.filter(|(node, one)| one.is_present() && now.member(*node).is_none());
+        let new: BTreeSet<_> = new.map(|(_, one)| one.public.client_id()).collect();
         Plan {
-            absent: new.map(|(_, one)| one.public.client_id()).collect(),
+            absent: new.clone(),
+            new,
             successor,
             end: None,
         }

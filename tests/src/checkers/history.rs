@@ -15,6 +15,9 @@ use super::{Finding, Property, found};
 /// A counter that operations add to.
 pub type Counter = u32;
 
+/// Gets each admin request when it is executed, and may change which clients are barred.
+pub type OnAdmin<'a> = &'a mut dyn FnMut(ClientId, &[u8], &mut BTreeSet<ClientId>);
+
 #[derive(Debug)]
 pub struct HistoryChecker {
     /// How many sessions all clients, and each of them, may have.
@@ -26,6 +29,10 @@ pub struct HistoryChecker {
     counters: BTreeMap<Counter, i64>,
     sessions: BTreeMap<SessionId, Session>,
     opened: BTreeSet<(ClientId, Seq)>,
+    /// Clients for which no session opens.
+    barred: BTreeSet<ClientId>,
+    /// How many of their Opens were ordered while the table was full.
+    pub barred_opens: u64,
     /// The decrees that opened the dropped sessions of each client, the last dropped one at the end.
     dropped: BTreeMap<ClientId, Vec<Decree>>,
     /// Increments without a reply so far: the values that they gave their counters.
@@ -58,6 +65,8 @@ impl HistoryChecker {
             counters: BTreeMap::new(),
             sessions: BTreeMap::new(),
             opened: BTreeSet::new(),
+            barred: BTreeSet::new(),
+            barred_opens: 0,
             dropped: BTreeMap::new(),
             unanswered: BTreeMap::new(),
             results: BTreeMap::new(),
@@ -120,7 +129,17 @@ impl HistoryChecker {
     /// Executes a decree, when the first learner delivers it.
     /// Fails if a client believes another reply.
     pub fn apply(&mut self, decree: Decree, batch: &Batch) -> Result<(), Finding> {
-        self.execute(decree, batch);
+        self.apply_with(decree, batch, &mut |_, _, _| {})
+    }
+
+    /// The same in a cluster with admins.
+    pub fn apply_with(
+        &mut self,
+        decree: Decree,
+        batch: &Batch,
+        on_admin: OnAdmin<'_>,
+    ) -> Result<(), Finding> {
+        self.execute(decree, batch, on_admin);
         self.delivered = decree;
         for (client, decree, counter, value) in std::mem::take(&mut self.early) {
             self.replied(client, decree, counter, value)?;
@@ -128,13 +147,16 @@ impl HistoryChecker {
         Ok(())
     }
 
-    fn execute(&mut self, decree: Decree, batch: &Batch) {
+    fn execute(&mut self, decree: Decree, batch: &Batch, on_admin: OnAdmin<'_>) {
         let mut index = 0;
         for bundle in batch.bundles() {
             for request in bundle.requests() {
                 let place = SessionId { decree, index };
                 index += 1;
                 match request.kind {
+                    RequestKind::Open if self.barred.contains(&bundle.client) => {
+                        self.barred_opens += u64::from(self.sessions.len() >= self.sessions_max.0);
+                    }
                     RequestKind::Open => {
                         let recent = request.session.decree;
                         // A repeated Open opens nothing.
@@ -170,6 +192,7 @@ impl HistoryChecker {
                             continue;
                         }
                         if request.kind == RequestKind::Admin {
+                            on_admin(bundle.client, request.operation, &mut self.barred);
                             let bytes = request.operation.to_vec();
                             self.admin_requests.push((bundle.client, bytes));
                         }

@@ -65,13 +65,6 @@ impl Scenario {
         self.limits.request_bytes_max *= 2;
     }
 
-    /// A large cluster with many losses costs as much as fifty other worlds, so few seeds keep one.
-    pub(super) fn limit_losses(&mut self, random: &mut Random) {
-        if self.roles().len() > 6 && random.chance(900) {
-            self.links.loss_per_mille = self.links.loss_per_mille.min(30);
-        }
-    }
-
     /// Some spare nodes lie, and some restart.
     pub(super) fn add_spares(&mut self, faults: Faults, random: &mut Random) {
         self.spares = SPARES;

@@ -10,6 +10,8 @@ use crate::network::LinkProfile;
 use crate::random::Random;
 use crate::workload::{self, VALUE_BYTES_MAX};
 
+const BYTES_IN_T0_MIN: u64 = 256 << 10;
+
 pub(super) fn draw(random: &mut Random) -> LinkProfile {
     let delay_min_ns = random.between(20_000, 1_000_000);
     LinkProfile {
@@ -26,12 +28,24 @@ impl Scenario {
     /// In a third of the seeds links have a rate. The slowest ones carry 256 KiB in T0, so that the
     /// load fills them at times.
     pub(super) fn narrow_links(&mut self, random: &mut Random) {
-        let bytes_in_t0 = (256 << 10) << random.below(5);
+        let bytes_in_t0 = BYTES_IN_T0_MIN << random.below(5);
         if random.chance(333) {
-            let t0_ns = (Time(0) + self.tuning.t0).0;
-            self.links.rate = Some(bytes_in_t0 * 1_000_000_000 / t0_ns);
-            self.links.queue_max_ns = t0_ns * 8;
+            self.set_rate(bytes_in_t0);
         }
+    }
+
+    /// The narrowest links and many long calls, so that leaders often send shards.
+    pub(super) fn fill_links(&mut self) {
+        self.set_rate(BYTES_IN_T0_MIN);
+        self.tuning.in_flight_max = 16;
+        self.clients.put_per_mille = 500;
+        self.clients.pipeline = self.clients.pipeline.max(4);
+    }
+
+    fn set_rate(&mut self, bytes_in_t0: u64) {
+        let t0_ns = (Time(0) + self.tuning.t0).0;
+        self.links.rate = Some(bytes_in_t0 * 1_000_000_000 / t0_ns);
+        self.links.queue_max_ns = t0_ns * 8;
     }
 
     /// How long a node or client takes to send this many calls to all others.

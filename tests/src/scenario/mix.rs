@@ -3,6 +3,7 @@
 
 use twostep_engine::quorum::FaultModel;
 
+use super::rare_lies::SHARD_LIAR;
 use super::{EpochChanges, Faults, Scenario, SimOptions};
 use crate::random::Random;
 use crate::topology::Topology;
@@ -20,10 +21,21 @@ impl Mix {
     pub fn scenario(&self, seed: u64) -> Scenario {
         // What only mixed worlds have is added here, so that pinned seeds of `Scenario::draw` keep
         // their worlds.
+        let wanted = self.fixed.strategy;
         let mut scenario = Scenario::draw(&self.options(seed), seed);
-        if self.fixed.strategy.is_none() {
+        let liars = scenario.byzantine_nodes.clone();
+        if wanted.is_none() {
             scenario.add_scheme(&mut Random::fork(seed, "schemes"));
         }
+        let full = Random::fork(seed, "mix links").chance(120) || wanted == Some(SHARD_LIAR);
+        if full {
+            scenario.fill_links();
+        }
+        // Further lies would hide a scheme.
+        if scenario.byzantine_nodes == liars {
+            scenario.add_rare_lies(wanted, full, &mut Random::fork(seed, "mix lies"));
+        }
+        scenario.draw_version(&mut Random::fork(seed, "mix versions"));
         scenario
     }
 
@@ -41,8 +53,18 @@ impl Mix {
         let may_have_few = model != FaultModel::Crash || epochs == EpochChanges::All;
         let draws_few = !self.fixes_learners && may_have_few && chance("mix learners", 300);
         let draws_tentative = model == FaultModel::Lean && chance("mix tentative", 500);
+        // Two faults take four times as long to run, and later epochs may raise f.
+        let large = chance(
+            "mix f",
+            if epochs == EpochChanges::All {
+                100
+            } else {
+                220
+            },
+        );
         SimOptions {
             model: Some(model),
+            f: fixed.f.or(Some(1 + usize::from(large))),
             faults: Faults::All,
             few_learners: fixed.few_learners || draws_few,
             tentative: fixed.tentative || draws_tentative,

@@ -7,6 +7,7 @@
 
 use std::sync::Arc;
 
+use twostep_engine::configuration::PROTOCOL_VERSION;
 use twostep_engine::message::admin::{AdminRequest, Change, NumberedChange, SignedChange};
 use twostep_engine::message::batch::Batch;
 use twostep_engine::protocol::DiskHistory;
@@ -50,6 +51,11 @@ impl Admin {
     pub fn is_busy(&self) -> bool {
         self.sent.is_some() || self.second.is_some()
     }
+
+    /// Whether it counts decrees until it sends its second request.
+    pub fn waits(&self) -> bool {
+        self.sent.is_none() && self.second.is_some()
+    }
 }
 
 impl World<'_> {
@@ -92,10 +98,13 @@ impl World<'_> {
     pub(super) fn on_ordered(&mut self, decree: Decree, batch: &Batch) -> Result<(), Finding> {
         self.epochs.log.push(batch.clone());
         self.retried.ordered(batch);
-        self.history.apply(decree, batch)?;
+        let (endings, cluster) = (&mut self.statements.endings, &self.configuration);
+        self.history
+            .apply_with(decree, batch, &mut |client, request, barred| {
+                endings.request(decree, (client, request), cluster, barred);
+            })?;
+        endings.finish(decree, cluster);
         let requests = std::mem::take(&mut self.history.admin_requests);
-        let endings = &mut self.statements.endings;
-        endings.apply(decree, &requests, &self.configuration);
         let ordered = |sent: &mut Vec<u8>| requests.iter().any(|(_, request)| request == sent);
         self.admin.sent.take_if(ordered);
         if !requests.is_empty() {
@@ -180,7 +189,10 @@ impl World<'_> {
                 next.model, next.f
             )
         });
-        let next = next.successor(&self.configuration, self.leader());
+        let mut next = next.successor(&self.configuration, self.leader());
+        if self.configuration.version() < PROTOCOL_VERSION && self.admin.random.chance(700) {
+            next.version = Some(PROTOCOL_VERSION);
+        }
         Change::NextEpoch(next.to_bytes())
     }
 

@@ -90,6 +90,7 @@ impl World<'_> {
             return Ok(());
         };
         self.check_signatures(node, message.signatures());
+        self.note_message(from, &message);
         let party = match from {
             End::Node(from) => Party::Node(from),
             End::Client(client) => Party::Client(self.clients[client].id()),

@@ -1,7 +1,8 @@
 //! The events of a world, ordered by time. Events of the same time keep the order in which they
 //! were scheduled.
 
-use std::collections::BTreeMap;
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
 
 use twostep_engine::execution::state_machine::ChunkSource;
 use twostep_engine::machine::Question;
@@ -13,27 +14,47 @@ use crate::network::End;
 use crate::scale::model::Volume;
 use crate::scenario::Slips;
 
+/// The bits of a key that hold the slot. Above them is the number of the event, then its time.
+const SLOT_BITS: u32 = 26;
+
 #[derive(Default)]
 pub(super) struct Queue {
-    /// By their times and numbers. Boxes are cheaper to move within the tree.
-    events: BTreeMap<(Time, u64), Box<ScheduledEvent>>,
+    /// One number for each event, so that the heap compares and moves little.
+    keys: BinaryHeap<Reverse<u128>>,
+    slots: Vec<Option<ScheduledEvent>>,
+    free: Vec<usize>,
     count: u64,
 }
 
 impl Queue {
     pub(super) fn push(&mut self, at: Time, event: ScheduledEvent) {
+        let slot = self.free.pop().unwrap_or_else(|| {
+            self.slots.push(None);
+            self.slots.len() - 1
+        });
+        self.slots[slot] = Some(event);
         self.count += 1;
-        self.events.insert((at, self.count), Box::new(event));
+        let fits = slot >> SLOT_BITS == 0 && self.count >> (64 - SLOT_BITS) == 0;
+        assert!(fits, "too many events");
+        let low = self.count << SLOT_BITS | slot as u64;
+        self.keys
+            .push(Reverse(u128::from(at.0) << 64 | u128::from(low)));
     }
 
     pub(super) fn pop(&mut self) -> Option<(Time, ScheduledEvent)> {
-        let ((at, _), event) = self.events.pop_first()?;
-        Some((at, *event))
+        let Reverse(key) = self.keys.pop()?;
+        let slot = (key & ((1 << SLOT_BITS) - 1)) as usize;
+        self.free.push(slot);
+        Some((time_of(key), self.slots[slot].take()?))
     }
 
     pub(super) fn next_at(&self) -> Option<Time> {
-        self.events.keys().next().map(|(at, _)| *at)
+        self.keys.peek().map(|key| time_of(key.0))
     }
+}
+
+fn time_of(key: u128) -> Time {
+    Time((key >> 64) as u64)
 }
 
 pub(super) enum ScheduledEvent {

@@ -3,8 +3,8 @@
 use anyhow::{Result, bail};
 use clap::{Args, ValueEnum};
 use twostep_engine::quorum::FaultModel;
-use twostep_tests::byzantine::STRATEGIES;
 use twostep_tests::byzantine::clients::CLIENT_STRATEGIES;
+use twostep_tests::byzantine::{RARE_STRATEGIES, STRATEGIES};
 use twostep_tests::scenario::{EpochChanges, Faults, Mix, Scenario, SimOptions};
 use twostep_tests::topology::Topology;
 
@@ -199,7 +199,10 @@ impl Worlds {
 }
 
 fn strategy(text: &str) -> Result<&'static str, String> {
-    let nodes = STRATEGIES.iter().map(|entry| entry.name);
+    let nodes = STRATEGIES
+        .iter()
+        .chain(&RARE_STRATEGIES)
+        .map(|entry| entry.name);
     let clients = CLIENT_STRATEGIES.iter().map(|entry| entry.name);
     let names: Vec<&'static str> = nodes.chain(clients).collect();
     let found = names.iter().find(|name| **name == text).copied();

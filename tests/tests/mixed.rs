@@ -1,0 +1,173 @@
+//! The mixed draw of `twostep sim --faults all`, the lies of rare paths, and the bounds of a seed.
+
+use twostep_engine::machine::{Effects, Input, Machine};
+use twostep_engine::protocol::Setup;
+use twostep_engine::quorum::FaultModel;
+use twostep_engine::types::{NodeId, Time};
+use twostep_tests::disk::DiskFate;
+use twostep_tests::factory::{Honest, NodeFactory};
+use twostep_tests::runner::{SeedReport, run_byzantine, run_scenario, run_seed};
+use twostep_tests::scenario::{EpochChanges, Fault, FaultKind, Faults, Mix, Scenario, SimOptions};
+use twostep_tests::testing::UNIT_NS;
+use twostep_tests::topology::Topology;
+
+/// Runs clean seeds until one has reached what is wanted.
+fn reach(
+    seeds: impl IntoIterator<Item = u64>,
+    run: impl Fn(u64) -> SeedReport,
+    wanted: impl Fn(&SeedReport) -> bool,
+) {
+    twostep_crypto::remember_signatures();
+    let reaches = |seed| {
+        let report = run(seed);
+        assert!(report.is_clean(), "{report:?}");
+        wanted(&report)
+    };
+    assert!(seeds.into_iter().any(reaches), "no seed reached it");
+}
+
+/// A correct party receives a lie of this strategy, in a run that has this situation.
+fn is_tolerated(strategy: &'static str, model: FaultModel, f: usize, situation: &str) {
+    let fixed = SimOptions {
+        strategy: Some(strategy),
+        ..SimOptions::of(model, f)
+    };
+    let mix = Mix {
+        fixed,
+        ..Mix::default()
+    };
+    reach(
+        0..100,
+        |seed| run_byzantine(mix.scenario(seed), seed),
+        |report| report.lies[strategy].received > 0 && report.reached.times(situation) > 0,
+    );
+}
+
+#[test]
+fn lies_in_shards_are_tolerated() {
+    for model in [FaultModel::Lean, FaultModel::Fab] {
+        is_tolerated("shard-liar", model, 1, "shard of a correct leader");
+        is_tolerated("shard-forger", model, 1, "shard passed on");
+    }
+}
+
+#[test]
+fn lies_in_endorsements_and_verdicts_are_tolerated() {
+    is_tolerated("false-endorser", FaultModel::Lean, 1, "plan endorsed");
+    is_tolerated(
+        "verdict-forger",
+        FaultModel::Lean,
+        1,
+        "dispute of a correct leader",
+    );
+}
+
+#[test]
+fn lies_in_births_are_tolerated() {
+    is_tolerated("birth-forger", FaultModel::Lean, 1, "epoch began");
+}
+
+#[test]
+fn lies_in_promises_are_tolerated() {
+    is_tolerated("promise-liar", FaultModel::Lean, 2, "false promises");
+}
+
+#[test]
+fn clusters_of_version_1_switch_under_faults() {
+    let mix = Mix::default();
+    let seeds = (0..1000).filter(|seed| mix.scenario(*seed).version == 1);
+    let run = |seed| run_byzantine(mix.scenario(seed), seed);
+    reach(seeds, run, |report| {
+        report.reached.times("version switched") > 0
+    });
+}
+
+/// The admin gives up a change while the Open of its new node is on its way. The learners refuse
+/// that Open, so it must not take the place of another session in the oracle's full table.
+#[test]
+fn a_dismissed_node_displaces_no_session() {
+    let options = SimOptions {
+        model: Some(FaultModel::Crash),
+        faults: Faults::All,
+        epochs: EpochChanges::All,
+        archives: true,
+        visits: true,
+        ..SimOptions::default()
+    };
+    let seeds = [7_600_039, 7_600_096].into_iter().chain(0..1000);
+    reach(
+        seeds,
+        |seed| run_seed(&options, seed),
+        |report| report.reached.times("barred Open at a full table") > 0,
+    );
+}
+
+fn calm() -> Scenario {
+    Scenario::unit(FaultModel::Fab, 1, Topology::Shared, UNIT_NS)
+}
+
+#[test]
+fn a_stall_is_reported_within_some_hundred_t0() {
+    let mut scenario = calm();
+    let stop = |node| Fault {
+        at: 10,
+        what: FaultKind::Crash {
+            node: NodeId(node),
+            fate: DiskFate::Kept,
+            rejoin_after: None,
+        },
+    };
+    scenario.faults = vec![stop(4), stop(5)];
+    let t0_ms = scenario.tuning.t0.as_millis();
+    let report = run_scenario(scenario, 1, &Honest);
+    assert!(
+        report
+            .stall
+            .is_some_and(|what| what.starts_with("no progress"))
+    );
+    assert!(u128::from(report.virtual_ms) < 500 * t0_ms);
+}
+
+/// A node that wants a tick in each nanosecond, or fails an assertion.
+#[derive(Clone, Copy)]
+struct Broken {
+    panics: bool,
+    now: Time,
+}
+
+impl Machine for Broken {
+    fn step(&mut self, now: Time, _: Input<'_>, _: &mut dyn Effects) {
+        assert!(!self.panics, "a regency fell");
+        self.now = now;
+    }
+
+    fn deadline(&self) -> Option<Time> {
+        Some(Time(self.now.0 + 1))
+    }
+}
+
+impl NodeFactory for Broken {
+    fn machine(&self, _: Setup) -> Box<dyn Machine> {
+        Box::new(*self)
+    }
+}
+
+#[test]
+fn a_seed_has_a_bound_on_its_events() {
+    let nodes = Broken {
+        panics: false,
+        now: Time(0),
+    };
+    let stall = run_scenario(calm(), 1, &nodes).stall.unwrap();
+    assert!(stall.starts_with("after 20000000 events"), "{stall}");
+}
+
+#[test]
+fn a_panic_is_a_violation_of_its_seed() {
+    let nodes = Broken {
+        panics: true,
+        now: Time(0),
+    };
+    let violation = run_scenario(calm(), 1, &nodes).violation.unwrap();
+    assert!(violation.ends_with("panic: a regency fell"), "{violation}");
+}
