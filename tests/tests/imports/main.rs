@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use files::{Crate, File, crates};
 
 /// Files of the engine that host the protocol: they have the files, sockets, clocks and threads.
-const HOSTS: [&str; 15] = [
+const HOSTS: [&str; 14] = [
     "node",
     "discovery",
     "journal",
@@ -23,7 +23,6 @@ const HOSTS: [&str; 15] = [
     "client/facade.rs",
     "client/follower.rs",
     "client/pool.rs",
-    "client/skipping.rs",
     "client/recipes",
     "client/transaction.rs",
     "passive",

@@ -352,10 +352,8 @@ fn only_in_version_1_a_change_replaces_one_that_waits() {
         let (first, second) = (successor(&cluster, 70), successor(&cluster, 71));
         assert_eq!(cluster.change(1, &first, &[50, 51]), done(1));
         assert_eq!(cluster.change(2, &second, &[50, 51]), reply);
-        let AdminReply::Next { absent, .. } = cluster.administer(&AdminRequest::ShowNext) else {
-            panic!("expected the change that waits");
-        };
-        assert_eq!(absent, [client_id(waits)]);
+        let decided = decision(&mut cluster, waits, &AdminRequest::Ready);
+        assert!(matches!(decided, Some(EpochDecision::Ends(_))));
         let number = cluster.executor.clients().changes() + 1;
         assert_eq!(
             cluster.change(number, &Change::Withdraw, &[50, 51]),
