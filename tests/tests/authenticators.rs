@@ -88,7 +88,7 @@ fn spoiling(
 #[test]
 fn one_bad_signature_does_not_stop_the_order_whichever_tags_are_good() {
     for others in 0..8 {
-        let good = nodes((0..4).filter(|node| (others << 1 | 1) >> node & 1 == 1));
+        let good = nodes((0..4).filter(|node| *node == 0 || (others >> (node - 1)) & 1 == 1));
         let factory = machines(NodeSet::EMPTY, move |setup| {
             let mut good = Some(good);
             spoiling(setup, move |node, _| good.take_if(|_| node == NodeId(0)))
