@@ -5,12 +5,14 @@ use std::time::Duration;
 use twostep_engine::message::batch::request_bytes;
 use twostep_engine::types::Time;
 
-use super::{ClientLoad, Scenario};
+use super::{ClientLoad, FaultKind, Scenario};
 use crate::network::LinkProfile;
 use crate::random::Random;
 use crate::workload::{self, VALUE_BYTES_MAX};
 
 const BYTES_IN_T0_MIN: u64 = 256 << 10;
+/// Messages that would wait longer for their link are lost. In T0.
+const QUEUE_T0_MAX: u32 = 8;
 
 pub(super) fn draw(random: &mut Random) -> LinkProfile {
     let delay_min_ns = random.between(20_000, 1_000_000);
@@ -36,6 +38,14 @@ impl Scenario {
 
     /// The narrowest links and many long calls, so that leaders often send shards.
     pub(super) fn fill_links(&mut self) {
+        if self.links.rate.is_none() {
+            // The last status with a wrong clock may now wait in a queue.
+            for fault in &mut self.faults {
+                if let FaultKind::Slips(slips) = &mut fault.what {
+                    slips.pause += self.tuning.t0 * QUEUE_T0_MAX;
+                }
+            }
+        }
         self.set_rate(BYTES_IN_T0_MIN);
         self.tuning.in_flight_max = 16;
         self.clients.put_per_mille = 500;
@@ -45,7 +55,7 @@ impl Scenario {
     fn set_rate(&mut self, bytes_in_t0: u64) {
         let t0_ns = (Time(0) + self.tuning.t0).0;
         self.links.rate = Some(bytes_in_t0 * 1_000_000_000 / t0_ns);
-        self.links.queue_max_ns = t0_ns * 8;
+        self.links.queue_max_ns = t0_ns * u64::from(QUEUE_T0_MAX);
     }
 
     /// How long a node or client takes to send this many calls to all others.
