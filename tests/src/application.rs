@@ -148,7 +148,13 @@ impl<S: StateMachine> StateMachine for Both<S> {
         }
     }
 
+    fn enter_version(&mut self, version: u32) {
+        self.store.enter_version(version);
+        self.application.enter_version(version);
+    }
+
     fn begin(&mut self, time: Timestamp) {
+        self.store.begin(time);
         self.application.begin(time);
     }
 

@@ -4,8 +4,11 @@
 //! session or one that all sessions share, so that the checkers can tell each effect from all
 //! others. Besides, it reads these counters without an order.
 
+mod collector;
 mod gullible;
+mod numbers;
 mod reading;
+mod storing;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,26 +16,25 @@ use std::time::Duration;
 
 use twostep_crypto::Identity;
 use twostep_engine::client::call_history;
-use twostep_engine::client::{
-    CallOutcome, ClientCore, ClientEffects, ClientSetup, ClientTuning, Cluster, OpenError,
-    ReadOutcome, SessionHandle,
-};
+use twostep_engine::client::{ClientCore, ClientSetup, ClientTuning, Cluster, SessionHandle};
 use twostep_engine::configuration::Configuration;
 use twostep_engine::message::admin::AdminRequest;
-use twostep_engine::message::batch::Bundle;
 use twostep_engine::message::{Birth, Message};
 use twostep_engine::quorum::FaultModel;
 use twostep_engine::types::{ClientId, Decree, NodeId, NodeSet, Seq, SessionId, Time, Timestamp};
 use twostep_net::pool::Pool;
 
+use self::collector::{Collector, End};
 use self::gullible::ToldAnswer;
-use self::reading::{Answer, Read};
+use self::numbers::OldNumbers;
+use self::reading::Read;
+use self::storing::{Parts, StoreUser};
 use crate::byzantine::clients::{ClientMessage, ClientSendHook};
 use crate::byzantine::collusion::Lies;
 use crate::checkers::history::Counter;
 use crate::random::Random;
 use crate::reached::Reached;
-use crate::scenario::{CLOCKS_BEGIN, ClientLoad};
+use crate::scenario::{CLOCKS_BEGIN, ClientLoad, OldRelease};
 use crate::topology::client_identity;
 use crate::visit::Visit;
 use crate::workload::{self, SHARED_COUNTER, VALUE_BYTES_MAX};
@@ -45,6 +47,11 @@ pub struct SimClient {
     identity: Arc<Identity>,
     /// Whether it has ended for good.
     pub gone: bool,
+    /// Whether the admin has asked to revoke it. Then its calls may never end.
+    pub revoked: bool,
+    /// The number of its present links. Messages on earlier ones are lost.
+    pub link: u32,
+    pub store: StoreUser,
     random: Random,
     /// None if the client is there from the start, with all links.
     visit: Option<Visit>,
@@ -81,10 +88,13 @@ struct OpenSession {
     id: Option<SessionId>,
     in_flight: usize,
     rests_until: Time,
+    parts: Parts,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Call {
+    /// Whether it is one of [`crate::workload::store`].
+    is_store: bool,
     /// The counter that it increments, if it does.
     counter: Option<Counter>,
     called: Time,
@@ -125,85 +135,6 @@ pub enum ClientAction {
     WrongReply(String),
 }
 
-#[derive(Debug)]
-struct Collector {
-    pool: Pool,
-    configuration: Arc<Configuration>,
-    actions: Vec<ClientAction>,
-    ends: Vec<(SessionHandle, End)>,
-    answers: Vec<(u64, Option<Answer>)>,
-    /// The least decree of each read, for gullible clients.
-    floors: BTreeMap<u64, Decree>,
-    /// The strategy of a Byzantine client.
-    hook: Option<ClientSendHook>,
-    /// The leader, as far as the core knows.
-    leader: NodeId,
-}
-
-#[derive(Debug)]
-enum End {
-    Open(Option<SessionId>),
-    Call { token: u64, end: call_history::End },
-}
-
-impl ClientEffects for Collector {
-    fn send(&mut self, to: NodeSet, message: &Message<'_>) {
-        if let Some(hook) = &mut self.hook {
-            let messages = hook.alter(to, message, self.leader, &self.pool);
-            self.actions
-                .extend(messages.into_iter().map(ClientAction::Send));
-            return;
-        }
-        if let Message::Query { number, floor, .. } = message {
-            self.floors.insert(*number, *floor);
-        }
-        let mut sent = ClientMessage::new(to, message, &self.pool);
-        match message {
-            Message::Submit { bundle, .. } => {
-                let (scope, limits) = (self.configuration.scope(), self.configuration.limits());
-                let bundle = Bundle::parse(self.pool.copy(bundle), &scope, limits);
-                sent.bundle = Some(bundle.expect("a client makes well-formed bundles"));
-            }
-            Message::BundleSignature { .. }
-            | Message::Pong { .. }
-            | Message::Query { .. }
-            | Message::AskFrontier { .. } => {}
-            _ => panic!("a client submits and signs bundles, reads, and answers pings"),
-        }
-        self.actions.push(ClientAction::Send(sent));
-    }
-
-    fn opened(
-        &mut self,
-        session: SessionHandle,
-        _token: u64,
-        result: Result<SessionId, OpenError>,
-    ) {
-        self.ends.push((session, End::Open(result.ok())));
-    }
-
-    fn done(&mut self, session: SessionHandle, token: u64, outcome: CallOutcome<'_>) {
-        let end = match outcome {
-            CallOutcome::Committed { decree, reply } => call_history::End::Committed {
-                decree,
-                reply: reply.map(<[u8]>::to_vec),
-            },
-            CallOutcome::Unknown { .. } => call_history::End::Unknown,
-            CallOutcome::Busy { .. } => call_history::End::Busy,
-            CallOutcome::Rejected(why) => call_history::End::Rejected(why),
-        };
-        self.ends.push((session, End::Call { token, end }));
-    }
-
-    fn answered(&mut self, token: u64, outcome: ReadOutcome<'_>) {
-        let answer = match outcome {
-            ReadOutcome::Answered { decree, reply } => Some((decree, reply.map(<[u8]>::to_vec))),
-            ReadOutcome::Unanswered => None,
-        };
-        self.answers.push((token, answer));
-    }
-}
-
 impl SimClient {
     /// The client at `place`, linked to every node. With a strategy of
     /// [`crate::byzantine::clients`] it is Byzantine. It opens its sessions at its first turn.
@@ -215,7 +146,7 @@ impl SimClient {
         pool: &Pool,
         seed: u64,
     ) -> SimClient {
-        let identity = client_identity(place);
+        let identity = client_identity(load.mix.identity_of(place));
         SimClient::with_identity(configuration, load, place, identity, strategy, pool, seed)
     }
 
@@ -267,6 +198,9 @@ impl SimClient {
             place,
             identity,
             gone: false,
+            revoked: false,
+            link: 0,
+            store: StoreUser::new(Random::fork(seed, &format!("store of client {place}"))),
             random,
             visit,
             reached: Reached::default(),
@@ -290,6 +224,7 @@ impl SimClient {
                 ends: Vec::new(),
                 answers: Vec::new(),
                 floors: BTreeMap::new(),
+                old_numbers: (load.mix.old == OldRelease::Clients).then(OldNumbers::default),
                 hook,
                 leader: NodeId(0),
             },
@@ -355,6 +290,15 @@ impl SimClient {
         &self.history
     }
 
+    /// The calls on counters that will never end, because it is revoked.
+    pub fn unfinished(&self) -> impl Iterator<Item = call_history::Call> {
+        let calls = self
+            .calls
+            .values()
+            .filter(|call| self.revoked && !call.is_store);
+        calls.map(|call| call.clone().ended(None, call_history::End::Unknown))
+    }
+
     /// The number of calls and Opens that have not ended.
     pub fn unresolved(&self) -> usize {
         self.core.unresolved()
@@ -376,7 +320,12 @@ impl SimClient {
         if let Message::Birth(birth) = message {
             return self.follow(now, birth);
         }
-        self.believe(now, from, message);
+        let renumbered = self
+            .fx
+            .old_numbers
+            .as_ref()
+            .and_then(|old| old.incoming(message));
+        self.believe(now, from, renumbered.as_ref().unwrap_or(message));
         self.handle_ends(now);
     }
 
@@ -393,6 +342,7 @@ impl SimClient {
                 id: None,
                 in_flight: 0,
                 rests_until: now,
+                parts: Parts::default(),
             };
             let session = session.expect("the client has room for the planned sessions");
             self.sessions.insert(session, entry);
@@ -459,12 +409,21 @@ impl SimClient {
             );
             let unanswered = std::mem::take(&mut self.changes).into_values().next_back();
             self.change = self.change.take().or(unanswered);
+            if let Some(numbers) = &mut self.fx.old_numbers {
+                // Other clients keep their links, so they must ignore the answers to their last run.
+                (*numbers, self.link) = (OldNumbers::default(), self.link + 1);
+            }
             self.sessions.clear();
             self.reads.clear();
             self.fx.answers.clear();
             for call in std::mem::take(&mut self.calls).into_values() {
                 let end = call_history::End::Unknown;
-                self.history.push(call.ended(None, end));
+                let history = if call.is_store {
+                    &mut self.store.history
+                } else {
+                    &mut self.history
+                };
+                history.push(call.ended(None, end));
             }
         }
         if !self.busy {
@@ -504,6 +463,9 @@ impl SimClient {
         if self.reader.chance(self.load.read_per_mille) {
             self.read(handle, now);
         }
+        if !self.is_byzantine() && self.call_store(handle, now) {
+            return;
+        }
         let session = self
             .sessions
             .get_mut(&handle)
@@ -523,14 +485,28 @@ impl SimClient {
         let called = self.core.call(handle, &operation, self.token, now);
         let seq = called.expect("there is room");
         session.in_flight += 1;
-        self.asked = self.asked.saturating_sub(1);
         let call = Call {
+            is_store: false,
             counter: (!put).then_some(counter),
             called: now,
             session: session.id.expect("only open sessions take calls"),
             seq,
             operation,
         };
+        self.on_called(call);
+    }
+
+    fn record(&mut self, is_store: bool, call: call_history::Call) {
+        if is_store {
+            self.store.record(call);
+        } else {
+            self.history.push(call);
+        }
+    }
+
+    /// The call with the newest token has begun.
+    fn on_called(&mut self, call: Call) {
+        self.asked = self.asked.saturating_sub(1);
         self.calls.insert(self.token, call);
         if let Some(visit) = &mut self.visit {
             visit.calls_left = visit.calls_left.saturating_sub(1);
@@ -558,12 +534,12 @@ impl SimClient {
                     }
                 }
                 End::Call { token, end } => {
-                    let call = self.finish(session, token, now);
+                    let call = self.finish(session, token, &end, now);
                     if let call_history::End::Committed { decree, reply } = &end {
                         self.committed(&call, *decree, reply.as_deref());
                     }
                     let known = end != call_history::End::Unknown;
-                    self.history.push(call.ended(known.then_some(now.0), end));
+                    self.record(call.is_store, call.ended(known.then_some(now.0), end));
                 }
             }
         }
@@ -587,10 +563,17 @@ impl SimClient {
         });
     }
 
-    fn finish(&mut self, session: SessionHandle, token: u64, now: Time) -> Call {
+    fn finish(
+        &mut self,
+        session: SessionHandle,
+        token: u64,
+        end: &call_history::End,
+        now: Time,
+    ) -> Call {
         let rest = Duration::from_nanos(self.random.below(self.load.rest_max_ns + 1));
         if let Some(session) = self.sessions.get_mut(&session) {
             session.in_flight -= 1;
+            session.parts.on_end(token, end);
             session.rests_until = now + rest;
         }
         let call = self.calls.remove(&token);
@@ -618,7 +601,7 @@ fn new_core(
         retry_max: load.retry_max,
         deadline: load.deadline,
         signed: false,
-        trusted: is_trusted(place),
+        trusted: is_trusted(load.mix.identity_of(place)),
         read_lease: load.read_lease && configuration.model() == FaultModel::Crash,
         sessions_max: u32::try_from(load.sessions).expect("few sessions"),
         window: load.pipeline,

@@ -11,12 +11,12 @@ use twostep_engine::execution::executor::Executor;
 use twostep_engine::execution::snapshot::SnapshotManager;
 use twostep_engine::execution::state_machine::StateMachine;
 use twostep_engine::machine::{
-    Effects, Event, JournalState, Machine, Question, Record, SnapshotOutcome, To,
+    Asker, Effects, Event, JournalState, Machine, Question, Record, SnapshotOutcome, To,
 };
 use twostep_engine::message::batch::Batch;
 use twostep_engine::message::{Message, wire};
 use twostep_engine::protocol::DiskHistory;
-use twostep_engine::types::{Decree, NodeId, RecordSeq, Time};
+use twostep_engine::types::{ClientId, Decree, NodeId, RecordSeq, Time};
 use twostep_net::pool::{Body, Pool};
 
 use crate::checkers::Finding;
@@ -102,6 +102,12 @@ pub enum Effect {
         bytes: Body,
         part: ClientPart,
     },
+    /// The same for one link of a client.
+    Answer {
+        client: ClientId,
+        asker: Asker,
+        bytes: Body,
+    },
     /// Store a group of records. The last one has this number.
     Store(RecordSeq, Vec<Record>),
     Deliver(Decree, Batch),
@@ -112,6 +118,8 @@ pub enum Effect {
 /// Collects the effects of a machine. The checkers see each message and record at once.
 pub struct EffectCollector<'a> {
     pub node: NodeId,
+    /// The link of the message that the machine handles.
+    pub asker: Asker,
     pub effects: &'a mut Vec<Effect>,
     pub statements: &'a mut StatementChecker,
     pub finding: &'a mut Option<Finding>,
@@ -147,6 +155,21 @@ impl Effects for EffectCollector<'_> {
             };
             format!("sends to {to}: {}", describe::message(message))
         });
+    }
+
+    fn asker(&self) -> Asker {
+        self.asker
+    }
+
+    fn send_to_asker(&mut self, client: ClientId, asker: Asker, message: &Message<'_>) {
+        self.send(To::Client(client), message);
+        if let Some(Effect::Send { bytes, .. }) = self.effects.pop() {
+            self.effects.push(Effect::Answer {
+                client,
+                asker,
+                bytes,
+            });
+        }
     }
 
     fn store(&mut self, seq: RecordSeq, record: &Record) {

@@ -434,6 +434,7 @@ fn run_phases(world: &mut World<'_>, on_step: OnStep<'_>) -> Result<Recovery, Fa
     })?;
     world.compare_states()?;
     world.judge_calls()?;
+    world.judge_store()?;
     Ok(recovery)
 }
 

@@ -21,7 +21,7 @@ use twostep_engine::machine::JournalState;
 use twostep_engine::quorum::FaultModel;
 use twostep_engine::types::{NodeId, NodeSet, Time};
 
-pub use self::clients::{ClientLoad, Gullible};
+pub use self::clients::{ClientLoad, ClientMix, Gullible, OldRelease};
 pub use self::clocks::{CLOCKS_BEGIN, Slips};
 pub use self::epochs::EpochChanges;
 pub use self::mix::Mix;
@@ -338,6 +338,7 @@ impl Scenario {
             read_lease: false,
             late_max: None,
             gullible: Gullible::No,
+            mix: ClientMix::default(),
         };
         let roles = constraints.roles(topology);
         let mut faults = faults(random, constraints, &roles, t0);
@@ -394,6 +395,7 @@ impl Scenario {
                 read_lease: false,
                 late_max: None,
                 gullible: Gullible::No,
+                mix: ClientMix::default(),
             },
             archives: false,
             faults: Vec::new(),

@@ -1,5 +1,7 @@
 //! The operations that simulated clients call, in the bytes of the key-value store.
 
+pub mod store;
+
 use twostep_engine::execution::key_value::{KeyValueReply, Operation};
 use twostep_engine::execution::state_machine::StateMachine;
 

@@ -15,6 +15,7 @@ mod clients;
 mod clocks;
 mod epochs;
 mod faults;
+mod identities;
 mod nodes;
 mod progress;
 mod queue;
@@ -31,7 +32,7 @@ use std::time::Duration;
 use twostep_engine::clients::{Admins, ClientDirectory, ClientEntry};
 use twostep_engine::configuration::Configuration;
 use twostep_engine::execution::snapshot::SnapshotManager;
-use twostep_engine::machine::{Event, Input, JournalState};
+use twostep_engine::machine::{Asker, Event, Input, JournalState};
 use twostep_engine::message::wire::Bounds;
 use twostep_engine::protocol::DiskHistory;
 use twostep_engine::types::{ClientId, Decree, Digest, NodeId, NodeSet, Regency, Time};
@@ -84,7 +85,10 @@ pub struct World<'f> {
     clients: Vec<SimClient>,
     /// The next turn of each client.
     turns_at: Vec<Option<Time>>,
+    /// The first process of each identity.
     client_places: BTreeMap<ClientId, usize>,
+    /// The link of the newest message of a client to a node.
+    asker: Asker,
     clocks: Clocks,
     network: Network,
     execution_random: Random,
@@ -170,7 +174,9 @@ impl<'f> World<'f> {
         let (model, f, roles) = (scenario.model, scenario.f, scenario.roles());
         let configuration = configuration_of(model, f, roles.clone(), scenario.limits);
         let configuration = configuration.map(|one| one.with_version(scenario.version));
-        let entries = (0..scenario.clients.count).map(|place| ClientEntry {
+        let mix = scenario.clients.mix;
+        let owners = (0..scenario.clients.count).filter(|place| mix.identity_of(*place) == *place);
+        let entries = owners.map(|place| ClientEntry {
             trusted: scenario
                 .strategy_of(place)
                 .map_or(is_trusted(place), |name| name == BAD_SIGNATURE.name),
@@ -178,7 +184,7 @@ impl<'f> World<'f> {
         });
         let clients = ClientDirectory::new(entries);
         let ends = scenario.faults.iter().any(|fault| fault.what.ends_epoch());
-        let admins = (ends || scenario.spares > 0).then(|| Admins {
+        let admins = (ends || mix.revoked.is_some() || scenario.spares > 0).then(|| Admins {
             identities: vec![client_identity(0).public()],
             needed: 1,
         });
@@ -204,7 +210,8 @@ impl<'f> World<'f> {
         for (operation, counter) in clients.iter().flat_map(SimClient::operations) {
             history.counts(&operation, counter);
         }
-        let places = clients.iter().enumerate();
+        history.keeps_requests = mix.store_per_mille > 0;
+        let places = clients.iter().enumerate().rev();
         let mut world = World {
             factory,
             epochs: Epochs::new(&configuration),
@@ -216,6 +223,7 @@ impl<'f> World<'f> {
             byzantine,
             turns_at: vec![None; clients.len()],
             client_places: places.map(|(place, client)| (client.id(), place)).collect(),
+            asker: Asker::default(),
             clients,
             clocks: Clocks::new(&scenario.clocks, nodes),
             network: Network::new(scenario.links, Random::fork(seed, "network")),
@@ -412,7 +420,7 @@ impl<'f> World<'f> {
     fn run_of(&self, end: End) -> u32 {
         match end {
             End::Node(node) => self.nodes[node].run,
-            End::Client(_) => 0,
+            End::Client(client) => self.clients[client].link,
         }
     }
 

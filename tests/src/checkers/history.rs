@@ -7,9 +7,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use twostep_engine::configuration::Limits;
-use twostep_engine::message::batch::{Batch, RequestKind};
+use twostep_engine::message::admin::{AdminRequest, Change};
+use twostep_engine::message::batch::{Batch, Request, RequestKind};
 use twostep_engine::types::{ClientId, Decree, Digest, NodeId, Seq, SessionId};
 
+use super::parts::OpenOperations;
+use super::store::{ExecutedDecree, ExecutedRequest};
 use super::{Finding, Property, found};
 
 /// A counter that operations add to.
@@ -45,6 +48,11 @@ pub struct HistoryChecker {
     early: Vec<(ClientId, Decree, Counter, i64)>,
     /// The admin requests that were executed, until the world takes them.
     pub admin_requests: Vec<(ClientId, Vec<u8>)>,
+    revoked: BTreeSet<ClientId>,
+    parts: OpenOperations,
+    /// What each decree executed. The requests are listed only with `keeps_requests`.
+    pub log: Vec<ExecutedDecree>,
+    pub keeps_requests: bool,
 }
 
 #[derive(Debug)]
@@ -73,6 +81,10 @@ impl HistoryChecker {
             delivered: Decree::NONE,
             early: Vec::new(),
             admin_requests: Vec::new(),
+            revoked: BTreeSet::new(),
+            parts: OpenOperations::default(),
+            log: Vec::new(),
+            keeps_requests: false,
         }
     }
 
@@ -102,6 +114,16 @@ impl HistoryChecker {
     fn drop_session(&mut self, id: SessionId) {
         if let Some(Session { client, .. }) = self.sessions.remove(&id) {
             self.dropped.entry(client).or_default().push(id.decree);
+        }
+    }
+
+    /// Follows the request of an admin if it revokes a client.
+    fn revoke(&mut self, request: &[u8]) {
+        if let Ok(AdminRequest::Change(signed)) = AdminRequest::parse(request)
+            && let Change::RevokeClient(client) = signed.numbered.change
+        {
+            self.revoked.insert(client);
+            self.sessions.retain(|_, session| session.client != client);
         }
     }
 
@@ -149,6 +171,8 @@ impl HistoryChecker {
 
     fn execute(&mut self, decree: Decree, batch: &Batch, on_admin: OnAdmin<'_>) {
         let mut index = 0;
+        let before = self.log.last().map_or(0, |before| before.time);
+        let (time, mut requests) = (batch.time().0.max(before + 1), Vec::new());
         for bundle in batch.bundles() {
             for request in bundle.requests() {
                 let place = SessionId { decree, index };
@@ -161,6 +185,7 @@ impl HistoryChecker {
                         let recent = request.session.decree;
                         // A repeated Open opens nothing.
                         if self.is_recent(bundle.client, recent, decree)
+                            && !self.revoked.contains(&bundle.client)
                             && self.opened.insert((bundle.client, request.seq))
                         {
                             self.make_room(bundle.client);
@@ -180,8 +205,10 @@ impl HistoryChecker {
                         }
                     }
                     // Questions and requests of admins change no counters.
-                    RequestKind::Part => unreachable!("no simulated client sends parts"),
-                    RequestKind::Operation | RequestKind::Query | RequestKind::Admin => {
+                    RequestKind::Part
+                    | RequestKind::Operation
+                    | RequestKind::Query
+                    | RequestKind::Admin => {
                         let session = self.sessions.get_mut(&request.session);
                         let Some(session) =
                             session.filter(|session| session.client == bundle.client)
@@ -191,13 +218,16 @@ impl HistoryChecker {
                         if !session.executed.insert(request.seq) {
                             continue;
                         }
+                        self.events += 1;
+                        session.last = self.events;
                         if request.kind == RequestKind::Admin {
                             on_admin(bundle.client, request.operation, &mut self.barred);
                             let bytes = request.operation.to_vec();
                             self.admin_requests.push((bundle.client, bytes));
+                            self.revoke(request.operation);
+                        } else if self.keeps_requests {
+                            requests.extend(self.assemble(bundle.client, &request, time));
                         }
-                        self.events += 1;
-                        session.last = self.events;
                         let counts = request.kind == RequestKind::Operation;
                         let counter = self.counting.get(request.operation);
                         if let Some(counter) = counter.filter(|_| counts) {
@@ -212,6 +242,31 @@ impl HistoryChecker {
                 }
             }
         }
+        self.log.push(ExecutedDecree { time, requests });
+    }
+
+    /// What the store gets for a new request. A part that does not fit closes its session.
+    fn assemble(
+        &mut self,
+        client: ClientId,
+        request: &Request<'_>,
+        time: u64,
+    ) -> Option<ExecutedRequest> {
+        let operation = match request.kind {
+            RequestKind::Part => self.parts.add(request.session, time, request.operation),
+            _ => Some(request.operation.to_vec()),
+        };
+        if operation.is_none() {
+            self.drop_session(request.session);
+        }
+        let name = (request.session, request.seq);
+        let is_question = request.kind == RequestKind::Query;
+        operation.map(|operation| ExecutedRequest {
+            client,
+            name,
+            is_question,
+            operation,
+        })
     }
 
     /// A learner executed a decree. `results` is its digest of all results so far.

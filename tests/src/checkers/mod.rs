@@ -9,6 +9,7 @@
 //! | validity | a client submitted every request that is delivered in its name | [`order`] |
 //! | exactly once | an operation has one effect, and its reply tells that effect | [`history`] |
 //! | linearizable | the replies are those of one store that executes the calls one by one, each between its start and its reply | [`calls`] |
+//! | store | keys and leases end at their deadlines, for each operation and question | [`store`] |
 //! | chosen | every delivered value has a learn quorum of durable votes | [`statements`] |
 //! | durability | a node sends only what rests on durable records | [`statements`] |
 //! | agreed time | it is the same everywhere, rises, and is at most D ahead of correct clocks | `world/clocks.rs` |
@@ -22,7 +23,9 @@ pub mod endings;
 pub mod history;
 pub mod images;
 pub mod order;
+mod parts;
 pub mod statements;
+pub mod store;
 
 use std::fmt;
 

@@ -10,6 +10,7 @@ use crate::workload::{self, SHARED_COUNTER};
 pub(super) struct Read {
     session: SessionHandle,
     fresh: bool,
+    is_store: bool,
     called: Time,
     question: Vec<u8>,
 }
@@ -25,7 +26,9 @@ impl SimClient {
         } else {
             self.sessions[&session].counter
         };
-        let (fresh, question) = (self.reader.chance(500), workload::get(counter));
+        let of_store = self.store.draw_question(self.load.mix.store_per_mille);
+        let (fresh, is_store) = (self.reader.chance(500), of_store.is_some());
+        let question = of_store.unwrap_or_else(|| workload::get(counter));
         let freshness = if fresh {
             Freshness::Fresh
         } else {
@@ -40,6 +43,7 @@ impl SimClient {
         let read = Read {
             session,
             fresh,
+            is_store,
             called: now,
             question,
         };
@@ -60,23 +64,27 @@ impl SimClient {
         }
         if let Some((decree, reply)) = answer {
             self.fx.actions.push(ClientAction::Read(decree));
-            self.history.push(call_history::Call {
-                invoked: read.called.0,
-                answered: Some(now.0),
-                session: id,
-                seq: Seq(0),
-                operation: read.question,
-                end: call_history::End::Read {
-                    fresh: read.fresh,
-                    decree,
-                    reply,
+            self.record(
+                read.is_store,
+                call_history::Call {
+                    invoked: read.called.0,
+                    answered: Some(now.0),
+                    session: id,
+                    seq: Seq(0),
+                    operation: read.question,
+                    end: call_history::End::Read {
+                        fresh: read.fresh,
+                        decree,
+                        reply,
+                    },
                 },
-            });
+            );
         } else if let Ok(seq) = self.core.ask(read.session, &read.question, token, now) {
             let session = self.sessions.get_mut(&read.session);
             session.expect("it takes calls").in_flight += 1;
             let call = Call {
                 counter: None,
+                is_store: read.is_store,
                 called: read.called,
                 session: id,
                 seq,

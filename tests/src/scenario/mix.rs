@@ -36,6 +36,7 @@ impl Mix {
             scenario.add_rare_lies(wanted, full, &mut Random::fork(seed, "mix lies"));
         }
         scenario.draw_version(&mut Random::fork(seed, "mix versions"));
+        scenario.mix_clients(seed);
         scenario
     }
 

@@ -124,6 +124,7 @@ impl World<'_> {
                 later => self.admin.second = later.map(|(after, change)| (after - 1, change)),
             }
         }
+        self.revoke_if_due();
         Ok(())
     }
 
@@ -196,7 +197,7 @@ impl World<'_> {
         Change::NextEpoch(next.to_bytes())
     }
 
-    fn send_change(&mut self, change: Change) {
+    pub(super) fn send_change(&mut self, change: Change) {
         let executors = self
             .nodes
             .0

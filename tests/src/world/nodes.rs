@@ -110,7 +110,7 @@ impl World<'_> {
             ..
         } = &message
             && self.correct_proposers().contains(node)
-            && !matches!(from, End::Client(client) if client >= self.scenario.clients.count)
+            && !matches!(from, End::Client(client) if client >= self.scenario.clients.count || self.clients[client].revoked)
         {
             let cluster = self.cluster_of(node);
             let (scope, limits) = (cluster.scope(), cluster.limits());
@@ -120,6 +120,7 @@ impl World<'_> {
         }
         self.trace
             .line(|| format!("{from} → n{}: {}", node.0, describe::message(&message)));
+        self.note_asker(from);
         let from = party;
         self.step_machine(node, Input::Message { from, message })
     }
@@ -160,6 +161,7 @@ impl World<'_> {
         let mut effects = std::mem::take(&mut self.effects);
         let collector = &mut EffectCollector {
             node,
+            asker: self.asker,
             effects: &mut effects,
             statements: &mut self.statements,
             finding: &mut finding,
@@ -191,6 +193,14 @@ impl World<'_> {
     fn apply(&mut self, node: NodeId, effect: Effect) -> Result<(), Finding> {
         match effect {
             Effect::Send { to, bytes, part } => self.send_from(node, to, &bytes, part),
+            Effect::Answer {
+                client,
+                asker,
+                bytes,
+            } => {
+                self.send_to_asker(node, client, asker, &bytes);
+                Ok(())
+            }
             Effect::Store(seq, group) => self.store(node, seq, group),
             Effect::Deliver(decree, batch) => self.deliver(node, decree, batch),
             Effect::Ask(question) => {
@@ -219,11 +229,7 @@ impl World<'_> {
                     self.send(End::Node(node), End::Node(to), bytes, part);
                 }
             }
-            To::Client(client) => {
-                if let Some(place) = self.client_places.get(&client) {
-                    self.send(End::Node(node), End::Client(*place), bytes, part);
-                }
-            }
+            To::Client(client) => self.send_to_processes(node, client, bytes, part),
         }
         Ok(())
     }

@@ -15,7 +15,7 @@ use twostep_engine::types::{Decree, NodeId, NodeSet};
 use super::{Observation, Observed, World};
 use crate::byzantine::collusion::Lies;
 use crate::checkers::calls::{Judgement, judge};
-use crate::checkers::{Property, Violation};
+use crate::checkers::{Property, Violation, store};
 use crate::client::SimClient;
 use crate::network::End;
 use crate::trace::Line;
@@ -114,7 +114,7 @@ impl<'f> World<'f> {
     fn honest_clients(&self) -> impl Iterator<Item = &SimClient> {
         self.clients
             .iter()
-            .filter(|client| !client.is_byzantine() && !client.gone)
+            .filter(|client| !client.is_byzantine() && !client.gone && !client.revoked)
     }
 
     /// Whether a node with strategies is or was a member.
@@ -286,14 +286,37 @@ impl<'f> World<'f> {
             workload::get(SHARED_COUNTER),
         ];
         let clients = self.clients.iter().filter(|client| !client.is_byzantine());
-        let calls = clients.flat_map(SimClient::history);
+        let calls =
+            clients.flat_map(|client| client.history().iter().cloned().chain(client.unfinished()));
         let judged = calls.filter(|call| !lied || !shared.contains(&call.operation));
-        let judgement = judge(&judged.cloned().collect::<Vec<_>>());
+        let judgement = judge(&judged.collect::<Vec<_>>());
         if judgement.is_clean() {
             return Ok(judgement);
         }
         let what = judgement.told.join("; ");
         Err(self.violation((Property::Linearizability, what)))
+    }
+
+    /// Judges the calls that use the whole store.
+    pub fn judge_store(&mut self) -> Result<(), Violation> {
+        if !self.history.keeps_requests {
+            return Ok(());
+        }
+        let meanings = self
+            .clients
+            .iter()
+            .flat_map(|client| &client.store.meanings);
+        let meanings = meanings.map(|(bytes, call)| (&bytes[..], call)).collect();
+        let honest = self.clients.iter().filter(|client| !client.is_byzantine());
+        let calls: Vec<_> = honest
+            .clone()
+            .flat_map(|client| &client.store.history)
+            .collect();
+        let others: Vec<_> = honest.flat_map(SimClient::history).collect();
+        let judged = store::judge(&self.history.log, &meanings, &calls, &others);
+        let reached = judged.map_err(|finding| self.violation(finding))?;
+        self.reached.merge(&reached);
+        Ok(())
     }
 
     /// The final check of a run: all live learners that executed everything have the same state,

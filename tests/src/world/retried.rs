@@ -36,6 +36,11 @@ impl RetriedRequests {
         }
     }
 
+    /// No leader has to order the requests of this client any more.
+    pub(super) fn forget_client(&mut self, client: ClientId) {
+        self.waiting.retain(|(sender, ..), _| *sender != client);
+    }
+
     /// A learner is the first to deliver this batch.
     pub(super) fn ordered(&mut self, batch: &Batch) {
         for bundle in batch.bundles() {

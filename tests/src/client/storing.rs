@@ -1,0 +1,158 @@
+//! The calls of a simulated client that use the whole store ([`crate::workload::store`]). Some of them
+//! travel in parts.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use twostep_engine::client::{SessionHandle, call_history};
+use twostep_engine::execution::key_value::lease::{LeaseId, LeaseReply};
+use twostep_engine::message::part::{PART_HEADER_BYTES, Part};
+use twostep_engine::types::Time;
+
+use super::{Call, SimClient};
+use crate::random::Random;
+use crate::workload::VALUE_BYTES_MAX;
+use crate::workload::store::StoreCall;
+
+/// The most operations in parts of one client, so that abandoned ones never reach the limit of the learners.
+const IN_PARTS_MAX: usize = 12;
+/// How many of its leases a client goes on using.
+const LEASES_MAX: usize = 3;
+
+#[derive(Debug)]
+pub struct StoreUser {
+    random: Random,
+    /// What the bytes of its operations and questions mean.
+    pub meanings: BTreeMap<Vec<u8>, StoreCall>,
+    /// The calls and reads that have ended.
+    pub history: Vec<call_history::Call>,
+    leases: Vec<LeaseId>,
+    in_parts: usize,
+    has_flooded: bool,
+}
+
+/// The operation in parts of one session.
+#[derive(Debug, Default)]
+pub(super) struct Parts {
+    unsent: VecDeque<Vec<u8>>,
+    /// The token of the part that is under way.
+    sent: Option<u64>,
+}
+
+impl StoreUser {
+    pub(super) fn new(random: Random) -> StoreUser {
+        StoreUser {
+            random,
+            meanings: BTreeMap::new(),
+            history: Vec::new(),
+            leases: Vec::new(),
+            in_parts: 0,
+            has_flooded: false,
+        }
+    }
+
+    pub(super) fn draw_question(&mut self, per_mille: u64) -> Option<Vec<u8>> {
+        if !self.random.chance(per_mille) {
+            return None;
+        }
+        let question = StoreCall::draw_question(&mut self.random, &self.leases);
+        Some(self.encode(question))
+    }
+
+    pub(super) fn record(&mut self, call: call_history::Call) {
+        if let call_history::End::Committed {
+            reply: Some(reply), ..
+        } = &call.end
+            && let Ok(LeaseReply::Lasts { lease, .. }) = LeaseReply::decode(reply)
+            && !self.leases.contains(&lease)
+        {
+            self.leases.insert(0, lease);
+            self.leases.truncate(LEASES_MAX);
+        }
+        self.history.push(call);
+    }
+
+    fn encode(&mut self, call: StoreCall) -> Vec<u8> {
+        let bytes = call.to_bytes();
+        self.meanings.insert(bytes.clone(), call);
+        bytes
+    }
+}
+
+impl Parts {
+    fn split(&mut self, operation: &[u8], part_bytes: usize) {
+        let pieces = (0..).step_by(part_bytes).zip(operation.chunks(part_bytes));
+        let parts = pieces.map(|(offset, bytes): (usize, _)| Part {
+            is_last: offset + bytes.len() == operation.len(),
+            offset: offset.try_into().expect("a small operation"),
+            bytes,
+        });
+        self.unsent = parts.map(Part::to_bytes).collect();
+    }
+
+    /// A call of the session has ended. No further part follows one that may be missing.
+    pub(super) fn on_end(&mut self, token: u64, end: &call_history::End) {
+        let was_part = self.sent.take_if(|sent| *sent == token).is_some();
+        if was_part && !matches!(end, call_history::End::Committed { .. }) {
+            self.unsent.clear();
+        }
+    }
+}
+
+impl SimClient {
+    /// Sends the next part, or by chance begins a call. Returns whether it did.
+    pub(super) fn call_store(&mut self, handle: SessionHandle, now: Time) -> bool {
+        let (mix, user) = (self.load.mix, &mut self.store);
+        let session = self
+            .sessions
+            .get_mut(&handle)
+            .expect("a session of this client");
+        let (parts, mut whole) = (&mut session.parts, None);
+        if parts.unsent.is_empty() || parts.sent.is_some() {
+            if !user.random.chance(mix.store_per_mille) {
+                return false;
+            }
+            let may_split = parts.sent.is_none() && user.in_parts < IN_PARTS_MAX;
+            let floods = may_split && mix.floods && self.place == 0 && !user.has_flooded;
+            let call = if floods {
+                StoreCall::draw_flood(&mut user.random, mix.ttl_ms_max)
+            } else {
+                StoreCall::draw(&mut user.random, mix.ttl_ms_max, &user.leases)
+            };
+            let operation = user.encode(call);
+            if floods || may_split && user.random.chance(100) {
+                let part_bytes = operation.len().div_ceil(user.random.count(1, 3));
+                parts.split(
+                    &operation,
+                    part_bytes.min(VALUE_BYTES_MAX - PART_HEADER_BYTES),
+                );
+                user.in_parts += 1;
+                user.has_flooded |= floods;
+                self.reached.note("operation in parts");
+            } else {
+                whole = Some(operation);
+            }
+        }
+        self.token += 1;
+        let (called, operation) = if let Some(operation) = whole {
+            (
+                self.core.call(handle, &operation, self.token, now),
+                operation,
+            )
+        } else {
+            let part = parts.unsent.pop_front().expect("a part waits");
+            parts.sent = Some(self.token);
+            (self.core.send_part(handle, &part, self.token, now), part)
+        };
+        session.in_flight += 1;
+        let call = Call {
+            counter: None,
+            is_store: true,
+            called: now,
+            session: session.id.expect("only open sessions take calls"),
+            seq: called.expect("there is room"),
+            operation,
+        };
+        self.on_called(call);
+        true
+    }
+}
