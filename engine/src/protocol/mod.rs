@@ -115,6 +115,8 @@ struct SubProtocols {
     round_trips: RoundTrips,
     catch_up_goal: CatchUpGoal,
     status_at: Time,
+    /// When this leader proposes a decree that state machines want. None while it cannot propose.
+    wake_at: Option<Time>,
 }
 
 impl Replica {
@@ -156,6 +158,7 @@ impl Replica {
             restart: Restart::default(),
             succession: Succession::default(),
             reads: Reads::default(),
+            wake_at: None,
             round_trips: RoundTrips::new(&member),
             catch_up_goal: CatchUpGoal::default(),
             status_at: Time(0),
@@ -500,6 +503,7 @@ impl SubProtocols {
             if let Some(proposer) = &mut self.ordering.proposer {
                 proposer.rest();
             }
+            self.wake_at = None;
             return;
         }
         self.regency_change.order_waiting(&mut self.ordering, turn);
@@ -514,6 +518,7 @@ impl SubProtocols {
         if let Some(up_to) = wanted.into_iter().flatten().max() {
             self.ordering.fill(up_to, turn);
         }
+        self.wake_at = self.ordering.agreed_time.deadline();
     }
 
     /// Sends the status to all others, and measures how far away they are: at each interval, and four
@@ -628,6 +633,7 @@ impl Machine for Replica {
             protocols.succession.deadline(),
             protocols.transfer.deadline(t0),
             protocols.reads.deadline(),
+            protocols.wake_at,
             protocols
                 .restart
                 .deadline()

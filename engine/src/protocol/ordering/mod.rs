@@ -287,9 +287,6 @@ impl Ordering {
             self.acceptor.as_ref().and_then(Acceptor::deadline),
             self.checkpoints.deadline(),
             self.ack_progress.deadline(member.t0_min()),
-            self.agreed_time
-                .deadline()
-                .filter(|_| member.leads(self.regency)),
         ];
         deadlines.into_iter().fold(None, earlier)
     }
