@@ -9,6 +9,7 @@ mod gullible;
 mod numbers;
 mod reading;
 mod storing;
+mod visiting;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -34,7 +35,7 @@ use crate::byzantine::collusion::Lies;
 use crate::checkers::history::Counter;
 use crate::random::Random;
 use crate::reached::Reached;
-use crate::scenario::{CLOCKS_BEGIN, ClientLoad, OldRelease};
+use crate::scenario::{CLOCKS_BEGIN, ClientLoad};
 use crate::topology::client_identity;
 use crate::visit::Visit;
 use crate::workload::{self, SHARED_COUNTER, VALUE_BYTES_MAX};
@@ -224,7 +225,7 @@ impl SimClient {
                 ends: Vec::new(),
                 answers: Vec::new(),
                 floors: BTreeMap::new(),
-                old_numbers: (load.mix.old == OldRelease::Clients).then(OldNumbers::default),
+                old_numbers: load.mix.old.has_clients().then(OldNumbers::default),
                 hook,
                 leader: NodeId(0),
             },
@@ -389,50 +390,6 @@ impl SimClient {
 
     pub fn take_actions(&mut self, into: &mut Vec<ClientAction>) {
         into.append(&mut self.fx.actions);
-    }
-
-    /// Follows the links of the visit. Once its calls are made, goes and comes back.
-    fn follow_visit(&mut self, now: Time, up: NodeSet) {
-        let Some(visit) = &mut self.visit else { return };
-        let nodes = self.fx.configuration.nodes();
-        if self.busy && visit.calls_left == 0 {
-            self.reached.note("client came back");
-            let late_max = self.load.late_max.expect("it visits");
-            *visit = Visit::draw(&mut self.random, now, nodes, late_max);
-            let seed = self.random.word();
-            self.core = new_core(
-                &self.fx.configuration,
-                &self.load,
-                self.place,
-                &self.identity,
-                seed,
-            );
-            let unanswered = std::mem::take(&mut self.changes).into_values().next_back();
-            self.change = self.change.take().or(unanswered);
-            if let Some(numbers) = &mut self.fx.old_numbers {
-                // Other clients keep their links, so they must ignore the answers to their last run.
-                (*numbers, self.link) = (OldNumbers::default(), self.link + 1);
-            }
-            self.sessions.clear();
-            self.reads.clear();
-            self.fx.answers.clear();
-            for call in std::mem::take(&mut self.calls).into_values() {
-                let end = call_history::End::Unknown;
-                let history = if call.is_store {
-                    &mut self.store.history
-                } else {
-                    &mut self.history
-                };
-                history.push(call.ended(None, end));
-            }
-        }
-        if !self.busy {
-            visit.missing = None;
-        }
-        let links = visit.links(now, up);
-        links.iter().for_each(|node| self.core.link_up(node));
-        let down = nodes.minus(links);
-        down.iter().for_each(|node| self.core.link_down(node, now));
     }
 
     /// Closes the sessions that the learners dropped, so that others take their place.

@@ -178,6 +178,8 @@ impl HistoryChecker {
                 let place = SessionId { decree, index };
                 index += 1;
                 match request.kind {
+                    // The leader chose a time that is too old for it.
+                    _ if bundle.least_time().is_some_and(|least| time < least.0) => {}
                     RequestKind::Open if self.barred.contains(&bundle.client) => {
                         self.barred_opens += u64::from(self.sessions.len() >= self.sessions_max.0);
                     }

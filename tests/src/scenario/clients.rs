@@ -57,6 +57,18 @@ pub enum OldRelease {
     Clients,
     /// They answer on all links of an identity.
     Nodes,
+    /// Nothing keeps the processes apart. No seed draws this.
+    Both,
+}
+
+impl OldRelease {
+    pub fn has_clients(self) -> bool {
+        matches!(self, OldRelease::Clients | OldRelease::Both)
+    }
+
+    pub fn has_nodes(self) -> bool {
+        matches!(self, OldRelease::Nodes | OldRelease::Both)
+    }
 }
 
 impl ClientMix {

@@ -94,7 +94,8 @@ impl StoreCall {
     pub fn draw_question(random: &mut Random, leases: &[LeaseId]) -> StoreCall {
         let key = draw_key(random);
         match random.below(5) {
-            0 => StoreCall::Steps(vec![(key, draw_scan(random))]),
+            // A question may stop at a key with a deadline, so it names one that nobody writes.
+            0 => StoreCall::Steps(vec![([key[0] - 1, u8::MAX], draw_scan(random))]),
             1 => StoreCall::List(key[0]),
             2 if !leases.is_empty() => StoreCall::Show(*random.pick(leases)),
             _ => StoreCall::Get(key),

@@ -55,10 +55,10 @@ impl World<'_> {
             self.reached.note(match mix.old {
                 OldRelease::Nobody => "answer for a shared identity",
                 OldRelease::Clients => "answer for a shared identity, old clients",
-                OldRelease::Nodes => "answer for a shared identity, old nodes",
+                OldRelease::Nodes | OldRelease::Both => "answer for a shared identity, old nodes",
             });
         }
-        match is_up.filter(|_| mix.old != OldRelease::Nodes) {
+        match is_up.filter(|_| !mix.old.has_nodes()) {
             Some(true) => self.send(
                 End::Node(node),
                 End::Client(asker.lane),
