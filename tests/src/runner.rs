@@ -320,8 +320,10 @@ const FAULTS_T0_MAX: u32 = 20_000;
 
 const PANIC: &str = "panic: ";
 
-/// The most events of a seed. Most seeds need less than a hundredth of them.
-const EVENTS_MAX: u64 = 20_000_000;
+/// The most events of a seed, and how many more each pair of nodes allows. Most seeds need less than a
+/// hundredth of them.
+const EVENTS_MAX: u64 = 10_000_000;
+const EVENTS_PER_PAIR_MAX: u64 = 400_000;
 
 /// The calls that clients make on narrow links after healing.
 const SERVED: usize = 100;
@@ -458,6 +460,8 @@ fn run_until(
 ) -> Result<(), Failure> {
     let (until, t0) = (world.now + limit, world.scenario.tuning.t0);
     let (mut milestones, mut moved_at) = (world.milestones(goal), world.now);
+    let nodes = (world.scenario.roles().len() + world.scenario.spares) as u64;
+    let events_max = EVENTS_MAX + EVENTS_PER_PAIR_MAX * nodes * (nodes - 1) / 2;
     let mut look_at = world.now + t0;
     while !done(world) {
         let stall =
@@ -465,8 +469,8 @@ fn run_until(
         if world.next_at().is_none_or(|at| at > until) {
             return Err(stall(world, format!("after {limit:?}")));
         }
-        if world.events() > EVENTS_MAX {
-            return Err(stall(world, format!("after {EVENTS_MAX} events")));
+        if world.events() > events_max {
+            return Err(stall(world, format!("after {events_max} events")));
         }
         if world.now >= look_at {
             look_at = world.now + t0;

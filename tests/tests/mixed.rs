@@ -159,7 +159,7 @@ fn a_seed_has_a_bound_on_its_events() {
         now: Time(0),
     };
     let stall = run_scenario(calm(), 1, &nodes).stall.unwrap();
-    assert!(stall.starts_with("after 20000000 events"), "{stall}");
+    assert!(stall.starts_with("after 16000000 events"), "{stall}");
 }
 
 #[test]
