@@ -1,7 +1,9 @@
 //! Service on links that the load fills (protocol.md section 3, *In flight*).
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use twostep_engine::client::call_history::End;
 use twostep_engine::configuration::Tuning;
 use twostep_engine::message::batch::request_bytes;
 use twostep_engine::quorum::FaultModel;
@@ -224,5 +226,29 @@ fn a_dead_leader_is_replaced_although_links_are_full() {
                 "{model}, {delay:?}: {took:?}"
             );
         }
+    }
+}
+
+/// With heavy losses the calls leave as retries, and without them in the order of their sessions.
+#[test]
+fn sessions_of_one_client_share_a_full_link() {
+    for loss_per_mille in [0, 300] {
+        let mut scenario = scenario(Duration::from_millis(10), 2 * MBIT, 0);
+        scenario.links.loss_per_mille = loss_per_mille;
+        (scenario.clients.count, scenario.clients.sessions) = (1, 3);
+        scenario.clients.put_per_mille = 1000;
+        scenario.clients.deadline = Duration::from_mins(60);
+        let mut world = World::new(scenario, 1, &Honest, false);
+        let done = world.run(Duration::from_mins(60), |world| world.committed >= 900);
+        assert!(done.expect("clean"), "{} calls", world.committed);
+        let calls = world.calls_of(0).iter();
+        let committed = calls.filter(|call| matches!(call.end, End::Committed { .. }));
+        let mut shares = BTreeMap::new();
+        // The first calls of all sessions fit on the link.
+        for call in committed.skip(300) {
+            *shares.entry(call.session).or_insert(0) += 1;
+        }
+        let fair = shares.len() == 3 && shares.values().all(|calls| *calls >= 100);
+        assert!(fair, "{loss_per_mille} of 1000 lost: {shares:?}");
     }
 }

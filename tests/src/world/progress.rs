@@ -106,6 +106,11 @@ impl<'f> World<'f> {
             .count()
     }
 
+    /// The calls of a client that have ended.
+    pub fn calls_of(&self, client: usize) -> &[call_history::Call] {
+        self.clients[client].history()
+    }
+
     /// Whether all sessions of honest clients are open.
     pub fn sessions_open(&self) -> bool {
         self.honest_clients().all(SimClient::is_open)

@@ -140,6 +140,8 @@ pub struct ClientCore {
     room_at: Option<Time>,
     /// Whether calls that the leader does not serve wait for the same reason.
     held: bool,
+    /// The session with which the next sweep begins. Sessions take turns while room is short.
+    first_swept: usize,
     /// When the last call was answered. None if the leader has changed since then.
     answered_at: Option<Time>,
     /// The bundle whose time was measured last, and its decree.
@@ -206,6 +208,7 @@ impl ClientCore {
             blocked: false,
             room_at: None,
             held: false,
+            first_swept: 0,
             answered_at: None,
             measured: (0, Decree::NONE),
             served_at: None,
@@ -561,9 +564,12 @@ impl ClientCore {
         let mut bytes = 0;
         while let Some(index) = self.fresh.front() {
             let session = &mut self.sessions[*index as usize];
+            let before = bytes;
             for place in session.in_order(session.unsent) {
                 let len = request_bytes(session.calls[place].operation.len());
                 if bytes > 0 && bytes + len > room {
+                    // Sessions take turns, or one that always has calls would keep all room.
+                    self.fresh.rotate_left(usize::from(bytes > before));
                     return bytes;
                 }
                 bytes += len;

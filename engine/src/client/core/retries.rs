@@ -29,7 +29,8 @@ impl ClientCore {
         self.sweep_at = None;
         // Calls that were never sent have to fit on the links, as in a flush.
         let (room, mut fresh) = (self.in_flight.room(now), 0);
-        for index in 0..self.sessions.len() {
+        let (start, mut next) = (self.first_swept, self.first_swept);
+        for index in (start..self.sessions.len()).chain(0..start) {
             let session = u32::try_from(index).expect("below sessions_max");
             for place in self.sessions[index].in_order(self.sessions[index].active) {
                 let call = &self.sessions[index].calls[place];
@@ -50,7 +51,7 @@ impl ClientCore {
                     call.due = now + self.tuning.retry;
                 } else if call.sent == 0 && !fits {
                     // The next answer makes room.
-                    self.held = true;
+                    (self.held, self.first_swept) = (true, next);
                     self.sweep_at = earlier(self.sweep_at, Some(call.deadline));
                     continue;
                 } else {
@@ -65,7 +66,7 @@ impl ClientCore {
                         let call = &mut self.sessions[index].calls[place];
                         // Several nodes get it, so its answer will say nothing about the leader.
                         (call.sent, call.bundle) = (2, self.bundling.filling());
-                        fresh += len;
+                        (fresh, next) = (fresh + len, index + 1);
                     }
                     let proof = self.sender.proof(RequestKind::Open);
                     let request = self.sessions[index].request(place);
