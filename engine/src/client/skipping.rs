@@ -1,6 +1,6 @@
 //! Sends the decision of admins to skip a block, while the learners stand still at that block.
 
-use twostep_net::NetError;
+use std::io;
 
 use super::host::{Application, ClientLoop, ClientTurn};
 use super::{CallOutcome, ClientCore, ClientOptions, OpenError, SessionHandle};
@@ -12,13 +12,15 @@ use crate::types::{SessionId, Time};
 ///
 /// # Errors
 /// If the client's loop fails.
-pub fn send_skip(options: ClientOptions, decision: &SkipDecision) -> Result<(), NetError> {
+pub fn send_skip(options: ClientOptions, decision: &SkipDecision) -> io::Result<()> {
     let mut sending = Sending {
         request: Some(decision.to_bytes()),
         connect_by: Time(0) + options.connect_timeout,
         has_ended: false,
     };
-    ClientLoop::new(options.setup, &options.nodes, options.tuning)?.run(&mut sending)
+    let client = ClientLoop::new(options.setup, &options.nodes, options.tuning);
+    let ran = client.and_then(|mut client| client.run(&mut sending));
+    ran.map_err(io::Error::other)
 }
 
 struct Sending {

@@ -149,18 +149,8 @@ impl RecentDecrees {
         self.assembled.push((index, operation));
     }
 
-    pub fn push(&mut self, decree: Decree, time: Timestamp, batch: &Batch) {
-        self.push_counted(decree, time, batch, batch.body().len());
-    }
-
     /// `length` is that of the body, as all learners count it. It decides where pages end.
-    pub(crate) fn push_counted(
-        &mut self,
-        decree: Decree,
-        time: Timestamp,
-        batch: &Batch,
-        length: usize,
-    ) {
+    pub fn push(&mut self, decree: Decree, time: Timestamp, batch: &Batch, length: usize) {
         let (batch, skipped) = (batch.clone(), self.skipped.drain(..).collect());
         let new = RecentDecree {
             decree,

@@ -244,6 +244,9 @@ impl ClientSendHook {
         pool: &Pool,
     ) -> ClientMessage {
         let mut writer = BundleWriter::new(view.client);
+        if let Some(least_time) = view.least_time() {
+            writer.begin_dated(least_time);
+        }
         for request in view.requests() {
             assert!(writer.push(&request), "the same requests fitted before");
         }

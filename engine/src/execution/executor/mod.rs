@@ -242,7 +242,7 @@ impl<S: StateMachine> Executor<S> {
             state = self.execute_requests(decree, time, batch);
         }
         let length = self.body_length.of(batch);
-        self.recent.push_counted(decree, time, batch, length);
+        self.recent.push(decree, time, batch, length);
         (self.executed, self.time) = (decree, time);
         let mut hasher = self.scope.hasher(DigestContext::Results);
         hasher
