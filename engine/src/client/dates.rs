@@ -19,7 +19,7 @@ pub(super) struct Dates {
     /// The learners and the proposers: f of each may lie.
     classes: [NodeSet; 2],
     quorum: usize,
-    /// For how long an objection counts, and how old the clocks may be that replace its own one.
+    /// For how long an objection counts.
     patience: Duration,
     /// The wall clock. None until the host has told it.
     own: Option<Ahead>,
@@ -30,8 +30,7 @@ pub(super) struct Dates {
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Said {
-    clock: Ahead,
-    at: Time,
+    clock: Option<Ahead>,
     objected_at: Option<Time>,
 }
 
@@ -69,14 +68,14 @@ impl Dates {
     /// The least time of a bundle that leaves now.
     pub(super) fn least_time(&self, now: Time) -> Option<Timestamp> {
         let (error_max, own) = self.error_max.zip(self.own)?;
-        let ahead = self.replaced_by.map_or(own, |_| self.reached());
+        let ahead = self.replaced_by.map_or(own, |_| self.chosen());
         Some(Timestamp(now.0.saturating_add(ahead)) - error_max * 2)
     }
 
     /// A node says what its clock shows.
     pub(super) fn on_clock(&mut self, node: NodeId, clock: Timestamp, now: Time) {
         if let Some(said) = self.nodes.get_mut(usize::from(node.0)) {
-            (said.clock, said.at) = (clock.0.saturating_sub(now.0), now);
+            said.clock = Some(clock.0.saturating_sub(now.0));
         }
         self.trust_if_near();
     }
@@ -88,7 +87,7 @@ impl Dates {
         }
     }
 
-    /// A node found a bundle too early. Once f+1 have, the client goes by the clocks that it heard lately.
+    /// A node found a bundle too early. Once f+1 have, the client goes by their clocks.
     /// Returns whether that gives much earlier dates, so that it pays to send the calls again at once.
     pub(super) fn on_objection(&mut self, node: NodeId, now: Time) -> bool {
         if let Some(said) = self.nodes.get_mut(usize::from(node.0)) {
@@ -104,34 +103,31 @@ impl Dates {
         }
         for said in &mut self.nodes {
             said.objected_at = None;
-            if now.since(said.at) > self.patience {
-                said.clock = 0;
-            }
         }
-        let (reached, error_max) = (self.reached(), self.error_max.unwrap_or_default());
-        let before = self.replaced_by.replace(reached);
-        before.is_none_or(|before| lead(before, reached) > error_max / 2)
+        let (chosen, error_max) = (self.chosen(), self.error_max.unwrap_or_default());
+        let before = self.replaced_by.replace(chosen);
+        before.is_none_or(|before| lead(before, chosen) > error_max / 2)
     }
 
     fn trust_if_near(&mut self) {
         if self.replaced_by.is_some()
             && let Some((error_max, own)) = self.error_max.zip(self.own)
-            && lead(own, self.reached()) <= error_max
+            && lead(own, self.chosen()) <= error_max
         {
             self.replaced_by = None;
         }
     }
 
-    /// The latest clock that f+1 nodes of one class have reached, so a correct node has.
-    fn reached(&self) -> Ahead {
+    /// The (f+1)-th smallest clock of the nodes, as a leader chooses it. 0 while too few are known.
+    fn chosen(&self) -> Ahead {
         let clock = |node: NodeId| self.nodes[usize::from(node.0)].clock;
         let of_class = |class: NodeSet| {
-            let count = move |least: &Ahead| class.iter().filter(|n| clock(*n) >= *least).count();
-            let clocks = class.iter().map(clock);
-            clocks.filter(move |one| count(one) >= self.quorum).max()
+            let clocks = move || class.iter().filter_map(clock);
+            let count = move |one: Ahead| clocks().filter(|other| *other <= one).count();
+            clocks().filter(|one| count(*one) >= self.quorum).min()
         };
-        let reached = self.classes.into_iter().filter_map(of_class);
-        reached.max().unwrap_or(0)
+        let chosen = self.classes.into_iter().filter_map(of_class);
+        chosen.min().unwrap_or(0)
     }
 }
 
@@ -172,10 +168,10 @@ mod tests {
         assert!(!dates.on_objection(NodeId(1), now));
         assert_eq!(dates.least_time(now), Some(NOON));
         assert!(dates.on_objection(NodeId(2), now));
-        dates.on_clock(NodeId(3), NOON + HOUR, now);
+        dates.on_clock(NodeId(3), Timestamp::NONE, now);
         let least = NOON - HOUR - SECOND * 2;
         assert_eq!(dates.least_time(now), Some(least), "one may lie");
-        dates.on_clock(NodeId(2), NOON + HOUR, now);
+        (0..3).for_each(|node| dates.on_clock(NodeId(node), NOON + HOUR, now));
         assert_eq!(dates.least_time(now), Some(NOON), "its own clock again");
     }
 

@@ -189,7 +189,7 @@ impl ClientCore {
             reply_quorum: quorums.reply,
             belief: Belief::new(nodes, classes, quorums.reply),
             newest: Belief::new(nodes, classes, quorums.reply),
-            dates: Dates::new(&configuration, classes, tuning.retry),
+            dates: Dates::new(&configuration, classes, tuning.retry_max),
             links: NodeSet::EMPTY,
             nonces: seed,
             sessions: Vec::new(),
