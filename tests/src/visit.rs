@@ -1,6 +1,6 @@
 //! One visit of a client that comes late, over links that come up one by one, and goes in the middle
 //! of its calls. Then it comes back as a new run, which knows nothing of the one before, and often
-//! cannot reach one of the nodes.
+//! cannot reach one of the nodes for a long time.
 
 use std::time::Duration;
 
@@ -17,12 +17,14 @@ pub struct Visit {
     links_at: Vec<(NodeId, Time)>,
     /// The node that the client cannot reach while it makes calls.
     pub missing: Option<NodeId>,
+    /// When it reaches that node at the latest. Of 2f+1 learners it may need each correct one.
+    missing_until: Time,
     /// The client goes after this many calls.
     pub calls_left: u64,
 }
 
 impl Visit {
-    /// All links are up after `late_max`.
+    /// All links are up after `late_max`, and a missing one after three times as long.
     pub fn draw(random: &mut Random, now: Time, nodes: NodeSet, late_max: Duration) -> Visit {
         let arrives = now + random.times(late_max / 8, 0, 4);
         let mut link = |node| (node, arrives + random.times(late_max / 8, 0, 4));
@@ -30,6 +32,7 @@ impl Visit {
         let misses = random.chance(500);
         Visit {
             missing: misses.then(|| random.pick(&links_at).0),
+            missing_until: now + late_max * 3,
             links_at,
             calls_left: random.between(1, CALLS_MAX),
         }
@@ -46,13 +49,15 @@ impl Visit {
     pub fn links(&self, now: Time, up: NodeSet) -> NodeSet {
         let linked = self.links_at.iter().filter(|(_, at)| *at <= now);
         let linked = linked.map(|(node, _)| *node);
-        let reached = linked.filter(|node| Some(*node) != self.missing);
+        let missing = self.missing.filter(|_| now < self.missing_until);
+        let reached = linked.filter(|node| Some(*node) != missing);
         reached.filter(|node| up.contains(*node)).collect()
     }
 
     /// When the next link comes up.
     pub fn next_link(&self, now: Time) -> Option<Time> {
         let later = self.links_at.iter().map(|(_, at)| *at);
+        let later = later.chain(self.missing.map(|_| self.missing_until));
         later.filter(|at| *at > now).min()
     }
 }
