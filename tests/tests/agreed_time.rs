@@ -8,9 +8,11 @@ use twostep_engine::execution::key_value::{KeyValue, Operation};
 use twostep_engine::execution::state_machine::{Context, StateMachine};
 use twostep_engine::machine::Machine;
 use twostep_engine::message::Message;
+use twostep_engine::message::batch::{Bundle, BundleWriter, Request, RequestKind};
 use twostep_engine::protocol::{RestoreError, Setup};
 use twostep_engine::quorum::FaultModel;
 use twostep_engine::types::{ClientId, Decree, NodeId, Seq, SessionId, Timestamp};
+use twostep_net::pool::Body;
 use twostep_tests::byzantine::nodes::{ByzantineNode, ByzantineNodes};
 use twostep_tests::factory::{NodeFactory, Restart, with_rules};
 use twostep_tests::rules::{
@@ -254,4 +256,29 @@ fn a_key_runs_out_although_no_client_calls() {
         );
         assert_eq!(world.regency_changes(), 0);
     }
+}
+
+#[test]
+fn the_bytes_of_a_least_time_are_pinned() {
+    let scenario = scenario(FaultModel::Crash);
+    let world = World::new(scenario, 1, &twostep_tests::factory::Honest, false);
+    let (scope, limits) = (
+        world.configuration().scope(),
+        world.configuration().limits(),
+    );
+    let mut writer = BundleWriter::new(ClientId([7; 16]));
+    writer.begin_dated(Timestamp(0x0102));
+    let request = Request {
+        kind: RequestKind::Close,
+        session: SessionId::NONE,
+        seq: Seq(0),
+        operation: b"",
+    };
+    assert!(writer.push(&request));
+    let bytes = writer.finish_bare(&scope).to_vec();
+    // Behind the header and the client: no count, the time, the count, and the kind of the request.
+    assert_eq!(hex::encode(&bytes[23..36]), "00000201000000000000010002");
+    let bundle = Bundle::parse(Body::from_vec(bytes), &scope, limits).expect("it is well-formed");
+    assert_eq!(bundle.view().least_time(), Some(Timestamp(0x0102)));
+    assert!(bundle.view().requests().eq([request]));
 }

@@ -157,7 +157,7 @@ impl AbciMachine {
             Ok(_) => drop(self.application.replace(Some(application))),
             // It would execute the block a second time, on top of the first.
             Err(error) if application.is_in_block => {
-                *failed = Some((application, error.to_string()))
+                *failed = Some((application, error.to_string()));
             }
             Err(_) => {}
         }

@@ -12,7 +12,8 @@
 /// The items of modules, and the variants of enums.
 macro_rules! items {
     ($($($parent:ident)::+: $($name:ident)+;)+) => {
-        $(use $($parent)::+::{$($name as _),+};)+
+        $(#[allow(clippy::unsafe_removed_from_name, reason = "each name is only imported")]
+        use $($parent)::+::{$($name as _),+};)+
     };
 }
 

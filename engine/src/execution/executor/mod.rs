@@ -19,7 +19,7 @@
 //!
 //! `requests.rs` executes the requests of one decree, and `parts.rs` joins those of a large operation.
 //! A decree may be executed before it is decided: see `tentative.rs`. `queries.rs` answers questions
-//! that are not ordered. `external.rs` passes whole decrees to state machines in other processes.
+//! that are not ordered, and `lookups.rs` retries. `external.rs` passes whole decrees to state machines in other processes.
 //!
 //! *Bounds.*
 //! - If a reply is longer than `reply_bytes_max`, the client gets `ExecutedReplyGone` instead, now
@@ -33,6 +33,7 @@
 
 mod body_length;
 mod external;
+mod lookups;
 mod parts;
 mod queries;
 mod reply_budget;
@@ -53,16 +54,16 @@ use crate::configuration::{Configuration, DATED_VERSION, Limits};
 use crate::execution::epoch_plan::PlannedSuccessor;
 use crate::execution::open_transactions::OpenTransactions;
 use crate::execution::registry::Registry;
-use crate::execution::session::{Fingerprint, SessionReader, SessionTable};
+use crate::execution::session::{SessionReader, SessionTable};
 use crate::execution::snapshot::{Image, ImageReader, SealedSnapshot, chunk_bytes};
 use crate::execution::state_machine::{ChunkSource, SnapshotReader, StateMachine, StateTrouble};
 use crate::execution::stream::RecentDecrees;
 use crate::machine::{Input, Question, Replies};
-use crate::message::batch::{Batch, Bundle, Request, RequestKind};
-use crate::message::wire::{Bounds, reply_bytes_max};
-use crate::message::{EpochDecision, Outcome, Reply, RequestNames, Snapshot};
+use crate::message::batch::Batch;
+use crate::message::wire::Bounds;
+use crate::message::{EpochDecision, RequestNames, Snapshot};
 use crate::protocol::client_auth::verifier::RequestVerifier;
-use crate::types::{ClientId, Decree, Digest, Seq, SessionId, Timestamp};
+use crate::types::{ClientId, Decree, Digest, Timestamp};
 
 /// The result of one decree, for [`crate::machine::Input::Executed`].
 #[derive(Debug)]
@@ -346,41 +347,6 @@ impl<S: StateMachine> Executor<S> {
         std::mem::replace(&mut self.replies, spare)
     }
 
-    /// Finds the full replies to a retried bundle. Leaves out requests that may still be executed.
-    /// Returns at most `decree_reply_bytes_max` bytes, and none if it finds no reply.
-    pub fn lookup(&mut self, bundle: &Bundle) -> Option<&Replies> {
-        self.found.begin(self.replies_bytes_max);
-        let view = bundle.view();
-        for request in view.requests() {
-            let Request { session, seq, .. } = request;
-            let found = match request.kind {
-                RequestKind::Open => self
-                    .settled_open(view.client, seq, session.decree)
-                    .map(opened),
-                _ if session.decree <= self.executed => {
-                    let operation = Fingerprint::of(request.operation);
-                    self.sessions.recall(view.client, session, seq, operation)
-                }
-                _ => None,
-            };
-            let Some((decree, outcome)) = found else {
-                continue;
-            };
-            let reply = Reply {
-                session,
-                seq,
-                decree,
-                outcome,
-            };
-            let len = self.found.bytes().len() + reply_bytes_max(&reply);
-            if len > self.decree_reply_bytes_max {
-                break;
-            }
-            self.found.push(view.client, &reply);
-        }
-        (!self.found.bytes().is_empty()).then_some(&self.found)
-    }
-
     pub fn trouble(&self) -> Option<StateTrouble> {
         let panicked = self.panicked.clone();
         panicked.or_else(|| self.machine.trouble())
@@ -424,25 +390,6 @@ impl<S: StateMachine> Executor<S> {
             // The host's snapshot manager and journal answer these.
             Question::Succeed(_) | Question::Snapshot(_) | Question::Archive(_) => None,
         }
-    }
-
-    /// Returns those of `names` that a proposer can forget, because they would execute nothing if
-    /// they were ordered now. Leaves out a request if this learner has not reached the decree that
-    /// opens its session.
-    fn settled(&mut self, names: RequestNames<'_>) -> Option<RequestNames<'_>> {
-        self.names.clear();
-        for (session, seq) in names.iter() {
-            let settled = if session.is_opening() {
-                self.settled_open(names.client, seq, session.decree)
-                    .is_some()
-            } else {
-                session.decree <= self.executed && self.sessions.settled(names.client, session, seq)
-            };
-            if settled {
-                RequestNames::write(session, seq, &mut self.names);
-            }
-        }
-        RequestNames::new(names.client, &self.names)
     }
 
     /// The state machine. Tests damage it to make a replica diverge.
@@ -564,20 +511,6 @@ impl<S: StateMachine> Executor<S> {
         let machine = self.machine.digest();
         (hasher.update(&machine.0).finish(), machine)
     }
-
-    /// What becomes of an Open, unless it may open a session now.
-    fn settled_open(
-        &self,
-        client: ClientId,
-        nonce: Seq,
-        recent: Decree,
-    ) -> Option<Result<SessionId, Outcome<'static>>> {
-        if self.registry.clients().has_revoked(client) {
-            return Some(Err(Outcome::SessionLapsed));
-        }
-        self.sessions
-            .settled_open(client, nonce, recent, self.executed)
-    }
 }
 
 /// The first checkpoint of an epoch that continues another one.
@@ -591,14 +524,6 @@ fn first_checkpoint(configuration: &Configuration) -> Option<Decree> {
 
 fn broken_registry() -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, "these are no clients")
-}
-
-/// The decree and the outcome of an Open. The decree is [`Decree::NONE`] if it was refused.
-fn opened(result: Result<SessionId, Outcome<'static>>) -> (Decree, Outcome<'static>) {
-    match result {
-        Ok(id) => (id.decree, Outcome::Opened(id)),
-        Err(refused) => (Decree::NONE, refused),
-    }
 }
 
 #[cfg(test)]

@@ -19,10 +19,10 @@ use crate::configuration::{Admission, Limits};
 use crate::execution::key_value::{KeyValue, Operation};
 use crate::execution::state_machine::Context;
 use crate::execution::state_machine::{ChunkSource, SnapshotReader, TroubleKind};
-use crate::message::batch::BundleWriter;
-use crate::message::reply_digest;
+use crate::message::batch::{Bundle, BundleWriter, Request, RequestKind};
+use crate::message::{Outcome, reply_digest};
 use crate::quorum::FaultModel;
-use crate::types::{Seq, Timestamp};
+use crate::types::{Seq, SessionId, Timestamp};
 
 const ALICE: ClientId = ClientId([1; 16]);
 const BOB: ClientId = ClientId([2; 16]);

@@ -1,0 +1,88 @@
+//! Looks retried requests up in the session table, without executing anything.
+
+use super::Executor;
+use crate::execution::session::Fingerprint;
+use crate::execution::state_machine::StateMachine;
+use crate::machine::Replies;
+use crate::message::batch::{Bundle, Request, RequestKind};
+use crate::message::wire::reply_bytes_max;
+use crate::message::{Outcome, Reply, RequestNames};
+use crate::types::{ClientId, Decree, Seq, SessionId};
+
+impl<S: StateMachine> Executor<S> {
+    /// Finds the full replies to a retried bundle. Leaves out requests that may still be executed.
+    /// Returns at most `decree_reply_bytes_max` bytes, and none if it finds no reply.
+    pub fn lookup(&mut self, bundle: &Bundle) -> Option<&Replies> {
+        self.found.begin(self.replies_bytes_max);
+        let view = bundle.view();
+        for request in view.requests() {
+            let Request { session, seq, .. } = request;
+            let found = match request.kind {
+                RequestKind::Open => self
+                    .settled_open(view.client, seq, session.decree)
+                    .map(opened),
+                _ if session.decree <= self.executed => {
+                    let operation = Fingerprint::of(request.operation);
+                    self.sessions.recall(view.client, session, seq, operation)
+                }
+                _ => None,
+            };
+            let Some((decree, outcome)) = found else {
+                continue;
+            };
+            let reply = Reply {
+                session,
+                seq,
+                decree,
+                outcome,
+            };
+            let len = self.found.bytes().len() + reply_bytes_max(&reply);
+            if len > self.decree_reply_bytes_max {
+                break;
+            }
+            self.found.push(view.client, &reply);
+        }
+        (!self.found.bytes().is_empty()).then_some(&self.found)
+    }
+
+    /// Returns those of `names` that a proposer can forget, because they would execute nothing if
+    /// they were ordered now. Leaves out a request if this learner has not reached the decree that
+    /// opens its session.
+    pub(super) fn settled(&mut self, names: RequestNames<'_>) -> Option<RequestNames<'_>> {
+        self.names.clear();
+        for (session, seq) in names.iter() {
+            let settled = if session.is_opening() {
+                self.settled_open(names.client, seq, session.decree)
+                    .is_some()
+            } else {
+                session.decree <= self.executed && self.sessions.settled(names.client, session, seq)
+            };
+            if settled {
+                RequestNames::write(session, seq, &mut self.names);
+            }
+        }
+        RequestNames::new(names.client, &self.names)
+    }
+
+    /// What becomes of an Open, unless it may open a session now.
+    fn settled_open(
+        &self,
+        client: ClientId,
+        nonce: Seq,
+        recent: Decree,
+    ) -> Option<Result<SessionId, Outcome<'static>>> {
+        if self.registry.clients().has_revoked(client) {
+            return Some(Err(Outcome::SessionLapsed));
+        }
+        self.sessions
+            .settled_open(client, nonce, recent, self.executed)
+    }
+}
+
+/// The decree and the outcome of an Open. The decree is [`Decree::NONE`] if it was refused.
+fn opened(result: Result<SessionId, Outcome<'static>>) -> (Decree, Outcome<'static>) {
+    match result {
+        Ok(id) => (id.decree, Outcome::Opened(id)),
+        Err(refused) => (Decree::NONE, refused),
+    }
+}
