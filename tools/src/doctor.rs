@@ -178,7 +178,7 @@ fn clock(dir: &Path) -> Result<Outcome> {
     let words = format!("{ms:+} ms from the other nodes, {most} ms allowed");
     ensure!(
         ms.unsigned_abs() <= most,
-        "{words}. The node may refuse to vote, and counts among the faulty ones. Repair the time service"
+        "{words}. The node may refuse to vote, and counts among the faulty ones. Repair the time service. If this clock is right, run `twostep status` for all nodes"
     );
     Ok(Fine(words))
 }

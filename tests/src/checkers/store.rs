@@ -1,4 +1,4 @@
-//! Judges the calls of [`crate::workload::store`]. A [`model`] executes the order, and each reply
+//! Judges the calls of [`crate::workload::store`]. A `model` executes the order, and each reply
 //! must be the model's.
 //!
 //! | call | its reply is that of the model |

@@ -191,7 +191,9 @@ impl View<'_> {
     }
 
     async fn wait_again(&self, waiting: &Waiting) -> Result<ExitCode> {
-        print_notice!("this change is ordered already. It begins once all new nodes have joined");
+        print_notice!(
+            "this change is ordered already. It begins once its new nodes, if any, have joined"
+        );
         wait_for_epoch(
             self.connection,
             self.client,
@@ -227,7 +229,9 @@ impl View<'_> {
             other => bail!("the cluster answered {other:?} to the change"),
         };
         if let Change::NextEpoch(bytes) = change {
-            print_notice!("change {number} is ordered. It begins once all new nodes have joined");
+            print_notice!(
+                "change {number} is ordered. It begins once its new nodes, if any, have joined"
+            );
             return wait_for_epoch(self.connection, self.client, self.session, before, &bytes)
                 .await;
         }

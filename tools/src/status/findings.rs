@@ -40,7 +40,10 @@ const DIVERGED: Remedy = Remedy(
     "Diverged",
     "Check that all nodes run the same program and state machine.",
 );
-const CLOCK: Remedy = Remedy("Clock wrong", "Repair its time service.");
+const CLOCK: Remedy = Remedy(
+    "Clock wrong",
+    "Repair its time service. If its clock is right, run `twostep status` for all nodes.",
+);
 const TIME_AHEAD: Remedy = Remedy(
     "Time ran ahead",
     "If the nodes' clocks are right, run `twostep cluster set time=now`.",
