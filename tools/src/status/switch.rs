@@ -29,7 +29,7 @@ pub fn due_switch(known: &[&NodeStatus]) -> Option<String> {
     let old = known.iter().filter(|one| one.protocol_version == 0);
     let old: Vec<u16> = old.map(|one| one.node).collect();
     let when = match &old[..] {
-        [] => "Once all nodes run this program".to_owned(),
+        [] => "Once all nodes run this program,".to_owned(),
         old => format!("Replace the program on nodes {}. Then", listed(old)),
     };
     let mends = MENDS.iter().filter(|(since, _)| *since > version);
