@@ -169,6 +169,22 @@ fn a_client_with_a_wrong_clock_is_served_and_deposes_nobody() {
     }
 }
 
+/// The proposers track a retry that no decree has reached, and then all clocks go back.
+#[test]
+fn a_tracked_retry_does_not_outlast_clocks_that_go_back() {
+    let factory = Nodes(RIGHT);
+    let mut world = World::new(scenario(FaultModel::Fab), 1, &factory, false);
+    open_sessions(&mut world);
+    assert_eq!(world.run(TTL * 2, |_| false), Ok(false));
+    let all = world.configuration().nodes();
+    world.cut(all, all, T0 * 30);
+    assert_eq!(world.run(T0 * 20, |_| false), Ok(false));
+    world.ask(0, 1);
+    assert_eq!(world.run(T0 * 5, |_| false), Ok(false));
+    all.iter().for_each(|node| world.set_clock(node, -HOUR_NS));
+    assert_eq!(world.run(T0 * 200, |world| world.committed > 0), Ok(true));
+}
+
 /// The first leader stops while some acceptors have voted for its last proposal, and all clocks are set
 /// back. Returns whether the next leader recovers that.
 fn recovers_after_clocks_went_back(model: FaultModel, rules: RuleSet) -> bool {

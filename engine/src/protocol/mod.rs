@@ -532,6 +532,7 @@ impl SubProtocols {
         }
         let status = ordering.status(turn.member, now, turn.is_in_trouble());
         ordering.on_status(turn.member.me, &status, now, turn.member);
+        self.regency_change.forget_early_retries(ordering, turn);
         // With 2f+1 learners, a leader that lacks a decree helps itself as well.
         let progress = ordering.progress(turn.member);
         turn.peers.on_status(turn.member.me, status, progress, now);

@@ -114,6 +114,16 @@ impl AgreedTime {
         }
     }
 
+    /// The latest least time that a bundle which this node took can still have, unless clocks went back.
+    pub fn latest_due(&self, leads: bool, now: Time) -> Option<Timestamp> {
+        let chosen = self.clocks.chosen(now)?;
+        Some(if leads {
+            chosen
+        } else {
+            chosen.max(self.clocks.own(now))
+        })
+    }
+
     /// Whether the clock of the bundle's client is more than D ahead of this node's, and of the chosen one.
     pub fn is_ahead(&self, bundle: &BundleView<'_>, now: Time) -> bool {
         let is_ahead_of = |clock: Timestamp| !bundle.may_run_at(clock - self.error_max);

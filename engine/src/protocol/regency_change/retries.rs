@@ -314,6 +314,15 @@ impl RegencyChange {
         }
     }
 
+    /// After clocks went back, no leader can run a kept retry. It would keep the client's next one out.
+    pub fn forget_early_retries(&mut self, ordering: &Ordering, turn: &Turn<'_>) {
+        let leads = turn.member.leads(ordering.regency);
+        let latest = ordering.agreed_time.latest_due(leads, turn.now);
+        if let Some((suspicion, latest)) = self.suspicion.as_mut().zip(latest) {
+            suspicion.waiting.forget_later_than(latest);
+        }
+    }
+
     /// Executed requests do not wait any more.
     pub fn on_replies(&mut self, replies: &Replies) {
         let suspicion = self.suspicion.as_mut();

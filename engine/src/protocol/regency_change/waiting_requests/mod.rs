@@ -7,6 +7,7 @@
 //! | a request has waited for 4·T and 2 s, or four times as long if the leader served others in that time | overdue |
 //! | W decrees were acknowledged since f+1 proposers had relayed a request | overdue: the leader serves others but not this client |
 //! | a request is executed here, or f+1 learners say that it is settled | it is forgotten |
+//! | the clocks go back below the least time of a kept bundle | its requests are forgotten, until the client sends them with an earlier one |
 //!
 //! Only signed requests count (in mode C all do), so that no client can depose leaders with junk.
 //! They must be executable: an Open, or an operation in a session that may be open by now.
@@ -19,7 +20,7 @@ use std::time::Duration;
 
 use crate::message::batch::{Bundle, Request};
 use crate::message::{ReplyEntries, RequestNames};
-use crate::types::{ClientId, Decree, Digest, NodeId, NodeSet, Seq, SessionId, Time};
+use crate::types::{ClientId, Decree, Digest, NodeId, NodeSet, Seq, SessionId, Time, Timestamp};
 
 /// The most tracked requests of one client (section 5.8).
 pub const TRACKED_MAX: usize = crate::message::NAMES_MAX;
@@ -197,6 +198,19 @@ impl WaitingRequests {
                 }
             }
         });
+    }
+
+    /// Forgets the requests of the bundles whose least time is later than `time`.
+    pub fn forget_later_than(&mut self, time: Timestamp) {
+        let is_later = |bundle: &&Bundle| !bundle.view().may_run_at(time);
+        let later: Vec<Bundle> = self.bundles().filter(is_later).cloned().collect();
+        for view in later.iter().map(Bundle::view) {
+            self.forget(view.client, |requests| {
+                for name in view.requests().filter_map(|request| name(&request)) {
+                    requests.remove(&name);
+                }
+            });
+        }
     }
 
     pub fn is_empty(&self) -> bool {
