@@ -100,12 +100,16 @@ impl EpochPlan {
         let Ok(successor) = Successor::parse(&self.successor) else {
             return;
         };
+        // A free place keeps the keys of its last node. In version 1 they count as those of a member.
+        let counts = |member: &&Member| member.is_present() || now.version() < 2;
         // A node may have been given the keys of an admin by mistake.
         let known = |member: &Member| {
             let admin = now.admins().get(member.public.client_id()).is_some();
-            admin || now.members().iter().any(|one| one.public == member.public)
+            let mut members = now.members().iter().filter(counts);
+            admin || members.any(|one| one.public == member.public)
         };
-        for member in successor.members.iter().filter(|member| !known(member)) {
+        let members = successor.members.iter().filter(counts);
+        for member in members.filter(|member| !known(member)) {
             clients.revoke(member.public.client_id());
         }
     }
