@@ -23,8 +23,10 @@ pub(super) struct Dates {
     patience: Duration,
     /// The wall clock. None until the host has told it.
     own: Option<Ahead>,
-    /// If f+1 nodes found the wall clock too far ahead: what their clocks showed then.
-    replaced_by: Option<Ahead>,
+    /// Whether f+1 nodes found the wall clock too far ahead.
+    is_replaced: bool,
+    /// When objections last made the client send its calls again, and with which clock.
+    repeated: Option<(Time, Ahead)>,
     nodes: Vec<Said>,
 }
 
@@ -47,7 +49,8 @@ impl Dates {
             quorum: configuration.quorums().reply,
             patience,
             own: None,
-            replaced_by: None,
+            is_replaced: false,
+            repeated: None,
             nodes: vec![Said::default(); configuration.members().len()],
         }
     }
@@ -68,7 +71,7 @@ impl Dates {
     /// The least time of a bundle that leaves now.
     pub(super) fn least_time(&self, now: Time) -> Option<Timestamp> {
         let (error_max, own) = self.error_max.zip(self.own)?;
-        let ahead = self.replaced_by.map_or(own, |_| self.chosen());
+        let ahead = if self.is_replaced { self.chosen() } else { own };
         Some(Timestamp(now.0.saturating_add(ahead)) - error_max * 2)
     }
 
@@ -88,7 +91,8 @@ impl Dates {
     }
 
     /// A node found a bundle too early. Once f+1 have, the client goes by their clocks.
-    /// Returns whether that gives much earlier dates, so that it pays to send the calls again at once.
+    /// Returns whether to send the calls again at once. Each copy may bring new objections, so that needs
+    /// much earlier dates than the last time, or a pause.
     pub(super) fn on_objection(&mut self, node: NodeId, now: Time) -> bool {
         if let Some(said) = self.nodes.get_mut(usize::from(node.0)) {
             said.objected_at = Some(now);
@@ -105,16 +109,22 @@ impl Dates {
             said.objected_at = None;
         }
         let (chosen, error_max) = (self.chosen(), self.error_max.unwrap_or_default());
-        let before = self.replaced_by.replace(chosen);
-        before.is_none_or(|before| lead(before, chosen) > error_max / 2)
+        self.is_replaced = true;
+        let repeats = self.repeated.is_none_or(|(at, before)| {
+            now.since(at) > self.patience || lead(before, chosen) > error_max / 2
+        });
+        if repeats {
+            self.repeated = Some((now, chosen));
+        }
+        repeats
     }
 
     fn trust_if_near(&mut self) {
-        if self.replaced_by.is_some()
+        if self.is_replaced
             && let Some((error_max, own)) = self.error_max.zip(self.own)
             && lead(own, self.chosen()) <= error_max
         {
-            self.replaced_by = None;
+            self.is_replaced = false;
         }
     }
 
@@ -173,6 +183,18 @@ mod tests {
         assert_eq!(dates.least_time(now), Some(least), "one may lie");
         (0..3).for_each(|node| dates.on_clock(NodeId(node), NOON + HOUR, now));
         assert_eq!(dates.least_time(now), Some(NOON), "its own clock again");
+    }
+
+    /// The statuses that say so are lost, so the client trusts its clock again each time.
+    #[test]
+    fn objections_without_new_clocks_cause_no_storm() {
+        let (mut dates, now) = (dates(2), Time(0));
+        (0..4).for_each(|node| dates.on_clock(NodeId(node), NOON, now));
+        let repeats = (0..10).filter(|round| {
+            dates.set_clock(NOON, now);
+            dates.on_objection(NodeId(round % 2), now)
+        });
+        assert_eq!(repeats.count(), 1);
     }
 
     /// All clocks were set back. Node 2 has been silent since then, and node 3 lies.
