@@ -87,7 +87,10 @@ impl World<'_> {
         self.shift_clock(node, by_ns);
         let clock = &mut self.clocks.clocks[node];
         clock.ahead_max = clock.ahead_max.max(clock.ahead);
-        self.clocks.set_back |= by_ns < 0;
+        if by_ns < 0 {
+            self.clocks.set_back = true;
+            self.retried.forget(node);
+        }
     }
 
     /// The same for a clock that is wrong for a while, and for its repair.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use twostep_engine::execution::executor::Executor;
 use twostep_engine::execution::state_machine::StateMachine;
-use twostep_engine::machine::{Event, Input, JournalState, Question, To};
+use twostep_engine::machine::{Event, Input, JournalState, Question, Refusal, To};
 use twostep_engine::message::batch::{Batch, Bundle};
 use twostep_engine::message::record::Record;
 use twostep_engine::message::wire::Bounds;
@@ -104,6 +104,7 @@ impl World<'_> {
                 End::Node(_) => {}
             }
         }
+        let mut retry = None;
         if let Message::Submit {
             retry: true,
             bundle,
@@ -114,15 +115,18 @@ impl World<'_> {
         {
             let cluster = self.cluster_of(node);
             let (scope, limits) = (cluster.scope(), cluster.limits());
-            if let Ok(bundle) = Bundle::parse(pool.copy(bundle), &scope, limits) {
-                self.retried.received(node, &bundle.view());
-            }
+            retry = Bundle::parse(pool.copy(bundle), &scope, limits).ok();
         }
         self.trace
             .line(|| format!("{from} → n{}: {}", node.0, describe::message(&message)));
         self.note_asker(from);
         let from = party;
-        self.step_machine(node, Input::Message { from, message })
+        self.retried.is_early = false;
+        self.step_machine(node, Input::Message { from, message })?;
+        if let Some(bundle) = retry.filter(|_| !self.retried.is_early) {
+            self.retried.received(node, &bundle.view());
+        }
+        Ok(())
     }
 
     pub(super) fn stored(&mut self, node: NodeId, seq: RecordSeq) -> Result<(), Finding> {
@@ -279,6 +283,10 @@ impl World<'_> {
             }
             Event::Timeout { timeout } => host.timeout = timeout,
             Event::Rejoined { .. } => host.faulty = false,
+            Event::Refused {
+                why: Refusal::EarlyTime,
+                ..
+            } => self.retried.is_early = true,
             Event::Low { decree } => {
                 self.certified = self.certified.max(decree);
                 host.low = host.low.max(decree);

@@ -16,6 +16,8 @@ pub(super) struct RetriedRequests {
     /// The proposers that know each request that is not ordered.
     waiting: BTreeMap<RequestName, NodeSet>,
     ordered: BTreeSet<RequestName>,
+    /// Whether a node has refused the last message as too early. Its client must date it anew first.
+    pub is_early: bool,
 }
 
 impl RetriedRequests {
