@@ -187,6 +187,7 @@ impl<S: StateMachine> Executor<S> {
     }
 }
 
+#[inline]
 pub(super) fn run<'a>(
     machine: &mut impl StateMachine,
     context: &Context,

@@ -143,6 +143,7 @@ impl<'a> Operation<'a> {
     }
 
     /// Decodes an operation.
+    #[inline]
     pub fn decode(bytes: &'a [u8]) -> Result<Operation<'a>, KeyValueError> {
         let ([tag], rest) = take::<1>(bytes)?;
         let (len, rest) = take::<2>(rest)?;
@@ -188,6 +189,7 @@ impl<'a> Operation<'a> {
 }
 
 impl<'a> KeyValueReply<'a> {
+    #[inline]
     pub fn encode(&self, out: &mut Vec<u8>) {
         match *self {
             KeyValueReply::Done => out.push(0),
@@ -256,6 +258,7 @@ impl KeyValueError {
 }
 
 /// The time to live in front of an operation, if there is one, and the operation.
+#[inline]
 pub(super) fn split_ttl(bytes: &[u8]) -> Result<(Option<Duration>, &[u8]), KeyValueError> {
     let Some((&TTL, rest)) = bytes.split_first() else {
         return Ok((None, bytes));

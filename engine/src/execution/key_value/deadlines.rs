@@ -65,6 +65,7 @@ impl Deadlines {
         self.now.filter(|_| self.is_strict)
     }
 
+    #[inline]
     pub(super) fn len(&self) -> usize {
         self.by_key.len()
     }
@@ -193,6 +194,7 @@ impl<E: Entries> Entries for WithDeadlines<E> {
 }
 
 /// Executes an operation, with or without a time to live.
+#[inline]
 pub(super) fn execute<M: Map>(
     map: &mut M,
     (deadlines, log): (&mut Deadlines, &mut Option<UndoLog>),

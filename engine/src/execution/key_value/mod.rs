@@ -187,6 +187,7 @@ impl Map for Pages {
     type Value<'a> = &'a [u8];
     type Failure = Infallible;
 
+    #[inline]
     fn get(&self, key: &[u8]) -> Result<Option<&[u8]>, Infallible> {
         Ok(Pages::get(self, key))
     }
@@ -199,6 +200,7 @@ impl Map for Pages {
         Ok(Pages::key_after(self, key).map(<[u8]>::to_vec))
     }
 
+    #[inline]
     fn put(&mut self, key: &[u8], value: &[u8]) -> Result<(), Infallible> {
         if !self.put_borrowed(key, value) {
             Pages::put(self, key, |kept| replace(kept, value));
@@ -212,6 +214,7 @@ impl Map for Pages {
 }
 
 /// Replaces the bytes of `kept`, and reuses its memory unless that is far too large.
+#[inline]
 fn replace(kept: &mut Vec<u8>, value: &[u8]) {
     kept.clear();
     if kept.capacity() / 4 > value.len().max(16) {

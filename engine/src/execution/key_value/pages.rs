@@ -78,10 +78,12 @@ struct Entry {
 }
 
 impl Pages {
+    #[inline]
     pub(super) fn len(&self) -> usize {
         self.len
     }
 
+    #[inline]
     pub(super) fn get(&self, key: &[u8]) -> Option<&[u8]> {
         let (at, Ok(place)) = self.find(key) else {
             return None;
@@ -90,6 +92,7 @@ impl Pages {
     }
 
     /// Calls `write` with the value of `key`, which is empty if the key is new.
+    #[inline]
     pub(super) fn put(&mut self, key: &[u8], write: impl FnOnce(&mut Vec<u8>)) {
         self.update(key, |value| value.change(write));
     }
@@ -106,6 +109,7 @@ impl Pages {
     }
 
     /// Puts a value without a copy; false if it cannot be borrowed.
+    #[inline]
     pub(super) fn put_borrowed(&mut self, key: &[u8], bytes: &[u8]) -> bool {
         let Some(loan) = &mut self.loan else {
             return false;
@@ -127,6 +131,7 @@ impl Pages {
         }
     }
 
+    #[inline]
     fn update(&mut self, key: &[u8], write: impl FnOnce(&mut Value)) {
         let (at, place) = self.find(key);
         if at == self.pages.len() {
@@ -165,6 +170,7 @@ impl Pages {
     }
 
     /// The entry at `cursor` (page, place), which then moves on; none at the end.
+    #[inline]
     pub(super) fn next(&self, cursor: &mut (usize, usize)) -> Option<(&[u8], &[u8])> {
         let (page, place) = *cursor;
         let entries = &self.pages.get(page)?.entries;

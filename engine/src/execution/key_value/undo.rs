@@ -22,6 +22,7 @@ impl UndoLog {
 }
 
 /// Executes an operation. If there is a savepoint, notes what it changes.
+#[inline]
 pub(super) fn execute<M: Map>(
     map: &mut M,
     log: &mut Option<UndoLog>,

@@ -25,6 +25,7 @@ impl Value {
     }
 
     /// Changes the bytes. It copies borrowed ones first.
+    #[inline]
     pub fn change(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
         if let Value::Borrowed(..) = self {
             *self = Value::Owned(self.to_vec());
@@ -38,6 +39,7 @@ impl Value {
 impl Deref for Value {
     type Target = [u8];
 
+    #[inline]
     fn deref(&self) -> &[u8] {
         match self {
             Value::Owned(bytes) => bytes,

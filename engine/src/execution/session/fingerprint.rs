@@ -15,6 +15,7 @@ impl Fingerprint {
     /// The fingerprint in unused entries.
     pub(super) const NONE: Fingerprint = Fingerprint([0; 16]);
 
+    #[inline]
     pub fn of(operation: &[u8]) -> Fingerprint {
         Fingerprint(xxh3_128(operation).to_le_bytes())
     }
