@@ -104,6 +104,24 @@ fn every_node_may_lose_its_disk_in_turn() {
     }
 }
 
+/// Else a second learner may lose its disk while it alone holds the state of the newest checkpoint.
+#[test]
+fn a_learner_counts_as_faulty_while_its_old_signatures_matter() {
+    for model in [FaultModel::Fab, FaultModel::Crash] {
+        let mut scenario = scenario(model, Vec::new());
+        scenario.topology = Topology::Separate;
+        let window = scenario.limits.window;
+        let mut world = observed_world(scenario, 7);
+        world.run(T0 * 100, |world| world.committed >= 30).unwrap();
+        let learner = world.correct_learners().iter().last().unwrap();
+        let signed = world.certified;
+        world.restart(learner, DiskFate::AllLost, UNIT).unwrap();
+        let is_back = |world: &World<'_>| world.correct_learners().contains(learner);
+        assert!(world.run(T0 * 1000, is_back).unwrap(), "{model:?}");
+        assert!(world.certified > signed.plus(window), "{model:?}");
+    }
+}
+
 #[test]
 fn more_than_f_at_once_stay_out() {
     for model in [FaultModel::Fab, FaultModel::Lean, FaultModel::Crash] {

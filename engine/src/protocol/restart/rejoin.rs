@@ -97,10 +97,10 @@ impl Restart {
             return None;
         }
         if !member.roles.acceptor && !member.roles.proposer {
-            // A learner promises nothing. It makes the same checkpoints again.
-            return Some(RejoinPoint::default());
+            // A learner promises no regency. But its signatures say that it holds a state, up to C + 2W.
+            point.regency = Regency(0);
         }
-        if !member.roles.acceptor && !member.crash_only() {
+        if !member.roles.acceptor && !member.roles.learner && !member.crash_only() {
             point.decree = Decree::NONE;
         }
         Some(point)
