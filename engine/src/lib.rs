@@ -51,21 +51,17 @@
 //! [`protocol`] is pure: a host steps it through [`machine::Machine`]. [`node`] hosts it over real links and disks, and the simulator
 //! hosts the same code over virtual ones.
 
-mod certificates;
 pub mod client;
-pub mod clients;
-pub mod configuration;
 pub mod discovery;
 pub mod disk;
+mod encoder;
 pub mod execution;
 pub mod guide;
 pub mod journal;
-pub mod machine;
-pub mod message;
 pub mod node;
 pub mod passive;
-pub mod protocol;
-pub mod quorum;
-pub mod timing;
-pub mod types;
 mod wall_clock;
+
+pub use twostep_protocol::{
+    clients, configuration, machine, message, protocol, quorum, timing, types,
+};

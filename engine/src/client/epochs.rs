@@ -7,8 +7,8 @@ use std::sync::{Arc, PoisonError, RwLock};
 
 use twostep_crypto::PublicIdentity;
 use twostep_net::{Address, Net, dials};
+use twostep_protocol::certificates::prove_birth;
 
-use crate::certificates::prove_birth;
 use crate::configuration::{Configuration, Successor};
 use crate::message::Birth;
 use crate::types::{NodeId, NodeSet, Party, Regency};

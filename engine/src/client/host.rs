@@ -30,7 +30,7 @@ use super::{
 };
 use crate::configuration::Configuration;
 use crate::discovery::Discovery;
-use crate::message::encoder::MessageEncoder;
+use crate::encoder::MessageEncoder;
 use crate::message::wire::{self, Bounds};
 use crate::message::{Birth, Message};
 use crate::types::{NodeId, NodeSet, Party, SessionId, Time, earlier};

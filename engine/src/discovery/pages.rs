@@ -7,9 +7,9 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use twostep_net::pool::Pool;
 use twostep_net::{Address, Transport, public_pages};
+use twostep_protocol::certificates::prove_birth;
 
 use super::announcement::{Announcement, SignedAnnouncement};
-use crate::certificates::prove_birth;
 use crate::configuration::{Configuration, Renewal};
 use crate::message::wire::{self, Bounds};
 use crate::message::{Birth, Message};

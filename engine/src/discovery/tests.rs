@@ -2,10 +2,10 @@
 
 use twostep_crypto::Identity;
 use twostep_net::{Idle, Sleeper};
+use twostep_protocol::certificates::{CertificateVerifier, prove_birth};
 
 use super::pages::{FIRST_BIRTH_PAGE, NODE_PAGE, NodePage, encode_birth};
 use super::*;
-use crate::certificates::{CertificateVerifier, prove_birth};
 use crate::configuration::testing::{cluster, identity};
 use crate::configuration::{Admission, Limits, Renewal, Successor};
 use crate::message::{

@@ -17,6 +17,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use thiserror::Error;
+use twostep_protocol::certificates::prove_birth;
 
 use super::cluster::{CLUSTER_FILE, ClusterFile};
 use super::config::NodeConfig;
@@ -24,7 +25,6 @@ use super::durable::SNAPSHOTS_FOLDER;
 use super::epochs::Epochs;
 use super::file::FileError;
 use super::folder::{FolderError, cannot, write_atomically};
-use crate::certificates::prove_birth;
 use crate::disk::folder::DiskFolder;
 use crate::execution::executor::Executor;
 use crate::execution::snapshot::SealedSnapshot;

@@ -6,13 +6,13 @@ use std::time::Duration;
 use tracing::{debug, error, info, warn};
 use twostep_net::{LinkId, Net, SendOutcome};
 
+use crate::encoder::MessageEncoder;
 use crate::journal::Recorder;
 use crate::machine::{
     Asker, Effects, EpochEnd, Event, Path, Question, Record, Refusal, Retransmission, To,
 };
 use crate::message::Message;
 use crate::message::batch::Batch;
-use crate::message::encoder::MessageEncoder;
 use crate::node::client_pauses::cost;
 use crate::node::stages::{Stage, Stages};
 use crate::node::timeline::Timeline;

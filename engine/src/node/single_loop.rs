@@ -21,11 +21,11 @@ use super::report::{ExecutionReport, LinksReport};
 use super::snapshots::{FromSnapshots, Snapshots};
 use super::succession::{EpochExecution, EpochLinks};
 use crate::configuration::Configuration;
+use crate::encoder::MessageEncoder;
 use crate::execution::executor::{Executed, Executor};
 use crate::execution::state_machine::StateMachine;
 use crate::machine::{Asker, Input, Question};
 use crate::message::batch::Batch;
-use crate::message::encoder::MessageEncoder;
 use crate::protocol::client_auth::verifier::RequestVerifier;
 use crate::types::{ClientId, Decree, NodeId, Party, Timestamp};
 

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::io;
 
-use super::sizes::CHUNK_BYTES_MAX;
+use super::CHUNK_BYTES_MAX;
 use crate::execution::open_transactions::{OpenTransactions, TransactionImage};
 use crate::execution::session::SessionImage;
 use crate::execution::state_machine::{ChunkSource, SnapshotReader};

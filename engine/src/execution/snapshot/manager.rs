@@ -6,14 +6,14 @@ use std::io;
 
 use twostep_crypto::Scope;
 use twostep_net::pool::Body;
+use twostep_protocol::certificates::CertificateVerifier;
+use twostep_protocol::snapshot::certification;
 
-use super::certification;
 use super::image::Image;
 use super::manifest::{self, CheckedChunks, Manifest};
 use super::receiving::Receiving;
-use super::sizes::{apart_max, chunk_bytes, chunks_max};
 use super::store::{Store, StoredSnapshot};
-use crate::certificates::CertificateVerifier;
+use super::{apart_max, chunk_bytes, chunks_max};
 use crate::configuration::Configuration;
 use crate::execution::state_machine::ChunkSource;
 use crate::machine::{SnapshotOutcome, SnapshotTask};

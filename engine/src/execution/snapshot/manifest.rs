@@ -6,13 +6,10 @@
 use std::io;
 
 use twostep_crypto::{Context, Scope};
+use twostep_protocol::snapshot::{DIGEST_BYTES, HEADER_BYTES};
 
 use crate::execution::state_machine::ChunkSource;
 use crate::types::Digest;
-
-/// The length of the chunk count. Bytes.
-pub(super) const HEADER_BYTES: usize = 4;
-pub(super) const DIGEST_BYTES: usize = 32;
 
 /// The digests of all chunks of a snapshot, in order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

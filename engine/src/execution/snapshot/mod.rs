@@ -29,21 +29,18 @@
 //! the newest one wait, and drops others. It stores at most two certified snapshots, one more for each
 //! other learner, `apart_max` uncertified snapshots, and one that it is receiving.
 
-mod certification;
 pub mod folder_store;
 mod image;
 mod manager;
 mod manifest;
 mod receiving;
 mod sealed;
-mod sizes;
 mod store;
 
-pub use certification::Certification;
 pub use image::{Image, ImageReader};
 pub use manager::{SnapshotManager, SnapshotManagerOutcome};
 pub use manifest::Manifest;
 pub use sealed::SealedSnapshot;
-pub(crate) use sizes::apart_max;
-pub use sizes::{CHUNK_BYTES_MAX, chunk_bytes, chunks_max};
 pub use store::{MemoryStore, Store, StoredSnapshot};
+pub(crate) use twostep_protocol::snapshot::apart_max;
+pub use twostep_protocol::snapshot::{CHUNK_BYTES_MAX, Certification, chunk_bytes, chunks_max};

@@ -4,12 +4,12 @@ use std::io;
 use std::sync::Arc;
 
 use twostep_net::pool::Body;
+use twostep_protocol::snapshot::certification;
 
-use super::certification;
+use super::chunk_bytes;
 use super::folder_store::FolderStore;
 use super::image::ImageReader;
 use super::manifest::{CheckedChunks, Manifest};
-use super::sizes::chunk_bytes;
 use super::store::Store;
 use crate::configuration::{Configuration, Limits};
 use crate::disk::folder::Folder;

@@ -7,8 +7,8 @@ use twostep_net::LinkId;
 use twostep_net::packet::GAP_BYTES_MIN;
 use twostep_net::pool::Body;
 
+use crate::encoder::EncodedMessage;
 use crate::machine::{Asker, To};
-use crate::message::encoder::EncodedMessage;
 use crate::message::{Message, wire};
 use crate::node::effects::Links;
 use crate::types::{ClientId, Epoch, NodeId, NodeSet, Party};

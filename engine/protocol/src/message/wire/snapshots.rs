@@ -3,15 +3,13 @@
 use twostep_crypto::Signable;
 use twostep_net::pool::Pool;
 
+use super::bounds::Bounds;
+use super::tags::{ASK_SNAPSHOT, CHUNK, FETCH_CHUNK, SNAPSHOT, SNAPSHOT_CERTIFICATE};
+use crate::message::reader::{Reader, count, length, read_ascending};
 use crate::message::{
     Message, SignedSnapshot, Snapshot, SnapshotCertificate, SnapshotSignature, WireError,
 };
 use crate::types::Decree;
-
-use super::bounds::Bounds;
-
-use super::tags::{ASK_SNAPSHOT, CHUNK, FETCH_CHUNK, SNAPSHOT, SNAPSHOT_CERTIFICATE};
-use crate::message::reader::{Reader, count, length, read_ascending};
 
 const SIGNATURE_BYTES: usize = 2 + 64;
 

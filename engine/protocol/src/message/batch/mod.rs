@@ -153,7 +153,7 @@ impl Batch {
     }
 
     /// The length of what the value covers, with the headers. All bodies of one value have the same.
-    pub(crate) fn len_without_authenticators(&self) -> usize {
+    pub fn len_without_authenticators(&self) -> usize {
         let bundles = self
             .bundles()
             .map(|view| BUNDLE_HEADER + view.content().len());

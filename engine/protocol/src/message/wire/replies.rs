@@ -3,10 +3,9 @@
 //! An entry leaves out what follows from the entry before, so an entry with an empty reply usually
 //! takes two bytes.
 
+use crate::message::reader::{Reader, VARINT_BYTES_MAX, write_varint};
 use crate::message::{Outcome, Reply, ReplyEntries, WireError};
 use crate::types::{Decree, Digest, Seq, SessionId};
-
-use crate::message::reader::{Reader, VARINT_BYTES_MAX, write_varint};
 
 /// The most bytes of an entry before the payload of its outcome.
 pub(super) const ENTRY_HEADER_MAX: usize = 1 + 4 * VARINT_BYTES_MAX;

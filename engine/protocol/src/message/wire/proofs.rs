@@ -2,16 +2,15 @@
 
 use twostep_crypto::{Context, Party, Signable, Signed};
 
+use super::bounds::Bounds;
+use super::plans::{read_endorsed, write_endorsed};
+use super::status::{read_flags, set_flags};
+use crate::message::reader::{Reader, count, length, read_ascending};
 use crate::message::{
     Birth, Certificate, Checkpoint, CheckpointSignature, Ending, HandOver, Promises,
     ProofOfLeadership, RegencyVote, Report, ReportedVote, SignedCheckpoint, WireError,
 };
 use crate::types::{Decree, Epoch, NodeId, Regency, Value};
-
-use super::bounds::Bounds;
-use super::plans::{read_endorsed, write_endorsed};
-use super::status::{read_flags, set_flags};
-use crate::message::reader::{Reader, count, length, read_ascending};
 
 const SIGNATURE_BYTES: usize = 2 + 32 + 64;
 const REGENCY_VOTE_BYTES: usize = 2 + 8 + 64;

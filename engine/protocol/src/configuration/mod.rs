@@ -27,7 +27,7 @@ pub use self::member::{Member, Roles};
 pub use self::renewal::Renewal;
 pub use self::successor::{Origin, Successor};
 pub use self::tuning::{LeaderLimits, READ_LEASE, Tuning};
-pub(crate) use self::version::{DATED_VERSION, FIRST_VERSION};
+pub use self::version::{DATED_VERSION, FIRST_VERSION};
 pub use self::version::{Outdated, PROTOCOL_VERSION};
 use crate::clients::{Admins, ClientDirectory, ClientEntry};
 use crate::quorum::{FaultModel, QuorumError, Quorums};
@@ -501,8 +501,8 @@ fn check_admins(admins: &Admins) -> Result<(), ConfigurationError> {
 }
 
 /// The configurations of tests.
-#[cfg(test)]
-pub(crate) mod testing {
+#[doc(hidden)]
+pub mod testing {
     use twostep_crypto::Identity;
 
     use super::{
@@ -511,14 +511,14 @@ pub(crate) mod testing {
     use crate::quorum::FaultModel;
 
     /// The seed of the only client.
-    pub(crate) const CLIENT: u8 = 99;
+    pub const CLIENT: u8 = 99;
 
-    pub(crate) fn identity(seed: u8) -> Identity {
+    pub fn identity(seed: u8) -> Identity {
         Identity::from_seed([seed; 32])
     }
 
     /// The default cluster for `f` faults. Node `n` has the identity with seed `n`.
-    pub(crate) fn cluster(
+    pub fn cluster(
         model: FaultModel,
         f: u8,
         admission: Admission,

@@ -32,7 +32,7 @@ pub struct Certification {
 }
 
 /// The verifier for snapshot certificates of a cluster.
-pub(super) fn verifier(configuration: &Configuration) -> CertificateVerifier<SignedSnapshot> {
+pub fn verifier(configuration: &Configuration) -> CertificateVerifier<SignedSnapshot> {
     let (limits, quorums) = (configuration.limits(), configuration.quorums());
     CertificateVerifier::new(configuration, quorums.f + 1, limits.checkpoint_every)
 }

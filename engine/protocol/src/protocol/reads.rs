@@ -1,5 +1,5 @@
 //! Reads that are not ordered: what this node answers to clients (protocol.md section 12).
-//! [`crate::client`] has the other half: which answers a client believes.
+//! The engine's `client` has the other half: which answers a client believes.
 //!
 //! ```text
 //! client ─(Query)─► learners ─► the host asks the state machine ─(Answer)─► client

@@ -1,5 +1,5 @@
 //! How a leader that does not serve is replaced (protocol.md section 4).
-//! [`crate::guide::leader_change`] is a tour.
+//! `engine/docs/leader_change.md` is a tour.
 //!
 //! ```text
 //!  proposers          leader(r)              acceptors            learners

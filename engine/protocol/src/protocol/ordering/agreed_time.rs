@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | the leader | a new value | gives it the (f+1)-th smallest clock of the acceptors. While it knows fewer than n − f, it proposes no requests |
 //! | an acceptor | a time more than D ahead of its own clock | does not vote yet; the leader repeats the proposal |
-//! | a learner | the next decree | `time_d = max(time_{d−1} + 1, time of the batch)` ([`Executor`](crate::execution::executor::Executor)) |
+//! | a learner | the next decree | `time_d = max(time_{d−1} + 1, time of the batch)` (the engine's `Executor`) |
 //! | a learner | a bundle whose least time is above `time_d` | executes none of its requests |
 //! | any node | a bundle from a clock more than D ahead | tells the client, and does not track the bundle |
 //! | a proposer | that f+1 learners learned a decree whose time is too old | suspects the leader after a time-out |

@@ -1,7 +1,10 @@
 //! How large snapshots and their chunks can be, and how many a node keeps.
 
-use super::manifest::{DIGEST_BYTES, HEADER_BYTES};
 use crate::configuration::Limits;
+
+/// The length of the chunk count in a manifest. Bytes.
+pub const HEADER_BYTES: usize = 4;
+pub const DIGEST_BYTES: usize = 32;
 
 /// The largest chunk, also of a state machine. Bytes.
 pub const CHUNK_BYTES_MAX: usize = 1 << 20;
@@ -13,7 +16,7 @@ pub fn chunk_bytes(limits: &Limits) -> usize {
 
 /// The most snapshots by which learners that make progress can be apart, plus one. Some are due by
 /// decrees, some by bytes.
-pub(crate) fn apart_max(limits: &Limits) -> usize {
+pub fn apart_max(limits: &Limits) -> usize {
     let fewest = limits.snapshot_every_bytes / u64::from(limits.body_bytes_max);
     let by_bytes = limits.window / fewest.max(limits.checkpoint_every) + 1;
     let by_decrees = limits.window / limits.snapshot_every + 1;

@@ -15,7 +15,6 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use crate::configuration::Configuration;
-use crate::execution::snapshot::{Certification, apart_max};
 use crate::machine::signature_counts::SignatureCounts;
 use crate::machine::{Event, Question, Refusal, Retransmission, SnapshotTask};
 use crate::message::{Checkpoint, Message, SignedSnapshot, Snapshot, SnapshotCertificate};
@@ -24,6 +23,7 @@ use crate::protocol::outbox::PendingSend;
 use crate::protocol::state_transfer::transfer::{Offer, STALLED_T0, Transfer};
 use crate::protocol::turn::Turn;
 use crate::quorum::FaultModel;
+use crate::snapshot::{Certification, apart_max};
 use crate::timing::retransmission::Resend;
 use crate::types::{Decree, Digest, NodeId, NodeSet, Time, earlier};
 
@@ -427,7 +427,7 @@ impl Snapshots {
             return Ok(());
         }
         let (now, member) = (turn.now, turn.member);
-        let bytes = crate::execution::snapshot::chunk_bytes(member.configuration.limits());
+        let bytes = crate::snapshot::chunk_bytes(member.configuration.limits());
         if !turn.peers.may_serve_chunk(from, bytes, now) {
             return Err(Refusal::Share);
         }

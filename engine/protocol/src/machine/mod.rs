@@ -181,7 +181,7 @@ pub trait Effects {
     fn store(&mut self, seq: RecordSeq, record: &Record);
     /// Execute the next decree, then pass [`Input::Executed`].
     fn deliver(&mut self, decree: Decree, batch: &Batch);
-    /// Answer a question, if there is an answer ([`crate::execution::executor::Executor::answer`]).
+    /// Answer a question, if there is an answer (the engine's `Executor::answer`).
     fn ask(&mut self, question: Question);
     fn observe(&mut self, _event: Event) {}
 }

@@ -39,7 +39,7 @@ pub enum ArchiveAnswer {
     },
 }
 
-/// A task for the snapshot manager ([`crate::execution::snapshot::SnapshotManager`]).
+/// A task for the snapshot manager (the engine's `SnapshotManager`).
 #[derive(Clone, Debug)]
 pub enum SnapshotTask {
     Certified(Box<SnapshotCertificate>),

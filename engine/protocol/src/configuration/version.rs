@@ -5,10 +5,10 @@ use thiserror::Error;
 /// The newest protocol version that this program speaks. It speaks all earlier ones, too.
 pub const PROTOCOL_VERSION: u32 = 2;
 /// The version of a cluster whose definition names none.
-pub(crate) const FIRST_VERSION: u32 = 1;
+pub const FIRST_VERSION: u32 = 1;
 /// From this version on, a bundle may name the least time at which it runs, and admins may set the
 /// agreed time back.
-pub(crate) const DATED_VERSION: u32 = 2;
+pub const DATED_VERSION: u32 = 2;
 
 /// An epoch needs a newer program.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]

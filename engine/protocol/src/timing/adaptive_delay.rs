@@ -11,7 +11,7 @@ const PAUSE_MIN: u32 = 64;
 const PAUSE_MAX: u32 = 4096;
 
 #[derive(Debug, Default)]
-pub(crate) struct AdaptiveDelay {
+pub struct AdaptiveDelay {
     /// How many more times do not wait.
     left: u32,
     /// The length of the last pause, less the waits that paid off since.
@@ -20,18 +20,18 @@ pub(crate) struct AdaptiveDelay {
 
 impl AdaptiveDelay {
     /// Whether to wait this time.
-    pub(crate) fn waits(&mut self) -> bool {
+    pub fn waits(&mut self) -> bool {
         let waits = self.left == 0;
         self.left = self.left.saturating_sub(1);
         waits
     }
 
     /// The wait paid off.
-    pub(crate) fn on_success(&mut self) {
+    pub fn on_success(&mut self) {
         self.pause = self.pause.saturating_sub(1);
     }
 
-    pub(crate) fn on_timeout(&mut self) {
+    pub fn on_timeout(&mut self) {
         self.pause = (self.pause * 2).clamp(PAUSE_MIN, PAUSE_MAX);
         self.left = self.pause;
     }

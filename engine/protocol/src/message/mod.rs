@@ -67,7 +67,6 @@ pub mod admin;
 pub mod batch;
 mod birth;
 mod checkpoint;
-pub mod encoder;
 mod ending;
 mod error;
 mod names;

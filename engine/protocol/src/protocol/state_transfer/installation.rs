@@ -302,12 +302,12 @@ mod tests {
     use std::time::Duration;
 
     use crate::configuration::Admission;
-    use crate::execution::snapshot::Certification;
     use crate::machine::Input;
     use crate::message::batch::Batch;
     use crate::message::{Message, Snapshot, SnapshotCertificate, SnapshotSignature, Status};
     use crate::protocol::ordering::vote::{Proposal, Vote};
     use crate::protocol::testing::{Effect, TestNode, identity, six};
+    use crate::snapshot::Certification;
     use crate::types::{Decree, Digest, NodeId, Regency};
 
     /// A learner lacks decrees that only a snapshot has, and one node offers that. It first learned a

@@ -1,0 +1,30 @@
+//! The protocol of twostep. It has no clock, socket, thread or randomness.
+//!
+//! A host steps a [`protocol::Replica`] through [`machine::Machine`]: inputs in, effects out. `twostep-engine` hosts it over real
+//! links and disks, and `twostep-sim` over virtual ones. Programs use `twostep-engine`, whose `guide` has the specification.
+//!
+//! | rule | where | in one sentence |
+//! |---|---|---|
+//! | propose | [`protocol::ordering::proposer`] | the leader puts waiting bundles into the next decree |
+//! | vote | [`protocol::ordering::acceptor`] | one value per regency and decree: open, planned and authentic |
+//! | learn | [`protocol::ordering::learner`] | enough equal votes (decree, regency, value) decide |
+//! | report | [`protocol::regency_change`] | an acceptor tells every vote, and never votes in a lower regency again |
+//! | select | [`quorum`] | a new leader proposes again what the reports may hide |
+//!
+//! [`quorum`] has the thresholds of all fault models: the one place in which the modes differ.
+//!
+//! ```text
+//! types → quorum → configuration → message → machine → snapshot → protocol
+//! ```
+
+#[doc(hidden)]
+pub mod certificates;
+pub mod clients;
+pub mod configuration;
+pub mod machine;
+pub mod message;
+pub mod protocol;
+pub mod quorum;
+pub mod snapshot;
+pub mod timing;
+pub mod types;
