@@ -59,7 +59,10 @@ pub mod execution;
 pub mod guide;
 pub mod journal;
 pub mod node;
+#[cfg(feature = "passive")]
 pub mod passive;
+#[cfg(feature = "store")]
+pub mod store;
 mod wall_clock;
 
 pub use twostep_protocol::{

@@ -31,7 +31,6 @@ pub mod host;
 mod matching;
 mod pool;
 mod reads;
-pub mod recipes;
 mod sender;
 mod sent_bundles;
 mod service;
@@ -62,6 +61,8 @@ pub use self::setup::{AuthenticatorKeys, ClientSetup, ClientTuning};
 pub use self::skipping::send_skip;
 pub use self::transaction::Transaction;
 pub use crate::execution::stream::OrderedOperation;
+#[cfg(feature = "store")]
+pub use crate::store::recipes;
 
 /// One session of a [`ClientCore`]. The core refuses the handle once the session is closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -2,7 +2,6 @@
 
 pub(crate) mod epoch_plan;
 pub mod executor;
-pub mod key_value;
 pub mod null;
 mod open_transactions;
 mod registry;
@@ -12,3 +11,6 @@ pub mod session;
 pub mod snapshot;
 pub mod state_machine;
 pub(crate) mod stream;
+
+#[cfg(feature = "store")]
+pub use crate::store::key_value;

@@ -373,10 +373,10 @@ mod tests {
     use super::*;
     use crate::disk::faults::DiskFaults;
     use crate::disk::memory::MemoryFolder;
-    use crate::execution::key_value::DiskKeyValue;
     use crate::execution::snapshot::folder_store::tests::{
         configuration, manager, with_a_snapshot,
     };
+    use crate::store::key_value::DiskKeyValue;
     use crate::types::Decree;
     use twostep_net::pool::Pool;
 

@@ -360,13 +360,13 @@ mod tests {
     use twostep_net::pool::Body;
 
     use super::*;
-    use crate::execution::key_value::KeyValue;
     use crate::execution::snapshot::folder_store::tests::configuration;
     use crate::execution::state_machine::{
         ChunkSource, Context, SnapshotReader, StateTrouble, TroubleKind,
     };
     use crate::message::batch::{BundleWriter, Malformed, Request, RequestKind};
     use crate::node::single_loop::LocalExecution;
+    use crate::store::key_value::KeyValue;
     use crate::types::{ClientId, Digest, Seq, SessionId};
 
     /// A state machine whose trouble the test switches on.

@@ -21,7 +21,6 @@ use super::status_collector::ROUND_TIME_MAX;
 use super::{COMMANDS_MAX, Loops, LoopsPlan};
 use crate::configuration::Limits;
 use crate::execution::executor::Executor;
-use crate::execution::key_value::{KeyValue, Operation};
 use crate::machine::{Asker, Input, To};
 use crate::message::Message;
 use crate::message::batch::{BundleWriter, Request, RequestKind};
@@ -41,6 +40,7 @@ use crate::protocol::client_auth::prechecked::Precheck;
 use crate::protocol::client_auth::verifier::RequestVerifier;
 use crate::protocol::{DiskHistory, Replica, Setup};
 use crate::quorum::FaultModel;
+use crate::store::key_value::{KeyValue, Operation};
 use crate::types::{ClientId, Decree, Digest, NodeId, NodeSet, Party, Seq, SessionId};
 
 const NODES: u16 = 6;

@@ -16,12 +16,12 @@ use twostep_net::pool::{Body, Pool};
 use super::*;
 use crate::configuration::testing::cluster;
 use crate::configuration::{Admission, Limits};
-use crate::execution::key_value::{KeyValue, Operation};
 use crate::execution::state_machine::Context;
 use crate::execution::state_machine::{ChunkSource, SnapshotReader, TroubleKind};
 use crate::message::batch::{Bundle, BundleWriter, Request, RequestKind};
 use crate::message::{Outcome, reply_digest};
 use crate::quorum::FaultModel;
+use crate::store::key_value::{KeyValue, Operation};
 use crate::types::{Seq, SessionId, Timestamp};
 
 const ALICE: ClientId = ClientId([1; 16]);

@@ -7,13 +7,13 @@ use crate::configuration::testing::cluster;
 use crate::configuration::{Admission, Configuration, Limits};
 use crate::disk::memory::MemoryFolder;
 use crate::execution::executor::Executor;
-use crate::execution::key_value::tests::run;
-use crate::execution::key_value::{KeyValue, Operation};
 use crate::execution::snapshot::{SnapshotManager, SnapshotManagerOutcome, chunk_bytes};
 use crate::machine::{SnapshotOutcome, SnapshotTask};
 use crate::message::batch::Batch;
 use crate::message::{Snapshot, SnapshotCertificate, SnapshotSignature};
 use crate::quorum::FaultModel;
+use crate::store::key_value::tests::run;
+use crate::store::key_value::{KeyValue, Operation};
 use crate::types::{Digest, NodeId};
 
 const CHUNK: usize = 8;

@@ -1,4 +1,4 @@
-//! The operations on leases. Programs use them through [`recipes`](crate::client::recipes).
+//! The operations on leases. Programs use them through [`recipes`](crate::store::recipes).
 //!
 //! ```text
 //! operation, question   8 u8 | request          in postcard's format

@@ -9,10 +9,10 @@ use tokio::time::sleep;
 
 use super::lease::Lease;
 use super::store::{POLL_EVERY, RecipeError, Store};
-use crate::execution::key_value::lease::{
+use crate::store::key_value::lease::{
     KeyRange, LeaseReply, LeaseRequest, TICKET_DIGITS, ticket_key,
 };
-use crate::execution::key_value::transaction::{Action, Step};
+use crate::store::key_value::transaction::{Action, Step};
 
 /// A lock, a permit of a semaphore, or a won election. Dropping it releases it in the background.
 #[derive(Debug)]

@@ -14,6 +14,7 @@
 //! # Ok(()) }
 //! ```
 
+#![deny(missing_docs)]
 #![expect(
     clippy::disallowed_types,
     clippy::disallowed_methods,
@@ -31,4 +32,4 @@ pub use self::lease::Lease;
 pub use self::lock::Lock;
 pub use self::store::{RecipeError, Store};
 pub use self::watch::{Change, Watch};
-pub use crate::execution::key_value::lease::{KeyRange, LeaseId};
+pub use super::key_value::lease::{KeyRange, LeaseId};

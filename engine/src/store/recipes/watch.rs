@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::store::{POLL_EVERY, RecipeError, Store};
-use crate::execution::key_value::lease::{KeyRange, checksum};
+use crate::store::key_value::lease::{KeyRange, checksum};
 
 /// Compares a range with what it saw last, 20 times a second. So it reports the newest values and
 /// may skip short-lived ones, as a watch of Consul does. Each look costs the learners one pass over

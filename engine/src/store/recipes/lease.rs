@@ -14,8 +14,8 @@ use tokio::task::AbortHandle;
 use tokio::time::sleep;
 
 use super::store::{POLL_EVERY, RecipeError, Store};
-use crate::execution::key_value::BadReply;
-use crate::execution::key_value::lease::{KeyRange, LeaseId, LeaseReply, LeaseRequest};
+use crate::store::key_value::BadReply;
+use crate::store::key_value::lease::{KeyRange, LeaseId, LeaseReply, LeaseRequest};
 use crate::types::Timestamp;
 
 /// A task of the runtime renews it. Dropping it releases it in the background.

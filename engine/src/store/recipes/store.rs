@@ -6,12 +6,12 @@ use std::time::{Duration, Instant};
 
 use thiserror::Error;
 
+use crate::client::Freshness;
 use crate::client::facade::Client;
-use crate::client::pool::{PoolError, SessionPool};
-use crate::client::reads::Freshness;
-use crate::client::service::{Committed, ReadError};
-use crate::execution::key_value::lease::{KeyRange, LeaseReply, LeaseRequest};
-use crate::execution::key_value::{BadReply, KeyValueError, KeyValueReply, Operation};
+use crate::client::{Committed, ReadError};
+use crate::client::{PoolError, SessionPool};
+use crate::store::key_value::lease::{KeyRange, LeaseReply, LeaseRequest};
+use crate::store::key_value::{BadReply, KeyValueError, KeyValueReply, Operation};
 
 /// Learners remember nothing about who waits, so recipes ask again after this time or a multiple.
 pub(super) const POLL_EVERY: Duration = Duration::from_millis(10);

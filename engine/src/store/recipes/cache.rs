@@ -10,9 +10,9 @@ use std::time::{Duration, Instant};
 
 use super::lease::Lease;
 use super::store::{POLL_EVERY, RecipeError, Store};
-use crate::execution::key_value::KeyValueError;
-use crate::execution::key_value::lease::KeyRange;
-use crate::execution::key_value::transaction::{self, Action, Step, StepReply};
+use crate::store::key_value::KeyValueError;
+use crate::store::key_value::lease::KeyRange;
+use crate::store::key_value::transaction::{self, Action, Step, StepReply};
 
 /// A cache that has grown to this size begins anew.
 const BYTES_MAX: usize = 64 << 20;

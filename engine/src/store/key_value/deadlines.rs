@@ -245,9 +245,9 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::execution::key_value::KeyValue;
-    use crate::execution::key_value::tests::{CONTEXT, run};
     use crate::execution::state_machine::StateMachine;
+    use crate::store::key_value::KeyValue;
+    use crate::store::key_value::tests::{CONTEXT, run};
 
     fn at(ms: u64) -> Timestamp {
         Timestamp::NONE + Duration::from_millis(ms)
