@@ -9,6 +9,8 @@
 //! With one lane, everything runs in one loop on one thread. With `--lanes N`, N loops share the
 //! links, one orders and one executes.
 //!
+//! The sources are in `setup/`, `observe/`, `lifecycle/`, `host/` and `lanes/`. Each uses only those before it.
+//!
 //! | module | what |
 //! |---|---|
 //! | [`cluster`] | the cluster file, which all nodes and clients share |
@@ -63,68 +65,38 @@ use crate::execution::state_machine::StateTrouble;
 use crate::journal::{JournalError, start_without};
 use crate::protocol::RestoreError;
 
-pub mod backup;
 mod builder;
-pub mod client_folder;
-mod client_pauses;
-pub mod cluster;
-pub mod config;
-pub mod control;
-mod descriptors;
-pub mod durable;
-mod effects;
-mod epochs;
-mod faults;
-pub mod file;
-mod fitted_options;
-pub mod folder;
-mod journal_room;
+mod host;
 mod lanes;
-mod link_change;
-mod links;
-mod newcomer;
-mod newcomer_port;
-mod node_discovery;
-mod prober;
-mod public_pages;
-mod refused_time;
-mod remote_cluster;
-mod replica_host;
-mod report;
-mod settings;
-mod single_loop;
-mod sleep;
-mod snapshots;
-mod stages;
-mod stall;
-pub mod status;
-mod succession;
-pub mod testnet;
-mod timeline;
-pub mod tunables;
+mod lifecycle;
+mod observe;
+mod setup;
 
 pub use builder::NodeBuilder;
-pub use client_folder::ClientFolder;
-pub use cluster::{ClusterFile, roles_in_words};
-pub use config::NodeConfig;
-pub use descriptors::{OPS_CONNECTIONS_MAX, raise_limit as raise_descriptor_limit};
-pub use durable::StatePlace;
-pub use newcomer::Newcomer;
-pub use remote_cluster::{FetchError, RemoteCluster};
-pub use replica_host::Hosted;
-pub use report::cpu_seconds;
-pub use stall::Stall;
-pub use status::NodeStatus;
-pub use tunables::NodeOptions;
+pub use host::descriptors::{OPS_CONNECTIONS_MAX, raise_limit as raise_descriptor_limit};
+pub use host::replica_host::Hosted;
+pub use host::report::cpu_seconds;
+pub use lifecycle::durable::StatePlace;
+pub use lifecycle::newcomer::Newcomer;
+pub use lifecycle::{backup, durable, testnet};
+pub use observe::stall::Stall;
+pub use observe::status::NodeStatus;
+pub use observe::{control, status};
+pub use setup::client_folder::ClientFolder;
+pub use setup::cluster::{ClusterFile, roles_in_words};
+pub use setup::config::NodeConfig;
+pub use setup::remote_cluster::{FetchError, RemoteCluster};
+pub use setup::tunables::NodeOptions;
+pub use setup::{client_folder, cluster, config, file, folder, tunables};
 
 /// Why a node cannot start or go on.
 #[derive(Debug, Error)]
 #[allow(missing_docs, reason = "the names of the fields say it")]
 pub enum NodeError {
     #[error(transparent)]
-    Folder(#[from] folder::FolderError),
+    Folder(#[from] setup::folder::FolderError),
     #[error(transparent)]
-    Control(#[from] control::ControlError),
+    Control(#[from] observe::control::ControlError),
     #[error(transparent)]
     Journal(#[from] JournalError),
     #[error(
@@ -133,11 +105,11 @@ pub enum NodeError {
     )]
     Restore { journal: PathBuf, why: RestoreError },
     #[error(transparent)]
-    Address(#[from] file::FileError),
+    Address(#[from] setup::file::FileError),
     #[error(transparent)]
     Keys(#[from] KeyError),
     #[error(transparent)]
-    Backup(#[from] backup::BackupError),
+    Backup(#[from] lifecycle::backup::BackupError),
     #[error(transparent)]
     Net(#[from] NetError),
     #[error(transparent)]
@@ -149,7 +121,7 @@ pub enum NodeError {
     #[error("{cluster}: a client's public key cannot be used: {source}", cluster = cluster.display())]
     Client { cluster: PathBuf, source: WeakKey },
     #[error(transparent)]
-    Newcomer(client_folder::ClientFolderError),
+    Newcomer(setup::client_folder::ClientFolderError),
     #[error("cannot join the cluster: {0}")]
     Join(String),
 }
@@ -165,11 +137,11 @@ impl NodeError {
 /// A node that listens. It takes part in the protocol once it [runs](Node::run).
 pub struct Node {
     work: Box<dyn FnOnce() -> Result<(), NodeError>>,
-    identification: replica_host::Identification,
+    identification: host::replica_host::Identification,
     stopper: Stopper,
-    _snapshots: snapshots::SnapshotsThread,
-    _control: control::Server,
-    _lock: folder::FolderLock,
+    _snapshots: host::snapshots::SnapshotsThread,
+    _control: observe::control::Server,
+    _lock: setup::folder::FolderLock,
 }
 
 impl Node {

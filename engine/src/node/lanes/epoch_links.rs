@@ -13,10 +13,10 @@ use super::lane_sender::LaneSender;
 use super::output::{LinkTable, Outputs};
 use crate::machine::{Asker, To};
 use crate::message::{Message, wire};
-use crate::node::effects::Links;
-use crate::node::link_change::LinkChange;
-use crate::node::replica_host::ReplicaHost;
-use crate::node::succession::EpochLinks;
+use crate::node::host::effects::Links;
+use crate::node::host::link_change::LinkChange;
+use crate::node::host::replica_host::ReplicaHost;
+use crate::node::host::succession::EpochLinks;
 use crate::types::{ClientId, NodeId, NodeSet, Party};
 
 /// The order loop's ends of the queues of one lane.

@@ -23,11 +23,11 @@ use crate::execution::state_machine::StateMachine;
 use crate::machine::{Input, Question, Replies};
 use crate::message::batch::Batch;
 use crate::node::NodeError;
-use crate::node::refused_time::thread_time;
-use crate::node::replica_host::Execution;
-use crate::node::report::ExecutionReport;
-use crate::node::snapshots::{FromSnapshots, Install, SnapshotWork, Snapshots};
-use crate::node::succession::EpochExecution;
+use crate::node::host::replica_host::Execution;
+use crate::node::host::report::ExecutionReport;
+use crate::node::host::snapshots::{FromSnapshots, Install, SnapshotWork, Snapshots};
+use crate::node::host::succession::EpochExecution;
+use crate::node::observe::refused_time::thread_time;
 use crate::protocol::client_auth::verifier::RequestVerifier;
 use crate::protocol::reads::ASKED_MAX;
 use crate::types::{Decree, Timestamp};
@@ -365,7 +365,7 @@ mod tests {
         ChunkSource, Context, SnapshotReader, StateTrouble, TroubleKind,
     };
     use crate::message::batch::{BundleWriter, Malformed, Request, RequestKind};
-    use crate::node::single_loop::LocalExecution;
+    use crate::node::host::single_loop::LocalExecution;
     use crate::store::key_value::KeyValue;
     use crate::types::{ClientId, Digest, Seq, SessionId};
 

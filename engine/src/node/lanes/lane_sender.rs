@@ -18,7 +18,7 @@ use twostep_net::{Address, LinkId, queue};
 
 use super::lane::{LaneCommand, LaneEpoch};
 use super::output::Output;
-use crate::node::control::Fault;
+use crate::node::observe::control::Fault;
 use crate::types::{ClientId, NodeId};
 
 /// Faults that may be kept for a lane; the node refuses further ones.

@@ -66,15 +66,15 @@ use self::lane_sender::LaneSender;
 use self::order::OrderLoop;
 use self::output::{LinkTable, Outputs};
 use self::status_collector::StatusCollector;
+use super::host::epoch_resources::EpochResources;
+use super::host::faults::ControlPort;
+use super::host::replica_host::{LineLimit, ReplicaHost};
+use super::host::snapshots::Snapshots;
+use super::setup::tunables::Cores;
 use crate::execution::executor::Executor;
 use crate::execution::state_machine::StateMachine;
 use crate::message::wire;
 use crate::node::NodeError;
-use crate::node::epochs::EpochResources;
-use crate::node::faults::ControlPort;
-use crate::node::replica_host::{LineLimit, ReplicaHost};
-use crate::node::snapshots::Snapshots;
-use crate::node::tunables::Cores;
 use crate::protocol::client_auth::prechecked::Precheck;
 
 /// Chunks of a lane that may wait for the order loop.

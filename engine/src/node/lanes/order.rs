@@ -21,13 +21,13 @@ use super::status_collector::{CollectedReports, Purpose, ROUND_TIME_MAX, StatusC
 use crate::machine::{Asker, Input};
 use crate::message::wire;
 use crate::node::NodeError;
-use crate::node::control::{Answer, PendingRequest, Request};
-use crate::node::epochs::EpochResources;
-use crate::node::faults::{ControlPort, FAULTS_FORBIDDEN};
-use crate::node::refused_time::thread_time;
-use crate::node::replica_host::ReplicaHost;
-use crate::node::report::ExecutionReport;
-use crate::node::stages::Stage;
+use crate::node::host::epoch_resources::EpochResources;
+use crate::node::host::faults::{ControlPort, FAULTS_FORBIDDEN};
+use crate::node::host::replica_host::ReplicaHost;
+use crate::node::host::report::ExecutionReport;
+use crate::node::observe::control::{Answer, PendingRequest, Request};
+use crate::node::observe::refused_time::thread_time;
+use crate::node::observe::stages::Stage;
 use crate::types::{ClientId, Epoch, NodeId, Party, Time};
 
 pub(super) struct OrderLoop {

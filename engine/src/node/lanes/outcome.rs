@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::machine::{Input, Replies, SnapshotOutcome};
 use crate::message::{EpochDecision, RequestNames};
-use crate::node::report::ExecutionReport;
+use crate::node::host::report::ExecutionReport;
 use crate::types::{ClientId, Decree, Digest, NodeId};
 
 #[derive(Debug)]

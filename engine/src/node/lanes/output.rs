@@ -10,7 +10,7 @@ use twostep_net::pool::Body;
 use crate::encoder::EncodedMessage;
 use crate::machine::{Asker, To};
 use crate::message::{Message, wire};
-use crate::node::effects::Links;
+use crate::node::host::effects::Links;
 use crate::types::{ClientId, Epoch, NodeId, NodeSet, Party};
 
 /// Outputs that the order loop keeps for reuse.

@@ -7,8 +7,8 @@
 
 use std::time::{Duration, Instant};
 
-use crate::node::control::{ANSWER_TIME_MAX, PendingRequest, REQUESTS_MAX};
-use crate::node::report::{ExecutionReport, LinksReport};
+use crate::node::host::report::{ExecutionReport, LinksReport};
+use crate::node::observe::control::{ANSWER_TIME_MAX, PendingRequest, REQUESTS_MAX};
 
 /// How long a round may take. It ends a second before the requester gives up, who then learns which
 /// loops did not report.

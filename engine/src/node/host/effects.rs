@@ -1,0 +1,379 @@
+//! Takes the effects of a step: it sends messages at once and leaves everything else to the host.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use tracing::{debug, error, info, warn};
+use twostep_net::{LinkId, Net, SendOutcome};
+
+use super::client_pauses::cost;
+use crate::encoder::MessageEncoder;
+use crate::journal::Recorder;
+use crate::machine::{
+    Asker, Effects, EpochEnd, Event, Path, Question, Record, Refusal, Retransmission, To,
+};
+use crate::message::Message;
+use crate::message::batch::Batch;
+use crate::node::observe::stages::{Stage, Stages};
+use crate::node::observe::timeline::Timeline;
+use crate::types::{ClientId, Decree, Party, RecordSeq, Regency, Time};
+
+/// The links of this loop, or those of the lanes.
+pub(crate) trait Links {
+    /// Sends a message. Without a link or room it is lost and counted: the protocol retransmits
+    /// what matters.
+    fn send(&mut self, to: To, message: &Message<'_>);
+
+    /// Sends a message to one link of a client, in the same way.
+    fn send_to_asker(&mut self, client: ClientId, asker: Asker, message: &Message<'_>);
+}
+
+/// The links of all clients that are connected to one loop.
+#[derive(Debug, Default)]
+pub(crate) struct ClientLinks(BTreeMap<ClientId, Vec<LinkId>>);
+
+impl ClientLinks {
+    pub fn add(&mut self, client: ClientId, link: LinkId) {
+        self.0.entry(client).or_default().push(link);
+    }
+
+    /// Removes a link. Returns false if there was none.
+    pub fn remove(&mut self, client: ClientId, link: LinkId) -> bool {
+        let Some(links) = self.0.get_mut(&client) else {
+            return false;
+        };
+        let before = links.len();
+        links.retain(|one| *one != link);
+        let was_up = links.len() < before;
+        if links.is_empty() {
+            self.0.remove(&client);
+        }
+        was_up
+    }
+
+    pub fn of(&self, client: ClientId) -> &[LinkId] {
+        self.0.get(&client).map_or(&[], Vec::as_slice)
+    }
+
+    /// The link of an asker at this loop, if it is still up.
+    pub fn of_asker(&self, client: ClientId, asker: Asker) -> Option<LinkId> {
+        let mut links = self.of(client).iter().copied();
+        links.find(|link| link.number() == asker.link)
+    }
+
+    /// All connected clients.
+    pub fn clients(&self) -> impl Iterator<Item = ClientId> + '_ {
+        self.0.keys().copied()
+    }
+
+    /// The number of links of all clients.
+    pub fn len(&self) -> usize {
+        self.0.values().map(Vec::len).sum()
+    }
+}
+
+/// The links of this loop.
+pub(crate) struct LoopLinks<'a> {
+    pub net: &'a mut Net,
+    pub clients: &'a ClientLinks,
+    /// Encodes each message once.
+    pub encoder: &'a mut MessageEncoder,
+}
+
+impl Links for LoopLinks<'_> {
+    fn send(&mut self, to: To, message: &Message<'_>) {
+        let encoder = self.encoder.encode(message);
+        match to {
+            To::Nodes(nodes) => {
+                for node in nodes.iter() {
+                    if let Some(link) = self.net.link_to(node) {
+                        let _: SendOutcome = encoder.send(self.net, link);
+                    }
+                }
+            }
+            To::Client(client) => {
+                for link in self.clients.of(client) {
+                    let _: SendOutcome = encoder.send(self.net, *link);
+                }
+            }
+        }
+    }
+
+    fn send_to_asker(&mut self, client: ClientId, asker: Asker, message: &Message<'_>) {
+        if let Some(link) = self.clients.of_asker(client, asker) {
+            let _: SendOutcome = self.encoder.encode(message).send(self.net, link);
+        }
+    }
+}
+
+/// The effects of a step that the host has to carry out.
+pub(crate) struct Outbox {
+    /// The link of the message that is handled.
+    pub asker: Asker,
+    /// Without a journal: the last record, which counts as stored at once.
+    pub stored: Option<RecordSeq>,
+    /// The journal, if there is one.
+    pub recorder: Option<Recorder>,
+    /// Batches that wait for execution.
+    pub delivered: VecDeque<(Decree, Batch)>,
+    /// Questions that wait for their answer.
+    pub questions: VecDeque<Question>,
+    /// The epoch is over, and the host has to begin the next one.
+    pub ended: Option<Box<EpochEnd>>,
+    /// Refused messages by reason.
+    pub refusals: BTreeMap<&'static str, u64>,
+    /// All refused messages.
+    pub refused: u64,
+    /// Whether the message that is handled was refused to a client, and after a look at its
+    /// authenticator.
+    pub refused_client: Option<bool>,
+    /// What clients wasted of this node's time, until it is judged.
+    pub wasted: Vec<(ClientId, Duration)>,
+    pub counts: EventCounts,
+    pub stages: Stages,
+    pub timeline: Timeline,
+    /// Whether the clients have yet to learn of a new leader.
+    pub leader_changed: bool,
+}
+
+impl Outbox {
+    pub fn new(window: u64, timeline: Timeline) -> Outbox {
+        Outbox {
+            asker: Asker::default(),
+            stored: None,
+            recorder: None,
+            delivered: VecDeque::new(),
+            questions: VecDeque::new(),
+            ended: None,
+            refusals: BTreeMap::new(),
+            refused: 0,
+            refused_client: None,
+            wasted: Vec::new(),
+            counts: EventCounts::default(),
+            stages: Stages::new(window),
+            timeline,
+            leader_changed: false,
+        }
+    }
+
+    /// Forgets what the machine of the old epoch still wanted.
+    pub fn begin_epoch(&mut self) {
+        self.stored = None;
+        self.delivered.clear();
+        self.questions.clear();
+    }
+
+    pub fn refuse(&mut self, name: &'static str) {
+        *self.refusals.entry(name).or_default() += 1;
+        self.refused += 1;
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct EventCounts {
+    decrees_by_votes: u64,
+    decrees_by_pull: u64,
+    votes: u64,
+    proposals: u64,
+    bundles_proposed: u64,
+    records: u64,
+    regencies: u64,
+    doubts: u64,
+    snapshots: u64,
+    installed: u64,
+    archived: u64,
+    rejoined: u64,
+    went_back: u64,
+    retransmitted: [u64; RETRANSMITTED.len()],
+    /// The last regency that the node wanted in place of its leader's.
+    suspected: Regency,
+}
+
+/// The [`Effects`] of one step.
+pub(crate) struct Sink<'a, L> {
+    pub now: Time,
+    pub links: &'a mut L,
+    pub outbox: &'a mut Outbox,
+}
+
+impl<L: Links> Effects for Sink<'_, L> {
+    fn send(&mut self, to: To, message: &Message<'_>) {
+        if let (To::Client(client), Message::Found { entries, .. }) = (to, message) {
+            let answered = cost(entries.bytes().len(), false);
+            self.outbox.wasted.push((client, answered));
+        }
+        self.links.send(to, message);
+    }
+
+    fn asker(&self) -> Asker {
+        self.outbox.asker
+    }
+
+    fn send_to_asker(&mut self, client: ClientId, asker: Asker, message: &Message<'_>) {
+        self.links.send_to_asker(client, asker, message);
+    }
+
+    fn store(&mut self, seq: RecordSeq, record: &Record) {
+        self.outbox.counts.records += 1;
+        match &mut self.outbox.recorder {
+            Some(recorder) => recorder.store(seq, record),
+            None => self.outbox.stored = Some(seq),
+        }
+    }
+
+    fn deliver(&mut self, decree: Decree, batch: &Batch) {
+        self.outbox.delivered.push_back((decree, batch.clone()));
+    }
+
+    fn ask(&mut self, question: Question) {
+        self.outbox.counts.archived += u64::from(matches!(question, Question::Archive(_)));
+        self.outbox.questions.push_back(question);
+    }
+
+    fn observe(&mut self, event: Event) {
+        let Outbox { counts, stages, .. } = &mut *self.outbox;
+        match event {
+            Event::Proposed {
+                decree,
+                bundles,
+                waited,
+                ..
+            } => {
+                stages.record(Stage::Batch, waited);
+                stages.proposed(decree, self.now);
+                counts.proposals += 1;
+                counts.bundles_proposed += u64::from(bundles);
+            }
+            Event::Voted { decree, .. } => {
+                stages.proposed(decree, self.now);
+                counts.votes += 1;
+            }
+            Event::Learned {
+                decree,
+                path: Path::Votes,
+                ..
+            } => {
+                stages.learned(decree, self.now);
+                counts.decrees_by_votes += 1;
+            }
+            Event::Learned {
+                path: Path::Pull, ..
+            } => counts.decrees_by_pull += 1,
+            Event::Low { .. } | Event::Timeout { .. } => {}
+            Event::Regency { regency } => {
+                counts.regencies += 1;
+                self.outbox.leader_changed = true;
+                self.outbox.timeline.on_regency(regency, self.now);
+                info!("entered regency {regency}");
+            }
+            Event::WentBack { decree } => {
+                counts.went_back += 1;
+                warn!(
+                    "abstaining: old journal. The journal is an old copy: it has votes up to decree {decree}, and others saw later ones. \
+                 This node only learns until it has rejoined, and counts as one of the f faulty nodes"
+                );
+            }
+            Event::Rejoined { regency } => {
+                counts.rejoined += 1;
+                info!("this node takes part again after a lost disk, from regency {regency} on");
+            }
+            Event::Suspected { regency } => {
+                // A node that is cut off suspects its leader again and again.
+                if std::mem::replace(&mut counts.suspected, regency) != regency {
+                    warn!("this node suspects the leader and votes for regency {regency}");
+                }
+            }
+            Event::Refused { from, why } => {
+                debug!("refused a message of {from}: {why}");
+                self.outbox.refuse(why.name());
+                if let Party::Client(_) = from {
+                    // A full queue refuses only what was checked.
+                    let checked = [Refusal::Unauthentic, Refusal::BadSignature, Refusal::Full];
+                    let checked = checked.contains(&why);
+                    self.outbox.refused_client = Some(checked);
+                }
+            }
+            Event::Lied { node, lie } => self.outbox.timeline.on_lie(node, lie),
+            Event::Unverified { .. } => counts.doubts += 1,
+            Event::OnSignatures { client, for_good } => warn!(
+                "f+1 acceptors cannot verify the tags of client {client}: it must sign {}",
+                if for_good {
+                    "from now on"
+                } else {
+                    "until the next regency"
+                }
+            ),
+            Event::Retransmitted(again) => counts.retransmitted[place(again)] += 1,
+            Event::Diverged { decree } => error!(
+                "DIVERGED at decree {decree}: the results differ from those of other learners. This node stops \
+                 executing and answering until it has installed a certified snapshot. Its state machine is not \
+                 deterministic, or its memory is damaged"
+            ),
+            Event::SnapshotCertified { decree } => {
+                counts.snapshots += 1;
+                debug!("the snapshot after decree {decree} is certified");
+            }
+            Event::SnapshotFailed { decree } => warn!(
+                "no snapshot after decree {decree}: the previous one is not finished, or there is no room for it. The \
+                 journal grows until the next one"
+            ),
+            Event::TransferBegun { decree } => {
+                warn!(
+                    "no log has the decrees that this node lacks: receiving the snapshot after decree {decree}"
+                );
+            }
+            Event::Installed { decree } => {
+                counts.installed += 1;
+                info!(
+                    "installed the snapshot after decree {decree}; learning continues from there"
+                );
+            }
+        }
+    }
+}
+
+const RETRANSMITTED: [(&str, Retransmission); 10] = [
+    ("retransmitted.propose", Retransmission::Propose),
+    ("retransmitted.accepted", Retransmission::Accepted),
+    ("retransmitted.checkpoint", Retransmission::Checkpoint),
+    ("retransmitted.pull", Retransmission::Pull),
+    ("retransmitted.fetch", Retransmission::Fetch),
+    ("retransmitted.vote", Retransmission::Vote),
+    ("retransmitted.gather", Retransmission::Gather),
+    ("retransmitted.snapshot", Retransmission::Snapshot),
+    ("retransmitted.ask_snapshot", Retransmission::AskSnapshot),
+    ("retransmitted.recall", Retransmission::PromiseRecovery),
+];
+
+fn place(again: Retransmission) -> usize {
+    RETRANSMITTED
+        .iter()
+        .position(|(_, one)| *one == again)
+        .expect("the table names every case")
+}
+
+impl EventCounts {
+    /// The counts by name, for status.
+    pub fn named(&self) -> impl Iterator<Item = (&'static str, u64)> {
+        let again = RETRANSMITTED
+            .iter()
+            .map(|(name, again)| (*name, self.retransmitted[place(*again)]));
+        [
+            ("decrees.by_votes", self.decrees_by_votes),
+            ("decrees.by_pull", self.decrees_by_pull),
+            ("votes", self.votes),
+            ("proposals", self.proposals),
+            ("proposals.bundles", self.bundles_proposed),
+            ("records", self.records),
+            ("regencies", self.regencies),
+            ("proposals.doubted", self.doubts),
+            ("snapshots.certified", self.snapshots),
+            ("snapshots.installed", self.installed),
+            ("archive.questions", self.archived),
+            ("disk.rejoined", self.rejoined),
+            ("disk.old_journal", self.went_back),
+        ]
+        .into_iter()
+        .chain(again)
+    }
+}

@@ -1,0 +1,145 @@
+//! The links of a node: one event loop for each lane, all listening at the node's address.
+
+use std::net::SocketAddr;
+use std::sync::{Arc, PoisonError, RwLock};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use twostep_crypto::{Identity, PublicIdentity};
+use twostep_net::{ClockOffset, Directory, NetError, Reactor, dials, free_address};
+
+use super::descriptors::{self, LinkPlaces};
+use crate::client::host::{LoopTuning, reactor_config};
+use crate::clients::ClientDirectory;
+use crate::configuration::Configuration;
+use crate::node::observe::public_pages::PublicPages;
+use crate::node::{ClusterFile, NodeError, NodeOptions};
+use crate::protocol::client_auth::verifier::RequestVerifier;
+use crate::types::{NodeId, Party};
+
+/// How long a node waits for its address. The kernel frees the sockets of a killed process a moment
+/// after the process has ended.
+const ADDRESS_FREE_WITHIN: Duration = Duration::from_secs(1);
+
+/// Makes the event loops, listens, and dials the peers that this node has to dial.
+pub(crate) fn open(
+    node: NodeId,
+    cluster: &ClusterFile,
+    identity: &Arc<Identity>,
+    directory: &Arc<LinkDirectory>,
+    options: &NodeOptions,
+    clock: &ClockOffset,
+) -> Result<(Vec<Reactor>, SocketAddr), NodeError> {
+    let wanted = match options.listen {
+        Some(listen) => listen,
+        None => cluster.listen_address(node)?,
+    };
+    let members = cluster.configuration.members().len();
+    let places = LinkPlaces::new(descriptors::raise_limit(), members, options.lanes);
+    let mut reactors = Vec::new();
+    for lane in 0..options.lanes {
+        let tuning = LoopTuning {
+            idle: options.idle(),
+            pin_core: options.pin.of(lane),
+            carrier: cluster.carrier,
+            driver: options.driver,
+        };
+        let mut config = reactor_config(&cluster.configuration, tuning);
+        places.apply(&mut config.limits);
+        let mut reactor = Reactor::new(
+            config,
+            cluster.configuration.shared_scope(),
+            Arc::clone(identity),
+            Party::Node(node),
+            SharedDirectory(Arc::clone(directory)),
+        )?;
+        reactor.move_clock(clock.clone());
+        reactors.push(reactor);
+    }
+    let until = Instant::now() + ADDRESS_FREE_WITHIN;
+    let address = loop {
+        match listen(&mut reactors, wanted) {
+            Err(NetError::AddressInUse(_)) if Instant::now() < until => {
+                thread::sleep(Duration::from_millis(20));
+            }
+            done => break done?,
+        }
+    };
+    for (peer, address) in cluster.nodes() {
+        if peer != node && dials(Party::Node(node), Party::Node(peer)) {
+            let lane = usize::from(peer.0) % reactors.len();
+            reactors[lane].net().dial(Party::Node(peer), address);
+        }
+    }
+    Ok((reactors, address))
+}
+
+/// Listens at one address with every loop. Several loops share it.
+fn listen(reactors: &mut [Reactor], wanted: SocketAddr) -> Result<SocketAddr, NetError> {
+    if let [reactor] = reactors {
+        return reactor.listen(wanted);
+    }
+    let address = free_address(wanted)?;
+    for reactor in reactors {
+        reactor.listen_shared(address)?;
+    }
+    Ok(address)
+}
+
+/// Who may be at the other end of a link: the present members and clients.
+#[derive(Debug)]
+pub(crate) struct LinkDirectory {
+    present: RwLock<(Arc<Configuration>, Arc<RequestVerifier>)>,
+    /// What all others may know.
+    pub pages: Arc<PublicPages>,
+}
+
+impl LinkDirectory {
+    pub fn new(
+        configuration: &Arc<Configuration>,
+        verifier: Arc<RequestVerifier>,
+    ) -> LinkDirectory {
+        LinkDirectory {
+            present: RwLock::new((Arc::clone(configuration), verifier)),
+            pages: Arc::default(),
+        }
+    }
+
+    /// Another epoch has begun.
+    pub fn enter(&self, configuration: &Arc<Configuration>, verifier: Arc<RequestVerifier>) {
+        let mut present = self.present.write().unwrap_or_else(PoisonError::into_inner);
+        *present = (Arc::clone(configuration), verifier);
+    }
+
+    /// The newest list of clients that this node knows, even if it executes nothing.
+    pub fn clients(&self) -> Arc<ClientDirectory> {
+        let present = self.present.read().unwrap_or_else(PoisonError::into_inner);
+        present.1.directory()
+    }
+
+    fn public(&self, party: Party) -> Option<PublicIdentity> {
+        let present = self.present.read().unwrap_or_else(PoisonError::into_inner);
+        let (configuration, verifier) = &*present;
+        match party {
+            Party::Node(node) => Some(configuration.member(node)?.public),
+            Party::Client(client) => Some(verifier.directory().get(client)?.public),
+        }
+    }
+}
+
+/// The directory of one loop.
+struct SharedDirectory(Arc<LinkDirectory>);
+
+impl Directory for SharedDirectory {
+    fn public(&self, party: Party) -> Option<PublicIdentity> {
+        self.0.public(party)
+    }
+
+    fn page(&self, number: u32) -> Option<Arc<[u8]>> {
+        self.0.pages.get(number)
+    }
+
+    fn on_note(&self, note: &[u8]) {
+        self.0.pages.on_note(note);
+    }
+}

@@ -1,0 +1,172 @@
+//! A node's part in [`crate::discovery`]: it keeps its public pages up to date, and looks for
+//! missing nodes.
+
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use twostep_crypto::Identity;
+use twostep_net::{Address, WakeUp};
+
+use super::prober::Prober;
+use crate::configuration::{Configuration, PROTOCOL_VERSION, Renewal};
+use crate::discovery::pages::{
+    CLUSTER_FILE_PAGE, FIRST_BIRTH_PAGE, NODE_PAGE, NodePage, encode_birth,
+};
+use crate::discovery::{Announcement, Discovery, SignedAnnouncement};
+use crate::message::Birth;
+use crate::node::observe::public_pages::PublicPages;
+use crate::node::setup::cluster::ClusterFile;
+use crate::types::{NodeId, NodeSet, Time};
+
+/// How often the node looks at notes, at answers, and at who is missing.
+const POLL_EVERY: Duration = Duration::from_millis(100);
+
+pub(crate) struct NodeDiscovery {
+    discovery: Discovery,
+    pages: Arc<PublicPages>,
+    configuration: Arc<Configuration>,
+    identity: Arc<Identity>,
+    own: Announcement,
+    /// If this node has moved: those that do not show it yet. Clients learn from them where it is.
+    uninformed: NodeSet,
+    poll_at: Time,
+    /// None in tests without an executor.
+    pub prober: Option<Prober>,
+}
+
+/// What the host has to act on.
+#[derive(Default)]
+pub(crate) struct Discovered {
+    /// Nodes that are ahead, and the birth that each showed.
+    pub ahead: Vec<(NodeId, Birth)>,
+    /// All addresses, if one has changed.
+    pub addresses: Option<Vec<(NodeId, Address)>>,
+}
+
+/// What a node that starts now says about itself.
+pub(crate) fn announcement(node: NodeId, address: Option<&Address>, release: u32) -> Announcement {
+    let clock = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    Announcement {
+        node,
+        number: u64::try_from(clock.as_millis()).unwrap_or(0),
+        address: address.map(Address::to_string),
+        version: PROTOCOL_VERSION,
+        release,
+    }
+}
+
+impl NodeDiscovery {
+    /// `clusters`: all epochs, the present one last. `births`: how the others ended.
+    pub fn new(
+        clusters: &[ClusterFile],
+        births: &[Birth],
+        own: Announcement,
+        identity: &Arc<Identity>,
+        pages: Arc<PublicPages>,
+        waker: WakeUp,
+    ) -> NodeDiscovery {
+        let present = clusters.last().expect("there is the first epoch");
+        pages.set(CLUSTER_FILE_PAGE, clusters[0].text().into_bytes());
+        let (me, transport) = (Some(own.node), present.carrier.transport);
+        let mut made = NodeDiscovery {
+            discovery: Discovery::new(
+                &present.configuration,
+                present.nodes(),
+                me,
+                transport,
+                waker,
+            ),
+            pages,
+            configuration: Arc::clone(&present.configuration),
+            identity: Arc::clone(identity),
+            own,
+            uninformed: NodeSet::default(),
+            poll_at: Time(0),
+            prober: None,
+        };
+        made.enter(present, births, identity);
+        made
+    }
+
+    /// These births have begun the epoch `present`.
+    pub fn enter(&mut self, present: &ClusterFile, births: &[Birth], identity: &Arc<Identity>) {
+        for birth in births {
+            self.pages
+                .set(FIRST_BIRTH_PAGE + birth.epoch.0, encode_birth(birth));
+        }
+        self.configuration = Arc::clone(&present.configuration);
+        self.identity = Arc::clone(identity);
+        if self.own.address.is_some() {
+            self.uninformed = present.configuration.nodes();
+            self.uninformed.remove(self.own.node);
+        }
+        self.discovery
+            .enter(&present.configuration, present.nodes());
+        self.publish();
+    }
+
+    /// Does what is due. `is_missing`: whether some node does not take part.
+    pub fn poll(&mut self, now: Time, is_missing: impl FnOnce() -> bool) -> Option<Discovered> {
+        if now < self.poll_at {
+            return None;
+        }
+        self.poll_at = now + POLL_EVERY;
+        if let Some(prober) = &mut self.prober {
+            prober.poll(&self.configuration, &self.pages);
+        }
+        self.discovery
+            .on_turn(now, !self.uninformed.is_empty() || is_missing());
+        let notes = self.pages.take_notes().into_iter();
+        let mut heard: Vec<SignedAnnouncement> = notes
+            .filter_map(|note| serde_json::from_slice(&note).ok())
+            .collect();
+        let mut found = Discovered::default();
+        while let Some(news) = self.discovery.next_news() {
+            if news.announcement(self.own.node) == Some(&self.own) {
+                self.uninformed.remove(news.renewal.node);
+            }
+            match news.births.into_iter().next() {
+                Some(birth) => found.ahead.push((news.renewal.node, birth)),
+                None => heard.extend(news.announcements),
+            }
+        }
+        if !heard.is_empty() {
+            found.addresses = self.on_announcements(heard);
+        }
+        Some(found)
+    }
+
+    /// Returns all addresses if one has changed.
+    fn on_announcements(
+        &mut self,
+        heard: Vec<SignedAnnouncement>,
+    ) -> Option<Vec<(NodeId, Address)>> {
+        let (before, mut is_new) = (self.discovery.addresses(), false);
+        for announcement in heard {
+            is_new |= self.discovery.on_announcement(announcement);
+        }
+        if is_new {
+            self.publish();
+        }
+        Some(self.discovery.addresses()).filter(|after| *after != before)
+    }
+
+    fn publish(&mut self) {
+        let (present, me) = (&self.configuration, self.own.node);
+        if let Some(known) = self.discovery.announcements().get(&me)
+            && known.content != self.own
+        {
+            // An earlier run announced a higher number.
+            self.own.number = known.content.number.saturating_add(1);
+        }
+        self.discovery
+            .on_announcement(self.own.clone().sign(present, &self.identity));
+        let page = NodePage {
+            epoch: present.epoch().0,
+            renewal: Renewal::new(&present.scope(), me, &self.identity),
+            announcements: self.discovery.announcements().values().cloned().collect(),
+        };
+        let page = serde_json::to_vec(&page).expect("a page has a form in JSON");
+        self.pages.set(NODE_PAGE, page);
+    }
+}

@@ -1,0 +1,314 @@
+//! The thread that writes and serves a node's snapshots, so that no other loop waits for it. It
+//! also reads the journal's archive. Both are for learners that lag.
+//!
+//! ```text
+//!  execution ── image ──┐                                  ┌─► Input ───► replica
+//!  replica ──── task ───┴─► snapshot manager, archive ─────┴─► Install ─► executor ─► Installed ─► replica
+//! ```
+//!
+//! *Bounds.* At most [`WORK_MAX`] tasks and as many outcomes wait, with about
+//! [`ARCHIVED_BYTES_MAX`] of bodies from the archive. If there is no room, the node drops the
+//! questions of other learners, which ask again. It keeps the tasks of its own replica until there
+//! is room: a few tasks, and the chunks that the replica has requested.
+
+use std::collections::VecDeque;
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::thread::{self, JoinHandle};
+use std::time::Instant;
+
+use tracing::error;
+use twostep_net::{Idle, Sleeper, WakeUp, queue};
+
+use crate::execution::executor::Executor;
+use crate::execution::snapshot::{Image, SnapshotManager, SnapshotManagerOutcome};
+use crate::execution::state_machine::{ChunkSource, StateMachine};
+use crate::journal::archive::Archive;
+use crate::machine::{ArchiveAnswer, ArchiveTask, Input, Question, SnapshotOutcome, SnapshotTask};
+use crate::message::SnapshotCertificate;
+use crate::node::NodeError;
+
+/// Tasks that may wait, and outcomes that may wait.
+const WORK_MAX: usize = 256;
+/// The thread reads no more of the archive while this many bytes wait for the replica.
+const ARCHIVED_BYTES_MAX: usize = 16 << 20;
+/// The thread gives way to the node's loops, but keeps a quarter of a busy core.
+const NICENESS: i32 = 5;
+
+#[derive(Debug)]
+pub(crate) enum SnapshotWork {
+    Image(Image),
+    Task(SnapshotTask),
+    Archive(ArchiveTask),
+}
+
+enum WorkOutcome {
+    SnapshotManager(SnapshotManagerOutcome),
+    Archive(ArchiveAnswer),
+}
+
+/// A snapshot for the executor.
+pub(crate) struct Install {
+    certificate: Box<SnapshotCertificate>,
+    source: Box<dyn ChunkSource + Send>,
+}
+
+/// What the thread sends to the loop that runs the replica.
+pub(crate) enum FromSnapshots {
+    Input(Input<'static>),
+    Install(Install),
+}
+
+/// The replica's end of the queues to the thread.
+pub(crate) struct Snapshots {
+    work: queue::Sender<SnapshotWork>,
+    outcomes: queue::Receiver<WorkOutcome>,
+    /// Tasks of the own replica that found no room.
+    waiting: VecDeque<SnapshotWork>,
+    /// Bytes of archived bodies that wait for the replica.
+    archived: Arc<AtomicUsize>,
+}
+
+/// Ends the thread when it is dropped.
+pub(crate) struct SnapshotsThread {
+    stopping: Arc<AtomicBool>,
+    waker: WakeUp,
+    running: Option<JoinHandle<()>>,
+}
+
+impl Snapshots {
+    /// Starts the thread. `waker` wakes the loop that runs the replica.
+    pub fn start(
+        manager: SnapshotManager,
+        archive: Option<Archive>,
+        waker: WakeUp,
+    ) -> Result<(Snapshots, SnapshotsThread), NodeError> {
+        let sleeper = Sleeper::new(Idle::default());
+        let thread_waker = sleeper.waker();
+        let (work, tasks) = queue::bounded(WORK_MAX, thread_waker.clone());
+        let (sender, outcomes) = queue::bounded_both(WORK_MAX, waker, thread_waker.clone());
+        let stopping = Arc::new(AtomicBool::new(false));
+        let archived = Arc::new(AtomicUsize::new(0));
+        let worker = Worker {
+            manager,
+            archive,
+            archived: Arc::clone(&archived),
+            tasks,
+            outcomes: sender,
+            unsent: None,
+            sleeper,
+            stopping: Arc::clone(&stopping),
+        };
+        let thread = thread::Builder::new().name("snapshots".to_owned());
+        let running = thread.spawn(move || worker.run());
+        let snapshots = Snapshots {
+            work,
+            outcomes,
+            waiting: VecDeque::new(),
+            archived,
+        };
+        let thread = SnapshotsThread {
+            stopping,
+            waker: thread_waker,
+            running: Some(running.map_err(NodeError::Thread)?),
+        };
+        Ok((snapshots, thread))
+    }
+
+    /// The queue for images, for an execution loop of its own.
+    pub fn images(&self) -> queue::Sender<SnapshotWork> {
+        self.work.clone()
+    }
+
+    /// Hands an image over. If there is no room, this learner signs no snapshot of it.
+    pub fn image(&self, image: Image) {
+        let _ = self.work.send(SnapshotWork::Image(image));
+    }
+
+    /// Takes a question that is for the thread. Returns any other question.
+    pub fn take_question(&mut self, question: Question) -> Option<Question> {
+        match question {
+            Question::Snapshot(task) => self.task(task),
+            Question::Archive(task) => {
+                // If there is no room the task is dropped: the learner that asked asks again.
+                let _ = self.work.send(SnapshotWork::Archive(task));
+            }
+            other => return Some(other),
+        }
+        None
+    }
+
+    fn task(&mut self, task: SnapshotTask) {
+        let for_others = matches!(task, SnapshotTask::Serve { .. });
+        let work = SnapshotWork::Task(task);
+        if !self.waiting.is_empty() && !for_others {
+            self.waiting.push_back(work);
+        } else if let Err(queue::SendError::Full(work)) = self.work.send(work)
+            && !for_others
+        {
+            self.waiting.push_back(work);
+        }
+    }
+
+    /// The oldest outcome. First hands over the tasks that found no room before.
+    pub fn receive(&mut self) -> Option<FromSnapshots> {
+        // Most turns end here, and move no large value.
+        if self.waiting.is_empty() && !self.has_outcome() {
+            return None;
+        }
+        while let Some(work) = self.waiting.pop_front() {
+            if let Err(queue::SendError::Full(work)) = self.work.send(work) {
+                self.waiting.push_front(work);
+                break;
+            }
+        }
+        Some(match self.outcomes.receive()? {
+            WorkOutcome::SnapshotManager(SnapshotManagerOutcome::Report(outcome)) => {
+                FromSnapshots::Input(Input::Snapshot(outcome))
+            }
+            WorkOutcome::SnapshotManager(SnapshotManagerOutcome::Install(certificate, source)) => {
+                FromSnapshots::Install(Install {
+                    certificate,
+                    source,
+                })
+            }
+            WorkOutcome::Archive(answer) => {
+                self.archived
+                    .fetch_sub(body_bytes(&answer), Ordering::Relaxed);
+                FromSnapshots::Input(Input::Archive(answer))
+            }
+        })
+    }
+
+    pub fn has_outcome(&self) -> bool {
+        !self.outcomes.is_empty()
+    }
+}
+
+impl Install {
+    /// Lets `executor` install the snapshot, and returns the outcome for the replica. `None` if the
+    /// state machine cannot go on: that says nothing about the snapshot.
+    pub fn install<S: StateMachine>(
+        mut self,
+        executor: &mut Executor<S>,
+    ) -> Option<SnapshotOutcome> {
+        let snapshot = &self.certificate.snapshot;
+        let installed = executor.install(snapshot, &mut *self.source);
+        if executor.trouble().is_some() {
+            return None;
+        }
+        Some(match installed {
+            Ok(()) => SnapshotOutcome::Installed(self.certificate),
+            Err(error) => {
+                let decree = snapshot.decree;
+                error!("the snapshot after decree {decree} cannot be installed: {error}");
+                SnapshotOutcome::NotInstalled { decree }
+            }
+        })
+    }
+}
+
+impl fmt::Debug for Install {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Install").field(&self.certificate).finish()
+    }
+}
+
+fn body_bytes(answer: &ArchiveAnswer) -> usize {
+    match answer {
+        ArchiveAnswer::Values { .. } => 0,
+        ArchiveAnswer::Body { body, .. } => body.len(),
+    }
+}
+
+impl Drop for SnapshotsThread {
+    fn drop(&mut self) {
+        self.stopping.store(true, Ordering::Release);
+        self.waker.wake();
+        if let Some(running) = self.running.take() {
+            // If the thread panicked, the panic was logged.
+            let _ = running.join();
+        }
+    }
+}
+
+/// The thread's own state.
+struct Worker {
+    manager: SnapshotManager,
+    archive: Option<Archive>,
+    archived: Arc<AtomicUsize>,
+    tasks: queue::Receiver<SnapshotWork>,
+    outcomes: queue::Sender<WorkOutcome>,
+    /// The outcome that found no room.
+    unsent: Option<WorkOutcome>,
+    sleeper: Sleeper,
+    stopping: Arc<AtomicBool>,
+}
+
+impl Worker {
+    fn run(mut self) {
+        // On Linux this changes the calling thread alone. Without it, snapshots only disturb more.
+        let _ = rustix::process::nice(NICENESS);
+        while !self.stopping.load(Ordering::Acquire) && !self.outcomes.is_closed() {
+            let now = Instant::now();
+            let mut worked = false;
+            // The thread starts nothing new while an outcome waits for room.
+            if self.send_outcomes() {
+                if let Some(work) = self.tasks.receive() {
+                    worked = true;
+                    match work {
+                        SnapshotWork::Image(image) => self.manager.image(image),
+                        SnapshotWork::Task(task) => self.manager.perform(task),
+                        SnapshotWork::Archive(task) => self.read_archive(task),
+                    }
+                } else if self.manager.has_work() {
+                    worked = true;
+                    self.manager.work();
+                }
+            }
+            if !worked {
+                self.sleeper.wait(now, false, None);
+            }
+        }
+    }
+
+    fn read_archive(&mut self, task: ArchiveTask) {
+        if self.archived.load(Ordering::Relaxed) >= ARCHIVED_BYTES_MAX {
+            return;
+        }
+        let answer = match (&mut self.archive, task) {
+            (Some(archive), task) => archive.answer(task),
+            (None, ArchiveTask::Values { asker, first, .. }) => Some(ArchiveAnswer::Values {
+                asker,
+                first,
+                values: Vec::new(),
+            }),
+            (None, ArchiveTask::Body { .. }) => None,
+        };
+        if let Some(answer) = answer {
+            self.archived
+                .fetch_add(body_bytes(&answer), Ordering::Relaxed);
+            self.unsent = Some(WorkOutcome::Archive(answer));
+        }
+    }
+
+    /// Sends all outcomes. Returns false if there is no room.
+    fn send_outcomes(&mut self) -> bool {
+        loop {
+            let next = || self.manager.outcome().map(WorkOutcome::SnapshotManager);
+            let Some(outcome) = self.unsent.take().or_else(next) else {
+                return true;
+            };
+            match self.outcomes.send(outcome) {
+                Ok(()) => {}
+                Err(queue::SendError::Full(outcome)) => {
+                    self.unsent = Some(outcome);
+                    return false;
+                }
+                // The node is ending.
+                Err(queue::SendError::Closed(_)) => return false,
+            }
+        }
+    }
+}

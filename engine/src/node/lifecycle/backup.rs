@@ -1,0 +1,200 @@
+//! A backup: the newest certified snapshot of a node, with everything that proves it, and no keys.
+//!
+//! ```text
+//! backup/   cluster.toml   epoch-1/birth …   snapshots/
+//! ```
+//!
+//! The id of the cluster proves the file, the file proves the births, the last birth proves the
+//! certificate, and the certificate proves each byte of the state. In mode crash nobody signs, so
+//! these checks find damage, but no forgery.
+//!
+//! A new cluster can begin with the state of a backup. Its file names the snapshot, and its id
+//! covers that name. So no node can begin with another state.
+
+use std::fs;
+use std::io;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+
+use thiserror::Error;
+use twostep_protocol::certificates::prove_birth;
+
+use super::durable::SNAPSHOTS_FOLDER;
+use crate::disk::folder::DiskFolder;
+use crate::execution::executor::Executor;
+use crate::execution::snapshot::SealedSnapshot;
+use crate::execution::state_machine::StateMachine;
+use crate::message::Snapshot;
+use crate::node::setup::cluster::{CLUSTER_FILE, ClusterFile};
+use crate::node::setup::config::NodeConfig;
+use crate::node::setup::epochs::Epochs;
+use crate::node::setup::file::FileError;
+use crate::node::setup::folder::{FolderError, cannot, write_atomically};
+
+/// Where a node keeps the backup that its cluster began with, in its folder.
+pub const BACKUP_FOLDER: &str = "backup";
+
+/// An open snapshot whose births and certificate verify.
+pub struct Backup {
+    path: PathBuf,
+    clusters: Vec<ClusterFile>,
+    epochs: Epochs,
+    sealed: SealedSnapshot,
+}
+
+/// Why a backup cannot be made or used.
+#[derive(Debug, Error)]
+#[allow(missing_docs, reason = "the names of the fields say it")]
+pub enum BackupError {
+    #[error(transparent)]
+    File(#[from] FileError),
+    #[error(transparent)]
+    Folder(#[from] FolderError),
+    #[error(
+        "{0}: no certified snapshot; expected a backup, or the folder of a learner that has a journal and has made a snapshot"
+    )]
+    NoSnapshot(PathBuf),
+    #[error("{0}: {1}; use another backup, or the folder of another node")]
+    Unreadable(PathBuf, io::Error),
+    #[error(
+        "{0}: expected the backup that this cluster began with; copy it here, for example from another node"
+    )]
+    Missing(PathBuf),
+    #[error(
+        "a backup cannot restore the state of an application in another process; use that application's own export and a new genesis"
+    )]
+    External,
+    #[error(transparent)]
+    Outdated(#[from] crate::configuration::Outdated),
+}
+
+impl Backup {
+    /// The newest snapshot of a node, which may be running.
+    pub fn of_node(config: NodeConfig) -> Result<Backup, BackupError> {
+        let NodeConfig {
+            mut epochs,
+            mut clusters,
+            ..
+        } = config;
+        loop {
+            match Backup::prove(&epochs.newest(), epochs.clone(), clusters.clone()) {
+                // A new epoch has none yet.
+                Err(BackupError::NoSnapshot(_)) if !epochs.is_first() => {
+                    epochs.forget_newest();
+                    clusters.pop();
+                }
+                found => return found,
+            }
+        }
+    }
+
+    /// Opens what [`write`](Self::write) wrote.
+    pub fn open(folder: &Path) -> Result<Backup, BackupError> {
+        let first = ClusterFile::load(&folder.join(CLUSTER_FILE))?;
+        let (epochs, clusters) = Epochs::load(folder, first)?;
+        Backup::prove(folder, epochs, clusters)
+    }
+
+    fn prove(
+        folder: &Path,
+        epochs: Epochs,
+        clusters: Vec<ClusterFile>,
+    ) -> Result<Backup, BackupError> {
+        for (ended, birth) in epochs.since(0).iter().enumerate() {
+            if prove_birth(&clusters[ended].configuration, birth).is_none() {
+                let why = io::Error::other("the certificate of this birth does not verify");
+                return Err(BackupError::Unreadable(epochs.folder_of(ended + 1), why));
+            }
+        }
+        let path = folder.join(SNAPSHOTS_FOLDER);
+        let present = &clusters
+            .last()
+            .expect("there is the first epoch")
+            .configuration;
+        match DiskFolder::open_to_read(&path)
+            .and_then(|files| SealedSnapshot::newest(files, present))
+        {
+            Ok(sealed) => Ok(Backup {
+                path,
+                clusters,
+                epochs,
+                sealed,
+            }),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                Err(BackupError::NoSnapshot(path))
+            }
+            Err(error) => Err(BackupError::Unreadable(path, error)),
+        }
+    }
+
+    /// The cluster that made the snapshot, in that epoch.
+    pub fn cluster(&self) -> &ClusterFile {
+        self.clusters.last().expect("there is the first epoch")
+    }
+
+    /// What its learners signed.
+    pub fn snapshot(&self) -> Snapshot {
+        self.sealed.snapshot
+    }
+
+    /// Reads and checks the whole state. Returns its length in bytes.
+    pub fn verify(self) -> Result<u64, BackupError> {
+        self.sealed
+            .verify()
+            .map_err(|error| BackupError::Unreadable(self.path, error))
+    }
+
+    /// Makes a checked and durable copy in a new folder. After an error there is no such folder.
+    pub fn write(self, folder: &Path) -> Result<(), BackupError> {
+        let made = fs::DirBuilder::new().mode(0o700).create(folder);
+        made.map_err(cannot(folder, "make this new folder"))?;
+        self.fill(folder)
+            .inspect_err(|_| drop(fs::remove_dir_all(folder)))
+    }
+
+    fn fill(self, folder: &Path) -> Result<(), BackupError> {
+        let (mut epochs, _) = Epochs::load(folder, self.clusters[0].clone())?;
+        for birth in self.epochs.since(0) {
+            epochs.add(birth.clone())?;
+        }
+        DiskFolder::create(&folder.join(SNAPSHOTS_FOLDER))
+            .and_then(|files| self.sealed.copy_to(files))
+            .map_err(cannot(folder, "copy the snapshot"))?;
+        let parent = folder.join("..");
+        fs::File::open(&parent)
+            .and_then(|parent| parent.sync_all())
+            .map_err(cannot(&parent, "sync"))?;
+        // This comes last, so an interrupted copy is no backup.
+        Ok(write_atomically(
+            folder,
+            CLUSTER_FILE,
+            self.clusters[0].text().as_bytes(),
+        )?)
+    }
+}
+
+/// Loads the state before decree 1, if the cluster began with a backup. `folder` is the node's.
+pub(crate) fn load_first_state<S: StateMachine>(
+    folder: &Path,
+    first: &ClusterFile,
+    executor: &mut Executor<S>,
+) -> Result<(), BackupError> {
+    let Some(root) = first.backup else {
+        return Ok(());
+    };
+    if executor.machine().is_external() {
+        return Err(BackupError::External);
+    }
+    let path = folder.join(BACKUP_FOLDER);
+    let backup = path.exists().then(|| Backup::open(&path)).transpose()?;
+    let Some(backup) = backup.filter(|backup| backup.snapshot().root == root) else {
+        return Err(BackupError::Missing(path));
+    };
+    backup
+        .cluster()
+        .configuration
+        .check_spoken(executor.machine().release())?;
+    executor
+        .begin_with(backup.sealed)
+        .map_err(|error| BackupError::Unreadable(path, error))
+}

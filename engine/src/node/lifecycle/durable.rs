@@ -1,0 +1,423 @@
+//! Opens a node's journal and restores the replica from it, before the node takes part.
+//!
+//! | in the node's folder | the node |
+//! |---|---|
+//! | the journal that [`testnet`](super::testnet) made | continues where the journal ends |
+//! | a journal that the node made itself | lost its disk once; the journal says whether it takes part again |
+//! | no journal | has lost its disk, and makes a journal that says so for ever (protocol.md section 5.5) |
+//! | a journal, but the node has run with `durability = "memory"` | forgot its promises of that time: a lost disk; the journal says so |
+//! | a damaged journal, or one of another node or a later version | stops, says what to do, and uses nothing of it |
+//!
+//! The snapshots are in another folder. The journal has the decrees above them.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Instant;
+
+use tracing::{info, warn};
+
+use crate::configuration::Configuration;
+use crate::disk::faults::{DiskFaultHandle, FaultyFolder};
+use crate::disk::folder::{DiskFolder, Folder};
+use crate::execution::executor::Executor;
+use crate::execution::snapshot::folder_store::FolderStore;
+use crate::execution::snapshot::{SnapshotManager, chunk_bytes};
+use crate::execution::state_machine::{StateMachine, StateTrouble, TroubleKind};
+use crate::journal::record::ReadContext;
+use crate::journal::{Journal, JournalError, JournalLayout};
+use crate::machine::SnapshotTask;
+use crate::message::record::Record;
+use crate::message::{Checkpoint, Ending, Snapshot};
+use crate::node::NodeError;
+use crate::node::observe::stall::Stall;
+use crate::node::setup::journal_room;
+use crate::node::setup::tunables::NodeOptions;
+use crate::protocol::{DiskHistory, Replica, RestoreError, Setup};
+use crate::types::{Decree, Digest, NodeId};
+
+/// The folder of the journal in a node's folder.
+pub const JOURNAL_FOLDER: &str = "journal";
+/// The folder of the snapshots in a node's folder.
+pub const SNAPSHOTS_FOLDER: &str = "snapshots";
+/// The folder of a state machine that keeps its state on disk, in a node's folder.
+pub const STATE_FOLDER: &str = "state";
+
+/// An open journal, and the disk_history that it gives the node.
+pub(crate) struct Durable {
+    path: PathBuf,
+    pub journal: Journal,
+    pub disk_history: DiskHistory,
+    snapshots: Arc<dyn Folder>,
+    /// Controls the faults of the disk. `None` if the node does not allow faults.
+    pub faults: Option<DiskFaultHandle>,
+    /// The decree at which the state machine waits. The node learns it again when it runs.
+    pub halted_at: Option<Decree>,
+}
+
+impl Durable {
+    /// Opens the journal in a node's folder. If there is none, makes one that says that the node
+    /// has lost its disk.
+    pub fn open(
+        folder: &Path,
+        configuration: &Configuration,
+        node: NodeId,
+        options: &NodeOptions,
+    ) -> Result<Durable, JournalError> {
+        let path = folder.join(JOURNAL_FOLDER);
+        let shape = shape(configuration, node, options);
+        let faults = options.faults.then(DiskFaultHandle::new);
+        if let Some(handle) = &faults {
+            handle.set(options.disk_faults.0);
+        }
+        let files = open_folder(&path, faults.as_ref())?;
+        let snapshots = open_folder(&folder.join(SNAPSHOTS_FOLDER), faults.as_ref())?;
+        let Some(journal) = Journal::open(files.clone(), shape)? else {
+            warn!(
+                "{}: no journal, so this node has lost its disk; `twostep testnet` makes the journal of a new node",
+                path.display()
+            );
+            return Ok(Durable {
+                path,
+                journal: Journal::create(files, shape, false)?,
+                disk_history: DiskHistory::LostDisk,
+                snapshots,
+                faults,
+                halted_at: None,
+            });
+        };
+        if let Some(cut) = journal.cut() {
+            warn!(
+                "{}/{}: cut {} bytes at byte {}: a record that the node was writing when it ended, and that nothing depends on",
+                path.display(),
+                cut.file,
+                cut.bytes,
+                cut.offset
+            );
+        }
+        let segment_bytes = options.journal_segment_bytes;
+        let needed = journal_room::bytes_max(configuration.limits(), segment_bytes);
+        let room = files.free_bytes().map(|free| free + journal.entry_bytes());
+        if let Ok(room) = room
+            && options.journal_quota_bytes == 0
+            && room < needed
+        {
+            warn!(
+                "{}: the journal may need {needed} bytes between snapshots, and the disk has room for {room}: make room, \
+                 or make a cluster for a smaller disk with `twostep testnet --journal-quota-bytes`",
+                path.display()
+            );
+        }
+        Ok(Durable {
+            path,
+            disk_history: if journal.born() {
+                DiskHistory::Fresh
+            } else {
+                DiskHistory::LostDisk
+            },
+            journal,
+            snapshots,
+            faults,
+            halted_at: None,
+        })
+    }
+
+    /// The manager of the snapshots on disk.
+    pub fn snapshot_manager(&self, configuration: &Configuration) -> SnapshotManager {
+        let chunk_bytes = chunk_bytes(configuration.limits());
+        let store = FolderStore::new(Arc::clone(&self.snapshots), chunk_bytes);
+        SnapshotManager::new(configuration, Box::new(store))
+    }
+
+    /// Restores the replica from the journal. The executor installs the newest sound snapshot and
+    /// executes the decrees above it again. `cluster` is the file that lists the clients.
+    ///
+    /// If snapshots are damaged or missing, there may be a gap. The node then skips the decrees
+    /// above the gap, and learns them again from others.
+    pub fn restore<S: StateMachine>(
+        &self,
+        setup: Setup,
+        executor: &mut Executor<S>,
+        manager: &mut SnapshotManager,
+        cluster: &Path,
+    ) -> Result<Replica, NodeError> {
+        let begun = Instant::now();
+        let reading = ReadContext::new(&setup.configuration, setup.pool.clone());
+        let mut records = self.journal.records(reading);
+        let mut wrong = None;
+        let base = install_newest(executor, manager)?;
+        let mut learned = base.map_or(setup.configuration.base(), |base| base.decree);
+        let mut left_out = 0_u64;
+        let halted_at = self.halted_at.filter(|decree| *decree > learned);
+        let sound = std::iter::from_fn(|| {
+            loop {
+                match records.next()? {
+                    Ok(Record::Learned { decree, .. })
+                        if halted_at.is_some_and(|at| decree >= at) => {}
+                    Ok(Record::Learned { decree, .. }) if decree > learned.next() => {
+                        left_out += 1;
+                    }
+                    Ok(record) => {
+                        if let Record::Learned { decree, .. } = record {
+                            learned = learned.max(decree);
+                        }
+                        return Some(record);
+                    }
+                    Err(error) => {
+                        wrong = Some(error);
+                        return None;
+                    }
+                }
+            }
+        });
+        let restored = Replica::restore(setup, base.as_ref(), sound, &mut |decree, batch| {
+            // The node entered the epoch without a state.
+            if decree != executor.executed().next() {
+                return (Digest::ZERO, false);
+            }
+            // If the state machine is in trouble, the digest means nothing, and this function fails
+            // below.
+            let results = executor.try_execute(decree, batch);
+            let results = results.map_or((Digest::ZERO, false), |executed| {
+                (executed.results, executed.imaged)
+            });
+            if let Some(image) = executor.take_image() {
+                manager.image(image);
+            }
+            results
+        });
+        if let Some(trouble) = executor.trouble() {
+            return Err(trouble.into());
+        }
+        if left_out > 0 {
+            warn!(
+                "{left_out} learned decrees lie above a damaged or missing snapshot: this node learns them again from others"
+            );
+        }
+        if let Some(error) = wrong {
+            return Err(error.into());
+        }
+        let mut replica = restored.map_err(|why| match why {
+            RestoreError::Key(source) => NodeError::Client {
+                cluster: cluster.to_owned(),
+                source,
+            },
+            why => NodeError::Restore {
+                journal: self.path.clone(),
+                why,
+            },
+        })?;
+        replica.decide_epoch(executor.epoch_decision());
+        replica.ask_witnesses();
+        info!(
+            "read the journal of {} bytes in {} ms: {} records, learned up to decree {}",
+            self.journal.entry_bytes(),
+            begun.elapsed().as_millis(),
+            records.read_so_far(),
+            replica.report().learned
+        );
+        Ok(replica)
+    }
+}
+
+/// Installs the newest sound snapshot, if there is one.
+fn install_newest<S: StateMachine>(
+    executor: &mut Executor<S>,
+    manager: &mut SnapshotManager,
+) -> Result<Option<Checkpoint>, StateTrouble> {
+    while let Some((certificate, mut source)) = manager.newest() {
+        let Snapshot {
+            decree,
+            chain,
+            results,
+            ..
+        } = certificate.snapshot;
+        match executor.install(&certificate.snapshot, &mut *source) {
+            Ok(()) => {
+                info!("the state begins at the snapshot after decree {decree}");
+                return Ok(Some(Checkpoint {
+                    decree,
+                    chain,
+                    ending: Ending::OPEN,
+                    results,
+                }));
+            }
+            Err(error) => {
+                // That says nothing about the snapshot, so it stays.
+                if let Some(trouble) = executor.trouble() {
+                    return Err(trouble);
+                }
+                warn!("the snapshot after decree {decree} cannot be installed: {error}");
+                manager.perform(SnapshotTask::Discard { decree });
+            }
+        }
+    }
+    Ok(None)
+}
+
+/// A folder in the node's folder where a state machine may keep its state. No other process uses
+/// it.
+#[derive(Debug)]
+pub struct StatePlace {
+    path: PathBuf,
+    faults: Option<DiskFaultHandle>,
+    /// The memory that the state machine may use as a cache.
+    pub cache_bytes: usize,
+    /// For a state machine that may have to wait.
+    pub stall: Stall,
+}
+
+impl StatePlace {
+    pub(crate) fn new(
+        folder: &Path,
+        faults: Option<&DiskFaultHandle>,
+        options: &NodeOptions,
+        stall: Stall,
+    ) -> StatePlace {
+        StatePlace {
+            path: folder.join(STATE_FOLDER),
+            faults: faults.map(DiskFaultHandle::scratch),
+            cache_bytes: options.state_cache_bytes,
+            stall,
+        }
+    }
+
+    /// Opens the folder, and makes it if it does not exist. Its files need not survive the process:
+    /// the node restores the state from snapshots and the journal.
+    pub fn folder(&self) -> Result<Arc<dyn Folder>, StateTrouble> {
+        let folder = open_folder(&self.path, self.faults.as_ref());
+        folder.map_err(|why| StateTrouble {
+            kind: TroubleKind::Failing,
+            what: "cannot open the folder of the state".to_owned(),
+            why: why.to_string(),
+        })
+    }
+}
+
+fn open_folder(
+    path: &Path,
+    faults: Option<&DiskFaultHandle>,
+) -> Result<Arc<dyn Folder>, JournalError> {
+    let files = DiskFolder::create(path).map_err(|source| JournalError::Io {
+        path: path.to_owned(),
+        doing: "open",
+        source,
+    })?;
+    Ok(match faults {
+        Some(handle) => FaultyFolder::new(files, handle.clone()),
+        None => files,
+    })
+}
+
+/// Makes a journal. Fails if there is one already. `born`: the node has promised nothing that the journal lacks.
+pub fn create_journal(
+    folder: &Path,
+    configuration: &Configuration,
+    node: NodeId,
+    options: &NodeOptions,
+    born: bool,
+) -> Result<(), JournalError> {
+    let path = folder.join(JOURNAL_FOLDER);
+    let files = DiskFolder::create(&path).map_err(|source| JournalError::Io {
+        path,
+        doing: "make",
+        source,
+    })?;
+    Journal::create(files, shape(configuration, node, options), born).map(drop)
+}
+
+/// Whether a node's folder has a snapshot that can be installed.
+pub(crate) fn has_snapshot(
+    folder: &Path,
+    configuration: &Configuration,
+) -> Result<bool, JournalError> {
+    let files = open_folder(&folder.join(SNAPSHOTS_FOLDER), None)?;
+    let store = FolderStore::new(files, chunk_bytes(configuration.limits()));
+    let mut manager = SnapshotManager::new(configuration, Box::new(store));
+    Ok(manager.newest().is_some())
+}
+
+/// Records in the journal that the node runs without it from now on. Returns whether the node has run
+/// with it, and so does not know its promises of that time; `None` if there is no journal.
+pub(crate) fn leave_journal(
+    folder: &Path,
+    configuration: &Configuration,
+    node: NodeId,
+    options: &NodeOptions,
+) -> Result<Option<bool>, JournalError> {
+    let path: PathBuf = folder.join(JOURNAL_FOLDER);
+    if !path.exists() {
+        return Ok(None);
+    }
+    let files = DiskFolder::open(&path).map_err(|source| JournalError::Io {
+        path,
+        doing: "open",
+        source,
+    })?;
+    let Some(mut journal) = Journal::open(files, shape(configuration, node, options))? else {
+        return Ok(Some(true));
+    };
+    let has_run = !(journal.born() && journal.is_untouched());
+    journal.went_back()?;
+    Ok(Some(has_run))
+}
+
+fn shape(configuration: &Configuration, node: NodeId, options: &NodeOptions) -> JournalLayout {
+    let mut shape = JournalLayout::of(configuration, node);
+    let (segment, quota) = (options.journal_segment_bytes, options.journal_quota_bytes);
+    shape.segment_bytes_max = journal_room::segment_bytes(segment, quota);
+    shape
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::disk::faults::DiskFaults;
+    use crate::disk::memory::MemoryFolder;
+    use crate::execution::snapshot::folder_store::tests::{
+        configuration, manager, with_a_snapshot,
+    };
+    use crate::store::key_value::DiskKeyValue;
+    use crate::types::Decree;
+    use twostep_net::pool::Pool;
+
+    #[test]
+    fn a_node_that_leaves_its_journal_has_lost_its_disk_when_it_returns() {
+        let (folder, configuration) = (tempfile::tempdir().unwrap(), configuration());
+        let (node, options) = (NodeId(0), NodeOptions::default());
+        let leave = || leave_journal(folder.path(), &configuration, node, &options).unwrap();
+        assert_eq!(leave(), None);
+        create_journal(folder.path(), &configuration, node, &options, true).unwrap();
+        assert_eq!(leave(), Some(false), "it has never run");
+        assert_eq!(leave(), Some(true));
+        let opened = Durable::open(folder.path(), &configuration, node, &options).unwrap();
+        let reading = ReadContext::new(&configuration, Pool::default());
+        let records: Result<Vec<_>, _> = opened.journal.records(reading).collect();
+        assert_eq!(records.unwrap().last(), Some(&Record::WentBack));
+    }
+
+    #[test]
+    fn a_snapshot_survives_if_the_state_cannot_be_written() {
+        let configuration = configuration();
+        let (snapshots, state) = with_a_snapshot(&configuration);
+        let mut manager = manager(&snapshots, &configuration);
+        let handle = DiskFaultHandle::new();
+        let folder = FaultyFolder::new(MemoryFolder::new(), handle.scratch());
+        let executor = || {
+            let machine = DiskKeyValue::create(&*folder, 0).expect("there is room");
+            Executor::new(&configuration, machine)
+        };
+        let mut first = executor();
+        handle.set(DiskFaults {
+            full: true,
+            ..DiskFaults::default()
+        });
+        let trouble = install_newest(&mut first, &mut manager).expect_err("there is none any more");
+        assert_eq!(trouble.kind, TroubleKind::Full);
+        drop(first);
+        handle.set(DiskFaults::default());
+        let mut second = executor();
+        let base = install_newest(&mut second, &mut manager).expect("there is room again");
+        assert_eq!(base.map(|base| base.decree), Some(Decree(4)));
+        assert_eq!(second.state_digest(), state);
+    }
+}

@@ -1,0 +1,158 @@
+//! The journals and snapshots of a node's epochs: it makes, replays and removes them.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::{fs, io};
+
+use tracing::warn;
+use twostep_crypto::Identity;
+use twostep_net::pool::Pool;
+
+use super::durable::{self, Durable, JOURNAL_FOLDER, SNAPSHOTS_FOLDER};
+use crate::execution::executor::Executor;
+use crate::execution::state_machine::StateMachine;
+use crate::message::Birth;
+use crate::node::setup::epochs::Epochs;
+use crate::node::setup::folder::{self, FolderError, cannot};
+use crate::node::setup::tunables::{Durability, NodeOptions};
+use crate::node::{ClusterFile, NodeError};
+use crate::protocol::Setup;
+use crate::protocol::client_auth::verifier::RequestVerifier;
+use crate::types::NodeId;
+
+impl Epochs {
+    /// Makes the folder of the next epoch, for its journal. It counts once it has a birth: without one, it is left from an
+    /// attempt that a power cut ended, and removed.
+    fn prepare(&self) -> Result<PathBuf, FolderError> {
+        let folder = self.folder_of(self.since(0).len() + 1);
+        let make = || {
+            if folder.exists() {
+                fs::remove_dir_all(&folder)?;
+            }
+            fs::create_dir_all(&folder)
+        };
+        make().map_err(cannot(&folder, "make"))?;
+        Ok(folder)
+    }
+
+    /// Makes the folder of the next epoch, in which this is `node`, and then keeps the birth: with a birth and nothing
+    /// else, the node would have lost its disk. `born`: it has promised nothing there.
+    pub fn begin(
+        &mut self,
+        birth: Birth,
+        next: &ClusterFile,
+        node: NodeId,
+        options: &NodeOptions,
+        born: bool,
+    ) -> Result<PathBuf, NodeError> {
+        let (folder, configuration) = (self.prepare()?, &next.configuration);
+        match options.durability {
+            Durability::Sync => {
+                durable::create_journal(&folder, configuration, node, options, born)?;
+            }
+            Durability::Memory => {
+                let words = format!("node {node} of cluster {} has run", configuration.cluster());
+                folder::disk_history(&folder, true, &words)?;
+            }
+        }
+        self.add(birth)?;
+        Ok(folder)
+    }
+
+    /// Removes the journals and snapshots from before this epoch, whose snapshots include them.
+    pub fn drop_before(&self, epoch: usize) {
+        for old in 0..epoch {
+            for part in [JOURNAL_FOLDER, SNAPSHOTS_FOLDER] {
+                let folder = self.folder_of(old).join(part);
+                let removed = fs::remove_dir_all(&folder);
+                if let Err(error) = removed
+                    && error.kind() != io::ErrorKind::NotFound
+                {
+                    warn!("{}: cannot remove it: {error}", folder.display());
+                }
+            }
+        }
+    }
+
+    /// Whether this node begins at decree 1: it has been a learner from there on, and has no snapshot.
+    pub fn executes_from_start(
+        &self,
+        clusters: &[ClusterFile],
+        node: NodeId,
+        durability: Durability,
+    ) -> Result<bool, NodeError> {
+        for (epoch, ClusterFile { configuration, .. }) in clusters.iter().enumerate().rev() {
+            let begins_later = match durability {
+                Durability::Sync => durable::has_snapshot(&self.folder_of(epoch), configuration)?,
+                Durability::Memory => epoch > 0,
+            };
+            if begins_later || epoch > 0 && !configuration.stayed().contains(node) {
+                return Ok(false);
+            }
+        }
+        Ok(clusters[0].configuration.learners().contains(node))
+    }
+
+    /// Brings an executor to the beginning of the present epoch: it executes the journals of earlier ones again,
+    /// unless a snapshot includes them.
+    pub fn replay<S: StateMachine>(
+        &self,
+        clusters: &[ClusterFile],
+        identity: &Arc<Identity>,
+        options: &NodeOptions,
+        executor: &mut Executor<S>,
+    ) -> Result<(), NodeError> {
+        let present = self.since(0).len();
+        // The keys of earlier epochs are gone. Their replicas send nothing, so any keys will do.
+        let node = clusters[present].find(&identity.public())?;
+        let open = |epoch: usize| {
+            Durable::open(
+                &self.folder_of(epoch),
+                &clusters[epoch].configuration,
+                node,
+                options,
+            )
+        };
+        // The epoch with the newest snapshot. A node that joined later has no journals from before.
+        let mut first = present;
+        while first > 0 {
+            let durable = open(first)?;
+            let mut manager = durable.snapshot_manager(&clusters[first].configuration);
+            if manager.newest().is_some() {
+                self.drop_before(first);
+                break;
+            }
+            if !clusters[first].configuration.stayed().contains(node) {
+                first = present;
+                break;
+            }
+            first -= 1;
+        }
+        for (epoch, cluster) in clusters.iter().enumerate().take(present).skip(first) {
+            let configuration = &cluster.configuration;
+            if epoch > 0 {
+                executor.enter(configuration, None);
+            }
+            let durable = open(epoch)?;
+            let mut manager = durable.snapshot_manager(configuration);
+            let verifier = RequestVerifier::new(configuration, node, Arc::clone(identity));
+            let setup = Setup {
+                configuration: Arc::clone(configuration),
+                me: node,
+                identity: Arc::clone(identity),
+                verifier: Arc::new(verifier.map_err(|source| NodeError::Client {
+                    cluster: cluster.path.clone(),
+                    source,
+                })?),
+                tuning: options.fitted(configuration).tuning(),
+                pool: Pool::new(options.pool_bytes),
+                disk_history: durable.disk_history,
+            };
+            durable.restore(setup, executor, &mut manager, &cluster.path)?;
+        }
+        if present > 0 {
+            executor.enter(&clusters[present].configuration, None);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,314 @@
+//! The configuration of one node. Flags override `TWOSTEP_*` variables, and variables override the
+//! file.
+//!
+//! ```toml
+//! node = 0                   # the number of this node in the cluster
+//! cluster = "cluster.toml"   # relative to this file
+//! identity = "identity"
+//! t0_ms = 250                # any tunable of `TUNABLES`
+//! ```
+
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use thiserror::Error;
+use toml::de::{DeTable, DeValue};
+use twostep_crypto::{Identity, KeyError};
+
+use super::cluster::{CLUSTER_FILE, ClusterFile, IDENTITY_FILE};
+use super::epochs::Epochs;
+use super::file::{self, FileError};
+use super::tunables::{NodeOptions, TUNABLES, Tunable};
+use crate::types::NodeId;
+
+/// The name of a node's configuration file in its folder.
+pub const CONFIG_FILE: &str = "config.toml";
+
+/// Everything that one node needs to run, checked.
+#[derive(Clone)]
+#[allow(missing_docs, reason = "the names of the fields say it")]
+pub struct NodeConfig {
+    pub folder: PathBuf,
+    pub node: NodeId,
+    pub cluster: ClusterFile,
+    pub identity: Arc<Identity>,
+    pub options: NodeOptions,
+    pub(crate) identity_path: PathBuf,
+    pub(crate) epochs: Epochs,
+    /// By epoch. The last one is the present one.
+    pub(crate) clusters: Vec<ClusterFile>,
+}
+
+/// Why a node's configuration is refused.
+#[derive(Debug, Error)]
+#[allow(missing_docs, reason = "the names of the fields say it")]
+pub enum ConfigError {
+    #[error(transparent)]
+    File(#[from] FileError),
+    #[error(transparent)]
+    Identity(#[from] KeyError),
+    #[error("{source_name}: {what}")]
+    Setting { source_name: String, what: String },
+    #[error(
+        "identity {identity}: its public identity {found} is not the one of node {node} in {cluster}; \
+         use the identity that was made with this cluster, or correct `node` in {config}. If the folder has lost \
+         its epoch-* folders, fetch them with `twostep join FOLDER --from ADDRESS`"
+    )]
+    Foreign {
+        identity: PathBuf,
+        config: PathBuf,
+        cluster: PathBuf,
+        node: NodeId,
+        found: String,
+    },
+}
+
+/// A value that overrides the file.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Override {
+    /// The key of the tunable.
+    pub key: &'static str,
+    /// The value as text.
+    pub value: String,
+    /// The variable or flag that it comes from.
+    pub source: String,
+}
+
+/// The overrides in the environment, and a warning for each unknown `TWOSTEP_*` variable, which
+/// names the nearest known one. Unknown ones are no error: Kubernetes sets `TWOSTEP_SERVICE_HOST`
+/// and others in each pod of a namespace with a service called `twostep`.
+pub fn overrides_of_environment(
+    variables: impl IntoIterator<Item = (OsString, OsString)>,
+) -> Result<(Vec<Override>, Vec<String>), ConfigError> {
+    let (mut overrides, mut warnings) = (Vec::new(), Vec::new());
+    for (name, value) in variables {
+        let name = name.to_string_lossy().into_owned();
+        if !name.starts_with("TWOSTEP_") {
+            continue;
+        }
+        let Some(tunable) = TUNABLES.iter().find(|tunable| tunable.variable() == name) else {
+            let known: Vec<String> = TUNABLES.iter().map(Tunable::variable).collect();
+            let known: Vec<&str> = known.iter().map(String::as_str).collect();
+            warnings.push(file::unknown_name("variable", &name, &known));
+            continue;
+        };
+        let value = value.into_string().map_err(|value| ConfigError::Setting {
+            what: format!("expected text in UTF-8, found {value:?}"),
+            source_name: name.clone(),
+        })?;
+        overrides.push(Override {
+            key: tunable.key,
+            value,
+            source: name,
+        });
+    }
+    Ok((overrides, warnings))
+}
+
+impl NodeConfig {
+    /// The cluster as it was founded. It is the same at all nodes, whenever they joined.
+    pub fn first_epoch(&self) -> &ClusterFile {
+        &self.clusters[0]
+    }
+
+    /// Reads a node's file and applies the overrides in their order: first the environment, then
+    /// the flags.
+    pub fn load(path: &Path, overrides: &[Override]) -> Result<NodeConfig, ConfigError> {
+        let files = NodeFiles::load(path, overrides)?;
+        let (epochs, clusters) = Epochs::load(&files.folder, files.cluster.clone())?;
+        let mut cluster = clusters.last().expect("there is the first epoch").clone();
+        let (node, identity) = if epochs.is_first() {
+            (files.first_number(path)?, Arc::clone(&files.identity))
+        } else {
+            cluster.find_renewed(&files.identity)?
+        };
+        if let Some(address) = &files.options.advertise {
+            cluster.addresses[usize::from(node.0)] = address.clone();
+        }
+        files
+            .options
+            .fitted(&cluster.configuration)
+            .check(cluster.configuration.limits())
+            .map_err(|what| FileError::whole(path, what))?;
+        Ok(NodeConfig {
+            folder: files.folder,
+            node,
+            cluster,
+            identity,
+            identity_path: files.identity_path,
+            options: files.options,
+            epochs,
+            clusters,
+        })
+    }
+}
+
+/// What the files in a node's folder say, before the epochs count.
+pub(crate) struct NodeFiles {
+    pub folder: PathBuf,
+    node: Option<NodeId>,
+    pub cluster: ClusterFile,
+    identity_path: PathBuf,
+    pub identity: Arc<Identity>,
+    pub options: NodeOptions,
+}
+
+impl NodeFiles {
+    pub fn load(path: &Path, overrides: &[Override]) -> Result<NodeFiles, ConfigError> {
+        let text = file::read(path)?;
+        let document = Document::parse(path, &text)?;
+        let mut options = document.options;
+        for change in overrides {
+            let tunable = Tunable::named(change.key).expect("overrides are made from the table");
+            (tunable.set)(&mut options, &change.value).map_err(|what| ConfigError::Setting {
+                source_name: change.source.clone(),
+                what,
+            })?;
+        }
+        let folder = match path.parent() {
+            Some(folder) if folder != Path::new("") => folder.to_owned(),
+            _ => PathBuf::from("."),
+        };
+        let identity_path = folder.join(document.identity);
+        Ok(NodeFiles {
+            node: document.node,
+            cluster: ClusterFile::load(&folder.join(document.cluster))?,
+            identity: Arc::new(Identity::load(&identity_path)?),
+            identity_path,
+            folder,
+            options,
+        })
+    }
+
+    /// Whether the file has a number, as those of the first epoch do.
+    pub fn has_number(&self) -> bool {
+        self.node.is_some()
+    }
+
+    /// The number of this node in the cluster file.
+    fn first_number(&self, path: &Path) -> Result<NodeId, ConfigError> {
+        let cluster = &self.cluster;
+        let Some(node) = self.node else {
+            return Ok(cluster.find(&self.identity.public())?);
+        };
+        let Some(member) = cluster.configuration.member(node) else {
+            let members = cluster.configuration.members().len();
+            let what = format!(
+                "node = {node}, but {} has the nodes 0 to {}",
+                cluster.path.display(),
+                members - 1
+            );
+            return Err(FileError::whole(path, what).into());
+        };
+        if self.identity.public() != member.public {
+            return Err(ConfigError::Foreign {
+                identity: self.identity_path.clone(),
+                config: path.to_owned(),
+                cluster: cluster.path.clone(),
+                node,
+                found: self.identity.public().to_string(),
+            });
+        }
+        Ok(node)
+    }
+}
+
+/// The text of a node's file as `testnet` and `keygen` write it. It shows every tunable; those with default values
+/// are comments. A new node has no number yet.
+pub fn config_text(node: Option<NodeId>, chosen: &NodeOptions) -> String {
+    let number = node.map_or_else(String::new, |node| format!("node = {node}\n"));
+    let mut text = format!(
+        "# Every key is also a variable (TWOSTEP_T0_MS) and a flag (--t0-ms). Flags override variables,\n\
+         # and variables override this file. Commented keys show the defaults.\n\
+         {number}cluster = \"{CLUSTER_FILE}\"\nidentity = \"{IDENTITY_FILE}\"\n"
+    );
+    let defaults = NodeOptions::default();
+    for tunable in TUNABLES {
+        let value = (tunable.show)(chosen);
+        let comment = if value == (tunable.show)(&defaults) {
+            "# "
+        } else {
+            ""
+        };
+        let plain = value.parse::<u64>().is_ok() || value.parse::<bool>().is_ok();
+        let value = if plain { value } else { format!("{value:?}") };
+        text.push_str(&format!(
+            "\n# {}.\n{comment}{} = {value}\n",
+            tunable.help, tunable.key
+        ));
+    }
+    text
+}
+
+struct Document {
+    /// A node without a number finds it by its keys.
+    node: Option<NodeId>,
+    cluster: String,
+    identity: String,
+    options: NodeOptions,
+}
+
+impl Document {
+    fn parse(path: &Path, text: &str) -> Result<Document, FileError> {
+        let at = |span, what: String| FileError {
+            path: path.to_owned(),
+            line: Some(file::line(text, &span)),
+            what,
+        };
+        let table = DeTable::parse(text).map_err(|error| FileError {
+            path: path.to_owned(),
+            line: error.span().map(|span| file::line(text, &span)),
+            what: error.message().to_owned(),
+        })?;
+        let mut document = Document {
+            node: None,
+            cluster: CLUSTER_FILE.to_owned(),
+            identity: IDENTITY_FILE.to_owned(),
+            options: NodeOptions::default(),
+        };
+        for (key, value) in table.get_ref() {
+            let (key, at_key) = (key.get_ref().as_ref(), key.span());
+            let text = as_text(value.get_ref()).ok_or_else(|| {
+                at(
+                    value.span(),
+                    format!("{key}: expected a number, true, false or text"),
+                )
+            })?;
+            match key {
+                "node" => {
+                    let number = text.parse().map_err(|_| {
+                        at(
+                            value.span(),
+                            format!("node: expected the number of a node, found {text}"),
+                        )
+                    })?;
+                    document.node = Some(NodeId(number));
+                }
+                "cluster" => document.cluster = text,
+                "identity" => document.identity = text,
+                _ => {
+                    let Some(tunable) = Tunable::named(key) else {
+                        let known: Vec<&str> = ["node", "cluster", "identity"]
+                            .into_iter()
+                            .chain(TUNABLES.iter().map(|t| t.key))
+                            .collect();
+                        return Err(at(at_key, file::unknown_key(key, &known)));
+                    };
+                    (tunable.set)(&mut document.options, &text)
+                        .map_err(|what| at(value.span(), format!("{key}: {what}")))?;
+                }
+            }
+        }
+        Ok(document)
+    }
+}
+
+fn as_text(value: &DeValue<'_>) -> Option<String> {
+    match value {
+        DeValue::String(text) => Some(text.to_string()),
+        DeValue::Integer(number) if number.radix() == 10 => Some(number.as_str().to_owned()),
+        DeValue::Boolean(flag) => Some(flag.to_string()),
+        _ => None,
+    }
+}

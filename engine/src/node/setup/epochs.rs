@@ -1,0 +1,173 @@
+//! What a node keeps of the epochs that it has seen (protocol.md section 9).
+//!
+//! ```text
+//! node-0/          config.toml  identity  cluster.toml  journal/  snapshots/      the first epoch
+//! node-0/epoch-1/  birth  journal/  snapshots/                                    the second one
+//! ```
+//!
+//! A birth proves the end of one epoch and defines the next. The cluster file stays that of the first epoch: with the
+//! births it gives the present cluster. A party that missed a birth gets it from any node that has it.
+
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use tracing::warn;
+use twostep_crypto::{Identity, PublicIdentity};
+
+use super::cluster::ClusterFile;
+use super::file::FileError;
+use super::folder::{self, FolderError, cannot};
+use crate::client::epochs::addresses;
+use crate::clients::ClientDirectory;
+use crate::configuration::Configuration;
+use crate::discovery::pages::{decode_birth, encode_birth};
+use crate::message::Birth;
+use crate::quorum::FaultModel;
+use crate::types::NodeId;
+
+/// The file with the birth of an epoch, in its folder.
+const BIRTH_FILE: &str = "birth";
+
+#[derive(Clone, Debug)]
+pub(crate) struct Epochs {
+    folder: PathBuf,
+    /// By epoch: how it ended.
+    births: Vec<Birth>,
+}
+
+impl Epochs {
+    /// Reads the births in a node's folder. Returns the clusters of all epochs, the present one last.
+    pub fn load(
+        folder: &Path,
+        first: ClusterFile,
+    ) -> Result<(Epochs, Vec<ClusterFile>), FileError> {
+        let mut epochs = Epochs {
+            folder: folder.to_owned(),
+            births: Vec::new(),
+        };
+        let mut clusters = vec![first];
+        loop {
+            let path = epochs.folder_of(epochs.births.len() + 1).join(BIRTH_FILE);
+            let bytes = match fs::read(&path) {
+                Ok(bytes) => bytes,
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                    return Ok((epochs, clusters));
+                }
+                Err(error) => {
+                    return Err(FileError::whole(&path, format!("cannot read it: {error}")));
+                }
+            };
+            let present = clusters.last().expect("there is the first one");
+            let Some(birth) = decode_birth(&bytes, &present.configuration) else {
+                let what = "this is no birth of an epoch; restore the folder from its backup";
+                return Err(FileError::whole(&path, what));
+            };
+            let clients = Arc::clone(present.configuration.clients());
+            let next = present.succeed(&birth, clients);
+            clusters.push(next.map_err(|why| FileError::whole(&path, why))?);
+            epochs.births.push(birth);
+        }
+    }
+
+    /// The folder of the present epoch.
+    pub fn newest(&self) -> PathBuf {
+        self.folder_of(self.births.len())
+    }
+
+    pub fn folder_of(&self, epoch: usize) -> PathBuf {
+        match epoch {
+            0 => self.folder.clone(),
+            epoch => self.folder.join(format!("epoch-{epoch}")),
+        }
+    }
+
+    /// Keeps the end of the present epoch. It is on disk when this returns.
+    pub fn add(&mut self, birth: Birth) -> Result<(), FolderError> {
+        let folder = self.folder_of(self.births.len() + 1);
+        let made = fs::create_dir_all(&folder).and_then(|()| File::open(&self.folder)?.sync_all());
+        made.map_err(cannot(&folder, "make"))?;
+        folder::write_atomically(&folder, BIRTH_FILE, &encode_birth(&birth))?;
+        self.births.push(birth);
+        Ok(())
+    }
+
+    /// Looks at the epoch before. The files stay.
+    pub fn forget_newest(&mut self) {
+        self.births.pop();
+    }
+
+    /// Whether this is the first epoch.
+    pub fn is_first(&self) -> bool {
+        self.births.is_empty()
+    }
+
+    /// How the epochs from this one on ended.
+    pub fn since(&self, epoch: u32) -> &[Birth] {
+        self.births.get(epoch as usize..).unwrap_or_default()
+    }
+}
+
+/// The keys of a member of this epoch, if they are these or follow from them.
+pub(crate) fn present_keys(now: &Configuration, identity: &Arc<Identity>) -> Option<Arc<Identity>> {
+    let renew = |keys: &Arc<Identity>| Some(Arc::new(keys.renewed()));
+    let renewed = std::iter::successors(Some(Arc::clone(identity)), renew);
+    // A node renews its keys at most once in each epoch.
+    let mut possible = renewed.take(now.epoch().0 as usize + 1);
+    possible.find(|keys| now.find(&keys.public()).is_some())
+}
+
+/// Puts the present keys in the place of those of an epoch that is over. With enough old keys, a
+/// thief could show another history to a client that was away.
+pub(crate) fn destroy_old_keys(path: &Path, present: &Identity) {
+    let is_present = Identity::load(path).is_ok_and(|kept| kept.public() == present.public());
+    if !is_present && let Err(error) = present.replace(path) {
+        warn!(
+            "cannot destroy the keys of earlier epochs: {error}; let the node write there, and start it again"
+        );
+    }
+}
+
+impl ClusterFile {
+    /// The member with these keys.
+    pub(crate) fn find(&self, public: &PublicIdentity) -> Result<NodeId, FileError> {
+        self.configuration.find(public).ok_or_else(|| {
+            let epoch = self.configuration.epoch();
+            let what = format!(
+                "epoch {epoch} of the cluster has no node with the keys {public}: it was removed, or no admin has added it yet"
+            );
+            FileError::whole(&self.path, what)
+        })
+    }
+
+    /// The member whose keys are these or follow from them, and its present keys.
+    pub(crate) fn find_renewed(
+        &self,
+        identity: &Arc<Identity>,
+    ) -> Result<(NodeId, Arc<Identity>), FileError> {
+        let keys = present_keys(&self.configuration, identity);
+        let keys = keys.unwrap_or_else(|| Arc::clone(identity));
+        Ok((self.find(&keys.public())?, keys))
+    }
+
+    /// The cluster after this birth. `clients`: those of that moment. The error says what is wrong.
+    pub(crate) fn succeed(
+        &self,
+        birth: &Birth,
+        clients: Arc<ClientDirectory>,
+    ) -> Result<ClusterFile, String> {
+        let next = self
+            .configuration
+            .succeed(&birth.successor, birth.origin(), clients);
+        let configuration = Arc::new(next.map_err(|error| error.to_string())?);
+        let mode = configuration.model();
+        Ok(ClusterFile {
+            addresses: addresses(&birth.successor)?,
+            tentative: self.tentative && mode == FaultModel::Lean,
+            read_lease: self.read_lease && mode == FaultModel::Crash,
+            configuration,
+            ..self.clone()
+        })
+    }
+}

@@ -1,0 +1,13 @@
+//! The files and options of nodes and clients.
+
+pub mod client_folder;
+pub mod cluster;
+pub mod config;
+pub mod epochs;
+pub mod file;
+pub mod fitted_options;
+pub mod folder;
+pub mod journal_room;
+pub mod remote_cluster;
+pub mod settings;
+pub mod tunables;

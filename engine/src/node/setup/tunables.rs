@@ -1,0 +1,355 @@
+//! The options of one node. One line of the table below defines a tunable: its TOML key, its
+//! `TWOSTEP_*` variable, its flag, its default and its help text.
+
+use std::fmt::Display;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use twostep_net::{Address, DriverChoice, Idle};
+
+use super::journal_room;
+use super::settings::Setting;
+pub use super::settings::{Cores, Durability, StartFaults, StateForm, StateMachineKind};
+use crate::configuration::{LeaderLimits, Limits, Tuning};
+use crate::journal::segment::{SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN, SEGMENT_BYTES_USUAL};
+
+/// The most lanes of a node: sets of lanes are 64 bits.
+const LANES_MAX: usize = 64;
+
+/// One line per tunable: name, type, default, unit in `--help`, help text.
+macro_rules! tunables {
+    ($($name:ident: $type:ty = $default:expr, $unit:literal, $help:literal;)*) => {
+        /// The options of a node. [`TUNABLES`] has their flags, variables and keys.
+        #[derive(Clone, Debug, PartialEq)]
+        pub struct NodeOptions {
+            $(#[doc = $help] pub $name: $type,)*
+        }
+
+        impl Default for NodeOptions {
+            fn default() -> NodeOptions {
+                NodeOptions { $($name: $default,)* }
+            }
+        }
+
+        /// The table of all tunables.
+        pub const TUNABLES: &[Tunable] = &[
+            $(Tunable {
+                key: stringify!($name),
+                unit: $unit,
+                help: $help,
+                show: |options| options.$name.show(),
+                set: |options, text| {
+                    options.$name = Setting::read(text)?;
+                    Ok(())
+                },
+            },)*
+        ];
+    };
+}
+
+tunables! {
+    listen: Option<SocketAddr> = None, "ADDR", "Address to listen on for peers and clients. Set it if the node cannot bind its address in the cluster file, for example behind NAT";
+    advertise: Option<Address> = None, "ADDR", "Address at which the others reach this node, in place of the one that the cluster knows. Set it after the node has moved: it listens there, and tells all nodes and clients";
+    ops: Option<SocketAddr> = None, "ADDR", "Address of the operations port, with /metrics, /healthz, /readyz, /status and a live page. It only reads and asks for no password, so use a private address such as 127.0.0.1:27200. In a testnet, node K gets this port plus K";
+    t0_ms: u64 = 0, "MS", "Unit of all time-outs and retransmissions, about ten round trips. 0 measures it, which suits any network. Set it only to make tests repeatable";
+    in_flight: u64 = 16, "DECREES", "Decrees that the leader proposes ahead of the acknowledgements of f+1 learners. Raise it on networks with long round trips";
+    waiting_bundles: usize = 16_384, "BUNDLES", "Bundles that may wait at the leader. Further clients get the answer `busy`. Raise it for more clients at a time";
+    waiting_bytes: usize = 64 << 20, "BYTES", "Bytes of bundles that may wait at the leader. Raise it for large requests";
+    log_decrees: usize = 1 << 20, "DECREES", "Decrees that a learner keeps for peers that lag, beside those above its last two certified snapshots. Lower it to save memory";
+    log_bytes: usize = 64 << 20, "BYTES", "Bytes of request bodies that a learner keeps in memory for peers that lag, and twice as many while a peer catches up. Lower it to save memory";
+    stream_bytes: usize = 32 << 20, "BYTES", "Bytes of the newest decrees that a learner keeps in memory for clients that follow the order. Raise it if followers fall behind";
+    snapshot_bytes: usize = 1 << 30, "BYTES", "Bytes of snapshots that a learner without a journal keeps in memory. It signs and serves no larger ones. Raise it above the size of your state";
+    pool_bytes: usize = 512 << 20, "BYTES", "Free buffers that the node keeps for reuse, at least the window times the largest body. Raise it with those limits";
+    state_machine: StateMachineKind = StateMachineKind::KeyValue, "NAME", "Replicated state machine: `key-value`, `abci` for an application in another process, or `null`, which does nothing. Use `null` to measure ordering alone";
+    abci: String = "tcp://127.0.0.1:26658".to_owned(), "URL", "Where the application of `state_machine = abci` listens: tcp://HOST:PORT or unix:///PATH";
+    abci_snapshots: bool = true, "BOOL", "Put snapshots of the ABCI application into those of the node. Switch it off at all nodes if their applications make different bytes";
+    state: StateForm = StateForm::Memory, "FORM", "Where the key-value store keeps its state: `memory`, or `disk`, a database in the node's folder. Use `disk` for states larger than the memory. Every start builds the database anew";
+    state_cache_bytes: usize = 64 << 20, "BYTES", "Memory for database pages with `state = disk`. Raise it if reads wait for the disk";
+    durability: Durability = Durability::Sync, "MODE", "`sync`: the node syncs its journal before it sends anything that depends on it, so it may crash at any time. `memory` (the default of dev and bench): the node writes nothing to disk, so a restart counts as a lost disk, and a power cut as a Byzantine fault of every node that it hits. Use `memory` for tests and measurements only";
+    journal_segment_bytes: u64 = SEGMENT_BYTES_USUAL, "BYTES", "Size of a journal file. The first files are smaller, and the node makes one file ahead. Lower it on small disks";
+    journal_quota_bytes: u64 = 0, "BYTES", "Most bytes of all journal files. Near the quota the node behaves as with a full disk, and it warns before. Set it if the disk has other users; `testnet` then makes snapshots as often as the quota needs. 0 is no quota";
+    disk_faults: StartFaults = StartFaults::default(), "NAMES", "Faults of the journal's disk from the start, such as `lose-unsynced`, which turns the end of the process into a power cut. Needs `faults`; for tests only";
+    driver: DriverChoice = DriverChoice::Auto, "NAME", "Network driver: `mio`, `uring` (falls back to mio where io_uring is refused, and logs why), or `auto`, the faster one in our measurements. Change it to compare them";
+    spin_us: u64 = 0, "US", "How long a loop looks for work before it sleeps. Raise it only if every node has a core of its own";
+    busy_poll: bool = false, "BOOL", "Never sleep. Use it only if every node has a core of its own";
+    lanes: usize = 1, "N", "Loops that share the node's links. With more than one, two further loops order and execute: N + 2 busy threads. Keep 1 below three cores per node";
+    pin: Cores = Cores::default(), "CORES", "Cores to pin the loops to, such as `2` or `0,4-7`: first the lanes, then the order loop, then the execution loop. Set it if other processes share the machine";
+    faults: bool = false, "BOOL", "Let the control socket inject faults (`fault` requests). For tests only";
+    clock_offset_ms: i64 = 0, "MS", "How far the node's clock is wrong from the start: ahead, or behind if negative. Needs `faults`; for tests only";
+    log_filter: String = "info".to_owned(), "FILTER", "Filter of the log, in the syntax of the tracing crate. Use for example `warn,twostep_net=debug` to look into the network";
+}
+
+/// One tunable: its names, its help text, and how to set it.
+pub struct Tunable {
+    /// The key in the TOML file. Flag and variable are made from it.
+    pub key: &'static str,
+    /// The unit or kind of its value, for `--help`.
+    pub unit: &'static str,
+    /// What it does, then when to change it.
+    pub help: &'static str,
+    /// Shows its value as text.
+    pub show: fn(&NodeOptions) -> String,
+    /// Sets it from text. The error says what was expected.
+    pub set: fn(&mut NodeOptions, &str) -> Result<(), String>,
+}
+
+impl Tunable {
+    /// The flag without its dashes: `t0-ms`.
+    pub fn flag(&self) -> String {
+        self.key.replace('_', "-")
+    }
+
+    /// The environment variable: `TWOSTEP_T0_MS`.
+    pub fn variable(&self) -> String {
+        format!("TWOSTEP_{}", self.key.to_uppercase())
+    }
+
+    /// The tunable with this key.
+    pub fn named(key: &str) -> Option<&'static Tunable> {
+        TUNABLES.iter().find(|tunable| tunable.key == key)
+    }
+
+    /// Its default as text. Empty if there is none.
+    pub fn default_text(&self) -> String {
+        (self.show)(&NodeOptions::default())
+    }
+}
+
+impl NodeOptions {
+    /// The options that the replica uses.
+    pub fn tuning(&self) -> Tuning {
+        let usual = Tuning::default();
+        let fixed = (self.t0_ms > 0).then_some(Duration::from_millis(self.t0_ms));
+        Tuning {
+            t0: fixed.unwrap_or(usual.t0),
+            measures_t0: fixed.is_none(),
+            sends_shards: true,
+            in_flight_max: self.in_flight,
+            waiting_bundles_max: self.waiting_bundles,
+            waiting_bytes_max: self.waiting_bytes,
+            tentative: false,
+            read_lease: None,
+            log_decrees_max: self.log_decrees,
+            log_bytes_max: self.log_bytes,
+        }
+    }
+
+    /// Those that can change while the node runs.
+    pub fn leader_limits(&self) -> LeaderLimits {
+        LeaderLimits {
+            in_flight_max: self.in_flight,
+            waiting_bundles_max: self.waiting_bundles,
+            waiting_bytes_max: self.waiting_bytes,
+        }
+    }
+
+    /// How the node's loops wait for work.
+    pub(crate) fn idle(&self) -> Idle {
+        Idle {
+            spin_us: u32::try_from(self.spin_us).unwrap_or(u32::MAX),
+            busy_poll: self.busy_poll,
+        }
+    }
+
+    /// Checks the bounds, some of them against the limits of the cluster. An error says what to do.
+    pub fn check(&self, limits: &Limits) -> Result<(), String> {
+        let window = usize::try_from(limits.window).unwrap_or(usize::MAX);
+        let bodies = window.saturating_mul(limits.body_bytes_max as usize);
+        let body = limits.body_bytes_max as usize;
+        if self.t0_ms > 0 {
+            within("t0_ms", self.t0_ms, 5, 3_600_000)?;
+        }
+        within("in_flight", self.in_flight, 1, limits.window)?;
+        within("waiting_bundles", self.waiting_bundles, 1, 1 << 24)?;
+        within("waiting_bytes", self.waiting_bytes, body, 1 << 40)?;
+        within("log_decrees", self.log_decrees, window, 1 << 30)?;
+        within("log_bytes", self.log_bytes, body, 1 << 44)?;
+        within("spin_us", self.spin_us, 0, 10_000)?;
+        within("lanes", self.lanes, 1, LANES_MAX)?;
+        within(
+            "journal_segment_bytes",
+            self.journal_segment_bytes,
+            SEGMENT_BYTES_MIN,
+            SEGMENT_BYTES_MAX / 4,
+        )?;
+        within(
+            "state_cache_bytes",
+            self.state_cache_bytes,
+            1 << 20,
+            1 << 40,
+        )?;
+        self.check_quota(limits)?;
+        if self.state == StateForm::Disk && self.state_machine != StateMachineKind::KeyValue {
+            return Err(
+                "state = disk: only the key-value store can keep its state on disk".to_owned(),
+            );
+        }
+        if self.disk_faults != StartFaults::default() && !self.faults {
+            return Err("disk_faults: only with faults = true, for tests".to_owned());
+        }
+        if self.clock_offset_ms != 0 && !self.faults {
+            return Err("clock_offset_ms: only with faults = true, for tests".to_owned());
+        }
+        if self.pool_bytes < bodies {
+            return Err(format!(
+                "pool_bytes = {} is below {bodies}, the {window} open decrees times the largest body of {body} bytes; \
+                 raise it, or make a cluster with a smaller window",
+                self.pool_bytes
+            ));
+        }
+        Ok(())
+    }
+}
+
+impl NodeOptions {
+    /// The most that the journal needs between snapshots. Bytes.
+    pub fn journal_bytes_max(&self, limits: &Limits) -> u64 {
+        let segment =
+            journal_room::segment_bytes(self.journal_segment_bytes, self.journal_quota_bytes);
+        journal_room::bytes_max(limits, segment)
+    }
+
+    /// Without room for what piles up between snapshots, a journal would fill up for ever.
+    pub(crate) fn check_quota(&self, limits: &Limits) -> Result<(), String> {
+        let quota = self.journal_quota_bytes;
+        let segment = journal_room::segment_bytes(self.journal_segment_bytes, quota);
+        let needed = |limits: &Limits| journal_room::bytes_max(limits, segment);
+        if quota == 0 || needed(limits) <= quota {
+            return Ok(());
+        }
+        let advice = if needed(&journal_room::fit(*limits, quota, segment)) <= quota {
+            format!(
+                ", or make a cluster for it with `twostep testnet --journal-quota-bytes {quota}`"
+            )
+        } else {
+            String::new()
+        };
+        // Segments may be longer with a higher quota, so this one is enough in any case.
+        let enough = journal_room::bytes_max(limits, self.journal_segment_bytes);
+        Err(format!(
+            "journal_quota_bytes = {quota} is below {enough}, the most that the journal needs between snapshots; raise it{advice}"
+        ))
+    }
+}
+
+fn within<T: PartialOrd + Display + Copy>(
+    key: &str,
+    value: T,
+    least: T,
+    most: T,
+) -> Result<(), String> {
+    if value < least || value > most {
+        return Err(format!("{key} = {value}: expected {least} to {most}"));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_default_reads_back_and_passes_the_check() {
+        let mut options = NodeOptions::default();
+        for tunable in TUNABLES {
+            let text = tunable.default_text();
+            if !text.is_empty() {
+                (tunable.set)(&mut options, &text)
+                    .unwrap_or_else(|error| panic!("{}: {error}", tunable.key));
+            }
+        }
+        assert_eq!(options, NodeOptions::default());
+        options.check(&Limits::default()).unwrap();
+        // One default for library and command.
+        assert_eq!(options.tuning(), Tuning::default());
+    }
+
+    #[test]
+    fn only_the_key_value_store_can_keep_its_state_on_disk() {
+        let mut options = NodeOptions {
+            state: StateForm::read("disk").unwrap(),
+            ..NodeOptions::default()
+        };
+        options.check(&Limits::default()).unwrap();
+        options.state_machine = StateMachineKind::Null;
+        let why = options.check(&Limits::default()).unwrap_err();
+        assert!(
+            why.starts_with("state = disk: only the key-value store"),
+            "{why}"
+        );
+        let why = StateForm::read("tape").unwrap_err();
+        assert_eq!(why, "expected memory or disk, found \"tape\"");
+    }
+
+    #[test]
+    fn disk_faults_have_names_and_need_the_option_faults() {
+        let faults = StartFaults::read("lose-unsynced, told-early").unwrap();
+        assert_eq!(faults.show(), "lose-unsynced,told-early");
+        assert_eq!(StartFaults::read(&faults.show()), Ok(faults));
+        let why = StartFaults::read("lose").unwrap_err();
+        assert!(why.starts_with("expected some of lose-unsynced,"), "{why}");
+        let mut options = NodeOptions {
+            disk_faults: faults,
+            ..NodeOptions::default()
+        };
+        let why = options.check(&Limits::default()).unwrap_err();
+        assert!(why.contains("only with faults = true"), "{why}");
+        options.faults = true;
+        options.check(&Limits::default()).unwrap();
+    }
+
+    #[test]
+    fn a_quota_that_the_cluster_can_exceed_is_refused_with_a_way_out() {
+        let mut options = NodeOptions {
+            journal_quota_bytes: 100_000_000,
+            ..NodeOptions::default()
+        };
+        let (limits, quota) = (Limits::default(), options.journal_quota_bytes);
+        let why = options.check(&limits).unwrap_err();
+        assert!(why.starts_with("journal_quota_bytes = 100000000 is below "));
+        assert!(why.contains("`twostep testnet --journal-quota-bytes 100000000`"));
+        let segment = journal_room::segment_bytes(options.journal_segment_bytes, quota);
+        let fitted = journal_room::fit(limits, quota, segment);
+        options.check(&fitted).unwrap();
+        options.journal_quota_bytes = 10_000_000;
+        let why = options.check(&limits).unwrap_err();
+        assert!(why.ends_with("; raise it"), "{why}");
+        let enough = why.split_once(" is below ").unwrap().1;
+        options.journal_quota_bytes = enough.split_once(',').unwrap().0.parse().unwrap();
+        options.check(&limits).unwrap();
+    }
+
+    #[test]
+    fn key_flag_and_variable_have_one_definition() {
+        let t0 = Tunable::named("t0_ms").unwrap();
+        assert_eq!(
+            (t0.flag().as_str(), t0.variable().as_str()),
+            ("t0-ms", "TWOSTEP_T0_MS")
+        );
+        let mut options = NodeOptions::default();
+        (t0.set)(&mut options, "250").unwrap();
+        assert_eq!(options.t0_ms, 250);
+        assert_eq!(
+            (t0.set)(&mut options, "soon").unwrap_err(),
+            "expected a whole number, found \"soon\""
+        );
+    }
+
+    #[test]
+    fn a_value_out_of_bounds_is_refused_with_its_key() {
+        let check = |options: &NodeOptions| options.check(&Limits::default()).unwrap_err();
+        let options = NodeOptions {
+            in_flight: 0,
+            ..NodeOptions::default()
+        };
+        assert_eq!(check(&options), "in_flight = 0: expected 1 to 256");
+        let options = NodeOptions {
+            pool_bytes: 1 << 20,
+            ..NodeOptions::default()
+        };
+        assert!(
+            check(&options)
+                .starts_with("pool_bytes = 1048576 is below 268435456, the 256 open decrees")
+        );
+    }
+}
