@@ -114,7 +114,7 @@ fn main() -> Result<()> {
 
 #[test]
 fn all_replicas_of_the_bank_agree() -> Result<()> {
-    let draw = |random: &mut twostep_tests::random::Random| {
+    let draw = |random: &mut twostep_sim::random::Random| {
         let (from, to) = (random.below(5).to_string(), random.below(5).to_string());
         let amount = *random.pick(&[1, 20, u32::MAX]);
         encode(&if random.chance(200) {
@@ -123,7 +123,7 @@ fn all_replicas_of_the_bank_agree() -> Result<()> {
             Operation::Transfer { from, to, amount }
         })
     };
-    Ok(twostep_tests::application::simulate(
+    Ok(twostep_sim::application::simulate(
         0..10,
         Replicated::<Bank>::default,
         draw,

@@ -4,7 +4,7 @@
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Stdio};
 
-use twostep_tests::byzantine::greedy::{GREEDY_CLIENTS, GreedyEntry};
+use twostep_sim::byzantine::greedy::{GREEDY_CLIENTS, GreedyEntry};
 
 use crate::support::{Testnet, assert_clean, positive, twostep};
 

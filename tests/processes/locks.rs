@@ -7,7 +7,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use twostep_engine::client::recipes::Store;
-use twostep_tests::random::Random;
+use twostep_sim::random::Random;
 
 use crate::members::change;
 use crate::recipes::{block_on, connect};

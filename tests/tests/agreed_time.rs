@@ -13,16 +13,16 @@ use twostep_engine::protocol::{RestoreError, Setup};
 use twostep_engine::quorum::FaultModel;
 use twostep_engine::types::{ClientId, Decree, NodeId, Seq, SessionId, Timestamp};
 use twostep_net::pool::Body;
-use twostep_tests::byzantine::nodes::{ByzantineNode, ByzantineNodes};
-use twostep_tests::factory::{NodeFactory, Restart, with_rules};
-use twostep_tests::rules::{
+use twostep_sim::byzantine::nodes::{ByzantineNode, ByzantineNodes};
+use twostep_sim::factory::{NodeFactory, Restart, with_rules};
+use twostep_sim::rules::{
     CLOCK_UNDER_MUST, KEEPS_OWN_CLOCK, LARGEST_CLOCK, ONE_LATE_LEARNER, RIGHT, RuleSet,
     SMALLEST_CLOCK,
 };
-use twostep_tests::scenario::Scenario;
-use twostep_tests::testing::{UNIT, UNIT_NS, nodes, open_sessions};
-use twostep_tests::topology::Topology;
-use twostep_tests::world::{CLOCKS_BEGIN, World};
+use twostep_sim::scenario::Scenario;
+use twostep_sim::testing::{UNIT, UNIT_NS, nodes, open_sessions};
+use twostep_sim::topology::Topology;
+use twostep_sim::world::{CLOCKS_BEGIN, World};
 
 const MODELS: [FaultModel; 3] = [FaultModel::Fab, FaultModel::Lean, FaultModel::Crash];
 const T0: Duration = Duration::from_millis(100);
@@ -277,7 +277,7 @@ fn a_key_runs_out_although_no_client_calls() {
 #[test]
 fn the_bytes_of_a_least_time_are_pinned() {
     let scenario = scenario(FaultModel::Crash);
-    let world = World::new(scenario, 1, &twostep_tests::factory::Honest, false);
+    let world = World::new(scenario, 1, &twostep_sim::factory::Honest, false);
     let (scope, limits) = (
         world.configuration().scope(),
         world.configuration().limits(),

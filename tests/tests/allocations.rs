@@ -22,10 +22,10 @@ use twostep_engine::protocol::Replica;
 use twostep_engine::quorum::FaultModel;
 use twostep_engine::types::{Decree, NodeId, NodeSet, Party, RecordSeq, SessionId, Time};
 use twostep_net::pool::{Body, Pool};
-use twostep_tests::factory::replica;
-use twostep_tests::testing::{limits, setup};
-use twostep_tests::topology::{Topology, client_identity, configuration};
-use twostep_tests::workload;
+use twostep_sim::factory::replica;
+use twostep_sim::testing::{limits, setup};
+use twostep_sim::topology::{Topology, client_identity, configuration};
+use twostep_sim::workload;
 
 /// K: as many decrees pass between two checkpoints, which may allocate: they sign and collect.
 const CHECKPOINT_EVERY: u64 = 64;

@@ -13,12 +13,12 @@ use twostep_engine::protocol::ordering::checkpoint::Checkpoints;
 use twostep_engine::protocol::regency_change::voucher::ProofVerifier;
 use twostep_engine::types::{Decree, Digest, NodeId, Party, RecordSeq, Regency, Time, Value};
 use twostep_net::pool::Pool;
-use twostep_tests::factory::replica;
-use twostep_tests::testing::{
+use twostep_sim::factory::replica;
+use twostep_sim::testing::{
     certificate, checkpoint, checkpoint_signature, empty_report, limits, propose, regency_vote,
     session, setup, sign, signed_batch, six_nodes,
 };
-use twostep_tests::topology::node_identity;
+use twostep_sim::topology::node_identity;
 
 const W: u64 = 8;
 const K: u64 = 4;

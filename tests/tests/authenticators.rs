@@ -14,17 +14,17 @@ use twostep_engine::protocol::Setup;
 use twostep_engine::quorum::FaultModel;
 use twostep_engine::types::{ClientId, Decree, NodeId, NodeSet, Party, Timestamp};
 use twostep_net::pool::{Body, Pool};
-use twostep_tests::byzantine::bad_signature::with_bad_signature;
-use twostep_tests::byzantine::clients::ByzantineClient;
-use twostep_tests::byzantine::nodes::{ByzantineNode, ByzantineNodes};
-use twostep_tests::disk::DiskFate;
-use twostep_tests::factory::Honest;
-use twostep_tests::scenario::Scenario;
-use twostep_tests::testing::{
+use twostep_sim::byzantine::bad_signature::with_bad_signature;
+use twostep_sim::byzantine::clients::ByzantineClient;
+use twostep_sim::byzantine::nodes::{ByzantineNode, ByzantineNodes};
+use twostep_sim::disk::DiskFate;
+use twostep_sim::factory::Honest;
+use twostep_sim::scenario::Scenario;
+use twostep_sim::testing::{
     UNIT_NS, limits, machines, nodes, open_sessions, operation, session, stepped_by,
 };
-use twostep_tests::topology::{Topology, client_identity, configuration};
-use twostep_tests::world::World;
+use twostep_sim::topology::{Topology, client_identity, configuration};
+use twostep_sim::world::World;
 
 const T0: Duration = Duration::from_millis(40);
 /// The place of a client that the nodes trust.

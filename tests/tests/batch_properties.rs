@@ -19,7 +19,7 @@ use twostep_engine::types::{
     ClientId, ClusterId, Decree, Epoch, Regency, Seq, SessionId, Timestamp, Value,
 };
 use twostep_net::pool::{Body, Pool};
-use twostep_tests::testing::session;
+use twostep_sim::testing::session;
 
 /// The lengths of content, kind and authenticator stand in front of the content.
 const CONTENT_AT: usize = 4 + 1 + 2;

@@ -14,17 +14,17 @@ use twostep_engine::message::{
 use twostep_engine::protocol::Setup;
 use twostep_engine::quorum::FaultModel;
 use twostep_engine::types::{Decree, NodeId, NodeSet, Party, Regency, Time, Value};
-use twostep_tests::byzantine::learning::other_replies;
-use twostep_tests::checkers::{Property, Violation};
-use twostep_tests::factory::{NodeFactory, replica};
-use twostep_tests::pass_on;
-use twostep_tests::scenario::Scenario;
-use twostep_tests::testing::{
+use twostep_sim::byzantine::learning::other_replies;
+use twostep_sim::checkers::{Property, Violation};
+use twostep_sim::factory::{NodeFactory, replica};
+use twostep_sim::pass_on;
+use twostep_sim::scenario::Scenario;
+use twostep_sim::testing::{
     UNIT, UNIT_NS, empty_report, limits, machines, nodes, open_sessions, propose, regency_vote,
     session, sign, signed_batch, stepped_by,
 };
-use twostep_tests::topology::Topology;
-use twostep_tests::world::{Observation, World};
+use twostep_sim::topology::Topology;
+use twostep_sim::world::{Observation, World};
 
 fn run_for(world: &mut World<'_>, units: u32) -> Result<bool, Violation> {
     world.run(UNIT * units, |_| false)

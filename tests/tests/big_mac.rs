@@ -8,12 +8,12 @@ use std::time::Duration;
 use twostep_engine::machine::Event;
 use twostep_engine::quorum::FaultModel;
 use twostep_engine::types::Time;
-use twostep_tests::byzantine::clients::ByzantineClient;
-use twostep_tests::byzantine::nodes::{ByzantineNode, ByzantineNodes};
-use twostep_tests::scenario::Scenario;
-use twostep_tests::testing::{UNIT, UNIT_NS};
-use twostep_tests::topology::{Topology, node_id};
-use twostep_tests::world::{Observation, Observed, World};
+use twostep_sim::byzantine::clients::ByzantineClient;
+use twostep_sim::byzantine::nodes::{ByzantineNode, ByzantineNodes};
+use twostep_sim::scenario::Scenario;
+use twostep_sim::testing::{UNIT, UNIT_NS};
+use twostep_sim::topology::{Topology, node_id};
+use twostep_sim::world::{Observation, Observed, World};
 
 const T0: Duration = Duration::from_millis(40);
 const RETRY: Duration = Duration::from_millis(40);

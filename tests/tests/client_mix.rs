@@ -6,9 +6,9 @@ use twostep_engine::execution::executor::Executor;
 use twostep_engine::execution::key_value::KeyValue;
 use twostep_engine::execution::state_machine::StateMachine;
 use twostep_engine::quorum::FaultModel;
-use twostep_tests::factory::NodeFactory;
-use twostep_tests::runner::{SeedReport, run_byzantine, run_scenario};
-use twostep_tests::scenario::{ClientMix, OldRelease, Scenario, SimOptions};
+use twostep_sim::factory::NodeFactory;
+use twostep_sim::runner::{SeedReport, run_byzantine, run_scenario};
+use twostep_sim::scenario::{ClientMix, OldRelease, Scenario, SimOptions};
 
 const MODELS: [FaultModel; 3] = [FaultModel::Lean, FaultModel::Crash, FaultModel::Fab];
 

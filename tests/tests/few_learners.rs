@@ -3,11 +3,11 @@
 
 use twostep_engine::quorum::FaultModel;
 use twostep_engine::types::{Decree, NodeId};
-use twostep_tests::factory::Honest;
-use twostep_tests::scenario::Scenario;
-use twostep_tests::testing::{UNIT_NS, open_sessions};
-use twostep_tests::topology::Topology;
-use twostep_tests::world::World;
+use twostep_sim::factory::Honest;
+use twostep_sim::scenario::Scenario;
+use twostep_sim::testing::{UNIT_NS, open_sessions};
+use twostep_sim::topology::Topology;
+use twostep_sim::world::World;
 
 const VICTIM: u16 = 11;
 

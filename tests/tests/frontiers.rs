@@ -14,7 +14,7 @@
 use std::collections::HashSet;
 
 use twostep_engine::quorum::{FaultModel, Quorums};
-use twostep_tests::testing::quorums;
+use twostep_sim::testing::quorums;
 
 /// A checkpoint is due at each decree.
 struct Cluster {

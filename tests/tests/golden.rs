@@ -23,12 +23,12 @@ use twostep_engine::types::{
     ClientId, Decree, Digest, Epoch, NodeId, Regency, Seq, SessionId, Time, Timestamp, Value,
 };
 use twostep_net::pool::{Body, Pool};
-use twostep_tests::describe;
-use twostep_tests::testing::{
+use twostep_sim::describe;
+use twostep_sim::testing::{
     self, check_pins, checkpoint, checkpoint_signature, empty_report, operation, regency_vote,
     reported_vote, session, unproven as signed,
 };
-use twostep_tests::topology::{Topology, roles};
+use twostep_sim::topology::{Topology, roles};
 
 #[test]
 fn bytes_stand_as_they_are_pinned() {

@@ -5,13 +5,12 @@ use std::time::Duration;
 use twostep_engine::machine::Event;
 use twostep_engine::quorum::FaultModel;
 use twostep_engine::types::{Decree, NodeId};
-use twostep_tests::byzantine::nodes::{ByzantineNode, ByzantineNodes};
-use twostep_tests::factory::Honest;
-use twostep_tests::scenario::Scenario;
-use twostep_tests::testing::{UNIT, UNIT_NS};
-use twostep_tests::topology::Topology;
-
-use twostep_tests::world::{Observation, World};
+use twostep_sim::byzantine::nodes::{ByzantineNode, ByzantineNodes};
+use twostep_sim::factory::Honest;
+use twostep_sim::scenario::Scenario;
+use twostep_sim::testing::{UNIT, UNIT_NS};
+use twostep_sim::topology::Topology;
+use twostep_sim::world::{Observation, World};
 
 const T0: Duration = Duration::from_nanos(UNIT_NS * 100);
 

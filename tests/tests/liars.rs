@@ -2,12 +2,12 @@
 //! nothing stalls.
 
 use twostep_engine::quorum::FaultModel;
-use twostep_tests::byzantine::STRATEGIES;
-use twostep_tests::byzantine::nodes::ByzantineNode;
-use twostep_tests::runner::{run_byzantine, run_seed};
-use twostep_tests::scenario::{FaultKind, Faults, Scenario, SimOptions};
-use twostep_tests::testing::run_clean;
-use twostep_tests::topology::Topology;
+use twostep_sim::byzantine::STRATEGIES;
+use twostep_sim::byzantine::nodes::ByzantineNode;
+use twostep_sim::runner::{run_byzantine, run_seed};
+use twostep_sim::scenario::{FaultKind, Faults, Scenario, SimOptions};
+use twostep_sim::testing::run_clean;
+use twostep_sim::topology::Topology;
 
 const SEEDS: u64 = 2;
 

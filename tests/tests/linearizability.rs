@@ -10,13 +10,13 @@ use twostep_engine::execution::key_value::{KeyValue, Operation};
 use twostep_engine::execution::state_machine::{Context, StateMachine};
 use twostep_engine::quorum::FaultModel;
 use twostep_engine::types::{ClientId, Decree, Seq, SessionId, Timestamp};
-use twostep_tests::checkers::calls::{Judgement, judge};
-use twostep_tests::factory::Honest;
-use twostep_tests::random::Random;
-use twostep_tests::scenario::Scenario;
-use twostep_tests::testing::{UNIT_NS, session};
-use twostep_tests::topology::Topology;
-use twostep_tests::world::World;
+use twostep_sim::checkers::calls::{Judgement, judge};
+use twostep_sim::factory::Honest;
+use twostep_sim::random::Random;
+use twostep_sim::scenario::Scenario;
+use twostep_sim::testing::{UNIT_NS, session};
+use twostep_sim::topology::Topology;
+use twostep_sim::world::World;
 
 const CONTEXT: Context = Context {
     decree: Decree(1),

@@ -2,11 +2,11 @@
 
 use twostep_engine::quorum::FaultModel;
 use twostep_engine::types::{Decree, NodeId};
-use twostep_tests::byzantine::nodes::{ByzantineNode, ByzantineNodes};
-use twostep_tests::scenario::Scenario;
-use twostep_tests::testing::{UNIT, UNIT_NS, nodes};
-use twostep_tests::topology::Topology;
-use twostep_tests::world::World;
+use twostep_sim::byzantine::nodes::{ByzantineNode, ByzantineNodes};
+use twostep_sim::scenario::Scenario;
+use twostep_sim::testing::{UNIT, UNIT_NS, nodes};
+use twostep_sim::topology::Topology;
+use twostep_sim::world::World;
 
 fn byzantine(nodes: &[u16], strategy: &'static str) -> Vec<ByzantineNode> {
     let actor = |node: &u16| ByzantineNode::new(*node, &[strategy]);

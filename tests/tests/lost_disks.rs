@@ -11,14 +11,14 @@ use twostep_engine::protocol::restart::lost_disk::RejoinPoint;
 use twostep_engine::protocol::{RestoreError, Setup};
 use twostep_engine::quorum::FaultModel;
 use twostep_engine::types::{Decree, NodeId, NodeSet, Regency};
-use twostep_tests::checkers::{Property, Violation};
-use twostep_tests::disk::DiskFate;
-use twostep_tests::factory::{Honest, NodeFactory, Restart, with_rules};
-use twostep_tests::network::End;
-use twostep_tests::scenario::{Fault, FaultKind, Scenario};
-use twostep_tests::testing::{UNIT, UNIT_NS, limits, nodes};
-use twostep_tests::topology::Topology;
-use twostep_tests::world::{Intercept, Observation, World};
+use twostep_sim::checkers::{Property, Violation};
+use twostep_sim::disk::DiskFate;
+use twostep_sim::factory::{Honest, NodeFactory, Restart, with_rules};
+use twostep_sim::network::End;
+use twostep_sim::scenario::{Fault, FaultKind, Scenario};
+use twostep_sim::testing::{UNIT, UNIT_NS, limits, nodes};
+use twostep_sim::topology::Topology;
+use twostep_sim::world::{Intercept, Observation, World};
 
 /// Twenty message delays.
 const T0: Duration = Duration::from_millis(20);
@@ -72,7 +72,7 @@ fn rejoined(world: &mut World<'_>) -> NodeSet {
 #[test]
 fn an_idle_cluster_heals_soon_if_the_last_answer_comes_late() {
     let mut world = observed_world(scenario(FaultModel::Lean, Vec::new()), 7);
-    twostep_tests::testing::open_sessions(&mut world);
+    twostep_sim::testing::open_sessions(&mut world);
     let (lost, late) = (NodeSet::one(NodeId(3)), NodeSet::one(NodeId(2)));
     world.cut(lost, late, T0 * 4);
     world.restart(NodeId(3), DiskFate::AllLost, UNIT).unwrap();

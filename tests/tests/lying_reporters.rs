@@ -15,10 +15,10 @@ use twostep_engine::protocol::ordering::rules::Standard;
 use twostep_engine::protocol::regency_change::voucher::ProofVerifier;
 use twostep_engine::quorum::FaultModel;
 use twostep_engine::types::{Decree, NodeId, NodeSet, Regency, Value};
-use twostep_tests::scenario::Scenario;
-use twostep_tests::testing::{UNIT, UNIT_NS, machines, open_sessions, sign, stepped_by};
-use twostep_tests::topology::Topology;
-use twostep_tests::world::{Observation, World};
+use twostep_sim::scenario::Scenario;
+use twostep_sim::testing::{UNIT, UNIT_NS, machines, open_sessions, sign, stepped_by};
+use twostep_sim::topology::Topology;
+use twostep_sim::world::{Observation, World};
 
 const LIAR: NodeId = NodeId(0);
 const LEADER: NodeId = NodeId(1);

@@ -4,12 +4,12 @@ use twostep_engine::machine::{Effects, Input, Machine};
 use twostep_engine::protocol::Setup;
 use twostep_engine::quorum::FaultModel;
 use twostep_engine::types::{NodeId, Time};
-use twostep_tests::disk::DiskFate;
-use twostep_tests::factory::{Honest, NodeFactory};
-use twostep_tests::runner::{SeedReport, run_byzantine, run_scenario, run_seed};
-use twostep_tests::scenario::{EpochChanges, Fault, FaultKind, Faults, Mix, Scenario, SimOptions};
-use twostep_tests::testing::UNIT_NS;
-use twostep_tests::topology::Topology;
+use twostep_sim::disk::DiskFate;
+use twostep_sim::factory::{Honest, NodeFactory};
+use twostep_sim::runner::{SeedReport, run_byzantine, run_scenario, run_seed};
+use twostep_sim::scenario::{EpochChanges, Fault, FaultKind, Faults, Mix, Scenario, SimOptions};
+use twostep_sim::testing::UNIT_NS;
+use twostep_sim::topology::Topology;
 
 /// Runs clean seeds until one has reached what is wanted.
 fn reach(

@@ -3,7 +3,7 @@
 //!
 //! The simulator draws histories by chance; this test visits all of them, for one decree and a few
 //! regencies. It calls the production functions [`select`] and [`vote_rule`] with the thresholds of
-//! [`Quorums`]. Wrong versions of them are in [`twostep_tests::rules`]. The checker is stateright.
+//! [`Quorums`]. Wrong versions of them are in [`twostep_sim::rules`]. The checker is stateright.
 //!
 //! ```text
 //! cargo test -p twostep-tests --release --test model           the full form: minutes, prints figures and traces

@@ -10,15 +10,15 @@ use twostep_engine::message::batch::Batch;
 use twostep_engine::protocol::ordering::rules::VoteDecision;
 use twostep_engine::quorum::FaultModel;
 use twostep_engine::types::{Decree, NodeId, NodeSet, Party, RecordSeq};
-use twostep_tests::factory::{Honest, NodeFactory, replica, with_rules};
-use twostep_tests::mutants::MUTANTS;
-use twostep_tests::pass_on;
-use twostep_tests::rules::{LEARN_QUORUM_LESS_ONE, RIGHT, RuleSet};
-use twostep_tests::runner::run_scenario;
-use twostep_tests::scenario::{Scenario, SimOptions};
-use twostep_tests::testing::{machines, propose, stepped_by};
-use twostep_tests::topology::Topology;
-use twostep_tests::world::World;
+use twostep_sim::factory::{Honest, NodeFactory, replica, with_rules};
+use twostep_sim::mutants::MUTANTS;
+use twostep_sim::pass_on;
+use twostep_sim::rules::{LEARN_QUORUM_LESS_ONE, RIGHT, RuleSet};
+use twostep_sim::runner::run_scenario;
+use twostep_sim::scenario::{Scenario, SimOptions};
+use twostep_sim::testing::{machines, propose, stepped_by};
+use twostep_sim::topology::Topology;
+use twostep_sim::world::World;
 
 const SEEDS: u64 = 40;
 

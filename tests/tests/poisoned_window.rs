@@ -11,12 +11,12 @@ use twostep_engine::message::batch::{Batch, Malformed};
 use twostep_engine::quorum::FaultModel;
 use twostep_engine::types::{Decree, NodeId, NodeSet, Regency};
 use twostep_net::pool::Body;
-use twostep_tests::scenario::Scenario;
-use twostep_tests::testing::{
+use twostep_sim::scenario::Scenario;
+use twostep_sim::testing::{
     UNIT, UNIT_NS, limits, machines, open_sessions, propose, session, signed_batch, stepped_by,
 };
-use twostep_tests::topology::Topology;
-use twostep_tests::world::{Observation, Observed, World};
+use twostep_sim::topology::Topology;
+use twostep_sim::world::{Observation, Observed, World};
 
 const LIAR: NodeId = NodeId(0);
 

@@ -9,8 +9,8 @@ use proptest::prelude::*;
 use proptest::sample::select as one_of;
 use twostep_engine::quorum::{Choice, FaultModel, QuorumError, Quorums, Reported, select};
 use twostep_engine::types::{Digest, Regency, Value};
-use twostep_tests::random;
-use twostep_tests::testing::{crash, fab, quorums};
+use twostep_sim::random;
+use twostep_sim::testing::{crash, fab, quorums};
 
 /// f, acceptors, learners, proposers, learn, report, must, reply, pull, ack, checkpoint, progress,
 /// vouch, leadership (0: none)

@@ -6,7 +6,7 @@
 use std::fs;
 use std::path::Path;
 
-use twostep_tests::script;
+use twostep_sim::script;
 
 #[test]
 fn scripts_have_the_written_transcripts() {

@@ -9,12 +9,12 @@ use twostep_engine::message::Message;
 use twostep_engine::message::batch::{BundleWriter, RequestKind};
 use twostep_engine::quorum::FaultModel;
 use twostep_engine::types::{Decree, NodeId, NodeSet, SessionId};
-use twostep_tests::byzantine::nodes::{ByzantineNode, ByzantineNodes};
-use twostep_tests::factory::Honest;
-use twostep_tests::scenario::Scenario;
-use twostep_tests::testing::{UNIT, UNIT_NS, limits, nodes, open_sessions, operation, session};
-use twostep_tests::topology::{Topology, client_identity};
-use twostep_tests::world::{Observation, World};
+use twostep_sim::byzantine::nodes::{ByzantineNode, ByzantineNodes};
+use twostep_sim::factory::Honest;
+use twostep_sim::scenario::Scenario;
+use twostep_sim::testing::{UNIT, UNIT_NS, limits, nodes, open_sessions, operation, session};
+use twostep_sim::topology::{Topology, client_identity};
+use twostep_sim::world::{Observation, World};
 
 const T0: Duration = Duration::from_millis(100);
 const WINDOW: u64 = 16;

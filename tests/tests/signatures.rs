@@ -10,11 +10,11 @@ use twostep_engine::machine::{Effects, Input, Machine};
 use twostep_engine::protocol::Replica;
 use twostep_engine::quorum::FaultModel;
 use twostep_engine::types::{Decree, NodeId, NodeSet, Time};
-use twostep_tests::factory::replica;
-use twostep_tests::scenario::Scenario;
-use twostep_tests::testing::{UNIT_NS, limits, machines, open_sessions};
-use twostep_tests::topology::Topology;
-use twostep_tests::world::World;
+use twostep_sim::factory::replica;
+use twostep_sim::scenario::Scenario;
+use twostep_sim::testing::{UNIT_NS, limits, machines, open_sessions};
+use twostep_sim::topology::Topology;
+use twostep_sim::world::World;
 
 const K: u64 = 8;
 

@@ -4,10 +4,10 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use twostep_engine::quorum::FaultModel;
-use twostep_tests::runner::run_seed;
-use twostep_tests::scenario::{EpochChanges, Faults, SimOptions};
-use twostep_tests::testing::run_clean;
-use twostep_tests::topology::Topology;
+use twostep_sim::runner::run_seed;
+use twostep_sim::scenario::{EpochChanges, Faults, SimOptions};
+use twostep_sim::testing::run_clean;
+use twostep_sim::topology::Topology;
 
 fn swarm(model: FaultModel, f: usize, first: u64, count: u64) {
     run_clean(&SimOptions::of(model, f), first..first + count);

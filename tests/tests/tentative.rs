@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use twostep_engine::quorum::FaultModel;
-use twostep_tests::factory::Honest;
-use twostep_tests::scenario::{Faults, Scenario, SimOptions};
-use twostep_tests::testing::run_clean;
-use twostep_tests::topology::Topology;
-use twostep_tests::world::World;
+use twostep_sim::factory::Honest;
+use twostep_sim::scenario::{Faults, Scenario, SimOptions};
+use twostep_sim::testing::run_clean;
+use twostep_sim::topology::Topology;
+use twostep_sim::world::World;
 
 #[test]
 fn liars_and_crashes_take_no_answer_back() {

@@ -8,12 +8,12 @@ use std::time::Duration;
 use twostep_engine::machine::{Event, Path};
 use twostep_engine::quorum::FaultModel;
 use twostep_engine::types::{Decree, Regency, Time};
-use twostep_tests::factory::Honest;
-use twostep_tests::network::End;
-use twostep_tests::scenario::Scenario;
-use twostep_tests::testing::{UNIT_NS, open_sessions};
-use twostep_tests::topology::Topology;
-use twostep_tests::world::{Intercept, Observation, Observed, World};
+use twostep_sim::factory::Honest;
+use twostep_sim::network::End;
+use twostep_sim::scenario::Scenario;
+use twostep_sim::testing::{UNIT_NS, open_sessions};
+use twostep_sim::topology::Topology;
+use twostep_sim::world::{Intercept, Observation, Observed, World};
 
 const CALLS: usize = 20;
 

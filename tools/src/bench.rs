@@ -16,7 +16,7 @@ use twostep_engine::node::tunables::Durability;
 use twostep_engine::node::tunables::StateMachineKind;
 use twostep_engine::node::{ClientFolder, NodeOptions};
 use twostep_engine::quorum::FaultModel;
-use twostep_tests::byzantine::live;
+use twostep_sim::byzantine::live;
 
 use crate::arguments::{LocalClusterFlags, duration};
 use crate::cluster::{LocalCluster, LocalClusterConfig};

@@ -31,7 +31,7 @@ use clap::Args;
 use twostep_engine::node::NodeOptions;
 use twostep_engine::node::tunables::{Durability, StartFaults, StateMachineKind, Tunable};
 use twostep_engine::quorum::FaultModel;
-use twostep_tests::random::Random;
+use twostep_sim::random::Random;
 
 use self::generator::FaultKind;
 use self::run::ChaosRun;

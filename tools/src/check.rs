@@ -10,7 +10,7 @@ use anyhow::{Context, Result};
 use clap::Args;
 use serde_json::json;
 use twostep_engine::client::call_history;
-use twostep_tests::checkers::calls::{Judgement, judge};
+use twostep_sim::checkers::calls::{Judgement, judge};
 
 use crate::exit_code;
 use crate::load::grouped;

@@ -17,7 +17,7 @@ use twostep_engine::execution::key_value::{DiskKeyValue, KeyValue};
 use twostep_engine::execution::null::Null;
 use twostep_engine::node::tunables::{StateForm, StateMachineKind};
 use twostep_engine::node::{Newcomer, Node, NodeConfig, NodeError, NodeOptions};
-use twostep_tests::byzantine::live;
+use twostep_sim::byzantine::live;
 
 use self::signals::{EarlySignals, Reload};
 use crate::arguments::Tunables;

@@ -11,10 +11,10 @@ use anyhow::Result;
 use clap::Args;
 use serde_json::json;
 use twostep_engine::quorum::FaultModel;
-use twostep_tests::lesson::ALGORITHMS;
-use twostep_tests::mutants::{self, MUTANTS, Mutant};
-use twostep_tests::runner::{SeedReport, SimReport, run_byzantine, run_seeds, trace_byzantine};
-use twostep_tests::scenario::Faults;
+use twostep_sim::lesson::ALGORITHMS;
+use twostep_sim::mutants::{self, MUTANTS, Mutant};
+use twostep_sim::runner::{SeedReport, SimReport, run_byzantine, run_seeds, trace_byzantine};
+use twostep_sim::scenario::Faults;
 
 use self::worlds::{WorldFlags, Worlds};
 use crate::exit_code;

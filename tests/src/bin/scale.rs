@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, mpsc};
 use std::thread;
 
-use twostep_tests::scale::{Case, Measured};
+use twostep_sim::scale::{Case, Measured};
 
 const NODES: [usize; 5] = [4, 6, 16, 51, 101];
 

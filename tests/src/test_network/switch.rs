@@ -10,9 +10,9 @@ use std::time::{Duration, Instant};
 
 use rustix::event::{Timespec, epoll};
 use tappers::linux::Tap;
+use twostep_sim::random::Random;
 
 use super::links::Links;
-use crate::random::Random;
 
 /// The switch looks at least this often whether it must end.
 const LOOK_EVERY: Duration = Duration::from_millis(100);

@@ -2,8 +2,8 @@
 
 use twostep_engine::quorum::FaultModel::{Crash, Fab, Lean};
 use twostep_engine::types::{NodeId, NodeSet};
-use twostep_tests::disk::DiskFate;
-use twostep_tests::factory::Honest;
+use twostep_sim::disk::DiskFate;
+use twostep_sim::factory::Honest;
 
 use crate::{T0, changing, finish, members, replaced, run_until, scenario};
 

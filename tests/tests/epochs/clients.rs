@@ -12,7 +12,7 @@ use twostep_engine::message::{Message, Outcome, Reply, ReplyEntries};
 use twostep_engine::quorum::FaultModel::Fab;
 use twostep_engine::types::{Decree, NodeId, NodeSet, Regency, SessionId, Time};
 use twostep_net::pool::Pool;
-use twostep_tests::topology::{Topology, client_identity, configuration};
+use twostep_sim::topology::{Topology, client_identity, configuration};
 
 #[test]
 fn answers_of_two_epochs_do_not_add_up() {

@@ -10,12 +10,12 @@ use std::time::Duration;
 
 use twostep_engine::configuration::Roles;
 use twostep_engine::quorum::FaultModel;
-use twostep_tests::checkers::Violation;
-use twostep_tests::factory::NodeFactory;
-use twostep_tests::membership::Membership;
-use twostep_tests::scenario::Scenario;
-use twostep_tests::topology::{Topology, roles};
-use twostep_tests::world::World;
+use twostep_sim::checkers::Violation;
+use twostep_sim::factory::NodeFactory;
+use twostep_sim::membership::Membership;
+use twostep_sim::scenario::Scenario;
+use twostep_sim::topology::{Topology, roles};
+use twostep_sim::world::World;
 
 const UNIT_NS: u64 = 1_000_000;
 const T0: Duration = Duration::from_nanos(20 * UNIT_NS);

@@ -2,9 +2,9 @@
 
 use twostep_engine::quorum::FaultModel::{self, Crash, Fab, Lean};
 use twostep_engine::types::NodeId;
-use twostep_tests::disk::DiskFate;
-use twostep_tests::factory::Honest;
-use twostep_tests::membership::Membership;
+use twostep_sim::disk::DiskFate;
+use twostep_sim::factory::Honest;
+use twostep_sim::membership::Membership;
 
 use crate::{T0, changing, finish, members, replaced, run_until, scenario};
 

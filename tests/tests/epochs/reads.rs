@@ -7,8 +7,8 @@ use twostep_engine::machine::{Effects, Input, Machine, To};
 use twostep_engine::message::Message;
 use twostep_engine::quorum::FaultModel::Crash;
 use twostep_engine::types::{ClientId, Decree, NodeSet, Party};
-use twostep_tests::pass_on;
-use twostep_tests::testing::{machines, stepped_by};
+use twostep_sim::pass_on;
+use twostep_sim::testing::{machines, stepped_by};
 
 use crate::{T0, changing, members, run_until, scenario};
 

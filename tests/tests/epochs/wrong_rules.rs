@@ -7,15 +7,15 @@ use twostep_engine::machine::{Input, Machine, Record};
 use twostep_engine::protocol::{DiskHistory, RestoreError, Setup};
 use twostep_engine::quorum::FaultModel::{Crash, Fab};
 use twostep_engine::types::{NodeId, NodeSet};
-use twostep_tests::checkers::Property;
-use twostep_tests::disk::DiskFate;
-use twostep_tests::factory::{Honest, NodeFactory, Restart, with_rules};
-use twostep_tests::network::End;
-use twostep_tests::rules::{RIGHT, RuleSet};
-use twostep_tests::scenario::{Fault, FaultKind};
-use twostep_tests::testing::{machines, stepped_by};
-use twostep_tests::topology::client_identity;
-use twostep_tests::world::{Intercept, World};
+use twostep_sim::checkers::Property;
+use twostep_sim::disk::DiskFate;
+use twostep_sim::factory::{Honest, NodeFactory, Restart, with_rules};
+use twostep_sim::network::End;
+use twostep_sim::rules::{RIGHT, RuleSet};
+use twostep_sim::scenario::{Fault, FaultKind};
+use twostep_sim::testing::{machines, stepped_by};
+use twostep_sim::topology::client_identity;
+use twostep_sim::world::{Intercept, World};
 
 use crate::{T0, changing, finish, members, run_until, scenario};
 

@@ -7,7 +7,7 @@ use twostep_engine::journal::format::{Header, Owner, write_entry};
 use twostep_engine::journal::preamble::Preamble;
 use twostep_engine::journal::record;
 use twostep_engine::types::{Decree, NodeId};
-use twostep_tests::testing::check_pins;
+use twostep_sim::testing::check_pins;
 
 use crate::samples::{create, reading, records};
 

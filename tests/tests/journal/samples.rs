@@ -17,11 +17,11 @@ use twostep_engine::message::{
 use twostep_engine::quorum::FaultModel;
 use twostep_engine::types::{ClientId, Decree, Digest, NodeId, Regency};
 use twostep_net::pool::{Body, Pool};
-use twostep_tests::testing::{
+use twostep_sim::testing::{
     self, checkpoint, checkpoint_signature, operation, regency_vote, reported_vote, session,
     unproven,
 };
-use twostep_tests::topology::{Topology, roles};
+use twostep_sim::topology::{Topology, roles};
 
 /// Segments of a test: small, so that every byte can be damaged in turn. Bytes.
 pub const SEGMENT_BYTES: u64 = 16 << 10;

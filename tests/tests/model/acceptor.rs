@@ -6,7 +6,7 @@
 use twostep_engine::protocol::ordering::rules::{AcceptorState, Rules, VoteDecision};
 use twostep_engine::quorum::{Choice, Reported};
 use twostep_engine::types::{Digest, Regency, Value};
-use twostep_tests::rules::RuleSet;
+use twostep_sim::rules::RuleSet;
 
 use super::learners::Voter;
 

@@ -5,11 +5,11 @@
 //! mode C, which need three.
 
 use twostep_engine::quorum::Quorums;
-use twostep_tests::rules::{
+use twostep_sim::rules::{
     ACCEPT_BELOW_PROMISE, LEARN_QUORUM_LESS_ONE, LOWEST_PSN, RIGHT, RuleSet, S1_LITERAL,
     S3_REPEATED_SIGNER, S6_ANY_REGENCY, S7_PAIRS, SECOND_VOTE, STUBBORN, WITHOUT_PLAN,
 };
-use twostep_tests::testing::{crash, fab};
+use twostep_sim::testing::{crash, fab};
 
 use super::decree::{OneDecree, REDUCED, Reduction};
 use super::form::full;

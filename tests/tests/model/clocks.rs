@@ -11,7 +11,7 @@
 use std::collections::BTreeSet;
 
 use twostep_engine::protocol::ordering::rules::Rules;
-use twostep_tests::rules::{KEEPS_OWN_CLOCK, RIGHT, RuleSet};
+use twostep_sim::rules::{KEEPS_OWN_CLOCK, RIGHT, RuleSet};
 
 const NODES: usize = 4;
 const F: usize = 1;

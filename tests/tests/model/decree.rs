@@ -4,7 +4,7 @@ use stateright::{Model, Property};
 use twostep_engine::protocol::ordering::rules::{Rules, VoteDecision};
 use twostep_engine::quorum::{FaultModel, Quorums};
 use twostep_engine::types::NodeId;
-use twostep_tests::rules::RuleSet;
+use twostep_sim::rules::RuleSet;
 
 use super::acceptor::{Acceptor, ModelValue, Plan, REGENCIES_MAX, Vote};
 use super::learners::Learners;

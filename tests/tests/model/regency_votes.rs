@@ -16,7 +16,7 @@ use std::collections::HashSet;
 use twostep_engine::protocol::restart::lost_disk::regency_floor;
 use twostep_engine::quorum::Quorums;
 use twostep_engine::types::Regency;
-use twostep_tests::testing::fab;
+use twostep_sim::testing::fab;
 
 use super::form::{full, print_figures};
 

@@ -12,8 +12,8 @@
 use std::collections::HashSet;
 
 use twostep_engine::quorum::Quorums;
-use twostep_tests::rules::RIGHT;
-use twostep_tests::testing::{crash, fab};
+use twostep_sim::rules::RIGHT;
+use twostep_sim::testing::{crash, fab};
 
 use super::decree::{OneDecree, REDUCED, Reduction, State};
 use super::form::{full, print_figures};

@@ -7,7 +7,7 @@
 
 use twostep_engine::protocol::ordering::rules::Rules;
 use twostep_engine::quorum::Quorums;
-use twostep_tests::rules::RuleSet;
+use twostep_sim::rules::RuleSet;
 
 use super::acceptor::{Acceptor, ModelValue, Plan, Vote};
 

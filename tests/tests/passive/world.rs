@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use twostep_engine::passive::{AgentState, Clock, Memory, PlainMemory, Versioned};
 use twostep_engine::types::Time;
-use twostep_tests::checkers::consensus::LateConsensus;
-use twostep_tests::random::Random;
+use twostep_sim::checkers::consensus::LateConsensus;
+use twostep_sim::random::Random;
 
 pub const MS: Duration = Duration::from_millis(1);
 const DELAY_MS_MAX: u64 = 200;

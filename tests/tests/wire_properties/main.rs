@@ -16,7 +16,7 @@ use twostep_engine::message::{
 use twostep_engine::protocol::regency_change::waiting_requests::TRACKED_MAX;
 use twostep_engine::types::{ClientId, Decree, Digest, NodeId, Regency, Value};
 use twostep_net::pool::{Body, Pool};
-use twostep_tests::testing::{
+use twostep_sim::testing::{
     self, checkpoint_signature, empty_report, regency_vote, reported_vote, unproven,
 };
 

@@ -17,7 +17,7 @@ use twostep_engine::types::{
     ClientId, Decree, Digest, Epoch, NodeId, Regency, Time, Timestamp, Value,
 };
 use twostep_net::pool::Body;
-use twostep_tests::testing::{self, regency_vote, reported_vote};
+use twostep_sim::testing::{self, regency_vote, reported_vote};
 
 use crate::replies::{entries_of, reply};
 use crate::{BOUNDS, KINDS};

@@ -8,7 +8,7 @@ use twostep_engine::machine::Replies;
 use twostep_engine::message::wire::{reply_bytes_max, write_replies};
 use twostep_engine::message::{Outcome, Reply, ReplyEntries, WireError};
 use twostep_engine::types::{ClientId, Decree, Digest, Seq, SessionId};
-use twostep_tests::testing::session;
+use twostep_sim::testing::session;
 
 use crate::parts::{digest, number};
 

@@ -12,10 +12,10 @@ use twostep_engine::disk::faults::DiskFaults;
 use twostep_engine::node::control::FaultDirection;
 use twostep_engine::quorum::FaultModel;
 use twostep_engine::types::NodeId;
-use twostep_tests::byzantine::clients::CLIENT_STRATEGIES;
-use twostep_tests::byzantine::greedy::GREEDY_CLIENTS;
-use twostep_tests::byzantine::live;
-use twostep_tests::random::Random;
+use twostep_sim::byzantine::clients::CLIENT_STRATEGIES;
+use twostep_sim::byzantine::greedy::GREEDY_CLIENTS;
+use twostep_sim::byzantine::live;
+use twostep_sim::random::Random;
 
 use crate::cluster::NodeChange;
 use crate::faults::{FaultAction, Target};

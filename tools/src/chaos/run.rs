@@ -15,7 +15,7 @@ use twostep_bench::mixed_load::{LoadMonitor, MixedLoadConfig, MixedLoadReport, r
 use twostep_engine::client::call_history;
 use twostep_engine::disk::faults::DiskFaults;
 use twostep_engine::types::NodeId;
-use twostep_tests::checkers::calls::judge;
+use twostep_sim::checkers::calls::judge;
 
 use super::ChaosArgs;
 use super::generator::{FaultGenerator, FaultKind, Round};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 use twostep_bench::mixed_load::MixedLoadReport;
-use twostep_tests::checkers::calls::Judgement;
+use twostep_sim::checkers::calls::Judgement;
 
 use super::users::UsersReport;
 use crate::check;

@@ -7,7 +7,7 @@ use anyhow::{Result, anyhow, bail};
 use clap::ValueEnum;
 use twostep_engine::configuration::Roles;
 use twostep_engine::types::NodeId;
-use twostep_tests::byzantine::live;
+use twostep_sim::byzantine::live;
 
 use crate::arguments::duration;
 use crate::cluster::NodeChange;

@@ -3,10 +3,10 @@
 use anyhow::{Result, bail};
 use clap::{Args, ValueEnum};
 use twostep_engine::quorum::FaultModel;
-use twostep_tests::byzantine::clients::CLIENT_STRATEGIES;
-use twostep_tests::byzantine::{RARE_STRATEGIES, STRATEGIES};
-use twostep_tests::scenario::{EpochChanges, Faults, Mix, Scenario, SimOptions};
-use twostep_tests::topology::Topology;
+use twostep_sim::byzantine::clients::CLIENT_STRATEGIES;
+use twostep_sim::byzantine::{RARE_STRATEGIES, STRATEGIES};
+use twostep_sim::scenario::{EpochChanges, Faults, Mix, Scenario, SimOptions};
+use twostep_sim::topology::Topology;
 
 use crate::arguments::{LearnersFlag, Mode, TentativeFlag};
 

@@ -24,7 +24,7 @@ use std::thread;
 use std::time::Duration;
 
 use clap::Parser;
-use twostep_tests::regions;
+use twostep_sim::regions;
 use twostep_tests::test_network::{Detour, Links, Route, TestNetwork};
 
 use crate::system::{Result, Speed, System, percent};

@@ -2,7 +2,7 @@
 
 use twostep_engine::configuration::Limits;
 use twostep_engine::types::Decree;
-use twostep_tests::testing::{crash, fab, limits};
+use twostep_sim::testing::{crash, fab, limits};
 
 use super::super::search::must_find;
 use super::order::{Change, Order, Wrong};

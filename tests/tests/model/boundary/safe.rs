@@ -9,7 +9,7 @@
 use twostep_engine::configuration::Limits;
 use twostep_engine::quorum::Quorums;
 use twostep_engine::types::Decree;
-use twostep_tests::testing::{crash, fab, lean, limits};
+use twostep_sim::testing::{crash, fab, lean, limits};
 
 use super::super::form::{full, print_figures};
 use super::super::search::holds;

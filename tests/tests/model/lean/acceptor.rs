@@ -2,7 +2,7 @@
 
 use twostep_engine::protocol::ordering::rules::{AcceptorState, Rules};
 use twostep_engine::types::Regency;
-use twostep_tests::rules::RuleSet;
+use twostep_sim::rules::RuleSet;
 
 use super::super::acceptor::{ModelValue, Plan, REGENCIES_MAX, Vote};
 use super::super::learners::Voter;

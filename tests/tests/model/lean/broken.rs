@@ -4,11 +4,11 @@
 //! the first ones; those that confuse the plans of two regencies need three.
 
 use twostep_engine::quorum::Quorums;
-use twostep_tests::rules::{
+use twostep_sim::rules::{
     ACCEPT_BELOW_PROMISE, DISPUTED_LEADER_REPORTS, LEARN_QUORUM_LESS_ONE, NO_REFEREE, OLDEST_PLAN,
     RIGHT, RuleSet, SECOND_VOTE, SEVERAL_ARE_FREE, VOTES_OF_ALL_PLANS,
 };
-use twostep_tests::testing::lean;
+use twostep_sim::testing::lean;
 
 use super::super::form::full;
 use super::super::properties::{AGREEMENT, NEVER_STUCK};

@@ -24,7 +24,7 @@ use stateright::{Model, Property};
 use twostep_engine::protocol::ordering::rules::Rules;
 use twostep_engine::quorum::Quorums;
 use twostep_engine::types::NodeId;
-use twostep_tests::rules::{RIGHT, RuleSet};
+use twostep_sim::rules::{RIGHT, RuleSet};
 
 use super::super::acceptor::{ModelValue, Plan, REGENCIES_MAX};
 use super::super::learners::{Learners, Voter as _};

@@ -14,8 +14,8 @@ use twostep_engine::protocol::ordering::rules::Standard;
 use twostep_engine::protocol::regency_change::voucher::{self, CheckedReport, ProofVerifier};
 use twostep_engine::quorum::FaultModel;
 use twostep_engine::types::{Decree, NodeId, Regency};
-use twostep_tests::testing::lean;
-use twostep_tests::topology::{Topology, configuration, node_identity};
+use twostep_sim::testing::lean;
+use twostep_sim::topology::{Topology, configuration, node_identity};
 
 use super::super::acceptor::{ModelValue, Plan};
 use super::super::voucher::Plans;

@@ -7,7 +7,7 @@
 //! | n = 4, four regencies, lying leaders | 3,553,272 |
 //! | n = 9, two regencies, lying leaders | 295,203 |
 
-use twostep_tests::testing::lean;
+use twostep_sim::testing::lean;
 
 use super::super::form::full;
 use super::super::search::holds;

@@ -7,7 +7,7 @@
 use twostep_engine::protocol::ordering::rules::Rules;
 use twostep_engine::quorum::{Quorums, Reported};
 use twostep_engine::types::{Regency, Value};
-use twostep_tests::rules::RuleSet;
+use twostep_sim::rules::RuleSet;
 
 use super::super::acceptor::{ModelValue, Plan, Vote};
 use super::super::voucher::{Plans, bags, orders};

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use rustix::process::Signal;
-use twostep_tests::random::Random;
+use twostep_sim::random::Random;
 
 use super::history::{Op, Outcome, Request};
 use super::shared::{ANSWER_WITHIN, CALL_TIMEOUT, Shared};

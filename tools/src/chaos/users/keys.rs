@@ -5,7 +5,7 @@
 
 use std::collections::VecDeque;
 
-use twostep_tests::random::Random;
+use twostep_sim::random::Random;
 
 use super::history::{Op, Request};
 

@@ -26,7 +26,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use serde::Serialize;
-use twostep_tests::random::Random;
+use twostep_sim::random::Random;
 
 use self::history::{Call, Head, Op, Outcome, Request};
 use self::redis::{Gateway, RedisUser};

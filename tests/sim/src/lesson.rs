@@ -254,7 +254,7 @@ mod tests {
             );
             let shown = format!("$ twostep sim --algorithm {name}\n{story}\n");
             assert!(
-                include_str!("../../docs/consensus.md").contains(&shown),
+                include_str!("../../../docs/consensus.md").contains(&shown),
                 "{shown}"
             );
         }

@@ -202,7 +202,7 @@ pub fn signed_batch(
 /// set.
 pub fn check_pins(file: &str, what: &str, version: &str, pins: &[(String, Vec<u8>)]) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("golden")
+        .join("../golden")
         .join(file);
     let mut made = format!(
         "# The bytes of {what}: `name = hexadecimal`. See `check_pins` before changing a line.\n"

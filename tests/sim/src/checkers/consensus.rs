@@ -4,7 +4,7 @@
 //! specification does not allow.
 //!
 //! ```
-//! use twostep_tests::checkers::consensus::{Breach, Consensus};
+//! use twostep_sim::checkers::consensus::{Breach, Consensus};
 //!
 //! let mut decision = Consensus::default();
 //! decision.allow("tea");

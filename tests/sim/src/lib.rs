@@ -1,0 +1,55 @@
+//! The deterministic simulator of `twostep`: whole clusters in one thread, in virtual time.
+//!
+//! A [`world::World`] runs the same replicas, executors and client cores as a real node. The seed
+//! determines its links, disks and clocks. Every message passes through the wire codec. After every
+//! step, [`checkers`] judge what nodes sent, stored and delivered, with formulas of their own
+//! (protocol.md section 7).
+//!
+//! | module | what it is |
+//! |---|---|
+//! | [`scenario`] | what a seed draws: topology, window, links, disks, faults, clients |
+//! | [`world`], [`node`], [`client`] | the event loop, a node in it, a client in it |
+//! | [`membership`] | the members of an epoch, and how a seed draws the next ones |
+//! | [`factory`] | how a world makes its nodes |
+//! | [`byzantine`] | Byzantine nodes: named strategies around real replicas |
+//! | [`network`], [`disk`], [`snapshot_disk`], [`random`] | virtual links, virtual disks, and the only source of chance |
+//! | [`regions`] | the delays between five regions |
+//! | [`scale`] | how fast large clusters can be: processors, narrow links, and who sends bodies |
+//! | [`checkers`] | agreement, order, validity, exactly once, chosen, durability, I3′ |
+//! | [`trace`], [`describe`] | the hash of a run, and its transcript for people |
+//! | [`reached`] | how often a run reached each situation |
+//! | [`runner`] | runs one seed, or a range of them on all cores, for `twostep sim` |
+//! | [`rules`], [`mutants`] | wrong rules, and clusters in which the checkers must find them |
+//! | [`lesson`] | four algorithms on one decree, as stories for students |
+//! | [`script`] | small scripts with their expected transcripts (`tests/scripts`) |
+//!
+//! To replay a failing seed, run `twostep sim --seed N --trace`. The same seed gives the same run
+//! and trace hash.
+
+pub mod application;
+pub mod byzantine;
+pub mod checkers;
+pub mod client;
+pub mod describe;
+pub mod disk;
+pub mod factory;
+pub mod lesson;
+pub mod membership;
+pub mod mutants;
+pub mod network;
+pub mod node;
+pub mod random;
+pub mod reached;
+pub mod regions;
+pub mod rules;
+pub mod runner;
+pub mod scale;
+pub mod scenario;
+pub mod script;
+pub mod snapshot_disk;
+pub mod testing;
+pub mod topology;
+pub mod trace;
+mod visit;
+pub mod workload;
+pub mod world;
