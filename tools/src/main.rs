@@ -18,43 +18,28 @@ macro_rules! print_notice {
 }
 
 mod admin;
-mod agreement;
 mod arguments;
 mod backup;
-mod baseline;
-mod bench;
-mod chaos;
-mod check;
 mod client;
-mod cluster;
-mod compare;
 mod connection;
-mod dev;
 mod doctor;
-mod faults;
 mod follow;
 mod gateway;
 mod guarded;
 mod interrupt;
 mod join;
 mod keygen;
-mod laggard;
+#[cfg(feature = "lab")]
+mod lab;
 mod lead;
-mod load;
 mod log;
-mod measure;
 mod node;
-mod old_copy;
+mod numbers;
 #[cfg(feature = "ops")]
 mod ops;
-mod pages;
 mod passive;
-mod process;
-mod process_fault;
 mod recipes;
 mod screen;
-mod second_client;
-mod sim;
 mod status;
 mod testnet;
 mod top;
@@ -79,7 +64,8 @@ struct Command {
 #[derive(Subcommand)]
 enum What {
     /// Start a cluster on this machine, put load on it, and judge it at the end
-    Dev(dev::DevArgs),
+    #[cfg(feature = "lab")]
+    Dev(lab::dev::DevArgs),
     /// Run one node of a cluster
     Node(node::NodeArgs),
     /// Make the folders of a new cluster, with keys, cluster file and configurations
@@ -111,20 +97,25 @@ enum What {
     /// Serve Redis clients or clients of CometBFT, beside their programs
     Gateway(gateway::GatewayArgs),
     /// Put load on a cluster and measure it
-    Bench(bench::BenchArgs),
+    #[cfg(feature = "lab")]
+    Bench(lab::bench::BenchArgs),
     /// Inject random faults into a cluster of processes, and judge the replies to its clients
-    Chaos(Box<chaos::ChaosArgs>),
+    #[cfg(feature = "lab")]
+    Chaos(Box<lab::chaos::ChaosArgs>),
     /// Check a history of `bench --history`: is it linearizable, and is nothing lost or executed
     /// twice?
-    Check(check::CheckArgs),
+    #[cfg(feature = "lab")]
+    Check(lab::check::CheckArgs),
     /// Run one process of the baseline; `bench --baseline` starts it
     #[command(hide = true)]
-    BaselineNode(baseline::BaselineNodeArgs),
+    #[cfg(feature = "lab")]
+    BaselineNode(lab::baseline::BaselineNodeArgs),
     /// Run the command of a lock, and end all its processes with the holder; `lock` starts it
     #[command(hide = true)]
     LockKeeper(guarded::keeper::KeeperArgs),
     /// Run the deterministic simulator with seeded faults and checks after every step
-    Sim(sim::SimArgs),
+    #[cfg(feature = "lab")]
+    Sim(lab::sim::SimArgs),
     /// Print completions for a shell
     Completions { shell: clap_complete::Shell },
     /// Write the man pages into a folder
@@ -145,7 +136,8 @@ fn printed(outcome: io::Result<()>) {
 
 fn main() -> ExitCode {
     let result = match Command::parse().what {
-        What::Dev(args) => dev::run(&args),
+        #[cfg(feature = "lab")]
+        What::Dev(args) => lab::dev::run(&args),
         What::Node(args) => node::run(&args),
         What::Testnet(args) => testnet::run(&args),
         What::Status(args) => status::run(&args),
@@ -161,12 +153,17 @@ fn main() -> ExitCode {
         What::Recipe(recipe) => recipes::run(&recipe),
         What::Passive(args) => passive::run(&args),
         What::Gateway(args) => gateway::run(&args),
-        What::Bench(args) => bench::run(&args),
-        What::Chaos(args) => chaos::run(&args),
-        What::Check(args) => check::run(&args),
-        What::BaselineNode(args) => baseline::run(&args),
+        #[cfg(feature = "lab")]
+        What::Bench(args) => lab::bench::run(&args),
+        #[cfg(feature = "lab")]
+        What::Chaos(args) => lab::chaos::run(&args),
+        #[cfg(feature = "lab")]
+        What::Check(args) => lab::check::run(&args),
+        #[cfg(feature = "lab")]
+        What::BaselineNode(args) => lab::baseline::run(&args),
         What::LockKeeper(args) => guarded::keeper::run(&args),
-        What::Sim(args) => sim::run(&args),
+        #[cfg(feature = "lab")]
+        What::Sim(args) => lab::sim::run(&args),
         What::Completions { shell } => Ok(print_completions(shell)),
         What::Man { dir } => write_man_pages(&dir),
     };

@@ -22,7 +22,10 @@ use twostep_sim::byzantine::live;
 use self::signals::{EarlySignals, Reload};
 use crate::arguments::Tunables;
 use crate::log::{Log, LogFilter, start_log};
-use crate::process::EXIT_ADDRESS_IN_USE;
+
+/// The exit status if another process has the node's address. The parent may choose another
+/// address.
+pub const EXIT_ADDRESS_IN_USE: u8 = 98;
 
 /// How long a node may take to end after its parent did.
 const ORPHAN_ENDS_WITHIN: Duration = Duration::from_secs(3);

@@ -22,6 +22,7 @@ use twostep_engine::node::folder::LOCK_FILE;
 use twostep_engine::node::status::NodeStatus;
 
 use self::nearest::nearer_leader;
+pub use self::orders::missing_in_words;
 use self::orders::{differing_states, listed};
 pub use self::overview::Overview;
 pub use self::source::{Source, ask_all};

@@ -11,7 +11,7 @@ use crossterm::terminal::{Clear, ClearType, EnterAlternateScreen, LeaveAlternate
 use twostep_engine::node::status::NodeStatus;
 
 use crate::interrupt::Interrupt;
-use crate::load::grouped_rate;
+use crate::numbers::grouped_rate;
 use crate::screen::{Key, Screen};
 use crate::status::{NodesFlags, Overview, ask_all, printable};
 

@@ -2,8 +2,9 @@
 
 use twostep_engine::{configuration, journal};
 
-const FEATURES: [(&str, bool); 4] = [
+const FEATURES: [(&str, bool); 5] = [
     ("abci", cfg!(feature = "abci")),
+    ("lab", cfg!(feature = "lab")),
     ("ops", cfg!(feature = "ops")),
     ("redis", cfg!(feature = "redis")),
     ("s3", cfg!(feature = "s3")),

@@ -209,7 +209,7 @@ mod tests {
     use twostep_engine::node::status::LieStatus;
 
     use super::*;
-    use crate::agreement::testing::learner;
+    use crate::lab::agreement::testing::learner;
 
     #[test]
     fn one_node_cannot_convict_another() {

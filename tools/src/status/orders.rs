@@ -2,9 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use twostep_engine::node::status::NodeStatus;
-
-use crate::cluster::missing_in_words;
+use twostep_engine::node::status::{MissingNode, NodeStatus};
 
 /// Whether the cluster orders, with the reason in one line. f+1 nodes must say so, or all nodes that
 /// were asked if those are fewer.
@@ -89,12 +87,17 @@ pub fn differing_states(nodes: &[&NodeStatus]) -> Option<String> {
     ))
 }
 
+pub fn missing_in_words(missing: &[MissingNode]) -> String {
+    let one = |node: &MissingNode| format!("node {}: {}", node.node, node.why);
+    missing.iter().map(one).collect::<Vec<_>>().join("; ")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use twostep_engine::node::status::{Digests, MissingNode, QuorumStatus};
 
-    use crate::agreement::testing::learner;
+    use crate::lab::agreement::testing::learner;
 
     fn role(role: &str, serving: usize, needed: usize, members: usize) -> QuorumStatus {
         QuorumStatus {

@@ -44,7 +44,7 @@ pub fn due_switch(known: &[&NodeStatus]) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::agreement::testing::learner;
+    use crate::lab::agreement::testing::learner;
 
     #[test]
     fn a_switch_is_due_until_the_cluster_runs_the_newest_version() {

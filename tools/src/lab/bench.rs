@@ -1,0 +1,379 @@
+//! `twostep bench`: puts load on a cluster and measures it.
+
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::thread;
+use std::time::Duration;
+
+use anyhow::{Result, anyhow, bail};
+use clap::Args;
+use serde_json::{Value, json};
+use twostep_bench::config::StopFlag;
+use twostep_bench::{LoadConfig, LoadReport, Sample};
+use twostep_engine::node::tunables::Durability;
+use twostep_engine::node::tunables::StateMachineKind;
+use twostep_engine::node::{ClientFolder, NodeOptions};
+use twostep_engine::quorum::FaultModel;
+use twostep_sim::byzantine::live;
+
+use super::cluster::{LocalCluster, LocalClusterConfig};
+use super::cluster_flags::LocalClusterFlags;
+use super::compare::{Comparison, ComparisonConfig};
+use super::laggard;
+use super::load::{LoadDefaults, LoadFlags, Rate, report_lines, sample_line, share_of};
+use super::measure::{Cost, NodeSums, rounded};
+use super::pages;
+use crate::arguments::duration;
+use crate::exit_code;
+use crate::interrupt::Interrupt;
+use crate::numbers::{grouped, grouped_rate};
+
+const LOAD_DEFAULTS: LoadDefaults = LoadDefaults {
+    clients: 32,
+    pipeline: 32,
+    drain: Duration::from_secs(10),
+};
+/// The default of `--for`.
+const LOAD_FOR: Duration = Duration::from_secs(10);
+/// The default of `--for` with `--baseline`: enough for thousands of operations, and short enough
+/// that both sides meet the machine in the same state.
+const SLICE: Duration = Duration::from_secs(1);
+/// The default of `--for` with `--laggard`.
+const AROUND: Duration = Duration::from_secs(5);
+const CATCHES_UP_WITHIN: Duration = Duration::from_secs(120);
+
+#[derive(Args)]
+pub struct BenchArgs {
+    /// The folder of a client of a running cluster [default: start a cluster on this machine]
+    #[arg(long, value_name = "DIR/client-K", conflicts_with_all = ["f", "mode", "learners", "tentative"])]
+    cluster: Option<PathBuf>,
+    #[command(flatten)]
+    new_cluster: LocalClusterFlags,
+    /// How long to make calls; with --baseline, how long each measurement takes [default: 10s; 1s
+    /// with --baseline]
+    #[arg(long = "for", value_name = "TIME", value_parser = duration)]
+    duration: Option<Duration>,
+    /// Compare the cluster with a baseline: as many processes exchange the same messages over the
+    /// same links, without the protocol. Use it to see what the protocol costs on this machine.
+    /// Measurements of both alternate, with one operation at a time and under load
+    #[arg(long, conflicts_with_all = ["cluster", "misbehave", "rate"])]
+    baseline: bool,
+    /// With --baseline: how many rounds of measurements. Use more on a busy machine
+    #[arg(long, value_name = "N", default_value_t = 5, requires = "baseline")]
+    rounds: usize,
+    /// Kill a learner, start it again after it missed operations, and measure how it catches up
+    /// under the same load. --for sets how long to measure before and after [default: 5s]
+    #[arg(long, conflicts_with_all = ["cluster", "misbehave", "baseline", "history", "report"])]
+    laggard: bool,
+    /// With --laggard: how many operations the learner misses
+    #[arg(
+        long,
+        value_name = "N",
+        default_value_t = 1_000_000,
+        requires = "laggard"
+    )]
+    missed: u64,
+    /// Print the report as a last line of JSON
+    #[arg(long)]
+    json: bool,
+    /// Write a report of the run as one self-contained page of HTML
+    #[arg(long, value_name = "FILE.html")]
+    report: Option<PathBuf>,
+    /// Write every call and its outcome to this new file, for `twostep check`
+    #[arg(long, value_name = "FILE", conflicts_with = "baseline")]
+    history: Option<PathBuf>,
+    /// Make the client lie, to test a cluster. An unknown name lists all strategies. A running
+    /// cluster must be made with `testnet --allow-misbehaviour`. The command then succeeds whatever
+    /// the client reports
+    #[arg(long, value_name = "STRATEGY")]
+    misbehave: Option<String>,
+    #[command(flatten)]
+    load: LoadFlags,
+}
+
+/// Makes the load and prints its report; ends with status 0 if every call was executed exactly
+/// once.
+pub fn run(args: &BenchArgs) -> Result<ExitCode> {
+    let interrupt = Interrupt::install()?;
+    if let Some(folder) = &args.cluster {
+        let cluster = ClientFolder::load(folder)?.cluster;
+        if let Some(strategy) = &args.misbehave
+            && !cluster.misbehaviour
+        {
+            bail!(
+                "--misbehave {strategy}: {} does not allow it; make a cluster for it with `twostep testnet \
+                 --allow-misbehaviour`, or leave --cluster out",
+                cluster.path.display()
+            );
+        }
+        let mut own = json!({ "cluster": cluster.configuration.cluster() });
+        let config = config(args, folder, true, &interrupt, &mut own)?;
+        let (report, samples, lies) = under_load(args, config)?;
+        report_lies(args, lies, &mut own);
+        if let Some(file) = &args.report {
+            let settings = settings(args, &report, &[("cluster", folder.display().to_string())]);
+            pages::write(&pages::of_load(&settings, &report, &samples, None), file)?;
+        }
+        return print(args, &report, &own);
+    }
+    let mut new_cluster = args.new_cluster.config(NodeOptions {
+        durability: Durability::Memory,
+        ..NodeOptions::default()
+    })?;
+    new_cluster.misbehaviour = args.misbehave.is_some();
+    let (mode, f) = (new_cluster.model, new_cluster.f);
+    let nodes = mode.acceptors(f);
+    let mut own = json!({ "mode": mode.to_string(), "f": f, "nodes": nodes });
+    if args.baseline {
+        if new_cluster.learners != mode.learners(f) {
+            bail!("--learners: the baseline has the default number; leave it out");
+        }
+        return compare(args, new_cluster, &interrupt, own);
+    }
+    let checked = new_cluster.options.state_machine == StateMachineKind::KeyValue;
+    let mut cluster = LocalCluster::start_ready(&new_cluster, &interrupt)?;
+    let config = config(args, &cluster.client(0), checked, &interrupt, &mut own)?;
+    if args.laggard {
+        let catch_up = laggard::CatchUpConfig {
+            missed: args.missed,
+            around: args.duration.unwrap_or(AROUND),
+            patience: CATCHES_UP_WITHIN,
+            quiet: args.json,
+        };
+        let outcome = laggard::run(&catch_up, &mut cluster, config, &interrupt)?;
+        own["laggard"] = outcome.to_json();
+        print_lines(args, outcome.lines());
+        print(args, &outcome.report, &own)?;
+        return Ok(exit_code(outcome.is_clean()));
+    }
+    let before = NodeSums::of_cluster(&mut cluster)?;
+    let (report, samples, lies) = under_load(args, config)?;
+    let after = NodeSums::of_cluster(&mut cluster)?;
+    let cost = Cost::new(&report, &before, &after);
+    own = merged(own, &cost.to_json());
+    let (messages, expected) = (
+        cost.messages_per_decree,
+        messages_of_a_decree(mode, f, args.new_cluster.learners()?),
+    );
+    own["messages_per_decree"] = json!(rounded(messages));
+    own["expected_messages_per_decree"] = json!(expected);
+    own["operations_per_decree"] = json!(rounded(cost.operations_per_decree));
+    report_lies(args, lies, &mut own);
+    let summary = format!(
+        "mode {mode}, f = {f}: {nodes} processes on this machine; {messages:.1} messages of the nodes per decree, \
+         {expected} by the formula"
+    );
+    print_lines(args, std::iter::once(summary).chain(cost.lines()));
+    if let Some(file) = &args.report {
+        let settings = settings(args, &report, &cluster_settings(args));
+        let page = pages::of_load(&settings, &report, &samples, Some(&cost));
+        pages::write(&page, file)?;
+    }
+    print(args, &report, &own)
+}
+
+/// Prints for people, not for programs.
+fn print_lines(args: &BenchArgs, lines: impl IntoIterator<Item = String>) {
+    if !args.json {
+        lines.into_iter().for_each(|line| print_line!("{line}"));
+    }
+}
+
+/// The messages that the nodes send for one decree without retransmissions (protocol.md section 3):
+/// the proposal to every other node, the vote of each acceptor to every other learner, the
+/// acknowledgement of each other learner to the leader, and the replies. Under load one
+/// acknowledgement stands for several decrees. Checkpoints, `Status` and acknowledgements to all
+/// nodes come on top.
+fn messages_of_a_decree(mode: FaultModel, f: usize, learners: usize) -> usize {
+    let nodes = mode.acceptors(f);
+    let proposals = nodes - 1;
+    let votes = nodes * learners - learners;
+    let acknowledgements = learners - 1;
+    proposals + votes + acknowledgements + learners
+}
+
+fn cluster_settings(args: &BenchArgs) -> Vec<(&'static str, String)> {
+    let (mode, f) = (args.new_cluster.model(), args.new_cluster.f);
+    let processes = format!("{} processes on this machine", mode.acceptors(f));
+    vec![("mode", format!("{mode}, f = {f}")), ("cluster", processes)]
+}
+
+/// What a reader needs to repeat the measurement.
+fn settings<'a>(
+    args: &BenchArgs,
+    report: &LoadReport,
+    cluster: &[(&'a str, String)],
+) -> Vec<(&'a str, String)> {
+    let rate = report.rate.map_or_else(
+        || "closed loop".to_owned(),
+        |rate| format!("{} calls due per second", grouped(rate)),
+    );
+    let cores = thread::available_parallelism().map_or(0, std::num::NonZero::get);
+    let command: Vec<String> = std::env::args().skip(1).collect();
+    let (sessions, pipeline) = (report.sessions, report.pipeline);
+    let clients =
+        format!("{sessions} sessions over one connection to each node, {pipeline} calls each");
+    let bundles = if args.load.signed { "signed" } else { "tagged" };
+    let mut all = cluster.to_vec();
+    all.extend([
+        ("clients", clients),
+        ("load", rate),
+        ("bytes of an operation", grouped(report.op_bytes as u64)),
+        ("bundles", bundles.to_owned()),
+        ("cores", cores.to_string()),
+        ("version", env!("CARGO_PKG_VERSION").to_owned()),
+        ("command", format!("twostep {}", command.join(" "))),
+    ]);
+    all
+}
+
+fn merged(mut fields: Value, more: &Value) -> Value {
+    if let (Some(fields), Some(more)) = (fields.as_object_mut(), more.as_object()) {
+        fields.extend(more.clone());
+    }
+    fields
+}
+
+fn compare(
+    args: &BenchArgs,
+    cluster: LocalClusterConfig,
+    interrupt: &Interrupt,
+    own: Value,
+) -> Result<ExitCode> {
+    if args.rounds == 0 {
+        bail!("--rounds 0: expected at least one");
+    }
+    let driver = cluster.options.driver;
+    let config = ComparisonConfig {
+        cluster,
+        rounds: args.rounds,
+        slice: args.duration.unwrap_or(SLICE),
+        quiet: args.json,
+    };
+    let stop = StopFlag::default();
+    stop_with(interrupt, &stop)?;
+    let load = |cluster: &LocalCluster| {
+        let (folder, slice) = (cluster.client(0), Some(config.slice));
+        let mut load = args.load.config(&folder, slice, &stop, LOAD_DEFAULTS)?;
+        load.tuning.driver = driver;
+        Ok(load)
+    };
+    let comparison = Comparison::run(&config, load, interrupt)?;
+    print_lines(args, comparison.lines());
+    if let Some(file) = &args.report {
+        let mut about = cluster_settings(args);
+        let (rounds, ms) = (config.rounds, config.slice.as_millis());
+        about.push(("rounds", format!("{rounds} with measurements of {ms} ms")));
+        let settings = settings(args, &comparison.report, &about);
+        pages::write(&pages::of_comparison(&settings, &comparison), file)?;
+    }
+    let fields = merged(own, &comparison.to_json());
+    print(args, &comparison.report, &fields)?;
+    Ok(exit_code(comparison.clean && comparison.report.is_clean()))
+}
+
+fn report_lies(args: &BenchArgs, lies: u64, own: &mut Value) {
+    if let Some(strategy) = &args.misbehave {
+        own["misbehaved"] = json!({ "strategy": strategy, "lies": lies });
+        let lies = grouped(lies);
+        print_lines(args, [format!("this client lied {lies} times: {strategy}")]);
+    }
+}
+
+/// The load that the flags ask for; measures the peak first if the rate is a share of it.
+fn config(
+    args: &BenchArgs,
+    folder: &Path,
+    checked: bool,
+    interrupt: &Interrupt,
+    fields: &mut Value,
+) -> Result<LoadConfig> {
+    let stop = StopFlag::default();
+    let duration = args.duration.unwrap_or(LOAD_FOR);
+    let mut config = args
+        .load
+        .config(folder, Some(duration), &stop, LOAD_DEFAULTS)?;
+    config.checked &= checked;
+    config.history.clone_from(&args.history);
+    let tunables = &args.new_cluster.tunables;
+    config.tuning.driver = tunables.apply_to_all(NodeOptions::default())?.driver;
+    stop_with(interrupt, &stop)?;
+    if let Some(Rate::OfPeak(percent)) = args.load.rate {
+        let mut peak = args.load.peak(folder, &stop, LOAD_DEFAULTS)?;
+        peak.checked &= checked;
+        peak.tuning = config.tuning;
+        let peak = twostep_bench::run(peak, |_| {})?;
+        let rate = grouped_rate(peak.ops_per_s);
+        print_lines(args, [format!("the peak: {rate} ops/s in a closed loop")]);
+        fields["peak_ops_per_s"] = json!(rounded(peak.ops_per_s));
+        config.rate = Some(share_of(&peak, percent));
+    }
+    Ok(config)
+}
+
+/// The report, its samples, and how often the client lied.
+fn under_load(args: &BenchArgs, config: LoadConfig) -> Result<(LoadReport, Vec<Sample>, u64)> {
+    let mut samples = Vec::new();
+    let each = |sample: &Sample| {
+        samples.push(*sample);
+        print_lines(args, [sample_line(sample)]);
+    };
+    let lies = Arc::new(AtomicU64::new(0));
+    let strategy = args.misbehave.as_deref();
+    let hook =
+        strategy.map(|strategy| live::client_hook(strategy, &config.setup, Arc::clone(&lies)));
+    let hook = hook
+        .transpose()
+        .map_err(|why| anyhow!("--misbehave: {why}"))?;
+    let report = twostep_bench::run_as(config, hook, each)?;
+    Ok((report, samples, lies.load(Ordering::Relaxed)))
+}
+
+/// Stops the load on an interrupt. The thread ends with the process.
+fn stop_with(interrupt: &Interrupt, stop: &StopFlag) -> Result<()> {
+    let (interrupt, stop) = (interrupt.clone(), stop.clone());
+    thread::Builder::new()
+        .name("interrupt".to_owned())
+        .spawn(move || {
+            while !interrupt.is_raised() {
+                thread::sleep(Duration::from_millis(50));
+            }
+            stop.stop();
+        })?;
+    Ok(())
+}
+
+fn print(args: &BenchArgs, report: &LoadReport, more: &Value) -> Result<ExitCode> {
+    if args.json {
+        print_line!("{}", merged(serde_json::to_value(report)?, more));
+    }
+    print_lines(args, report_lines(report));
+    Ok(exit_code(report.is_clean() || args.misbehave.is_some()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use twostep_bench::baseline::trace::{MessageKind, Trace};
+    use twostep_engine::execution::null::Null;
+
+    #[test]
+    fn real_replicas_send_as_many_messages_as_the_formula_says() {
+        for (mode, f) in [
+            (FaultModel::Fab, 1),
+            (FaultModel::Fab, 2),
+            (FaultModel::Lean, 1),
+            (FaultModel::Crash, 1),
+        ] {
+            let trace = Trace::record(mode, f, || Null, &[7; 64], 1);
+            let by_nodes = trace.messages_count() - trace.messages(MessageKind::Submit).count();
+            assert_eq!(
+                messages_of_a_decree(mode, f, mode.learners(f)),
+                by_nodes,
+                "mode {mode}, f = {f}"
+            );
+        }
+    }
+}

@@ -1,0 +1,90 @@
+//! A `twostep` command that a user runs.
+
+use std::io::{self, BufRead, BufReader, ErrorKind, Write};
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
+use std::os::unix::process::CommandExt;
+use std::path::Path;
+use std::process::{Child, Command};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result};
+use rustix::process::{Pid, Signal, kill_process};
+
+use crate::interrupt::Interrupt;
+use crate::lab::cluster::end_children;
+
+const CHECK_EVERY: Duration = Duration::from_millis(20);
+/// How long it may take to end after its input has ended.
+const ENDS_WITHIN: Duration = Duration::from_secs(3);
+
+/// Ends the process when it is dropped.
+pub struct Program {
+    child: Option<Child>,
+    /// Its input and both outputs. Unlike a pipe, a socket has time-outs.
+    stream: BufReader<UnixStream>,
+    interrupt: Interrupt,
+}
+
+impl Program {
+    /// Runs `twostep COMMAND --cluster FOLDER ARGUMENTS`.
+    pub fn start(
+        command: &str,
+        folder: &Path,
+        arguments: &[&str],
+        interrupt: &Interrupt,
+    ) -> Result<Program> {
+        let (ours, theirs) = UnixStream::pair()?;
+        ours.set_read_timeout(Some(CHECK_EVERY))?;
+        let theirs = OwnedFd::from(theirs);
+        let child = Command::new(std::env::current_exe()?)
+            .args([command, "--cluster"])
+            .arg(folder)
+            .args(arguments)
+            .stdin(theirs.try_clone()?)
+            .stdout(theirs.try_clone()?)
+            .stderr(theirs)
+            // This keeps Ctrl-C in the terminal away from it.
+            .process_group(0)
+            .spawn()
+            .with_context(|| format!("cannot start `twostep {command}`"))?;
+        interrupt.add_process(child.id());
+        Ok(Program {
+            child: Some(child),
+            stream: BufReader::new(ours),
+            interrupt: interrupt.clone(),
+        })
+    }
+
+    /// Its next line. None at the end of its output, after `within`, or if the caller `gives_up`.
+    pub fn line(&mut self, within: Duration, gives_up: impl Fn() -> bool) -> Option<String> {
+        let (began, mut line) = (Instant::now(), Vec::new());
+        let waits = |kind| matches!(kind, ErrorKind::WouldBlock | ErrorKind::TimedOut);
+        while began.elapsed() < within && !gives_up() {
+            match self.stream.read_until(b'\n', &mut line) {
+                Err(error) if waits(error.kind()) => {}
+                _ => return Some(String::from_utf8_lossy(line.strip_suffix(b"\n")?).into_owned()),
+            }
+        }
+        None
+    }
+
+    pub fn send(&mut self, line: &str) -> io::Result<()> {
+        writeln!(self.stream.get_ref(), "{line}")
+    }
+
+    pub fn signal(&self, signal: Signal) {
+        if let Some(child) = &self.child {
+            // It may have ended already. Its number is ours until we have waited for it.
+            let _ = kill_process(Pid::from_child(child), signal);
+        }
+    }
+}
+
+impl Drop for Program {
+    fn drop(&mut self) {
+        let _ = self.stream.get_ref().shutdown(std::net::Shutdown::Both);
+        let child = self.child.take().into_iter().collect();
+        end_children(child, ENDS_WITHIN, &self.interrupt);
+    }
+}

@@ -1,0 +1,476 @@
+//! A cluster of child processes on this machine, in a temporary folder.
+//!
+//! Nothing outlives it. Children end when their standard input closes, even if this process is
+//! killed. When the value is dropped, the children end or are killed, and then the folder is
+//! removed.
+
+mod change;
+
+use std::net::{Ipv4Addr, TcpListener, UdpSocket};
+use std::path::{Path, PathBuf};
+use std::process::Child;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, anyhow, bail};
+use tempfile::TempDir;
+use twostep_engine::configuration::{Configuration, Limits};
+use twostep_engine::node::control::{self, Fault, Request};
+use twostep_engine::node::status::{MissingNode, NodeStatus};
+use twostep_engine::node::testnet::{self, TestnetPlan};
+use twostep_engine::node::tunables::{Durability, NodeOptions};
+use twostep_engine::quorum::FaultModel;
+use twostep_engine::types::NodeId;
+use twostep_net::{Address, Carrier, Transport};
+
+use self::change::ChangeUnderWay;
+pub use self::change::NodeChange;
+use super::process::LocalNode;
+use super::process_fault::ProcessFault;
+use crate::interrupt::Interrupt;
+use crate::node::EXIT_ADDRESS_IN_USE;
+use crate::status::missing_in_words;
+
+/// How often a start is repeated with other ports, if another process takes one meanwhile.
+const PORT_TRIES: usize = 5;
+/// Below the ports that the system gives to outgoing connections.
+const PORTS: std::ops::Range<u16> = 18_000..32_000;
+const START_WITHIN: Duration = Duration::from_secs(20);
+/// How long the nodes may take to reach each other.
+const READY_WITHIN: Duration = Duration::from_secs(30);
+/// How long children may take to end before they are killed.
+const END_WITHIN: Duration = Duration::from_millis(1500);
+/// The same for nodes that will start again: they may have much to write.
+const ORDERLY_END_WITHIN: Duration = Duration::from_secs(8);
+/// How often the user hears which nodes are missing.
+const REPORT_EVERY: Duration = Duration::from_secs(1);
+
+#[derive(Clone, Debug)]
+pub struct LocalClusterConfig {
+    pub model: FaultModel,
+    /// How many clients, the first ones, the nodes trust not to lie. In mode lean this saves signatures.
+    pub trusted_clients: usize,
+    pub f: usize,
+    pub learners: usize,
+    pub clients: usize,
+    pub options: NodeOptions,
+    pub carrier: Carrier,
+    pub limits: Limits,
+    /// Whether nodes execute decrees before they are decided.
+    pub tentative: bool,
+    /// Whether nodes and clients accept orders to lie.
+    pub misbehaviour: bool,
+}
+
+pub struct LocalCluster {
+    config: LocalClusterConfig,
+    configuration: Configuration,
+    /// Ascending by number.
+    nodes: Vec<LocalNode>,
+    change: Option<ChangeUnderWay>,
+    /// How many nodes were added so far.
+    newcomers: usize,
+    /// CPU seconds of the nodes that are no members any more.
+    cpu_gone_s: f64,
+    interrupt: Interrupt,
+    // Dropped last: the children's files are in it.
+    folder: TempDir,
+}
+
+impl LocalCluster {
+    /// Makes keys and folders, and starts every node.
+    pub fn start(config: &LocalClusterConfig, interrupt: &Interrupt) -> Result<LocalCluster> {
+        let mut taken = Vec::new();
+        for _ in 0..PORT_TRIES {
+            if let Some(cluster) = LocalCluster::try_start(config, interrupt, &mut taken)? {
+                return Ok(cluster);
+            }
+            if interrupt.is_raised() {
+                bail!("interrupted");
+            }
+        }
+        bail!("no free ports on 127.0.0.1 after {PORT_TRIES} tries with other ones each time")
+    }
+
+    /// None if another process took one of the ports meanwhile.
+    fn try_start(
+        config: &LocalClusterConfig,
+        interrupt: &Interrupt,
+        taken: &mut Vec<u16>,
+    ) -> Result<Option<LocalCluster>> {
+        let count = testnet::nodes_of(config.model, config.f);
+        let ports = free_ports(count, taken, config.carrier.transport)?;
+        taken.extend(&ports);
+        let folder = tempfile::Builder::new()
+            .prefix("twostep-")
+            .tempdir()
+            .context("cannot make a temporary folder")?;
+        interrupt.add_folder(folder.path());
+        let address = |port: &u16| Address::Socket((Ipv4Addr::LOCALHOST, *port).into());
+        let plan = TestnetPlan {
+            mode: config.model,
+            f: config.f,
+            learners: config.learners,
+            admission: None,
+            addresses: ports.iter().map(address).collect(),
+            clients: config.clients,
+            trusted_clients: config.trusted_clients,
+            admins: (1, 1),
+            limits: config.limits,
+            options: config.options.clone(),
+            carrier: config.carrier,
+            tentative: config.tentative,
+            misbehaviour: config.misbehaviour,
+            backup: None,
+        };
+        let configuration = testnet::create(folder.path(), &plan)?;
+        let ids = configuration.nodes();
+        let nodes = ids.iter().zip(&plan.addresses).map(|(id, address)| {
+            let folder = testnet::node_folder(folder.path(), id);
+            LocalNode::new(id, address.to_string(), folder)
+        });
+        let mut cluster = LocalCluster {
+            nodes: nodes.collect(),
+            configuration,
+            config: config.clone(),
+            change: None,
+            newcomers: 0,
+            cpu_gone_s: 0.0,
+            interrupt: interrupt.clone(),
+            folder,
+        };
+        for node in &mut cluster.nodes {
+            node.start(interrupt, true)?;
+        }
+        // A node listens before it does anything else, so a port that is taken shows at once.
+        let start_by = Instant::now() + START_WITHIN;
+        while !interrupt.is_raised() {
+            let mut waiting = false;
+            for node in &mut cluster.nodes {
+                match node.ended()? {
+                    Some(status) if status.code() == Some(i32::from(EXIT_ADDRESS_IN_USE)) => {
+                        return Ok(None);
+                    }
+                    Some(status) => return Err(node.death(status)),
+                    None => waiting |= !node.folder.join(control::SOCKET_FILE).exists(),
+                }
+            }
+            if !waiting {
+                return Ok(Some(cluster));
+            }
+            if Instant::now() > start_by {
+                bail!(
+                    "the nodes did not start within {} s",
+                    START_WITHIN.as_secs()
+                );
+            }
+            thread::sleep(Duration::from_millis(5));
+        }
+        Ok(None)
+    }
+
+    pub fn configuration(&self) -> &Configuration {
+        &self.configuration
+    }
+
+    /// Every running node with its process and address.
+    pub fn processes(&self) -> Vec<(NodeId, u32, String)> {
+        let process = |node: &LocalNode| {
+            let pid = node.child.as_ref()?.id();
+            Some((node.id, pid, node.address.clone()))
+        };
+        self.nodes.iter().filter_map(process).collect()
+    }
+
+    pub fn client(&self, client: usize) -> PathBuf {
+        testnet::client_folder(self.folder.path(), client)
+    }
+
+    pub fn folder(&self) -> &Path {
+        self.folder.path()
+    }
+
+    /// Leaves the folder behind when the cluster ends; where it is.
+    pub fn keep_folder(&mut self) -> &Path {
+        self.folder.disable_cleanup(true);
+        self.interrupt.keep_folder(self.folder.path());
+        self.folder.path()
+    }
+
+    pub fn start_ready(config: &LocalClusterConfig, interrupt: &Interrupt) -> Result<LocalCluster> {
+        let mut cluster = LocalCluster::start(config, interrupt)?;
+        cluster.wait_ready(|_| {})?;
+        Ok(cluster)
+    }
+
+    /// Waits until every node reports that it reaches every quorum. `on_missing` gets the missing
+    /// nodes once a second. Fails after [`READY_WITHIN`], and on an interrupt.
+    pub fn wait_ready(&mut self, mut on_missing: impl FnMut(&[MissingNode])) -> Result<()> {
+        let until = Instant::now() + READY_WITHIN;
+        let mut report_at = Instant::now() + REPORT_EVERY;
+        loop {
+            if self.interrupt.is_raised() {
+                bail!("interrupted before the cluster was ready");
+            }
+            self.check_children()?;
+            let missing = self.missing();
+            if missing.is_empty() {
+                return Ok(());
+            }
+            if Instant::now() > until {
+                let (seconds, missing) = (READY_WITHIN.as_secs(), missing_in_words(&missing));
+                bail!("the cluster is not ready after {seconds} s: {missing}");
+            }
+            if Instant::now() > report_at {
+                report_at += REPORT_EVERY;
+                on_missing(&missing);
+            }
+            thread::sleep(Duration::from_millis(20));
+        }
+    }
+
+    /// The nodes that the first running node misses, if it is not ready; none once all are ready.
+    pub fn missing(&mut self) -> Vec<MissingNode> {
+        for node in self.nodes.iter_mut().filter(|node| node.child.is_some()) {
+            match node.query(false) {
+                Some(status) if status.ready => {}
+                Some(status) => return status.missing,
+                None => {
+                    let why = "it does not answer on its control socket".to_owned();
+                    return vec![MissingNode {
+                        node: node.id.0,
+                        why,
+                    }];
+                }
+            }
+        }
+        Vec::new()
+    }
+
+    /// Fails if a node has ended by itself.
+    pub fn check_children(&mut self) -> Result<()> {
+        for node in &mut self.nodes {
+            if let Some(status) = node.ended()? {
+                let pid = node.child.as_ref().map_or(0, Child::id);
+                self.interrupt.remove_process(pid);
+                node.child = None;
+                let leaves = self
+                    .change
+                    .as_ref()
+                    .is_some_and(|change| change.lets_go(node.id));
+                if !leaves || !status.success() {
+                    return Err(node.death(status));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The status of every node; none for those that do not answer.
+    pub fn statuses(&mut self, digests: bool) -> Vec<(NodeId, Option<NodeStatus>)> {
+        let nodes = self.nodes.iter_mut();
+        nodes.map(|node| (node.id, node.query(digests))).collect()
+    }
+
+    /// The status of one node without digests; none if it does not answer.
+    pub fn status(&mut self, id: NodeId) -> Option<NodeStatus> {
+        self.node(id).ok()?.query(false)
+    }
+
+    /// CPU seconds of all node processes, as of their last statuses.
+    pub fn cpu_s(&self) -> f64 {
+        let nodes = self.nodes.iter().map(LocalNode::cpu_s);
+        self.cpu_gone_s + nodes.sum::<f64>()
+    }
+
+    fn ids(&self, filter: impl Fn(&LocalNode) -> bool) -> Vec<NodeId> {
+        let nodes = self.nodes.iter().filter(|node| filter(node));
+        nodes.map(|node| node.id).collect()
+    }
+
+    pub fn live(&self) -> Vec<NodeId> {
+        self.ids(|node| node.child.is_some())
+    }
+
+    pub fn down(&self) -> Vec<NodeId> {
+        self.ids(|node| node.child.is_none())
+    }
+
+    /// The nodes that count among f: those that are down, that abstain after a restart, or that
+    /// lied.
+    pub fn faulty(&self) -> Vec<NodeId> {
+        self.ids(|node| node.child.is_none() || node.restarted || node.misbehaved.is_some())
+    }
+
+    /// The nodes that were ordered to lie, and their strategies.
+    pub fn liars(&self) -> Vec<(NodeId, &str)> {
+        let nodes = self.nodes.iter();
+        nodes
+            .filter_map(|node| Some((node.id, node.misbehaved.as_deref()?)))
+            .collect()
+    }
+
+    pub fn last_statuses(&self) -> impl Iterator<Item = (NodeId, Option<&NodeStatus>)> {
+        let nodes = self.nodes.iter();
+        nodes.map(|node| (node.id, node.last_status.as_ref()))
+    }
+
+    pub fn misbehave(&mut self, id: NodeId, strategy: &str) -> Result<()> {
+        let node = self.node(id)?;
+        node.request(&Request::Misbehave {
+            strategy: Some(strategy.to_owned()),
+        })?;
+        node.misbehaved = Some(match node.misbehaved.take() {
+            Some(before) if before != strategy => format!("{before}, then {strategy}"),
+            _ => strategy.to_owned(),
+        });
+        Ok(())
+    }
+
+    /// Cuts every link between these nodes and the others, both ways; clients keep theirs.
+    pub fn partition(&mut self, side: &[NodeId]) -> Result<()> {
+        for node in self.nodes.iter().filter(|node| node.child.is_some()) {
+            let here = side.contains(&node.id);
+            let peers = self.nodes.iter();
+            for peer in peers.filter(|peer| side.contains(&peer.id) != here) {
+                node.request(&Request::Fault(Fault {
+                    peer: Some(peer.id.0),
+                    cut: true,
+                    ..Fault::default()
+                }))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Ends all faults of links and all lies.
+    pub fn heal(&mut self) -> Result<()> {
+        for node in self.nodes.iter().filter(|node| node.child.is_some()) {
+            node.request(&Request::Heal {})?;
+            if node.misbehaved.is_some() {
+                node.request(&Request::Misbehave { strategy: None })?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends a request to the control socket of a node.
+    pub fn request(&mut self, id: NodeId, request: &Request) -> Result<()> {
+        self.node(id)?.request(request)
+    }
+
+    /// Ends nodes with SIGKILL, as close together as possible; how many of them ran.
+    pub fn kill(&mut self, ids: &[NodeId]) -> Result<u64> {
+        let running = |node: &&mut LocalNode| ids.contains(&node.id) && node.child.is_some();
+        for node in self.nodes.iter_mut().filter(running) {
+            let child = node.child.as_mut().expect("it runs");
+            let killed = child.kill();
+            killed.with_context(|| format!("cannot kill node {}", node.id))?;
+        }
+        let mut ended = 0;
+        for node in self.nodes.iter_mut().filter(running) {
+            let mut child = node.child.take().expect("it runs");
+            let waited = child.wait();
+            waited.with_context(|| format!("cannot wait for node {}", node.id))?;
+            self.interrupt.remove_process(child.id());
+            ended += 1;
+        }
+        Ok(ended)
+    }
+
+    /// Ends nodes in order; kills those that do not end within some seconds, as with a hung disk.
+    /// How many of them ran.
+    pub fn stop(&mut self, ids: &[NodeId]) -> Result<u64> {
+        for node in self.nodes.iter_mut().filter(|node| ids.contains(&node.id)) {
+            // The node ends when its standard input does.
+            drop(node.child.as_mut().and_then(|child| child.stdin.take()));
+        }
+        let until = Instant::now() + ORDERLY_END_WITHIN;
+        for node in self.nodes.iter_mut().filter(|node| ids.contains(&node.id)) {
+            while node.child.is_some() && node.ended()?.is_none() && Instant::now() < until {
+                thread::sleep(Duration::from_millis(5));
+            }
+        }
+        self.kill(ids)
+    }
+
+    /// Whether nodes have journals, and so keep their promises across a restart.
+    pub fn has_journals(&self) -> bool {
+        self.config.options.durability == Durability::Sync
+    }
+
+    /// Starts a node that is down. Without a journal it has lost its disk, so it only learns.
+    pub fn restart(&mut self, id: NodeId) -> Result<()> {
+        let (interrupt, has_journals) = (self.interrupt.clone(), self.has_journals());
+        let node = self.node(id)?;
+        if node.child.is_some() {
+            bail!("node {id} runs");
+        }
+        node.cpu_before_s += node.last_status.take().map_or(0.0, |last| last.cpu_s);
+        node.restarted = !has_journals;
+        node.start(&interrupt, false)
+    }
+
+    /// Gives the next process of a node a fault.
+    pub fn restrict(&mut self, id: NodeId, fault: ProcessFault) -> Result<()> {
+        self.node(id)?.next_fault = Some(fault);
+        Ok(())
+    }
+
+    fn node(&mut self, id: NodeId) -> Result<&mut LocalNode> {
+        let nodes = self.nodes.len();
+        let node = self.nodes.iter_mut().find(|node| node.id == id);
+        node.ok_or_else(|| anyhow!("there is no node {id}, only 0 to {}", nodes - 1))
+    }
+}
+
+impl Drop for LocalCluster {
+    fn drop(&mut self) {
+        let children = self.nodes.iter_mut().filter_map(|node| node.child.take());
+        let mut children: Vec<Child> = children.collect();
+        children.extend(
+            self.change
+                .take()
+                .into_iter()
+                .flat_map(ChangeUnderWay::into_children),
+        );
+        end_children(children, END_WITHIN, &self.interrupt);
+        self.interrupt.delete_folder(self.folder.path());
+    }
+}
+
+/// Closes the standard input of child processes, which ends them, and kills those that still run
+/// after `patience`.
+pub fn end_children(mut children: Vec<Child>, patience: Duration, interrupt: &Interrupt) {
+    for child in &mut children {
+        drop(child.stdin.take());
+    }
+    let until = Instant::now() + patience;
+    for child in &mut children {
+        while Instant::now() < until && matches!(child.try_wait(), Ok(None)) {
+            thread::sleep(Duration::from_millis(5));
+        }
+        // Neither does anything to a child that has ended.
+        let _ = child.kill();
+        let _ = child.wait();
+        interrupt.remove_process(child.id());
+    }
+}
+
+/// Free ports other than `taken`. Each process begins its search somewhere else.
+pub fn free_ports(count: usize, taken: &[u16], transport: Transport) -> Result<Vec<u16>> {
+    let length = PORTS.end - PORTS.start;
+    let start = u16::try_from(std::process::id().wrapping_mul(97) % u32::from(length)).unwrap_or(0);
+    let candidates = (0..length).map(|step| PORTS.start + (start + step) % length);
+    let is_free = |port: u16| match transport {
+        Transport::Tcp => TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok(),
+        Transport::Udp => UdpSocket::bind((Ipv4Addr::LOCALHOST, port)).is_ok(),
+    };
+    let free = candidates.filter(|port| !taken.contains(port) && is_free(*port));
+    let ports: Vec<u16> = free.take(count).collect();
+    if ports.len() < count {
+        let (start, end) = (PORTS.start, PORTS.end);
+        bail!("fewer than {count} free ports on 127.0.0.1 between {start} and {end}");
+    }
+    Ok(ports)
+}

@@ -1,0 +1,226 @@
+//! Changes the nodes of a local cluster while it runs, as an operator would: new nodes start in folders of their own, and
+//! the command of an admin lets them in.
+
+use std::fs::{self, File};
+use std::os::unix::process::CommandExt;
+use std::process::{Child, Command, Stdio};
+
+use anyhow::{Context, Result, anyhow, bail};
+use clap::ValueEnum;
+use twostep_crypto::PublicIdentity;
+use twostep_engine::node::ClientFolder;
+use twostep_engine::node::NodeOptions;
+use twostep_engine::node::config::{CONFIG_FILE, config_text};
+use twostep_engine::node::testnet::{admin_folder, nodes_of};
+use twostep_engine::quorum::FaultModel;
+use twostep_engine::types::NodeId;
+
+use super::{LocalCluster, free_ports};
+use crate::lab::process::LocalNode;
+
+/// How long an admin's command waits for the new nodes.
+const TIMEOUT: &str = "30s";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum NodeChange {
+    /// Add a node
+    Add,
+    /// Remove a node. Add one first: a new cluster has no more than it needs
+    Remove,
+    /// Let a new node take the place of a dead one, or of any if none is dead
+    Replace,
+    /// Give a node new keys
+    Rekey,
+    /// Bear two faulty nodes
+    F2,
+    /// Bear nodes that lie, from mode crash on
+    CrashToFab,
+}
+
+impl NodeChange {
+    /// Its name as a flag.
+    pub fn name(self) -> String {
+        let value = self.to_possible_value();
+        value.map_or_else(String::new, |value| value.get_name().to_owned())
+    }
+}
+
+/// A change that is under way.
+pub(super) struct ChangeUnderWay {
+    admin: Child,
+    newcomers: Vec<(LocalNode, PublicIdentity)>,
+    /// The node that ends by itself when the next epoch begins.
+    leaves: Option<NodeId>,
+}
+
+impl ChangeUnderWay {
+    pub fn lets_go(&self, node: NodeId) -> bool {
+        self.leaves == Some(node)
+    }
+
+    /// The processes that belong to it.
+    pub fn into_children(self) -> impl Iterator<Item = Child> {
+        let newcomers = self.newcomers.into_iter();
+        let newcomers = newcomers.filter_map(|(mut node, _)| node.child.take());
+        newcomers.chain([self.admin])
+    }
+}
+
+impl LocalCluster {
+    /// Begins to change the nodes. `node` is the one that is replaced, removed or gets new keys. Call
+    /// [`finish_change`](Self::finish_change) until it is done.
+    pub fn begin_change(&mut self, change: NodeChange, node: NodeId) -> Result<()> {
+        if self.change.is_some() {
+            bail!("another change of the nodes is under way");
+        }
+        let (now, model, f) = (
+            &self.configuration,
+            self.configuration.model(),
+            self.configuration.f(),
+        );
+        let more = |model, f| nodes_of(model, f).saturating_sub(now.nodes().len());
+        let (new, leaves) = match change {
+            NodeChange::Add => (1, None),
+            NodeChange::Remove => (0, Some(node)),
+            NodeChange::Replace | NodeChange::Rekey => (1, Some(node)),
+            NodeChange::F2 => (more(model, f.max(2)), None),
+            NodeChange::CrashToFab => (more(FaultModel::Fab, f), None),
+        };
+        let addresses = if change == NodeChange::Rekey {
+            let old = self.node(node)?.address.clone();
+            self.stop(&[node])?;
+            vec![old]
+        } else {
+            // Another node may be down for a while, and need its port again.
+            let ports = self
+                .nodes
+                .iter()
+                .filter_map(|node| node.address.rsplit(':').next());
+            let taken: Vec<u16> = ports.filter_map(|port| port.parse().ok()).collect();
+            let ports = free_ports(new, &taken, self.config.carrier.transport)?;
+            ports
+                .iter()
+                .map(|port| format!("127.0.0.1:{port}"))
+                .collect()
+        };
+        let newcomers = addresses
+            .into_iter()
+            .map(|address| self.start_newcomer(address));
+        let newcomers = newcomers.collect::<Result<Vec<_>>>()?;
+        let members = newcomers
+            .iter()
+            .map(|(process, keys)| format!("{},{keys}", process.address));
+        let mut arguments: Vec<String> = match change {
+            NodeChange::Add => vec!["add".to_owned()],
+            NodeChange::Remove => vec!["remove".to_owned(), node.to_string()],
+            NodeChange::Replace => vec!["replace".to_owned(), node.to_string()],
+            NodeChange::Rekey => vec!["rekey".to_owned(), node.to_string()],
+            NodeChange::F2 => vec!["set".to_owned(), "f=2".to_owned()],
+            NodeChange::CrashToFab => vec!["set".to_owned(), "mode=fab".to_owned()],
+        };
+        match change {
+            NodeChange::Rekey => {
+                arguments.extend(newcomers.iter().map(|(_, keys)| keys.to_string()));
+            }
+            NodeChange::F2 | NodeChange::CrashToFab => {
+                arguments.extend(members.flat_map(|member| ["--add".to_owned(), member]));
+            }
+            _ => arguments.extend(members),
+        }
+        self.change = Some(ChangeUnderWay {
+            admin: self.start_admin(&arguments)?,
+            newcomers,
+            leaves,
+        });
+        Ok(())
+    }
+
+    /// Starts a node that is no member yet.
+    fn start_newcomer(&mut self, address: String) -> Result<(LocalNode, PublicIdentity)> {
+        self.newcomers += 1;
+        let folder = self.folder.path().join(format!("new-{}", self.newcomers));
+        let known = admin_folder(self.folder.path(), 0).join("cluster.toml");
+        let keys = ClientFolder::create(&folder, &known)?.identity.public();
+        fs::write(
+            folder.join(CONFIG_FILE),
+            config_text(
+                None,
+                &NodeOptions {
+                    ops: None,
+                    ..self.config.options.clone()
+                },
+            ),
+        )
+        .context("cannot write the file of a new node")?;
+        // It gets its number from the cluster.
+        let mut process = LocalNode::new(NodeId(u16::MAX), address, folder);
+        process.start(&self.interrupt, false)?;
+        Ok((process, keys))
+    }
+
+    fn start_admin(&self, arguments: &[String]) -> Result<Child> {
+        let program = std::env::current_exe().context("cannot find this program's own file")?;
+        let folder = admin_folder(self.folder.path(), 0);
+        let log = File::create(folder.join("log")).context("cannot make the log of an admin")?;
+        let mut command = Command::new(program);
+        command.arg("cluster").args(arguments);
+        command
+            .args(["--yes", "--timeout", TIMEOUT, "--cluster"])
+            .arg(&folder);
+        command.stdin(Stdio::null()).stdout(log.try_clone()?);
+        // A process group of its own keeps Ctrl-C in the terminal away from it.
+        let child = command.stderr(log).process_group(0).spawn();
+        let child = child.context("cannot start the command of an admin")?;
+        self.interrupt.add_process(child.id());
+        Ok(child)
+    }
+
+    /// Whether this node ends with the change that is under way.
+    pub fn leaves(&self, node: NodeId) -> bool {
+        self.change
+            .as_ref()
+            .is_some_and(|change| change.lets_go(node))
+    }
+
+    /// Whether a change of the nodes is under way.
+    pub fn changes(&self) -> bool {
+        self.change.is_some()
+    }
+
+    /// Returns whether a change has just ended. Then the configuration is the new one.
+    pub fn finish_change(&mut self) -> Result<bool> {
+        let Some(change) = &mut self.change else {
+            return Ok(false);
+        };
+        let Some(status) = change.admin.try_wait()? else {
+            return Ok(false);
+        };
+        let change = self.change.take().expect("it is under way");
+        self.interrupt.remove_process(change.admin.id());
+        let folder = admin_folder(self.folder.path(), 0);
+        if !status.success() {
+            let log = fs::read_to_string(folder.join("log")).unwrap_or_default();
+            super::end_children(
+                change.into_children().collect(),
+                super::END_WITHIN,
+                &self.interrupt,
+            );
+            bail!("the nodes did not change: {}", log.trim_end());
+        }
+        let present = ClientFolder::load(&folder)?.cluster.configuration;
+        let gone: Vec<NodeId> = change.leaves.into_iter().collect();
+        self.stop(&gone)?;
+        for node in self.nodes.extract_if(.., |node| gone.contains(&node.id)) {
+            self.cpu_gone_s += node.cpu_s();
+        }
+        for (mut process, keys) in change.newcomers {
+            process.id = present
+                .find(&keys)
+                .ok_or_else(|| anyhow!("a new node is no member"))?;
+            self.nodes.push(process);
+        }
+        self.nodes.sort_by_key(|node| node.id);
+        self.configuration = (*present).clone();
+        Ok(true)
+    }
+}

@@ -1,0 +1,223 @@
+//! `twostep dev`: a cluster of processes on this machine, with load, faults at a key press, and a
+//! verdict.
+//!
+//! ```text
+//! start ─► READY ─► load, a line each second ─► drain ─► learners rest ─► verdict ─► clean up
+//!                     ▲
+//!                     └── faults, by keys and at set times
+//! ```
+
+#[cfg(feature = "ops")]
+mod page;
+mod run;
+mod schedule;
+mod verdict;
+
+use std::collections::VecDeque;
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, bail};
+use clap::Args;
+use twostep_engine::configuration::Roles;
+use twostep_engine::node::status::MissingNode;
+use twostep_engine::node::tunables::Durability;
+use twostep_engine::node::{NodeOptions, roles_in_words, testnet};
+use twostep_engine::quorum::FaultModel;
+use twostep_engine::types::NodeId;
+
+use self::run::DevRun;
+use self::schedule::{Lie, TimedFault, kill_at, lie, reconfigure_at, schedule};
+use super::cluster::{LocalCluster, NodeChange};
+use super::cluster_flags::LocalClusterFlags;
+use super::faults::{FaultAction, Target};
+use super::load::{LoadDefaults, LoadFlags};
+use crate::arguments::duration;
+use crate::exit_code;
+use crate::interrupt::Interrupt;
+use crate::screen::Screen;
+
+const KEYS: &str = "keys: k kill the leader   n kill any node   e the leader equivocates   l an acceptor votes twice\n      \
+                    p partition the nodes   h heal everything   a add a node   r replace a dead node   f bear f = 2\n      \
+                    q quit";
+
+const LOAD_DEFAULTS: LoadDefaults = LoadDefaults {
+    clients: 16,
+    pipeline: 4,
+    drain: Duration::from_secs(2),
+};
+
+#[derive(Args)]
+pub struct DevArgs {
+    #[command(flatten)]
+    cluster: LocalClusterFlags,
+    /// How long to run, such as 10s [default: until `q` or Ctrl-C]
+    #[arg(long = "for", value_name = "TIME", value_parser = duration)]
+    duration: Option<Duration>,
+    /// Kill a node at this time, such as 3s=4. You can repeat this flag
+    #[arg(long, value_name = "TIME=NODE", value_parser = kill_at)]
+    kill_at: Vec<TimedFault>,
+    /// Kill the leader at this time, such as 3s. You can repeat this flag
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    kill_leader_at: Vec<Duration>,
+    /// Make a node lie. Without @NODE a fitting node is chosen: the leader for lies of leaders. An
+    /// unknown name lists all strategies. You can repeat this flag
+    #[arg(long, value_name = "STRATEGY[@NODE]", value_parser = lie)]
+    misbehave: Vec<Lie>,
+    /// When the node begins to lie, such as 3s [default: with the load]
+    #[arg(long, value_name = "TIME", value_parser = duration, requires = "misbehave")]
+    misbehave_at: Option<Duration>,
+    /// Cut all links between two halves of the nodes at this time, such as 3s
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    partition_at: Option<Duration>,
+    /// Restore all links, end all lies, and start a killed node at this time, such as 5s
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    heal_at: Option<Duration>,
+    /// Change the nodes at this time: add, remove, replace, rekey, f2 or crash-to-fab, such as 5s=replace. If the first
+    /// change is remove, a spare node joins at the start. You can repeat this flag
+    #[arg(long, value_name = "TIME=CHANGE", value_parser = reconfigure_at)]
+    reconfigure_at: Vec<(Duration, NodeChange)>,
+    /// The address of the live page. Whoever reaches it can inject faults
+    #[cfg(feature = "ops")]
+    #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:0")]
+    page: std::net::SocketAddr,
+    /// Do not open the live page in a browser
+    #[arg(long)]
+    no_browser: bool,
+    /// Print the verdict as a last line of JSON
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    load: LoadFlags,
+}
+
+impl DevArgs {
+    /// Checks the flags against each other, and returns the faults that they ask for.
+    fn schedule(&self) -> Result<VecDeque<TimedFault>> {
+        let (model, f) = (self.cluster.model(), self.cluster.f);
+        if model == FaultModel::Crash && !self.misbehave.is_empty() {
+            bail!(
+                "--misbehave: mode crash bears nodes that stop, not nodes that lie; leave --mode out"
+            );
+        }
+        let (count, learners) = (testnet::nodes_of(model, f), self.cluster.learners()?);
+        let role = |node| {
+            let id = NodeId(u16::try_from(node).expect("at most 128 nodes"));
+            (id, testnet::roles_of(model, f, learners, node))
+        };
+        let nodes: Vec<(NodeId, Roles)> = (0..count).map(role).collect();
+        let mut faults = self.kill_at.clone();
+        let mut add = |after: Duration, action| faults.push(TimedFault { after, action });
+        for after in &self.kill_leader_at {
+            add(*after, FaultAction::Kill(vec![Target::Leader]));
+        }
+        for lie in &self.misbehave {
+            add(self.misbehave_at.unwrap_or_default(), lie.resolve(&nodes)?);
+        }
+        if let Some(after) = self.partition_at {
+            add(after, FaultAction::Partition(Vec::new()));
+        }
+        if let Some(after) = self.heal_at {
+            add(after, FaultAction::Heal);
+        }
+        for (after, change) in &self.reconfigure_at {
+            // Which node it is about is known only then.
+            add(*after, FaultAction::Change(*change, NodeId(0)));
+        }
+        // The cluster starts with no node to spare.
+        if let Some((_, NodeChange::Remove)) =
+            self.reconfigure_at.iter().min_by_key(|(after, _)| after)
+        {
+            add(
+                Duration::ZERO,
+                FaultAction::Change(NodeChange::Add, NodeId(0)),
+            );
+        }
+        schedule(faults, count, f)
+    }
+}
+
+/// Runs the cluster and judges it; ends with status 0 if the verdict is clean.
+pub fn run(args: &DevArgs) -> Result<ExitCode> {
+    let mut config = args.cluster.config(NodeOptions {
+        faults: true,
+        durability: Durability::Memory,
+        ..NodeOptions::default()
+    })?;
+    (config.clients, config.misbehaviour) = (2, true);
+    let schedule = args.schedule()?;
+    let interrupt = Interrupt::install()?;
+    let disk_faults = config.options.disk_faults.0;
+    let screen = Screen::open(!args.json);
+    let began = Instant::now();
+    let on_missing = |missing: &[MissingNode]| {
+        for node in missing {
+            screen.line(&format!("waiting for node {}: {}", node.node, node.why));
+        }
+    };
+    let started = LocalCluster::start(&config, &interrupt).and_then(|mut cluster| {
+        describe(&screen, &cluster);
+        cluster.wait_ready(on_missing)?;
+        Ok(cluster)
+    });
+    let cluster = match started {
+        Err(_) if interrupt.is_raised() => return Ok(ExitCode::SUCCESS),
+        started => started?,
+    };
+    let ready_at = Instant::now();
+    let ready_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
+    screen.line(&format!(
+        "READY after {ready_ms} ms: the cluster orders and executes"
+    ));
+    let client = cluster.client(1);
+    screen.line(&format!(
+        "try: twostep client put hello world --cluster {}",
+        client.display()
+    ));
+    if screen.has_keys() {
+        screen.line(KEYS);
+    }
+    #[cfg(feature = "ops")]
+    let buttons = Some(page::open(
+        args.page,
+        cluster.folder(),
+        &screen,
+        !args.no_browser,
+    )?);
+    #[cfg(not(feature = "ops"))]
+    let buttons = None;
+    let mut run = DevRun::new(
+        args,
+        cluster,
+        screen,
+        interrupt,
+        disk_faults,
+        schedule,
+        ready_at,
+    );
+    run.buttons = buttons;
+    let Some(load) = run.run()? else {
+        return Ok(ExitCode::SUCCESS);
+    };
+    let verdict = run.judge(load, ready_ms)?;
+    let lines = verdict.lines();
+    lines.iter().for_each(|line| run.screen.line(line));
+    if args.json {
+        run.screen.line(&serde_json::to_string(&verdict)?);
+    }
+    Ok(exit_code(verdict.clean))
+}
+
+fn describe(screen: &Screen, cluster: &LocalCluster) {
+    let configuration = cluster.configuration();
+    let (mode, f) = (configuration.model(), configuration.f());
+    let nodes = configuration.members().len();
+    screen.line(&format!("a cluster of {nodes} processes in mode {mode} that tolerates f = {f} faulty nodes; key-value store, memory only"));
+    let folder = cluster.folder().display();
+    screen.line(&format!("folder {folder} (removed at the end)"));
+    for (node, pid, address) in cluster.processes() {
+        let member = configuration.member(node);
+        let roles = roles_in_words(member.map(|member| member.roles).unwrap_or_default());
+        screen.line(&format!("node {node}  {address}  process {pid}  {roles}"));
+    }
+}

@@ -1,0 +1,21 @@
+//! The lab: commands that start clusters on this machine or in the simulator, load them, break them and judge them.
+
+mod agreement;
+pub mod baseline;
+pub mod bench;
+pub mod chaos;
+pub mod check;
+mod cluster;
+mod cluster_flags;
+mod compare;
+pub mod dev;
+mod faults;
+mod laggard;
+mod load;
+mod measure;
+mod old_copy;
+mod pages;
+mod process;
+mod process_fault;
+mod second_client;
+pub mod sim;
