@@ -7,8 +7,8 @@ use std::io;
 
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use twostep_engine::disk::folder::DiskFolder;
-use twostep_engine::execution::key_value::{DiskKeyValue, KeyValue, Operation};
 use twostep_engine::execution::state_machine::{ChunkSource, Context, StateMachine};
+use twostep_engine::store::key_value::{DiskKeyValue, KeyValue, Operation};
 use twostep_engine::types::{ClientId, Decree, Seq, SessionId, Timestamp};
 
 const KEYS: u64 = 300_000;

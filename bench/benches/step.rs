@@ -2,8 +2,8 @@
 
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use twostep_bench::in_memory::InMemoryCluster;
-use twostep_engine::execution::key_value::{KeyValue, Operation};
 use twostep_engine::quorum::FaultModel;
+use twostep_engine::store::key_value::{KeyValue, Operation};
 
 fn step(c: &mut Criterion) {
     let mut group = c.benchmark_group("whole cluster, one decree");

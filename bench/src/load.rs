@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use twostep_engine::client::host::{Application, ClientLoop, ClientTurn, OutgoingHook};
 use twostep_engine::client::{CallOutcome, CallRefused, ClientCore, OpenError, SessionHandle};
-use twostep_engine::execution::key_value::{KeyValueReply, Operation};
+use twostep_engine::store::key_value::{KeyValueReply, Operation};
 use twostep_engine::types::{SessionId, Time};
 
 use crate::config::{LoadConfig, PIPELINE_MAX};

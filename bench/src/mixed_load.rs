@@ -21,7 +21,7 @@ use twostep_engine::client::host::{Application, ClientLoop, ClientTurn};
 use twostep_engine::client::{
     CallOutcome, CallRefused, ClientCore, OpenError, Rejection, SessionHandle,
 };
-use twostep_engine::execution::key_value::{KeyValueReply, Operation};
+use twostep_engine::store::key_value::{KeyValueReply, Operation};
 use twostep_engine::types::{Seq, SessionId, Time};
 
 use crate::config::LoadConfig;

@@ -7,16 +7,17 @@ mod cluster;
 use std::io;
 use std::time::{Duration, Instant};
 
-use cluster::Cluster;
 use twostep_bench::config::StopFlag;
 use twostep_bench::{LoadConfig, LoadError, LoadReport, run};
 use twostep_engine::configuration::Limits;
-use twostep_engine::execution::key_value::KeyValue;
 use twostep_engine::execution::state_machine::{
     ChunkSource, Context, SnapshotReader, StateMachine,
 };
 use twostep_engine::quorum::FaultModel;
+use twostep_engine::store::key_value::KeyValue;
 use twostep_engine::types::Digest;
+
+use cluster::Cluster;
 
 fn config(cluster: &Cluster) -> LoadConfig {
     let options = cluster.client().options().unwrap();

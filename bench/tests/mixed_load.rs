@@ -10,14 +10,15 @@ use std::io::BufReader;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use cluster::Cluster;
 use twostep_bench::LoadConfig;
 use twostep_bench::mixed_load::{LoadMonitor, MixedLoadConfig, MixedLoadReport, run_mixed_load};
 use twostep_engine::client::call_history::{Call, End, read};
-use twostep_engine::execution::key_value::{KeyValueReply, Operation};
 use twostep_engine::node::NodeOptions;
 use twostep_engine::node::control::{Fault, Request, ask};
 use twostep_engine::quorum::FaultModel;
+use twostep_engine::store::key_value::{KeyValueReply, Operation};
+
+use cluster::Cluster;
 
 const PATIENCE: Duration = Duration::from_secs(30);
 const WORKERS: u32 = 5;

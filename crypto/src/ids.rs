@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::hex_text::hex_newtype;
 
 /// Part of every [`Scope`](crate::Scope), so versions never accept each other's bytes.
-pub const PROTOCOL_VERSION: u16 = 3;
+pub const WIRE_VERSION: u16 = 3;
 
 /// Derived from the configuration's digest, so nodes with different configurations refuse each
 /// other (protocol.md section 1).

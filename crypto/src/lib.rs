@@ -80,6 +80,12 @@
 //! # Ok::<(), twostep_crypto::BadSignature>(())
 //! ```
 
+// All other crates need this one, so no error of theirs follows.
+#[cfg(not(target_os = "linux"))]
+compile_error!(
+    "twostep runs on Linux only; on another system, build it in a container or a virtual machine"
+);
+
 mod agreement;
 mod cipher;
 mod digest;
@@ -96,7 +102,7 @@ pub use agreement::{LinkKeys, WeakKey, authenticator_key, link_keys, seal_key};
 pub use cipher::{Cipher, EphemeralKey, EphemeralKeys};
 pub use digest::{Context, Digest, Hasher, digest_unscoped};
 pub use hex_text::BadHex;
-pub use ids::{BadParty, ClientId, ClusterId, Epoch, NodeId, PROTOCOL_VERSION, Party};
+pub use ids::{BadParty, ClientId, ClusterId, Epoch, NodeId, Party, WIRE_VERSION};
 pub use keys::{Identity, KeyError, PublicIdentity};
 pub use mac::{BadTag, MacKey, Tag};
 pub use memo::remember_signatures;
@@ -106,3 +112,7 @@ pub use sign::{
     verify_batch,
 };
 pub use split_mix::SplitMix;
+
+/// The name that releases gave [`WIRE_VERSION`].
+#[doc(hidden)]
+pub const PROTOCOL_VERSION: u16 = WIRE_VERSION;

@@ -15,7 +15,7 @@
 use std::sync::Arc;
 
 use crate::digest::{Context, Digest, Hasher};
-use crate::ids::{ClusterId, Epoch, PROTOCOL_VERSION};
+use crate::ids::{ClusterId, Epoch, WIRE_VERSION};
 
 /// The scope of one epoch of one cluster. Cheap to clone.
 #[derive(Clone)]
@@ -28,7 +28,7 @@ pub struct Scope {
 impl Scope {
     /// Derives the keys of all contexts. Takes some microseconds.
     pub fn new(cluster: ClusterId, epoch: Epoch) -> Scope {
-        Scope::with_version(PROTOCOL_VERSION, cluster, epoch)
+        Scope::with_version(WIRE_VERSION, cluster, epoch)
     }
 
     pub fn cluster(&self) -> ClusterId {
@@ -90,7 +90,7 @@ mod tests {
             Scope::new(a, Epoch(0)),
             Scope::new(b, Epoch(0)),
             Scope::new(a, Epoch(1)),
-            Scope::with_version(PROTOCOL_VERSION + 1, a, Epoch(0)),
+            Scope::with_version(WIRE_VERSION + 1, a, Epoch(0)),
         ];
         let mut seen = BTreeSet::new();
         for &context in Context::ALL {

@@ -28,11 +28,11 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
+use aws_lc_rs::digest::{self, SHA512};
 use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair};
 use curve25519_dalek::edwards::{CompressedEdwardsY, EdwardsPoint};
 use curve25519_dalek::scalar::Scalar;
 use curve25519_dalek::traits::IsIdentity;
-use sha2::{Digest as _, Sha512};
 
 use crate::digest::{Context, Digest};
 use crate::hex_text::{self, BadHex, hex_newtype, serde_as_text};
@@ -243,18 +243,21 @@ fn signed_digest<T: Signable>(scope: &Scope, signer: Party, content: &T) -> Dige
     scope.digest(T::CONTEXT, &bytes)
 }
 
+/// The hash of R, the public key and the message, as a scalar.
+fn challenge(parts: [&[u8]; 3]) -> Scalar {
+    let mut hash = digest::Context::new(&SHA512);
+    parts.iter().for_each(|part| hash.update(part));
+    let hash = hash.finish();
+    Scalar::from_bytes_mod_order_wide(hash.as_ref().try_into().expect("SHA-512 has 64 bytes"))
+}
+
 /// The equation of this module; `None` if the signature does not decode. All inputs are public, so
 /// the time may depend on them.
 fn equation_holds(key: &VerifyingKey, message: &[u8], signature: &Signature) -> Option<bool> {
     let (r_bytes, s_bytes) = signature.0.split_first_chunk::<32>()?;
     let s: Scalar = Option::from(Scalar::from_canonical_bytes(s_bytes.try_into().ok()?))?;
     let r = CompressedEdwardsY(*r_bytes).decompress()?;
-    let hash = Sha512::new()
-        .chain_update(r_bytes)
-        .chain_update(key.as_bytes())
-        .chain_update(message)
-        .finalize();
-    let k = Scalar::from_bytes_mod_order_wide(hash.as_ref());
+    let k = challenge([r_bytes, key.as_bytes(), message]);
     let minus_a = -key.0.to_edwards();
     let expected_r = EdwardsPoint::vartime_double_scalar_mul_basepoint(&k, &minus_a, &s);
     Some((expected_r - r).mul_by_cofactor().is_identity())

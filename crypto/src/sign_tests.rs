@@ -186,12 +186,7 @@ fn signature_with_torsion(
     let nonce = Scalar::from(7_654_321_u64 + content.0);
     let public = (&secret * ED25519_BASEPOINT_TABLE).compress();
     let r = (&nonce * ED25519_BASEPOINT_TABLE + torsion).compress();
-    let hash = Sha512::new()
-        .chain_update(r.as_bytes())
-        .chain_update(public.as_bytes())
-        .chain_update(digest.0)
-        .finalize();
-    let s = nonce + Scalar::from_bytes_mod_order_wide(hash.as_ref()) * secret;
+    let s = nonce + challenge([r.as_bytes(), public.as_bytes(), &digest.0]) * secret;
     let mut signature = Signature([0; 64]);
     signature.0[..32].copy_from_slice(r.as_bytes());
     signature.0[32..].copy_from_slice(s.as_bytes());

@@ -1,15 +1,13 @@
 //! A replicated counter. Copy this file and change what `execute` does.
 //!
 //! One process is one replica. Run `twostep testnet --f 1 --dir /tmp/counter` once, and then for
-//! every node K `cargo run --example counter -- /tmp/counter/node-K/config.toml`.
+//! every node K `cargo run -p twostep-engine --example counter -- --config /tmp/counter/node-K/config.toml`.
 
-use std::{error::Error, io, path::Path};
+use std::{env, io, process::ExitCode};
 
-use twostep_engine::execution::state_machine::{
-    ChunkSource, Context, SnapshotReader, StateMachine, Unsupported,
+use twostep_engine::{
+    ChunkSource, Context, Digest, Node, SnapshotReader, StateMachine, Unsupported,
 };
-use twostep_engine::node::{Node, NodeConfig};
-use twostep_engine::types::Digest;
 
 /// The state: a sum. An operation is a number of 8 bytes to add; the reply is the new sum.
 struct Counter(i64);
@@ -55,12 +53,6 @@ impl SnapshotReader for Image {
     }
 }
 
-fn main() -> Result<(), Box<dyn Error>> {
-    let path = std::env::args()
-        .nth(1)
-        .ok_or("usage: counter PATH/TO/config.toml")?;
-    let config = NodeConfig::load(Path::new(&path), &[])?;
-    // A node that has run before knows it from its folder.
-    let node = Node::builder(config).first_start(true);
-    Ok(node.build(Counter(0))?.run()?)
+fn main() -> ExitCode {
+    Node::main(env::args_os().skip(1), Counter(0))
 }

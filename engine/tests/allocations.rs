@@ -19,18 +19,19 @@ mod counting;
 
 use std::time::{Duration, Instant};
 
-use cluster::Cluster;
 use twostep_engine::client::host::{Application, ClientLoop, ClientTurn, LoopTuning};
 use twostep_engine::client::{CallOutcome, ClientCore, OpenError, SessionHandle};
 use twostep_engine::configuration::Limits;
-use twostep_engine::execution::key_value::{KeyValue, Operation};
 use twostep_engine::execution::null::Null;
 use twostep_engine::execution::state_machine::StateMachine;
 use twostep_engine::node::tunables::Durability;
 use twostep_engine::node::{NodeOptions, control};
 use twostep_engine::quorum::FaultModel;
+use twostep_engine::store::key_value::{KeyValue, Operation};
 use twostep_engine::types::{Decree, SessionId, Time};
 use twostep_net::DriverChoice;
+
+use cluster::Cluster;
 
 /// The most bytes of a body and of a learner's log.
 const BODY_BYTES_MAX: u32 = 64 << 10;

@@ -12,15 +12,16 @@ mod cluster;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::Cluster;
 use twostep_engine::client::{
     CallError, CallRefused, Client, ClientOptions, ConnectError, Freshness, Session,
 };
-use twostep_engine::execution::key_value::{KeyValueReply, Operation};
 use twostep_engine::node::NodeOptions;
 use twostep_engine::node::tunables::Durability;
 use twostep_engine::quorum::FaultModel;
+use twostep_engine::store::key_value::{KeyValueReply, Operation};
 use twostep_engine::types::{Decree, Seq};
+
+use cluster::Cluster;
 
 fn options(cluster: &Cluster) -> ClientOptions {
     let mut options = cluster.client().options().unwrap();

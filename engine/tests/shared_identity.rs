@@ -12,18 +12,19 @@ mod cluster;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use cluster::{Cluster, in_memory};
 use twostep_engine::client::Client;
 use twostep_engine::client::ClientOptions;
-use twostep_engine::client::recipes::Store;
-use twostep_engine::execution::key_value::{KeyValueReply, Operation};
 use twostep_engine::message::Message;
 use twostep_engine::message::wire::{self, Bounds};
 use twostep_engine::node::NodeOptions;
 use twostep_engine::quorum::FaultModel;
+use twostep_engine::store::key_value::{KeyValueReply, Operation};
+use twostep_engine::store::recipes::Store;
 use twostep_engine::types::{Decree, NodeId, Party};
 use twostep_net::pool::Pool;
 use twostep_net::{LinkDown, LinkId, Net, Reactor, ReactorConfig, RemoteEnd, Service};
+
+use cluster::{Cluster, in_memory};
 
 const PROCESSES: u8 = 6;
 const READS: u64 = 40;

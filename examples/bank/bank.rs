@@ -1,16 +1,15 @@
 //! A replicated bank: its state, its node, its client and its test. `docs/embedding.md` explains it.
 
 use std::collections::BTreeMap;
+use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
 use serde::{Deserialize, Serialize};
-use signal_hook::consts::{SIGINT, SIGTERM};
-use signal_hook::iterator::Signals;
-use twostep_engine::client::{CallError, Client, Freshness};
-use twostep_engine::execution::replicated::{Application, Replicated, decode, encode};
-use twostep_engine::execution::state_machine::Context;
-use twostep_engine::node::{ClientFolder, Node, NodeConfig};
+use twostep_engine::{
+    Application, CallError, Client, ClientFolder, Context, Freshness, Node, Replicated, decode,
+    encode,
+};
 
 #[derive(Default, Serialize, Deserialize)]
 struct Bank {
@@ -58,14 +57,9 @@ impl Application for Bank {
     }
 }
 
-/// Runs one replica until Ctrl-C or SIGTERM.
-fn run_node(config: &str) -> Result<()> {
-    tracing_subscriber::fmt().init();
-    let config = NodeConfig::load(config.as_ref(), &[])?;
-    let node = Node::builder(config).build(Replicated(Bank::default()))?;
-    let (stopper, mut signals) = (node.stopper(), Signals::new([SIGINT, SIGTERM])?);
-    std::thread::spawn(move || signals.forever().for_each(|_| stopper.stop()));
-    Ok(node.run()?)
+/// Runs one replica, with the flags, signals and metrics of `twostep node`.
+fn run_node(flags: &[&str]) -> ExitCode {
+    Node::main(flags, Replicated(Bank::default()))
 }
 
 async fn run_client(folder: &str, words: &[&str]) -> Result<()> {
@@ -99,22 +93,23 @@ async fn call(client: &Client, operation: &Operation) -> Result<Vec<u8>> {
     Ok(outcome?.reply)
 }
 
-fn main() -> Result<()> {
+fn main() -> Result<ExitCode> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let words: Vec<&str> = arguments.iter().map(String::as_str).collect();
     match &words[..] {
-        ["node", config] => run_node(config),
+        ["node", flags @ ..] => Ok(run_node(flags)),
         ["client", folder, words @ ..] => {
             let runtime = tokio::runtime::Builder::new_current_thread().build()?;
-            runtime.block_on(run_client(folder, words))
+            runtime.block_on(run_client(folder, words))?;
+            Ok(ExitCode::SUCCESS)
         }
-        _ => bail!("usage: bank node NODE/config.toml, or bank client CLIENT COMMAND"),
+        _ => bail!("usage: bank node --config NODE/config.toml, or bank client CLIENT COMMAND"),
     }
 }
 
 #[test]
 fn all_replicas_of_the_bank_agree() -> Result<()> {
-    let draw = |random: &mut twostep_sim::random::Random| {
+    let draw = |random: &mut twostep_sim::Random| {
         let (from, to) = (random.below(5).to_string(), random.below(5).to_string());
         let amount = *random.pick(&[1, 20, u32::MAX]);
         encode(&if random.chance(200) {
@@ -123,7 +118,7 @@ fn all_replicas_of_the_bank_agree() -> Result<()> {
             Operation::Transfer { from, to, amount }
         })
     };
-    Ok(twostep_sim::application::simulate(
+    Ok(twostep_sim::simulate(
         0..10,
         Replicated::<Bank>::default,
         draw,

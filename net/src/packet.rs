@@ -31,7 +31,7 @@ mod gaps;
 mod opener;
 mod sealer;
 
-use twostep_crypto::PROTOCOL_VERSION;
+use twostep_crypto::WIRE_VERSION;
 
 pub use gaps::GAP_BYTES_MIN;
 pub use opener::Opener;
@@ -139,7 +139,7 @@ impl Header {
     pub fn new(kind: PacketKind, length: usize, counter: u64, tag: [u8; 16]) -> Self {
         Self {
             length: wire_u32(length),
-            version: PROTOCOL_VERSION,
+            version: WIRE_VERSION,
             kind: kind as u16,
             counter,
             tag,
@@ -216,7 +216,7 @@ pub enum PacketError {
     TooShort(usize),
     #[error("a packet of at most {max} bytes was expected, not {length}")]
     TooLong { length: usize, max: usize },
-    #[error("protocol version {PROTOCOL_VERSION} was expected, not {0}")]
+    #[error("protocol version {WIRE_VERSION} was expected, not {0}")]
     Version(u16),
     #[error("the packet's tag does not verify")]
     BadTag,

@@ -7,7 +7,7 @@
 use std::fmt;
 use std::io;
 
-use twostep_crypto::{ClusterId, Epoch, PROTOCOL_VERSION, Party};
+use twostep_crypto::{ClusterId, Epoch, Party, WIRE_VERSION};
 
 use crate::address::Address;
 use crate::packet::PacketError;
@@ -154,7 +154,7 @@ impl LinkError {
     }
 
     pub(crate) fn version(theirs: u16) -> Self {
-        Self::differs(Refusal::Version, theirs, PROTOCOL_VERSION, |it, we| {
+        Self::differs(Refusal::Version, theirs, WIRE_VERSION, |it, we| {
             format!(
                 "it speaks protocol version {it}, we speak version {we}; run the same release on both sides"
             )

@@ -1,8 +1,8 @@
 //! Admins change the limits of a running cluster.
 
 use twostep_engine::client::Client;
-use twostep_engine::execution::key_value::Operation;
 use twostep_engine::node::ClientFolder;
+use twostep_engine::store::key_value::Operation;
 
 use crate::clients::administer;
 use crate::members::{change, under_load};

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use twostep_engine::client::recipes::Store;
+use twostep_engine::store::recipes::Store;
 use twostep_sim::random::Random;
 
 use crate::members::change;

@@ -11,11 +11,11 @@ use std::time::{Duration, Instant};
 use rustix::process::Signal;
 use tokio::time::timeout;
 use twostep_engine::client::call_history::Recorder;
-use twostep_engine::client::recipes::{KeyRange, RecipeError, Store};
 use twostep_engine::client::{CallOutcome, Client};
-use twostep_engine::execution::key_value::transaction::{self, Action, Expiry, Step, StepReply};
-use twostep_engine::execution::key_value::{KeyValueReply, Operation};
 use twostep_engine::node::ClientFolder;
+use twostep_engine::store::key_value::transaction::{self, Action, Expiry, Step, StepReply};
+use twostep_engine::store::key_value::{KeyValueReply, Operation};
+use twostep_engine::store::recipes::{KeyRange, RecipeError, Store};
 use twostep_engine::types::{Decree, Seq, SessionId};
 
 use crate::support::{PATIENCE, Testnet, end_of, eventually, processes_of, run, signal, twostep};

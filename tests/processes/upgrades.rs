@@ -6,11 +6,11 @@ use std::io;
 use std::sync::mpsc;
 use std::thread::{self, JoinHandle};
 
-use twostep_engine::execution::key_value::{KeyValue, Operation};
 use twostep_engine::execution::state_machine::{
     ChunkSource, Context, SnapshotReader, StateMachine,
 };
 use twostep_engine::node::{Node, NodeConfig, Stopper};
+use twostep_engine::store::key_value::{KeyValue, Operation};
 use twostep_engine::types::{Digest, Timestamp};
 
 use crate::clients::administer;

@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use twostep_engine::configuration::Configuration;
 use twostep_engine::execution::executor::Executor;
-use twostep_engine::execution::key_value::{KeyValue, Operation};
 use twostep_engine::execution::state_machine::{Context, StateMachine};
 use twostep_engine::machine::Machine;
 use twostep_engine::message::Message;
 use twostep_engine::message::batch::{Bundle, BundleWriter, Request, RequestKind};
 use twostep_engine::protocol::{RestoreError, Setup};
 use twostep_engine::quorum::FaultModel;
+use twostep_engine::store::key_value::{KeyValue, Operation};
 use twostep_engine::types::{ClientId, Decree, NodeId, Seq, SessionId, Timestamp};
 use twostep_net::pool::Body;
 use twostep_sim::byzantine::nodes::{ByzantineNode, ByzantineNodes};

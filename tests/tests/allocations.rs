@@ -13,13 +13,13 @@ use twostep_engine::client::{
 };
 use twostep_engine::configuration::{Configuration, Tuning};
 use twostep_engine::execution::executor::Executor;
-use twostep_engine::execution::key_value::KeyValue;
 use twostep_engine::machine::{Effects, Event, Input, Machine, Question, Record, To};
 use twostep_engine::message::Message;
 use twostep_engine::message::batch::Batch;
 use twostep_engine::message::wire::{self, Bounds};
 use twostep_engine::protocol::Replica;
 use twostep_engine::quorum::FaultModel;
+use twostep_engine::store::key_value::KeyValue;
 use twostep_engine::types::{Decree, NodeId, NodeSet, Party, RecordSeq, SessionId, Time};
 use twostep_net::pool::{Body, Pool};
 use twostep_sim::factory::replica;

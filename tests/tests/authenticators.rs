@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use twostep_engine::configuration::Configuration;
 use twostep_engine::execution::executor::Executor;
-use twostep_engine::execution::key_value::KeyValue;
 use twostep_engine::machine::{Input, Machine, Question};
 use twostep_engine::message::Message;
 use twostep_engine::message::batch::{Batch, Bundle, BundleWriter};
 use twostep_engine::protocol::Setup;
 use twostep_engine::quorum::FaultModel;
+use twostep_engine::store::key_value::KeyValue;
 use twostep_engine::types::{ClientId, Decree, NodeId, NodeSet, Party, Timestamp};
 use twostep_net::pool::{Body, Pool};
 use twostep_sim::byzantine::bad_signature::with_bad_signature;

@@ -3,9 +3,9 @@
 
 use twostep_engine::configuration::Configuration;
 use twostep_engine::execution::executor::Executor;
-use twostep_engine::execution::key_value::KeyValue;
 use twostep_engine::execution::state_machine::StateMachine;
 use twostep_engine::quorum::FaultModel;
+use twostep_engine::store::key_value::KeyValue;
 use twostep_sim::factory::NodeFactory;
 use twostep_sim::runner::{SeedReport, run_byzantine, run_scenario};
 use twostep_sim::scenario::{ClientMix, OldRelease, Scenario, SimOptions};

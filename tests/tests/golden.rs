@@ -2,7 +2,7 @@
 //! the cluster id.
 //!
 //! Nodes of two builds understand each other only if all of these are equal, and journals keep them
-//! for years. To change them on purpose, raise `PROTOCOL_VERSION`, write the new bytes, and review
+//! for years. To change them on purpose, raise `WIRE_VERSION`, write the new bytes, and review
 //! the difference of the file.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -35,7 +35,7 @@ fn bytes_stand_as_they_are_pinned() {
     check_pins(
         "wire.txt",
         "the protocol, version 2",
-        "PROTOCOL_VERSION",
+        "WIRE_VERSION",
         &all_pins(),
     );
 }

@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 
 use proptest::prelude::*;
 use twostep_engine::client::call_history::{Call, End};
-use twostep_engine::execution::key_value::{KeyValue, Operation};
 use twostep_engine::execution::state_machine::{Context, StateMachine};
 use twostep_engine::quorum::FaultModel;
+use twostep_engine::store::key_value::{KeyValue, Operation};
 use twostep_engine::types::{ClientId, Decree, Seq, SessionId, Timestamp};
 use twostep_sim::checkers::calls::{Judgement, judge};
 use twostep_sim::factory::Honest;

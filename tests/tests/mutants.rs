@@ -2,13 +2,13 @@
 
 use twostep_engine::configuration::Configuration;
 use twostep_engine::execution::executor::Executor;
-use twostep_engine::execution::key_value::KeyValue;
 use twostep_engine::execution::state_machine::StateMachine;
 use twostep_engine::machine::{Effects, Input, Machine, Record, To};
 use twostep_engine::message::Message;
 use twostep_engine::message::batch::Batch;
 use twostep_engine::protocol::ordering::rules::VoteDecision;
 use twostep_engine::quorum::FaultModel;
+use twostep_engine::store::key_value::KeyValue;
 use twostep_engine::types::{Decree, NodeId, NodeSet, Party, RecordSeq};
 use twostep_sim::factory::{Honest, NodeFactory, replica, with_rules};
 use twostep_sim::mutants::MUTANTS;

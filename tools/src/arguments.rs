@@ -3,100 +3,11 @@
 use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail};
-use clap::{Arg, ArgAction, ArgMatches, Args, Command, ValueEnum};
+use clap::{Args, ValueEnum};
 use twostep_engine::node::cluster::check_tentative;
-use twostep_engine::node::config::{Override, overrides_of_environment};
-use twostep_engine::node::tunables::{NodeOptions, TUNABLES};
 use twostep_engine::quorum::FaultModel;
 use twostep_net::packet::{DATAGRAM_BYTES, DATAGRAM_BYTES_MAX};
 use twostep_net::{Carrier, Transport};
-
-/// The flags of all tunables of a node, from the table that also makes keys and variables.
-#[derive(Clone, Debug, Default)]
-pub struct Tunables {
-    flags: Vec<Override>,
-}
-
-impl Tunables {
-    /// The settings of the environment, then those of the flags, which win. Warns of unknown
-    /// variables.
-    pub fn overrides(&self) -> Result<Vec<Override>> {
-        let (mut overrides, warnings) = overrides_of_environment(std::env::vars_os())?;
-        for warning in warnings {
-            print_notice!("WARNING: the environment has an {warning}");
-        }
-        overrides.extend(self.flags.iter().cloned());
-        Ok(overrides)
-    }
-
-    /// Applies environment and flags to the options of all nodes of a cluster.
-    pub fn apply_to_all(&self, mut options: NodeOptions) -> Result<NodeOptions> {
-        for setting in self.overrides()? {
-            let tunable = TUNABLES.iter().find(|tunable| tunable.key == setting.key);
-            let tunable = tunable.expect("overrides are made from the table");
-            if let Err(what) = (tunable.set)(&mut options, &setting.value) {
-                bail!("{}: {what}", setting.source);
-            }
-        }
-        if options.listen.is_some() {
-            bail!(
-                "--listen (or TWOSTEP_LISTEN) is for one node; the cluster file has the addresses of all nodes"
-            );
-        }
-        if options.advertise.is_some() {
-            bail!(
-                "--advertise (or TWOSTEP_ADVERTISE) is for one node that has moved; pass it to `twostep node`"
-            );
-        }
-        Ok(options)
-    }
-}
-
-impl Args for Tunables {
-    fn augment_args(command: Command) -> Command {
-        TUNABLES.iter().fold(command, |command, tunable| {
-            let default = match tunable.default_text() {
-                text if text.is_empty() => String::new(),
-                text => format!(" [default: {text}]"),
-            };
-            let help = format!("{}{default} [env: {}]", tunable.help, tunable.variable());
-            let arg = Arg::new(tunable.key)
-                .long(tunable.flag())
-                .value_name(tunable.unit)
-                .allow_negative_numbers(true)
-                .help(help);
-            command.arg(
-                arg.action(ArgAction::Set)
-                    .help_heading("Options of each node"),
-            )
-        })
-    }
-
-    fn augment_args_for_update(command: Command) -> Command {
-        Self::augment_args(command)
-    }
-}
-
-impl clap::FromArgMatches for Tunables {
-    fn from_arg_matches(matches: &ArgMatches) -> Result<Tunables, clap::Error> {
-        let flags = TUNABLES.iter().filter_map(|tunable| {
-            let value = matches.get_one::<String>(tunable.key)?.clone();
-            Some(Override {
-                key: tunable.key,
-                value,
-                source: format!("--{}", tunable.flag()),
-            })
-        });
-        Ok(Tunables {
-            flags: flags.collect(),
-        })
-    }
-
-    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
-        *self = Self::from_arg_matches(matches)?;
-        Ok(())
-    }
-}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Mode {
@@ -247,7 +158,6 @@ pub fn duration(text: &str) -> Result<Duration, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use clap::FromArgMatches;
 
     #[test]
     fn clusters_have_the_default_number_of_learners_or_fewer() {
@@ -276,38 +186,6 @@ mod tests {
             duration("99999999999m")
                 .unwrap_err()
                 .contains("longer than a year")
-        );
-    }
-
-    #[test]
-    fn every_tunable_is_a_flag_with_its_default_in_the_help() {
-        let mut command = Tunables::augment_args(Command::new("node"));
-        let help = command.render_long_help().to_string();
-        let help: String = help.split_whitespace().collect::<Vec<_>>().join(" ");
-        for tunable in TUNABLES {
-            assert!(
-                help.contains(&format!("--{} <{}>", tunable.flag(), tunable.unit)),
-                "{}",
-                tunable.key
-            );
-            assert!(
-                help.contains(&format!("[env: {}]", tunable.variable())),
-                "{}",
-                tunable.key
-            );
-            let default = tunable.default_text();
-            assert!(
-                default.is_empty() || help.contains(&format!("[default: {default}]")),
-                "{}",
-                tunable.key
-            );
-        }
-        let matches = command.get_matches_from(["node", "--t0-ms", "77"]);
-        let tunables = Tunables::from_arg_matches(&matches).unwrap();
-        assert_eq!(tunables.flags.len(), 1);
-        assert_eq!(
-            (tunables.flags[0].key, tunables.flags[0].value.as_str()),
-            ("t0_ms", "77")
         );
     }
 }

@@ -6,8 +6,8 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
 use twostep_engine::client::Freshness;
-use twostep_engine::client::recipes::RecipeError;
-use twostep_engine::execution::key_value::{KeyValueError, KeyValueReply, Operation};
+use twostep_engine::store::key_value::{KeyValueError, KeyValueReply, Operation};
+use twostep_engine::store::recipes::RecipeError;
 
 use crate::arguments::duration;
 use crate::connection::Connection;

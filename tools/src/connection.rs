@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
-use twostep_engine::client::recipes::Store;
 use twostep_engine::client::{Client, ClientOptions, Session};
 use twostep_engine::configuration::Configuration;
 use twostep_engine::node::ClientFolder;
+use twostep_engine::store::recipes::Store;
 use twostep_net::DriverChoice;
 
 use crate::arguments::duration;

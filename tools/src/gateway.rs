@@ -12,11 +12,11 @@ use tokio::net::{TcpListener, TcpSocket};
 use tracing::warn;
 use twostep_engine::client::Client;
 use twostep_engine::client::SessionPool;
+use twostep_engine::node::program::{start_log, wait_for_end_of_input};
 use twostep_engine::node::raise_descriptor_limit;
 
 use crate::connection::Connection;
 use crate::interrupt::Interrupt;
-use crate::log::start_log;
 
 /// Connections that wait to be accepted.
 const BACKLOG: u32 = 4096;
@@ -86,7 +86,7 @@ async fn serve(args: &GatewayArgs) -> Result<ExitCode> {
     if args.exit_with_parent {
         let interrupt = interrupt.clone();
         std::thread::Builder::new().spawn(move || {
-            crate::node::wait_for_end_of_input();
+            wait_for_end_of_input();
             interrupt.raise();
         })?;
     }

@@ -76,7 +76,7 @@ fn join_running(args: &JoinArgs, address: &Address) -> Result<ExitCode> {
         "The node runs now. Next time start it with:\n  twostep node --config {}",
         config.display()
     );
-    node::run(&NodeArgs::of(config))
+    Ok(node::run(&NodeArgs::of(config)))
 }
 
 /// Puts the cluster file into the folder. A node gets its journal.

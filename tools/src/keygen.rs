@@ -7,9 +7,8 @@ use std::process::ExitCode;
 use anyhow::{Context, Result};
 use clap::Args;
 use twostep_engine::node::config::{CONFIG_FILE, config_text};
+use twostep_engine::node::program::Tunables;
 use twostep_engine::node::{ClientFolder, NodeOptions};
-
-use crate::arguments::Tunables;
 
 #[derive(Args)]
 pub struct KeygenArgs {

@@ -32,11 +32,8 @@ mod keygen;
 #[cfg(feature = "lab")]
 mod lab;
 mod lead;
-mod log;
 mod node;
 mod numbers;
-#[cfg(feature = "ops")]
-mod ops;
 mod passive;
 mod recipes;
 mod screen;
@@ -138,7 +135,7 @@ fn main() -> ExitCode {
     let result = match Command::parse().what {
         #[cfg(feature = "lab")]
         What::Dev(args) => lab::dev::run(&args),
-        What::Node(args) => node::run(&args),
+        What::Node(args) => Ok(node::run(&args)),
         What::Testnet(args) => testnet::run(&args),
         What::Status(args) => status::run(&args),
         What::Top(nodes) => top::run(&nodes),

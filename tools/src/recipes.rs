@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use clap::{Args, Subcommand};
-use twostep_engine::client::recipes::{KeyRange, Lock, RecipeError, Store};
+use twostep_engine::store::recipes::{KeyRange, Lock, RecipeError, Store};
 
 use crate::arguments::duration;
 use crate::connection::Connection;

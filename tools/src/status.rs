@@ -1,9 +1,6 @@
 //! `twostep status`: whether the cluster orders, a table of its nodes, and what to do.
 
-mod findings;
 mod nearest;
-mod orders;
-mod overview;
 mod source;
 mod switch;
 mod words;
@@ -19,12 +16,11 @@ use clap::Args;
 use serde_json::{Value, json};
 use twostep_engine::node::config::CONFIG_FILE;
 use twostep_engine::node::folder::LOCK_FILE;
+use twostep_engine::node::orders::{differing_states, listed};
+use twostep_engine::node::overview::Overview;
 use twostep_engine::node::status::NodeStatus;
 
 use self::nearest::nearer_leader;
-pub use self::orders::missing_in_words;
-use self::orders::{differing_states, listed};
-pub use self::overview::Overview;
 pub use self::source::{Source, ask_all};
 use self::switch::due_switch;
 use self::words::in_words;

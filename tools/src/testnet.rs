@@ -6,11 +6,12 @@ use std::process::ExitCode;
 use anyhow::{Context, Result, bail};
 use clap::{Args, ValueEnum};
 use twostep_engine::configuration::{Admission, Configuration, Limits};
+use twostep_engine::node::program::Tunables;
 use twostep_engine::node::testnet::{TestnetPlan, create, nodes_of};
 use twostep_engine::node::tunables::{Durability, NodeOptions, StateMachineKind};
 use twostep_engine::quorum::FaultModel;
 
-use crate::arguments::{CarrierFlags, LearnersFlag, Mode, TentativeFlag, Tunables};
+use crate::arguments::{CarrierFlags, LearnersFlag, Mode, TentativeFlag};
 
 #[derive(Args)]
 pub struct TestnetArgs {

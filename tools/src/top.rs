@@ -8,12 +8,13 @@ use anyhow::{Result, bail};
 use crossterm::cursor::MoveTo;
 use crossterm::execute;
 use crossterm::terminal::{Clear, ClearType, EnterAlternateScreen, LeaveAlternateScreen};
+use twostep_engine::node::overview::Overview;
 use twostep_engine::node::status::NodeStatus;
 
 use crate::interrupt::Interrupt;
 use crate::numbers::grouped_rate;
 use crate::screen::{Key, Screen};
-use crate::status::{NodesFlags, Overview, ask_all, printable};
+use crate::status::{NodesFlags, ask_all, printable};
 
 const EVERY: Duration = Duration::from_secs(1);
 

@@ -24,7 +24,7 @@ pub fn line() -> String {
             &features
         },
         configuration::PROTOCOL_VERSION,
-        twostep_crypto::PROTOCOL_VERSION,
+        twostep_crypto::WIRE_VERSION,
         journal::format::VERSION,
     )
 }

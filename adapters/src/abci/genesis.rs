@@ -3,8 +3,8 @@
 //! Its nodes are the validators for ever, each with power 1. All of them have signed each block, and
 //! the first one proposed it. The true voters and the true leader differ from learner to learner.
 
+use aws_lc_rs::digest::{SHA256, digest};
 use prost::bytes::Bytes;
-use sha2::{Digest, Sha256};
 use tendermint_proto::google::protobuf::{Duration, Timestamp};
 use tendermint_proto::v0_38::abci::{
     CommitInfo, RequestFinalizeBlock, RequestInitChain, Validator, ValidatorUpdate, VoteInfo,
@@ -41,9 +41,9 @@ impl Genesis {
             chain_id: format!("twostep-{}", hex::encode(&first_epoch.cluster().0[..8])),
             addresses: keys
                 .iter()
-                .map(|key| Bytes::copy_from_slice(&Sha256::digest(key)[..20]))
+                .map(|key| Bytes::copy_from_slice(&digest(&SHA256, key).as_ref()[..20]))
                 .collect(),
-            validators_hash: Bytes::copy_from_slice(&Sha256::digest(keys.concat())),
+            validators_hash: Bytes::copy_from_slice(digest(&SHA256, &keys.concat()).as_ref()),
             keys,
         }
     }

@@ -1,7 +1,7 @@
 //! The commands that need nothing of their connection, each as a [`Plan`].
 
-use twostep_engine::execution::key_value::KeyValueError;
-use twostep_engine::execution::key_value::transaction::{Action, Condition, Expiry, Step};
+use twostep_engine::store::key_value::KeyValueError;
+use twostep_engine::store::key_value::transaction::{Action, Condition, Expiry, Step};
 
 use super::plan::{Plan, Shape};
 use super::resp::{Reply, SYNTAX_ERROR, integer, word};

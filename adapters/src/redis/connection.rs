@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use constant_time_eq::constant_time_eq;
 use tokio::net::TcpStream;
-use twostep_engine::execution::key_value::transaction::{Action, Step};
+use twostep_engine::client::{PoolError, SessionPool};
+use twostep_engine::store::key_value::transaction::{Action, Step};
 
 use super::commands;
 use super::introspection::{self, REDIS_VERSION, unknown_subcommand};
@@ -14,7 +15,6 @@ use super::resp::{Command, Parser, Reply, SYNTAX_ERROR, Version, word};
 use super::scan::{self, Cursors};
 use super::socket::Socket;
 use super::store::{Store, TOO_LARGE, TRANSACTION_BYTES_MAX};
-use twostep_engine::client::{PoolError, SessionPool};
 
 /// The most commands that wait together, in a pipeline or after MULTI.
 const PLANS_MAX: usize = 4096;

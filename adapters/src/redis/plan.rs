@@ -1,7 +1,7 @@
 //! A command as steps of the store, and how their replies become the reply of Redis.
 
-use twostep_engine::execution::key_value::transaction::{Step, StepReply};
-use twostep_engine::execution::key_value::{KEY_BYTES_MAX, KeyValueError};
+use twostep_engine::store::key_value::transaction::{Step, StepReply};
+use twostep_engine::store::key_value::{KEY_BYTES_MAX, KeyValueError};
 
 use super::resp::{NOT_AN_INTEGER, Reply};
 

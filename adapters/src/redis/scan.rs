@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::time::SystemTime;
 
 use tokio::sync::Mutex;
-use twostep_engine::execution::key_value::KEY_BYTES_MAX;
-use twostep_engine::execution::key_value::transaction::Step;
+use twostep_engine::store::key_value::KEY_BYTES_MAX;
+use twostep_engine::store::key_value::transaction::Step;
 
 use super::glob;
 use super::plan::{Plan, Shape};

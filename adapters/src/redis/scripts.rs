@@ -1,6 +1,7 @@
 //! The three Lua scripts of redis-py's `Lock`, known by their digests. The gateway runs no Lua.
 
-use twostep_engine::execution::key_value::transaction::{Action, Condition, Expiry, Step};
+use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
+use twostep_engine::store::key_value::transaction::{Action, Condition, Expiry, Step};
 
 use super::plan::{Plan, Shape};
 use super::resp::{Reply, SYNTAX_ERROR, integer, word};
@@ -42,7 +43,7 @@ pub fn plan(name: &str, first: &[u8], rest: &[Vec<u8>]) -> Result<Plan, Reply> {
 }
 
 fn load(text: &[u8]) -> Result<String, Reply> {
-    let digest = sha1_smol::Sha1::from(text).digest().to_string();
+    let digest = hex::encode(digest(&SHA1_FOR_LEGACY_USE_ONLY, text));
     let unknown =
         || Reply::error("twostep runs only the scripts of redis-py's Lock; use WATCH and MULTI");
     find(&digest).map(|_| digest).ok_or_else(unknown)

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use twostep_engine::client::Freshness;
-use twostep_engine::client::recipes;
+use twostep_engine::client::SessionPool;
 use twostep_engine::configuration::Limits;
-use twostep_engine::execution::key_value::{KeyValueReply, Operation, transaction};
+use twostep_engine::store::key_value::{KeyValueReply, Operation, transaction};
+use twostep_engine::store::recipes;
 
 use super::plan::{NO_ROOM, Plan, Shape};
 use super::resp::Reply;
-use twostep_engine::client::SessionPool;
 
 /// The largest transaction. Each connection may collect one. Bytes.
 pub const TRANSACTION_BYTES_MAX: usize = 100 << 20;

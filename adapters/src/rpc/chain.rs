@@ -4,15 +4,15 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use aws_lc_rs::digest::{SHA256, digest};
 use prost::Message;
-use sha2::{Digest, Sha256};
 use tendermint_proto::v0_38::abci::ResponseFinalizeBlock;
 use tokio::sync::{Mutex, OnceCell};
+use twostep_engine::client::SessionPool;
 use twostep_engine::client::{Freshness, ReadError};
 
 use super::request::RpcError;
 use crate::abci::block::{Block, ChainStatus, Question, RecordKind};
-use twostep_engine::client::SessionPool;
 
 /// How often subscribers look for a new block.
 pub const POLL_EVERY: Duration = Duration::from_millis(50);
@@ -26,7 +26,8 @@ const INDEXED_TXS_MAX: usize = 500_000;
 pub type TxHash = [u8; 32];
 
 pub fn tx_hash(tx: &[u8]) -> TxHash {
-    Sha256::digest(tx).into()
+    let hash = digest(&SHA256, tx);
+    hash.as_ref().try_into().expect("SHA-256 has 32 bytes")
 }
 
 /// A block with the logs and events of its results, if f+1 learners have them alike.

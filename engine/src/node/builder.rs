@@ -56,6 +56,18 @@ impl NodeBuilder {
         }
     }
 
+    /// The configuration with which the node will start.
+    pub fn config(&self) -> &NodeConfig {
+        &self.config
+    }
+
+    /// Gives the node at least this many lanes. With two or more, a slow state machine does not hold the order up.
+    #[must_use]
+    pub fn lanes_min(mut self, lanes: usize) -> NodeBuilder {
+        self.config.options.lanes = self.config.options.lanes.max(lanes);
+        self
+    }
+
     /// Says that this node has never run. Only a node without a journal needs it: without this word
     /// it assumes that it has lost its disk, and only learns.
     #[must_use]

@@ -9,7 +9,7 @@
 //! With one lane, everything runs in one loop on one thread. With `--lanes N`, N loops share the
 //! links, one orders and one executes.
 //!
-//! The sources are in `setup/`, `observe/`, `lifecycle/`, `host/` and `lanes/`. Each uses only those before it.
+//! The sources are in `setup/`, `observe/`, `lifecycle/`, `host/`, `lanes/` and `program/`. Each uses only those before it.
 //!
 //! | module | what |
 //! |---|---|
@@ -27,7 +27,7 @@
 //!
 //! ```no_run
 //! # fn example() -> Result<(), Box<dyn std::error::Error>> {
-//! use twostep_engine::execution::key_value::KeyValue;
+//! use twostep_engine::store::key_value::KeyValue;
 //! use twostep_engine::node::{Node, NodeConfig};
 //!
 //! let config = NodeConfig::load("net/node-0/config.toml".as_ref(), &[])?;
@@ -70,18 +70,23 @@ mod host;
 mod lanes;
 mod lifecycle;
 mod observe;
+#[cfg(feature = "program")]
+pub mod program;
 mod setup;
 
 pub use builder::NodeBuilder;
-pub use host::descriptors::{OPS_CONNECTIONS_MAX, raise_limit as raise_descriptor_limit};
+pub use host::descriptors::raise_limit as raise_descriptor_limit;
 pub use host::replica_host::Hosted;
 pub use host::report::cpu_seconds;
 pub use lifecycle::durable::StatePlace;
 pub use lifecycle::newcomer::Newcomer;
 pub use lifecycle::{backup, durable, testnet};
+pub use observe::control::OPS_CONNECTIONS_MAX;
+#[cfg(feature = "ops")]
+pub use observe::ops;
 pub use observe::stall::Stall;
 pub use observe::status::NodeStatus;
-pub use observe::{control, status};
+pub use observe::{control, orders, overview, status, testing};
 pub use setup::client_folder::ClientFolder;
 pub use setup::cluster::{ClusterFile, roles_in_words};
 pub use setup::config::NodeConfig;

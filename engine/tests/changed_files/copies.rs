@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 
 use twostep_engine::client::{Client, Session};
 use twostep_engine::configuration::Limits;
-use twostep_engine::execution::key_value::{KeyValue, Operation};
 use twostep_engine::node::NodeOptions;
 use twostep_engine::node::durable::{JOURNAL_FOLDER, SNAPSHOTS_FOLDER};
 use twostep_engine::quorum::FaultModel;
+use twostep_engine::store::key_value::{KeyValue, Operation};
 
 use crate::cluster::Cluster;
 

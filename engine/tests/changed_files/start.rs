@@ -5,7 +5,6 @@ use std::io;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
-use twostep_engine::execution::key_value::KeyValue;
 use twostep_engine::execution::state_machine::{
     ChunkSource, Context, SnapshotReader, StateMachine,
 };
@@ -16,6 +15,7 @@ use twostep_engine::message::{Message, Report, SeenVotes};
 use twostep_engine::node::config::{CONFIG_FILE, Override};
 use twostep_engine::node::{Node, NodeConfig};
 use twostep_engine::protocol::Replica;
+use twostep_engine::store::key_value::KeyValue;
 use twostep_engine::types::{Decree, Digest, NodeId, Party, RecordSeq, Regency, Time, Value};
 
 /// What a node that starts again holds itself to, and what it knows.

@@ -7,12 +7,12 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use twostep_engine::configuration::Limits;
-use twostep_engine::execution::key_value::KeyValue;
 use twostep_engine::execution::state_machine::StateMachine;
 use twostep_engine::node::testnet::{TestnetPlan, client_folder, create, node_folder};
 use twostep_engine::node::tunables::Durability;
 use twostep_engine::node::{ClientFolder, Node, NodeConfig, NodeError, NodeOptions, Stopper};
 use twostep_engine::quorum::FaultModel;
+use twostep_engine::store::key_value::KeyValue;
 use twostep_engine::types::NodeId;
 use twostep_net::Address;
 

@@ -22,7 +22,7 @@
 //! * An answer to a question with a cookie is at most three times as long: 214 bytes, and less than
 //!   434 for a refusal.
 
-use twostep_crypto::PROTOCOL_VERSION;
+use twostep_crypto::WIRE_VERSION;
 
 use super::handshake::{read_answer, read_hello, session};
 use super::{Link, State, Step};
@@ -159,7 +159,7 @@ impl Link {
     /// The dialler retransmits its Hello with this cookie. An earlier cookie may be forged or
     /// expired.
     fn on_cookie<'a>(&mut self, packet: &[u8], header: Header) -> Step<'a> {
-        if header.version != PROTOCOL_VERSION {
+        if header.version != WIRE_VERSION {
             let error = LinkError::version(header.version);
             return self.note_refusal(packet, UnverifiedRefusal::ByUs(error));
         }

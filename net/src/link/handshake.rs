@@ -1,6 +1,6 @@
 //! The handshake on streams, and the keys and checks that datagrams share with it.
 
-use twostep_crypto::{EphemeralKey, PROTOCOL_VERSION, Party, link_keys};
+use twostep_crypto::{EphemeralKey, Party, WIRE_VERSION, link_keys};
 
 use super::{Link, PeerIdentity, Session, State, Step};
 use crate::hello::{Hello, Local, MAGIC, key_nonce};
@@ -168,7 +168,7 @@ pub(super) fn read_hello(packet: &[u8], header: Header) -> Result<Hello, LinkErr
     if header.tag != MAGIC {
         return Err(LinkError::not_twostep());
     }
-    if header.version != PROTOCOL_VERSION {
+    if header.version != WIRE_VERSION {
         return Err(LinkError::version(header.version));
     }
     if !PacketKind::is_hello(header.kind) {

@@ -1,6 +1,6 @@
 //! The receiving half of a link's packets: checks version, tag and counter.
 
-use twostep_crypto::{Cipher, MacKey, PROTOCOL_VERSION, Tag};
+use twostep_crypto::{Cipher, MacKey, Tag, WIRE_VERSION};
 
 use super::{
     ANSWER_CONTEXT, CONTROL_COUNTERS, COVERED_BYTES, Frames, HEADER_BYTES, Header, PacketError,
@@ -99,7 +99,7 @@ impl Opener {
     /// Checks version and tag of `packet`, but leaves its counter valid.
     fn verify<'a>(&self, packet: &'a [u8]) -> Result<&'a [u8], PacketError> {
         let header = Header::read(packet);
-        if header.version != PROTOCOL_VERSION {
+        if header.version != WIRE_VERSION {
             return Err(PacketError::Version(header.version));
         }
         let body = &packet[HEADER_BYTES..];

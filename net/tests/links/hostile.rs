@@ -5,7 +5,7 @@ use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::time::Duration;
 
-use twostep_crypto::{Context, LinkKeys, PROTOCOL_VERSION, link_keys};
+use twostep_crypto::{Context, LinkKeys, WIRE_VERSION, link_keys};
 use twostep_net::packet::{
     HEADER_BYTES, Header, Opener, PacketKind, PacketLimits, Sealer, frames, split,
 };
@@ -187,7 +187,7 @@ fn a_bad_handshake_is_refused_by_name() {
         raw.write(&hello(|header| header.tag[3] ^= 1));
     });
     refused("another version", Refusal::Version, |raw| {
-        raw.write(&hello(|header| header.version = PROTOCOL_VERSION + 1));
+        raw.write(&hello(|header| header.version = WIRE_VERSION + 1));
     });
     refused("a cut Hello", Refusal::Malformed, |raw| {
         raw.write_last(&hello(|_| {})[..100]);

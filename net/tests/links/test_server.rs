@@ -1,6 +1,6 @@
 //! A server with a good peer, and the Hello of a stranger, for tests over streams and datagrams.
 
-use twostep_crypto::PROTOCOL_VERSION;
+use twostep_crypto::WIRE_VERSION;
 use twostep_net::LinkId;
 use twostep_net::packet::{Header, PacketKind};
 
@@ -34,7 +34,7 @@ impl TestServer {
 pub fn hello(nonce: [u8; 16], change: impl FnOnce(&mut Header)) -> Vec<u8> {
     let mut header = Header {
         length: HELLO_BYTES.try_into().unwrap(),
-        version: PROTOCOL_VERSION,
+        version: WIRE_VERSION,
         kind: PacketKind::Hello as u16,
         counter: 0,
         tag: *MAGIC,

@@ -12,10 +12,10 @@ use std::sync::{Arc, Mutex};
 
 use twostep_engine::configuration::Configuration;
 use twostep_engine::execution::executor::Executor;
-use twostep_engine::execution::key_value::KeyValue;
 use twostep_engine::execution::state_machine::{
     ChunkSource, Context, SnapshotReader, StateMachine, Unsupported,
 };
+use twostep_engine::store::key_value::KeyValue;
 use twostep_engine::types::{Digest, Seq, SessionId, Timestamp};
 
 use crate::factory::NodeFactory;

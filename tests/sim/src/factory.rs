@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 
 use twostep_engine::configuration::Configuration;
 use twostep_engine::execution::executor::Executor;
-use twostep_engine::execution::key_value::KeyValue;
 use twostep_engine::execution::state_machine::StateMachine;
 use twostep_engine::machine::Machine;
 use twostep_engine::message::Checkpoint;
 use twostep_engine::message::record::Record;
 use twostep_engine::protocol::ordering::rules::{Rules, Standard};
 use twostep_engine::protocol::{Execute, Replica, RestoreError, Setup};
+use twostep_engine::store::key_value::KeyValue;
 use twostep_engine::types::{NodeId, NodeSet};
 
 use crate::byzantine::collusion::Lies;

@@ -1,5 +1,7 @@
 //! The deterministic simulator of `twostep`: whole clusters in one thread, in virtual time.
 //!
+//! To test a state machine of your own, you need only [`simulate`] and [`Random`].
+//!
 //! A [`world::World`] runs the same replicas, executors and client cores as a real node. The seed
 //! determines its links, disks and clocks. Every message passes through the wire codec. After every
 //! step, [`checkers`] judge what nodes sent, stored and delivered, with formulas of their own
@@ -53,3 +55,6 @@ pub mod trace;
 mod visit;
 pub mod workload;
 pub mod world;
+
+pub use self::application::{Finding, simulate};
+pub use self::random::Random;

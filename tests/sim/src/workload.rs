@@ -2,8 +2,8 @@
 
 pub mod store;
 
-use twostep_engine::execution::key_value::{KeyValueReply, Operation};
 use twostep_engine::execution::state_machine::StateMachine;
+use twostep_engine::store::key_value::{KeyValueReply, Operation};
 
 use crate::checkers::history::Counter;
 

@@ -104,30 +104,9 @@ fn agreement(
 }
 
 #[cfg(test)]
-pub mod testing {
-    use twostep_engine::machine::signature_counts::SignatureCounts;
-    use twostep_engine::node::status::NodeStatus;
-
-    /// The status of a learner at this decree.
-    pub fn learner(node: u16, decree: u64, state: &str) -> NodeStatus {
-        let digests =
-            serde_json::json!({ "decree": decree, "chain": "c", "results": "r", "state": state });
-        let none = SignatureCounts::default();
-        let status = serde_json::json!({
-            "node": node, "cluster": "", "clients_digest": "", "mode": "fab", "f": 1, "roles": "",
-            "version": "", "pid": 1, "listen": "", "driver": "", "uptime_s": 0.0, "cpu_s": 0.0,
-            "resident_bytes": 0, "misbehaviour": null, "signatures_made": none,
-            "signatures_checked": none, "ready": true, "missing": [], "abstaining": null,
-            "regency": 0, "leader": 0, "low": 0, "learned": decree, "executed": decree,
-            "proposed": 0, "waiting": 0, "diverged": null, "digests": digests, "peers": [],
-            "client_links": 0, "refusals": {}, "refused_by_peers": {}, "counters": {}, "stages": {},
-        });
-        serde_json::from_value(status).expect("a status")
-    }
-}
-
-#[cfg(test)]
 mod tests {
+    use twostep_engine::node::testing;
+
     use super::*;
 
     fn learner(node: u16, decree: u64, state: &str) -> (NodeId, Option<NodeStatus>) {

@@ -18,11 +18,11 @@ use twostep_bench::baseline::{BaselineClient, BaselineConfig, serve};
 use twostep_bench::in_memory;
 use twostep_bench::load::increment;
 use twostep_engine::execution::null::Null;
+use twostep_engine::node::program::wait_for_end_of_input;
 use twostep_net::Transport;
 
 use super::cluster::{LocalClusterConfig, end_children, free_ports};
 use crate::interrupt::Interrupt;
-use crate::node::wait_for_end_of_input;
 
 /// How often a start is repeated with other ports, if another process takes one meanwhile.
 const PORT_TRIES: usize = 5;

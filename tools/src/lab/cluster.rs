@@ -28,8 +28,8 @@ pub use self::change::NodeChange;
 use super::process::LocalNode;
 use super::process_fault::ProcessFault;
 use crate::interrupt::Interrupt;
-use crate::node::EXIT_ADDRESS_IN_USE;
-use crate::status::missing_in_words;
+use twostep_engine::node::orders::missing_in_words;
+use twostep_engine::node::program::EXIT_ADDRESS_IN_USE;
 
 /// How often a start is repeated with other ports, if another process takes one meanwhile.
 const PORT_TRIES: usize = 5;

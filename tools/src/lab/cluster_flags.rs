@@ -3,11 +3,12 @@
 use anyhow::{Result, bail};
 use clap::Args;
 use twostep_engine::configuration::Limits;
+use twostep_engine::node::program::Tunables;
 use twostep_engine::node::tunables::NodeOptions;
 use twostep_engine::quorum::FaultModel;
 
 use super::cluster::LocalClusterConfig;
-use crate::arguments::{CarrierFlags, LearnersFlag, Mode, TentativeFlag, Tunables};
+use crate::arguments::{CarrierFlags, LearnersFlag, Mode, TentativeFlag};
 
 #[derive(Args)]
 pub struct LocalClusterFlags {

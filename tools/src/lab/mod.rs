@@ -11,6 +11,7 @@ mod compare;
 pub mod dev;
 mod faults;
 mod laggard;
+pub mod lies;
 mod load;
 mod measure;
 mod old_copy;

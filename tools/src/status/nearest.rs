@@ -32,7 +32,7 @@ pub fn nearer_leader(nodes: &[&NodeStatus]) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lab::agreement::testing::learner;
+    use twostep_engine::node::testing::learner;
 
     fn node(node: u16, quorum_ms: f64, clients_ms: Option<f64>) -> NodeStatus {
         let mut status = learner(node, 9, "a");

@@ -1,16 +1,22 @@
 //! Where statuses come from: control sockets on this machine, or operations ports on any.
 
-use std::io::Read;
 use std::path::PathBuf;
 use std::thread;
 use std::time::Duration;
 
-use anyhow::{Result, bail};
+use anyhow::{Result, anyhow, bail};
+use http_body_util::{BodyExt, Limited};
+use hyper::Request;
+use hyper::client::conn::http1;
+use hyper::header::HOST;
+use hyper_util::rt::TokioIo;
+use tokio::net::TcpStream;
+use tokio::time::timeout;
 use twostep_engine::node::control;
 use twostep_engine::node::status::NodeStatus;
 
 /// A status of 128 nodes is far shorter.
-const ANSWER_BYTES_MAX: u64 = 1 << 20;
+const ANSWER_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Clone)]
 pub enum Source {
@@ -37,16 +43,31 @@ impl Source {
             Source::Folder(folder) => return Ok(control::status(folder, digests, patience)?),
             Source::Port(address) => address.trim_start_matches("http://").trim_end_matches('/'),
         };
-        let request = minreq::get(format!("http://{address}/status")).with_max_redirects(0);
-        let response = match request.with_timeout(patience.as_secs()).send_lazy() {
-            Ok(response) => response,
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()?;
+        let answer = runtime.block_on(async { timeout(patience, get_status(address)).await });
+        // A name server that hangs must not hold the end up.
+        runtime.shutdown_background();
+        let late = |_| Err(anyhow!("no answer within {} s", patience.as_secs()));
+        let body = match answer.unwrap_or_else(late) {
+            Ok(body) => body,
             Err(error) => bail!("{error}; expected the address that a running node got with --ops"),
         };
-        let mut body = String::new();
-        Read::take(response, ANSWER_BYTES_MAX).read_to_string(&mut body)?;
         serde_json::from_str(&body)
             .or_else(|_| bail!("expected a status, found: {:.300}", body.trim()))
     }
+}
+
+async fn get_status(address: &str) -> Result<String> {
+    let stream = TcpStream::connect(address).await?;
+    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
+    tokio::spawn(connection);
+    let request = Request::get("/status").header(HOST, address);
+    let response = sender.send_request(request.body(String::new())?).await?;
+    let body = Limited::new(response.into_body(), ANSWER_BYTES_MAX).collect();
+    let body = body.await.map_err(anyhow::Error::from_boxed)?.to_bytes();
+    Ok(String::from_utf8_lossy(&body).into_owned())
 }
 
 /// Asks all at once, so that several that hang cost no more time than one.

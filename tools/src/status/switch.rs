@@ -1,9 +1,8 @@
 //! Says that a cluster runs an older protocol version than this program, and what the switch mends.
 
 use twostep_engine::configuration::PROTOCOL_VERSION;
+use twostep_engine::node::orders::listed;
 use twostep_engine::node::status::NodeStatus;
-
-use super::orders::listed;
 
 /// Each version after the first, and the faults that it mends.
 const MENDS: [(u32, &str); 5] = [
@@ -44,7 +43,7 @@ pub fn due_switch(known: &[&NodeStatus]) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lab::agreement::testing::learner;
+    use twostep_engine::node::testing::learner;
 
     #[test]
     fn a_switch_is_due_until_the_cluster_runs_the_newest_version() {

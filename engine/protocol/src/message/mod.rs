@@ -80,6 +80,10 @@ pub mod skip;
 mod snapshots;
 pub mod wire;
 
+/// Empty: releases had this path, without any public name in it.
+#[doc(hidden)]
+pub mod encoder {}
+
 use twostep_crypto::{Signature, Signed};
 use twostep_net::pool::Body;
 

@@ -5,12 +5,10 @@ use rustix::process::{Resource, getrlimit, setrlimit};
 use tracing::warn;
 use twostep_net::Limits;
 
-use crate::node::observe::control::CONNECTIONS_MAX;
+use crate::node::observe::control::{CONNECTIONS_MAX, OPS_CONNECTIONS_MAX};
 
 /// The journal, snapshots, the state on disk, the log, the lock, and what libraries open.
 const FILES: usize = 40;
-/// The connections that a node's operations port may have at a time.
-pub const OPS_CONNECTIONS_MAX: usize = 16;
 /// A connection of the control socket is open twice. The operations port has an event loop.
 const CONTROL: usize = 2 * CONNECTIONS_MAX + 2 + OPS_CONNECTIONS_MAX + 8;
 /// What a loop needs to listen, wait and wake up.

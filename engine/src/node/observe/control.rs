@@ -46,6 +46,8 @@ use crate::disk::faults::DiskFaults;
 pub const SOCKET_FILE: &str = "control.sock";
 /// Connections at a time. Further ones get an error and are closed.
 pub const CONNECTIONS_MAX: usize = 16;
+/// The connections that a node's operations port may have at a time.
+pub const OPS_CONNECTIONS_MAX: usize = 16;
 /// Requests that may wait for the loop.
 pub(crate) const REQUESTS_MAX: usize = 2 * CONNECTIONS_MAX;
 const REQUEST_BYTES_MAX: u64 = 64 << 10;

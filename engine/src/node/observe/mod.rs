@@ -1,9 +1,15 @@
 //! What a node tells operators and their tools.
 
 pub mod control;
+pub mod findings;
+#[cfg(feature = "ops")]
+pub mod ops;
+pub mod orders;
+pub mod overview;
 pub mod public_pages;
 pub mod refused_time;
 pub mod stages;
 pub mod stall;
 pub mod status;
+pub mod testing;
 pub mod timeline;

@@ -5,7 +5,7 @@
 //! ```no_run
 //! # async fn example(client: twostep_engine::client::Client) -> Result<(), Box<dyn std::error::Error>> {
 //! use std::time::Duration;
-//! use twostep_engine::client::recipes::Store;
+//! use twostep_engine::store::recipes::Store;
 //!
 //! let store = Store::new(client, Duration::from_secs(30));
 //! let lock = store.lock("report", Duration::from_secs(10)).await?;

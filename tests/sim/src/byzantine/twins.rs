@@ -7,11 +7,11 @@
 use std::collections::VecDeque;
 
 use twostep_engine::execution::executor::Executor;
-use twostep_engine::execution::key_value::KeyValue;
 use twostep_engine::machine::{Effects, Input, Machine, Question, Record, To};
 use twostep_engine::message::Message;
 use twostep_engine::message::batch::Batch;
 use twostep_engine::protocol::{Replica, Setup};
+use twostep_engine::store::key_value::KeyValue;
 use twostep_engine::types::{Decree, NodeSet, Party, RecordSeq, Time};
 
 use super::replica::Context;

@@ -12,8 +12,8 @@ mod model;
 use std::collections::BTreeMap;
 
 use twostep_engine::client::call_history::{Call, End};
-use twostep_engine::execution::key_value::lease::LeaseReply;
-use twostep_engine::execution::key_value::{KeyValueReply, transaction};
+use twostep_engine::store::key_value::lease::LeaseReply;
+use twostep_engine::store::key_value::{KeyValueReply, transaction};
 use twostep_engine::types::{ClientId, Decree, Seq, SessionId};
 
 use self::model::Model;

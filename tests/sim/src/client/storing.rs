@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use twostep_engine::client::{SessionHandle, call_history};
-use twostep_engine::execution::key_value::lease::{LeaseId, LeaseReply};
 use twostep_engine::message::part::{PART_HEADER_BYTES, Part};
+use twostep_engine::store::key_value::lease::{LeaseId, LeaseReply};
 use twostep_engine::types::Time;
 
 use super::{Call, SimClient};

@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use twostep_engine::execution::key_value::Operation;
-use twostep_engine::execution::key_value::lease::{KeyRange, LeaseId, LeaseRequest};
-use twostep_engine::execution::key_value::transaction::{self, Action, Expiry, Step};
+use twostep_engine::store::key_value::Operation;
+use twostep_engine::store::key_value::lease::{KeyRange, LeaseId, LeaseRequest};
+use twostep_engine::store::key_value::transaction::{self, Action, Expiry, Step};
 
 use crate::random::Random;
 

@@ -14,6 +14,7 @@ use twostep_bench::config::StopFlag;
 use twostep_bench::mixed_load::{LoadMonitor, MixedLoadConfig, MixedLoadReport, run_mixed_load};
 use twostep_engine::client::call_history;
 use twostep_engine::disk::faults::DiskFaults;
+use twostep_engine::node::orders::missing_in_words;
 use twostep_engine::types::NodeId;
 use twostep_sim::checkers::calls::judge;
 
@@ -28,7 +29,6 @@ use crate::lab::cluster::LocalCluster;
 use crate::lab::faults::{FaultAction, FaultRunner};
 use crate::lab::load::of_client;
 use crate::screen::Screen;
-use crate::status::missing_in_words;
 
 /// How long a healed cluster may take until every worker has read its counter and all nodes are
 /// ready.

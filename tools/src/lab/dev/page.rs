@@ -1,20 +1,32 @@
-//! Opens the live page of `dev`.
+//! The live page of `dev`: all nodes, and buttons for its keys.
 
 use std::net::SocketAddr;
 use std::os::unix::process::CommandExt;
-use std::path::Path;
+use std::path::PathBuf;
 use std::process::{Command, Stdio};
-use std::sync::mpsc::{Receiver, sync_channel};
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
 use anyhow::{Context, Result};
+use axum::extract::{Path, State};
+use axum::http::header::HOST;
+use axum::http::{HeaderMap, StatusCode};
+use axum::response::{IntoResponse, Response};
+use axum::routing::{get, post};
+use axum::{Json, Router};
+use tokio::sync::oneshot;
+use twostep_engine::node::control::SOCKET_FILE;
+use twostep_engine::node::ops::{PATIENCE, Recent, page, server, unavailable};
+use twostep_engine::node::overview::Overview;
+use twostep_engine::node::status::NodeStatus;
 
-use crate::ops::serve_dev;
-use crate::screen::{Button, Screen};
+use crate::screen::{Button, Key, Screen};
+use crate::status::{Source, ask_all};
 
 /// Serves the page and prints its address. A person at a desktop gets a browser, too.
 pub fn open(
     address: SocketAddr,
-    folder: &Path,
+    folder: &std::path::Path,
     screen: &Screen,
     browser: bool,
 ) -> Result<Receiver<Button>> {
@@ -37,4 +49,66 @@ pub fn open(
         std::thread::spawn(move || command.status());
     }
     Ok(pressed)
+}
+
+/// Serves the page of all nodes in `folder`, with buttons.
+fn serve_dev(
+    address: SocketAddr,
+    folder: PathBuf,
+    buttons: SyncSender<Button>,
+) -> Result<SocketAddr> {
+    let ask = move || {
+        let folders = folder
+            .read_dir()
+            .into_iter()
+            .flatten()
+            .flatten()
+            .map(|entry| entry.path());
+        let nodes: Vec<_> = folders
+            .filter(|node| node.join(SOCKET_FILE).exists())
+            .map(Source::Folder)
+            .collect();
+        let mut known: Vec<_> = ask_all(&nodes, false, PATIENCE)
+            .into_iter()
+            .flatten()
+            .collect();
+        known.sort_by_key(|status| status.node);
+        known
+    };
+    let routes = Router::new()
+        .route("/", get(page))
+        .route("/overview", get(dev_overview).with_state(Recent::new(ask)))
+        .route("/keys/{key}", post(press).with_state(buttons));
+    server::start(address, routes)
+}
+
+async fn dev_overview(State(nodes): State<Arc<Recent<Vec<NodeStatus>>>>) -> Response {
+    let known = nodes.get().await;
+    let overview = Overview::of(&Vec::from_iter(&*known), known.len());
+    ([("twostep-buttons", "yes")], Json(overview)).into_response()
+}
+
+async fn press(
+    State(buttons): State<SyncSender<Button>>,
+    Path(key): Path<char>,
+    headers: HeaderMap,
+) -> (StatusCode, String) {
+    // A browser lets no page of another site set this header, unless that site's name leads here.
+    let host = headers.get(HOST).and_then(|host| host.to_str().ok());
+    let is_local = host
+        .is_some_and(|host| host.starts_with("localhost:") || host.parse::<SocketAddr>().is_ok());
+    let Some(key) = Key::of(key).filter(|_| is_local && headers.contains_key("twostep-buttons"))
+    else {
+        return (
+            StatusCode::BAD_REQUEST,
+            "expected a key of `twostep dev`, an IP address as host, and the header twostep-buttons\n".to_owned(),
+        );
+    };
+    let (answer, answered) = oneshot::channel();
+    // A full queue drops the button, and so ends the wait.
+    drop(buttons.try_send(Button { key, answer }));
+    answered.await.map_or_else(
+        |_| unavailable("dev is busy; try again"),
+        |line| (StatusCode::OK, line),
+    )
 }

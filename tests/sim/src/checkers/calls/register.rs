@@ -15,7 +15,7 @@
 
 use std::collections::BTreeMap;
 
-use twostep_engine::execution::key_value::{KeyValueError, KeyValueReply, Operation};
+use twostep_engine::store::key_value::{KeyValueError, KeyValueReply, Operation};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Stored {
@@ -198,8 +198,8 @@ mod tests {
     /// Compares the rules with the store for each operation on each kind of value.
     #[test]
     fn each_operation_does_what_the_store_does() {
-        use twostep_engine::execution::key_value::KeyValue;
         use twostep_engine::execution::state_machine::{Context, StateMachine};
+        use twostep_engine::store::key_value::KeyValue;
         use twostep_engine::types::{ClientId, Decree, Seq, SessionId, Timestamp};
         let context = Context {
             decree: Decree(1),

@@ -10,7 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use twostep_engine::client::call_history::{Call, End};
-use twostep_engine::execution::key_value::{KeyValueReply, Operation};
+use twostep_engine::store::key_value::{KeyValueReply, Operation};
 use twostep_engine::types::SessionId;
 
 /// What one session did with one counter.

@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-use twostep_engine::execution::key_value::lease::{LeaseId, LeaseReply, checksum};
-use twostep_engine::execution::key_value::transaction::StepReply;
-use twostep_engine::execution::key_value::{KeyValueError, KeyValueReply, Operation};
+use twostep_engine::store::key_value::lease::{LeaseId, LeaseReply, checksum};
+use twostep_engine::store::key_value::transaction::StepReply;
+use twostep_engine::store::key_value::{KeyValueError, KeyValueReply, Operation};
 use twostep_engine::types::ClientId;
 
 use crate::reached::Reached;

@@ -18,13 +18,13 @@ use sd_notify::NotifyState;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 use tracing::{info, warn};
-use twostep_engine::node::config::Override;
-use twostep_engine::node::control::{self, Request};
-use twostep_engine::node::status::NodeStatus;
-use twostep_engine::node::tunables::{NodeOptions, TUNABLES};
-use twostep_engine::node::{NodeConfig, Stopper};
 
-use crate::log::{LogFilter, parse_filter};
+use super::log::{LogFilter, parse_filter};
+use crate::node::observe::control::{self, Request};
+use crate::node::observe::status::NodeStatus;
+use crate::node::setup::config::Override;
+use crate::node::setup::tunables::{NodeOptions, TUNABLES};
+use crate::node::{NodeConfig, Stopper};
 
 const RELOADABLE: [&str; 4] = [
     "log_filter",
@@ -53,7 +53,9 @@ impl Reload {
         } = NodeConfig::load(&self.path, &self.overrides)?;
         let filter = parse_filter(&options.log_filter)?;
         control::ask(&folder, &Request::Limits(options.leader_limits()), PATIENCE)?;
-        self.filter.reload(filter)?;
+        if let Some(running) = &self.filter {
+            running.reload(filter)?;
+        }
         let mut changes = Vec::new();
         for tunable in TUNABLES {
             let (key, old, new) = (

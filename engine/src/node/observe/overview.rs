@@ -1,12 +1,14 @@
 //! The whole cluster, as the nodes that answer see it. `status`, `top` and the live page show this.
 
+#![allow(missing_docs, reason = "the names say it")]
+
 use std::collections::BTreeSet;
 
 use serde::Serialize;
-use twostep_engine::node::status::NodeStatus;
 
 use super::findings::{Finding, accusers, findings};
 use super::orders::in_one_line;
+use super::status::NodeStatus;
 
 #[derive(Serialize)]
 pub struct Overview<'a> {

@@ -1,4 +1,4 @@
-//! The operations port of a node, and the live page of `dev`.
+//! The operations port of a node.
 //!
 //! | path | answer |
 //! |---|---|
@@ -12,34 +12,32 @@
 //! share one recent answer, so no number of them can slow the order down.
 
 mod metrics;
-mod server;
+pub mod server;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::mpsc::SyncSender;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
-use axum::extract::{Path, State};
-use axum::http::header::{CONTENT_SECURITY_POLICY, CONTENT_TYPE, HOST};
-use axum::http::{HeaderMap, StatusCode};
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::http::header::{CONTENT_SECURITY_POLICY, CONTENT_TYPE};
 use axum::response::{Html, IntoResponse, Response};
-use axum::routing::{get, post};
+use axum::routing::get;
 use axum::{Json, Router};
 use prometheus_client::encoding::prometheus_text;
-use tokio::sync::{Mutex, oneshot};
+use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
-use twostep_engine::node::control::{self, ControlError, SOCKET_FILE};
-use twostep_engine::node::status::NodeStatus;
 
-use crate::screen::{Button, Key};
-use crate::status::{Overview, Source, ask_all};
+use super::control::{self, ControlError};
+use super::overview::Overview;
+use super::status::NodeStatus;
 
 /// A loop that takes longer to answer counts as stuck.
-const PATIENCE: Duration = Duration::from_secs(2);
+pub const PATIENCE: Duration = Duration::from_secs(2);
 /// How long an answer serves further requests.
-const FRESH_FOR: Duration = Duration::from_millis(100);
+pub const FRESH_FOR: Duration = Duration::from_millis(100);
 const POLICY: &str = "default-src 'none'; connect-src 'self'; img-src data:; script-src 'unsafe-inline'; style-src 'unsafe-inline'; frame-ancestors 'none'";
 
 /// Serves the node that runs from `folder` until the process ends. Returns the address.
@@ -64,39 +62,8 @@ pub fn serve_node(address: SocketAddr, folder: PathBuf) -> Result<SocketAddr> {
     server::start(address, routes.with_state(Recent::new(ask)))
 }
 
-/// Serves the page of all nodes in `folder`, with buttons.
-pub fn serve_dev(
-    address: SocketAddr,
-    folder: PathBuf,
-    buttons: SyncSender<Button>,
-) -> Result<SocketAddr> {
-    let ask = move || {
-        let folders = folder
-            .read_dir()
-            .into_iter()
-            .flatten()
-            .flatten()
-            .map(|entry| entry.path());
-        let nodes: Vec<_> = folders
-            .filter(|node| node.join(SOCKET_FILE).exists())
-            .map(Source::Folder)
-            .collect();
-        let mut known: Vec<_> = ask_all(&nodes, false, PATIENCE)
-            .into_iter()
-            .flatten()
-            .collect();
-        known.sort_by_key(|status| status.node);
-        known
-    };
-    let routes = Router::new()
-        .route("/", get(page))
-        .route("/overview", get(dev_overview).with_state(Recent::new(ask)))
-        .route("/keys/{key}", post(press).with_state(buttons));
-    server::start(address, routes)
-}
-
 /// The recent answer to a question that blocks. One question is under way at a time.
-struct Recent<T> {
+pub struct Recent<T> {
     ask: Box<dyn Fn() -> T + Send + Sync>,
     answer: Arc<Mutex<Option<Answered<T>>>>,
 }
@@ -105,14 +72,16 @@ type Answered<T> = (Instant, Arc<T>);
 type Node = State<Arc<Recent<Result<NodeStatus, String>>>>;
 
 impl<T: Send + Sync + 'static> Recent<T> {
-    fn new(ask: impl Fn() -> T + Send + Sync + 'static) -> Arc<Recent<T>> {
+    /// Asks only when somebody wants the answer.
+    pub fn new(ask: impl Fn() -> T + Send + Sync + 'static) -> Arc<Recent<T>> {
         Arc::new(Recent {
             ask: Box::new(ask),
             answer: Arc::default(),
         })
     }
 
-    async fn get(self: Arc<Self>) -> Arc<T> {
+    /// The answer, at most [`FRESH_FOR`] old.
+    pub async fn get(self: Arc<Self>) -> Arc<T> {
         let mut held = Arc::clone(&self.answer).lock_owned().await;
         if let Some((at, answer)) = &*held
             && at.elapsed() < FRESH_FOR
@@ -129,10 +98,11 @@ impl<T: Send + Sync + 'static> Recent<T> {
     }
 }
 
-async fn page() -> impl IntoResponse {
+/// The live page.
+pub async fn page() -> impl IntoResponse {
     (
         [(CONTENT_SECURITY_POLICY, POLICY)],
-        Html(include_str!("ops/page.html")),
+        Html(include_str!("page.html")),
     )
 }
 
@@ -173,37 +143,7 @@ async fn respond<R: IntoResponse>(State(node): Node, answer: fn(&NodeStatus) -> 
         .into_response()
 }
 
-fn unavailable(why: &str) -> (StatusCode, String) {
+/// Status 503, with the reason.
+pub fn unavailable(why: &str) -> (StatusCode, String) {
     (StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n"))
-}
-
-async fn dev_overview(State(nodes): State<Arc<Recent<Vec<NodeStatus>>>>) -> Response {
-    let known = nodes.get().await;
-    let overview = Overview::of(&Vec::from_iter(&*known), known.len());
-    ([("twostep-buttons", "yes")], Json(overview)).into_response()
-}
-
-async fn press(
-    State(buttons): State<SyncSender<Button>>,
-    Path(key): Path<char>,
-    headers: HeaderMap,
-) -> (StatusCode, String) {
-    // A browser lets no page of another site set this header, unless that site's name leads here.
-    let host = headers.get(HOST).and_then(|host| host.to_str().ok());
-    let is_local = host
-        .is_some_and(|host| host.starts_with("localhost:") || host.parse::<SocketAddr>().is_ok());
-    let Some(key) = Key::of(key).filter(|_| is_local && headers.contains_key("twostep-buttons"))
-    else {
-        return (
-            StatusCode::BAD_REQUEST,
-            "expected a key of `twostep dev`, an IP address as host, and the header twostep-buttons\n".to_owned(),
-        );
-    };
-    let (answer, answered) = oneshot::channel();
-    // A full queue drops the button, and so ends the wait.
-    drop(buttons.try_send(Button { key, answer }));
-    answered.await.map_or_else(
-        |_| unavailable("dev is busy; try again"),
-        |line| (StatusCode::OK, line),
-    )
 }

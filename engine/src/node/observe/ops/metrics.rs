@@ -6,7 +6,8 @@ use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder, NoLabelSet, prometheus_text};
 use prometheus_client::metrics::MetricType::{self, Counter, Gauge, Histogram};
 use prometheus_client::registry::Registry;
-use twostep_engine::node::status::{JournalStatus, NodeStatus, PeerStatus, QuorumStatus};
+
+use crate::node::observe::status::{JournalStatus, NodeStatus, PeerStatus, QuorumStatus};
 
 /// Type, name, help text, and value. The library appends `_total` to counters.
 type Metric<T> = (

@@ -1,11 +1,13 @@
 //! What is wrong with a cluster, and what to do about it.
 
+#![allow(missing_docs, reason = "the names say it")]
+
 use std::collections::BTreeSet;
 
 use serde::Serialize;
-use twostep_engine::node::status::NodeStatus;
 
 use super::orders::{differing_states, listed};
+use super::status::NodeStatus;
 
 #[derive(Debug, Serialize)]
 pub struct Finding {
@@ -206,10 +208,10 @@ fn own_troubles(status: &NodeStatus, time_is_ahead: bool) -> impl Iterator<Item 
 
 #[cfg(test)]
 mod tests {
-    use twostep_engine::node::status::LieStatus;
+    use crate::node::observe::status::LieStatus;
 
     use super::*;
-    use crate::lab::agreement::testing::learner;
+    use crate::node::observe::testing::learner;
 
     #[test]
     fn one_node_cannot_convict_another() {

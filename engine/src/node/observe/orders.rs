@@ -1,8 +1,10 @@
 //! Whether the cluster orders, judged by the statuses of its nodes.
 
+#![allow(missing_docs, reason = "the names say it")]
+
 use std::collections::BTreeMap;
 
-use twostep_engine::node::status::{MissingNode, NodeStatus};
+use super::status::{MissingNode, NodeStatus};
 
 /// Whether the cluster orders, with the reason in one line. f+1 nodes must say so, or all nodes that
 /// were asked if those are fewer.
@@ -95,9 +97,9 @@ pub fn missing_in_words(missing: &[MissingNode]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use twostep_engine::node::status::{Digests, MissingNode, QuorumStatus};
+    use crate::node::observe::status::{Digests, MissingNode, QuorumStatus};
 
-    use crate::lab::agreement::testing::learner;
+    use crate::node::observe::testing::learner;
 
     fn role(role: &str, serving: usize, needed: usize, members: usize) -> QuorumStatus {
         QuorumStatus {

@@ -1,15 +1,13 @@
 //! Measures how long reads take, one at a time: ordered ones, and those without an order.
 //!
 //! Start a cluster, for example with `twostep dev`, and then run
-//! `cargo run --release --example read_latency -- DIR/client-0 2000`.
-
-#![expect(clippy::disallowed_types, reason = "it measures")]
+//! `cargo run --release -p twostep-bench --example read_latency -- DIR/client-0 2000`.
 
 use std::{error::Error, path::Path, time::Instant};
 
-use twostep_engine::client::{Client, Freshness};
-use twostep_engine::execution::key_value::Operation;
-use twostep_engine::node::ClientFolder;
+use twostep_engine::ClientFolder;
+use twostep_engine::store::key_value::Operation;
+use twostep_engine::{Client, Freshness};
 
 fn main() -> Result<(), Box<dyn Error>> {
     let mut arguments = std::env::args().skip(1);

@@ -1,22 +1,16 @@
 //! Measures cached reads, and what a transaction of 64 MiB does to small operations.
 //!
 //! Start a cluster with two clients, and then run
-//! `cargo run --release -p twostep-engine --example recipes -- DIR`.
-
-#![expect(
-    clippy::disallowed_types,
-    clippy::disallowed_methods,
-    reason = "it measures"
-)]
+//! `cargo run --release -p twostep-bench --example recipes -- DIR`.
 
 use std::error::Error;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use twostep_engine::client::Client;
-use twostep_engine::client::recipes::{KeyRange, RecipeError, Store};
-use twostep_engine::execution::key_value::transaction::{self, Action, Expiry, Step};
-use twostep_engine::node::{ClientFolder, testnet};
+use twostep_engine::Client;
+use twostep_engine::ClientFolder;
+use twostep_engine::store::key_value::transaction::{self, Action, Expiry, Step};
+use twostep_engine::store::recipes::{KeyRange, RecipeError, Store};
 
 const RUN: Duration = Duration::from_secs(3);
 /// The time between two small operations.
@@ -25,7 +19,7 @@ const GAP: Duration = Duration::from_millis(2);
 fn main() -> Result<(), Box<dyn Error>> {
     let dir = std::env::args().nth(1).ok_or("usage: recipes DIR")?;
     let connect = async |client| -> Result<Store, Box<dyn Error>> {
-        let folder = ClientFolder::load(&testnet::client_folder(Path::new(&dir), client))?;
+        let folder = ClientFolder::load(&Path::new(&dir).join(format!("client-{client}")))?;
         Ok(Store::new(
             Client::connect(folder.options()?).await?,
             10 * RUN,

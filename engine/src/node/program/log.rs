@@ -24,8 +24,26 @@ const LINE_BYTES_MAX: usize = 4096;
 /// How long a node that ends waits for its last lines.
 const FLUSH_WITHIN: Duration = Duration::from_secs(1);
 
-/// Changes the filter of the running log.
-pub type LogFilter = reload::Handle<Targets, Registry>;
+/// Filters may name a module without its folder, and the store by its old paths: each target, and what it also matches.
+const ALIASES: [(&str, &str); 8] = [
+    ("twostep_engine::node", "twostep_engine::node::host"),
+    ("twostep_engine::node", "twostep_engine::node::lifecycle"),
+    ("twostep_engine::node", "twostep_engine::node::observe"),
+    ("twostep_engine::node", "twostep_engine::node::setup"),
+    ("twostep::node", "twostep_engine::node::program"),
+    (
+        "twostep_engine::store::key_value",
+        "twostep_engine::store::key_value",
+    ),
+    (
+        "twostep_engine::store::recipes",
+        "twostep_engine::store::recipes",
+    ),
+    ("twostep_engine::protocol", "twostep_protocol::protocol"),
+];
+
+/// Changes the filter of the running log. None if the program has a subscriber of its own.
+pub type LogFilter = Option<reload::Handle<Targets, Registry>>;
 
 /// Starts the log of this process.
 pub fn start_log(filter: &str) -> Result<(Log, LogFilter)> {
@@ -35,19 +53,27 @@ pub fn start_log(filter: &str) -> Result<(Log, LogFilter)> {
     let lines = tracing_subscriber::fmt::layer()
         .with_writer(move || writer.clone())
         .with_ansi(false);
-    tracing_subscriber::registry()
-        .with(filter)
-        .with(lines)
-        .init();
-    Ok((log, handle))
+    // A program that has a subscriber keeps it.
+    let subscriber = tracing_subscriber::registry().with(filter).with(lines);
+    let is_ours = subscriber.try_init().is_ok();
+    Ok((log, is_ours.then_some(handle)))
 }
 
 pub fn parse_filter(filter: &str) -> Result<Targets> {
-    filter.parse().with_context(|| {
+    let targets: Targets = filter.parse().with_context(|| {
         format!(
             "log_filter = \"{filter}\" is not a valid filter; write a level such as info, or twostep_net=debug,info"
         )
-    })
+    })?;
+    let mut all = targets.clone();
+    for (target, level) in &targets {
+        for (old, new) in ALIASES {
+            if let Some(rest) = target.strip_prefix(old) {
+                all = all.with_target(format!("{new}{rest}"), level);
+            }
+        }
+    }
+    Ok(all)
 }
 
 enum Entry {
@@ -192,6 +218,14 @@ mod tests {
         let told = text.lines().find(|line| line.ends_with("are lost"));
         let told = told.and_then(|line| line.split(' ').next()?.parse::<usize>().ok());
         assert!(told.is_some_and(|lost| lost < lines), "{told:?}");
+    }
+
+    #[test]
+    fn a_filter_may_name_a_module_without_its_folder() {
+        let filter = parse_filter("warn,twostep_engine::node::durable=debug").unwrap();
+        let shows = |target| filter.would_enable(target, &tracing::Level::DEBUG);
+        assert!(shows("twostep_engine::node::lifecycle::durable"));
+        assert!(!shows("twostep_engine::node::lifecycle::backup"));
     }
 
     #[test]

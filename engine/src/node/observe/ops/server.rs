@@ -13,7 +13,8 @@ use hyper_util::service::TowerToHyperService;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
-use twostep_engine::node::OPS_CONNECTIONS_MAX;
+
+use crate::node::observe::control::OPS_CONNECTIONS_MAX;
 
 /// A connection serves one request, within this time.
 const CONNECTION_TIME_MAX: Duration = Duration::from_secs(10);
