@@ -66,35 +66,33 @@
 //! [`vote_rule`]: twostep_engine::protocol::ordering::rules::vote_rule
 //! [`Quorums`]: twostep_engine::quorum::Quorums
 
-mod model {
-    mod acceptor;
-    mod boundary {
-        mod broken;
-        mod order;
-        mod safe;
-        mod two_epochs;
-    }
+mod acceptor;
+mod boundary {
     mod broken;
-    mod clocks;
-    mod counterexample;
-    mod decree;
-    mod form;
-    mod lean {
-        mod acceptor;
-        mod broken;
-        mod decree;
-        mod engine;
-        mod safe;
-        mod voucher;
-        mod words;
-    }
-    mod learners;
-    mod passive;
-    mod properties;
-    mod regency_votes;
+    mod order;
     mod safe;
-    mod search;
+    mod two_epochs;
+}
+mod broken;
+mod clocks;
+mod counterexample;
+mod decree;
+mod form;
+mod lean {
+    mod acceptor;
+    mod broken;
+    mod decree;
+    mod engine;
+    mod safe;
     mod voucher;
-    mod walk;
     mod words;
 }
+mod learners;
+mod passive;
+mod properties;
+mod regency_votes;
+mod safe;
+mod search;
+mod voucher;
+mod walk;
+mod words;

@@ -10,7 +10,7 @@ use twostep_engine::types::{ClientId, Decree, NodeSet, Party};
 use twostep_sim::pass_on;
 use twostep_sim::testing::{machines, stepped_by};
 
-use crate::{T0, changing, members, run_until, scenario};
+use crate::epochs::{T0, changing, members, run_until, scenario};
 
 #[test]
 fn neither_a_frontier_nor_a_lease_outlives_the_epoch() {

@@ -1,5 +1,5 @@
-//! What source files may use: protocol code does no I/O and reads no clock, and no two files need
-//! each other.
+//! What source files may use: protocol code does no I/O and reads no clock, and no two files or folders
+//! need each other.
 //!
 //! Both are read from the sources, without tests and comments. [`syntax`] finds the names,
 //! [`files`] the file that defines each.
@@ -23,10 +23,10 @@ const HOSTS: [&str; 15] = [
     "client/facade.rs",
     "client/follower.rs",
     "client/pool.rs",
-    "client/recipes",
+    "store/recipes",
     "client/transaction.rs",
     "passive",
-    "message/encoder.rs",
+    "encoder.rs",
     "wall_clock.rs",
 ];
 
@@ -46,10 +46,12 @@ const FORBIDDEN: [(&str, &str); 12] = [
     ("f64", "floats differ between machines"),
 ];
 
-/// The engine's files, hosts or the others.
+/// The files of the engine and its protocol, hosts or the others.
 fn engine(hosts: bool) -> Vec<File> {
-    let engine = crates().into_iter().find(|found| found.name == "engine");
-    let files = engine.expect("the engine").files.into_values();
+    let engine = crates()
+        .into_iter()
+        .filter(|found| found.name.starts_with("engine"));
+    let files = engine.flat_map(|found| found.files.into_values());
     let is_host = |file: &File| HOSTS.iter().any(|host| file.below_src.starts_with(host));
     files.filter(|file| is_host(file) == hosts).collect()
 }
@@ -70,6 +72,24 @@ fn protocol_code_knows_only_the_buffers_of_the_network() {
             assert_eq!(path[1], "pool", "{file} names {}", path.join("::"));
         }
     }
+}
+
+#[test]
+fn the_protocol_depends_on_no_crate_that_does_io_except_for_its_buffers() {
+    let manifest = include_str!("../../../../engine/protocol/Cargo.toml");
+    let (_, needed) = manifest.split_once("[dependencies]\n").unwrap();
+    let needed: Vec<_> = needed
+        .lines()
+        .filter_map(|line| line.split('.').next())
+        .collect();
+    let pure = [
+        "reed-solomon-simd",
+        "serde",
+        "serde_json",
+        "thiserror",
+        "twostep-crypto",
+    ];
+    assert_eq!(needed, [&pure[..], &["twostep-net"]].concat());
 }
 
 /// Otherwise a host was moved, and the tests above check nothing in its new place.
@@ -148,7 +168,51 @@ fn no_files_need_each_other() {
     assert!(found.is_empty(), "{}", found.join("\n"));
 }
 
-/// Otherwise the test above could pass because it sees nothing.
+/// The uses between neighbours in a folder. A subfolder stands for all that is in it.
+fn between_folders(files: &Uses) -> Uses {
+    let mut folders = Uses::new();
+    let parts = |file: &str| -> Vec<String> {
+        let module = file.trim_end_matches(".rs").trim_end_matches("/mod");
+        module.split('/').map(str::to_owned).collect()
+    };
+    for (file, used) in files {
+        for (other, names) in used {
+            let (from, to) = (parts(file), parts(other));
+            let Some(apart) = from.iter().zip(&to).position(|(a, b)| a != b) else {
+                continue;
+            };
+            let (from, to) = (from[..=apart].join("/"), to[..=apart].join("/"));
+            folders.entry(to.clone()).or_default();
+            let uses = folders.entry(from).or_default().entry(to).or_default();
+            uses.extend(names.iter().cloned());
+        }
+    }
+    folders
+}
+
+#[test]
+fn no_folders_need_each_other() {
+    let of_crate = |of| circles(&between_folders(&uses(of)));
+    let found: Vec<String> = crates().iter().flat_map(of_crate).collect();
+    assert!(found.is_empty(), "{}", found.join("\n"));
+}
+
+#[test]
+fn a_circle_of_folders_is_found_where_files_have_none() {
+    let sources = [
+        ("lib.rs", "mod a; mod b;"),
+        ("a/mod.rs", "mod low; mod high;"),
+        ("a/low.rs", "pub struct Low;"),
+        ("a/high.rs", "use crate::b::Middle;"),
+        ("b.rs", "pub struct Middle(crate::a::low::Low);"),
+    ];
+    let sources = sources.map(|(path, text)| (path.to_owned(), text.to_owned()));
+    let files = uses(&Crate::read("some", "lib.rs", &sources.into()));
+    assert_eq!(circles(&files), [""; 0]);
+    assert_eq!(circles(&between_folders(&files)).len(), 1);
+}
+
+/// Otherwise the test of files could pass because it sees nothing.
 #[test]
 fn a_circle_is_found_through_a_module_that_only_exports() {
     let file = |path: &str, text: &str| (path.to_owned(), text.to_owned());

@@ -10,7 +10,7 @@ use twostep_engine::journal::appender::Appender;
 use twostep_engine::journal::format::{ENTRY_HEADER_BYTES, write_entry};
 use twostep_engine::journal::{Journal, JournalError};
 
-use crate::samples::{
+use crate::journal::samples::{
     BEGINNINGS, SEGMENT_BYTES, create, end, files, open, read, records, shape, store,
 };
 

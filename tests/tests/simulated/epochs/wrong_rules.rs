@@ -17,7 +17,7 @@ use twostep_sim::testing::{machines, stepped_by};
 use twostep_sim::topology::client_identity;
 use twostep_sim::world::{Intercept, World};
 
-use crate::{T0, changing, finish, members, run_until, scenario};
+use crate::epochs::{T0, changing, finish, members, run_until, scenario};
 
 /// The story is clean with correct nodes, and violates the property with these.
 #[track_caller]

@@ -10,7 +10,7 @@ use twostep_engine::message::{Outcome, Reply, ReplyEntries, WireError};
 use twostep_engine::types::{ClientId, Decree, Digest, Seq, SessionId};
 use twostep_sim::testing::session;
 
-use crate::parts::{digest, number};
+use crate::wire_properties::parts::{digest, number};
 
 proptest! {
     #![proptest_config(ProptestConfig { cases: 512, failure_persistence: None, ..ProptestConfig::default() })]

@@ -19,8 +19,8 @@ use twostep_engine::types::{
 use twostep_net::pool::Body;
 use twostep_sim::testing::{self, regency_vote, reported_vote};
 
-use crate::replies::{entries_of, reply};
-use crate::{BOUNDS, KINDS};
+use crate::wire_properties::replies::{entries_of, reply};
+use crate::wire_properties::{BOUNDS, KINDS};
 
 /// What any message can be made of.
 #[derive(Clone, Debug)]

@@ -6,7 +6,7 @@ use twostep_sim::disk::DiskFate;
 use twostep_sim::factory::Honest;
 use twostep_sim::membership::Membership;
 
-use crate::{T0, changing, finish, members, replaced, run_until, scenario};
+use crate::epochs::{T0, changing, finish, members, replaced, run_until, scenario};
 
 #[test]
 fn the_power_of_one_node_may_fail_at_each_record() {

@@ -7,7 +7,7 @@ use twostep_engine::journal::{Journal, JournalError};
 use twostep_engine::message::record::Record;
 use twostep_engine::types::Decree;
 
-use crate::samples::{
+use crate::journal::samples::{
     batch, certificate, create, files, open, read, reading, records, shape, store, vote,
 };
 

@@ -11,8 +11,8 @@ use twostep_engine::message::record::Record;
 use twostep_engine::types::{Decree, RecordSeq};
 use twostep_net::WakeUp;
 
-use crate::filmed_folder::FilmedFolder;
-use crate::samples::{batch, read, shape, vote};
+use crate::journal::filmed_folder::FilmedFolder;
+use crate::journal::samples::{batch, read, shape, vote};
 
 /// The journal keeps this many decrees.
 const KEPT: u64 = 40;

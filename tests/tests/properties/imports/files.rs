@@ -3,15 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::{fmt, fs, path};
 
-use crate::syntax::{Path, Syntax};
+use crate::imports::syntax::{Path, Syntax};
 
 /// The crates of the workspace, with their root files.
-const ROOTS: [(&str, &str); 7] = [
+const ROOTS: [(&str, &str); 9] = [
     ("crypto", "lib.rs"),
     ("net", "lib.rs"),
+    ("engine/protocol", "lib.rs"),
     ("engine", "lib.rs"),
     ("adapters", "lib.rs"),
     ("bench", "lib.rs"),
+    ("tests/sim", "lib.rs"),
     ("tests", "lib.rs"),
     ("tools", "main.rs"),
 ];

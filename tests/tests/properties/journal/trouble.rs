@@ -13,7 +13,7 @@ use twostep_engine::message::record::Record;
 use twostep_engine::types::{Decree, RecordSeq, Regency};
 use twostep_net::WakeUp;
 
-use crate::samples::{batch, read, records, shape, vote};
+use crate::journal::samples::{batch, read, records, shape, vote};
 
 const PATIENCE: Duration = Duration::from_secs(20);
 

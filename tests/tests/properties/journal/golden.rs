@@ -9,7 +9,7 @@ use twostep_engine::journal::record;
 use twostep_engine::types::{Decree, NodeId};
 use twostep_sim::testing::check_pins;
 
-use crate::samples::{create, reading, records};
+use crate::journal::samples::{create, reading, records};
 
 fn pins() -> Vec<(String, Vec<u8>)> {
     let header = Header {

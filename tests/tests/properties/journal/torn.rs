@@ -10,7 +10,7 @@ use twostep_engine::disk::memory::MemoryFolder;
 use twostep_engine::journal::appender::Appender;
 use twostep_engine::message::record::Record;
 
-use crate::samples::{BEGINNINGS, batch, end, open, read, records, store, vote};
+use crate::journal::samples::{BEGINNINGS, batch, end, open, read, records, store, vote};
 
 type Begin = fn(&Arc<MemoryFolder>) -> Appender;
 

@@ -16,7 +16,7 @@ use twostep_engine::message::record::Record;
 use twostep_engine::types::{Decree, NodeId, Value};
 use twostep_net::pool::Pool;
 
-use crate::samples::{SEGMENT_BYTES, batch, files, open, shape, store, vote};
+use crate::journal::samples::{SEGMENT_BYTES, batch, files, open, shape, store, vote};
 
 const ASKER: NodeId = NodeId(1);
 

@@ -5,7 +5,7 @@ use twostep_engine::types::{NodeId, NodeSet};
 use twostep_sim::disk::DiskFate;
 use twostep_sim::factory::Honest;
 
-use crate::{T0, changing, finish, members, replaced, run_until, scenario};
+use crate::epochs::{T0, changing, finish, members, replaced, run_until, scenario};
 
 #[test]
 fn a_node_that_slept_or_lost_its_disk_follows_two_births() {

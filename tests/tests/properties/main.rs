@@ -1,0 +1,10 @@
+//! Properties of single parts: bytes, journals, quorums, checkers, passive agents and the sources.
+
+mod batch_properties;
+mod golden;
+mod imports;
+mod journal;
+mod linearizability;
+mod passive;
+mod quorum_properties;
+mod wire_properties;
