@@ -13,7 +13,7 @@ use twostep_engine::protocol::{Execute, Replica, RestoreError, Setup};
 use twostep_engine::store::key_value::KeyValue;
 use twostep_engine::types::{NodeId, NodeSet};
 
-use crate::byzantine::collusion::Lies;
+use crate::lies::Lies;
 use crate::reached::Reached;
 
 pub trait NodeFactory {

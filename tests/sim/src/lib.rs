@@ -36,6 +36,7 @@ pub mod describe;
 pub mod disk;
 pub mod factory;
 pub mod lesson;
+mod lies;
 pub mod membership;
 pub mod mutants;
 pub mod network;
@@ -46,6 +47,8 @@ pub mod regions;
 pub mod rules;
 pub mod runner;
 pub mod scale;
+#[doc(hidden)]
+pub mod scale_model;
 pub mod scenario;
 pub mod script;
 pub mod snapshot_disk;

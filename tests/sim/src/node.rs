@@ -23,7 +23,7 @@ use crate::checkers::Finding;
 use crate::checkers::statements::StatementChecker;
 use crate::describe;
 use crate::disk::Disk;
-use crate::scale::model::ClientPart;
+use crate::scale_model::ClientPart;
 use crate::snapshot_disk::SnapshotDisk;
 
 pub struct SimNode {

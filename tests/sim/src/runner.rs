@@ -22,10 +22,10 @@ use std::time::Duration;
 use serde::Serialize;
 use twostep_engine::types::{Decree, NodeId, NodeSet};
 
-use crate::byzantine::collusion::Lies;
 use crate::byzantine::nodes::ByzantineNodes;
 use crate::checkers::{Property, Violation};
 use crate::factory::NodeFactory;
+use crate::lies::Lies;
 use crate::reached::{Frequency, Reached};
 use crate::scenario::{CHECKPOINTS_MIN, OPERATIONS_MIN, Scenario, SimOptions};
 use crate::world::{Goal, World};

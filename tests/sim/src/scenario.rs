@@ -30,7 +30,7 @@ use crate::byzantine::nodes::ByzantineNode;
 use crate::disk::{DiskFate, SyncProfile};
 use crate::network::LinkProfile;
 use crate::random::Random;
-use crate::scale::model::ScaleModel;
+use crate::scale_model::ScaleModel;
 use crate::topology::{Classes, Topology, node_id};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

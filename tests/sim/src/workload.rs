@@ -5,7 +5,8 @@ pub mod store;
 use twostep_engine::execution::state_machine::StateMachine;
 use twostep_engine::store::key_value::{KeyValueReply, Operation};
 
-use crate::checkers::history::Counter;
+/// A counter that operations add to.
+pub type Counter = u32;
 
 /// The counter that all sessions increment.
 pub const SHARED_COUNTER: Counter = 0;

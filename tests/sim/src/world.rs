@@ -59,7 +59,7 @@ use crate::network::{End, Network};
 use crate::node::{Effect, SimNode};
 use crate::random::Random;
 use crate::reached::Reached;
-use crate::scale::model::{ClientPart, Volume};
+use crate::scale_model::{ClientPart, Volume};
 use crate::scenario::{Fault, Scenario};
 use crate::snapshot_disk::SnapshotDisk;
 use crate::topology::{PerNode, client_identity, configuration_of, node_id};

@@ -313,7 +313,7 @@ pub enum Message<'a> {
         bytes: Body,
     },
     /// A node lost its disk, and asks what it may have promised
-    /// ([`crate::protocol::restart::lost_disk`]).
+    /// ([`crate::protocol::lost_disk`]).
     AskPromises,
     Promises(Box<Promises>),
     /// Up to where the receiver has voted, as far as a learner has seen

@@ -2,6 +2,7 @@
 
 use twostep_net::pool::Body;
 
+use super::vote::{Proposal, ReceivedProposal, Vote};
 use crate::machine::{Event, Question, Refusal};
 use crate::message::batch::Batch;
 use crate::message::{Message, ProofOfLeadership, RequestNames};
@@ -11,7 +12,6 @@ use crate::protocol::client_auth::{ClientLists, Nack};
 use crate::protocol::dispersal::Outline;
 use crate::protocol::laggards::may_show;
 use crate::protocol::member::Member;
-use crate::protocol::ordering::vote::{Proposal, ReceivedProposal, Vote};
 use crate::protocol::turn::Turn;
 use crate::types::{Decree, NodeId, Party, Regency, Value};
 

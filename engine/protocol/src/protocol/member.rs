@@ -6,13 +6,13 @@ use std::time::Duration;
 use twostep_crypto::{Identity, Scope, Signable, Signed, SigningKey, WeakKey};
 use twostep_net::pool::{Body, Pool};
 
+use super::verifier::RequestVerifier;
+use super::vote::{Proposal, Vote};
 use crate::configuration::{Configuration, Roles, Tuning};
 use crate::machine::Refusal;
 use crate::machine::signature_counts::Checked;
 use crate::message::Seal;
 use crate::message::batch::{Batch, Bundle};
-use crate::protocol::client_auth::verifier::RequestVerifier;
-use crate::protocol::ordering::vote::{Proposal, Vote};
 use crate::protocol::seals::SealKeys;
 use crate::quorum::{FaultModel, Quorums};
 use crate::types::{Decree, NodeId, NodeSet, Party, Regency};

@@ -26,10 +26,12 @@ pub mod client_auth;
 mod dispatch;
 pub mod dispersal;
 mod laggards;
+pub mod lost_disk;
 mod member;
 pub mod ordering;
 mod outbox;
 pub mod peers;
+pub mod plan;
 mod readiness;
 pub mod reads;
 pub mod regency_change;
@@ -43,6 +45,9 @@ mod succession;
 #[cfg(test)]
 pub(crate) mod testing;
 mod turn;
+pub mod verifier;
+pub mod vote;
+pub mod window;
 
 use std::sync::Arc;
 

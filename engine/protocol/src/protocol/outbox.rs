@@ -24,12 +24,12 @@ use std::time::Duration;
 
 use twostep_crypto::{Signed, Verified};
 
+use super::vote::{Proposal, Vote};
 use crate::machine::JournalState;
 use crate::message::{
     Certificate, NewRegency, RegencyVote, Report, SignedCheckpoint, SignedSnapshot,
 };
-use crate::protocol::ordering::vote::{Proposal, Vote};
-use crate::protocol::regency_change::voucher::Plan;
+use crate::protocol::plan::Plan;
 use crate::types::{Decree, RecordSeq, Time};
 
 /// A journal hangs if it stores nothing for this long. In intervals.

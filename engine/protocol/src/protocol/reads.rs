@@ -263,8 +263,8 @@ mod tests {
     use crate::configuration::Admission;
     use crate::machine::{Input, To};
     use crate::message::batch::Batch;
-    use crate::protocol::ordering::vote::Proposal;
     use crate::protocol::testing::{Effect, TestNode, scope};
+    use crate::protocol::vote::Proposal;
     use crate::types::{Party, Regency};
 
     const CLIENT: ClientId = ClientId([7; 16]);

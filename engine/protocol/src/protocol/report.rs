@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use super::lost_disk::{PromiseRecovery, RejoinPoint};
 use crate::machine::JournalState;
 use crate::machine::signature_counts::SignatureCounts;
 use crate::message::Status;
 use crate::protocol::ordering::learner::Learner;
 use crate::protocol::ordering::proposer::Proposer;
-use crate::protocol::restart::lost_disk::{PromiseRecovery, RejoinPoint};
 use crate::protocol::restart::without_disks;
 use crate::protocol::{DiskHistory, Replica};
 use crate::types::{Decree, Digest, NodeId, NodeSet, Regency, Time};

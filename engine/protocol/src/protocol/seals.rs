@@ -7,9 +7,9 @@
 
 use twostep_crypto::{Identity, MacKey, Tag, WeakKey, seal_key};
 
+use super::vote::Vote;
 use crate::configuration::Configuration;
 use crate::message::Seal;
-use crate::protocol::ordering::vote::Vote;
 use crate::types::NodeId;
 
 /// The keys that this acceptor shares with the others, by place.
@@ -88,8 +88,8 @@ mod tests {
     use crate::message::batch::Batch;
     use crate::message::{SEAL_BYTES, Seal};
     use crate::protocol::Replica;
-    use crate::protocol::ordering::vote::Proposal;
     use crate::protocol::testing::{TestNode, cluster, identity, setup};
+    use crate::protocol::vote::Proposal;
     use crate::quorum::FaultModel;
     use crate::types::{Decree, Regency};
 

@@ -8,13 +8,13 @@ use std::sync::Arc;
 use twostep_crypto::{Identity, MacKey, Scope, Signable, Verified, authenticator_key};
 use twostep_net::pool::{Body, Pool};
 
+use super::verifier::RequestVerifier;
 use crate::configuration::testing::CLIENT;
 pub(crate) use crate::configuration::testing::{cluster, identity};
 use crate::configuration::{Admission, Configuration, Limits, Tuning};
 use crate::machine::{Effects, Event, Input, Machine, Question, Record, Refusal, To};
 use crate::message::Message;
 use crate::message::batch::{Batch, Bundle, BundleWriter, Request, RequestKind};
-use crate::protocol::client_auth::verifier::RequestVerifier;
 use crate::protocol::{DiskHistory, Replica, Setup};
 use crate::quorum::FaultModel;
 use crate::types::{

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use serde::Serialize;
 use twostep_crypto::Signed;
 use twostep_engine::message::{Message, NewRegency, Report};
 use twostep_engine::types::{Decree, NodeId, NodeSet, Regency, Value};
 
 use crate::reached::Reached;
+
+pub use crate::lies::Lies;
 
 /// The collusion remembers the values of this many decrees.
 const DECREES_MAX: usize = 1024;
@@ -15,16 +16,6 @@ const DECREES_MAX: usize = 1024;
 const VALUES_MAX: usize = 4;
 /// The collusion remembers the reports and vouchers of this many regencies.
 const REGENCIES_MAX: usize = 4;
-
-/// How often a strategy lied.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct Lies {
-    /// False messages, and withheld ones. A message to several nodes counts once.
-    pub sent: u64,
-    /// False messages that reached a running correct node or a client, and parties from which one
-    /// was withheld.
-    pub received: u64,
-}
 
 #[derive(Debug, Default)]
 pub struct Collusion {

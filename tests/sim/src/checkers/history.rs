@@ -15,8 +15,7 @@ use super::parts::OpenOperations;
 use super::store::{ExecutedDecree, ExecutedRequest};
 use super::{Finding, Property, found};
 
-/// A counter that operations add to.
-pub type Counter = u32;
+pub use crate::workload::Counter;
 
 /// Gets each admin request when it is executed, and may change which clients are barred.
 pub type OnAdmin<'a> = &'a mut dyn FnMut(ClientId, &[u8], &mut BTreeSet<ClientId>);

@@ -1,8 +1,6 @@
 //! How fast clusters of many nodes can be: the real protocol code, on links with rates and delays,
 //! with measured costs of processors. `docs/scale.md` has the results.
 
-pub mod model;
-
 use std::fmt;
 use std::time::Duration;
 
@@ -17,6 +15,8 @@ use crate::scenario::{ClientLoad, Scenario};
 use crate::topology::Topology;
 use crate::workload;
 use crate::world::World;
+
+pub use crate::scale_model as model;
 
 /// Measured with `twostep bench` on a virtual machine with two cores (`docs/scale.md`).
 const COSTS: CpuCosts = CpuCosts {

@@ -11,7 +11,7 @@ use crate::checkers::{Finding, Property, found};
 use crate::client::ClientAction;
 use crate::describe;
 use crate::network::End;
-use crate::scale::model::ClientPart;
+use crate::scale_model::ClientPart;
 use crate::trace::TraceEvent;
 
 impl World<'_> {

@@ -22,7 +22,7 @@ use super::World;
 use crate::checkers::{Finding, Property, found};
 use crate::membership::Membership;
 use crate::network::End;
-use crate::scale::model::ClientPart;
+use crate::scale_model::ClientPart;
 use crate::snapshot_disk::SnapshotDisk;
 use crate::trace::TraceEvent;
 

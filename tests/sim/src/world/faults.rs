@@ -20,7 +20,7 @@ use crate::disk::DiskFate;
 use crate::factory::Restart;
 use crate::membership::Membership;
 use crate::network::{Cut, End, Slow};
-use crate::scale::model::ClientPart;
+use crate::scale_model::ClientPart;
 use crate::scenario::{FaultKind, LeaderFault};
 use crate::topology::node_id;
 use crate::trace::TraceEvent;

@@ -7,7 +7,7 @@ use twostep_net::pool::Body;
 
 use super::World;
 use crate::network::End;
-use crate::scale::model::ClientPart;
+use crate::scale_model::ClientPart;
 use crate::scenario::OldRelease;
 
 impl World<'_> {

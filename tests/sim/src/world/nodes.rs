@@ -20,7 +20,7 @@ use crate::checkers::{Finding, Property, found};
 use crate::describe;
 use crate::network::End;
 use crate::node::{Effect, EffectCollector};
-use crate::scale::model::ClientPart;
+use crate::scale_model::ClientPart;
 use crate::topology::{node_identity, verifier};
 use crate::trace::TraceEvent;
 

@@ -13,10 +13,10 @@ use twostep_engine::protocol::state_transfer::pull::REST_MAX;
 use twostep_engine::types::{Decree, NodeId, NodeSet};
 
 use super::{Observation, Observed, World};
-use crate::byzantine::collusion::Lies;
 use crate::checkers::calls::{Judgement, judge};
 use crate::checkers::{Property, Violation, store};
 use crate::client::SimClient;
+use crate::lies::Lies;
 use crate::network::End;
 use crate::trace::Line;
 use crate::workload::{self, SHARED_COUNTER};

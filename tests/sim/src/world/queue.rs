@@ -11,7 +11,7 @@ use twostep_engine::types::{NodeId, RecordSeq, Time};
 use twostep_net::pool::Body;
 
 use crate::network::End;
-use crate::scale::model::Volume;
+use crate::scale_model::Volume;
 use crate::scenario::Slips;
 
 /// The bits of a key that hold the slot. Above them is the number of the event, then its time.

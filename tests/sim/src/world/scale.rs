@@ -9,7 +9,7 @@ use twostep_net::pool::Body;
 use super::World;
 use super::queue::NodeEvent;
 use crate::network::End;
-use crate::scale::model::{ClientPart, ScaleModel, Volume};
+use crate::scale_model::{ClientPart, ScaleModel, Volume};
 
 impl World<'_> {
     /// How long a node's core has worked.

@@ -20,7 +20,6 @@ pub mod auth_failures;
 mod client_lists;
 pub mod prechecked;
 pub mod unverified_proposal;
-pub mod verifier;
 
 use std::time::Duration;
 
@@ -29,16 +28,19 @@ use twostep_crypto::Signature;
 use self::auth_failures::{AuthFailureAction, AuthFailures};
 pub(crate) use self::client_lists::ClientLists;
 use self::unverified_proposal::{BundleId, UnverifiedProposal};
+use super::vote::{Proposal, ReceivedProposal, Vote};
+use super::window::Window;
 use crate::configuration::{Admission, Configuration};
 use crate::machine::{Event, Refusal, To};
 use crate::message::Message;
 use crate::message::batch::{Authenticator, Bundle};
 use crate::protocol::member::Member;
-use crate::protocol::ordering::vote::{Proposal, ReceivedProposal, Vote};
-use crate::protocol::ordering::window::Window;
 use crate::protocol::turn::Turn;
 use crate::quorum::FaultModel;
 use crate::types::{ClientId, Decree, Digest, NodeId, NodeSet, Party, Regency, Time};
+
+#[doc(hidden)]
+pub use crate::protocol::verifier;
 
 /// About how large an answer to `NackAuth` is. Bytes.
 const ANSWER_BYTES: usize = 128;

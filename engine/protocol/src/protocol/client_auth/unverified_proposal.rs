@@ -27,7 +27,7 @@ use std::collections::BTreeSet;
 use twostep_crypto::Scope;
 
 use crate::message::batch::BundleView;
-use crate::protocol::ordering::vote::Proposal;
+use crate::protocol::vote::Proposal;
 use crate::types::{ClientId, Digest, NodeId, NodeSet};
 
 pub const UNVERIFIED_MAX: usize = 64;

@@ -4,7 +4,7 @@ use twostep_crypto::{Context, Scope};
 
 use crate::message::Seal;
 use crate::protocol::dispersal::ErasureCode;
-use crate::protocol::ordering::vote::Vote;
+use crate::protocol::vote::Vote;
 use crate::types::{Digest, NodeId};
 
 /// What a leader says of a body.

@@ -38,12 +38,12 @@ use self::early_shards::EarlyShards;
 use self::erasure_code::ErasureCode;
 use self::incoming::Incoming;
 pub(crate) use self::incoming::Outline;
+use super::vote::{Proposal, ReceivedProposal, Vote};
+use super::window::Window;
 use crate::configuration::Configuration;
 use crate::machine::Refusal;
 use crate::message::Message;
 use crate::protocol::SubProtocols;
-use crate::protocol::ordering::vote::{Proposal, ReceivedProposal, Vote};
-use crate::protocol::ordering::window::Window;
 use crate::protocol::turn::Turn;
 use crate::types::{Decree, Digest, NodeId, NodeSet, Party, Regency};
 

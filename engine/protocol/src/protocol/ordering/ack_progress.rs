@@ -119,9 +119,9 @@ mod tests {
     use super::*;
     use crate::configuration::Admission;
     use crate::machine::Input;
-    use crate::protocol::ordering::vote::Vote;
     use crate::protocol::outbox::PendingSend;
     use crate::protocol::testing::{Effect, TestNode};
+    use crate::protocol::vote::Vote;
     use crate::types::{Digest, Regency, Value};
 
     #[test]

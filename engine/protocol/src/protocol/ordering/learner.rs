@@ -19,8 +19,8 @@ use crate::machine::{Lie, Path};
 use crate::message::batch::Batch;
 use crate::protocol::ordering::log::Log;
 use crate::protocol::ordering::rules::Rules;
-use crate::protocol::ordering::vote::Vote;
-use crate::protocol::ordering::window::{Reset, Window};
+use crate::protocol::vote::Vote;
+use crate::protocol::window::{Reset, Window};
 use crate::quorum::Reported;
 use crate::types::{Decree, Digest, NodeId, NodeSet, Regency, Timestamp, Value};
 

@@ -11,8 +11,8 @@ use crate::message::{
 use crate::protocol::ordering::Ordering;
 use crate::protocol::ordering::checkpoint::Agreement;
 use crate::protocol::ordering::learner::{Learner, chain};
-use crate::protocol::ordering::vote::Vote;
 use crate::protocol::turn::Turn;
+use crate::protocol::vote::Vote;
 use crate::types::{Decree, Digest, NodeId, NodeSet};
 
 #[derive(Debug)]

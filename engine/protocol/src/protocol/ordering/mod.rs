@@ -25,11 +25,10 @@ pub mod proposer;
 mod proposing;
 pub mod rules;
 pub mod tentative;
-pub mod vote;
 mod voting;
 mod vouching;
 mod waiting_bundles;
-pub mod window;
+pub(super) mod witness;
 
 use std::collections::BTreeMap;
 
@@ -44,14 +43,20 @@ use self::learner::Learner;
 use self::log::Log;
 use self::proposer::Proposer;
 use self::rules::Rules;
-use self::vote::{ReceivedProposal, Vote};
-use self::window::Window;
+use self::witness::Witness;
 use crate::message::batch::Batch;
 use crate::message::{Message, SeenVotes, Status};
 use crate::protocol::member::Member;
-use crate::protocol::restart::witness::Witness;
 use crate::protocol::turn::Turn;
+use crate::protocol::vote::{ReceivedProposal, Vote};
+use crate::protocol::window::Window;
 use crate::types::{Decree, NodeId, Regency, Time, Timestamp, Value, earlier};
+
+#[doc(hidden)]
+pub use crate::protocol::window;
+
+#[doc(hidden)]
+pub use crate::protocol::vote;
 
 /// What a node knows of the promises that it made (protocol.md section 5.5).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,7 +64,7 @@ pub enum DiskHistory {
     /// It never lost its disk: its journal has everything since the first start.
     Fresh,
     /// It does not know what it promised. It only learns, until the others have told it enough
-    /// ([`crate::protocol::restart::lost_disk`]).
+    /// ([`super::lost_disk`]).
     LostDisk,
     /// It had lost its disk, and now knows enough to keep any promise that it may have made.
     Rejoined,

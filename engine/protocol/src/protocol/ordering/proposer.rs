@@ -21,7 +21,7 @@ use crate::message::batch::{Authenticator, Batch, Bundle};
 use crate::protocol::dispersal::benefit::ShardBenefit;
 use crate::protocol::member::Member;
 use crate::protocol::ordering::waiting_bundles::{Waiting, WaitingBundles};
-use crate::protocol::ordering::window::Window;
+use crate::protocol::window::Window;
 use crate::timing::congestion_window::CongestionWindow;
 use crate::timing::retransmission::{Earliest, Pace, Resend};
 use crate::types::{ClientId, Decree, Digest, Time, Timestamp, Value, earlier};

@@ -7,9 +7,9 @@ use crate::message::batch::Batch;
 use crate::protocol::member::Member;
 use crate::protocol::ordering::Ordering;
 use crate::protocol::ordering::proposer::{HEADER_BYTES, Proposer, message_bytes};
-use crate::protocol::ordering::vote::Proposal;
 use crate::protocol::outbox::PendingSend;
 use crate::protocol::turn::Turn;
+use crate::protocol::vote::Proposal;
 use crate::types::{Decree, NodeId, NodeSet};
 
 impl Ordering {

@@ -11,13 +11,13 @@
 //! | mode L: a node keeps a time when its clock is set back | only one that f+1 clocks reached | clocks that slip one after the other add up |
 //! | an acceptor looks at its clock | unless a value is bound; in mode L always | a recovery after clocks were set back |
 //! | a leader holds back the time | f+1 learners say so | one of them deposes good leaders |
-//! | a node without its disk abstains | see [`crate::protocol::restart::lost_disk`] | S12: until a window has passed |
+//! | a node without its disk abstains | see [`crate::protocol::lost_disk`] | S12: until a window has passed |
 //!
 //! A replica and the exhaustive model use the same [`Rules`], so the model checks what runs. The
 //! compiler inlines [`Standard`], so the choice costs nothing.
 
 use crate::machine::Refusal;
-use crate::protocol::restart::lost_disk::RejoinPoint;
+use crate::protocol::lost_disk::RejoinPoint;
 use crate::quorum::{Choice, FaultModel, Quorums, Reported, names_two_values, select};
 use crate::types::{Decree, NodeId, NodeSet, Regency, Value};
 

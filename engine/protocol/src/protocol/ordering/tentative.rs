@@ -26,8 +26,8 @@
 use crate::machine::{Question, Replies, To};
 use crate::message::Message;
 use crate::protocol::ordering::Ordering;
-use crate::protocol::ordering::vote::Vote;
 use crate::protocol::turn::Turn;
+use crate::protocol::vote::Vote;
 use crate::types::Decree;
 
 /// The most requests of a decree that is executed tentatively.

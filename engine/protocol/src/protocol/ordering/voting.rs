@@ -9,10 +9,10 @@ use crate::message::batch::Batch;
 use crate::message::{Certificate, EndorsedPlan, Message};
 use crate::protocol::client_auth::ClientAuth;
 use crate::protocol::ordering::rules::VoteDecision;
-use crate::protocol::ordering::vote::{CheckedBatch, Proposal, ReceivedProposal, Vote};
 use crate::protocol::ordering::{DiskHistory, Ordering};
 use crate::protocol::outbox::PendingSend;
 use crate::protocol::turn::Turn;
+use crate::protocol::vote::{CheckedBatch, Proposal, ReceivedProposal, Vote};
 use crate::types::{Decree, NodeId, NodeSet};
 
 impl Ordering {

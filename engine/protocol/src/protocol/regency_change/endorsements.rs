@@ -29,9 +29,9 @@ use twostep_crypto::Signed;
 use crate::machine::Refusal;
 use crate::message::{BoundPlan, EndorsedPlan, Endorsement, Message};
 use crate::protocol::ordering::Ordering;
-use crate::protocol::ordering::vote::{Proposal, Vote};
 use crate::protocol::regency_change::RegencyChange;
 use crate::protocol::turn::Turn;
+use crate::protocol::vote::{Proposal, Vote};
 use crate::timing::retransmission::Resend;
 use crate::types::{Decree, NodeId, Party, Regency, Time};
 

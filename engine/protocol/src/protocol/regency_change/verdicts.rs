@@ -10,11 +10,11 @@ use crate::message::wire::voucher_digest;
 use crate::message::{Message, Report, Verdict};
 use crate::protocol::member::Member;
 use crate::protocol::ordering::rules::Rules;
-use crate::protocol::ordering::vote::Vote;
 use crate::protocol::regency_change::voucher::{
     CheckedReport, ProofVerifier, decrees, key_of, named,
 };
 use crate::protocol::turn::Turn;
+use crate::protocol::vote::Vote;
 use crate::quorum::referee;
 use crate::types::{Decree, Digest, NodeId, NodeSet, Value};
 

@@ -8,7 +8,6 @@
 //! | [`lost_disk`] | what a node without its journal has to learn from the others |
 //! | `rejoin` | how it asks them and takes part again |
 
-pub mod lost_disk;
 mod rejoin;
 pub mod replay;
 mod restore;
@@ -18,11 +17,14 @@ pub(crate) use self::rejoin::without_disks;
 
 use std::collections::{BTreeMap, VecDeque};
 
-use self::lost_disk::PromiseRecovery;
 use self::witness::{Inquiry, LaterVotes};
 use crate::message::batch::Batch;
 use crate::message::{BoundPlan, Checkpoint};
+use crate::protocol::lost_disk::PromiseRecovery;
 use crate::types::{Decree, Digest, NodeId};
+
+#[doc(hidden)]
+pub use crate::protocol::lost_disk;
 
 /// Executes a decree again. Returns the digest of all results up to it, and whether the host makes a
 /// snapshot of the state after it.

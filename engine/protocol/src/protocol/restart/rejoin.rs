@@ -1,4 +1,4 @@
-//! How a node that lost its disk comes back. The rule is in [`lost_disk`](super::lost_disk).
+//! How a node that lost its disk comes back. The rule is in [`lost_disk`](crate::protocol::lost_disk).
 //!
 //! ```text
 //!  without its disk         others                          leader
@@ -18,13 +18,13 @@
 
 use crate::machine::{Event, Record, Refusal, Retransmission};
 use crate::message::{Ending, Message, Promises, ProofOfLeadership};
+use crate::protocol::lost_disk::{PromiseBound, PromiseRecovery, RejoinPoint};
 use crate::protocol::ordering::acceptor::Acceptor;
 use crate::protocol::ordering::{DiskHistory, Ordering};
 use crate::protocol::peers::Peers;
-use crate::protocol::regency_change::voucher::Plan;
+use crate::protocol::plan::Plan;
 use crate::protocol::regency_change::{RegencyChange, Suspicion};
 use crate::protocol::restart::Restart;
-use crate::protocol::restart::lost_disk::{PromiseBound, PromiseRecovery, RejoinPoint};
 use crate::protocol::turn::Turn;
 use crate::protocol::{SubProtocols, member::Member};
 use crate::types::{Decree, NodeId, NodeSet, Regency, Time};

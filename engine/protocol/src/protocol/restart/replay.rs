@@ -19,7 +19,7 @@ use crate::message::{
     Certificate, EndorsedPlan, NewRegency, ProofOfLeadership, RegencyVote, Report, SeenVotes,
     SignedCheckpoint,
 };
-use crate::protocol::ordering::vote::Proposal;
+use crate::protocol::vote::Proposal;
 use crate::quorum::FaultModel;
 use crate::types::{Decree, NodeId, Party, Regency, Value};
 

@@ -7,8 +7,8 @@ use super::*;
 use crate::configuration::Admission;
 use crate::machine::{Input, Replies};
 use crate::message::{Message, ProofOfLeadership, RegencyVote, Report, SeenVotes};
-use crate::protocol::ordering::vote::Proposal;
 use crate::protocol::testing::{Effect, TestNode, setup, sign, six};
+use crate::protocol::vote::Proposal;
 use crate::types::{Time, Value};
 
 /// What a replica sent, by kind. Numbers are regencies, then decrees.

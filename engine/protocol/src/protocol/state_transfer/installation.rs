@@ -305,8 +305,8 @@ mod tests {
     use crate::machine::Input;
     use crate::message::batch::Batch;
     use crate::message::{Message, Snapshot, SnapshotCertificate, SnapshotSignature, Status};
-    use crate::protocol::ordering::vote::{Proposal, Vote};
     use crate::protocol::testing::{Effect, TestNode, identity, six};
+    use crate::protocol::vote::{Proposal, Vote};
     use crate::snapshot::Certification;
     use crate::types::{Decree, Digest, NodeId, Regency};
 

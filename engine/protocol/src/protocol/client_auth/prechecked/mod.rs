@@ -24,8 +24,8 @@ use crate::configuration::Configuration;
 use crate::machine::Refusal;
 use crate::message::Message;
 use crate::message::batch::{Batch, Bundle};
-use crate::protocol::client_auth::verifier::RequestVerifier;
-use crate::protocol::ordering::vote::{CheckedBatch, ReceivedProposal, Vote};
+use crate::protocol::verifier::RequestVerifier;
+use crate::protocol::vote::{CheckedBatch, ReceivedProposal, Vote};
 use crate::types::{ClientId, Decree, NodeId, Party, Regency};
 
 /// How far the order has come. The checking loop needs to know it.

@@ -4,10 +4,10 @@ use super::*;
 use crate::configuration::Admission;
 use crate::machine::Input;
 use crate::message::wire::{Bounds, decode, encode};
-use crate::protocol::ordering::vote::Proposal;
 use crate::protocol::testing::{
     Effect, TestNode, batch, bundle, client, identity, request, six, tag_keys,
 };
+use crate::protocol::vote::Proposal;
 use crate::types::{Digest, Value};
 
 /// One replica that gets plain messages, and one that gets what a loop has checked for it.
