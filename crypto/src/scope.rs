@@ -52,7 +52,8 @@ impl Scope {
         &self.keys[context as usize]
     }
 
-    fn with_version(version: u16, cluster: ClusterId, epoch: Epoch) -> Scope {
+    /// The scope that programs of another wire version had, to read what they stored.
+    pub fn with_version(version: u16, cluster: ClusterId, epoch: Epoch) -> Scope {
         let master = *blake3::Hasher::new_derive_key("twostep v1 scope")
             .update(&version.to_le_bytes())
             .update(&cluster.0)

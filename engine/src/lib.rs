@@ -115,6 +115,7 @@ pub mod disk;
 mod encoder;
 #[doc(hidden)]
 pub mod execution;
+mod first_release;
 pub mod guide;
 #[doc(hidden)]
 pub mod journal;
@@ -147,6 +148,8 @@ pub use self::execution::{
         Undo, Unsupported,
     },
 };
+#[doc(hidden)]
+pub use self::first_release::*;
 #[cfg(feature = "program")]
 #[doc(inline)]
 pub use self::node::program::NodeArgs;

@@ -32,6 +32,7 @@ mod keygen;
 #[cfg(feature = "lab")]
 mod lab;
 mod lead;
+mod migrate;
 mod node;
 mod numbers;
 mod passive;
@@ -77,6 +78,8 @@ enum What {
     Backup(backup::BackupArgs),
     /// Make the folders of a new cluster that begins with the state of a backup
     Restore(backup::RestoreArgs),
+    /// Make the folders of a new cluster from those of a stopped one of format 2
+    Migrate(migrate::MigrateArgs),
     /// Let another node lead: one that is nearer to the clients, or any before maintenance
     Lead(lead::LeadArgs),
     /// Look at a running cluster and change it, as one of its admins
@@ -142,6 +145,7 @@ fn main() -> ExitCode {
         What::Doctor(args) => doctor::run(&args),
         What::Backup(args) => backup::backup(&args),
         What::Restore(args) => backup::restore(&args),
+        What::Migrate(args) => migrate::run(&args),
         What::Lead(args) => lead::run(&args),
         What::Cluster(args) => admin::run(&args),
         What::Join(args) => join::run(&args),

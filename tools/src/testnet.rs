@@ -153,7 +153,7 @@ impl TestnetArgs {
             "cluster {}: mode {mode}, f = {}, {nodes} nodes, {} clients in {dir}",
             configuration.cluster(),
             self.f,
-            self.clients
+            configuration.clients().iter().count() - self.admins
         );
         let limits = configuration.limits();
         if limits.window < self.window || limits.snapshot_every_bytes < self.snapshot_every_bytes {

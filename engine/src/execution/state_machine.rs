@@ -70,6 +70,13 @@ pub trait StateMachine: Send {
         None
     }
 
+    /// Executes an operation that a cluster of format 2 ordered, before the first decree of the cluster
+    /// that `twostep migrate` made of it. It must have the effect that it had there.
+    #[doc(hidden)]
+    fn execute_migrated(&mut self, context: &Context, operation: &[u8], reply: &mut Vec<u8>) {
+        self.execute(context, operation, reply);
+    }
+
     /// Hands over the buffer of an operation that came in parts, before that is executed. A state
     /// machine may keep it in place of a copy, because all other operations wait while it copies.
     fn lend(&mut self, _operation: &Arc<Vec<u8>>) {}
@@ -175,6 +182,9 @@ impl StateMachine for Box<dyn StateMachine> {
     }
     fn execute_decree(&mut self, invocations: &mut [Invocation<'_>]) -> Option<Digest> {
         (**self).execute_decree(invocations)
+    }
+    fn execute_migrated(&mut self, context: &Context, operation: &[u8], reply: &mut Vec<u8>) {
+        (**self).execute_migrated(context, operation, reply);
     }
     fn lend(&mut self, operation: &Arc<Vec<u8>>) {
         (**self).lend(operation);

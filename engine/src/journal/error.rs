@@ -39,7 +39,7 @@ pub enum JournalError {
         expected: String,
     },
     #[error(
-        "{path}: format {found}, but this program reads format {VERSION}; run the version that wrote it", path = path.display()
+        "{path}: format {found}, but this program reads format {VERSION}; run the version that wrote it, or for format 2 `twostep migrate`", path = path.display()
     )]
     Version { path: PathBuf, found: u32 },
     #[error("{path}: already holds a journal", path = path.display())]

@@ -80,7 +80,7 @@ pub use host::replica_host::Hosted;
 pub use host::report::cpu_seconds;
 pub use lifecycle::durable::StatePlace;
 pub use lifecycle::newcomer::Newcomer;
-pub use lifecycle::{backup, durable, testnet};
+pub use lifecycle::{backup, durable, migration, testnet};
 pub use observe::control::OPS_CONNECTIONS_MAX;
 #[cfg(feature = "ops")]
 pub use observe::ops;

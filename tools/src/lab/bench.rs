@@ -58,7 +58,7 @@ pub struct BenchArgs {
     /// Compare the cluster with a baseline: as many processes exchange the same messages over the
     /// same links, without the protocol. Use it to see what the protocol costs on this machine.
     /// Measurements of both alternate, with one operation at a time and under load
-    #[arg(long, conflicts_with_all = ["cluster", "misbehave", "rate"])]
+    #[arg(long, alias = "floor", conflicts_with_all = ["cluster", "misbehave", "rate"])]
     baseline: bool,
     /// With --baseline: how many rounds of measurements. Use more on a busy machine
     #[arg(long, value_name = "N", default_value_t = 5, requires = "baseline")]

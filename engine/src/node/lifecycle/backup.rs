@@ -20,6 +20,7 @@ use thiserror::Error;
 use twostep_protocol::certificates::prove_birth;
 
 use super::durable::SNAPSHOTS_FOLDER;
+use super::first_state;
 use crate::disk::folder::DiskFolder;
 use crate::execution::executor::Executor;
 use crate::execution::snapshot::SealedSnapshot;
@@ -186,6 +187,11 @@ pub(crate) fn load_first_state<S: StateMachine>(
         return Err(BackupError::External);
     }
     let path = folder.join(BACKUP_FOLDER);
+    let migrated = path.join(first_state::FILE);
+    if migrated.exists() {
+        let loaded = first_state::load(&migrated, root, executor.machine_mut());
+        return loaded.map_err(|error| BackupError::Unreadable(migrated, error));
+    }
     let backup = path.exists().then(|| Backup::open(&path)).transpose()?;
     let Some(backup) = backup.filter(|backup| backup.snapshot().root == root) else {
         return Err(BackupError::Missing(path));

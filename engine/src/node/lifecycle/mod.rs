@@ -3,6 +3,9 @@
 pub mod backup;
 pub mod durable;
 pub mod epoch_journals;
+mod first_state;
+mod format2_requests;
+pub mod migration;
 pub mod newcomer;
 pub mod newcomer_port;
 pub mod testnet;

@@ -71,12 +71,17 @@ impl TestnetPlan {
         let old = backup.cluster();
         self.backup = Some(backup.snapshot().root);
         self.carrier.encryption |= old.carrier.encryption;
+        self.keep_sizes(old.configuration.limits());
+    }
+
+    /// Takes the limits of an earlier cluster, except those of the window and the snapshots.
+    pub(crate) fn keep_sizes(&mut self, old: &Limits) {
         self.limits = Limits {
             window: self.limits.window,
             checkpoint_every: self.limits.checkpoint_every,
             snapshot_every: self.limits.snapshot_every,
             snapshot_every_bytes: self.limits.snapshot_every_bytes,
-            ..*old.configuration.limits()
+            ..*old
         };
     }
 }
@@ -143,6 +148,31 @@ pub const CLIENTS_MAX: usize = 10_000;
 /// Makes the folders of a new cluster in `folder`, and `folder` itself if it does not exist.
 /// Overwrites nothing.
 pub fn create(folder: &Path, plan: &TestnetPlan) -> Result<Configuration, TestnetError> {
+    if plan.clients == 0 || plan.clients > CLIENTS_MAX {
+        return Err(TestnetError::Number(format!(
+            "{} clients: expected 1 to {CLIENTS_MAX}",
+            plan.clients
+        )));
+    }
+    let clients = identities(plan.clients)?.into_iter();
+    let clients: Vec<_> = clients.map(|keys| (keys.public(), Some(keys))).collect();
+    create_for(folder, plan, &clients)
+}
+
+/// Refuses a folder that holds a cluster.
+pub(crate) fn check_unused(folder: &Path) -> Result<(), TestnetError> {
+    if node_folder(folder, NodeId(0)).exists() || client_folder(folder, 0).exists() {
+        return Err(TestnetError::Exists(folder.to_owned()));
+    }
+    Ok(())
+}
+
+/// As [`create`], for these clients. Those with private keys get folders.
+pub(crate) fn create_for(
+    folder: &Path,
+    plan: &TestnetPlan,
+    clients: &[(PublicIdentity, Option<Identity>)],
+) -> Result<Configuration, TestnetError> {
     let expected = nodes_of(plan.mode, plan.f);
     if plan.addresses.len() != expected {
         let found = plan.addresses.len();
@@ -151,30 +181,22 @@ pub fn create(folder: &Path, plan: &TestnetPlan) -> Result<Configuration, Testne
             plan.mode, plan.f
         )));
     }
-    if plan.clients == 0 || plan.clients > CLIENTS_MAX {
-        return Err(TestnetError::Number(format!(
-            "{} clients: expected 1 to {CLIENTS_MAX}",
-            plan.clients
-        )));
-    }
-    if plan.trusted_clients > plan.clients {
+    if plan.trusted_clients > clients.len() {
         return Err(TestnetError::Number(format!(
             "{} trusted clients: there are only {}",
-            plan.trusted_clients, plan.clients
+            plan.trusted_clients,
+            clients.len()
         )));
     }
     check_tentative(plan.tentative, plan.mode).map_err(TestnetError::Options)?;
-    if node_folder(folder, NodeId(0)).exists() || client_folder(folder, 0).exists() {
-        return Err(TestnetError::Exists(folder.to_owned()));
-    }
+    check_unused(folder)?;
     let node_keys = identities(expected)?;
-    let client_keys = identities(plan.clients)?;
     let admin_keys = identities(plan.admins.0)?;
     let public = |keys: &[Identity]| keys.iter().map(Identity::public).collect::<Vec<_>>();
     let cluster = define(
         plan,
         &public(&node_keys),
-        &public(&client_keys),
+        &Vec::from_iter(clients.iter().map(|(public, _)| *public)),
         public(&admin_keys),
     )?;
     let configuration = Arc::clone(&cluster.configuration);
@@ -193,8 +215,10 @@ pub fn create(folder: &Path, plan: &TestnetPlan) -> Result<Configuration, Testne
             durable::create_journal(&folder, &configuration, node, &plan.options, true)?;
         }
     }
-    for (client, keys) in client_keys.iter().enumerate() {
-        write_folder(&client_folder(folder, client), keys, &cluster.text())?;
+    for (client, (_, keys)) in clients.iter().enumerate() {
+        if let Some(keys) = keys {
+            write_folder(&client_folder(folder, client), keys, &cluster.text())?;
+        }
     }
     for (admin, keys) in admin_keys.iter().enumerate() {
         write_folder(&admin_folder(folder, admin), keys, &cluster.text())?;

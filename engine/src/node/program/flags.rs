@@ -5,13 +5,16 @@ use std::io::{self, Write};
 use anyhow::{Result, bail};
 use clap::{Arg, ArgAction, ArgMatches, Args, Command};
 
-use crate::node::setup::config::{Override, overrides_of_environment};
+use crate::node::setup::config::{Override, SESSION_TABLE_IS_ON, overrides_of_environment};
 use crate::node::setup::tunables::{NodeOptions, TUNABLES};
+
+const SESSION_TABLE: &str = "session-table";
 
 /// The flags of all tunables of a node, from the table that also makes keys and variables.
 #[derive(Clone, Debug, Default)]
 pub struct Tunables {
     flags: Vec<Override>,
+    has_session_table: bool,
 }
 
 impl Tunables {
@@ -21,6 +24,12 @@ impl Tunables {
         let (mut overrides, warnings) = overrides_of_environment(std::env::vars_os())?;
         for warning in warnings {
             let _ = writeln!(io::stderr(), "WARNING: the environment has an {warning}");
+        }
+        if self.has_session_table {
+            let _ = writeln!(
+                io::stderr(),
+                "WARNING: --{SESSION_TABLE}: {SESSION_TABLE_IS_ON}"
+            );
         }
         overrides.extend(self.flags.iter().cloned());
         Ok(overrides)
@@ -51,7 +60,8 @@ impl Tunables {
 
 impl Args for Tunables {
     fn augment_args(command: Command) -> Command {
-        TUNABLES.iter().fold(command, |command, tunable| {
+        let old = Arg::new(SESSION_TABLE).long(SESSION_TABLE).hide(true);
+        TUNABLES.iter().fold(command.arg(old), |command, tunable| {
             let default = match tunable.default_text() {
                 text if text.is_empty() => String::new(),
                 text => format!(" [default: {text}]"),
@@ -86,6 +96,7 @@ impl clap::FromArgMatches for Tunables {
         });
         Ok(Tunables {
             flags: flags.collect(),
+            has_session_table: matches.contains_id(SESSION_TABLE),
         })
     }
 

@@ -8,7 +8,7 @@
 //! version = 2                # the protocol version of the first epoch; 1 by default
 //! admission = "mac"          # or "signed"; "link" in mode crash
 //! nonce = "90ab…"            # makes two clusters of the same members different
-//! backup = "41c7…"           # the snapshot that the cluster began with, after `twostep restore`
+//! backup = "41c7…"           # the snapshot that the cluster began with, after `twostep restore` or `migrate`
 //! clients = ["77aa…"]        # the public identities of the first clients; `twostep cluster clients` adds others
 //! trusted_clients = []       # more of them, which do not lie: in mode lean, their tags are enough
 //! admins = ["11bb…"]         # more clients, which may change the cluster
@@ -36,6 +36,7 @@ use twostep_crypto::PublicIdentity;
 use twostep_net::{Address, Carrier, Transport};
 
 use super::file::{self, FileError};
+use super::format;
 use crate::clients::{Admins, ClientDirectory, ClientEntry};
 use crate::configuration::{Admission, Configuration, FIRST_VERSION, Limits, Member, Roles};
 use crate::quorum::FaultModel;
@@ -175,6 +176,7 @@ impl ClusterFile {
 
     /// Checks the text of a cluster file. Errors name `path`.
     pub(crate) fn parse(path: &Path, text: &str) -> Result<ClusterFile, FileError> {
+        format::check(path, text)?;
         let document: Document = file::parse(path, text)?;
         let wrong = |what: String| FileError::whole(path, what);
         let carrier = document.carrier().map_err(wrong)?;
@@ -281,9 +283,10 @@ impl ClusterFile {
             limits: *configuration.limits(),
             node: nodes.collect(),
         };
+        let line = format::line();
         let text = toml::to_string(&document).expect("a cluster file has a form in TOML");
         format!(
-            "# This cluster. Every node and client needs the same file. The cluster id covers everything except addresses,\n\
+            "{line}# This cluster. Every node and client needs the same file. The cluster id covers everything except addresses,\n\
              # transport, mtu, encryption, tentative, read_lease and misbehaviour: nodes whose ids differ refuse each other.\n{text}"
         )
     }

@@ -9,6 +9,7 @@
 //! ```
 
 use std::ffi::OsString;
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -24,6 +25,10 @@ use crate::types::NodeId;
 
 /// The name of a node's configuration file in its folder.
 pub const CONFIG_FILE: &str = "config.toml";
+
+/// The warning for the option `session_table`, which commit 687b014 had.
+pub(crate) const SESSION_TABLE_IS_ON: &str =
+    "it has no effect, because nodes always execute a request only once";
 
 /// Everything that one node needs to run, checked.
 #[derive(Clone)]
@@ -85,6 +90,10 @@ pub fn overrides_of_environment(
     for (name, value) in variables {
         let name = name.to_string_lossy().into_owned();
         if !name.starts_with("TWOSTEP_") {
+            continue;
+        }
+        if name == "TWOSTEP_SESSION_TABLE" {
+            warnings.push(format!("old variable {name}: {SESSION_TABLE_IS_ON}"));
             continue;
         }
         let Some(tunable) = TUNABLES.iter().find(|tunable| tunable.variable() == name) else {
@@ -157,6 +166,9 @@ pub(crate) struct NodeFiles {
 impl NodeFiles {
     pub fn load(path: &Path, overrides: &[Override]) -> Result<NodeFiles, ConfigError> {
         let text = file::read(path)?;
+        super::format::check(path, &text)?;
+        let beside = path.with_file_name(CLUSTER_FILE);
+        super::format::check(&beside, &file::read(&beside).unwrap_or_default())?;
         let document = Document::parse(path, &text)?;
         let mut options = document.options;
         for change in overrides {
@@ -217,9 +229,10 @@ impl NodeFiles {
 /// The text of a node's file as `testnet` and `keygen` write it. It shows every tunable; those with default values
 /// are comments. A new node has no number yet.
 pub fn config_text(node: Option<NodeId>, chosen: &NodeOptions) -> String {
+    let line = super::format::line();
     let number = node.map_or_else(String::new, |node| format!("node = {node}\n"));
     let mut text = format!(
-        "# Every key is also a variable (TWOSTEP_T0_MS) and a flag (--t0-ms). Flags override variables,\n\
+        "{line}# Every key is also a variable (TWOSTEP_T0_MS) and a flag (--t0-ms). Flags override variables,\n\
          # and variables override this file. Commented keys show the defaults.\n\
          {number}cluster = \"{CLUSTER_FILE}\"\nidentity = \"{IDENTITY_FILE}\"\n"
     );
@@ -287,6 +300,12 @@ impl Document {
                 }
                 "cluster" => document.cluster = text,
                 "identity" => document.identity = text,
+                // The log has not started yet.
+                "session_table" => drop(writeln!(
+                    io::stderr(),
+                    "WARNING: {}: session_table: {SESSION_TABLE_IS_ON}",
+                    path.display()
+                )),
                 _ => {
                     let Some(tunable) = Tunable::named(key) else {
                         let known: Vec<&str> = ["node", "cluster", "identity"]

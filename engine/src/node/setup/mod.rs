@@ -7,6 +7,7 @@ pub mod epochs;
 pub mod file;
 pub mod fitted_options;
 pub mod folder;
+pub mod format;
 pub mod journal_room;
 pub mod remote_cluster;
 pub mod settings;

@@ -4,6 +4,7 @@
 //! chunks.
 //!
 //! A store that ever had a lease writes `"kv 3"` and a third number. The entries of its lease table come last.
+//! A migrated store begins with `"kv 1"`, which has only the first number.
 
 use std::io;
 
@@ -16,6 +17,7 @@ use crate::types::Digest;
 /// The length of all chunks but the last. Bytes.
 pub(super) const CHUNK_BYTES: usize = 1 << 20;
 
+const MAGIC_WITHOUT_DEADLINES: [u8; 4] = *b"kv 1";
 const MAGIC: [u8; 4] = *b"kv 2";
 const MAGIC_WITH_LEASES: [u8; 4] = *b"kv 3";
 /// The longest key of an entry: that of a deadline.
@@ -156,6 +158,7 @@ fn header(counts: [u64; 3]) -> Vec<u8> {
 fn read_header(unread: &mut &[u8]) -> io::Result<Option<[u64; 3]>> {
     let numbers = match unread.first_chunk() {
         None => return Ok(None),
+        Some(&MAGIC_WITHOUT_DEADLINES) => 1,
         Some(&MAGIC) => 2,
         Some(&MAGIC_WITH_LEASES) => 3,
         Some(_) => return Err(broken("it has another header")),

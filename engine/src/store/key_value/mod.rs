@@ -110,6 +110,13 @@ impl StateMachine for KeyValue {
         self.pages.lend(operation);
     }
 
+    fn execute_migrated(&mut self, context: &Context, operation: &[u8], reply: &mut Vec<u8>) {
+        // That store refused all but the plain operations.
+        if Operation::decode(operation).is_ok() {
+            self.execute(context, operation, reply);
+        }
+    }
+
     fn enter_version(&mut self, version: u32) {
         self.deadlines.enter_version(version);
     }
