@@ -3,23 +3,23 @@
 //! A message is a tag byte and its fields in order. Numbers are little endian and of fixed width. A
 //! digest has 32 bytes, a signature 64, a client 16, a node 2. Parts of variable length begin with
 //! their length or count. Each message has exactly one encoding. The packet around it holds the
-//! protocol version, the cluster and the MAC.
+//! version of the wire format, the cluster and the MAC.
 //!
 //! | tag | message | fields |
 //! |---|---|---|
 //! | 1 | `Submit` | retry u8 · *bundle* |
 //! | 2 | `Propose` | regency u64 · decree u64 · value · *body* |
 //! | 3 | `Accepted` | regency u64 · decree u64 · value |
-//! | 4 | `Ack` | learned u64 |
+//! | 4 | `Ack` | learned u64 · time u64 |
 //! | 5 | `Checkpoint` | decree u64 · chain · ending · results · learner u16 · signature |
 //! | 6 | `Certificate` | certificate |
-//! | 7 | `Status` | regency u64 · flags u8 (1 plan held, 2 abstaining, 4 restarted, 8 journal stuck, 16 diverged, 32 went back) · voted u64 · low u64 · learned u64 · changes u64 |
+//! | 7 | `Status` | regency u64 · flags u8 (1 plan held, 2 abstaining, 4 restarted, 8 journal stuck, 16 diverged, 32 went back) · voted u64 · low u64 · learned u64 · changes u64 · time u64 · clock u64 · wake u64 |
 //! | 8 | `Pull` | first u64 · count u32 |
 //! | 9 | `Pulled` | first u64 · count u32 · value … |
 //! | 10 | `Fetch` | decree u64 · value |
 //! | 11 | `Fetched` | decree u64 · value · *body* |
 //! | 12 | `Replies` | regency u64 · *entries* |
-//! | 13 | `Busy` | regency u64 · retry after u32, milliseconds |
+//! | 13 | `Busy` | regency u64 · retry after u32: milliseconds, or `TOO_EARLY` |
 //! | 14 | `RegencyVote` | regency vote |
 //! | 15 | `Proof` | proof |
 //! | 16 | `Gather` | regency u64 · proof |

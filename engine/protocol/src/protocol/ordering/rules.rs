@@ -13,8 +13,8 @@
 //! | a leader holds back the time | f+1 learners say so | one of them deposes good leaders |
 //! | a node without its disk abstains | see [`crate::protocol::lost_disk`] | S12: until a window has passed |
 //!
-//! A replica and the exhaustive model use the same [`Rules`], so the model checks what runs. The
-//! compiler inlines [`Standard`], so the choice costs nothing.
+//! A replica and the exhaustive model use the same [`Rules`], so the model checks what runs. A
+//! replica holds [`Standard`] in a box, so each rule costs one indirect call.
 
 use crate::machine::Refusal;
 use crate::protocol::lost_disk::RejoinPoint;
