@@ -181,3 +181,14 @@ fn a_panic_is_a_violation_of_its_seed() {
     let violation = run_scenario(calm(), 1, &nodes).violation.unwrap();
     assert!(violation.ends_with("panic: a regency fell"), "{violation}");
 }
+
+/// A lying leader served one correct learner, and a lying learner called the requests settled too.
+#[test]
+fn a_request_that_one_correct_learner_executed_keeps_waiting() {
+    let seed = 810_002_872;
+    let report = run_byzantine(Mix::default().scenario(seed), seed);
+    assert!(
+        report.is_clean() && report.lies["favouring-leader"].received > 0,
+        "{report:?}"
+    );
+}

@@ -123,6 +123,7 @@ pub enum Question {
     Settled {
         asker: NodeId,
         client: ClientId,
+        /// The names. A decree (u64) may follow: then what was executed after it is not settled.
         names: Vec<u8>,
     },
     /// What are the replies to this batch, if it is decided as the next decree? The host must be able

@@ -481,10 +481,11 @@ impl SubProtocols {
         if !turn.may_serve(from, names.bytes().len()) {
             return Err(Refusal::Share);
         }
+        // The asker judges the leader by the decrees up to `executed`, and knows of no later one.
         turn.ask(Question::Settled {
             asker: from,
             client: names.client,
-            names: names.bytes().to_vec(),
+            names: [names.bytes(), &executed.0.to_le_bytes()].concat(),
         });
         Ok(())
     }

@@ -48,14 +48,28 @@ impl<S: StateMachine> Executor<S> {
     /// Returns those of `names` that a proposer can forget, because they would execute nothing if
     /// they were ordered now. Leaves out a request if this learner has not reached the decree that
     /// opens its session.
-    pub(super) fn settled(&mut self, names: RequestNames<'_>) -> Option<RequestNames<'_>> {
+    pub(super) fn settled(&mut self, client: ClientId, names: &[u8]) -> Option<RequestNames<'_>> {
+        let with_decree = || {
+            let (names, decree) = names.split_last_chunk()?;
+            Some((
+                RequestNames::new(client, names)?,
+                Decree(u64::from_le_bytes(*decree)),
+            ))
+        };
+        let alone = RequestNames::new(client, names).map(|names| (names, self.executed));
+        let (names, up_to) = alone.or_else(with_decree)?;
         self.names.clear();
         for (session, seq) in names.iter() {
             let settled = if session.is_opening() {
                 self.settled_open(names.client, seq, session.decree)
-                    .is_some()
+                    .is_some_and(|opened| !opened.is_ok_and(|id| id.decree > up_to))
             } else {
-                session.decree <= self.executed && self.sessions.settled(names.client, session, seq)
+                session.decree <= self.executed
+                    && self.sessions.settled(names.client, session, seq)
+                    && self
+                        .sessions
+                        .executed_in(client, session, seq)
+                        .is_none_or(|decree| decree <= up_to)
             };
             if settled {
                 RequestNames::write(session, seq, &mut self.names);

@@ -365,7 +365,7 @@ impl<S: StateMachine> Executor<S> {
                 client,
                 names,
             } => {
-                let names = self.settled(RequestNames::new(*client, names)?)?;
+                let names = self.settled(*client, names)?;
                 Some(Input::Settled {
                     asker: *asker,
                     names,

@@ -116,6 +116,11 @@ impl History {
         }
     }
 
+    pub(super) fn executed_in(&self, seq: Seq) -> Option<Decree> {
+        let is_kept = self.seqs().any(|kept| kept == seq.0);
+        is_kept.then(|| self.entries[place(seq.0)].decree)
+    }
+
     pub(super) fn executed(&self) -> ExecutedSeqs {
         ExecutedSeqs {
             max: self.max,

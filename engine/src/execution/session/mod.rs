@@ -329,6 +329,18 @@ impl SessionTable {
             .is_none_or(|slot| !matches!(self.session(slot).history.find(seq, any), SeqState::New))
     }
 
+    /// The decree that executed this request, if the table still knows it.
+    pub(crate) fn executed_in(
+        &self,
+        client: ClientId,
+        session: SessionId,
+        seq: Seq,
+    ) -> Option<Decree> {
+        self.session(self.find(client, session)?)
+            .history
+            .executed_in(seq)
+    }
+
     /// Notes that `decree` executed a request. `reply` is none if it is too long to be stored.
     /// Panics if the table has changed since it gave out the ticket.
     #[expect(

@@ -493,3 +493,29 @@ proptest! {
         prop_assert_eq!(increments, executed_once.len());
     }
 }
+
+/// Else one correct learner and f liars would end the wait for a request whose client has no answer.
+#[test]
+fn what_was_executed_after_the_decree_of_the_asker_is_not_settled() {
+    let (configuration, mut executor) = counting(small());
+    let session = SessionId {
+        decree: Decree(1),
+        index: 0,
+    };
+    let call = Request {
+        kind: RequestKind::Operation,
+        session,
+        seq: Seq(1),
+        operation: b"x",
+    };
+    executor.execute(Decree(1), &batch(&configuration, &[(ALICE, &[open(7)])]));
+    executor.execute(Decree(2), &batch(&configuration, &[(ALICE, &[call])]));
+    let settled = [0_u64, 1, 2].map(|up_to| {
+        let mut names = Vec::new();
+        RequestNames::write(OPENING, Seq(7), &mut names);
+        RequestNames::write(session, Seq(1), &mut names);
+        names.extend(up_to.to_le_bytes());
+        executor.settled(ALICE, &names).unwrap().iter().count()
+    });
+    assert_eq!(settled, [0, 1, 2]);
+}
