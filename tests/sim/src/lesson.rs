@@ -1,4 +1,4 @@
-//! Four algorithms decide one decree, and one process crashes at the worst moment. `docs/consensus.md`
+//! Five algorithms decide one decree, and one process crashes at the worst moment. `docs/consensus.md`
 //! explains the stories.
 //!
 //! A story fixes who sends what to whom, and who crashes. The engine's own rules compute what follows,
@@ -10,14 +10,20 @@ use twostep_engine::passive::AgentState;
 use twostep_engine::quorum::{FaultModel, Quorums};
 
 use crate::checkers::consensus::{Breach, Consensus, LateConsensus, TermConsensus};
+use crate::trusted_learners::{LEARN_QUORUM, Learner, allows};
 
 /// The algorithms by name.
-pub const ALGORITHMS: [(&str, Script); 4] = [
+pub const LESSONS: &[(&str, Script)] = &[
     ("fixed-coordinator", fixed_coordinator),
     ("majority-vote", majority_vote),
     ("paxos", paxos),
     ("fab", fab),
+    ("trusted-learners", trusted_learners),
 ];
+
+/// The first four, under the name and type that release 0.1.0 gave them.
+#[doc(hidden)]
+pub const ALGORITHMS: [(&str, Script); 4] = [LESSONS[0], LESSONS[1], LESSONS[2], LESSONS[3]];
 
 type Script = fn() -> Story;
 
@@ -64,6 +70,36 @@ fn fab() -> Story {
     story
 }
 
+/// Two decrees: one with a lying acceptor, and one with a lying leader and a learner that is down.
+fn trusted_learners() -> Story {
+    let begin = || {
+        let mut story = Story::new("abcdxy", "abcd", LEARN_QUORUM);
+        story.learners = "xy"
+            .chars()
+            .map(|name| (name, Learner::default()))
+            .collect();
+        story
+    };
+    let mut first = begin();
+    first.tell("Only x and y learn. Delay 1: the leader proposes.");
+    first.propose(1, 12, "abc");
+    first.propose(1, 11, "d");
+    first.tell("  d lies: nobody proposed 11 to it. Delay 2: the votes reach the learners.");
+    first.learn(1);
+
+    let mut story = begin();
+    story.text.insert_str(0, &(first.finish() + "\n\n"));
+    story.tell("a leads round 1, and lies: it proposes two values.");
+    story.propose(1, 11, "b");
+    story.propose(1, 12, "acd");
+    story.crash('a');
+    story.live.remove(&'y');
+    story.tell("y goes DOWN. It may have got the vote of a, and told a client 12.");
+    story.learn(1);
+    story.ask_learners(('b', 2, 11));
+    story
+}
+
 fn quorums(model: FaultModel) -> Quorums {
     Quorums::new(
         model,
@@ -81,6 +117,8 @@ pub struct Story {
     text: String,
     live: BTreeMap<char, AgentState>,
     quorum: usize,
+    /// Those that only learn, also if they are down.
+    learners: BTreeMap<char, Learner>,
     /// By round and value, also those of crashed processes.
     votes: BTreeMap<(u64, u8), String>,
     /// What the live processes know.
@@ -224,6 +262,63 @@ impl Story {
         ));
     }
 
+    /// The trusted learners that are up count the votes of the live processes.
+    fn learn(&mut self, round: u64) {
+        for name in Vec::from_iter(self.learners.keys().copied()) {
+            if !self.live.contains_key(&name) {
+                continue;
+            }
+            let of_round = self.votes.range((round, 0)..=(round, u8::MAX));
+            let heard = of_round.map(|((_, value), voters)| {
+                (
+                    voters.matches(|name| self.live.contains_key(&name)).count(),
+                    *value,
+                )
+            });
+            let (equal, value) = heard.max().unwrap_or_default();
+            let mut end = "It learns nothing".to_owned();
+            if let Some(after) = self.learners[&name].count(round, value, equal) {
+                self.learners.insert(name, after);
+                (self.outcome, end) = (after.learned, format!("It learns {value}"));
+            }
+            self.tell(&format!(
+                "{name} counts equal votes: {equal}, of {} needed. {end}.",
+                self.quorum
+            ));
+        }
+    }
+
+    /// A new leader asks all trusted learners, and proposes what their answers allow.
+    fn ask_learners(&mut self, (leader, round, wanted): (char, u64, u8)) {
+        self.tell(&format!(
+            "{leader} leads round {round}, and would like {wanted}. It asks all learners."
+        ));
+        let mut reports = Vec::new();
+        for (name, learner) in self.learners.clone() {
+            let report = learner
+                .report(round)
+                .filter(|_| self.live.contains_key(&name));
+            self.learners.insert(name, report.unwrap_or(learner));
+            self.tell(&match report.map(|report| report.learned) {
+                None => format!("  {name} does not answer."),
+                Some(None) => {
+                    format!("  {name} gives up all earlier rounds, and has learned nothing.")
+                }
+                Some(Some(value)) => format!("  {name} has learned {value}."),
+            });
+            reports.push(report);
+        }
+        match [wanted, 11, 12]
+            .into_iter()
+            .find(|value| allows(&reports, *value))
+        {
+            Some(value) => self.tell(&format!("  {leader} may propose {value}.")),
+            None => self.tell(&format!(
+                "  Without all answers, {leader} may propose nothing."
+            )),
+        }
+    }
+
     fn tell(&mut self, line: &str) {
         self.text.extend([line, "\n"]);
     }
@@ -238,8 +333,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_two_block_the_others_decide_and_the_page_shows_each_story() {
-        for ((name, script), decides) in ALGORITHMS.into_iter().zip([false, false, true, true]) {
+    fn some_block_the_others_decide_and_the_page_shows_each_story() {
+        // Of a story with two decrees, the first decides and the second blocks.
+        let decides = [false, false, true, true, true];
+        for ((name, script), decides) in LESSONS.iter().zip(decides) {
             let story = script().finish();
             assert!(
                 story.contains("\nConsensus holds. LateConsensus holds."),
@@ -252,6 +349,8 @@ mod tests {
                 ],
                 [decides; 2]
             );
+            let blocks = !decides || *name == "trusted-learners";
+            assert_eq!(story.contains("BLOCKED"), blocks, "{story}");
             let shown = format!("$ twostep sim --algorithm {name}\n{story}\n");
             assert!(
                 include_str!("../../../docs/consensus.md").contains(&shown),

@@ -22,7 +22,7 @@
 //! | [`reached`] | how often a run reached each situation |
 //! | [`runner`] | runs one seed, or a range of them on all cores, for `twostep sim` |
 //! | [`rules`], [`mutants`] | wrong rules, and clusters in which the checkers must find them |
-//! | [`lesson`] | four algorithms on one decree, as stories for students |
+//! | [`lesson`], [`trusted_learners`] | five algorithms on one decree, as stories for students |
 //! | [`script`] | small scripts with their expected transcripts (`tests/scripts`) |
 //!
 //! To replay a failing seed, run `twostep sim --seed N --trace`. The same seed gives the same run
@@ -55,6 +55,7 @@ pub mod snapshot_disk;
 pub mod testing;
 pub mod topology;
 pub mod trace;
+pub mod trusted_learners;
 mod visit;
 pub mod workload;
 pub mod world;

@@ -93,6 +93,7 @@ mod properties;
 mod regency_votes;
 mod safe;
 mod search;
+mod trusted_learners;
 mod voucher;
 mod walk;
 mod words;

@@ -11,7 +11,7 @@ use anyhow::Result;
 use clap::Args;
 use serde_json::json;
 use twostep_engine::quorum::FaultModel;
-use twostep_sim::lesson::ALGORITHMS;
+use twostep_sim::lesson::LESSONS;
 use twostep_sim::mutants::{self, MUTANTS, Mutant};
 use twostep_sim::runner::{SeedReport, SimReport, run_byzantine, run_seeds, trace_byzantine};
 use twostep_sim::scenario::Faults;
@@ -26,7 +26,7 @@ const PROGRESS_EVERY: Duration = Duration::from_millis(200);
 #[derive(Args)]
 pub struct SimArgs {
     /// Tell the story of one decree and one crash, as a lesson. docs/consensus.md explains it
-    #[arg(long, value_name = "NAME", exclusive = true, value_parser = ALGORITHMS.map(|(name, _)| name))]
+    #[arg(long, value_name = "NAME", exclusive = true, value_parser = Vec::from_iter(LESSONS.iter().map(|(name, _)| *name)))]
     algorithm: Option<String>,
     /// The seeds to run, without the last one
     #[arg(long, value_name = "A..B", value_parser = seeds, default_value = "0..100", conflicts_with = "seed")]
@@ -79,7 +79,7 @@ fn rules(text: &str) -> Result<RulesFlag, String> {
 /// Runs the seeds; ends with status 0 without violations and stalls. With wrong rules it ends with
 /// status 0 if one was found.
 pub fn run(args: &SimArgs) -> Result<ExitCode> {
-    if let Some((_, script)) = ALGORITHMS
+    if let Some((_, script)) = LESSONS
         .iter()
         .find(|(name, _)| args.algorithm.as_deref() == Some(name))
     {
