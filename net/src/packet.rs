@@ -216,7 +216,7 @@ pub enum PacketError {
     TooShort(usize),
     #[error("a packet of at most {max} bytes was expected, not {length}")]
     TooLong { length: usize, max: usize },
-    #[error("protocol version {WIRE_VERSION} was expected, not {0}")]
+    #[error("wire version {WIRE_VERSION} was expected, not {0}")]
     Version(u16),
     #[error("the packet's tag does not verify")]
     BadTag,

@@ -17,6 +17,7 @@ use crate::support::{Testnet, base_port, run, twostep};
 const ARCHIVES: &str = "\
 6154be2f935d647b508b1767dc9c85a0a2bf798f0eec43ce377b852c9ce43063  0.1.0-all.tar.gz
 d57a636ac5d88f69650f60b121c786250c0825301a22b05f5e05c25fcac6b60d  0.1.0.tar.gz
+70bf7b4cb80fbabd580ab085b2755f01de69ee740fa28c81eacb24c478c0e5fd  687b014.tar.gz
 ";
 /// The host in the folders of `0.1.0-all`.
 const HOST: &str = "127.61.0.2";
@@ -28,7 +29,7 @@ fn archives() -> PathBuf {
 }
 
 /// Unpacks what is within one folder of an archive.
-fn unpack(archive: &str, folder: &str) -> TempDir {
+pub fn unpack(archive: &str, folder: &str) -> TempDir {
     let dir = TempDir::new().unwrap();
     let mut tar = Command::new("tar");
     tar.args(["xzf", &format!("{archive}.tar.gz"), "--no-same-owner"]);

@@ -27,6 +27,7 @@ mod links;
 mod locks;
 mod logs;
 mod members;
+mod migrations;
 mod newcomers;
 mod nodes;
 mod passive;

@@ -35,6 +35,7 @@ mod lead;
 mod migrate;
 mod node;
 mod numbers;
+mod old_names;
 mod passive;
 mod recipes;
 mod screen;

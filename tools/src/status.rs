@@ -25,6 +25,7 @@ pub use self::source::{Source, ask_all};
 use self::switch::due_switch;
 use self::words::in_words;
 use crate::exit_code;
+use crate::old_names::with_old_names;
 
 const PATIENCE: Duration = Duration::from_secs(5);
 
@@ -189,7 +190,7 @@ fn number_of(folder: &Path) -> Option<u16> {
 
 fn as_json((source, answer): (&Source, &Result<NodeStatus>)) -> Value {
     match answer {
-        Ok(status) => json!(status),
+        Ok(status) => with_old_names(json!(status)),
         Err(error) => json!({ "folder": source.name(), "error": error.to_string() }),
     }
 }

@@ -29,6 +29,7 @@ use crate::arguments::duration;
 use crate::exit_code;
 use crate::interrupt::Interrupt;
 use crate::numbers::{grouped, grouped_rate};
+use crate::old_names::with_old_names;
 
 const LOAD_DEFAULTS: LoadDefaults = LoadDefaults {
     clients: 32,
@@ -347,7 +348,10 @@ fn stop_with(interrupt: &Interrupt, stop: &StopFlag) -> Result<()> {
 
 fn print(args: &BenchArgs, report: &LoadReport, more: &Value) -> Result<ExitCode> {
     if args.json {
-        print_line!("{}", merged(serde_json::to_value(report)?, more));
+        print_line!(
+            "{}",
+            with_old_names(merged(serde_json::to_value(report)?, more))
+        );
     }
     print_lines(args, report_lines(report));
     Ok(exit_code(report.is_clean() || args.misbehave.is_some()))

@@ -41,6 +41,7 @@ use super::cluster_flags::LocalClusterFlags;
 use crate::arguments::duration;
 use crate::exit_code;
 use crate::interrupt::Interrupt;
+use crate::old_names::with_old_names;
 use crate::screen::Screen;
 
 /// Half of the default: nodes on one machine are close to each other.
@@ -195,7 +196,7 @@ pub fn run(args: &ChaosArgs) -> Result<ExitCode> {
     let verdict =
         ChaosRun::new(args, seed, disk_faults, cluster, users, screen, interrupt).run()?;
     if args.json {
-        print_line!("{}", serde_json::to_string(&verdict)?);
+        print_line!("{}", with_old_names(serde_json::to_value(&verdict)?));
     } else {
         verdict
             .lines()

@@ -180,6 +180,7 @@ mod tests {
     use crate::protocol::Replica;
     use crate::protocol::testing::{identity, setup, six};
     use crate::quorum::FaultModel;
+    use crate::types::{Decree, Regency};
 
     const T0: Duration = Duration::from_nanos(100);
 
