@@ -1,7 +1,7 @@
 //! A whole cluster over loopback under the load generator: nodes and client on threads of this
 //! process.
 //!
-//! The load generator measures, not criterion: 5 s per line with `cargo bench`, 0.2 s as a test.
+//! The load generator measures, not criterion: 5 s per line with `cargo bench --features criterion`, 0.2 s as a test.
 
 #[path = "../../engine/tests/cluster/mod.rs"]
 #[expect(dead_code, reason = "a load needs less of a cluster than tests do")]
@@ -9,9 +9,10 @@ mod cluster;
 
 use std::time::Duration;
 
-use cluster::Cluster;
 use twostep_bench::{LoadConfig, run};
 use twostep_engine::quorum::FaultModel;
+
+use cluster::Cluster;
 
 fn main() {
     let has = |flag: &str| std::env::args().any(|argument| argument == flag);

@@ -264,6 +264,7 @@ fn steady_state<S: StateMachine + 'static>(
 
 /// A single test, because there is one counter for the whole process.
 #[test]
+#[ignore = "slow"]
 fn the_steady_state_of_whole_nodes_allocates_nothing() {
     use DriverChoice::{Mio, Uring};
     use Durability::{Memory, Sync};

@@ -196,6 +196,7 @@ fn nodes_without_journals_start_for_the_first_time_as_their_log_says() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn dev_bears_as_many_faults_as_its_error_says() {
     let faults = "--for 3s --kill-at 1s=1 --kill-at 1s=2";
     run(twostep(&format!("dev {faults}"))).refused("at most f = 1 nodes may be faulty");

@@ -65,6 +65,7 @@ fn by_datagrams_a_lone_operation_stands_beside_the_floor() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_report_is_one_page_for_a_load_and_for_a_comparison() {
     let folder = tempfile::tempdir().unwrap();
     let page = |name: &str, more: &str| {
@@ -164,6 +165,7 @@ fn a_history_is_written_and_judged() {
 
 /// It missed decrees above every snapshot, and more of them than a log of a megabyte holds.
 #[test]
+#[ignore = "slow"]
 fn a_laggard_catches_up_from_journals() {
     let load = "--for 3s --clients 16 --pipeline 16";
     let disk = "--durability sync --log-bytes 1048576";

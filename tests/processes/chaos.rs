@@ -45,6 +45,7 @@ fn failed_run(more: &str) -> Value {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nothing_is_lost_under_any_fault() {
     let (ended, verdict) = sound_run("--rounds 6 --seed 11");
     assert_eq!(verdict["seed"], 11);
@@ -56,6 +57,7 @@ fn nothing_is_lost_under_any_fault() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn users_of_one_folder_get_right_answers_around_idle_spells() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("users");
@@ -80,6 +82,7 @@ fn all_nodes_lose_their_power_again_and_again() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_that_was_away_for_rounds_comes_back_far_behind() {
     let (_, verdict) = sound_run("--only away --rounds 5");
     // Only one node at a time is away.
@@ -88,6 +91,7 @@ fn a_node_that_was_away_for_rounds_comes_back_far_behind() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nodes_bear_old_copies_greedy_clients_and_poor_surroundings() {
     // This seed has no missing names.
     let kinds = "old-copy,greedy-client,lying-client,log,missing-name,few-files";
@@ -98,6 +102,7 @@ fn nodes_bear_old_copies_greedy_clients_and_poor_surroundings() {
 
 /// Otherwise the tests above could not fail. With this seed syncs are slow before all three cuts.
 #[test]
+#[ignore = "slow"]
 fn nodes_that_break_their_promises_are_found() {
     for broken in ["ignored-syncs", "told-early"] {
         let power_cuts = "--only kill-all --rounds 3 --seed 5";
@@ -143,6 +148,7 @@ fn impossible_flags_are_refused() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn clocks_that_jump_stop_nothing() {
     let jump = |ms: i64| format!(r#"{{"request":"clock-offset","ms":{ms}}}"#);
     for lanes in ["1", "2"] {

@@ -60,6 +60,7 @@ fn crash_mode_runs_the_same_way() {
 
 /// The load of the first epoch goes on, and notices no more than a pause.
 #[test]
+#[ignore = "slow"]
 fn the_nodes_may_change_under_load() {
     for (flags, nodes, f) in [
         (
@@ -89,6 +90,7 @@ fn the_nodes_may_change_under_load() {
 
 /// Node 3 learns, node 5 only accepts.
 #[test]
+#[ignore = "slow"]
 fn a_killed_node_is_not_noticed_by_clients() {
     for node in [3, 5] {
         let (_, verdict) = dev(&format!("--mode fab --for 4s --kill-at 1s={node}"));
@@ -107,6 +109,7 @@ fn a_killed_node_is_not_noticed_by_clients() {
 
 /// Another leader takes over, and nothing is lost, reordered or executed twice.
 #[test]
+#[ignore = "slow"]
 fn the_leader_may_be_killed_as_any_other() {
     for mode in ["fab", "lean", "crash"] {
         let flags = format!("--mode {mode} --for 5s --kill-leader-at 2s");

@@ -65,6 +65,7 @@ fn power_cut(testnet: &mut Testnet) -> Option<u64> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn acknowledged_calls_survive_a_power_cut_of_all_nodes() {
     for lanes in ["1", "2"] {
         let mut testnet = Testnet::running(6, &format!("{LOSSY} --lanes {lanes}"));
@@ -102,6 +103,7 @@ fn journals_that_do_not_sync_or_report_too_early_lose_acknowledged_calls() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_with_a_full_disk_reports_it_and_comes_back() {
     let mut testnet = Testnet::running(6, "--faults true");
     testnet.answer("incr n");

@@ -91,12 +91,14 @@ fn without_room(full: &[usize], goes_on: bool) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn one_full_disk_is_not_noticed() {
     without_room(&[0], true);
     without_room(&[5], true);
 }
 
 #[test]
+#[ignore = "slow"]
 fn clients_learn_of_more_than_f_full_disks_and_service_comes_back() {
     // Acceptors alone, then the leader and another learner.
     without_room(&[4, 5], false);

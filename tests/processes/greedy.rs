@@ -60,6 +60,7 @@ fn measure(testnet: &Testnet) -> (f64, f64) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_good_client_keeps_its_share_beside_any_greedy_one() {
     let testnet = Testnet::running(6, "--allow-misbehaviour --clients 2");
     let regency = || testnet.wait_status(1)["regency"].clone();

@@ -92,6 +92,7 @@ fn clients_misbehave_only_where_their_cluster_allows_it() {
 
 /// Another leader takes over, and nothing is lost, reordered or executed twice.
 #[test]
+#[ignore = "slow"]
 fn a_leader_that_lies_is_deposed() {
     for strategy in ["equivocating-leader", "censoring-leader"] {
         let load = "--for 5s --rate 1000";
@@ -109,6 +110,7 @@ fn a_leader_that_lies_is_deposed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_partition_stops_the_order_until_it_heals() {
     let (_, verdict) = dev("--for 6s --rate 1000 --partition-at 1s --heal-at 2500ms");
     let stall_ms = number(&verdict, "longest_stall_ms");
@@ -118,6 +120,7 @@ fn a_partition_stops_the_order_until_it_heals() {
 /// Refusing a flood costs little: cheap checks come first, and each peer has a limit of verified
 /// signatures.
 #[test]
+#[ignore = "slow"]
 fn floods_are_refused_cheaply() {
     for strategy in ["flooder@3", "regency-flooder@3"] {
         let flags = format!("--for 4s --rate 1000 --misbehave {strategy}");

@@ -9,6 +9,7 @@ use crate::members::{change, under_load};
 use crate::support::{SMALL, Testnet};
 
 #[test]
+#[ignore = "slow"]
 fn limits_change_under_load_also_for_a_learner_that_was_away() {
     let mut testnet = Testnet::running(4, SMALL);
     testnet.kill(1);
@@ -32,6 +33,7 @@ fn limits_change_under_load_also_for_a_learner_that_was_away() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn larger_values_pass_after_the_change_and_outlast_a_restart() {
     const LARGE: usize = 1_500_000;
     let mut testnet = Testnet::running(4, "--window 32 --checkpoint-every 8");

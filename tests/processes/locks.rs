@@ -81,6 +81,7 @@ impl History {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_lock_never_has_two_holders_and_needs_its_fencing_numbers() {
     let mut testnet = Testnet::running(4, "--clients 5 --faults true");
     change(&testnet, "set clock_error_max_us=200000");

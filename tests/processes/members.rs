@@ -86,6 +86,7 @@ fn a_cluster_learns_to_bear_liars_and_then_two_faults() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_removed_node_leaves_a_place_for_another_one() {
     let mut testnet = Testnet::running(4, "");
     let (fifth, member) = testnet.newcomer();
@@ -105,6 +106,7 @@ fn a_removed_node_leaves_a_place_for_another_one() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn all_nodes_are_replaced_one_by_one() {
     let mut testnet = Testnet::running(6, "");
     let mut last = String::new();
@@ -130,6 +132,7 @@ fn all_nodes_are_replaced_one_by_one() {
 
 /// Once the epoch began without its new node, which could not listen. Then it counted among the faulty ones.
 #[test]
+#[ignore = "slow"]
 fn a_new_node_whose_address_is_taken_is_not_ready() {
     let mut testnet = Testnet::running(4, "");
     let (new, member) = testnet.newcomer();

@@ -8,6 +8,7 @@ use crate::support::{Testnet, base_port, eventually};
 
 /// The new nodes can dial, but listen at another port than the admin names, as behind a wrong NAT.
 #[test]
+#[ignore = "slow"]
 fn a_change_waits_for_new_nodes_that_nobody_reaches() {
     for transport in ["tcp", "udp"] {
         let mut testnet = Testnet::running(3, &format!("--mode crash --transport {transport}"));

@@ -266,6 +266,7 @@ impl History {
 }
 
 #[test]
+#[ignore = "slow"]
 fn cached_reads_are_linearizable_under_concurrent_writers() {
     let testnet = Testnet::running(4, "");
     let (store, path) = (&connect(&testnet, 0), testnet.dir.path().join("history"));

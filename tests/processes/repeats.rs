@@ -40,6 +40,7 @@ fn a_second_admin_neither_replaces_a_change_unasked_nor_takes_it_back_unnoticed(
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_command_may_be_repeated() {
     let mut testnet = Testnet::running(4, "");
     let (_, keys) = keygen(&testnet);

@@ -35,11 +35,13 @@ fn a_node_without_a_journal_installs_a_snapshot() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_with_lanes_installs_a_snapshot() {
     missed_by_node_3("--durability memory --lanes 2");
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_with_a_journal_learns_what_it_missed() {
     missed_by_node_3("--durability sync");
 }

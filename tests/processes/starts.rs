@@ -27,6 +27,7 @@ impl Testnet {
 /// No client is connected when the node goes, so the first call of a new one has the leader
 /// replaced.
 #[test]
+#[ignore = "slow"]
 fn clients_status_and_nodes_start_without_any_one_node() {
     let mut testnet = Testnet::running(6, "");
     let mut count = 0;

@@ -38,6 +38,7 @@ fn load(testnet: &Testnet) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn both_forms_agree_through_kills_snapshots_and_changes_of_form() {
     let mut testnet = Testnet::new(6, SMALL);
     let lanes = "--state disk --lanes 2";
@@ -70,6 +71,7 @@ fn both_forms_agree_through_kills_snapshots_and_changes_of_form() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_whose_database_is_damaged_ends_and_makes_it_anew() {
     let mut testnet = Testnet::new(6, SMALL);
     start(&mut testnet, ["", "", DISK, ""]);
@@ -89,7 +91,9 @@ fn a_node_whose_database_is_damaged_ends_and_makes_it_anew() {
     assert!(!ended.status.success());
     let log = testnet.log(2);
     for part in [
-        "key-value.redb: cannot read all of it: the 4096 bytes at byte",
+        // A snapshot that is still being read may find it first.
+        "key-value.redb: cannot read ",
+        "of it: the 4096 bytes at byte",
         "are not those that were written; nothing is lost",
     ] {
         assert!(log.contains(part), "{log}");

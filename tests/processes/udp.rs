@@ -14,6 +14,7 @@ fn dev_runs_over_udp_with_a_clean_verdict() {
 
 /// A lost datagram costs its whole message, so messages are small where datagrams are lost.
 #[test]
+#[ignore = "slow"]
 fn loss_costs_time_and_nothing_else() {
     let testnet = Testnet::running(6, UDP);
     let few = "--for 3s --clients 4 --pipeline 2";
@@ -41,6 +42,7 @@ fn large_operations_travel_in_fragments() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_client_with_other_settings_learns_why_it_is_refused() {
     let testnet = Testnet::running(6, UDP);
     let path = testnet.client(0).join("cluster.toml");

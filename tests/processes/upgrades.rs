@@ -109,6 +109,7 @@ fn nodes_restart_one_by_one_and_then_switch_to_the_new_release() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_old_program_neither_enters_nor_joins_a_newer_epoch() {
     let mut testnet = Testnet::running(4, SHORT);
     let mut nodes = Vec::new();

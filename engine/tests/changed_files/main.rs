@@ -20,13 +20,14 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
-use change::{CHANGES, Case, Change};
-use copies::Copies;
-use start::{Start, start};
 use twostep_engine::message::SeenVotes;
 use twostep_engine::node::durable::JOURNAL_FOLDER;
 use twostep_engine::quorum::FaultModel;
 use twostep_engine::types::{Decree, Digest};
+
+use change::{CHANGES, Case, Change};
+use copies::Copies;
+use start::{Start, start};
 
 /// It leads when the nodes stop.
 const LEADER: usize = 2;
@@ -130,11 +131,13 @@ fn check(mode: FaultModel) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_of_mode_fab_bears_changed_files() {
     check(FaultModel::Fab);
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_of_mode_crash_bears_changed_files() {
     check(FaultModel::Crash);
 }

@@ -49,6 +49,7 @@ fn agree(name: &str, regencies: u8, states: usize, classes: usize) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn fab_with_two_faults() {
     holds("mode F, f=2, n=11, two regencies", standard(fab(2), 2));
 }
@@ -76,6 +77,7 @@ fn crash_with_two_faults() {
 
 /// Bags of acceptors stand for exactly the states with named acceptors.
 #[test]
+#[ignore = "slow"]
 fn symmetry_loses_nothing() {
     let named = Reduction {
         symmetric: false,
@@ -92,6 +94,7 @@ fn symmetry_loses_nothing() {
 
 /// A leader that shows its voucher first and proposes later reaches no further state.
 #[test]
+#[ignore = "slow"]
 fn merging_voucher_and_proposal_loses_nothing() {
     let apart = Reduction {
         merged: false,

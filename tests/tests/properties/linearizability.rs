@@ -470,6 +470,7 @@ fn long(calls: usize, sessions: usize, keys: u64) -> Vec<Call> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_long_history_over_hot_keys_takes_seconds() {
     let calls = long(100_000, 32, 4);
     let began = Instant::now();

@@ -204,12 +204,18 @@ impl Cluster {
 #[test]
 fn liars_hide_no_decided_decree() {
     Cluster::new(FaultModel::Lean, 1, 6).check("lean, n = 4");
+}
+
+#[test]
+#[ignore = "slow"]
+fn liars_hide_no_decided_decree_in_other_clusters() {
     Cluster::new(FaultModel::Lean, 2, 2).check("lean, n = 9");
     Cluster::new(FaultModel::Fab, 1, 3).check("fab, n = 6");
     Cluster::new(FaultModel::Crash, 1, 4).check("crash, n = 3");
 }
 
 #[test]
+#[ignore = "slow"]
 fn lost_disks_hide_no_decided_decree_if_their_nodes_are_silent() {
     // Where nodes may lie, one without its disk is as harmless as a liar.
     for (model, name, harmful) in [

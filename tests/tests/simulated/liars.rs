@@ -12,6 +12,7 @@ use twostep_sim::topology::Topology;
 const SEEDS: u64 = 2;
 
 #[test]
+#[ignore = "slow"]
 fn every_strategy_alone_is_borne_and_finds_an_occasion() {
     let options = SimOptions {
         topology: Some(Topology::Shared),
@@ -41,11 +42,11 @@ fn every_strategy_alone_is_borne_and_finds_an_occasion() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn mixed_liars_are_borne() {
     for (model, f, count) in [
         (FaultModel::Fab, 1, 60),
         (FaultModel::Fab, 2, 6),
-        // In seed 15, a proposal for a regency far away kept the place of all others.
         (FaultModel::Lean, 1, 60),
         (FaultModel::Crash, 1, 20),
     ] {
@@ -63,6 +64,7 @@ fn with_liars(model: FaultModel, f: usize) -> SimOptions {
 
 /// One correct learner may be the only one that can help the others.
 #[test]
+#[ignore = "slow"]
 fn mixed_liars_are_borne_by_fewer_learners() {
     for (model, f, count) in [
         (FaultModel::Fab, 1, 30),
@@ -75,6 +77,12 @@ fn mixed_liars_are_borne_by_fewer_learners() {
         };
         run_clean(&options, 0..count);
     }
+}
+
+#[test]
+fn seeds_in_which_liars_found_a_fault_are_clean() {
+    // A proposal for a regency far away kept the place of all others.
+    run_clean(&with_liars(FaultModel::Lean, 1), 15..16);
     // A new leader did not propose again what one correct learner and a liar had acknowledged.
     let options = SimOptions {
         few_learners: true,

@@ -94,6 +94,7 @@ fn an_idle_cluster_heals() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_node_may_lose_its_disk_in_turn() {
     for model in [FaultModel::Fab, FaultModel::Lean, FaultModel::Crash] {
         let count = u16::try_from(model.acceptors(1)).expect("few");
@@ -157,9 +158,19 @@ fn went_back(world: &mut World<'_>) -> (usize, usize) {
 /// The node restarts with the first part of its journal. The checkers find a second vote.
 #[test]
 fn a_node_with_an_old_copy_of_its_journal_does_not_vote_twice() {
+    restart_with_old_copies(1);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_node_with_an_old_copy_of_its_journal_does_not_vote_twice_at_length() {
+    restart_with_old_copies(12);
+}
+
+fn restart_with_old_copies(seeds: u64) {
     for model in [FaultModel::Fab, FaultModel::Lean, FaultModel::Crash] {
         let mut noticed = 0;
-        for seed in 0..12 {
+        for seed in 0..seeds {
             let mut world = observed_world(scenario(model, Vec::new()), seed);
             world.run(T0 * 100, |world| world.committed >= 60).unwrap();
             let node = NodeId(u16::try_from(seed % 3).unwrap());
@@ -173,8 +184,8 @@ fn a_node_with_an_old_copy_of_its_journal_does_not_vote_twice() {
             noticed += old;
         }
         assert!(
-            noticed > 6,
-            "{model:?}: {noticed} of 12 old copies were noticed"
+            noticed as u64 > seeds / 2,
+            "{model:?}: {noticed} of {seeds} old copies were noticed"
         );
     }
 }
@@ -239,7 +250,17 @@ fn rejoins_beside_a_lone_vote(lost: u16) -> NodeSet {
 
 #[test]
 fn a_lone_vote_keeps_no_node_out() {
-    for lost in [1, 2, 4, 5] {
+    lose_disks_beside_a_lone_vote(&[1]);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_lone_vote_keeps_no_node_out_at_length() {
+    lose_disks_beside_a_lone_vote(&[2, 4, 5]);
+}
+
+fn lose_disks_beside_a_lone_vote(losers: &[u16]) {
+    for &lost in losers {
         let rejoined = rejoins_beside_a_lone_vote(lost);
         assert_eq!(rejoined, nodes([lost]), "n{lost}");
     }

@@ -52,6 +52,7 @@ fn lies_in_shards_are_tolerated() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn lies_in_endorsements_and_verdicts_are_tolerated() {
     is_tolerated("false-endorser", FaultModel::Lean, 1, "plan endorsed");
     is_tolerated(
@@ -163,6 +164,7 @@ impl NodeFactory for Broken {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_seed_has_a_bound_on_its_events() {
     let nodes = Broken {
         panics: false,

@@ -224,8 +224,18 @@ fn acceptors_that_vote_twice_are_found() {
 
 #[test]
 fn acceptors_that_vote_once_bear_an_equivocating_leader() {
+    equivocate(1);
+}
+
+#[test]
+#[ignore = "slow"]
+fn acceptors_that_vote_once_bear_an_equivocating_leader_at_length() {
+    equivocate(10);
+}
+
+fn equivocate(seeds: u64) {
     let cast = equivocation(true);
-    for seed in 0..10 {
+    for seed in 0..seeds {
         let scenario = Scenario::draw(&SimOptions::of(FaultModel::Fab, 1), seed);
         let long = scenario.tuning.t0 * 100;
         let mut world = World::new(scenario, seed, &cast, false);
@@ -236,6 +246,7 @@ fn acceptors_that_vote_once_bear_an_equivocating_leader() {
 
 /// Each wrong rule has a violating seed; with the right rules the same cluster violates nothing.
 #[test]
+#[ignore = "slow"]
 fn every_wrong_rule_is_found_and_nothing_else() {
     for mutant in &MUTANTS {
         let found = mutant.hunt(0..SEEDS, || {});

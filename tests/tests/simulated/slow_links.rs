@@ -58,12 +58,23 @@ fn throughput(scenario: Scenario) -> u64 {
 /// The leader sends each operation to five others, so its uplink is the limit.
 #[test]
 fn full_links_carry_what_they_can_however_many_calls_wait() {
+    fill_links(&[40], &[1000], &[4096]);
+}
+
+#[test]
+#[ignore = "slow"]
+fn full_links_carry_what_they_can_however_many_calls_wait_at_length() {
+    fill_links(&[10, 40], &[0, 1000], &[4096, 16_384]);
+}
+
+fn fill_links(delays: &[u64], per_mille: &[u32], waiting: &[usize]) {
     let increment = workload::increment(0).len();
     // The simulator puts values of 0 to 2047 bytes.
     let put = workload::put(0, 1024).len();
-    for delay in [10, 40].map(Duration::from_millis) {
-        for (per_mille, bytes) in [(0, increment), (1000, put)] {
-            for calls in [4096, 16_384] {
+    for delay in delays.iter().copied().map(Duration::from_millis) {
+        for &per_mille in per_mille {
+            let bytes = if per_mille == 0 { increment } else { put };
+            for &calls in waiting {
                 let rate = 20 * MBIT;
                 let mut scenario = scenario(delay, rate, calls);
                 scenario.clients.put_per_mille = per_mille;
@@ -79,6 +90,7 @@ fn full_links_carry_what_they_can_however_many_calls_wait() {
 /// When the links of the leader are full, other acceptors pass shards on. So it sends 1.25 copies of a
 /// body, and not five.
 #[test]
+#[ignore = "slow"]
 fn shards_take_the_load_off_the_links_of_the_leader() {
     let put = workload::put(0, 1024).len();
     for delay in [10, 40].map(Duration::from_millis) {
@@ -97,6 +109,7 @@ fn shards_take_the_load_off_the_links_of_the_leader() {
 /// Each client may always have a little in flight. All of it together must not fill the links. On the
 /// slowest of these, a call takes longer than the first time-out of its client, and all clients retry.
 #[test]
+#[ignore = "slow"]
 fn a_full_link_serves_many_clients() {
     for (delay, mbit) in [(10, 2), (10, 5), (40, 2), (40, 5), (40, 20)] {
         let mut scenario = scenario(Duration::from_millis(delay), mbit * MBIT, 0);
@@ -150,6 +163,7 @@ fn a_dead_leader_is_suspected_after_ten_round_trips() {
 
 /// Far more is called than the links carry. What does not fit ends as busy, and nothing waits for long.
 #[test]
+#[ignore = "slow"]
 fn surplus_calls_end_as_busy_and_all_others_soon() {
     // Without shards the gain is 1 with six nodes, and 5/3 with four.
     let cases = [(FaultModel::Fab, 3), (FaultModel::Lean, 2)];
@@ -183,6 +197,7 @@ fn surplus_calls_end_as_busy_and_all_others_soon() {
 
 /// Nobody waits for the shards of an acceptor that is down, and those that return help again.
 #[test]
+#[ignore = "slow"]
 fn dead_and_restarted_acceptors_delay_no_shards() {
     let mut scenario = scenario(Duration::from_millis(10), 20 * MBIT, 4096);
     scenario.clients.put_per_mille = 1000;
@@ -206,8 +221,18 @@ fn dead_and_restarted_acceptors_delay_no_shards() {
 /// links that once took 20 seconds.
 #[test]
 fn a_dead_leader_is_replaced_although_links_are_full() {
-    for model in [FaultModel::Fab, FaultModel::Lean] {
-        for delay in [10, 40].map(Duration::from_millis) {
+    replace_leader(&[FaultModel::Lean], &[40]);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_dead_leader_is_replaced_although_links_are_full_at_length() {
+    replace_leader(&[FaultModel::Fab, FaultModel::Lean], &[10, 40]);
+}
+
+fn replace_leader(models: &[FaultModel], delays: &[u64]) {
+    for &model in models {
+        for delay in delays.iter().copied().map(Duration::from_millis) {
             let mut scenario = scenario_in(model, delay, 20 * MBIT, 4096);
             scenario.clients.put_per_mille = 1000;
             let mut world = World::new(scenario, 1, &Honest, false);

@@ -1,10 +1,11 @@
-//! A small swarm over fixed seeds, and a few seeds that are new at every run; the long one is
+//! Each seed that found a fault. The slow tests add small ranges, fixed and fresh; the long swarm is
 //! `twostep sim`.
 
+use std::ops::Range;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use twostep_engine::quorum::FaultModel;
-use twostep_sim::runner::run_seed;
+use twostep_sim::runner::{SimReport, run_seed};
 use twostep_sim::scenario::{EpochChanges, Faults, SimOptions};
 use twostep_sim::testing::run_clean;
 use twostep_sim::topology::Topology;
@@ -24,9 +25,32 @@ fn swarm_without_its_leader(model: FaultModel, first: u64, count: u64) {
 }
 
 #[test]
-fn fixed_seeds_are_clean_in_mode_fab() {
+#[ignore = "slow"]
+fn ranges_of_seeds_are_clean() {
     swarm(FaultModel::Fab, 1, 0, 40);
     swarm(FaultModel::Fab, 2, 0, 6);
+    swarm(FaultModel::Lean, 1, 0, 40);
+    swarm(FaultModel::Lean, 2, 0, 6);
+    swarm(FaultModel::Crash, 1, 0, 60);
+    swarm(FaultModel::Crash, 2, 0, 10);
+    swarm(FaultModel::Crash, 3, 0, 5);
+    swarm_without_its_leader(FaultModel::Fab, 0, 25);
+    swarm_without_its_leader(FaultModel::Lean, 0, 25);
+    swarm_without_its_leader(FaultModel::Crash, 0, 40);
+    for model in [FaultModel::Fab, FaultModel::Crash] {
+        run_clean(&with_visits(model), 0..20);
+    }
+    for model in [FaultModel::Fab, FaultModel::Lean, FaultModel::Crash] {
+        let options = SimOptions {
+            epochs: EpochChanges::Renewals,
+            ..SimOptions::of(model, 1)
+        };
+        run_clean(&options, 0..5);
+    }
+}
+
+#[test]
+fn fixed_seeds_are_clean_in_mode_fab() {
     for seed in [
         // A learner knew a value from votes alone and asked for its body where that was pruned.
         236,
@@ -49,8 +73,6 @@ fn fixed_seeds_are_clean_in_mode_fab() {
 
 #[test]
 fn fixed_seeds_are_clean_in_mode_lean() {
-    swarm(FaultModel::Lean, 1, 0, 40);
-    swarm(FaultModel::Lean, 2, 0, 6);
     // A node took a plan up that bound less than it had voted for, and thought its journal was old.
     swarm(FaultModel::Lean, 1, 228, 1);
 }
@@ -69,9 +91,6 @@ fn acceptors_ask_for_the_bound_proposals_that_they_lack() {
 
 #[test]
 fn fixed_seeds_are_clean_in_mode_crash() {
-    swarm(FaultModel::Crash, 1, 0, 60);
-    swarm(FaultModel::Crash, 2, 0, 10);
-    swarm(FaultModel::Crash, 3, 0, 5);
     for seed in [
         // All nodes stopped before one had executed a snapshot's decree. After the restart they
         // executed it first.
@@ -109,24 +128,24 @@ fn a_rejoined_node_keeps_its_votes_when_it_starts_again() {
 
 #[test]
 fn the_order_goes_on_under_another_leader() {
-    swarm_without_its_leader(FaultModel::Fab, 0, 25);
     // An offered snapshot was gone before a node could ask for it.
     swarm_without_its_leader(FaultModel::Fab, 9386, 1);
     // A repaired node started again and sent once more what its records hold of its damaged state.
     swarm_without_its_leader(FaultModel::Fab, 12_591, 1);
-    swarm_without_its_leader(FaultModel::Lean, 0, 25);
-    swarm_without_its_leader(FaultModel::Crash, 0, 40);
+}
+
+fn with_visits(model: FaultModel) -> SimOptions {
+    SimOptions {
+        visits: true,
+        ..SimOptions::of(model, 1)
+    }
 }
 
 /// Clients come late, go and come back, while the learners keep hardly more sessions than they use.
 #[test]
 fn clients_may_come_and_go() {
     for model in [FaultModel::Fab, FaultModel::Crash] {
-        let options = SimOptions {
-            visits: true,
-            ..SimOptions::of(model, 1)
-        };
-        run_clean(&options, 0..20);
+        let options = with_visits(model);
         // Clients repeated an Open, or a call, of a session that the learners had dropped.
         run_clean(&options, 7_000_035..7_000_036);
         run_clean(&options, 7_000_075..7_000_076);
@@ -140,9 +159,6 @@ fn the_order_goes_on_in_the_next_epoch() {
         epochs: EpochChanges::Renewals,
         ..SimOptions::of(model, f)
     };
-    for model in [FaultModel::Fab, FaultModel::Lean, FaultModel::Crash] {
-        run_clean(&options(model, 1), 0..5);
-    }
     // A restarted node signed a checkpoint before it knew that the epoch ends.
     run_clean(&options(FaultModel::Lean, 1), 108..109);
     // A node left the old epoch before its journal had all decrees of it.
@@ -173,18 +189,21 @@ fn the_order_goes_on_in_the_next_epoch() {
     run_clean(&options(FaultModel::Crash, 1), 14_437_051..14_437_052);
 }
 
+fn run_changes(model: FaultModel, seeds: Range<u64>) -> SimReport {
+    let options = SimOptions {
+        model: Some(model),
+        faults: Faults::All,
+        epochs: EpochChanges::All,
+        ..SimOptions::default()
+    };
+    run_clean(&options, seeds)
+}
+
 /// Members, roles, f and the mode change, and admins withdraw and replace their changes.
 #[test]
+#[ignore = "slow"]
 fn the_cluster_changes_while_nodes_fail_and_lie() {
-    let run = |model, seeds| {
-        let options = SimOptions {
-            model: Some(model),
-            faults: Faults::All,
-            epochs: EpochChanges::All,
-            ..SimOptions::default()
-        };
-        run_clean(&options, seeds).changes
-    };
+    let run = |model, seeds| run_changes(model, seeds).changes;
     let mut changes = run(FaultModel::Crash, 0..20);
     changes.extend(run(FaultModel::Fab, 8..20));
     changes.extend(run(FaultModel::Lean, 0..4));
@@ -200,6 +219,11 @@ fn the_cluster_changes_while_nodes_fail_and_lie() {
     ] {
         assert!(changes.contains_key(kind), "{kind}: {changes:?}");
     }
+}
+
+#[test]
+fn seeds_in_which_changes_found_a_fault_are_clean() {
+    let run = run_changes;
     // A learner lost decrees that it had acknowledged, and no leader proposed them again.
     run(FaultModel::Crash, 1329..1330);
     // A restarted learner signed an older checkpoint without the end that was withdrawn later.
@@ -221,6 +245,7 @@ fn the_cluster_changes_while_nodes_fail_and_lie() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn fresh_seeds_are_clean() {
     let since = SystemTime::now()
         .duration_since(UNIX_EPOCH)

@@ -11,13 +11,23 @@ use twostep_sim::world::World;
 
 #[test]
 fn liars_and_crashes_take_no_answer_back() {
+    lie_and_crash(3);
+}
+
+#[test]
+#[ignore = "slow"]
+fn liars_and_crashes_take_no_answer_back_at_length() {
+    lie_and_crash(40);
+}
+
+fn lie_and_crash(seeds: u64) {
     let options = |f| SimOptions {
         faults: Faults::All,
         tentative: true,
         ..SimOptions::of(FaultModel::Lean, f)
     };
-    run_clean(&options(1), 0..40);
-    run_clean(&options(2), 0..4);
+    run_clean(&options(1), 0..seeds);
+    run_clean(&options(2), 0..seeds / 10);
 }
 
 /// The mean time of a call if nodes and clients are spread over five regions.

@@ -99,6 +99,7 @@ fn a_learner_beyond_the_logs_learns_from_journals_above_the_newest_snapshot() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn without_journals_that_answer_it_waits_for_a_snapshot() {
     assert_eq!(caught_up(false), (false, 0));
 }

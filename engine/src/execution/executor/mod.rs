@@ -61,7 +61,7 @@ use crate::execution::stream::RecentDecrees;
 use crate::machine::{Input, Question, Replies};
 use crate::message::batch::Batch;
 use crate::message::wire::Bounds;
-use crate::message::{EpochDecision, RequestNames, Snapshot};
+use crate::message::{EpochDecision, Snapshot};
 use crate::protocol::client_auth::verifier::RequestVerifier;
 use crate::types::{ClientId, Decree, Digest, Timestamp};
 

@@ -11,7 +11,7 @@
 use std::ffi::OsString;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 
 use thiserror::Error;
 use toml::de::{DeTable, DeValue};
@@ -300,12 +300,7 @@ impl Document {
                 }
                 "cluster" => document.cluster = text,
                 "identity" => document.identity = text,
-                // The log has not started yet.
-                "session_table" => drop(writeln!(
-                    io::stderr(),
-                    "WARNING: {}: session_table: {SESSION_TABLE_IS_ON}",
-                    path.display()
-                )),
+                "session_table" => warn_of_session_table(path),
                 _ => {
                     let Some(tunable) = Tunable::named(key) else {
                         let known: Vec<&str> = ["node", "cluster", "identity"]
@@ -330,4 +325,16 @@ fn as_text(value: &DeValue<'_>) -> Option<String> {
         DeValue::Boolean(flag) => Some(flag.to_string()),
         _ => None,
     }
+}
+
+/// The log has not started yet, and a process reads its file more than once.
+fn warn_of_session_table(path: &Path) {
+    static WARNED: Once = Once::new();
+    let path = path.display();
+    WARNED.call_once(|| {
+        drop(writeln!(
+            io::stderr(),
+            "WARNING: {path}: session_table: {SESSION_TABLE_IS_ON}"
+        ))
+    });
 }

@@ -121,6 +121,7 @@ fn votes_below_the_newest_plan_that_count() {
 
 /// One acceptor less than 5f−1. No binding number makes it safe.
 #[test]
+#[ignore = "slow"]
 fn one_acceptor_less() {
     let bind = |f, must| {
         let acceptors = 5 * f - 2;

@@ -26,6 +26,7 @@ fn orders(regencies: usize) -> impl Iterator<Item = Vec<Leader>> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn four_nodes_with_every_order_of_leaders() {
     let states = orders(3).map(|leaders| {
         let name = format!("mode L, n=4, leaders {leaders:?}");

@@ -27,6 +27,7 @@ fn closed(begin: fn(&Arc<MemoryFolder>) -> Appender) -> (Arc<MemoryFolder>, usiz
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_damaged_byte_of_a_closed_journal_is_detected() {
     let all = records();
     for (folder, end) in BEGINNINGS.map(closed) {

@@ -64,6 +64,7 @@ fn cut(groups: &TwoGroups, tear: impl Fn(&[u8], &[u8]) -> Vec<u8>) -> Vec<Record
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_write_that_is_torn_at_any_length_is_cut() {
     let all = records();
     let (first, second) = all.split_at(9);

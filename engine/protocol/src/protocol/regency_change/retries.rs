@@ -307,10 +307,14 @@ impl RegencyChange {
         suspicion.ask_at = Some(next);
         for (client, names) in suspicion.waiting.names() {
             let names = RequestNames::new(client, &names).expect("they were written as names");
-            turn.send(
-                turn.member.learners(),
-                &Message::AskSettled { executed, names },
-            );
+            // Busy learners may never be as far as the newest progress, but they settle most by it.
+            let newest = Some(progress).filter(|newest| *newest > executed);
+            for executed in [executed].into_iter().chain(newest) {
+                turn.send(
+                    turn.member.learners(),
+                    &Message::AskSettled { executed, names },
+                );
+            }
         }
     }
 

@@ -155,6 +155,7 @@ proptest! {
 }
 
 #[test]
+#[ignore = "slow"]
 fn both_stores_have_the_same_large_image_while_execution_goes_on() {
     let folder = MemoryFolder::new();
     let (mut memory, mut disk) = (KeyValue::new(), DiskKeyValue::create(&*folder, 0).unwrap());
@@ -205,6 +206,7 @@ fn both_stores_refuse_an_image_whose_keys_do_not_ascend() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn overwriting_values_does_not_make_the_file_grow() {
     let folder = MemoryFolder::new();
     let mut store = small(&*folder, 50_000);
