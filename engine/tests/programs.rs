@@ -67,7 +67,7 @@ fn call(cluster: &Cluster, operation: &[u8]) -> Option<Vec<u8>> {
     })
 }
 
-/// What "An operation that panics" in docs/operating.md says.
+/// What "An operation that panics" in docs/state.md says.
 #[test]
 fn a_corrected_program_goes_on_where_an_operation_stopped_all_learners() {
     for lanes in [1, 2] {
@@ -92,7 +92,7 @@ fn a_corrected_program_goes_on_where_an_operation_stopped_all_learners() {
                 let named = format!("panicked at an operation of client {client} in decree ");
                 assert!(why.contains(&named), "{why}");
                 assert!(why.contains("nobody thought of this"), "{why}");
-                assert!(why.contains("\"An operation that panics\" in docs/operating.md"));
+                assert!(why.contains("\"An operation that panics\" in docs/state.md"));
             }
             cluster.restart_as(old);
         }

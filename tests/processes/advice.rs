@@ -231,7 +231,7 @@ fn a_node_takes_faults_once_it_is_started_as_its_refusals_say() {
     }
 }
 
-/// "More than f lost disks" in docs/operating.md.
+/// "More than f lost disks" in docs/disks.md.
 #[test]
 fn a_cluster_on_old_copies_of_its_folders_is_named_and_goes_on_with_the_newest() {
     let mut testnet = Testnet::running(6, SMALL);
@@ -255,7 +255,7 @@ fn a_cluster_on_old_copies_of_its_folders_is_named_and_goes_on_with_the_newest()
         let first = status.stdout.lines().next()?;
         let named = first.starts_with("orders: NO, ")
             && first.contains(" run on old copies of their folders: more than f = 1, ")
-            && first.ends_with("See \"More than f lost disks\" in docs/operating.md");
+            && first.ends_with("See \"More than f lost disks\" in docs/disks.md");
         (named && !status.status.success()).then_some(())
     });
     let old: Vec<usize> = (0..6)

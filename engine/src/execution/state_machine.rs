@@ -298,7 +298,7 @@ impl TroubleKind {
             TroubleKind::Interrupted => "nothing is lost: the next start goes on there",
             TroubleKind::Panicked => {
                 "every learner stops there, at each start. Start them all with a program that answers this operation: see \
-                 \"An operation that panics\" in docs/operating.md"
+                 \"An operation that panics\" in docs/state.md"
             }
         }
     }

@@ -37,7 +37,7 @@ pub fn in_one_line(nodes: &[&NodeStatus], asked: usize) -> (bool, String) {
             let nodes = listed(&agreeing.without_disks);
             format!(
                 "orders: NO, {counts}; nodes {nodes} lost their disks or run on old copies of their folders: more \
-                 than f = {}, so they cannot come back by themselves. See \"More than f lost disks\" in docs/operating.md",
+                 than f = {}, so they cannot come back by themselves. See \"More than f lost disks\" in docs/disks.md",
                 agreeing.f
             )
         }
