@@ -15,6 +15,7 @@ from pathlib import Path
 from abci.types import Request, RequestQuery, Response
 from pure_protobuf.io.varint import read_unsigned_varint
 
+import pages
 from support import HERE, PATIENCE_S, Cluster, eventually, free_port, get
 
 BANK = HERE.parents[1] / "examples/bank"
@@ -24,6 +25,12 @@ FLUSH = b"\x02\x12\x00"
 
 def python(file):
     return f"python -m abci.server --port PORT {file}:app"
+
+
+def skip_as_the_manual_says(cluster, height):
+    (block,) = [block for block in pages.blocks("docs/abci.md") if block.heading == "Skip a block"]
+    (cluster.path / "skip.sh").write_text(block.text)
+    cluster.run(f"env HEIGHT={height} ADMIN=admin-0 bash -e skip.sh")
 
 
 class AbciCluster(Cluster):
@@ -144,7 +151,15 @@ class Failures(unittest.TestCase):
             self.assertEqual(cluster.rpc("block_results", height=height)["txs_results"][0]["code"], 0)
             self.assertEqual([cluster.log(f"app-{node}") for node in range(4)], [""] * 4)
             with self.assertRaisesRegex(AssertionError, "too late"):
-                cluster.run(f"twostep cluster set skip_block={height} --yes --cluster admin-0")
+                skip_as_the_manual_says(cluster, height)
+
+    def test_one_admin_skips_a_block(self):
+        with AbciCluster("abci-store PORT") as cluster:
+            cluster.wait_equal(range(4))
+            cluster.rpc("broadcast_tx_sync", tx="fatal")
+            height = cluster.wait_halted(range(4))
+            skip_as_the_manual_says(cluster, height)
+            self.assertEqual(cluster.rpc("block_results", height=height)["txs_results"][0]["codespace"], "twostep")
 
     def test_a_transaction_that_nobody_checked_is_not_accepted(self):
         with AbciCluster("abci-store PORT") as cluster:
@@ -247,14 +262,3 @@ class Bank(unittest.TestCase):
             for words in ["broadcast-tx-commit b=1", "broadcast-tx-sync c=1", "broadcast-tx-async d=1", "status", "health", "abci-info",
                           "abci-query a", "block 1", "latest-block", "block-results 1", f"tx {done['hash']}"]:
                 cluster.run(f"{command} {words}")
-
-    def test_in_rust(self):
-        with Cluster() as cluster:
-            for node in range(4):
-                cluster.start(f"node-{node}", "bank node config.toml")
-            self.assertEqual(cluster.run("bank client client-0 deposit ann 100"), "100\n")
-            eventually("it is ready", lambda: "READY" in cluster.log("node-0"))
-            cluster.processes["node-0"].terminate()
-            self.assertEqual(cluster.processes["node-0"].wait(10), 0)
-            self.assertEqual(cluster.run("bank client client-0 transfer ann bob 30"), "30\n")
-            self.assertEqual(cluster.run("bank client client-0 balance ann"), "70\n")

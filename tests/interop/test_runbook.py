@@ -161,6 +161,21 @@ class Runbook(unittest.TestCase):
         self.assertRegex(self.follow(2, check), "ok +clock")
         self.recovered()
 
+    def test_time_ran_ahead(self):
+        cluster = self.cluster
+        ports = ",".join(f"127.0.0.1:{cluster.ops_port + node}" for node in range(4))
+        status = ["twostep", "status", "--ops", ports]
+        is_ahead = lambda: b"THE AGREED TIME IS AHEAD" in subprocess.run(status, capture_output=True).stdout
+        for node in range(4):
+            cluster.control(node, request="clock-offset", ms=3_600_000)
+        self.serves()
+        for node in range(4):
+            self.command(node, "chronyc makestep")
+        eventually("the time is ahead", is_ahead)
+        self.follow(0, *steps("Time ran ahead"))
+        self.recovered()
+        eventually("the time is right", lambda: not is_ahead())
+
     def test_key_leaked(self):
         self.cluster.run("cp -a node-0 thief")
         self.cluster.start("thief", "twostep node --config config.toml --listen 127.0.0.1:0 --ops 127.0.0.1:0")
