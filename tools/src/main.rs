@@ -1,6 +1,13 @@
 //! The `twostep` command. Each subcommand has a file.
 
 #![deny(clippy::print_stdout, clippy::print_stderr)]
+#![cfg_attr(
+    not(feature = "lab"),
+    allow(
+        dead_code,
+        reason = "the lab shares flags, keys and clean-up with other commands"
+    )
+)]
 
 /// `println!` and `eprintln!` panic if the reader has ended or its disk is full. These go on. Output
 /// that is lost makes the command fail at its end.

@@ -67,7 +67,7 @@ fn full_links_carry_what_they_can_however_many_calls_wait_at_length() {
     fill_links(&[10, 40], &[0, 1000], &[4096, 16_384]);
 }
 
-fn fill_links(delays: &[u64], per_mille: &[u32], waiting: &[usize]) {
+fn fill_links(delays: &[u64], per_mille: &[u64], waiting: &[usize]) {
     let increment = workload::increment(0).len();
     // The simulator puts values of 0 to 2047 bytes.
     let put = workload::put(0, 1024).len();

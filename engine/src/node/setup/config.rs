@@ -332,9 +332,9 @@ fn warn_of_session_table(path: &Path) {
     static WARNED: Once = Once::new();
     let path = path.display();
     WARNED.call_once(|| {
-        drop(writeln!(
+        let _ = writeln!(
             io::stderr(),
             "WARNING: {path}: session_table: {SESSION_TABLE_IS_ON}"
-        ))
+        );
     });
 }
