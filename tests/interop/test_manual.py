@@ -163,6 +163,9 @@ class Commands(unittest.TestCase):
             for other, heading in starts
         ]
         with Shell() as shell:
+            if page == "docs/migrating.md":
+                archive = ROOT / "tests/processes/formats/687b014.tar.gz"
+                shell.type(f"tar xzf {archive} --no-same-owner fab && mv fab old\n")
             for block in first + own_blocks(page):
                 if block.language == "python":
                     shell.type(f"python - <<'END'\n{block.text}END\n")

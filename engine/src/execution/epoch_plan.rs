@@ -168,3 +168,45 @@ impl EpochPlan {
         Some(((!plan.successor.is_empty()).then_some(plan), rest))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::configuration::testing::identity;
+    use crate::configuration::{Admission, Limits, Roles};
+    use crate::quorum::FaultModel;
+    use crate::types::NodeId;
+
+    #[test]
+    fn from_version_2_on_a_dismissed_node_with_the_keys_of_a_free_place_is_no_client() {
+        let member = |node| Member {
+            roles: if node < 3 {
+                Roles::ALL
+            } else {
+                Roles::default()
+            },
+            public: identity(node).public(),
+        };
+        let (members, limits) = ((0..4).map(member).collect(), Limits::default());
+        let first = Configuration::new(
+            FaultModel::Crash,
+            1,
+            members,
+            limits,
+            Admission::Link,
+            [0; 16],
+        )
+        .unwrap();
+        for version in [1, 2] {
+            let now = first.clone().with_version(version);
+            let mut next = Successor::of(&now, vec!["127.0.0.1:1".to_owned(); 4], NodeId(0));
+            (next.members[2].roles, next.members[3].roles) = (Roles::default(), Roles::ALL);
+            let plan = EpochPlan::new(&now, &next.to_bytes()).unwrap();
+            let (mut clients, new) = (ClientDirectory::new([]), member(3).public.client_id());
+            plan.admit(&mut clients);
+            assert!(clients.get(new).is_some());
+            plan.dismiss(&now, &mut clients);
+            assert_eq!(clients.has_revoked(new), version == 2);
+        }
+    }
+}

@@ -103,16 +103,6 @@ fn a_dismissed_node_displaces_no_session() {
     );
 }
 
-/// In the first seed the keys of that node also stand in a free place of the cluster.
-#[test]
-fn a_dismissed_node_with_the_keys_of_a_free_place_gets_no_session() {
-    reach(
-        [754_001_500].into_iter().chain(0..1000),
-        |seed| run_byzantine(Mix::default().scenario(seed), seed),
-        |report| report.reached.times("barred Open at a full table") > 0,
-    );
-}
-
 fn calm() -> Scenario {
     Scenario::unit(FaultModel::Fab, 1, Topology::Shared, UNIT_NS)
 }

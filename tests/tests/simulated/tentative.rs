@@ -27,7 +27,7 @@ fn lie_and_crash(seeds: u64) {
         ..SimOptions::of(FaultModel::Lean, f)
     };
     run_clean(&options(1), 0..seeds);
-    run_clean(&options(2), 0..seeds / 10);
+    run_clean(&options(2), 0..seeds.div_ceil(10));
 }
 
 /// The mean time of a call if nodes and clients are spread over five regions.
