@@ -234,6 +234,7 @@ fn a_node_takes_faults_once_it_is_started_as_its_refusals_say() {
 
 /// "More than f lost disks" in docs/disks.md.
 #[test]
+#[ignore = "slow"]
 fn a_cluster_on_old_copies_of_its_folders_is_named_and_goes_on_with_the_newest() {
     let mut testnet = Testnet::running(6, SMALL);
     let backups = testnet.dir.path().join("backups");

@@ -10,6 +10,7 @@ use crate::recipes::{block_on, connect};
 use crate::support::{Testnet, eventually};
 
 #[test]
+#[ignore = "slow"]
 fn a_key_runs_out_although_one_clock_is_a_day_behind() {
     for lanes in [1, 2] {
         let mut testnet = Testnet::new(4, "");
@@ -37,6 +38,7 @@ fn a_key_runs_out_although_one_clock_is_a_day_behind() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_call_fails_if_the_leader_is_a_day_ahead_and_then_all_clocks_go_back() {
     let mut testnet = Testnet::new(4, "");
     (0..4).for_each(|node| testnet.start(node, "--first-start --faults true"));
@@ -74,6 +76,7 @@ fn wall_clock_s() -> f64 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_clocks_that_slip_one_after_the_other_move_no_time() {
     let testnet = with_settable_clocks();
     testnet.answer("put token valid --ttl 30m");

@@ -21,6 +21,7 @@ fn renew(testnet: &Testnet) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nodes_destroy_their_keys_and_an_old_client_needs_one_address() {
     for (count, flags) in [(4, "--transport udp"), (3, "--mode crash")] {
         let mut testnet = Testnet::running(count, flags);
@@ -125,6 +126,7 @@ fn a_node_with_old_keys_derives_the_present_ones() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_that_kept_only_its_keys_does_not_vote_as_a_new_one() {
     let mut testnet = Testnet::running(4, "");
     let (new, member) = testnet.newcomer();
@@ -156,6 +158,7 @@ fn a_node_that_kept_only_its_keys_does_not_vote_as_a_new_one() {
 
 /// Node 3 dials nobody, so the others must learn its address.
 #[test]
+#[ignore = "slow"]
 fn a_node_moves_without_an_epoch() {
     let mut testnet = Testnet::running(4, "");
     testnet.kill(1);

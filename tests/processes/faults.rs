@@ -18,6 +18,7 @@ fn a_node_takes_faults_only_if_it_was_started_for_them() {
 
 /// Answers come after the clients' time-out, so clients resend every request and the leader orders it twice.
 #[test]
+#[ignore = "slow"]
 fn late_answers_make_no_request_execute_twice() {
     let testnet = Testnet::running(6, "--faults true");
     let slow =

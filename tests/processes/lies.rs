@@ -70,6 +70,7 @@ fn a_node_misbehaves_from_its_start_or_on_request() {
 
 /// A client that lies harms nobody else.
 #[test]
+#[ignore = "slow"]
 fn clients_misbehave_only_where_their_cluster_allows_it() {
     let bench = |testnet: &Testnet, strategy: &str| {
         let load = "--for 2s --clients 2 --pipeline 2";

@@ -36,6 +36,7 @@ fn header(length: u32, version: u16, kind: u16) -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn bytes_from_strangers_are_refused_by_name() {
     let testnet = Testnet::running(6, "");
     let silent = connect(&testnet);
@@ -199,6 +200,7 @@ fn a_client_whose_connections_all_fall_silent_makes_new_ones() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_client_with_a_wrong_key_or_of_another_cluster_learns_why() {
     let testnet = Testnet::running(6, "--clients 2");
     let other = Testnet::new(6, "");

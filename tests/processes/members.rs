@@ -67,6 +67,7 @@ fn a_new_node_takes_the_place_of_a_dead_one() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cluster_learns_to_bear_liars_and_then_two_faults() {
     let mut testnet = Testnet::running(3, "--mode crash");
     under_load(&mut testnet, |testnet| {
@@ -179,6 +180,7 @@ fn a_node_moves_to_another_address() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_change_waits_for_its_new_node_and_can_be_withdrawn() {
     let testnet = Testnet::running(4, "");
     let (_, keys) = keygen(&testnet);

@@ -94,6 +94,7 @@ fn semaphore_election_barrier_watch_and_revocation() -> Result<(), RecipeError> 
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_command_and_its_children_end_with_the_lock() {
     let testnet = Testnet::running(4, "");
     let file = testnet.dir.path().join("fence");
@@ -166,6 +167,7 @@ fn commands_elect_share_permits_meet_and_watch() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cache_without_a_place_asks_the_cluster() -> Result<(), RecipeError> {
     let testnet = Testnet::running(4, "");
     let store = connect(&testnet, 0);

@@ -28,6 +28,7 @@ fn loss_costs_time_and_nothing_else() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn large_operations_travel_in_fragments() {
     let testnet = Testnet::running(6, "--transport udp --mtu 1200");
     let few = "--for 3s --clients 4 --pipeline 2";

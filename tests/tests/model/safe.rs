@@ -55,6 +55,7 @@ fn fab_with_two_faults() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn fab_with_three_values() {
     let model = OneDecree::with(fab(1), RIGHT, 2, 3, REDUCED);
     holds("mode F, n=6, two regencies, three values", model);

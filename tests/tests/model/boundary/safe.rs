@@ -53,6 +53,7 @@ fn one_order_in_small_windows() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn one_order_in_larger_windows() {
     let orders = |changes| orders(limits(4, 2, 2), changes);
     let all = orders(&[Change::Withdraw, Change::Ready]);

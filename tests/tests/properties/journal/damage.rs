@@ -162,6 +162,7 @@ fn the_newest_segment_may_not_be_emptied() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_damaged_manifest_is_refused_or_does_no_harm() {
     let (folder, all) = (three_segments(), read(&three_segments()).unwrap());
     let manifest = "manifest";

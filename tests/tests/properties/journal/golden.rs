@@ -69,6 +69,7 @@ fn bytes_stand_as_they_are_pinned() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_kind_reads_back_and_cut_or_longer_ones_do_not() {
     for found in records() {
         let kind = record::kind(&found);

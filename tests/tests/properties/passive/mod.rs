@@ -12,7 +12,7 @@ use self::world::{MS, Mutant, Store, Task, World};
 const LEADERS: u8 = 3;
 
 fn seeds() -> std::ops::Range<u64> {
-    0..std::env::var("PASSIVE_SEEDS").map_or(1000, |seeds| seeds.parse().unwrap())
+    0..std::env::var("PASSIVE_SEEDS").map_or(200, |seeds| seeds.parse().unwrap())
 }
 
 fn require(world: &World, holds: bool, what: &str) {

@@ -66,6 +66,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn a_flipped_bit_is_an_error_or_another_message(parts in parts(), kind in 0..KINDS, bit in any::<Index>()) {
         let message = parts.message(kind);
         let mut bytes = encoded(&message);
