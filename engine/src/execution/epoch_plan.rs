@@ -172,37 +172,34 @@ impl EpochPlan {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::configuration::testing::identity;
-    use crate::configuration::{Admission, Limits, Roles};
+    use crate::configuration::testing::{cluster, identity};
+    use crate::configuration::{Admission, Limits, Origin, Roles};
     use crate::quorum::FaultModel;
-    use crate::types::NodeId;
+    use crate::types::{Decree, Digest, NodeId};
 
     #[test]
     fn from_version_2_on_a_dismissed_node_with_the_keys_of_a_free_place_is_no_client() {
-        let member = |node| Member {
-            roles: if node < 3 {
-                Roles::ALL
-            } else {
-                Roles::default()
-            },
-            public: identity(node).public(),
+        let free = Member {
+            roles: Roles::default(),
+            public: identity(3).public(),
         };
-        let (members, limits) = ((0..4).map(member).collect(), Limits::default());
-        let first = Configuration::new(
-            FaultModel::Crash,
-            1,
-            members,
-            limits,
-            Admission::Link,
-            [0; 16],
-        )
-        .unwrap();
+        let addresses = vec!["127.0.0.1:1".to_owned(); 4];
         for version in [1, 2] {
-            let now = first.clone().with_version(version);
-            let mut next = Successor::of(&now, vec!["127.0.0.1:1".to_owned(); 4], NodeId(0));
+            let first = cluster(FaultModel::Crash, 1, Admission::Link, Limits::default())
+                .with_version(version);
+            let mut second = Successor::of(&first, addresses.clone(), NodeId(0));
+            second.members.push(free.clone());
+            let origin = Origin {
+                decree: Decree(256),
+                chain: Digest::ZERO,
+            };
+            let now = first
+                .succeed(&second.to_bytes(), origin, Arc::clone(first.clients()))
+                .unwrap();
+            let mut next = Successor::of(&now, addresses.clone(), NodeId(0));
             (next.members[2].roles, next.members[3].roles) = (Roles::default(), Roles::ALL);
             let plan = EpochPlan::new(&now, &next.to_bytes()).unwrap();
-            let (mut clients, new) = (ClientDirectory::new([]), member(3).public.client_id());
+            let (mut clients, new) = (ClientDirectory::new([]), free.public.client_id());
             plan.admit(&mut clients);
             assert!(clients.get(new).is_some());
             plan.dismiss(&now, &mut clients);

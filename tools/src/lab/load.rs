@@ -31,7 +31,7 @@ pub struct LoadFlags {
     /// The size of an operation. Set it to the size of your own
     #[arg(long, value_name = "BYTES", default_value_t = 64)]
     pub op_bytes: usize,
-    /// Sign every bundle instead of tagging it, to measure what clients without MAC keys would cost
+    /// Sign every bundle instead of tagging it, as clients that nodes do not trust do in mode lean
     #[arg(long)]
     pub signed: bool,
     /// Do not check that each operation was executed exactly once. Use it if the running cluster
