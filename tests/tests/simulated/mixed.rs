@@ -184,3 +184,14 @@ fn a_request_that_one_correct_learner_executed_keeps_waiting() {
         "{report:?}"
     );
 }
+
+/// A learner acknowledged the end and lost it in a crash. The others left, and only one had the state.
+#[test]
+fn a_learner_acknowledges_the_end_of_an_epoch_only_from_its_disk() {
+    let seed = 820_000_925;
+    let report = run_byzantine(Mix::default().scenario(seed), seed);
+    assert!(
+        report.is_clean() && report.reached.times("epoch began") > 0,
+        "{report:?}"
+    );
+}

@@ -104,8 +104,10 @@ pub(crate) struct Succession {
     ahead: NodeSet,
     /// The nodes that have shown the birth.
     informed: NodeSet,
-    /// When this learner learned the end, and told the others.
+    /// When this learner learned the end.
     learned_at: Option<Time>,
+    /// Whether it has told the others that its journal has the end.
+    has_told: bool,
     /// When this node waits no longer for others or for its own execution.
     due: Option<Time>,
     /// Whether the host was asked to begin the next epoch.
@@ -182,6 +184,8 @@ impl Succession {
         let learns = ordering.learner.is_some();
         if learned >= end && self.learned_at.is_none() {
             self.learned_at = Some(now);
+        }
+        if execution.durable >= end && !std::mem::replace(&mut self.has_told, true) {
             // The others wait for it, and this node may soon be gone.
             let time = ordering.time();
             turn.send(turn.member.others(), &Message::Ack { learned, time });

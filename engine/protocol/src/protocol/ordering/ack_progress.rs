@@ -64,9 +64,26 @@ impl AckProgress {
 }
 
 impl Ordering {
+    /// What this node tells others that it has learned. They leave the epoch once enough learners have
+    /// its end, so a crash must not take the end back.
+    pub fn acknowledged(&self) -> Decree {
+        let decided = self.execution.next.as_ref().map(|next| next.ending.end);
+        let (learned, end) = (
+            self.learned(),
+            decided.unwrap_or(self.checkpoints.ending().end),
+        );
+        if learned == end && self.execution.durable < end {
+            return Decree(end.0 - 1);
+        }
+        learned
+    }
+
     /// Sends the acknowledgements that are due at the end of a turn.
     pub fn acknowledge(&mut self, turn: &mut Turn<'_>) {
-        let (now, t0, learned) = (turn.now, turn.member.t0_min(), self.learned());
+        if turn.outbox.is_settled() {
+            self.execution.durable = self.execution.recorded;
+        }
+        let (now, t0, learned) = (turn.now, turn.member.t0_min(), self.acknowledged());
         let leader = turn.member.configuration.leader(self.regency);
         let mut receivers = NodeSet::default();
         let new = learned > Decree::NONE && self.ack_progress.leader != (Some(leader), learned);
@@ -106,7 +123,7 @@ impl Ordering {
         let waited = self.ack_progress.waits_since.take().is_some();
         // A node that became the leader meanwhile does not tell itself.
         if waited && leader != turn.member.me {
-            let (learned, time) = (self.learned(), self.time());
+            let (learned, time) = (self.acknowledged(), self.time());
             self.ack_progress.delay.on_success();
             self.ack_progress.leader = (Some(leader), learned);
             turn.send_to(leader, &Message::Ack { learned, time });

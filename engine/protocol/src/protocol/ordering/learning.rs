@@ -27,6 +27,8 @@ pub(crate) struct Execution {
     pub refetched: BTreeMap<Decree, Batch>,
     /// The journal has every learned decree up to here.
     pub recorded: Decree,
+    /// These records are synced. It moves only while no record waits for a sync.
+    pub durable: Decree,
     /// The node's own checkpoints up to here may be about a state that a snapshot has replaced.
     pub superseded: Decree,
     /// The chain at multiples of K that are learned, and not yet executed or signed. At most W/K + 1 entries.
@@ -48,6 +50,7 @@ impl Execution {
             chain: Digest::ZERO,
             refetched: BTreeMap::new(),
             recorded: base,
+            durable: base,
             superseded: Decree::NONE,
             chains: VecDeque::new(),
             diverged: None,

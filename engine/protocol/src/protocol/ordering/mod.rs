@@ -248,7 +248,7 @@ impl Ordering {
             journal_stuck,
             diverged: self.execution.diverged.is_some(),
             low: self.checkpoints.low,
-            learned: self.learned(),
+            learned: self.acknowledged(),
             changes: member.verifier.directory().changes(),
             time: self.time(),
             clock: self.agreed_time.clocks.own(now),
