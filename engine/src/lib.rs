@@ -55,7 +55,8 @@
 //! ```
 //!
 //! [`Node::main`] gives it the flags, the log, the signals and the metrics of `twostep node`. The command
-//! `twostep` of the package `twostep-tools` makes the keys and folders. If your package is called `counter`:
+//! `twostep` of the package `twostep-tools` makes the keys and folders; the next steps that it prints are for its own store.
+//! If your package is called `counter`:
 //!
 //! ```sh
 //! cargo build

@@ -127,7 +127,9 @@ class Shell(contextlib.ExitStack):
         promise = re.search(r" # .*\bprints (.*)", command)
         if " # until Ctrl-C" in command:
             with out.open("w") as file:
-                process = self.start(["bash", "-c", command], stdout=file)
+                # A test that runs in the background has inherited that it ignores Ctrl-C.
+                words = ["env", "--default-signal=INT", "bash", "-c", command]
+                process = self.start(words, stdout=file)
             eventually(command, lambda: contains(out.read_text(), promise[1]))
             os.killpg(process.pid, signal.SIGINT)
             assert process.wait(PATIENCE_S) in (0, -signal.SIGINT), command

@@ -117,6 +117,11 @@ fn nodes_and_clients_on_old_folders_name_the_command() {
     let old = Testnet::open(unpack("687b014", "fab"), 6);
     let advice = "`twostep migrate --from OLD --dir NEW`";
     run(old.node_command(0, "")).refused(advice);
+    run(twostep(&format!(
+        "status --dir {}",
+        old.dir.path().display()
+    )))
+    .refused(advice);
     old.call(&old.client(0), "get early").refused(advice);
 }
 

@@ -14,6 +14,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use clap::Args;
 use serde_json::{Value, json};
+use twostep_engine::node::check_format;
 use twostep_engine::node::config::CONFIG_FILE;
 use twostep_engine::node::folder::LOCK_FILE;
 use twostep_engine::node::orders::{differing_states, listed};
@@ -65,6 +66,11 @@ impl NodesFlags {
 /// Ends with status 0 if the cluster orders, no learner diverged, and all nodes that were asked answered.
 pub fn run(args: &StatusArgs) -> Result<ExitCode> {
     let sources = args.nodes.sources()?;
+    for source in &sources {
+        if let Source::Folder(folder) = source {
+            check_format(folder)?;
+        }
+    }
     // A node serves nobody while it reads its whole state for the digests.
     let answers = ask_all(&sources, args.details || args.json, PATIENCE);
     let known: Vec<&NodeStatus> = answers.iter().flatten().collect();

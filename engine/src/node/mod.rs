@@ -88,7 +88,7 @@ pub use observe::stall::Stall;
 pub use observe::status::NodeStatus;
 pub use observe::{control, orders, overview, status, testing};
 pub use setup::client_folder::ClientFolder;
-pub use setup::cluster::{ClusterFile, roles_in_words};
+pub use setup::cluster::{ClusterFile, check_format, roles_in_words};
 pub use setup::config::NodeConfig;
 pub use setup::remote_cluster::{FetchError, RemoteCluster};
 pub use setup::tunables::NodeOptions;

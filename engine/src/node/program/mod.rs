@@ -5,6 +5,7 @@ mod flags;
 mod log;
 mod signals;
 
+use std::env;
 use std::error::Error;
 use std::ffi::OsString;
 use std::io::{self, Read, Write};
@@ -14,7 +15,7 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::Result;
-use clap::{Args, Parser};
+use clap::{Args, CommandFactory, FromArgMatches, Parser};
 use tracing::info;
 
 pub use self::flags::Tunables;
@@ -27,6 +28,15 @@ use crate::execution::state_machine::StateMachine;
 /// The exit status if another process has the node's address. The parent may choose another
 /// address.
 pub const EXIT_ADDRESS_IN_USE: u8 = 98;
+
+/// The options that mean nothing to another state machine.
+const OF_BUILT_IN_MACHINES: [&str; 5] = [
+    "state_machine",
+    "abci",
+    "abci_snapshots",
+    "state",
+    "state_cache_bytes",
+];
 
 /// How long a node may take to end after its parent did.
 const ORPHAN_ENDS_WITHIN: Duration = Duration::from_secs(3);
@@ -54,7 +64,7 @@ pub struct NodeArgs {
 
 /// Run one node of a cluster
 #[derive(Parser)]
-#[command(no_binary_name = true, name = "node", max_term_width = 110)]
+#[command(no_binary_name = true, max_term_width = 110)]
 struct Command {
     #[command(flatten)]
     node: NodeArgs,
@@ -70,7 +80,16 @@ impl Node {
         flags: impl IntoIterator<Item: Into<OsString> + Clone>,
         state_machine: impl StateMachine + 'static,
     ) -> ExitCode {
-        Command::parse_from(flags).node.run(state_machine)
+        let program = env::args_os().next().map(PathBuf::from).unwrap_or_default();
+        let name = program.file_name().unwrap_or_default().to_string_lossy();
+        let command = Command::command().bin_name(name);
+        let hide = |command: clap::Command, key| command.mut_arg(key, |flag| flag.hide(true));
+        let flags = OF_BUILT_IN_MACHINES
+            .into_iter()
+            .fold(command, hide)
+            .get_matches_from(flags);
+        let flags = Command::from_arg_matches(&flags).unwrap_or_else(|error| error.exit());
+        flags.node.run(state_machine)
     }
 }
 

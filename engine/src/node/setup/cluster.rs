@@ -167,6 +167,12 @@ impl Document {
     }
 }
 
+/// Refuses a folder that has another format. It says nothing of other faults.
+pub fn check_format(folder: &Path) -> Result<(), FileError> {
+    let path = folder.join(CLUSTER_FILE);
+    format::check(&path, &file::read(&path).unwrap_or_default())
+}
+
 impl ClusterFile {
     /// Reads and checks a cluster file. Refuses one that was changed since its cluster id was
     /// computed.

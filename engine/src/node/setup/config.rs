@@ -167,8 +167,7 @@ impl NodeFiles {
     pub fn load(path: &Path, overrides: &[Override]) -> Result<NodeFiles, ConfigError> {
         let text = file::read(path)?;
         super::format::check(path, &text)?;
-        let beside = path.with_file_name(CLUSTER_FILE);
-        super::format::check(&beside, &file::read(&beside).unwrap_or_default())?;
+        super::cluster::check_format(path.parent().unwrap_or(path))?;
         let document = Document::parse(path, &text)?;
         let mut options = document.options;
         for change in overrides {

@@ -62,7 +62,7 @@ impl OldFolders {
         }
         let Some(first) = files.first() else {
             return Err(
-                "expected the folders of nodes of format 2 in it. Newer folders need no migration"
+                "expected one folder for each node of format 2 in it. If this is the folder of one node, name the folder above. Newer formats need no migration"
                     .to_owned(),
             );
         };
