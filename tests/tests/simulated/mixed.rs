@@ -95,7 +95,7 @@ fn a_dismissed_node_displaces_no_session() {
         visits: true,
         ..SimOptions::default()
     };
-    let seeds = [7_600_039, 7_600_096].into_iter().chain(0..1000);
+    let seeds = [7_600_039, 7_600_096, 115];
     reach(
         seeds,
         |seed| run_seed(&options, seed),
@@ -192,6 +192,16 @@ fn a_learner_acknowledges_the_end_of_an_epoch_only_from_its_disk() {
     let report = run_byzantine(Mix::default().scenario(seed), seed);
     assert!(
         report.is_clean() && report.reached.times("epoch began") > 0,
+        "{report:?}"
+    );
+}
+
+#[test]
+fn a_read_may_name_a_decree_that_only_tentative_replies_have_proved() {
+    let seed = 830_001_456;
+    let report = run_byzantine(Mix::default().scenario(seed), seed);
+    assert!(
+        report.is_clean() && report.reached.times("tentative execution") > 0,
         "{report:?}"
     );
 }

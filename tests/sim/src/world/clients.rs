@@ -143,7 +143,10 @@ impl World<'_> {
                     self.observed.push(Observed { at: self.now, what });
                 }
             }
-            ClientAction::Read(decree) if decree > self.decrees().max(self.learned) => {
+            // Tentative replies can prove a decree to a client before any correct learner has it.
+            ClientAction::Read(decree)
+                if decree > self.decrees().max(self.learned).max(self.answered) =>
+            {
                 let what = format!("c{client} believes in decree {decree}, which nobody has");
                 return found(Property::Validity, what);
             }
