@@ -36,6 +36,10 @@ pub(crate) fn six(admission: Admission) -> Configuration {
     cluster(FaultModel::Fab, 1, admission, Limits::default())
 }
 
+pub(crate) fn four_lean() -> Configuration {
+    cluster(FaultModel::Lean, 1, Admission::Signed, Limits::default())
+}
+
 /// The client that the nodes of [`setup`] know.
 pub(crate) fn client() -> Identity {
     identity(CLIENT)

@@ -229,14 +229,16 @@ impl AgreedTime {
 mod tests {
     use super::*;
     use crate::configuration::Admission;
+    use crate::protocol::Replica;
     use crate::protocol::ordering::rules::Standard;
-    use crate::protocol::testing::TestNode;
+    use crate::protocol::testing::{TestNode, four_lean, setup, six};
+    use std::sync::Arc;
 
     const YEAR: Duration = Duration::from_secs(365 * 86_400);
     const SECOND: Duration = Duration::from_secs(1);
     const NOON: Timestamp = Timestamp(1 << 60);
 
-    /// Node 0 of six hears how clocks are, and what the others learned.
+    /// Node 0 hears how clocks are, and what the others learned.
     struct Judge {
         node: TestNode<()>,
         agreed: AgreedTime,
@@ -245,7 +247,12 @@ mod tests {
 
     impl Judge {
         fn new() -> Judge {
-            let node = TestNode::one_of_six(0, Admission::Mac, |(), _| {});
+            Judge::of(six(Admission::Mac))
+        }
+
+        fn of(configuration: Configuration) -> Judge {
+            let replica = Replica::new(setup(&Arc::new(configuration), 0));
+            let node = TestNode::new(replica.unwrap(), |(), _| {});
             let agreed = AgreedTime::new(&node.replica.member.configuration);
             let now = Time(1);
             Judge { node, agreed, now }
@@ -308,6 +315,32 @@ mod tests {
         (0..6).for_each(|node| judge.hear(node, behind, 0, Timestamp::NONE));
         let chosen = judge.agreed.choose_for_requests(judge.now);
         assert_eq!(chosen, Some(behind), "the clocks did go back");
+    }
+
+    /// Both clocks of the node jump. Its host also sets the wall clock by a little, before or after that.
+    #[test]
+    fn a_node_keeps_no_time_from_a_jump_of_its_timers() {
+        let (hour, little) = (SECOND * 3600, Duration::from_millis(2));
+        for after in [false, true] {
+            let mut judge = Judge::of(four_lean());
+            let set = |judge: &mut Judge, clock| {
+                let member = &judge.node.replica.member;
+                judge.agreed.clocks.set(clock, judge.now, member, &Standard);
+            };
+            set(&mut judge, NOON);
+            (0..4).for_each(|node| judge.hear(node, NOON, 0, Timestamp::NONE));
+            if !after {
+                set(&mut judge, NOON - little);
+            }
+            judge.now = judge.now + hour;
+            judge.hear(0, NOON + hour, 0, Timestamp::NONE);
+            if after {
+                set(&mut judge, NOON + hour - little);
+            }
+            set(&mut judge, NOON);
+            let shown = judge.agreed.clocks.own(judge.now);
+            assert!(shown <= NOON + little, "{shown:?}, {after}");
+        }
     }
 
     #[test]

@@ -25,8 +25,7 @@ pub(crate) struct Clocks {
     error_max: Duration,
     /// The wall clock. None until the host has told it.
     own: Option<Ahead>,
-    /// Mode L: the time that the node keeps, and since when.
-    kept: (Ahead, Time),
+    kept: Kept,
     /// After a restart: what the clock showed at least.
     least: Timestamp,
     peers: Vec<Option<Heard>>,
@@ -34,8 +33,30 @@ pub(crate) struct Clocks {
     chosen: Option<Ahead>,
     /// What f+1 clocks had reached when the node last knew enough of them.
     reached: Ahead,
+    /// When the node last heard any clock, also its own.
+    heard_at: Time,
     /// Mode C: the last clock that was chosen, or since when none could be.
     settled: Result<Ahead, Option<Time>>,
+}
+
+/// Mode L: a time that the node keeps while its wall clock is behind it.
+#[derive(Clone, Copy, Debug)]
+struct Kept {
+    time: Timestamp,
+    since: Time,
+    /// How far it goes on before the wall clock catches up. A jump of `now` carries it no further.
+    lead: Duration,
+}
+
+impl Kept {
+    fn new(time: Timestamp, wall_clock: Timestamp, since: Time) -> Kept {
+        let lead = Duration::from_nanos(time.0.saturating_sub(wall_clock.0));
+        Kept { time, since, lead }
+    }
+
+    fn shows(&self, now: Time) -> Timestamp {
+        self.time + (now.since(self.since) / 2).min(self.lead)
+    }
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -51,11 +72,12 @@ impl Clocks {
         Clocks {
             error_max,
             own: None,
-            kept: (0, Time(0)),
+            kept: Kept::new(Timestamp::NONE, Timestamp::NONE, Time(0)),
             least: Timestamp::NONE,
             peers: vec![None; nodes],
             chosen: None,
             reached: 0,
+            heard_at: Time(0),
             settled: Err(None),
         }
     }
@@ -63,9 +85,9 @@ impl Clocks {
     /// The wall clock shows another time than this node expects.
     pub fn set(&mut self, clock: Timestamp, now: Time, member: &Member, rules: &dyn Rules) {
         if member.is_lean() {
-            let shown = rules.kept_clock(self.own.unwrap_or(0), self.reached);
-            let least = ahead(self.least, now);
-            self.kept = (self.kept(now).max(shown).max(least), now);
+            let shown = rules.kept_clock(self.own.unwrap_or(0), self.reached(now, member));
+            let kept = self.kept.shows(now).max(at(now, shown)).max(self.least);
+            self.kept = Kept::new(kept, clock, now);
         }
         self.own = Some(ahead(clock, now));
     }
@@ -77,7 +99,7 @@ impl Clocks {
 
     /// The clock of this node.
     pub fn own(&self, now: Time) -> Timestamp {
-        at(now, self.own.unwrap_or(0).max(self.kept(now)))
+        self.wall_clock(now).max(self.kept.shows(now))
     }
 
     /// The time for a new value. None while this node knows fewer than n − f clocks.
@@ -108,6 +130,7 @@ impl Clocks {
         now: Time,
         (member, rules): (&Member, &dyn Rules),
     ) {
+        (self.reached, self.heard_at) = (self.reached(now, member), now);
         self.note(node, ahead(clock, now), now, member.interval());
         let (quorums, patience) = (member.quorums(), member.interval() * CLOCK_INTERVALS);
         let acceptors = member.acceptors().iter();
@@ -127,7 +150,7 @@ impl Clocks {
             // This node may have forgotten what its clock showed.
             let others = at(now, self.reached) - self.error_max / 2;
             if others > self.own(now) {
-                self.kept = (ahead(others, now), now);
+                self.kept = Kept::new(others, self.wall_clock(now), now);
             }
         }
     }
@@ -171,10 +194,17 @@ impl Clocks {
         });
     }
 
-    fn kept(&self, now: Time) -> Ahead {
-        let (kept, since) = self.kept;
-        let lost = u64::try_from(now.since(since).as_nanos() / 2);
-        kept.saturating_sub(lost.unwrap_or(u64::MAX))
+    fn wall_clock(&self, now: Time) -> Timestamp {
+        at(now, self.own.unwrap_or(0))
+    }
+
+    /// A long silence, in which the node did not even hear itself, may be a jump of `now`. No other clock
+    /// has confirmed that time.
+    fn reached(&self, now: Time, member: &Member) -> Ahead {
+        if now.since(self.heard_at) <= member.interval() * CLOCK_INTERVALS {
+            return self.reached;
+        }
+        ahead(at(self.heard_at, self.reached), now)
     }
 }
 
