@@ -416,10 +416,10 @@ fn run_phases(world: &mut World<'_>, on_step: OnStep<'_>) -> Result<Recovery, Fa
         let ended = world.unresolved() == 0 && world.answered <= world.decrees();
         ended && learners.all(|node| world.executed_by(node) == world.decrees())
     };
-    // The last calls and the NOOPs after them fit into a few windows. A liar that says that it lost its
-    // disk gets a fill after each pause, until these have doubled to 64 intervals (protocol.md section 5.5).
+    // The last calls and the NOOPs after them fit into a few windows. A node that abstains for ever gets
+    // a fill after each pause, until these have doubled to 64 intervals (protocol.md section 5.5).
     let limits = &world.scenario.limits;
-    let fills = 7 * u64::from(!world.scenario.byzantine_nodes.is_empty());
+    let fills = 7 * u64::from(world.may_abstain_for_ever());
     let noops = 4 * limits.window + fills * (3 * limits.window + limits.checkpoint_every);
     let goal = Goal {
         decree: world.decrees().plus(noops),

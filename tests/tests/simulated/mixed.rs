@@ -205,3 +205,12 @@ fn a_read_may_name_a_decree_that_only_tentative_replies_have_proved() {
         "{report:?}"
     );
 }
+
+/// Mode `crash`: one node is down for good, so another one that lost its disk cannot rejoin.
+#[test]
+#[ignore = "slow"]
+fn fills_for_a_node_that_cannot_rejoin_come_to_rest() {
+    let seed = 830_002_741;
+    let report = run_byzantine(Mix::default().scenario(seed), seed);
+    assert!(report.is_clean() && report.decrees > 4000, "{report:?}");
+}

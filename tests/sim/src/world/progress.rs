@@ -10,6 +10,7 @@ use twostep_engine::configuration::Configuration;
 use twostep_engine::execution::executor::Executor;
 use twostep_engine::protocol::DiskHistory;
 use twostep_engine::protocol::state_transfer::pull::REST_MAX;
+use twostep_engine::quorum::FaultModel;
 use twostep_engine::types::{Decree, NodeId, NodeSet};
 
 use super::{Observation, Observed, World};
@@ -126,6 +127,18 @@ impl<'f> World<'f> {
     fn had_liars(&self) -> bool {
         let mut liars = self.scenario.byzantine_nodes.iter();
         liars.any(|one| self.epochs.members.contains(one.node))
+    }
+
+    /// Whether fills may be in vain. A liar may say that it lost its disk. In mode `crash` a node that
+    /// did lose it waits for the answers of all others, also of one that is down for good.
+    pub fn may_abstain_for_ever(&self) -> bool {
+        let asked = self.configuration.acceptors().iter();
+        let mut asked = asked.chain(self.configuration.proposers().iter().copied());
+        let mut nodes = self.nodes.0.iter();
+        let waits = self.configuration.model() == FaultModel::Crash
+            && nodes.any(|node| node.faulty && node.disk_history == DiskHistory::LostDisk)
+            && asked.any(|node| self.nodes[node].machine.is_none());
+        waits || !self.scenario.byzantine_nodes.is_empty()
     }
 
     /// Whether a correct proposer knows a retried request that waits. Before that, no node may
