@@ -117,6 +117,8 @@ fn a_newer_connection_of_a_node_replaces_the_older() {
     a.until_down();
     a.dial(&b);
     a.until_up(node(2));
+    // The side that dials is up first. The twin must not overtake its proof.
+    b.until_up(node(1));
     twin.dial(&b);
     twin.until_up(node(2));
     let (_, why) = a.until_down();
