@@ -13,7 +13,7 @@
 //! more keys with a deadline than once existed at the same time, however fast they come.
 //!
 //! *Cost.* Nothing for stores without such keys. The deadlines are in memory, also those of the store on
-//! disk: twice the key and about 100 bytes for each.
+//! disk: about 150 bytes for each, and up to three times a long key.
 
 use std::io;
 
@@ -78,15 +78,12 @@ impl Deadlines {
     /// Whether a stored key has run out.
     #[inline]
     pub(super) fn is_due(&self, now: Timestamp) -> bool {
-        let first = self.by_time.next(&mut (0, 0));
-        first.is_some_and(|(entry, _)| deadline(entry) <= now)
+        let first = self.by_time.first_key();
+        first.is_some_and(|entry| deadline(entry) <= now)
     }
 
     pub(super) fn next(&self) -> Option<Timestamp> {
-        let of_key = self
-            .by_time
-            .next(&mut (0, 0))
-            .map(|(entry, _)| deadline(entry));
+        let of_key = self.by_time.first_key().map(deadline);
         if self.leases.is_empty() {
             return of_key;
         }
@@ -115,23 +112,18 @@ impl Deadlines {
     pub(super) fn restore(&mut self, entry: TimedEntry<'_>) {
         match entry {
             TimedEntry::Deadline(entry) => self.insert(entry),
-            TimedEntry::Lease(key, value) => {
-                self.leases.0.put(key, |kept| kept.extend_from_slice(value));
-            }
+            TimedEntry::Lease(key, value) => self.leases.0.put(key, value),
         }
     }
 
     fn insert(&mut self, entry: &[u8]) {
-        self.by_time.put(entry, |_| {});
-        self.by_key.put(&entry[DEADLINE_BYTES..], |value| {
-            value.clear();
-            value.extend_from_slice(entry);
-        });
+        self.by_time.put(entry, &[]);
+        self.by_key.put(&entry[DEADLINE_BYTES..], entry);
     }
 
     /// Removes the first deadline that has passed, and returns its key.
     fn take_due(&mut self, now: Timestamp) -> Option<Vec<u8>> {
-        let (entry, _) = self.by_time.next(&mut (0, 0))?;
+        let entry = self.by_time.first_key()?;
         let key = (deadline(entry) <= now).then(|| entry[DEADLINE_BYTES..].to_vec())?;
         self.set(&key, None);
         Some(key)

@@ -56,7 +56,7 @@ impl LeaseTable {
     /// Adds or replaces a lease.
     pub fn set(&mut self, lease: &Lease) {
         self.remove(lease.id);
-        self.0.put(&deadline_key(lease), |_| {});
+        self.0.put(&deadline_key(lease), &[]);
         self.write(LEASE, lease.id.0, lease);
         if let Some(range) = &lease.cached {
             self.write(CACHE, lease.id.0, range);
@@ -109,9 +109,8 @@ impl LeaseTable {
     }
 
     fn write(&mut self, kind: u8, number: u64, value: &impl Serialize) {
-        self.0.put(&key(kind, number), |kept| {
-            *kept = postcard::to_stdvec(value).expect("memory takes any lease");
-        });
+        let value = postcard::to_stdvec(value).expect("memory takes any lease");
+        self.0.put(&key(kind, number), &value);
     }
 }
 

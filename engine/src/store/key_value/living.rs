@@ -10,7 +10,7 @@
 //! | a question that nobody orders | the time that the host names |
 //!
 //! *Cost.* One look-up among the deadlines for each key. A scan passes at most [`SKIPPED_MAX`] keys
-//! that have run out. A count looks at one page for about 100 such keys.
+//! that have run out. A count looks at one page of each level of the deadlines.
 
 use super::deadlines::Deadlines;
 use super::map::Map;

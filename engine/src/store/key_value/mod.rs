@@ -19,12 +19,13 @@
 //! [`KeyValue`] keeps its state in memory, [`DiskKeyValue`] in a database, for states larger than
 //! the memory. Both have the same replies and snapshots, so one cluster may use both.
 //!
-//! *Cost* of [`KeyValue`]. The state is a sorted sequence of pages of about 64 KiB at most. An
-//! operation finds its key with two binary searches, and allocates only for a new key or a longer
-//! value. A snapshot copies the pointers to the pages. While it is read, the first write to each
-//! page copies that page. [`KeyValue::digest`] reads everything. After a savepoint, both stores keep
-//! the old value of each key that they change.
+//! *Cost* of [`KeyValue`]. The state is a B+ tree with up to 64 entries in a page. Keys and values
+//! of up to 22 bytes lie in the page. A put allocates only for a new page, for a new longer key, or
+//! for a longer value whose length changes. A snapshot copies one pointer. While it is read, the first
+//! write to each page copies its 3 KiB. [`KeyValue::digest`] reads everything. After a savepoint, both
+//! stores keep the old value of each key that they change.
 
+mod bytes;
 mod checked_file;
 mod codec;
 mod deadlines;
@@ -35,11 +36,12 @@ mod lease_table;
 mod leasing;
 mod living;
 mod map;
+mod page;
 mod pages;
 mod steps;
 pub mod transaction;
+mod tree;
 mod undo;
-mod value;
 mod waiting;
 
 use std::convert::Infallible;
@@ -159,7 +161,7 @@ impl StateMachine for KeyValue {
     fn restore(&mut self, chunks: &mut dyn ChunkSource) -> io::Result<()> {
         let (mut pages, mut deadlines) = (Pages::default(), self.deadlines.emptied());
         let keep = |key: &[u8], value: &[u8]| {
-            pages.put(key, |kept| kept.extend_from_slice(value));
+            pages.put(key, value);
             Ok(())
         };
         image::read(chunks, keep, |entry| deadlines.restore(entry))?;
@@ -209,25 +211,13 @@ impl Map for Pages {
 
     #[inline]
     fn put(&mut self, key: &[u8], value: &[u8]) -> Result<(), Infallible> {
-        if !self.put_borrowed(key, value) {
-            Pages::put(self, key, |kept| replace(kept, value));
-        }
+        Pages::put(self, key, value);
         Ok(())
     }
 
     fn remove(&mut self, key: &[u8]) -> Result<bool, Infallible> {
         Ok(Pages::remove(self, key))
     }
-}
-
-/// Replaces the bytes of `kept`, and reuses its memory unless that is far too large.
-#[inline]
-fn replace(kept: &mut Vec<u8>, value: &[u8]) {
-    kept.clear();
-    if kept.capacity() / 4 > value.len().max(16) {
-        *kept = Vec::with_capacity(value.len());
-    }
-    kept.extend_from_slice(value);
 }
 
 #[cfg(test)]

@@ -196,14 +196,12 @@ fn a_snapshot_does_not_change_and_restores_the_same_bytes() {
     let mut store = KeyValue::new();
     for key in 0..3000u32 {
         let value = vec![key.to_le_bytes()[0]; (key % 1000) as usize];
-        store.pages.put(format!("key {key}").as_bytes(), |kept| {
-            kept.clone_from(&value);
-        });
+        store.pages.put(format!("key {key}").as_bytes(), &value);
     }
     let (digest, copy) = (store.digest(), store.clone());
     let snapshot = store.snapshot();
     for key in (0..3000u32).step_by(3) {
-        store.pages.put(format!("key {key}").as_bytes(), Vec::clear);
+        store.pages.put(format!("key {key}").as_bytes(), &[]);
         store.pages.remove(format!("key {}", key + 1).as_bytes());
     }
     assert_ne!(store.digest(), digest);
@@ -228,7 +226,7 @@ fn a_snapshot_does_not_change_and_restores_the_same_bytes() {
 #[test]
 fn a_value_larger_than_a_chunk_is_split() {
     let mut store = KeyValue::new();
-    store.pages.put(b"big", |value| value.resize(3 << 20, 7));
+    store.pages.put(b"big", &vec![7; 3 << 20]);
     let chunks = chunks_of(store.snapshot());
     assert_eq!(chunks.len(), 4);
     let mut restored = KeyValue::new();

@@ -1,0 +1,241 @@
+//! A B+ tree whose copies share their pages. A write copies the shared pages on its path.
+//!
+//! No page is empty. In a branch, the key of an entry is not above any key of its subtree, and is
+//! above all keys of the subtree before. It was a key of the tree once, and may have been removed.
+
+use std::sync::Arc;
+
+use super::bytes::Bytes;
+use super::page::{ENTRIES_MAX, Page};
+
+/// A page with fewer entries joins a neighbour that has room for them.
+const ENTRIES_FEW: usize = ENTRIES_MAX / 4;
+
+#[derive(Clone)]
+pub(super) struct Tree {
+    root: Arc<Node>,
+    len: usize,
+}
+
+#[derive(Clone)]
+#[expect(clippy::large_enum_variant, reason = "a box would add a cache miss")]
+enum Node {
+    Leaf(Page<Bytes>),
+    Branch(Page<Tree>),
+}
+
+impl Tree {
+    pub fn of_one(key: &[u8], value: Bytes) -> Tree {
+        Tree::new(Node::Leaf(Page::of([(Bytes::new(key), value)])))
+    }
+
+    fn new(root: Node) -> Tree {
+        let len = match &root {
+            Node::Leaf(page) => page.entries().len(),
+            Node::Branch(page) => keys_in(page.entries()),
+        };
+        let root = Arc::new(root);
+        Tree { root, len }
+    }
+
+    #[inline]
+    pub fn len(&self) -> usize {
+        self.len
+    }
+
+    #[inline]
+    pub fn get(&self, key: &[u8]) -> Option<&[u8]> {
+        let mut tree = self;
+        loop {
+            match &*tree.root {
+                Node::Leaf(page) => return Some(&page.entries()[page.find(key).ok()?].1),
+                Node::Branch(page) => tree = &page.entries()[page.floor(key)?].1,
+            }
+        }
+    }
+
+    /// The leaf with the key that has `rank` smaller ones, and the key's place in it.
+    pub fn leaf_at(&self, mut rank: usize) -> Option<(&Tree, usize)> {
+        let mut tree = self;
+        while let Node::Branch(page) = &*tree.root {
+            let mut subtrees = page.entries().iter().map(|(_, subtree)| subtree);
+            tree = subtrees.find(|subtree| {
+                let beyond = rank.checked_sub(subtree.len);
+                rank = beyond.unwrap_or(rank);
+                beyond.is_none()
+            })?;
+        }
+        (rank < tree.len).then_some((tree, rank))
+    }
+
+    /// The entry whose key has `rank` smaller ones.
+    #[inline]
+    pub fn at(&self, rank: usize) -> Option<&(Bytes, Bytes)> {
+        match &*self.root {
+            Node::Leaf(page) => page.entries().get(rank),
+            Node::Branch(_) => self.leaf_at(rank).and_then(|(leaf, at)| leaf.at(at)),
+        }
+    }
+
+    /// The smallest key above this one.
+    pub fn key_after(&self, key: &[u8]) -> Option<&[u8]> {
+        match &*self.root {
+            Node::Leaf(page) => {
+                let place = page.floor(key).map_or(0, |place| place + 1);
+                Some(&page.entries().get(place)?.0)
+            }
+            Node::Branch(page) => {
+                let mut subtrees = page.entries()[page.floor(key).unwrap_or(0)..].iter();
+                subtrees.find_map(|(_, subtree)| subtree.key_after(key))
+            }
+        }
+    }
+
+    /// The number of keys that meet `is_low`. They must all be below the others, removed ones too.
+    pub fn count_low(&self, is_low: &impl Fn(&[u8]) -> bool) -> usize {
+        match &*self.root {
+            Node::Leaf(page) => page.entries().partition_point(|(key, _)| is_low(key)),
+            Node::Branch(page) => {
+                let begun = page.entries().partition_point(|(key, _)| is_low(key));
+                match page.entries()[..begun].split_last() {
+                    Some(((_, last), whole)) => keys_in(whole) + last.count_low(is_low),
+                    None => 0,
+                }
+            }
+        }
+    }
+
+    /// Calls `write` with the value of `key`, which is empty if the key is new.
+    #[inline]
+    pub fn update(&mut self, key: &[u8], write: impl FnOnce(&mut Bytes)) {
+        if let Some(upper) = self.update_or_split(key, write) {
+            self.grow(upper);
+        }
+    }
+
+    /// Returns the upper part if the root has split.
+    fn update_or_split(&mut self, key: &[u8], write: impl FnOnce(&mut Bytes)) -> Option<Tree> {
+        let upper = match Arc::make_mut(&mut self.root) {
+            Node::Leaf(page) => match page.find(key) {
+                Ok(place) => {
+                    write(page.value_mut(place));
+                    None
+                }
+                Err(place) => {
+                    let mut value = Bytes::EMPTY;
+                    write(&mut value);
+                    self.len += 1;
+                    insert(page, place, (Bytes::new(key), value), Node::Leaf)
+                }
+            },
+            Node::Branch(page) => {
+                let place = page.floor(key).unwrap_or_else(|| {
+                    page.lower_first(key);
+                    0
+                });
+                let subtree = page.value_mut(place);
+                let before = subtree.len;
+                let upper = subtree.update_or_split(key, write);
+                self.len += subtree.len + upper.as_ref().map_or(0, Tree::len) - before;
+                insert(page, place + 1, upper?.into_entry(), Node::Branch)
+            }
+        }?;
+        self.len -= upper.len;
+        Some(upper)
+    }
+
+    #[cold]
+    fn grow(&mut self, upper: Tree) {
+        let halves = [self.clone(), upper].map(Tree::into_entry);
+        *self = Tree::new(Node::Branch(Page::of(halves)));
+    }
+
+    fn into_entry(self) -> (Bytes, Tree) {
+        let key = match &*self.root {
+            Node::Leaf(page) => &page.entries()[0].0,
+            Node::Branch(page) => &page.entries()[0].0,
+        };
+        (key.clone(), self)
+    }
+
+    /// Removes a key that the tree has. Returns the rest, unless nothing is left.
+    pub fn without(mut self, key: &[u8]) -> Option<Tree> {
+        self.remove(key);
+        while let Node::Branch(page) = &*self.root
+            && let [(_, only)] = page.entries()
+        {
+            self = only.clone();
+        }
+        (self.len > 0).then_some(self)
+    }
+
+    fn remove(&mut self, key: &[u8]) {
+        self.len -= 1;
+        match Arc::make_mut(&mut self.root) {
+            Node::Leaf(page) => drop(page.remove(page.find(key).expect("the tree has the key"))),
+            Node::Branch(page) => {
+                let place = page.floor(key).expect("the tree has the key");
+                let subtree = page.value_mut(place);
+                subtree.remove(key);
+                if subtree.len == 0 {
+                    page.remove(place);
+                } else if subtree.width() < ENTRIES_FEW {
+                    join_neighbour(page, place);
+                }
+            }
+        }
+    }
+
+    /// The number of entries in the root.
+    fn width(&self) -> usize {
+        match &*self.root {
+            Node::Leaf(page) => page.entries().len(),
+            Node::Branch(page) => page.entries().len(),
+        }
+    }
+
+    #[cfg(test)]
+    pub fn pages(&self) -> usize {
+        match &*self.root {
+            Node::Leaf(_) => 1,
+            Node::Branch(page) => 1 + page.entries().iter().map(|e| e.1.pages()).sum::<usize>(),
+        }
+    }
+}
+
+fn keys_in(entries: &[(Bytes, Tree)]) -> usize {
+    entries.iter().map(|(_, subtree)| subtree.len).sum()
+}
+
+/// Not inlined: a split needs room for pages on the stack, and most writes need none.
+#[inline(never)]
+fn insert<T>(
+    page: &mut Page<T>,
+    place: usize,
+    entry: (Bytes, T),
+    node: fn(Page<T>) -> Node,
+) -> Option<Tree> {
+    page.insert(place, entry).map(node).map(Tree::new)
+}
+
+#[inline(never)]
+fn join_neighbour(page: &mut Page<Tree>, place: usize) {
+    let fits = |lower: &usize| match page.entries().get(*lower..lower + 2) {
+        Some([(_, lower), (_, upper)]) => lower.width() + upper.width() <= ENTRIES_MAX,
+        _ => false,
+    };
+    let Some(place) = (place.saturating_sub(1)..=place).find(fits) else {
+        return;
+    };
+    let upper = page.remove(place + 1);
+    let lower = page.value_mut(place);
+    lower.len += upper.len;
+    match (
+        Arc::make_mut(&mut lower.root),
+        Arc::unwrap_or_clone(upper.root),
+    ) {
+        (Node::Leaf(lower), Node::Leaf(upper)) => lower.append(upper),
+        (Node::Branch(lower), Node::Branch(upper)) => lower.append(upper),
+        _ => unreachable!("all leaves have the same depth"),
+    }
+}
