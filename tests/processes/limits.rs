@@ -6,7 +6,7 @@ use twostep_engine::store::key_value::Operation;
 
 use crate::clients::administer;
 use crate::members::{change, under_load};
-use crate::support::{SMALL, Testnet};
+use crate::support::{SMALL, Testnet, eventually};
 
 #[test]
 #[ignore = "slow"]
@@ -61,6 +61,27 @@ fn larger_values_pass_after_the_change_and_outlast_a_restart() {
     assert_eq!(testnet.answer("get large").len(), LARGE + 1);
     testnet.wait_learners_equal();
     assert!(!testnet.log(2).contains("DIVERGED"));
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_running_node_removes_the_epochs_that_a_snapshot_includes() {
+    let mut testnet = Testnet::running(3, "--mode crash");
+    testnet.answer("put kept always");
+    change(&testnet, "set window=512");
+    let asked = administer(&testnet, 0, "snapshot");
+    let decree: u64 = asked.ok().stdout.trim().parse().unwrap();
+    testnet.wait_until(1, "has the snapshot", |status| {
+        status["snapshot"].as_u64() >= Some(decree)
+    });
+    let first = testnet.node(1).join("journal");
+    assert!(first.exists());
+    change(&testnet, "set window=768");
+    eventually("the first journal goes", || (!first.exists()).then_some(()));
+    (0..3).for_each(|node| testnet.kill(node));
+    testnet.restart(0..3);
+    assert_eq!(testnet.answer("get kept"), "always\n");
+    testnet.wait_learners_equal();
 }
 
 #[test]

@@ -20,6 +20,7 @@ use super::host::snapshots::Snapshots;
 use super::lanes::{Loops, LoopsPlan};
 use super::lifecycle::backup::load_first_state;
 use super::lifecycle::durable::{self, Durable, StatePlace};
+use super::lifecycle::epoch_removal::EpochRemoval;
 use super::observe::control;
 use super::observe::stall::Stall;
 use super::setup::epochs::{Epochs, destroy_old_keys};
@@ -275,6 +276,7 @@ impl NodeBuilder {
             can_undo: executor.can_undo(),
             release,
             snapshots: None,
+            removal: EpochRemoval::default(),
             ended: None,
         };
         let work: Box<dyn FnOnce() -> Result<(), NodeError>> = if options.lanes == 1 {

@@ -10,6 +10,7 @@ use super::links::LinkDirectory;
 use super::node_discovery::NodeDiscovery;
 use super::snapshots::SnapshotsThread;
 use crate::node::NodeError;
+use crate::node::lifecycle::epoch_removal::EpochRemoval;
 use crate::node::setup::tunables::NodeOptions;
 
 /// What a running node needs to begin another epoch.
@@ -27,6 +28,7 @@ pub(crate) struct EpochResources {
     pub release: u32,
     /// Ends with the epoch.
     pub snapshots: Option<SnapshotsThread>,
+    pub removal: EpochRemoval,
     /// Why the node ends, if it does.
     pub ended: Option<Result<(), NodeError>>,
 }

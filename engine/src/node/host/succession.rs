@@ -24,7 +24,7 @@ use crate::journal::Recorder;
 use crate::machine::{EpochEnd, Input, To};
 use crate::message::wire::Bounds;
 use crate::message::{Birth, Message};
-use crate::node::lifecycle::durable::{self, Durable};
+use crate::node::lifecycle::durable::Durable;
 use crate::node::setup::epochs::destroy_old_keys;
 use crate::node::setup::file::FileError;
 use crate::node::setup::tunables::Durability;
@@ -251,9 +251,9 @@ impl EpochResources {
         let folder = epochs.begin(birth, after, node, options, born)?;
         let (manager, archive, recorder) = match options.durability {
             Durability::Sync => {
-                if durable::has_snapshot(&old, &before.configuration)? {
-                    epochs.drop_before(before.configuration.epoch().0 as usize);
-                }
+                let older = epochs.folders_before(before.configuration.epoch().0 as usize);
+                self.removal
+                    .begin(older, old, Arc::clone(&before.configuration));
                 let durable = Durable::open(&folder, configuration, node, options)?;
                 let manager = durable.snapshot_manager(configuration);
                 let archive = durable.journal.archive(host.pool.clone());

@@ -33,6 +33,7 @@ use crate::node::host::node_discovery::{NodeDiscovery, announcement};
 use crate::node::host::replica_host::{Identification, ReplicaHost};
 use crate::node::host::report::LinksReport;
 use crate::node::host::single_loop::LocalExecution;
+use crate::node::lifecycle::epoch_removal::EpochRemoval;
 use crate::node::lifecycle::testnet::{TestnetPlan, client_folder, create, node_folder};
 use crate::node::observe::control::{self, Answer, Fault, PendingRequest, REQUESTS_MAX};
 use crate::node::setup::epochs::Epochs;
@@ -147,6 +148,7 @@ impl Cluster {
             can_undo: false,
             release: 0,
             snapshots: None,
+            removal: EpochRemoval::default(),
             ended: None,
         }
     }

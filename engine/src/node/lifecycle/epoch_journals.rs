@@ -1,14 +1,14 @@
 //! The journals and snapshots of a node's epochs: it makes, replays and removes them.
 
+use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::{fs, io};
 
-use tracing::warn;
 use twostep_crypto::Identity;
 use twostep_net::pool::Pool;
 
-use super::durable::{self, Durable, JOURNAL_FOLDER, SNAPSHOTS_FOLDER};
+use super::durable::{self, Durable};
+use super::epoch_removal::remove_epochs;
 use crate::execution::executor::Executor;
 use crate::execution::state_machine::StateMachine;
 use crate::message::Birth;
@@ -59,19 +59,9 @@ impl Epochs {
         Ok(folder)
     }
 
-    /// Removes the journals and snapshots from before this epoch, whose snapshots include them.
-    pub fn drop_before(&self, epoch: usize) {
-        for old in 0..epoch {
-            for part in [JOURNAL_FOLDER, SNAPSHOTS_FOLDER] {
-                let folder = self.folder_of(old).join(part);
-                let removed = fs::remove_dir_all(&folder);
-                if let Err(error) = removed
-                    && error.kind() != io::ErrorKind::NotFound
-                {
-                    warn!("{}: cannot remove it: {error}", folder.display());
-                }
-            }
-        }
+    /// The folders of the epochs before this one.
+    pub fn folders_before(&self, epoch: usize) -> Vec<PathBuf> {
+        (0..epoch).map(|old| self.folder_of(old)).collect()
     }
 
     /// Whether this node begins at decree 1: it has been a learner from there on, and has no snapshot.
@@ -119,7 +109,7 @@ impl Epochs {
             let durable = open(first)?;
             let mut manager = durable.snapshot_manager(&clusters[first].configuration);
             if manager.newest().is_some() {
-                self.drop_before(first);
+                remove_epochs(self.folders_before(first));
                 break;
             }
             if !clusters[first].configuration.stayed().contains(node) {

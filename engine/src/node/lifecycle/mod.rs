@@ -3,6 +3,7 @@
 pub mod backup;
 pub mod durable;
 pub mod epoch_journals;
+pub(crate) mod epoch_removal;
 mod first_state;
 mod format2_requests;
 pub mod migration;
