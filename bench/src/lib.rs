@@ -13,6 +13,7 @@
 //! |---|---|
 //! | [`config`] | the load to make |
 //! | [`load`] | opens sessions, makes calls, drains, reads back |
+//! | [`keys`] | puts and reads on many keys, for [`fill`] and [`run_on_keys`] |
 //! | [`exactly_once`] | gaps and duplicates of one session |
 //! | [`mixed_load`] | a load for `chaos`: many kinds of operations on few keys |
 //! | [`pending_calls`], [`history`] | the calls that have not ended, and the history of all |
@@ -29,6 +30,7 @@ pub mod config;
 pub mod exactly_once;
 pub mod history;
 pub mod in_memory;
+pub mod keys;
 pub mod load;
 mod load_error;
 pub mod mixed_load;
@@ -37,6 +39,7 @@ pub mod pending_calls;
 pub mod report;
 
 pub use config::LoadConfig;
-pub use load::{run, run_as};
+pub use keys::KeySpace;
+pub use load::{fill, run, run_as, run_on_keys};
 pub use load_error::LoadError;
 pub use report::{LoadReport, Sample};

@@ -9,20 +9,27 @@
 //! spends one when a call is due; a call without a credit is made later, but its latency counts
 //! from its due time.
 
+mod on_keys;
+
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use twostep_engine::client::host::{Application, ClientLoop, ClientTurn, OutgoingHook};
-use twostep_engine::client::{CallOutcome, CallRefused, ClientCore, OpenError, SessionHandle};
+use twostep_engine::client::{
+    CallOutcome, CallRefused, ClientCore, OpenError, ReadOutcome, SessionHandle,
+};
 use twostep_engine::store::key_value::{KeyValueReply, Operation};
 use twostep_engine::types::{SessionId, Time};
 
 use crate::config::{LoadConfig, PIPELINE_MAX};
 use crate::exactly_once::ExactlyOnceCheck;
 use crate::history::HistoryWriter;
+use crate::keys::{Step, Steps};
 use crate::load_error::LoadError;
 use crate::pending_calls::{OpenSession, PendingCalls};
 use crate::report::{Latencies, LoadReport, Sample, micros, per_second, thread_cpu};
+
+pub use on_keys::{fill, run_on_keys};
 
 const CHECK_EVERY: Duration = Duration::from_millis(100);
 
@@ -56,6 +63,16 @@ pub fn run_as(
     on_second: impl FnMut(&Sample),
 ) -> Result<LoadReport, LoadError> {
     config.check().map_err(LoadError::Config)?;
+    run_steps(config, hook, None, on_second)
+}
+
+/// Without `steps`, each session increments a key of its own.
+fn run_steps(
+    config: LoadConfig,
+    hook: Option<Box<dyn OutgoingHook>>,
+    steps: Option<Steps>,
+    on_second: impl FnMut(&Sample),
+) -> Result<LoadReport, LoadError> {
     let mut setup = config.setup.clone();
     setup.tuning.sessions_max = config.sessions;
     // Twice the pipeline, so that one late reply does not delay its session.
@@ -65,7 +82,7 @@ pub fn run_as(
         client.set_outgoing_hook(hook);
     }
     let history = HistoryWriter::begin(config.history.as_deref())?;
-    let mut load = Load::new(config, history, on_second);
+    let mut load = Load::new(config, history, steps, on_second);
     client.run(&mut load)?;
     load.calls.finish()?;
     load.report(client.core())
@@ -73,10 +90,18 @@ pub fn run_as(
 
 #[derive(Clone, Copy, Debug)]
 enum Purpose {
-    /// Increments a worker's key; due at this time.
-    Increment(usize, Time),
+    Call(Call),
     /// Reads a worker's key at the end.
     Read(usize),
+}
+
+/// A call that is measured.
+#[derive(Clone, Copy, Debug)]
+struct Call {
+    worker: usize,
+    intended: Time,
+    /// None: it increments the worker's key.
+    step: Option<Step>,
 }
 
 /// One session with its key and the values of its replies.
@@ -109,6 +134,9 @@ struct Load<F> {
     phase: Phase,
     workers: Vec<Worker>,
     calls: PendingCalls<Purpose>,
+    steps: Option<Steps>,
+    /// Reads that the cluster has to order.
+    unanswered: Vec<Call>,
     credits: VecDeque<usize>,
     /// Credits of calls that ended as busy, and when the next call may follow.
     resting: VecDeque<(Time, usize)>,
@@ -133,17 +161,24 @@ struct Load<F> {
 }
 
 impl<F: FnMut(&Sample)> Load<F> {
-    fn new(config: LoadConfig, history: HistoryWriter, on_second: F) -> Load<F> {
+    fn new(
+        config: LoadConfig,
+        history: HistoryWriter,
+        steps: Option<Steps>,
+        on_second: F,
+    ) -> Load<F> {
         let report = LoadReport {
             sessions: config.sessions,
             pipeline: config.pipeline,
             rate: config.rate,
-            checked: config.checked,
+            checked: config.checked && steps.is_none(),
             ..LoadReport::default()
         };
         Load {
             workers: (0..config.sessions).map(|_| Worker::default()).collect(),
             calls: PendingCalls::new(history),
+            steps,
+            unanswered: Vec::new(),
             credits: VecDeque::new(),
             resting: VecDeque::new(),
             unread: Vec::new(),
@@ -203,7 +238,7 @@ impl<F: FnMut(&Sample)> Load<F> {
 
     fn run(&mut self, core: &mut ClientCore) {
         let enough = self.config.operations.is_some_and(|most| self.made >= most);
-        if self.overdue() || self.config.stop.is_set() || enough {
+        if self.overdue() || self.config.stop.is_set() || enough || self.fill_is_over() {
             self.phase = Phase::Draining;
             self.until = Some(self.now + self.config.drain);
             return self.drain(core);
@@ -220,7 +255,10 @@ impl<F: FnMut(&Sample)> Load<F> {
             let Some(worker) = self.credits.pop_front() else {
                 return;
             };
-            self.call(core, worker, intended);
+            match self.steps {
+                Some(_) => self.call_on_key(core, worker, intended),
+                None => self.call(core, worker, intended),
+            }
         }
     }
 
@@ -235,19 +273,25 @@ impl<F: FnMut(&Sample)> Load<F> {
         let Some(session) = worker.session else {
             return;
         };
-        let purpose = Purpose::Increment(index, intended);
+        let purpose = Purpose::Call(Call {
+            worker: index,
+            intended,
+            step: None,
+        });
         let (operation, now) = (&worker.operation, self.now);
         let make = |token| core.call(session.0, operation, token, now);
         match self.calls.call(session.1, operation, make, |_| purpose) {
-            Ok(_) => {
-                worker.in_flight += 1;
-                self.in_flight += 1;
-                self.made += 1;
-            }
+            Ok(_) => self.on_made(index),
             Err(CallRefused::WouldBlock) => worker.stalled += 1,
             // The credit ends with the session; the outcomes of its calls were counted before.
             Err(why) => self.error(format!("session of worker {index}: {why}")),
         }
+    }
+
+    fn on_made(&mut self, worker: usize) {
+        self.workers[worker].in_flight += 1;
+        self.in_flight += 1;
+        self.made += 1;
     }
 
     fn drain(&mut self, core: &mut ClientCore) {
@@ -267,7 +311,7 @@ impl<F: FnMut(&Sample)> Load<F> {
             let worker = &mut self.workers[index];
             self.report.unknown += worker.in_flight as u64;
             (0..worker.in_flight).for_each(|_| worker.values.unknown());
-            if self.config.checked {
+            if self.report.checked {
                 self.unread.push(index);
             }
         }
@@ -298,7 +342,17 @@ impl<F: FnMut(&Sample)> Load<F> {
         self.report.first_error.get_or_insert(why);
     }
 
-    fn ended(&mut self, index: usize, intended: Time, outcome: CallOutcome<'_>) {
+    fn on_outcome(&mut self, token: u64, outcome: CallOutcome<'_>) {
+        match self.calls.ended(token, &outcome) {
+            Purpose::Read(worker) => self.read_back(worker, outcome),
+            Purpose::Call(call) if self.phase != Phase::Reading => self.ended(call, outcome),
+            // It counted as unknown when draining ended.
+            Purpose::Call(_) => {}
+        }
+    }
+
+    fn ended(&mut self, call: Call, outcome: CallOutcome<'_>) {
+        let (index, intended) = (call.worker, call.intended);
         let worker = &mut self.workers[index];
         worker.in_flight -= 1;
         let stalled = std::mem::take(&mut worker.stalled);
@@ -326,6 +380,9 @@ impl<F: FnMut(&Sample)> Load<F> {
                 if !self.config.checked {
                     return;
                 }
+                if let Some(step) = call.step {
+                    return self.check_step(step, decree, reply);
+                }
                 match KeyValueReply::decode(reply) {
                     Ok(KeyValueReply::Number(value)) if value > 0 => {
                         worker.values.committed(value.unsigned_abs());
@@ -340,7 +397,12 @@ impl<F: FnMut(&Sample)> Load<F> {
                 self.report.unknown += 1;
             }
             CallOutcome::Rejected(why) => self.error(format!("a call was rejected: {why}")),
-            CallOutcome::Busy { .. } => self.report.busy += 1,
+            CallOutcome::Busy { .. } => {
+                self.report.busy += 1;
+                if let (Some(steps), Some(step)) = (&mut self.steps, call.step) {
+                    steps.on_busy(step);
+                }
+            }
         }
     }
 
@@ -397,16 +459,15 @@ impl<F: FnMut(&Sample)> Load<F> {
         }
         let time = self.ended.since(self.started);
         self.latencies.finish(&mut self.report);
-        for worker in self.workers.iter().filter(|_| self.config.checked) {
+        let checked = self.report.checked;
+        for worker in self.workers.iter().filter(|_| checked) {
             let findings = worker.values.findings(worker.last);
             self.report.gaps += findings.gaps;
             self.report.duplicates += findings.duplicates;
             self.report.unverified += u32::from(worker.last.is_none());
         }
-        self.report.op_bytes = self
-            .workers
-            .first()
-            .map_or(0, |worker| worker.operation.len());
+        let increment = self.workers.first().map_or(0, |one| one.operation.len());
+        self.report.op_bytes = self.steps.as_mut().map_or(increment, Steps::put_bytes);
         self.report.seconds = time.as_secs_f64();
         self.report.ops_per_s = per_second(self.report.operations, time);
         self.report.bundles = core.counters().bundles;
@@ -438,14 +499,12 @@ impl<F: FnMut(&Sample)> Application for Load<F> {
 
     fn done(&mut self, now: Time, _: SessionHandle, token: u64, outcome: CallOutcome<'_>) {
         self.now = now;
-        match self.calls.ended(token, &outcome) {
-            Purpose::Read(worker) => self.read_back(worker, outcome),
-            Purpose::Increment(worker, intended) if self.phase != Phase::Reading => {
-                self.ended(worker, intended, outcome);
-            }
-            // It counted as unknown when draining ended.
-            Purpose::Increment(..) => {}
-        }
+        self.on_outcome(token, outcome);
+    }
+
+    fn answered(&mut self, now: Time, token: u64, outcome: ReadOutcome<'_>) {
+        self.now = now;
+        self.on_answer(token, outcome);
     }
 
     fn turn(&mut self, turn: &mut ClientTurn<'_>) {
@@ -453,6 +512,7 @@ impl<F: FnMut(&Sample)> Application for Load<F> {
         if self.config.stop.is_set() && matches!(self.phase, Phase::Connecting | Phase::Opening) {
             self.fail(LoadError::Stopped);
         }
+        self.order_unanswered(turn.core);
         match self.phase {
             Phase::Connecting => self.connect(turn),
             Phase::Opening if self.open == self.workers.len() => {

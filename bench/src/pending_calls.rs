@@ -76,9 +76,7 @@ impl<T> PendingCalls<T> {
 
     /// Ends a call and returns its purpose.
     pub fn ended(&mut self, token: u64, outcome: &CallOutcome<'_>) -> T {
-        let place = usize::try_from(token).expect("tokens are places");
-        let call = self.calls[place].take().expect("a call ends once");
-        self.free.push(place);
+        let call = self.remove(token);
         let (session, seq) = (call.session, call.seq);
         self.history
             .record(call.invoked, session, seq, &call.operation, outcome);
@@ -86,6 +84,17 @@ impl<T> PendingCalls<T> {
             self.spare.push(call.operation);
         }
         call.purpose
+    }
+
+    /// Ends a call that had no effect, and returns its purpose.
+    pub(crate) fn take(&mut self, token: u64) -> T {
+        self.remove(token).purpose
+    }
+
+    fn remove(&mut self, token: u64) -> PendingCall<T> {
+        let place = usize::try_from(token).expect("tokens are places");
+        self.free.push(place);
+        self.calls[place].take().expect("a call ends once")
     }
 
     /// Completes the history.

@@ -61,7 +61,7 @@ pub struct LoadReport {
     pub longest_pause_us: u64,
     /// CPU time of the load's thread, from the first call to the last reply. Seconds.
     pub client_cpu_s: f64,
-    /// Calls that were rejected, or whose reply does not fit an increment.
+    /// Calls that were rejected, or whose reply does not fit their operation.
     pub errors: u64,
     /// Calls that were sent and whose outcome is unknown.
     pub unknown: u64,

@@ -188,3 +188,20 @@ fn a_laggard_catches_up_from_journals() {
         assert_eq!(report[name], 0, "{name} in {report}");
     }
 }
+
+#[test]
+fn a_load_on_many_keys_finds_each_of_them_filled() {
+    // More reads than a client may have under way. The only writes are those of the fill.
+    let report = bench("--keys 3000 --reads 100 --clients 32 --pipeline 64 --for 300ms");
+    positive(&report, "/operations");
+    assert_eq!(
+        (&report["keys"], &report["errors"]),
+        (&3000.into(), &0.into())
+    );
+    let report = bench("--standard --keys 50 --reads 50 --for 300ms");
+    positive(&report, "/operations");
+    assert_eq!(
+        (&report["op_bytes"], &report["errors"]),
+        (&512.into(), &0.into())
+    );
+}

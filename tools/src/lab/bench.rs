@@ -12,7 +12,6 @@ use clap::Args;
 use serde_json::{Value, json};
 use twostep_bench::config::StopFlag;
 use twostep_bench::{LoadConfig, LoadReport, Sample};
-use twostep_engine::node::tunables::Durability;
 use twostep_engine::node::tunables::StateMachineKind;
 use twostep_engine::node::{ClientFolder, NodeOptions};
 use twostep_engine::quorum::FaultModel;
@@ -21,6 +20,7 @@ use twostep_sim::byzantine::live;
 use super::cluster::{LocalCluster, LocalClusterConfig};
 use super::cluster_flags::LocalClusterFlags;
 use super::compare::{Comparison, ComparisonConfig};
+use super::key_flags::{KeyFlags, fill, in_words};
 use super::laggard;
 use super::load::{LoadDefaults, LoadFlags, Rate, report_lines, sample_line, share_of};
 use super::measure::{Cost, NodeSums, rounded};
@@ -92,6 +92,8 @@ pub struct BenchArgs {
     misbehave: Option<String>,
     #[command(flatten)]
     load: LoadFlags,
+    #[command(flatten)]
+    keys: KeyFlags,
 }
 
 /// Makes the load and prints its report; ends with status 0 if every call was executed exactly
@@ -120,7 +122,7 @@ pub fn run(args: &BenchArgs) -> Result<ExitCode> {
         return print(args, &report, &own);
     }
     let mut new_cluster = args.new_cluster.config(NodeOptions {
-        durability: Durability::Memory,
+        durability: args.keys.durability(),
         ..NodeOptions::default()
     })?;
     new_cluster.misbehaviour = args.misbehave.is_some();
@@ -216,8 +218,10 @@ fn settings<'a>(
     let (sessions, pipeline) = (report.sessions, report.pipeline);
     let clients =
         format!("{sessions} sessions over one connection to each node, {pipeline} calls each");
-    let bundles = if args.load.signed { "signed" } else { "tagged" };
+    let signed = args.keys.load(&args.load).signed;
+    let bundles = if signed { "signed" } else { "tagged" };
     let mut all = cluster.to_vec();
+    all.extend(args.keys.space().map(|space| ("keys", in_words(space))));
     all.extend([
         ("clients", clients),
         ("load", rate),
@@ -283,7 +287,8 @@ fn report_lies(args: &BenchArgs, lies: u64, own: &mut Value) {
     }
 }
 
-/// The load that the flags ask for; measures the peak first if the rate is a share of it.
+/// The load that the flags ask for. First it fills the keys, and measures the peak if the rate is a
+/// share of it.
 fn config(
     args: &BenchArgs,
     folder: &Path,
@@ -293,19 +298,27 @@ fn config(
 ) -> Result<LoadConfig> {
     let stop = StopFlag::default();
     let duration = args.duration.unwrap_or(LOAD_FOR);
-    let mut config = args
-        .load
-        .config(folder, Some(duration), &stop, LOAD_DEFAULTS)?;
+    let load = args.keys.load(&args.load);
+    let mut config = load.config(folder, Some(duration), &stop, LOAD_DEFAULTS)?;
     config.checked &= checked;
     config.history.clone_from(&args.history);
     let tunables = &args.new_cluster.tunables;
     config.tuning.driver = tunables.apply_to_all(NodeOptions::default())?.driver;
     stop_with(interrupt, &stop)?;
-    if let Some(Rate::OfPeak(percent)) = args.load.rate {
-        let mut peak = args.load.peak(folder, &stop, LOAD_DEFAULTS)?;
+    if let Some(space) = args.keys.space() {
+        let seconds = fill(config.clone(), space, |line| print_lines(args, [line]))?;
+        fields["keys"] = json!(space.keys);
+        fields["reads_per_cent"] = json!(space.reads_per_cent);
+        fields["fill_seconds"] = json!(rounded(seconds));
+    }
+    if let Some(Rate::OfPeak(percent)) = load.rate {
+        let mut peak = load.peak(folder, &stop, LOAD_DEFAULTS)?;
         peak.checked &= checked;
         peak.tuning = config.tuning;
-        let peak = twostep_bench::run(peak, |_| {})?;
+        let peak = match args.keys.space() {
+            Some(space) => twostep_bench::run_on_keys(peak, space, |_| {})?,
+            None => twostep_bench::run(peak, |_| {})?,
+        };
         let rate = grouped_rate(peak.ops_per_s);
         print_lines(args, [format!("the peak: {rate} ops/s in a closed loop")]);
         fields["peak_ops_per_s"] = json!(rounded(peak.ops_per_s));
@@ -328,7 +341,10 @@ fn under_load(args: &BenchArgs, config: LoadConfig) -> Result<(LoadReport, Vec<S
     let hook = hook
         .transpose()
         .map_err(|why| anyhow!("--misbehave: {why}"))?;
-    let report = twostep_bench::run_as(config, hook, each)?;
+    let report = match args.keys.space() {
+        Some(space) => twostep_bench::run_on_keys(config, space, each)?,
+        None => twostep_bench::run_as(config, hook, each)?,
+    };
     Ok((report, samples, lies.load(Ordering::Relaxed)))
 }
 

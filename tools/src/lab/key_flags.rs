@@ -1,0 +1,92 @@
+//! The flags of `bench` for a load on many keys, and the fill before it.
+
+use anyhow::{Result, bail};
+use clap::{ArgGroup, Args, value_parser};
+use twostep_bench::keys::KEYS_MAX;
+use twostep_bench::{KeySpace, LoadConfig, Sample};
+use twostep_engine::node::tunables::Durability;
+
+use super::load::LoadFlags;
+use crate::numbers::grouped;
+
+const STANDARD_KEYS: u64 = 1_000_000;
+const STANDARD_OP_BYTES: usize = 512;
+
+#[derive(Args)]
+#[command(group(
+    ArgGroup::new("many_keys")
+        .args(["keys", "standard"])
+        .multiple(true)
+        .conflicts_with_all(["baseline", "laggard", "history", "misbehave"])
+))]
+pub struct KeyFlags {
+    /// Put values at random into this many keys of 16 bytes, in place of one counter for each
+    /// session. The keys begin with `bench/`, and are filled before the clock starts. With
+    /// --cluster they stay in the store
+    #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(1..=KEYS_MAX))]
+    keys: Option<u64>,
+    /// With --keys or --standard: the share of calls that are fresh reads [default: 0]
+    #[arg(long, value_name = "PERCENT", requires = "many_keys", value_parser = value_parser!(u8).range(0..=100))]
+    reads: Option<u8>,
+    /// The standard load: --durability sync --signed --keys 1000000 --op-bytes 512. Each node needs
+    /// about 1 GB of memory, and more on the disk
+    #[arg(long, conflicts_with_all = ["cluster", "op_bytes"])]
+    standard: bool,
+}
+
+impl KeyFlags {
+    pub fn space(&self) -> Option<KeySpace> {
+        Some(KeySpace {
+            keys: self.keys.or(self.standard.then_some(STANDARD_KEYS))?,
+            reads_per_cent: self.reads.unwrap_or(0),
+        })
+    }
+
+    /// The default of a new cluster.
+    pub fn durability(&self) -> Durability {
+        if self.standard {
+            Durability::Sync
+        } else {
+            Durability::Memory
+        }
+    }
+
+    /// The flags of the load, with what `--standard` sets.
+    pub fn load(&self, flags: &LoadFlags) -> LoadFlags {
+        let mut flags = flags.clone();
+        if self.standard {
+            (flags.signed, flags.op_bytes) = (true, STANDARD_OP_BYTES);
+        }
+        flags
+    }
+}
+
+pub fn in_words(space: KeySpace) -> String {
+    let (keys, reads) = (grouped(space.keys), space.reads_per_cent);
+    format!("{keys}, with {reads} % fresh reads")
+}
+
+/// Puts each key, and tells its progress once a second. Returns how many seconds that took.
+pub fn fill(config: LoadConfig, space: KeySpace, tell: impl Fn(String)) -> Result<f64> {
+    let (keys, stop, mut filled) = (grouped(space.keys), config.stop.clone(), 0);
+    let progress = |sample: &Sample| {
+        filled += sample.operations;
+        tell(format!("filled {} of {keys} keys", grouped(filled)));
+    };
+    let report = twostep_bench::fill(config, space, progress)?;
+    if let Some(why) = report.first_error {
+        bail!("cannot fill {keys} keys: {why}");
+    }
+    if report.operations < space.keys {
+        let why = if stop.is_set() {
+            "interrupted"
+        } else {
+            "the cluster does not answer"
+        };
+        bail!(
+            "filled {} of {keys} keys: {why}",
+            grouped(report.operations)
+        );
+    }
+    Ok(report.seconds)
+}
