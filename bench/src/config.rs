@@ -34,8 +34,8 @@ pub struct LoadConfig {
     pub connect_timeout: Duration,
     /// How long to wait at the end for calls under way; the rest counts as unknown.
     pub drain: Duration,
-    /// Whether to check that each operation was executed exactly once. That needs the key-value
-    /// store.
+    /// Whether to check the replies, and on counters that each operation was executed exactly once.
+    /// That needs the key-value store.
     pub checked: bool,
     /// Where to write a history ([`twostep_engine::client::call_history`]), if anywhere.
     pub history: Option<PathBuf>,

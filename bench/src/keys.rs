@@ -84,6 +84,10 @@ impl Steps {
         self.operation(Step::Put(0)).len()
     }
 
+    pub fn value_bytes(&self) -> usize {
+        self.value.len()
+    }
+
     pub fn fills(&self) -> bool {
         self.fills
     }

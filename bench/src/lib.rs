@@ -7,7 +7,8 @@
 //!
 //! It checks the cluster. Every call increments its session's own key, so the replies of a session
 //! are 1, 2, 3, … exactly if each operation was executed once; [`exactly_once`] checks the values.
-//! A `get` at the end finds executions that no reply told of.
+//! A `get` at the end finds executions that no reply told of. [`run_on_keys`] puts and reads
+//! many keys instead, and checks only each reply.
 //!
 //! | file | what |
 //! |---|---|

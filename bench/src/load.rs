@@ -303,6 +303,10 @@ impl<F: FnMut(&Sample)> Load<F> {
         if self.in_flight > 0 {
             // A pause that lasts until the end counts, too.
             self.report.paused(self.now.since(self.committed_at));
+            // No counter is read back, so nothing else would tell of a cluster that has stopped.
+            if self.steps.as_ref().is_some_and(|steps| !steps.fills()) {
+                self.error(format!("{} calls had no answer at the end", self.in_flight));
+            }
         }
         self.phase = Phase::Reading;
         self.until = Some(self.now + self.config.drain);

@@ -190,6 +190,22 @@ fn a_laggard_catches_up_from_journals() {
 }
 
 #[test]
+fn a_load_on_many_keys_refuses_what_it_cannot_measure() {
+    for (flags, why) in [
+        ("--standard --durability memory", "needs --durability sync"),
+        ("--keys 9 --state-machine null", "need the key-value store"),
+        ("--keys 9 --op-bytes 100000", "reply_bytes_max"),
+        ("--keys 9 --reads 101%", "expected 0 to 100"),
+    ] {
+        let ended = run(twostep(&format!("bench {flags}")));
+        assert!(
+            !ended.status.success() && ended.stderr.contains(why),
+            "{ended:?}"
+        );
+    }
+}
+
+#[test]
 fn a_load_on_many_keys_finds_each_of_them_filled() {
     // More reads than a client may have under way. The only writes are those of the fill.
     let report = bench("--keys 3000 --reads 100 --clients 32 --pipeline 64 --for 300ms");

@@ -56,6 +56,13 @@ fn run_on(
         return Err(LoadError::Config(why.to_owned()));
     }
     let steps = Steps::new(space, fills, config.op_bytes);
+    let most = config.setup.configuration.limits().reply_bytes_max;
+    if steps.value_bytes() >= most as usize {
+        let bytes = config.op_bytes;
+        return Err(LoadError::Config(format!(
+            "puts of {bytes} bytes: a value must be below {most}, the cluster's reply_bytes_max"
+        )));
+    }
     run_steps(config, None, Some(steps), on_second)
 }
 

@@ -20,7 +20,7 @@ use twostep_sim::byzantine::live;
 use super::cluster::{LocalCluster, LocalClusterConfig};
 use super::cluster_flags::LocalClusterFlags;
 use super::compare::{Comparison, ComparisonConfig};
-use super::key_flags::{KeyFlags, fill, in_words};
+use super::key_flags::{KeyFlags, fill, in_words, summary_line};
 use super::laggard;
 use super::load::{LoadDefaults, LoadFlags, Rate, report_lines, sample_line, share_of};
 use super::measure::{Cost, NodeSums, rounded};
@@ -96,8 +96,7 @@ pub struct BenchArgs {
     keys: KeyFlags,
 }
 
-/// Makes the load and prints its report; ends with status 0 if every call was executed exactly
-/// once.
+/// Makes the load and prints its report; ends with status 0 if its checks found no fault.
 pub fn run(args: &BenchArgs) -> Result<ExitCode> {
     let interrupt = Interrupt::install()?;
     if let Some(folder) = &args.cluster {
@@ -125,6 +124,7 @@ pub fn run(args: &BenchArgs) -> Result<ExitCode> {
         durability: args.keys.durability(),
         ..NodeOptions::default()
     })?;
+    args.keys.check(&new_cluster.options)?;
     new_cluster.misbehaviour = args.misbehave.is_some();
     let (mode, f) = (new_cluster.model, new_cluster.f);
     let nodes = mode.acceptors(f);
@@ -169,6 +169,7 @@ pub fn run(args: &BenchArgs) -> Result<ExitCode> {
          {expected} by the formula"
     );
     print_lines(args, std::iter::once(summary).chain(cost.lines()));
+    print_lines(args, args.keys.space().map(summary_line));
     if let Some(file) = &args.report {
         let settings = settings(args, &report, &cluster_settings(args));
         let page = pages::of_load(&settings, &report, &samples, Some(&cost));

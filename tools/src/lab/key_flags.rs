@@ -4,7 +4,7 @@ use anyhow::{Result, bail};
 use clap::{ArgGroup, Args, value_parser};
 use twostep_bench::keys::KEYS_MAX;
 use twostep_bench::{KeySpace, LoadConfig, Sample};
-use twostep_engine::node::tunables::Durability;
+use twostep_engine::node::tunables::{Durability, NodeOptions, StateMachineKind};
 
 use super::load::LoadFlags;
 use crate::numbers::grouped;
@@ -26,10 +26,10 @@ pub struct KeyFlags {
     #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(1..=KEYS_MAX))]
     keys: Option<u64>,
     /// With --keys or --standard: the share of calls that are fresh reads [default: 0]
-    #[arg(long, value_name = "PERCENT", requires = "many_keys", value_parser = value_parser!(u8).range(0..=100))]
+    #[arg(long, value_name = "PERCENT", requires = "many_keys", value_parser = per_cent)]
     reads: Option<u8>,
-    /// The standard load: --durability sync --signed --keys 1000000 --op-bytes 512. Each node needs
-    /// about 1 GB of memory, and more on the disk
+    /// The standard load: --durability sync --signed --keys 1000000 --op-bytes 512, on a new
+    /// cluster. Each node needs about 1 GB of memory, and more on the disk
     #[arg(long, conflicts_with_all = ["cluster", "op_bytes"])]
     standard: bool,
 }
@@ -51,6 +51,17 @@ impl KeyFlags {
         }
     }
 
+    /// Refuses a new cluster that does not fit the load.
+    pub fn check(&self, options: &NodeOptions) -> Result<()> {
+        if self.standard && options.durability != Durability::Sync {
+            bail!("--standard needs --durability sync; for other loads, use --keys");
+        }
+        if self.space().is_some() && options.state_machine != StateMachineKind::KeyValue {
+            bail!("--keys and --standard need the key-value store; leave --state-machine out");
+        }
+        Ok(())
+    }
+
     /// The flags of the load, with what `--standard` sets.
     pub fn load(&self, flags: &LoadFlags) -> LoadFlags {
         let mut flags = flags.clone();
@@ -59,6 +70,21 @@ impl KeyFlags {
         }
         flags
     }
+}
+
+fn per_cent(text: &str) -> Result<u8, String> {
+    match text.strip_suffix('%').unwrap_or(text).parse() {
+        Ok(share @ 0..=100) => Ok(share),
+        _ => Err("expected 0 to 100".to_owned()),
+    }
+}
+
+pub fn summary_line(space: KeySpace) -> String {
+    let reads = match space.reads_per_cent {
+        0 => "",
+        _ => "; they need no decree, but count in the figures per decree",
+    };
+    format!("keys: {}{reads}", in_words(space))
 }
 
 pub fn in_words(space: KeySpace) -> String {

@@ -34,8 +34,8 @@ pub struct LoadFlags {
     /// Sign every bundle instead of tagging it, as clients that nodes do not trust do in mode lean
     #[arg(long)]
     pub signed: bool,
-    /// Do not check that each operation was executed exactly once. Use it if the running cluster
-    /// has another state machine than the key-value store
+    /// Do not check the replies, nor that each operation was executed exactly once. Use it if the
+    /// running cluster has another state machine than the key-value store
     #[arg(long)]
     pub unchecked: bool,
 }
@@ -225,6 +225,10 @@ pub fn report_lines(report: &LoadReport) -> Vec<String> {
             report.unverified
         ),
     ];
+    if !report.checked {
+        lines
+            .push("gaps and duplicates were not checked: that needs a load on counters".to_owned());
+    }
     if let Some(why) = &report.first_error {
         lines.push(format!("the first error: {why}"));
     }

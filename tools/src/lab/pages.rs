@@ -139,7 +139,7 @@ fn outcome(report: &LoadReport) -> Table {
     let checked = if report.checked {
         ""
     } else {
-        " (not checked: the state machine has no answers)"
+        " (not checked: that needs a load on counters)"
     };
     let exactly_once = format!("{} and {}{checked}", report.gaps, report.duplicates);
     let failed = format!("{}, {}, {}", report.errors, report.unknown, report.busy);
