@@ -46,13 +46,15 @@ impl Bytes {
     /// Replaces the bytes. It reuses their memory if the length stays and no copy shares it.
     #[inline]
     pub fn set(&mut self, bytes: &[u8]) {
-        if let Bytes::Shared(shared) = self
-            && shared.len() == bytes.len()
-            && let Some(own) = Arc::get_mut(shared)
-        {
-            return own.copy_from_slice(bytes);
+        let own = match self {
+            Bytes::Inline(len, inline) => Some(&mut inline[..usize::from(*len)]),
+            Bytes::Shared(shared) if shared.len() == bytes.len() => Arc::get_mut(shared),
+            Bytes::Shared(_) | Bytes::Borrowed(..) => None,
+        };
+        match own {
+            Some(own) if own.len() == bytes.len() => own.copy_from_slice(bytes),
+            _ => *self = Bytes::new(bytes),
         }
-        *self = Bytes::new(bytes);
     }
 
     /// Copies the bytes if they are borrowed.

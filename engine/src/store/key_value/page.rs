@@ -4,6 +4,8 @@
 //! *head* of each key: the four bytes after the prefix that all its keys share. The heads fill four
 //! cache lines, which the processor loads at once. Only keys with equal heads are compared in full.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
+
 use arrayvec::ArrayVec;
 
 use super::bytes::Bytes;
@@ -15,8 +17,19 @@ pub(super) const ENTRIES_MAX: usize = 64;
 pub(super) struct Page<T> {
     /// All keys share at least this many bytes at their start.
     prefix: usize,
+    last: LastFound,
     heads: ArrayVec<u32, ENTRIES_MAX>,
     entries: ArrayVec<(Bytes, T), ENTRIES_MAX>,
+}
+
+/// Where the last key was found, since most keys are read and then written. It may be outdated.
+#[derive(Default)]
+struct LastFound(AtomicUsize);
+
+impl Clone for LastFound {
+    fn clone(&self) -> LastFound {
+        LastFound::default()
+    }
 }
 
 impl<T> Page<T> {
@@ -24,6 +37,7 @@ impl<T> Page<T> {
     pub fn of(entries: impl IntoIterator<Item = (Bytes, T)>) -> Page<T> {
         let mut page = Page {
             prefix: 0,
+            last: LastFound::default(),
             heads: ArrayVec::new(),
             entries: entries.into_iter().collect(),
         };
@@ -44,6 +58,18 @@ impl<T> Page<T> {
     /// The place of `key`, or where to insert it.
     #[inline]
     pub fn find(&self, key: &[u8]) -> Result<usize, usize> {
+        let last = self.last.0.load(Ordering::Relaxed);
+        if let (Some(known), Some(rest)) = (self.heads.get(last), key.get(self.prefix..))
+            && *known == head(rest)
+            && *self.entries[last].0 == *key
+        {
+            return Ok(last);
+        }
+        let found = self.search(key);
+        found.inspect(|place| self.last.0.store(*place, Ordering::Relaxed))
+    }
+
+    fn search(&self, key: &[u8]) -> Result<usize, usize> {
         let Some((first, _)) = self.entries.first() else {
             return Err(0);
         };
@@ -127,6 +153,9 @@ impl<T> Page<T> {
 /// A smaller head means a smaller key.
 #[inline]
 fn head(rest: &[u8]) -> u32 {
-    let padded = || std::array::from_fn(|at| rest.get(at).copied().unwrap_or(0));
-    u32::from_be_bytes(rest.first_chunk().copied().unwrap_or_else(padded))
+    if let Some(four) = rest.first_chunk() {
+        return u32::from_be_bytes(*four);
+    }
+    let byte = |at: usize| rest.get(at).copied().unwrap_or(0);
+    u32::from_be_bytes([byte(0), byte(1), byte(2), 0])
 }

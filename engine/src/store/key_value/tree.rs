@@ -114,6 +114,7 @@ impl Tree {
     }
 
     /// Returns the upper part if the root has split.
+    #[inline]
     fn update_or_split(&mut self, key: &[u8], write: impl FnOnce(&mut Bytes)) -> Option<Tree> {
         let upper = match Arc::make_mut(&mut self.root) {
             Node::Leaf(page) => match page.find(key) {
