@@ -66,7 +66,7 @@ fn larger_values_pass_after_the_change_and_outlast_a_restart() {
 #[test]
 #[ignore = "slow"]
 fn a_running_node_removes_the_epochs_that_a_snapshot_includes() {
-    let mut testnet = Testnet::running(3, "--mode crash");
+    let mut testnet = Testnet::running(4, "");
     testnet.answer("put kept always");
     change(&testnet, "set window=512");
     let asked = administer(&testnet, 0, "snapshot");
@@ -78,8 +78,8 @@ fn a_running_node_removes_the_epochs_that_a_snapshot_includes() {
     assert!(first.exists());
     change(&testnet, "set window=768");
     eventually("the first journal goes", || (!first.exists()).then_some(()));
-    (0..3).for_each(|node| testnet.kill(node));
-    testnet.restart(0..3);
+    (0..4).for_each(|node| testnet.kill(node));
+    testnet.restart(0..4);
     assert_eq!(testnet.answer("get kept"), "always\n");
     testnet.wait_learners_equal();
 }
