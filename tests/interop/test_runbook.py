@@ -158,7 +158,8 @@ class Runbook(unittest.TestCase):
         self.assertRaisesRegex(AssertionError, "FAIL +clock", self.follow, 2, check)
         self.follow(2, repair)
         self.alert("ClockWrong", fires=False)
-        self.assertRegex(self.follow(2, check), "ok +clock")
+        # The alert also ends while the node doubts the clocks of the others, and compares none.
+        eventually("the clock is right", lambda: re.search("ok +clock", self.follow(2, check)))
         self.recovered()
 
     def test_time_ran_ahead(self):
