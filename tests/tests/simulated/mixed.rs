@@ -214,3 +214,16 @@ fn fills_for_a_node_that_cannot_rejoin_come_to_rest() {
     let report = run_byzantine(Mix::default().scenario(seed), seed);
     assert!(report.is_clean() && report.decrees > 4000, "{report:?}");
 }
+
+/// Proposers rightly forgot these retries. After healing, the cluster had no work for a while.
+#[test]
+fn retries_of_a_lapsed_session_start_no_bound_on_progress() {
+    let options = SimOptions {
+        epochs: EpochChanges::All,
+        archives: true,
+        visits: true,
+        ..SimOptions::of(FaultModel::Crash, 1)
+    };
+    let report = run_seed(&options, 300_631_010);
+    assert!(report.is_clean() && report.decrees > 132, "{report:?}");
+}

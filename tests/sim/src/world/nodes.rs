@@ -389,6 +389,11 @@ impl World<'_> {
         }
         let mut executor = self.take_executor(node);
         if let Some(answer) = executor.answer(&question) {
+            if let Input::Settled { names, .. } = &answer
+                && !self.byzantine.contains(node)
+            {
+                self.retried.settled(names);
+            }
             self.step_machine(node, answer)?;
         }
         self.nodes[node].executor = Some(executor);

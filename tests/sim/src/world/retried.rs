@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use twostep_engine::message::RequestNames;
 use twostep_engine::message::batch::{Batch, BundleView};
 use twostep_engine::types::{ClientId, NodeId, NodeSet, Seq, SessionId};
 
@@ -15,6 +16,7 @@ type RequestName = (ClientId, SessionId, Seq);
 pub(super) struct RetriedRequests {
     /// The proposers that know each request that is not ordered.
     waiting: BTreeMap<RequestName, NodeSet>,
+    /// Also those that need no order.
     ordered: BTreeSet<RequestName>,
     /// Whether a node has refused the last message as too early. Its client must date it anew first.
     pub is_early: bool,
@@ -41,6 +43,16 @@ impl RetriedRequests {
     /// No leader has to order the requests of this client any more.
     pub(super) fn forget_client(&mut self, client: ClientId) {
         self.waiting.retain(|(sender, ..), _| *sender != client);
+    }
+
+    /// A correct learner says that these requests would execute nothing: their session has lapsed,
+    /// for instance. Proposers forget them, and no leader has to order them.
+    pub(super) fn settled(&mut self, names: &RequestNames<'_>) {
+        for (session, seq) in names.iter() {
+            let name = (names.client, session, seq);
+            self.waiting.remove(&name);
+            self.ordered.insert(name);
+        }
     }
 
     /// A learner is the first to deliver this batch.
