@@ -39,12 +39,12 @@ pub(crate) struct Clocks {
     settled: Result<Ahead, Option<Time>>,
 }
 
-/// Mode L: a time that the node keeps while its wall clock is behind it.
+/// In mode `lean`, the node goes on from this time until its wall clock catches up.
 #[derive(Clone, Copy, Debug)]
 struct Kept {
     time: Timestamp,
     since: Time,
-    /// How far it goes on before the wall clock catches up. A jump of `now` carries it no further.
+    /// The time advances by at most this much, even if `now` jumps. Then the wall clock has caught up.
     lead: Duration,
 }
 
