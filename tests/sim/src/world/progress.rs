@@ -129,8 +129,9 @@ impl<'f> World<'f> {
         liars.any(|one| self.epochs.members.contains(one.node))
     }
 
-    /// Whether fills may be in vain. A liar may say that it lost its disk. In mode `crash` a node that
-    /// did lose it waits for the answers of all others, also of one that is down for good.
+    /// Whether a node may abstain, however often the leader fills the order. A liar can always say
+    /// that it lost its disk. In mode `crash`, a node without its disk needs an answer from each other
+    /// node, and one of them may be down for good.
     pub fn may_abstain_for_ever(&self) -> bool {
         let asked = self.configuration.acceptors().iter();
         let mut asked = asked.chain(self.configuration.proposers().iter().copied());
