@@ -80,6 +80,12 @@ impl Steps {
         steps
     }
 
+    /// Each client of a team draws other keys.
+    pub fn of_client(mut self, place: usize) -> Steps {
+        self.taken = (place as u64) << 40;
+        self
+    }
+
     pub fn put_bytes(&mut self) -> usize {
         self.operation(Step::Put(0)).len()
     }

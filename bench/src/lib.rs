@@ -8,7 +8,7 @@
 //! It checks the cluster. Every call increments its session's own key, so the replies of a session
 //! are 1, 2, 3, … exactly if each operation was executed once; [`exactly_once`] checks the values.
 //! A `get` at the end finds executions that no reply told of. [`run_on_keys`] puts and reads
-//! many keys instead, and checks only each reply.
+//! many keys instead, and checks only each reply. [`run_many`] plays many clients on the one thread.
 //!
 //! | file | what |
 //! |---|---|
@@ -41,6 +41,6 @@ pub mod report;
 
 pub use config::LoadConfig;
 pub use keys::KeySpace;
-pub use load::{fill, run, run_as, run_on_keys};
+pub use load::{fill, run, run_as, run_many, run_on_keys};
 pub use load_error::LoadError;
 pub use report::{LoadReport, Sample};

@@ -10,8 +10,11 @@
 //! from its due time.
 
 mod on_keys;
+mod team;
 
+use std::cell::RefCell;
 use std::collections::VecDeque;
+use std::rc::Rc;
 use std::time::Duration;
 
 use twostep_engine::client::host::{Application, ClientLoop, ClientTurn, OutgoingHook};
@@ -27,11 +30,15 @@ use crate::history::HistoryWriter;
 use crate::keys::{Step, Steps};
 use crate::load_error::LoadError;
 use crate::pending_calls::{OpenSession, PendingCalls};
-use crate::report::{Latencies, LoadReport, Sample, micros, per_second, thread_cpu};
+use crate::report::{LoadReport, Sample, micros, thread_cpu};
 
+use self::team::{Standing, Team};
 pub use on_keys::{fill, run_on_keys};
+pub use team::run_many;
 
 const CHECK_EVERY: Duration = Duration::from_millis(100);
+/// How often a client looks whether the others of its team are ready.
+const READY_EVERY: Duration = Duration::from_millis(2);
 
 /// An increment of `key` by 1, with zeros up to `bytes`.
 pub fn increment(key: &[u8], bytes: usize) -> Vec<u8> {
@@ -73,19 +80,14 @@ fn run_steps(
     steps: Option<Steps>,
     on_second: impl FnMut(&Sample),
 ) -> Result<LoadReport, LoadError> {
-    let mut setup = config.setup.clone();
-    setup.tuning.sessions_max = config.sessions;
-    // Twice the pipeline, so that one late reply does not delay its session.
-    setup.tuning.window = (2 * config.pipeline).min(PIPELINE_MAX);
-    let mut client = ClientLoop::new(setup, &config.nodes, config.tuning)?;
+    let team = Team::of(1, on_second);
+    let (mut client, mut load) = Load::new(config, steps, Rc::clone(&team), 0)?;
     if let Some(hook) = hook {
         client.set_outgoing_hook(hook);
     }
-    let history = HistoryWriter::begin(config.history.as_deref())?;
-    let mut load = Load::new(config, history, steps, on_second);
     client.run(&mut load)?;
-    load.calls.finish()?;
-    load.report(client.core())
+    let report = load.report(client.core())?;
+    Ok(team.borrow_mut().finish(&[report]))
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -130,7 +132,9 @@ enum Phase {
 
 struct Load<F> {
     config: LoadConfig,
-    on_second: F,
+    team: Rc<RefCell<Team<F>>>,
+    /// Its place in the team.
+    place: usize,
     phase: Phase,
     workers: Vec<Worker>,
     calls: PendingCalls<Purpose>,
@@ -151,9 +155,7 @@ struct Load<F> {
     started: Time,
     ended: Time,
     second_began: Time,
-    seconds: u64,
     committed_at: Time,
-    latencies: Latencies,
     /// CPU time of this thread before the first call.
     cpu_before: Duration,
     report: LoadReport,
@@ -163,10 +165,16 @@ struct Load<F> {
 impl<F: FnMut(&Sample)> Load<F> {
     fn new(
         config: LoadConfig,
-        history: HistoryWriter,
         steps: Option<Steps>,
-        on_second: F,
-    ) -> Load<F> {
+        team: Rc<RefCell<Team<F>>>,
+        place: usize,
+    ) -> Result<(ClientLoop, Load<F>), LoadError> {
+        let mut setup = config.setup.clone();
+        setup.tuning.sessions_max = config.sessions;
+        // Twice the pipeline, so that one late reply does not delay its session.
+        setup.tuning.window = (2 * config.pipeline).min(PIPELINE_MAX);
+        let client = ClientLoop::new(setup, &config.nodes, config.tuning)?;
+        let history = HistoryWriter::begin(config.history.as_deref())?;
         let report = LoadReport {
             sessions: config.sessions,
             pipeline: config.pipeline,
@@ -174,7 +182,7 @@ impl<F: FnMut(&Sample)> Load<F> {
             checked: config.checked && steps.is_none(),
             ..LoadReport::default()
         };
-        Load {
+        let load = Load {
             workers: (0..config.sessions).map(|_| Worker::default()).collect(),
             calls: PendingCalls::new(history),
             steps,
@@ -190,20 +198,21 @@ impl<F: FnMut(&Sample)> Load<F> {
             started: Time(0),
             ended: Time(0),
             second_began: Time(0),
-            seconds: 0,
             committed_at: Time(0),
-            latencies: Latencies::new(),
             cpu_before: Duration::ZERO,
             phase: Phase::Connecting,
             config,
-            on_second,
+            team,
+            place,
             report,
             failed: None,
-        }
+        };
+        Ok((client, load))
     }
 
     fn fail(&mut self, why: LoadError) {
         self.failed.get_or_insert(why);
+        self.team.borrow_mut().has_failed = true;
         self.phase = Phase::Done;
     }
 
@@ -374,7 +383,8 @@ impl<F: FnMut(&Sample)> Load<F> {
                 decree,
                 reply: Some(reply),
             } => {
-                self.latencies.record(self.now.since(intended));
+                let latency = self.now.since(intended);
+                self.team.borrow_mut().latencies.record(latency);
                 self.report.paused(self.now.since(self.committed_at));
                 if self.report.first_commit_us == 0 {
                     // The loop's clock starts with the loop.
@@ -435,34 +445,35 @@ impl<F: FnMut(&Sample)> Load<F> {
         self.workers[index].last = last;
     }
 
+    /// Tells the team how this load stands. The first one also ends each second.
     fn sample(&mut self) {
-        let length = self.now.since(self.second_began);
-        if length < Duration::from_secs(1)
-            || !matches!(self.phase, Phase::Running | Phase::Draining)
-        {
-            return;
-        }
-        self.seconds += 1;
-        self.second_began = self.now;
-        let (operations, p50_us, p99_us) = self.latencies.end_second();
-        (self.on_second)(&Sample {
-            second: self.seconds,
-            operations,
-            ops_per_s: per_second(operations, length),
-            p50_us,
-            p99_us,
+        let mut team = self.team.borrow_mut();
+        team.standings[self.place] = Standing {
+            is_ready: self.phase != Phase::Connecting && !self.opens(),
             errors: self.report.errors,
             unknown: self.report.unknown,
             in_flight: self.in_flight as u64,
-        });
+        };
+        let length = self.now.since(self.second_began);
+        let runs = matches!(self.phase, Phase::Running | Phase::Draining);
+        if self.place == 0 && runs && length >= Duration::from_secs(1) {
+            self.second_began = self.now;
+            team.end_second(length);
+        }
     }
 
+    /// Whether it waits for some of its sessions.
+    fn opens(&self) -> bool {
+        self.phase == Phase::Opening && self.open < self.workers.len()
+    }
+
+    /// Its own figures. The team has the latencies.
     fn report(mut self, core: &ClientCore) -> Result<LoadReport, LoadError> {
+        self.calls.finish()?;
         if let Some(why) = self.failed {
             return Err(why);
         }
         let time = self.ended.since(self.started);
-        self.latencies.finish(&mut self.report);
         let checked = self.report.checked;
         for worker in self.workers.iter().filter(|_| checked) {
             let findings = worker.values.findings(worker.last);
@@ -473,7 +484,6 @@ impl<F: FnMut(&Sample)> Load<F> {
         let increment = self.workers.first().map_or(0, |one| one.operation.len());
         self.report.op_bytes = self.steps.as_mut().map_or(increment, Steps::put_bytes);
         self.report.seconds = time.as_secs_f64();
-        self.report.ops_per_s = per_second(self.report.operations, time);
         self.report.bundles = core.counters().bundles;
         self.report.retries = core.counters().retries;
         Ok(self.report)
@@ -513,13 +523,15 @@ impl<F: FnMut(&Sample)> Application for Load<F> {
 
     fn turn(&mut self, turn: &mut ClientTurn<'_>) {
         self.now = turn.now;
-        if self.config.stop.is_set() && matches!(self.phase, Phase::Connecting | Phase::Opening) {
+        if matches!(self.phase, Phase::Connecting | Phase::Opening)
+            && (self.config.stop.is_set() || self.team.borrow().has_failed)
+        {
             self.fail(LoadError::Stopped);
         }
         self.order_unanswered(turn.core);
         match self.phase {
             Phase::Connecting => self.connect(turn),
-            Phase::Opening if self.open == self.workers.len() => {
+            Phase::Opening if !self.opens() && self.team.borrow().others_are_ready(self.place) => {
                 self.open = 0;
                 self.start();
                 self.run(turn.core);
@@ -539,6 +551,7 @@ impl<F: FnMut(&Sample)> Application for Load<F> {
             Phase::Running if !self.credits.is_empty() => {
                 self.due().unwrap_or(self.now).max(core.gathers_until())
             }
+            Phase::Opening if !self.opens() => self.now + READY_EVERY,
             _ => look,
         };
         Some(next.min(look).min(self.until.unwrap_or(look)))

@@ -7,7 +7,7 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::os::fd::BorrowedFd;
+use std::os::fd::{BorrowedFd, RawFd};
 use std::time::Duration;
 
 use crate::cookie::Cookies;
@@ -111,6 +111,12 @@ pub trait Driver: Send {
     fn flush(&mut self) {}
 
     fn wake_up(&self) -> WakeUp;
+
+    /// A descriptor that becomes readable whenever [`wait`](Self::wait) has something new. None if
+    /// the driver has none: then its loop needs a thread of its own.
+    fn readiness(&self) -> Option<RawFd> {
+        None
+    }
 
     fn syscalls(&self) -> Syscalls;
 

@@ -76,6 +76,6 @@ pub use link::{LinkId, PeerIdentity, SendOutcome, dials};
 pub use net::{Net, PeerState};
 pub use pool::{Body, BodyMut, Pool};
 pub use queue::WakeUp;
-pub use reactor::{NetError, Reactor, Service, free_address, pin};
+pub use reactor::{NetError, Reactor, Service, free_address, pin, run_together};
 pub use refusal::{LinkDown, Refusal, Refused, RemoteEnd};
 pub use sleeper::Sleeper;

@@ -2,7 +2,7 @@
 
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, SocketAddr};
-use std::os::fd::{AsFd, BorrowedFd};
+use std::os::fd::{AsFd, BorrowedFd, RawFd};
 use std::time::Duration;
 
 use mio::Interest;
@@ -143,6 +143,10 @@ impl Driver for MioDriver {
 
     fn wake_up(&self) -> WakeUp {
         self.poller.wake_up()
+    }
+
+    fn readiness(&self) -> Option<RawFd> {
+        Some(self.poller.descriptor())
     }
 
     fn syscalls(&self) -> Syscalls {

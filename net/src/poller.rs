@@ -2,6 +2,7 @@
 //! share it.
 
 use std::io;
+use std::os::fd::{AsRawFd, RawFd};
 use std::time::Duration;
 
 use mio::event::Source;
@@ -60,6 +61,10 @@ impl Poller {
             events.push(event(key, one));
         }
         Ok(())
+    }
+
+    pub fn descriptor(&self) -> RawFd {
+        self.poll.as_raw_fd()
     }
 
     pub fn wake_up(&self) -> WakeUp {

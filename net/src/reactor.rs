@@ -13,6 +13,8 @@
 //! An idle loop blocks until an event, a deadline or a wake-up. [`Idle`](crate::Idle) can make it
 //! poll instead.
 
+mod together;
+
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -31,6 +33,8 @@ use crate::net::Net;
 use crate::packet::Frame;
 use crate::queue::WakeUp;
 use crate::refusal::{LinkDown, RemoteEnd};
+
+pub use self::together::run_together;
 
 const READ_BYTES_MAX: usize = 256 * 1024;
 
@@ -186,29 +190,34 @@ impl Reactor {
         while !service.stopping() {
             let timeout = self.timeout(service, worked_at, spin);
             let sleeps = timeout != Some(Duration::ZERO) && self.wake_up.may_sleep();
-            self.events.clear();
-            self.net
-                .driver
-                .wait(
-                    if sleeps {
-                        timeout
-                    } else {
-                        Some(Duration::ZERO)
-                    },
-                    &mut self.events,
-                )
-                .map_err(NetError::Driver)?;
-            self.wake_up.woke();
-            let now = self.clock.read();
-            self.net.begin_turn(now);
+            let now = self.wait(if sleeps {
+                timeout
+            } else {
+                Some(Duration::ZERO)
+            })?;
             if !self.events.is_empty() || !self.net.ready.is_empty() || sleeps {
                 worked_at = now;
             }
             self.turn(service, now);
         }
+        self.close();
+        Ok(())
+    }
+
+    /// Waits for events, and begins a turn. Returns its time.
+    fn wait(&mut self, timeout: Option<Duration>) -> Result<Instant, NetError> {
+        self.events.clear();
+        let waited = self.net.driver.wait(timeout, &mut self.events);
+        waited.map_err(NetError::Driver)?;
+        self.wake_up.woke();
+        let now = self.clock.read();
+        self.net.begin_turn(now);
+        Ok(now)
+    }
+
+    fn close(&mut self) {
         self.net.close_all();
         self.net.driver.flush();
-        Ok(())
     }
 
     /// How long to wait for events: not at all if there is something to read or to report.

@@ -47,6 +47,12 @@ fn run_on(
     fills: bool,
     on_second: impl FnMut(&Sample),
 ) -> Result<LoadReport, LoadError> {
+    let steps = steps(&config, space, fills)?;
+    run_steps(config, None, Some(steps), on_second)
+}
+
+/// The steps of a load, if its settings fit the cluster.
+pub(super) fn steps(config: &LoadConfig, space: KeySpace, fills: bool) -> Result<Steps, LoadError> {
     config
         .check()
         .and(space.check())
@@ -63,7 +69,7 @@ fn run_on(
             "puts of {bytes} bytes: a value must be below {most}, the cluster's reply_bytes_max"
         )));
     }
-    run_steps(config, None, Some(steps), on_second)
+    Ok(steps)
 }
 
 impl<F: FnMut(&Sample)> Load<F> {

@@ -201,9 +201,29 @@ impl ClientLoop {
     /// # Errors
     /// [`NetError`] if the thread cannot be pinned, or if waiting fails.
     pub fn run(&mut self, application: &mut dyn Application) -> Result<(), NetError> {
+        let (reactor, mut service) = self.host(application);
+        reactor.run(&mut service)
+    }
+
+    /// Runs many clients on the calling thread, each until its application stops.
+    ///
+    /// # Errors
+    /// [`NetError`] if waiting fails, or if a client does not use TCP with the driver `mio`.
+    pub fn run_together<A: Application>(clients: &mut [(ClientLoop, A)]) -> Result<(), NetError> {
+        let hosts = clients.iter_mut().map(|(client, one)| client.host(one));
+        let mut hosts: Vec<_> = hosts.collect();
+        let loops = hosts.iter_mut();
+        let loops = loops.map(|(reactor, host)| (&mut **reactor, host as &mut dyn Service));
+        twostep_net::run_together(&mut loops.collect::<Vec<_>>())
+    }
+
+    fn host<'a>(
+        &'a mut self,
+        application: &'a mut dyn Application,
+    ) -> (&'a mut Reactor, ClientHost<'a>) {
         let mut encoder = MessageEncoder::default();
         encoder.enter(self.cluster.configuration.epoch());
-        let mut service = ClientHost {
+        let host = ClientHost {
             core: &mut self.core,
             application,
             bounds: Bounds::of(&self.cluster.configuration),
@@ -222,7 +242,7 @@ impl ClientLoop {
             asks_at: Time(0),
             is_news: false,
         };
-        self.reactor.run(&mut service)
+        (&mut self.reactor, host)
     }
 
     /// The client, for its counters.

@@ -10,9 +10,13 @@ use super::setup::{AuthenticatorKeys, ClientTuning};
 use crate::configuration::{Admission, Configuration};
 use crate::message::Message;
 use crate::message::batch::{
-    Batch, BundleClaim, BundleWriter, Request, RequestKind, request_bytes,
+    Batch, BundleClaim, BundleWriter, Request, RequestKind, TAG_BYTES, request_bytes,
 };
 use crate::types::{ClientId, Digest, NodeSet, Party, Timestamp};
+
+/// Tags may be this long, or as long as their bundle. The leader sends them to every node, so beyond
+/// that a signature alone costs less.
+const TAGS_BYTES_FREE: usize = 256;
 
 /// How a bundle proves that this client made it.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -154,17 +158,20 @@ impl Sender {
         if writer.is_empty() {
             return 0;
         }
+        let tags_pay = self.keys.0.len() * TAG_BYTES <= writer.len().max(TAGS_BYTES_FREE);
+        let tagged = proof == Proof::Tags && tags_pay;
         let bundle = match proof {
-            Proof::Tags => writer.finish_mac(&self.scope, &self.keys.0),
-            Proof::Signature => {
+            Proof::Tags if tagged => writer.finish_mac(&self.scope, &self.keys.0),
+            Proof::Tags | Proof::Signature => {
                 let model = self.configuration.model();
-                let keys = if self.trusted { &self.keys.0[..] } else { &[] };
+                let adds_tags = self.trusted && tags_pay;
+                let keys = if adds_tags { &self.keys.0[..] } else { &[] };
                 writer.finish_signed_in(model, &self.scope, &self.identity, keys)
             }
             Proof::Link => writer.finish_bare(&self.scope),
         };
         fx.send(to, &Message::Submit { retry, bundle });
-        if proof == Proof::Tags {
+        if tagged {
             self.sent.add(writer.digest());
         }
         writer.clear();

@@ -146,7 +146,7 @@ impl Effects for EffectCollector<'_> {
         self.scratch.clear();
         wire::encode(message, self.scratch);
         let bytes = self.pool.copy(self.scratch);
-        let part = ClientPart::of(message);
+        let part = ClientPart::of(message).without_path(message, self.statements.nodes());
         self.effects.push(Effect::Send { to, bytes, part });
         self.line(|| {
             let to = match to {

@@ -2,6 +2,7 @@
 //! of processors, and more clients than it simulates.
 
 use twostep_engine::message::Message;
+use twostep_engine::protocol::dispersal::path_bytes;
 
 /// Each node has one core. What it receives and sends waits in one queue for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,6 +44,16 @@ impl ClientPart {
                 ClientPart::Bytes(shard.len())
             }
             _ => ClientPart::None,
+        }
+    }
+
+    /// The Merkle path of a shard is as long for any number of clients.
+    pub(crate) fn without_path(self, message: &Message<'_>, nodes: usize) -> ClientPart {
+        match (self, message) {
+            (ClientPart::Bytes(bytes), Message::ProposeShard { .. } | Message::Shard { .. }) => {
+                ClientPart::Bytes(bytes.saturating_sub(path_bytes(nodes - 1)))
+            }
+            _ => self,
         }
     }
 }

@@ -1,19 +1,45 @@
 //! Simulates how fast clusters of 4 to 101 nodes can be, and prints the tables of `docs/scale.md`.
-//! It takes a few minutes:
+//! It takes a few minutes. With arguments it simulates one cluster in one region:
 //!
 //! ```text
 //! cargo run --release -p twostep-tests --bin scale
+//! cargo run --release -p twostep-tests --bin scale -- NODES GBIT MICROSECONDS_ONE_WAY
 //! ```
 
 use std::collections::BTreeMap;
+use std::process::ExitCode;
 use std::sync::{Mutex, mpsc};
 use std::thread;
+use std::time::Duration;
 
 use twostep_sim::scale::{Case, Measured};
 
-const NODES: [usize; 5] = [4, 6, 16, 51, 101];
+const NODES: [usize; 5] = [4, 9, 14, 49, 99];
 
-fn main() {
+fn main() -> ExitCode {
+    let numbers = std::env::args().skip(1).map(|word| word.parse().ok());
+    match numbers.collect::<Option<Vec<u16>>>().as_deref() {
+        Some([]) => print_tables(),
+        Some(&[nodes @ 4..=101, gbit @ 1..=1000, micros @ 1..=u16::MAX]) if matches!(nodes % 5, 1 | 4) => {
+            twostep_crypto::remember_signatures();
+            let case = Case {
+                nodes: nodes.into(),
+                regions: false,
+                gbit: gbit.into(),
+                shards: true,
+            };
+            let measured = case.measure_at(Duration::from_micros(micros.into()));
+            println!("mode {}: {}", case.model().0, cell(&measured));
+        }
+        _ => {
+            eprintln!("expected NODES GBIT MICROSECONDS_ONE_WAY, with 5f - 1 or 5f + 1 nodes up to 101");
+            return ExitCode::from(2);
+        }
+    }
+    ExitCode::SUCCESS
+}
+
+fn print_tables() {
     let networks = [(false, 1), (false, 10), (true, 1), (true, 10)];
     let cases = networks.iter().flat_map(|&(regions, gbit)| {
         let case = move |nodes, shards| Case {

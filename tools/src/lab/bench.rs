@@ -8,10 +8,11 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail};
-use clap::Args;
+use clap::{Args, value_parser};
 use serde_json::{Value, json};
 use twostep_bench::config::StopFlag;
 use twostep_bench::{LoadConfig, LoadReport, Sample};
+use twostep_engine::client::host::OutgoingHook;
 use twostep_engine::node::tunables::StateMachineKind;
 use twostep_engine::node::{ClientFolder, NodeOptions};
 use twostep_engine::quorum::FaultModel;
@@ -20,6 +21,7 @@ use twostep_sim::byzantine::live;
 use super::cluster::{LocalCluster, LocalClusterConfig};
 use super::cluster_flags::LocalClusterFlags;
 use super::compare::{Comparison, ComparisonConfig};
+use super::identities::{self, IDENTITIES_MAX};
 use super::key_flags::{KeyFlags, fill, in_words, summary_line};
 use super::laggard;
 use super::load::{LoadDefaults, LoadFlags, Rate, report_lines, sample_line, share_of};
@@ -90,10 +92,28 @@ pub struct BenchArgs {
     /// the client reports
     #[arg(long, value_name = "STRATEGY")]
     misbehave: Option<String>,
+    /// Make the calls as this many separate clients that sign, each with its own links. --clients and
+    /// --pipeline then hold for each, and are 1 by default. With --cluster DIR/client-K, the clients
+    /// are those of the folders client-K and up
+    #[arg(long, value_name = "N", value_parser = value_parser!(u16).range(1..=IDENTITIES_MAX),
+        conflicts_with_all = ["baseline", "laggard", "history", "misbehave"])]
+    identities: Option<u16>,
     #[command(flatten)]
     load: LoadFlags,
     #[command(flatten)]
     keys: KeyFlags,
+}
+
+impl BenchArgs {
+    /// The flags of the load, with what other flags set.
+    fn load(&self) -> LoadFlags {
+        let mut load = self.keys.load(&self.load);
+        if self.identities.is_some() {
+            load.signed = true;
+            (load.clients, load.pipeline) = (load.clients.or(Some(1)), load.pipeline.or(Some(1)));
+        }
+        load
+    }
 }
 
 /// Makes the load and prints its report; ends with status 0 if its checks found no fault.
@@ -112,7 +132,7 @@ pub fn run(args: &BenchArgs) -> Result<ExitCode> {
         }
         let mut own = json!({ "cluster": cluster.configuration.cluster() });
         let config = config(args, folder, true, &interrupt, &mut own)?;
-        let (report, samples, lies) = under_load(args, config)?;
+        let (report, samples, lies) = under_load(args, folder, config)?;
         report_lies(args, lies, &mut own);
         if let Some(file) = &args.report {
             let settings = settings(args, &report, &[("cluster", folder.display().to_string())]);
@@ -125,6 +145,7 @@ pub fn run(args: &BenchArgs) -> Result<ExitCode> {
         ..NodeOptions::default()
     })?;
     args.keys.check(&new_cluster.options)?;
+    new_cluster.clients = args.identities.map_or(1, usize::from);
     new_cluster.misbehaviour = args.misbehave.is_some();
     let (mode, f) = (new_cluster.model, new_cluster.f);
     let nodes = mode.acceptors(f);
@@ -152,7 +173,7 @@ pub fn run(args: &BenchArgs) -> Result<ExitCode> {
         return Ok(exit_code(outcome.is_clean()));
     }
     let before = NodeSums::of_cluster(&mut cluster)?;
-    let (report, samples, lies) = under_load(args, config)?;
+    let (report, samples, lies) = under_load(args, &cluster.client(0), config)?;
     let after = NodeSums::of_cluster(&mut cluster)?;
     let cost = Cost::new(&report, &before, &after);
     own = merged(own, &cost.to_json());
@@ -217,9 +238,9 @@ fn settings<'a>(
     let cores = thread::available_parallelism().map_or(0, std::num::NonZero::get);
     let command: Vec<String> = std::env::args().skip(1).collect();
     let (sessions, pipeline) = (report.sessions, report.pipeline);
-    let clients =
-        format!("{sessions} sessions over one connection to each node, {pipeline} calls each");
-    let signed = args.keys.load(&args.load).signed;
+    let identities = args.identities.unwrap_or(1);
+    let clients = format!("{identities}, with {sessions} sessions in all of {pipeline} calls each");
+    let signed = args.load().signed;
     let bundles = if signed { "signed" } else { "tagged" };
     let mut all = cluster.to_vec();
     all.extend(args.keys.space().map(|space| ("keys", in_words(space))));
@@ -299,7 +320,7 @@ fn config(
 ) -> Result<LoadConfig> {
     let stop = StopFlag::default();
     let duration = args.duration.unwrap_or(LOAD_FOR);
-    let load = args.keys.load(&args.load);
+    let load = args.load();
     let mut config = load.config(folder, Some(duration), &stop, LOAD_DEFAULTS)?;
     config.checked &= checked;
     config.history.clone_from(&args.history);
@@ -312,14 +333,14 @@ fn config(
         fields["reads_per_cent"] = json!(space.reads_per_cent);
         fields["fill_seconds"] = json!(rounded(seconds));
     }
+    if let Some(count) = args.identities {
+        fields["identities"] = json!(count);
+    }
     if let Some(Rate::OfPeak(percent)) = load.rate {
         let mut peak = load.peak(folder, &stop, LOAD_DEFAULTS)?;
         peak.checked &= checked;
         peak.tuning = config.tuning;
-        let peak = match args.keys.space() {
-            Some(space) => twostep_bench::run_on_keys(peak, space, |_| {})?,
-            None => twostep_bench::run(peak, |_| {})?,
-        };
+        let peak = make_calls(args, folder, peak, None, |_| {})?;
         let rate = grouped_rate(peak.ops_per_s);
         print_lines(args, [format!("the peak: {rate} ops/s in a closed loop")]);
         fields["peak_ops_per_s"] = json!(rounded(peak.ops_per_s));
@@ -329,7 +350,7 @@ fn config(
 }
 
 /// The report, its samples, and how often the client lied.
-fn under_load(args: &BenchArgs, config: LoadConfig) -> Result<(LoadReport, Vec<Sample>, u64)> {
+fn under_load(args: &BenchArgs, folder: &Path, config: LoadConfig) -> Result<(LoadReport, Vec<Sample>, u64)> {
     let mut samples = Vec::new();
     let each = |sample: &Sample| {
         samples.push(*sample);
@@ -342,11 +363,24 @@ fn under_load(args: &BenchArgs, config: LoadConfig) -> Result<(LoadReport, Vec<S
     let hook = hook
         .transpose()
         .map_err(|why| anyhow!("--misbehave: {why}"))?;
-    let report = match args.keys.space() {
-        Some(space) => twostep_bench::run_on_keys(config, space, each)?,
-        None => twostep_bench::run_as(config, hook, each)?,
-    };
+    let report = make_calls(args, folder, config, hook, each)?;
     Ok((report, samples, lies.load(Ordering::Relaxed)))
+}
+
+fn make_calls(
+    args: &BenchArgs,
+    folder: &Path,
+    config: LoadConfig,
+    hook: Option<Box<dyn OutgoingHook>>,
+    each: impl FnMut(&Sample),
+) -> Result<LoadReport> {
+    Ok(match (args.identities, args.keys.space()) {
+        (Some(count), space) => {
+            twostep_bench::run_many(identities::configs(&config, folder, count)?, space, each)?
+        }
+        (None, Some(space)) => twostep_bench::run_on_keys(config, space, each)?,
+        (None, None) => twostep_bench::run_as(config, hook, each)?,
+    })
 }
 
 /// Stops the load on an interrupt. The thread ends with the process.

@@ -25,7 +25,7 @@ impl SubProtocols {
         match (from, message) {
             (Party::Client(client), Message::Submit { retry, bundle }) => {
                 let bundle = turn.member.parse_bundle(bundle)?;
-                self.on_submit(client, retry, bundle, None, turn)
+                self.on_unchecked(client, retry, bundle, turn)
             }
             (
                 _,
@@ -177,7 +177,11 @@ impl SubProtocols {
                 Ok(())
             }
             Message::Pong { number } => {
-                self.round_trips.on_pong(from, number, turn.now);
+                let trips = &mut self.round_trips;
+                trips.on_pong(from, number, turn.now);
+                if let Some(proposer) = &mut ordering.proposer {
+                    proposer.on_round_trip(trips.to_quorum(), trips.is_distant());
+                }
                 Ok(())
             }
             Message::Pull { first, count } => transfer.on_pull(from, first, count, ordering, turn),

@@ -83,6 +83,7 @@ use crate::configuration::{Configuration, Tuning};
 use crate::machine::{
     Effects, Event, Input, JournalState, Machine, Record, Replies, Retransmission, To,
 };
+use crate::message::batch::Bundle;
 use crate::message::{EpochDecision, Message};
 use crate::types::{Decree, Digest, NodeId, NodeSet, Party, Time, earlier};
 
@@ -118,6 +119,8 @@ struct SubProtocols {
     succession: Succession,
     reads: Reads,
     round_trips: RoundTrips,
+    /// As leader: the bundles of this turn whose signatures it checks together.
+    unchecked: Vec<Bundle>,
     catch_up_goal: CatchUpGoal,
     status_at: Time,
     /// When this leader proposes a decree that state machines want. None while it cannot propose.
@@ -165,6 +168,7 @@ impl Replica {
             reads: Reads::default(),
             wake_at: None,
             round_trips: RoundTrips::new(&member),
+            unchecked: Vec::new(),
             catch_up_goal: CatchUpGoal::default(),
             status_at: Time(0),
         };
@@ -455,6 +459,7 @@ impl SubProtocols {
     }
 
     fn on_tick(&mut self, turn: &mut Turn<'_>) {
+        self.check_submitted(turn);
         let ordering = &mut self.ordering;
         let steps_back = turn.outbox.trouble_begins(turn.now, turn.member.interval());
         let leads = turn.member.leads(ordering.regency) && !turn.member.crash_only();

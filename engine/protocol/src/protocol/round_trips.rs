@@ -81,11 +81,6 @@ impl RoundTrips {
         }
     }
 
-    #[cfg(test)]
-    pub fn pretend_distant(&mut self) {
-        self.distant = true;
-    }
-
     /// Whether the nodes are farther apart than on a LAN. There processors are the limit, elsewhere
     /// links may be.
     pub fn is_distant(&self) -> bool {

@@ -11,7 +11,48 @@ use crate::types::{ClientId, Party, Regency};
 /// How long a client should wait after `Busy`. Milliseconds.
 const BUSY_RETRY_MS: u32 = 20;
 
+/// The leader checks at most this many bundles together. More would hardly be cheaper.
+const UNCHECKED_MAX: usize = 64;
+
 impl SubProtocols {
+    /// A client sends a bundle that nobody has checked. Signatures cost less if they are checked
+    /// together, so a leader collects them until the end of the turn. Bundles keep their order.
+    pub(super) fn on_unchecked(
+        &mut self,
+        client: ClientId,
+        retry: bool,
+        bundle: Bundle,
+        turn: &mut Turn<'_>,
+    ) -> Result<(), Refusal> {
+        let view = bundle.view();
+        let waits = !self.unchecked.is_empty() || turn.member.verifier.needs_signature(&view);
+        if waits && !retry && view.client == client && self.regency_change.takes_bundles() {
+            self.unchecked.push(bundle);
+            if self.unchecked.len() == UNCHECKED_MAX {
+                self.check_submitted(turn);
+            }
+            return Ok(());
+        }
+        self.check_submitted(turn);
+        self.on_submit(client, retry, bundle, None, turn)
+    }
+
+    /// Checks the collected bundles, and takes or refuses each.
+    pub(super) fn check_submitted(&mut self, turn: &mut Turn<'_>) {
+        if self.unchecked.is_empty() {
+            return;
+        }
+        let mut bundles = std::mem::take(&mut self.unchecked);
+        let results = turn.member.verifier.check_each_submitted(&bundles);
+        for (bundle, authentic) in bundles.drain(..).zip(results) {
+            let client = bundle.view().client;
+            if let Err(why) = self.on_submit(client, false, bundle, Some(authentic), turn) {
+                self.refuse(Party::Client(client), why, turn);
+            }
+        }
+        self.unchecked = bundles;
+    }
+
     /// A client sends a bundle. It waits at the leader, and learners look a retried one up.
     /// `authentic`: whether the client made it, if another loop has checked that.
     pub(super) fn on_submit(

@@ -17,7 +17,7 @@ use crate::configuration::{Admission, Configuration};
 use crate::machine::Refusal;
 use crate::machine::signature_counts::SignatureCounts;
 use crate::message::batch::{
-    Authenticator, BUNDLES_MAX, BundleClaim, BundleView, Malformed, TAG_BYTES,
+    Authenticator, BUNDLES_MAX, Bundle, BundleClaim, BundleView, Malformed, TAG_BYTES,
 };
 use crate::quorum::FaultModel;
 use crate::types::{ClientId, Digest, NodeId, Party};
@@ -193,11 +193,41 @@ impl RequestVerifier {
         bundle: &BundleView<'_>,
         digest: &Digest,
     ) -> Result<(), Refusal> {
+        self.check_one(bundle, digest, self.submitted_tags())
+    }
+
+    fn submitted_tags(&self) -> TagsCount {
         if self.proposes_tagged {
-            self.check_one(bundle, digest, TagsCount::UnlessDoubted)
+            TagsCount::UnlessDoubted
         } else {
-            self.check_for_all(bundle, digest)
+            TagsCount::Never
         }
+    }
+
+    /// Whether a leader checks the signature of this bundle, even if its tag is right.
+    pub(crate) fn needs_signature(&self, bundle: &BundleView<'_>) -> bool {
+        match bundle.authenticator {
+            Authenticator::Identified { tags, .. } => tags.is_empty() || !self.proposes_tagged,
+            Authenticator::Signature(_) => self.admission != Admission::Link,
+            _ => false,
+        }
+    }
+
+    /// The results of [`check_submitted`](Self::check_submitted) for each bundle. It checks their
+    /// signatures together.
+    pub(crate) fn check_each_submitted(&self, bundles: &[Bundle]) -> Vec<Result<(), Refusal>> {
+        let mut batch = BatchVerifier {
+            tags: self.submitted_tags(),
+            ..self.batch()
+        };
+        // The place of the bundle of each signature.
+        let (mut results, mut places) = (Vec::with_capacity(bundles.len()), Vec::new());
+        for (place, bundle) in bundles.iter().enumerate() {
+            results.push(batch.check_next(&bundle.view(), &bundle.digest()));
+            places.resize(batch.signed.len(), place);
+        }
+        batch.each_bad_signature(|bad| results[places[bad]] = Err(Refusal::Unauthentic));
+        results
     }
 
     /// The same with a result that all nodes share: in mode L only the signature counts.
@@ -277,23 +307,28 @@ impl BatchVerifier<'_> {
     /// Returns the result for all bundles: the refusal of the first bad one.
     pub fn finish(self) -> Result<(), Refusal> {
         self.result?;
+        let mut result = Ok(());
+        self.each_bad_signature(|_| result = Err(Refusal::Unauthentic));
+        result
+    }
+
+    /// Checks the signatures, and calls `on_bad` with the place of each bad one among them.
+    fn each_bad_signature(self, mut on_bad: impl FnMut(usize)) {
         if self.signed.is_empty() {
-            return Ok(());
+            return;
         }
         let verifier = self.verifier;
         verifier
             .checked
             .fetch_add(self.signed.len() as u64, Ordering::Relaxed);
         let results = verify_batch(&verifier.scope, self.signed);
-        let mut result = Ok(());
         for (place, _) in results.iter().enumerate().filter(|(_, one)| one.is_err()) {
-            result = Err(Refusal::Unauthentic);
+            on_bad(place);
             let mut trusted = self.trusted.iter();
             if let Some((_, doubted)) = trusted.find(|(at, _)| *at == place) {
                 doubted.store(true, Ordering::Relaxed);
             }
         }
-        result
     }
 
     fn check_next(&mut self, bundle: &BundleView<'_>, digest: &Digest) -> Result<(), Refusal> {

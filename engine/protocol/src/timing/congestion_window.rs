@@ -33,16 +33,22 @@
 //! So the leader also tells each client how much it may have in flight. The client's own measure then
 //! only bounds how fast that grows.
 //!
-//! On a LAN round trips are short, and processors are the limit, not links. So the round trip has a
+//! On a LAN round trips are short, and processors are often the limit. So the round trip has a
 //! lower bound, and nothing waits for a timer.
+//!
+//! A batch also has a *fixed cost*: votes, signatures, syncs. It is at most what a lone batch takes
+//! longer than its way. If the fixed costs of the batches in flight filled the time of the window, each
+//! round would shrink the next. So the window then holds fewer, larger batches, and lasts longer.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use crate::types::Time;
 
-/// The window has room for this many of the largest batches.
+/// The window has room for this many of the largest batches, unless they have a high fixed cost.
 const BATCHES: u64 = 12;
+/// So many keep processors busy.
+const BATCHES_NEAR: u32 = 3;
 /// It always has room for this many of the smallest batches, and at first for more.
 const BATCHES_MIN: u64 = 2;
 const BATCHES_AT_START: u64 = 8;
@@ -50,6 +56,8 @@ const BATCHES_AT_START: u64 = 8;
 /// whole one. A probe doubles it, and many routers drop what would wait for more than 100 ms.
 const QUEUE_MIN: Duration = Duration::from_millis(15);
 const QUEUE_MAX: Duration = Duration::from_millis(40);
+/// The queue grows up to this for the sake of fixed costs, or up to that of two batches.
+const QUEUE_FOR_COST_MAX: Duration = Duration::from_millis(80);
 /// A measured rate counts for one to two periods of this many round trips.
 const PERIOD_ROUNDS: u32 = 8;
 const PROBE_ROUNDS: u32 = 2;
@@ -79,12 +87,16 @@ pub struct CongestionWindow {
     /// Each period begins with one.
     probe: Probe,
     round_trip: Duration,
+    /// The length of the batch that took it.
+    lone_bytes: u64,
+    /// How long a round trip takes on empty links, if nobody works on it. A client does not know.
+    way: Option<Duration>,
     /// How long recent batches took on average.
     usual: Duration,
     /// The time of the quickest recent batches. It rises slowly.
     quickest: Duration,
-    /// The first of two measured round trips, until the second one is there.
-    first_round_trip: Option<Duration>,
+    /// The first of two measured round trips with its bytes, until the second one is there.
+    first_round_trip: Option<(Duration, u64)>,
     /// When to measure the round trip again.
     measure_at: Time,
     /// Whether no batches have queued yet.
@@ -136,6 +148,8 @@ impl CongestionWindow {
             period_ends: Time(0),
             probe: Probe::default(),
             round_trip: Duration::ZERO,
+            lone_bytes: 0,
+            way: None,
             usual: Duration::ZERO,
             quickest: Duration::ZERO,
             first_round_trip: None,
@@ -153,10 +167,38 @@ impl CongestionWindow {
         let own = self.granted == u64::MAX;
         let measures = self.busy && own && measured && now >= self.measure_at;
         let window = if measures { 0 } else { self.window(now) };
-        let batch = (window / BATCHES).max(self.batch_min);
-        let fits = self.in_flight_bytes + batch <= window && self.next_at <= now;
+        let batches = self.batches();
+        let batch = (window / batches).max(self.batch_min);
+        // Many small batches take longer than the window explains.
+        let crowded = self.in_flight.len() as u64 > batches && self.usual > self.lasts();
+        let fits = self.in_flight_bytes + batch <= window && self.next_at <= now && !crowded;
         let batch = usize::try_from(batch).unwrap_or(usize::MAX);
         (fits || self.in_flight.is_empty()).then_some(batch)
+    }
+
+    /// How many batches share the window. Their fixed costs take at most half of its time.
+    fn batches(&self) -> u64 {
+        if self.way.is_none() {
+            let near = self.granted == u64::MAX;
+            return if near { BATCHES_NEAR.into() } else { BATCHES };
+        }
+        let fit = self.lasts().as_nanos() / (self.fixed_cost().as_nanos() * 2).max(1);
+        u64::try_from(fit).map_or(BATCHES, |fit| fit.clamp(BATCHES_MIN, BATCHES))
+    }
+
+    /// At most how long each batch takes, however short it is.
+    fn fixed_cost(&self) -> Duration {
+        let Some(way) = self.way else {
+            return Duration::ZERO;
+        };
+        let more = self.lone_bytes.saturating_sub(self.batch_min);
+        let carried = time_for(more, self.rate());
+        self.round_trip.saturating_sub(way).saturating_sub(carried)
+    }
+
+    /// Says how long a round trip takes on empty links, without any work on the batch.
+    pub(crate) fn set_way(&mut self, way: Option<Duration>) {
+        self.way = way.or(self.way);
     }
 
     /// Whether batches wait on the links: even quick ones take clearly longer than a lone one.
@@ -179,6 +221,16 @@ impl CongestionWindow {
     /// The leader sends whole bodies again. This undoes the longer round trip of [`lengthen`](Self::lengthen).
     pub fn shorten(&mut self) {
         self.scale_route(3, 4);
+    }
+
+    /// The highest recent rate. Bytes per second.
+    pub(crate) fn rate(&self) -> u64 {
+        self.rates[0].max(self.rates[1])
+    }
+
+    /// Batches travel in another form from now on, and the links should carry about this rate.
+    pub(crate) fn expect_rate(&mut self, rate: u64) {
+        (self.rates, self.probe) = ([rate; 2], Probe::default());
     }
 
     fn scale_route(&mut self, times: u32, by: u32) {
@@ -220,7 +272,12 @@ impl CongestionWindow {
 
     /// How many bytes may be in flight.
     pub fn bytes(&self) -> u64 {
-        self.carried_in(self.expected() + self.queue())
+        self.carried_in(self.lasts())
+    }
+
+    /// How long the last batch in flight may take.
+    fn lasts(&self) -> Duration {
+        self.expected() + self.queue()
     }
 
     /// How many bytes all clients of a leader may have in flight, if `waiting` bytes wait at the leader.
@@ -234,17 +291,16 @@ impl CongestionWindow {
     /// How long the last batch in flight may wait for those before it.
     fn queue(&self) -> Duration {
         let expected = self.expected();
-        if self.granted < u64::MAX {
+        let for_links = if self.granted < u64::MAX {
             expected * 2
         } else if self.starts {
             expected
         } else {
             (expected / 2).clamp(QUEUE_MIN, QUEUE_MAX).min(expected)
-        }
-    }
-
-    fn rate(&self) -> u64 {
-        self.rates[0].max(self.rates[1])
+        };
+        let cost = self.fixed_cost();
+        let for_cost = (cost * BATCHES_NEAR * 2).saturating_sub(expected);
+        for_links.max(for_cost.min(QUEUE_FOR_COST_MAX.max(cost * 2)))
     }
 
     /// Whether the window grows fast: at the start, or while a grant bounds it.
@@ -312,8 +368,7 @@ impl CongestionWindow {
     /// More waits, on a long route: the next batch leaves a little sooner than the links need it.
     fn pace(&mut self, bytes: usize, now: Time) {
         let rate = self.rate().max(1) * if self.opens() { 12 } else { 5 } / 4;
-        let lasts = bytes as u128 * SECOND / u128::from(rate);
-        let lasts = Duration::from_nanos(u64::try_from(lasts).unwrap_or(u64::MAX));
+        let lasts = time_for(bytes as u64, rate);
         self.next_at = self.next_at.max(now) + lasts.min(self.round_trip / 4);
     }
 
@@ -363,7 +418,7 @@ impl CongestionWindow {
         let slower = self.quickest + self.quickest / 16 + Duration::from_millis(1);
         self.quickest = took.min(slower);
         self.usual = (self.usual * 15 + took) / 16;
-        self.measure_round_trip(batch.alone, took, now);
+        self.measure_round_trip(batch, took, now);
         // Lone batches may have been slow by chance.
         self.round_trip = self.round_trip.min(self.usual);
         self.acknowledged_sent_at = at;
@@ -384,7 +439,7 @@ impl CongestionWindow {
             }
             self.rates = [rate, self.rates[0]];
             let rounds = if self.opens() { 0 } else { PROBE_ROUNDS };
-            let time = self.round().max(self.expected() + self.queue()) + self.queue();
+            let time = self.round().max(self.lasts()) + self.queue();
             self.probe = Probe {
                 until: now + self.round() * rounds,
                 bytes: self.carried_in(time).max(self.bytes() + self.batch_min),
@@ -395,19 +450,21 @@ impl CongestionWindow {
         self.rates[0] = self.rates[0].max(rate);
     }
 
-    fn measure_round_trip(&mut self, alone: bool, took: Duration, now: Time) {
+    fn measure_round_trip(&mut self, batch: SentBatch, took: Duration, now: Time) {
         let expected = self.expected();
         if self.round_trip.is_zero() {
             // It may be long by chance. So the next lone batches count as well.
             (self.round_trip, self.usual, self.measure_at) = (took, took, now + MEASURE_EVERY);
-        } else if alone && (self.starts || now >= self.measure_at) {
+            self.lone_bytes = batch.bytes;
+        } else if batch.alone && (self.starts || now >= self.measure_at) {
             match self.first_round_trip.take() {
                 Some(first) => {
-                    (self.round_trip, self.measure_at) = (took.max(first), now + MEASURE_EVERY);
+                    (self.round_trip, self.lone_bytes) = first.max((took, batch.bytes));
+                    self.measure_at = now + MEASURE_EVERY;
                     self.usual = self.round_trip;
                     self.starts |= self.expected() > expected * 2;
                 }
-                None => self.first_round_trip = Some(took),
+                None => self.first_round_trip = Some((took, batch.bytes)),
             }
         } else {
             // The start ends when even quick batches queue.
@@ -426,165 +483,12 @@ impl CongestionWindow {
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    const MS: u64 = 1_000_000;
-    const BATCH_MIN: u64 = 16 << 10;
-    const ROUND_TRIP_MIN: Duration = Duration::from_millis(5);
-
-    /// A link that carries this many bytes per millisecond, and answers after these times in turn, in
-    /// order. More waits all the time. Returns the bytes carried in the last second, and the longest
-    /// time that a batch took then.
-    fn busy_link(rate: u64, ways: &[Duration], seconds: u64) -> (u64, Duration) {
-        let (mut window, mut now, mut free_at, mut number) = (
-            CongestionWindow::new(BATCH_MIN, ROUND_TRIP_MIN),
-            Time(0),
-            Time(0),
-            0,
-        );
-        let (mut answers, mut answered_at) = (VecDeque::new(), Time(0));
-        let (mut carried, mut longest) = (0, Duration::ZERO);
-        let end = Time(seconds * 1000 * MS);
-        while now < end {
-            while let Some(room) = window.room(now) {
-                number += 1;
-                window.on_sent(number, room, true, now);
-                free_at = free_at.max(now) + Duration::from_nanos(room as u64 * MS / rate);
-                let way = ways[usize::try_from(number).unwrap() % ways.len()];
-                answered_at = answered_at.max(free_at + way);
-                answers.push_back((answered_at, now, room as u64));
-            }
-            let (at, sent_at, bytes) = answers[0];
-            if let Some(room_at) = window.room_at(now).filter(|room_at| *room_at < at) {
-                now = room_at;
-                continue;
-            }
-            answers.pop_front();
-            now = at;
-            window.on_acknowledged_up_to(number - answers.len() as u64, now);
-            if now + Duration::from_secs(1) > end {
-                carried += bytes;
-                longest = longest.max(now.since(sent_at));
-            }
-        }
-        (carried, longest)
-    }
-
-    #[test]
-    fn a_link_is_kept_busy_and_its_queue_short() {
-        for (rate, way) in [
-            (500, 30),
-            (5000, 30),
-            (500, 120),
-            (25_000, 120),
-            (100_000, 1),
-        ] {
-            let way = Duration::from_millis(way);
-            for seconds in [5, 60] {
-                let (carried, longest) = busy_link(rate, &[way], seconds);
-                assert!(carried > rate * 950, "{rate} {way:?}: {carried}");
-                // The smallest batches take a while on a slow link.
-                let least =
-                    Duration::from_nanos(BATCH_MIN * BATCHES * MS / rate).max(ROUND_TRIP_MIN * 2);
-                assert!(longest < (way + least) * 3, "{rate} {way:?}: {longest:?}");
-            }
-        }
-    }
-
-    #[test]
-    fn a_link_is_kept_busy_if_some_answers_come_much_sooner() {
-        let ways = [30, 8, 50, 20, 40, 5, 45].map(Duration::from_millis);
-        // The lone batches may get any of these times.
-        for (seconds, first) in [5, 25, 55]
-            .into_iter()
-            .flat_map(|end| (0..7).map(move |at| (end, at)))
-        {
-            let mut ways = ways;
-            ways.rotate_left(first);
-            let (carried, _) = busy_link(20_000, &ways, seconds);
-            assert!(carried > 20_000 * 700, "{seconds} s, {first}: {carried}");
-        }
-    }
-
-    /// A disk that stalls holds back all answers, and then they come at once.
-    #[test]
-    fn stalls_neither_empty_a_link_nor_lengthen_its_queue() {
-        let mut ways = [Duration::from_millis(30); 100];
-        ways[99] *= 4;
-        let (carried, longest) = busy_link(5000, &ways, 15);
-        assert!(carried > 5000 * 900, "{carried}");
-        assert!(longest < ways[99] * 2, "{longest:?}");
-    }
-
-    #[test]
-    fn a_first_batch_that_was_slow_by_chance_leaves_no_long_queue() {
-        let mut ways = vec![Duration::from_millis(30); 100_000];
-        ways[1] *= 5;
-        let (carried, longest) = busy_link(20_000, &ways, 10);
-        assert!(carried > 20_000 * 950, "{carried}");
-        assert!(longest < ways[0] * 4, "{longest:?}");
-    }
-
-    #[test]
-    fn distant_clients_get_what_the_window_has_left() {
-        let window = CongestionWindow::new(BATCH_MIN, ROUND_TRIP_MIN);
-        let (idle, full) = (window.bytes_of_clients(0), window.bytes_of_clients(1 << 30));
-        assert_eq!(idle - full, window.bytes());
-    }
-
-    /// How long it takes until a link carries half of its rate within a tenth of a second, after a start
-    /// or after the route became longer.
-    #[test]
-    fn a_long_link_is_soon_busy_at_the_start_and_after_its_route_became_longer() {
-        let ways = |now: Time| if now < Time(15_000 * MS) { 16 } else { 160 };
-        let (mut window, mut now, mut free_at, mut number) = (
-            CongestionWindow::new(512, Duration::from_millis(50)),
-            Time(0),
-            Time(0),
-            0,
-        );
-        let (mut answers, mut carried) = (VecDeque::new(), vec![0; 201]);
-        while now < Time(20_000 * MS) {
-            while let Some(room) = window.room(now) {
-                number += 1;
-                window.on_sent(number, room, true, now);
-                free_at = free_at.max(now) + Duration::from_nanos(room as u64 * MS / 2500);
-                answers.push_back((free_at + Duration::from_millis(ways(now)), room));
-            }
-            let (at, bytes) = answers[0];
-            if let Some(room_at) = window.room_at(now).filter(|room_at| *room_at < at) {
-                now = room_at;
-                continue;
-            }
-            answers.pop_front();
-            now = now.max(at);
-            window.on_acknowledged_up_to(number - answers.len() as u64, now);
-            let tenth = usize::try_from(now.0 / (100 * MS)).unwrap().min(200);
-            carried[tenth] += bytes;
-        }
-        let busy_after = |tenth: usize| {
-            let busy = |carried: &usize| *carried > 2500 * 100 / 2;
-            carried[tenth..]
-                .iter()
-                .position(busy)
-                .expect("it gets busy")
-        };
-        assert!(busy_after(0) <= 3, "{:?}", &carried[..20]);
-        assert!(busy_after(152) <= 15, "{:?}", &carried[145..180]);
-    }
-
-    #[test]
-    fn a_lost_batch_makes_room_once() {
-        let mut window = CongestionWindow::new(BATCH_MIN, ROUND_TRIP_MIN);
-        while let Some(room) = window.room(Time(0)) {
-            window.on_sent(window.in_flight.len() as u64, room, false, Time(0));
-        }
-        assert!(window.forget(1));
-        assert!(!window.forget(1));
-        assert!(window.room(Time(0)).is_some());
-        window.on_acknowledged_up_to(9, Time(5));
-        assert_eq!(window.in_flight_bytes, 0);
-    }
+/// How long these bytes take at a rate of bytes per second.
+fn time_for(bytes: u64, rate: u64) -> Duration {
+    let nanos = u128::from(bytes) * SECOND / u128::from(rate.max(1));
+    Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
 }
+
+#[cfg(test)]
+#[path = "congestion_window_tests.rs"]
+mod tests;

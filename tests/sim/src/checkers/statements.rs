@@ -83,6 +83,10 @@ impl StatementChecker {
         checker
     }
 
+    pub(crate) fn nodes(&self) -> usize {
+        self.nodes.0.len()
+    }
+
     /// Each epoch has its own acceptors and its own quorum.
     pub fn add_epoch(&mut self, members: &Membership) {
         let roles = &members.roles;

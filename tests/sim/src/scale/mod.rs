@@ -98,6 +98,7 @@ impl Case {
     /// The mode and the number of faults that this many nodes tolerate.
     pub fn model(&self) -> (FaultModel, usize) {
         match (self.nodes - 1) / 5 {
+            f if self.nodes % 5 == 4 => (FaultModel::Lean, f + 1),
             0 => (FaultModel::Crash, (self.nodes - 1) / 2),
             f => (FaultModel::Fab, f),
         }
@@ -116,9 +117,9 @@ impl Case {
     }
 
     /// With clients that make one call at a time.
-    fn scenario(&self) -> Scenario {
+    fn scenario(&self, near: Duration) -> Scenario {
         let (model, f) = self.model();
-        let near = u64::try_from(NEAR.as_nanos()).expect("short");
+        let near = u64::try_from(near.as_nanos()).expect("short");
         let mut scenario = Scenario::unit(model, f, Topology::Shared, near);
         scenario.links = LinkProfile {
             rate: Some(self.rate()),
@@ -145,11 +146,12 @@ impl Case {
 
     /// The same with twice the calls in flight that the cluster needs to be busy, if answers take this
     /// long.
-    fn loaded(&self, idle: Duration) -> Scenario {
-        let mut scenario = self.scenario();
+    fn loaded(&self, idle: Duration, near: Duration) -> Scenario {
+        let mut scenario = self.scenario(near);
         let weight = self.ceiling().div_ceil(SIMULATED_MAX);
-        // On a LAN, the windows of clients and leaders allow for 10 ms.
-        let answer = idle.max(Duration::from_millis(10)).as_nanos();
+        // On a LAN, the windows allow for 10 ms, and for the fixed costs of some decrees.
+        let lan = if self.regions { idle } else { idle * 3 };
+        let answer = lan.max(Duration::from_millis(10)).as_nanos();
         let calls = u128::from(self.ceiling() / weight) * answer * 2 / 1_000_000_000;
         let calls = usize::try_from(calls).expect("few").div_ceil(CLIENTS);
         scenario.clients.sessions = calls.div_ceil(64).max(1);
@@ -168,19 +170,24 @@ impl Case {
 
     /// Simulates it: first one call of each client at a time, then full load.
     pub fn measure(&self) -> Measured {
-        let mut world = World::new(self.scenario(), 1, &Honest, false);
+        self.measure_at(NEAR)
+    }
+
+    /// The same with this delay, one way within a region.
+    pub fn measure_at(&self, near: Duration) -> Measured {
+        let mut world = World::new(self.scenario(near), 1, &Honest, false);
         world.keep_observed();
         let done = |world: &World<'_>| world.committed >= 3 * CLIENTS as u64;
         world.run(Duration::from_secs(60), done).expect("clean");
         let idle = median(&mut world);
 
-        let scenario = self.loaded(idle);
+        let scenario = self.loaded(idle, near);
         let weight = scenario.scale.map_or(1, |scale| scale.weight);
-        // Windows open by and by, with each round trip; after the leader began to send shards, again.
+        // The leader first measures what whole bodies carry, and then tries shards.
         let (settles, lasts) = match (self.regions, self.shards) {
-            (false, false) => (0.2, 0.1),
-            (false, true) => (0.4, 0.1),
-            (true, _) => (5.0, 1.0),
+            (false, false) => (0.5, 0.5),
+            (false, true) => (1.5, 0.5),
+            (true, _) => (6.0, 2.0),
         };
         let mut world = World::new(scenario, 1, &Honest, false);
         let run = |world: &mut World<'_>, seconds| {

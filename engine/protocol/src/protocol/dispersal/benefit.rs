@@ -5,13 +5,18 @@
 //! with shards, and keeps what is better:
 //!
 //! ```text
-//!          links are full                                                a fifth more, or nothing waits
-//!   Whole ────────────────► TryWhole ───► OpenWindow ───► TryShards ──────────────────────────────► Shards
-//!     ▲                                                      │ hardly more, and batches still wait
-//!     └───────────────── after a minute ─────────── Rest ◄───┘
+//!          links are full                                                  they help
+//!   Whole ────────────────► TryWhole ───► OpenWindow ───► TryShards ──────────────────► Shards
+//!     ▲                                                      │ they do not                 │ they have not
+//!     ├───────────────── after a minute ─────────── Rest ◄───┘                             │ for 10 s
+//!     └────────────────────────────────────────────────────────────────────────────────────┘
 //! ```
 //!
-//! When the links are no longer full, it sends whole bodies again.
+//! Shards *help* if they carry a fifth more than whole bodies did, or if they carry about as much and
+//! nothing waits.
+//!
+//! On a LAN processors are often the limit, and their rate varies by more than a fifth. A full link
+//! carries a steady rate. So there the leader tries shards only after a steady trial.
 
 use std::time::Duration;
 
@@ -26,6 +31,8 @@ const TRIAL_MIN: Duration = Duration::from_millis(200);
 /// The windows grow for as long as this many trials. The links between the other acceptors were almost
 /// idle, and TCP needs about ten round trips to fill a fast one.
 const OPEN_TRIALS: u32 = 2;
+/// Full links carry at least this many times as much in shards.
+const GAIN_EXPECTED: u64 = 2;
 /// How long the leader sends whole bodies after shards did not help.
 const REST: Duration = Duration::from_mins(1);
 
@@ -34,6 +41,8 @@ pub struct ShardBenefit {
     /// When batches last waited for room on full links.
     full_at: Option<Time>,
     state: State,
+    /// Whether the nodes are on one LAN.
+    pub near: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -45,7 +54,8 @@ enum State {
     /// the rate with whole bodies. Bytes per second.
     OpenWindow(Time, u64),
     TryShards(Trial, u64),
-    Shards,
+    /// The time is when they last helped.
+    Shards(Trial, u64, Time),
     Rest {
         until: Time,
     },
@@ -74,50 +84,80 @@ impl ShardBenefit {
 
     /// Whether to send a new proposal in shards. They take longer, so the window of the links grows.
     pub fn choose(&mut self, links: &mut CongestionWindow, now: Time) -> bool {
-        let (full, sent_shards) = (self.are_full(now, FULL_FOR), self.sends_shards());
+        let (full, before) = (self.are_full(now, FULL_FOR), self.whole_rate());
         self.state = match self.state {
             State::Rest { until } if now < until => return false,
+            State::Shards(trial, whole, helped_at) if trial.is_over(now) => {
+                let helps = self.helps(trial, whole, links, now) == Some(true);
+                if helps || now < helped_at + FULL_FOR {
+                    let helped_at = if helps { now } else { helped_at };
+                    State::Shards(Trial::new(links, now), whole, helped_at)
+                } else {
+                    State::Whole
+                }
+            }
+            state @ State::Shards(..) => state,
             _ if !full => State::Whole,
             State::Whole | State::Rest { .. } => State::TryWhole(Trial::new(links, now)),
-            State::TryWhole(trial) if trial.is_over(now) => match trial.rate(links, now) {
-                Some(rate) => State::OpenWindow(now + trial.span * OPEN_TRIALS, rate),
-                None => State::TryWhole(Trial::new(links, now)),
-            },
-            State::OpenWindow(until, before) if now >= until => {
-                State::TryShards(Trial::new(links, now), before)
+            State::TryWhole(trial) if trial.is_over(now) => {
+                let steady = |rate: &u64| !self.near || *rate / 7 >= links.rate() / 8;
+                match trial.rate(links, now).filter(steady) {
+                    Some(rate) => State::OpenWindow(now + trial.span * OPEN_TRIALS, rate),
+                    None => State::TryWhole(Trial::new(links, now)),
+                }
             }
-            State::TryShards(trial, before) if trial.is_over(now) => match trial.rate(links, now) {
-                Some(rate) if rate / 6 >= before / 5 => State::Shards,
-                Some(_) if self.are_full(now, trial.span / 4) => State::Rest { until: now + REST },
-                // Batches no longer wait, so the shards carry all that there is to send.
-                Some(_) => State::Shards,
-                None => State::TryShards(Trial::new(links, now), before),
-            },
+            State::OpenWindow(until, whole) if now >= until => {
+                State::TryShards(Trial::new(links, now), whole)
+            }
+            State::TryShards(trial, whole) if trial.is_over(now) => {
+                match self.helps(trial, whole, links, now) {
+                    Some(true) => State::Shards(Trial::new(links, now), whole, now),
+                    Some(false) => State::Rest { until: now + REST },
+                    None => State::TryShards(Trial::new(links, now), whole),
+                }
+            }
             state => state,
         };
-        match (sent_shards, self.sends_shards()) {
-            (false, true) => links.lengthen(),
-            (true, false) => links.shorten(),
+        match (before, self.whole_rate()) {
+            (None, Some(whole)) => {
+                links.lengthen();
+                links.expect_rate(whole.saturating_mul(GAIN_EXPECTED));
+            }
+            (Some(whole), None) => {
+                links.shorten();
+                // A window for shards would hold seconds of whole bodies.
+                links.expect_rate(whole);
+            }
             _ => {}
         }
-        self.sends_shards()
+        self.whole_rate().is_some()
     }
 
-    fn sends_shards(&self) -> bool {
-        matches!(
-            self.state,
-            State::OpenWindow(..) | State::TryShards(..) | State::Shards
-        )
+    /// Whether shards helped in a trial. None if it says nothing.
+    fn helps(&self, trial: Trial, whole: u64, links: &CongestionWindow, now: Time) -> Option<bool> {
+        let rate = trial.rate(links, now)?;
+        let waits = self.are_full(now, trial.span / 4);
+        Some(rate / 6 >= whole / 5 || !waits && rate / 4 >= whole / 5)
+    }
+
+    /// What whole bodies carried, while the leader sends shards. Bytes per second.
+    fn whole_rate(&self) -> Option<u64> {
+        match self.state {
+            State::OpenWindow(_, rate) | State::TryShards(_, rate) | State::Shards(_, rate, _) => {
+                Some(rate)
+            }
+            State::Whole | State::TryWhole(_) | State::Rest { .. } => None,
+        }
     }
 
     #[cfg(test)]
     pub fn fill_links(&mut self, now: Time) {
-        (self.full_at, self.state) = (Some(now), State::Shards);
+        (self.full_at, self.state) = (Some(now), State::OpenWindow(now + REST, 0));
     }
 
     /// Another node leads.
     pub fn step_down(&mut self) {
-        *self = ShardBenefit::default();
+        (self.full_at, self.state) = (None, State::Whole);
     }
 }
 

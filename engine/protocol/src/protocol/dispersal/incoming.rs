@@ -3,7 +3,7 @@
 use twostep_crypto::{Context, Scope};
 
 use crate::message::Seal;
-use crate::protocol::dispersal::ErasureCode;
+use crate::protocol::dispersal::{ErasureCode, merkle};
 use crate::protocol::vote::Vote;
 use crate::types::{Digest, NodeId};
 
@@ -14,7 +14,7 @@ pub(crate) struct Outline {
     /// Mode L: not yet checked.
     pub seal: Option<Seal>,
     pub body_bytes: usize,
-    /// Of all shards, by place.
+    /// The root of the shards, or in protocol version 1 the digest of each.
     pub digests: Vec<Digest>,
 }
 
@@ -24,6 +24,8 @@ pub(super) struct Incoming {
     pub seal: Option<Seal>,
     body_bytes: usize,
     code: ErasureCode,
+    /// Each shard comes with a path of this length in front. Bytes.
+    path_bytes: usize,
     /// By place.
     shards: Vec<Shard>,
 }
@@ -37,16 +39,20 @@ enum Shard {
 }
 
 impl Incoming {
-    /// Panics if the outline does not have one digest for each shard.
-    pub fn new(outline: Outline, code: ErasureCode) -> Incoming {
-        assert_eq!(outline.digests.len(), code.len(), "one for each shard");
-        Incoming {
+    /// None if the outline has neither a root nor one digest for each shard.
+    pub fn new(outline: Outline, code: ErasureCode) -> Option<Incoming> {
+        let (path_bytes, digests) = match outline.digests[..] {
+            [root] => (merkle::path_bytes(code.len()), vec![root; code.len()]),
+            _ => (0, outline.digests),
+        };
+        (digests.len() == code.len()).then(|| Incoming {
             vote: outline.vote,
             seal: outline.seal,
             body_bytes: outline.body_bytes,
             code,
-            shards: outline.digests.into_iter().map(Shard::Expected).collect(),
-        }
+            path_bytes,
+            shards: digests.into_iter().map(Shard::Expected).collect(),
+        })
     }
 
     /// Takes the shard of a node. Only its first one counts. Returns whether it is right.
@@ -58,7 +64,9 @@ impl Incoming {
         let Shard::Expected(digest) = self.shards[place] else {
             return true;
         };
-        let right = shard.len() == len && scope.digest(Context::Shard, shard) == digest;
+        let (path, shard) = shard.split_at(self.path_bytes.min(shard.len()));
+        let leaf = || scope.digest(Context::Shard, shard);
+        let right = shard.len() == len && merkle::climb(scope, leaf(), place, path) == digest;
         self.shards[place] = if right {
             Shard::Held(shard.to_vec())
         } else {

@@ -17,9 +17,9 @@
 //!
 //! | event | rule |
 //! |---|---|
-//! | a leader's links are full, nodes are not on one LAN, shards save a third of its bytes or more, and they help (`benefit.rs`) | send shards in place of the body |
+//! | a leader's links are full, shards save a third of its bytes or more, and they help (`benefit.rs`) | send shards in place of the body |
 //! | the leader of this regency proposes a shard, for the first time | pass it on |
-//! | enough shards with the right digests are here | make the body whole, and treat the proposal like any other |
+//! | enough shards that fit the leader's root are here (`merkle.rs`) | make the body whole, and treat the proposal like any other |
 //! | not enough come | nothing: the leader repeats the whole proposal when votes are late |
 //!
 //! With six nodes, each uplink carries 1 to 1.25 copies of a body in place of five. That costs one more
@@ -30,6 +30,7 @@ pub(super) mod benefit;
 mod early_shards;
 mod erasure_code;
 mod incoming;
+mod merkle;
 
 use twostep_crypto::Context;
 use twostep_net::pool::Body;
@@ -38,9 +39,10 @@ use self::early_shards::EarlyShards;
 use self::erasure_code::ErasureCode;
 use self::incoming::Incoming;
 pub(crate) use self::incoming::Outline;
+pub use self::merkle::path_bytes;
 use super::vote::{Proposal, ReceivedProposal, Vote};
 use super::window::Window;
-use crate::configuration::Configuration;
+use crate::configuration::{Configuration, FIRST_VERSION};
 use crate::machine::Refusal;
 use crate::message::Message;
 use crate::protocol::SubProtocols;
@@ -73,9 +75,19 @@ impl Dispersal {
     }
 }
 
+/// Whether shards come with Merkle paths. Programs of protocol version 1 know none.
+fn has_paths(configuration: &Configuration) -> bool {
+    configuration.version() > FIRST_VERSION
+}
+
 /// Whether shards save a third of what the leader sends, or more.
-fn saves(code: ErasureCode, body_bytes: usize) -> bool {
-    let message = HEADER_BYTES + code.len() * DIGEST_BYTES + code.shard_bytes(body_bytes);
+fn saves(code: ErasureCode, body_bytes: usize, configuration: &Configuration) -> bool {
+    let proof = if has_paths(configuration) {
+        DIGEST_BYTES + path_bytes(code.len())
+    } else {
+        code.len() * DIGEST_BYTES
+    };
+    let message = HEADER_BYTES + proof + code.shard_bytes(body_bytes);
     message * 3 <= (HEADER_BYTES + body_bytes) * 2
 }
 
@@ -83,9 +95,10 @@ impl SubProtocols {
     /// As leader: sends a proposal for the first time.
     pub(super) fn send_proposal(&mut self, proposal: &Proposal, turn: &mut Turn<'_>) {
         let (member, body) = (turn.member, proposal.batch.body());
-        let code = ErasureCode::new(member, member.me).filter(|code| saves(*code, body.len()));
-        let distant = member.tuning.sends_shards && self.round_trips.is_distant();
-        let proposer = self.ordering.proposer.as_mut().filter(|_| distant);
+        let code = ErasureCode::new(member, member.me).filter(|code| {
+            member.tuning.sends_shards && saves(*code, body.len(), &member.configuration)
+        });
+        let proposer = self.ordering.proposer.as_mut();
         let code = code.filter(|_| {
             proposer.is_some_and(|proposer| proposer.sends_shards(proposal.decree, turn.now))
         });
@@ -122,9 +135,9 @@ impl SubProtocols {
         }
         let code = ErasureCode::new(member, from).ok_or(Refusal::WrongShard)?;
         let body_bytes_max = member.configuration.limits().body_bytes_max as usize;
-        if outline.digests.len() != code.len() || outline.body_bytes > body_bytes_max {
-            return Err(Refusal::WrongShard);
-        }
+        let fits = outline.body_bytes <= body_bytes_max;
+        let expected = Incoming::new(outline, code).filter(|_| fits);
+        let expected = expected.ok_or(Refusal::WrongShard)?;
         let Dispersal { incoming, early } = &mut self.dispersal;
         let slot = incoming.get_mut(vote.decree).expect("it is open");
         if slot
@@ -133,7 +146,7 @@ impl SubProtocols {
         {
             return Ok(());
         }
-        let incoming = slot.insert(Incoming::new(outline, code));
+        let incoming = slot.insert(expected);
         for node in code.nodes().iter() {
             if let Some((regency, shard)) = early.take(vote.decree, node)
                 && regency == vote.regency
@@ -225,12 +238,19 @@ fn disperse(proposal: &Proposal, code: ErasureCode, turn: &mut Turn<'_>) {
         },
         body,
     ) = (proposal.vote(), proposal.batch.body());
-    let shards = code.split(body);
+    let mut shards = code.split(body);
     let scope = &turn.member.scope;
     let digests = shards
         .iter()
         .map(|shard| scope.digest(Context::Shard, shard));
-    let digests: Vec<Digest> = digests.collect();
+    let mut digests: Vec<Digest> = digests.collect();
+    if has_paths(&turn.member.configuration) {
+        let (root, paths) = merkle::build(scope, digests);
+        for (shard, path) in shards.iter_mut().zip(paths) {
+            shard.splice(..0, path);
+        }
+        digests = vec![root];
+    }
     let message = |shard| Message::ProposeShard {
         regency,
         decree,

@@ -63,7 +63,6 @@ fn propose(operation: &'static [u8]) -> Sent {
     let bundle = bundle(&scope, client, [request], |writer| {
         writer.finish_mac(&scope, &tag_keys(&scope));
     });
-    leader.replica.protocols.round_trips.pretend_distant();
     let proposer = leader.replica.protocols.ordering.proposer.as_mut();
     proposer.expect("node 0 proposes").fill_links(leader.now);
     let message = Message::Submit {

@@ -145,7 +145,8 @@ impl Ordering {
     pub fn take_part(&mut self, member: &Member) {
         let (low, end) = (self.checkpoints.low, self.checkpoints.ending().end);
         if member.roles.proposer {
-            let mut proposer = Proposer::new(member.window(), member.interval());
+            let nodes = member.configuration.members().len();
+            let mut proposer = Proposer::among(nodes, member.window(), member.interval());
             proposer.advance(low, end);
             self.proposer = Some(proposer);
         }

@@ -27,8 +27,10 @@ use crate::timing::retransmission::{Earliest, Pace, Resend};
 use crate::types::{ClientId, Decree, Digest, Time, Timestamp, Value, earlier};
 
 const SEEN_MAX: usize = 16_384;
-/// A decree may have this many bytes, however slow the links are.
+/// A decree may have this many bytes, however slow the links are. Among many nodes it may have this
+/// many for each of them: about what a node sends to another one for each decree, besides the body.
 const BATCH_MIN: u64 = 2 << 10;
+const BATCH_MIN_PER_NODE: u64 = 256;
 /// The shortest round trip that counts for what may be in flight.
 const ROUND_TRIP_MIN: Duration = Duration::from_millis(5);
 /// On long routes there are more slots than `in_flight_max`: one for each 2 ms of a round trip, so that
@@ -73,6 +75,12 @@ struct OpenProposal {
 
 impl Proposer {
     pub fn new(window: u64, t0: Duration) -> Proposer {
+        Proposer::among(0, window, t0)
+    }
+
+    /// A proposer in a cluster of this many nodes.
+    pub(crate) fn among(nodes: usize, window: u64, t0: Duration) -> Proposer {
+        let batch_min = BATCH_MIN.max(BATCH_MIN_PER_NODE * nodes as u64);
         Proposer {
             waiting: WaitingBundles::default(),
             next: VecDeque::new(),
@@ -83,7 +91,7 @@ impl Proposer {
             pace: Pace::new(t0),
             acknowledged: Decree::NONE,
             acknowledged_at: Time(0),
-            in_flight: CongestionWindow::new(BATCH_MIN, ROUND_TRIP_MIN),
+            in_flight: CongestionWindow::new(batch_min, ROUND_TRIP_MIN),
             shards: ShardBenefit::default(),
             next_at: None,
             seen: BTreeSet::new(),
@@ -181,6 +189,13 @@ impl Proposer {
         self.in_flight
             .on_sent(decree.0, batch.bundles_len(), busy, now);
         Some((decree, batch, since))
+    }
+
+    /// Pings have measured this round trip to a quorum.
+    pub(crate) fn on_round_trip(&mut self, round_trip: Option<Duration>, distant: bool) {
+        // A proposal, the votes and the acknowledgements are three delays.
+        self.in_flight.set_way(round_trip.map(|two| two * 3 / 2));
+        self.shards.near = !distant;
     }
 
     /// It waits for no timer to propose more.
