@@ -150,7 +150,7 @@ impl Default for Limits {
             client_message_bytes_max: 1024 * 1024,
             read_bytes_per_turn: 256 * 1024,
             client_links_max: 4096,
-            links_per_client_max: 16,
+            links_per_client_max: 512,
             half_open_max: 256,
             handshake_max: Duration::from_secs(5),
         }

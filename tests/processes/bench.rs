@@ -221,3 +221,48 @@ fn a_load_on_many_keys_finds_each_of_them_filled() {
         (&512.into(), &0.into())
     );
 }
+
+#[test]
+fn many_identities_sign_and_each_call_is_executed_once() {
+    let report = bench("--identities 20 --clients 2 --rate 1000 --for 500ms");
+    crate::support::assert_clean(&report);
+    let shape = [&report["identities"], &report["sessions"], &report["rate"]];
+    assert_eq!(shape, [20, 40, 1000], "{report}");
+    let testnet = crate::support::Testnet::new(4, "--clients 2");
+    testnet
+        .bench("--identities 3")
+        .refused("--identities 3 needs as many folders");
+}
+
+#[test]
+#[ignore = "slow"]
+fn one_identity_has_hundreds_of_processes_and_one_too_many_is_told_so() {
+    use twostep_engine::client::Client;
+    use twostep_engine::node::{ClientFolder, raise_descriptor_limit};
+
+    raise_descriptor_limit();
+    let mut testnet = crate::support::Testnet::new(3, "--mode crash");
+    (0..3).for_each(|node| testnet.start(node, ""));
+    testnet.wait_ready();
+    let options = ClientFolder::load(&testnet.client(0))
+        .unwrap()
+        .options()
+        .unwrap();
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_time()
+        .build()
+        .unwrap();
+    let connect = |_| runtime.block_on(Client::connect(options.clone())).unwrap();
+    let has_links = |count: usize| {
+        for node in 0..3 {
+            testnet.wait_until(node, "all links", |status| status["client_links"] == count);
+        }
+    };
+    let mut clients: Vec<Client> = (0..511).map(connect).collect();
+    assert_eq!(testnet.answer("increment calls"), "1\n");
+    has_links(511);
+    clients.push(connect(511));
+    has_links(512);
+    let refused = crate::support::client(&testnet.client(0), "2s", "get calls");
+    refused.refused("too-many-links");
+}

@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 
-use crate::support::{PATIENCE, SMALL, Testnet, end_of, run};
+use crate::support::{PATIENCE, SMALL, Testnet, end_of, eventually, run};
 
 /// A database with hardly any cache.
 const DISK: &str = "--state disk --state-cache-bytes 1048576";
@@ -113,4 +113,47 @@ fn only_the_key_value_store_has_a_form_on_disk() {
     run(testnet.node_command(0, "--state disk --state-machine null"))
         .refused("state = disk: only the key-value store can keep its state on disk");
     run(testnet.node_command(0, "--state tape")).refused("expected memory or disk, found \"tape\"");
+}
+
+/// About 20 MB in decrees of at most 64 KB.
+fn overwrite(testnet: &Testnet) {
+    let keys = "--keys 300 --op-bytes 30000 --clients 1 --pipeline 2 --rate 200 --for 2s";
+    testnet.bench(keys).ok();
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_node_starts_from_its_database_and_serves_the_decrees_that_it_did_not_read() {
+    let segments = "--window 16 --checkpoint-every 8 --journal-segment-bytes 1048576";
+    let mut testnet = Testnet::new(4, &format!("{segments} --log-bytes 1048576"));
+    (0..4).for_each(|node| testnet.start(node, DISK));
+    testnet.wait_ready();
+    testnet.kill(3);
+    let kept = |testnet: &Testnet, node| testnet.log(node).matches("begins on disk").count();
+    // Each start must find a state. The load goes on until all nodes have kept one.
+    eventually("a start from the database", || {
+        overwrite(&testnet);
+        testnet.answer("increment calls");
+        (0..3).for_each(|node| testnet.kill(node));
+        let before = [0, 1, 2].map(|node| kept(&testnet, node));
+        (0..3).for_each(|node| testnet.start(node, DISK));
+        testnet.wait_equal(1);
+        testnet.wait_equal(2);
+        (0..3)
+            .all(|node| kept(&testnet, node) > before[node])
+            .then_some(())
+    });
+    // Nobody has a snapshot, so node 3 gets all decrees from segments that the others skipped.
+    testnet.start(3, "");
+    let status = testnet.wait_equal(3);
+    assert_eq!(status["counters"]["snapshots.installed"], 0, "{status}");
+
+    // The database of another cluster is made anew.
+    testnet.kill(1);
+    let mut other = Testnet::new(4, segments);
+    std::fs::rename(testnet.node(1).join("state"), other.node(1).join("state")).unwrap();
+    (0..4).for_each(|node| other.start(node, DISK));
+    other.wait_log(1, "does not fit the journal");
+    other.wait_ready();
+    other.wait_equal(1);
 }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail};
 use clap::{Args, ValueEnum};
+use twostep_engine::configuration::Limits;
 use twostep_engine::node::cluster::check_tentative;
 use twostep_engine::quorum::FaultModel;
 use twostep_net::packet::{DATAGRAM_BYTES, DATAGRAM_BYTES_MAX};
@@ -153,6 +154,16 @@ pub fn duration(text: &str) -> Result<Duration, String> {
         .filter(|ms| *ms <= 366 * 24 * 3_600_000);
     time.map(Duration::from_millis)
         .ok_or_else(|| format!("\"{text}\" is longer than a year"))
+}
+
+/// A value of `snapshot_every_bytes`.
+pub fn snapshot_bytes(text: &str) -> Result<u64, String> {
+    match text {
+        "auto" => Ok(Limits::BY_STATE),
+        _ => text
+            .parse()
+            .map_err(|error| format!("expected a number of bytes, or auto: {error}")),
+    }
 }
 
 #[cfg(test)]

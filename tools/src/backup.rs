@@ -56,10 +56,14 @@ pub fn backup(args: &BackupArgs) -> Result<ExitCode> {
             );
             Backup::of_node(load(dir)?)?
         };
-        backup.write(&args.backup)?;
+        telling(backup, "copying".to_owned()).write(&args.backup)?;
     }
     verify(&args.backup)?;
     Ok(ExitCode::SUCCESS)
+}
+
+fn telling(backup: Backup, doing: String) -> Backup {
+    backup.on_progress(move |read| print_notice!("{doing}: {read} %"))
 }
 
 fn load(dir: &Path) -> Result<NodeConfig> {
@@ -110,7 +114,8 @@ pub async fn order_snapshot(client: &Client, session: &Session) -> Result<ExitCo
 
 /// Reads all of a backup and says what it is. Returns it, opened again.
 pub fn verify(folder: &Path) -> Result<Backup> {
-    let (bytes, backup) = (Backup::open(folder)?.verify()?, Backup::open(folder)?);
+    let bytes = telling(Backup::open(folder)?, "checking".to_owned()).verify()?;
+    let backup = Backup::open(folder)?;
     let configuration = &backup.cluster().configuration;
     print_line!(
         "{}: verified, {bytes} bytes after decree {} in epoch {} of cluster {}",
@@ -133,7 +138,11 @@ pub fn restore(args: &RestoreArgs) -> Result<ExitCode> {
     let configuration = create(&args.cluster.dir, &plan).context("no cluster was made")?;
     for node in configuration.learners().iter() {
         let copy = node_folder(&args.cluster.dir, node).join(BACKUP_FOLDER);
-        Backup::open(&args.backup)?.write(&copy)?;
+        telling(
+            Backup::open(&args.backup)?,
+            format!("copying to node {node}"),
+        )
+        .write(&copy)?;
     }
     print_notice!("This is a new cluster with new keys. Give its client folders to your programs.");
     args.cluster.print_next_steps(&plan, &configuration);

@@ -50,7 +50,7 @@ fn build(builder: NodeBuilder) -> Result<Node, Box<dyn Error + Send + Sync>> {
     Ok(match (options.state_machine, options.state) {
         (StateMachineKind::KeyValue, StateForm::Memory) => builder.build(KeyValue::new()),
         (StateMachineKind::KeyValue, StateForm::Disk) => {
-            builder.build_with(|place| DiskKeyValue::create(&*place.folder()?, place.cache_bytes))
+            builder.build_with(|place| DiskKeyValue::open(&place.folder()?, place.cache_bytes))
         }
         #[cfg(feature = "abci")]
         (StateMachineKind::Abci, _) => {

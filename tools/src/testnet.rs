@@ -11,7 +11,7 @@ use twostep_engine::node::testnet::{TestnetPlan, create, nodes_of};
 use twostep_engine::node::tunables::{Durability, NodeOptions, StateMachineKind};
 use twostep_engine::quorum::FaultModel;
 
-use crate::arguments::{CarrierFlags, LearnersFlag, Mode, TentativeFlag};
+use crate::arguments::{CarrierFlags, LearnersFlag, Mode, TentativeFlag, snapshot_bytes};
 
 #[derive(Args)]
 pub struct TestnetArgs {
@@ -60,10 +60,11 @@ pub struct TestnetArgs {
     #[arg(long, value_name = "DECREES", default_value_t = Limits::default().snapshot_every)]
     snapshot_every: u64,
     /// Make a snapshot sooner once the requests since the last one have this length. Journals grow to
-    /// about three times as much. Use more for a state of many gigabytes, and less than --log-bytes
-    /// for nodes without journals
-    #[arg(long, value_name = "BYTES", default_value_t = Limits::default().snapshot_every_bytes)]
-    snapshot_every_bytes: u64,
+    /// about three times as much. Use less than --log-bytes for nodes without journals. With `auto`
+    /// it is 512 MiB, and a larger state delays snapshots until the requests are as long as the
+    /// state [default: auto; 536870912 with --snapshot-every or without journals]
+    #[arg(long, value_name = "BYTES|auto", value_parser = snapshot_bytes)]
+    snapshot_every_bytes: Option<u64>,
     /// Let `--misbehave` make nodes and clients of this cluster lie. Use it only for tests
     #[arg(long)]
     allow_misbehaviour: bool,
@@ -114,6 +115,7 @@ impl TestnetArgs {
                 self.base_port
             );
         };
+        let options = self.tunables.apply_to_all(NodeOptions::default())?;
         Ok(TestnetPlan {
             mode,
             f: self.f,
@@ -135,15 +137,27 @@ impl TestnetArgs {
                 window: self.window,
                 checkpoint_every: self.checkpoint_every,
                 snapshot_every: self.snapshot_every,
-                snapshot_every_bytes: self.snapshot_every_bytes,
+                snapshot_every_bytes: self.snapshot_every_bytes(options.durability),
                 ..Limits::default()
             },
-            options: self.tunables.apply_to_all(NodeOptions::default())?,
+            options,
             carrier: self.carrier.carrier()?,
             tentative: self.tentative.checked(mode)?,
             misbehaviour: self.allow_misbehaviour,
             backup: None,
         })
+    }
+
+    fn snapshot_every_bytes(&self, durability: Durability) -> u64 {
+        let usual = Limits::default();
+        let by_state =
+            durability == Durability::Sync && self.snapshot_every == usual.snapshot_every;
+        let default = if by_state {
+            Limits::BY_STATE
+        } else {
+            usual.snapshot_every_bytes
+        };
+        self.snapshot_every_bytes.unwrap_or(default)
     }
 
     pub fn print_next_steps(&self, plan: &TestnetPlan, configuration: &Configuration) {
@@ -156,7 +170,8 @@ impl TestnetArgs {
             configuration.clients().iter().count() - self.admins
         );
         let limits = configuration.limits();
-        if limits.window < self.window || limits.snapshot_every_bytes < self.snapshot_every_bytes {
+        let wanted = plan.limits.snapshot_bytes_usual();
+        if limits.window < self.window || limits.snapshot_bytes_usual() < wanted {
             print_line!(
                 "for its journal quota: window {}, checkpoint_every {}, snapshot_every_bytes {}",
                 limits.window,

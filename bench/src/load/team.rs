@@ -32,7 +32,9 @@ pub fn run_many(
     }
     ClientLoop::run_together(&mut loads)?;
     let reports = loads.into_iter();
-    let mut reports: Vec<_> = reports.map(|(client, load)| load.report(client.core())).collect();
+    let mut reports: Vec<_> = reports
+        .map(|(client, load)| load.report(client.core()))
+        .collect();
     // A load that fails stops the others, and its error names the cause.
     reports.sort_by_key(|report| matches!(report, Err(LoadError::Stopped)));
     let reports = reports.into_iter().collect::<Result<Vec<_>, _>>()?;

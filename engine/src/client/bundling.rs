@@ -26,8 +26,7 @@ use crate::types::{Decree, Time};
 
 /// The most bundles under way.
 const ROOM_MAX: u32 = 256;
-/// A slow answer raises the estimate for quick answers by at most this part. Far from the nodes,
-/// collected calls wait for this part of a quick answer.
+/// Far from the nodes, collected calls wait for this part of a quick answer.
 const PART: u32 = 16;
 /// If even quick answers take longer, calls wait for a small part of that time, not for an answer.
 const NEAR: Duration = Duration::from_millis(2);
@@ -49,7 +48,7 @@ pub(super) struct Bundling {
     /// The decree and bundle of the last answer, and whether that decree had a second bundle.
     ordered: (Decree, u64),
     together: bool,
-    /// The time of quick answers. `None` before the first answer.
+    /// The time of quick answers, as the window has measured it. `None` before the first answer.
     quick: Option<Duration>,
     /// Whether collected calls wait for a late answer.
     adaptive_delay: AdaptiveDelay,
@@ -85,16 +84,15 @@ impl Bundling {
         self.at = now;
     }
 
-    /// Learns from the answer to a call that was sent once.
-    pub(super) fn on_answer(&mut self, bundle: u64, decree: Decree, took: Duration) {
+    /// Learns from the answer to a call that was sent once. `quick`: how long a lone bundle takes.
+    pub(super) fn on_answer(&mut self, bundle: u64, decree: Decree, quick: Duration) {
+        self.quick = Some(quick);
         let (last, other) = self.ordered;
         if decree != last {
             if !self.together {
                 self.room = (self.room + 1).min(ROOM_MAX * APART);
             }
             self.together = false;
-            let quick = self.quick.unwrap_or(took);
-            self.quick = Some(took.min(quick + quick / PART + Duration::from_micros(1)));
         } else if bundle != other && !self.together {
             self.together = true;
             // Only the room that was used says anything.
@@ -230,23 +228,6 @@ mod tests {
         assert_ne!(bundling.gathers_until(), Time(0));
         bundling.forget();
         assert_eq!(bundling.gathers_until(), Time(0));
-    }
-
-    #[test]
-    fn slow_answers_hardly_raise_the_estimate() {
-        let mut bundling = Bundling::new();
-        for decree in 1..=1_000 {
-            let pair = [send(&mut bundling, decree), send(&mut bundling, decree)];
-            let took = if decree % 4 == 0 { 100 * TOOK } else { TOOK };
-            for bundle in pair {
-                bundling.on_answer(bundle, Decree(decree), took);
-                bundling.ended(bundle);
-            }
-        }
-        send(&mut bundling, 1_000);
-        let waits = bundling.gathers_until().since(Time(1_000));
-        let bounds = 2 * TOOK + PATIENCE..3 * TOOK + PATIENCE;
-        assert!(bounds.contains(&waits), "{waits:?}");
     }
 
     #[test]

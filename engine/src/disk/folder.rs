@@ -23,6 +23,7 @@ use std::sync::{Arc, RwLock, RwLockWriteGuard};
 use rustix::fs::{Advice, FallocateFlags, fadvise, fallocate, fstatvfs};
 use rustix::io::Errno;
 
+use super::gradual_removal::remove_later;
 use super::uncached::{PAGE_BYTES, UncachedWriter, aligned};
 
 /// Zeros are written in pieces of this size. Other files wait for the sync of one piece at most.
@@ -138,7 +139,10 @@ impl Folder for DiskFolder {
     fn open(&self, name: &str) -> io::Result<Box<dyn File>> {
         let mut options = fs::OpenOptions::new();
         let options = options.read(true).write(self.writable);
-        Ok(Box::new(DiskFile::new(options.open(self.path.join(name))?)))
+        let file = options.open(self.path.join(name))?;
+        // It keeps its bytes if it is removed. A file system without locks never shrinks a file.
+        let _ = file.try_lock_shared();
+        Ok(Box::new(DiskFile::new(file)))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
@@ -146,7 +150,7 @@ impl Folder for DiskFolder {
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        fs::remove_file(self.path.join(name))
+        remove_later(&self.path.join(name))
     }
 
     fn list(&self) -> io::Result<Vec<String>> {
@@ -261,6 +265,27 @@ mod tests {
             assert_eq!((mode(&path), mode(&path.join("segment"))), (0o700, 0o600));
             fs::remove_dir_all(&path).unwrap();
         }
+    }
+
+    #[test]
+    fn a_file_that_is_read_or_has_another_name_keeps_its_bytes() {
+        use super::super::gradual_removal::{STEP_BYTES, remove_now, unlink};
+        let parent = tempfile::tempdir().unwrap();
+        let path = |name| parent.path().join(name);
+        for name in ["read", "linked", "alone"] {
+            let file = fs::File::create(path(name)).unwrap();
+            file.set_len(2 * STEP_BYTES).unwrap();
+        }
+        let reader = DiskFolder::open_to_read(parent.path()).unwrap();
+        let reader = reader.open("read").unwrap();
+        fs::hard_link(path("linked"), path("copy")).unwrap();
+        for name in ["read", "linked"] {
+            remove_now(&path(name), || false).unwrap();
+        }
+        assert_eq!(reader.size().unwrap(), 2 * STEP_BYTES);
+        assert_eq!(fs::metadata(path("copy")).unwrap().len(), 2 * STEP_BYTES);
+        assert!(unlink(&path("alone")).unwrap().is_some());
+        assert_eq!(fs::read_dir(parent.path()).unwrap().count(), 1);
     }
 
     fn exercise(folder: &dyn Folder) {

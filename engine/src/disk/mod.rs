@@ -2,6 +2,7 @@
 
 pub mod faults;
 pub mod folder;
+pub(crate) mod gradual_removal;
 pub mod memory;
 pub(crate) mod uncached;
 

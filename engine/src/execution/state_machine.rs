@@ -137,6 +137,24 @@ pub trait StateMachine: Send {
     /// states must give equal chunks at every replica.
     fn snapshot(&self) -> Box<dyn SnapshotReader>;
 
+    /// About how long a [`snapshot`](StateMachine::snapshot) would be. Bytes. Learners then make no
+    /// more snapshots than their journals pay for. It must be cheap, and equal for equal states at
+    /// every replica. The default, 0, delays no snapshot.
+    fn snapshot_bytes(&self) -> u64 {
+        0
+    }
+
+    /// These operations may come next. A large state may load their data into the processor's caches,
+    /// for all of them at once. It must change nothing, and must not panic.
+    #[doc(hidden)]
+    fn look_ahead(&self, _operations: &[&[u8]]) {}
+
+    /// How the state stays on disk across restarts, if it does.
+    #[doc(hidden)]
+    fn keeper(&mut self) -> Option<&mut dyn Keeper> {
+        None
+    }
+
     /// The node holds a certified snapshot of this decree, so no restart repeats the decrees up to it. An
     /// [external](StateMachine::is_external) state machine may drop what it kept to repeat them. Learners
     /// get this call at different times, so it must not change the digest, or the result of any operation.
@@ -174,6 +192,22 @@ pub trait Undo {
 
     /// Forgets the mark, and keeps the present state.
     fn release(&mut self);
+}
+
+/// A state machine that keeps its state on disk, together with a note of its host.
+#[doc(hidden)]
+pub trait Keeper {
+    /// Makes the present state durable with `note`, soon.
+    fn keep(&mut self, note: Box<dyn SnapshotReader>);
+
+    /// Whether the host should keep the state at a later decree.
+    fn is_busy(&mut self) -> bool;
+
+    /// The note of the state with which this state machine was opened. None if it began empty.
+    fn note(&self) -> Option<Box<dyn ChunkSource>>;
+
+    /// Empties the state.
+    fn clear(&mut self);
 }
 
 impl StateMachine for Box<dyn StateMachine> {
@@ -220,6 +254,15 @@ impl StateMachine for Box<dyn StateMachine> {
     }
     fn snapshot(&self) -> Box<dyn SnapshotReader> {
         (**self).snapshot()
+    }
+    fn snapshot_bytes(&self) -> u64 {
+        (**self).snapshot_bytes()
+    }
+    fn look_ahead(&self, operations: &[&[u8]]) {
+        (**self).look_ahead(operations);
+    }
+    fn keeper(&mut self) -> Option<&mut dyn Keeper> {
+        (**self).keeper()
     }
     fn forget_before(&mut self, decree: Decree) {
         (**self).forget_before(decree);

@@ -18,7 +18,9 @@
 //! read.
 
 use std::collections::VecDeque;
+use std::fmt;
 use std::io;
+use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex};
 
 use tracing::warn;
@@ -83,6 +85,23 @@ impl Index {
         }
     }
 
+    /// The first and the last decree.
+    pub(super) fn span(&self) -> Option<RangeInclusive<Decree>> {
+        let all = lock(&self.0);
+        Some(all.front()?.decree..=all.back()?.decree)
+    }
+
+    /// Adds the decrees of `older` that lie before the first one here, as far as there is room.
+    fn prepend(&self, older: &Index) {
+        let (mut all, older) = (lock(&self.0), lock(&older.0));
+        for one in older.iter().rev() {
+            if all.len() < DECREES_MAX && all.front().is_some_and(|first| one.decree < first.decree)
+            {
+                all.push_front(*one);
+            }
+        }
+    }
+
     /// Appends the values of up to `count` decrees, from `first` on. Stops at the first decree that
     /// the index lacks.
     fn values(&self, first: Decree, count: u64, values: &mut Vec<u8>) {
@@ -112,6 +131,17 @@ pub struct Archive {
     /// The segment that was read last. The next request is likely for the same one.
     open: Option<(u64, Box<dyn File>)>,
     bytes: Vec<u8>,
+    /// Until a learner asks for them: the decrees in the segments that the start [skipped](super::skipped).
+    pub(super) unread: Option<Unread>,
+}
+
+/// Reads the index of the decrees up to the given one.
+pub(super) struct Unread(pub Box<dyn FnOnce(Decree) -> Index + Send + Sync>);
+
+impl fmt::Debug for Unread {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Unread")
+    }
 }
 
 impl Archive {
@@ -122,11 +152,18 @@ impl Archive {
             pool,
             open: None,
             bytes: Vec::new(),
+            unread: None,
         }
     }
 
     /// The answer, unless the requested body is missing.
     pub fn answer(&mut self, task: ArchiveTask) -> Option<ArchiveAnswer> {
+        let (ArchiveTask::Values { first: decree, .. } | ArchiveTask::Body { decree, .. }) = task;
+        if let Some(first) = self.index.span().map(|span| *span.start())
+            && let Some(Unread(read)) = self.unread.take_if(|_| decree < first)
+        {
+            self.index.prepend(&read(first));
+        }
         match task {
             ArchiveTask::Values {
                 asker,

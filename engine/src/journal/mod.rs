@@ -19,7 +19,8 @@
 //! - The node's loop never waits for the disk, and [`recorder`] bounds what waits for it.
 //!
 //! *Cost.* Each record costs a copy and a checksum, each group of records one write and one sync. A
-//! start reads everything twice: to check it, and to use it.
+//! start reads everything twice: to check it, and to use it. A node that has kept its state reads only
+//! the newest segments (`skipped`).
 //!
 //! | module | content |
 //! |---|---|
@@ -54,6 +55,7 @@ pub mod retired;
 pub mod scan;
 pub mod segment;
 mod shared;
+pub(crate) mod skipped;
 pub mod writer;
 
 pub use error::JournalError;

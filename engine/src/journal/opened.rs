@@ -5,15 +5,17 @@ use std::sync::Arc;
 use twostep_net::pool::Pool;
 
 use super::appender::Appender;
-use super::archive::Archive;
+use super::archive::{Archive, Unread};
 use super::error::JournalError;
 use super::format::Owner;
 use super::layout::JournalLayout;
 use super::record::ReadContext;
 use super::records::Records;
-use super::scan::{TornTail, scan};
+use super::scan::{Resumed, TornTail, index_of, scan_for};
 use super::segment::{RetiredSegment, Segment};
+use super::skipped::Resumption;
 use crate::disk::folder::Folder;
+use crate::message::Checkpoint;
 use crate::message::record::Record;
 use crate::types::Decree;
 
@@ -26,6 +28,7 @@ pub struct Journal {
     retired: Vec<RetiredSegment>,
     cut: Option<TornTail>,
     pruned: Decree,
+    resumed: Resumed,
 }
 
 impl Journal {
@@ -43,6 +46,7 @@ impl Journal {
             retired: Vec::new(),
             cut: None,
             pruned: Decree::NONE,
+            resumed: Resumed::default(),
         })
     }
 
@@ -51,9 +55,26 @@ impl Journal {
         folder: Arc<dyn Folder>,
         shape: JournalLayout,
     ) -> Result<Option<Journal>, JournalError> {
-        let Some(mut found) = scan(&*folder, shape.owner, shape.places)? else {
+        Journal::open_for(folder, shape, None)
+    }
+
+    /// The same for a node that has kept its state. Unless the journal then has a
+    /// [`checkpoint`](Self::checkpoint), it is incomplete, and must be opened again.
+    pub(crate) fn open_for(
+        folder: Arc<dyn Folder>,
+        shape: JournalLayout,
+        resumption: Option<&Resumption>,
+    ) -> Result<Option<Journal>, JournalError> {
+        let found = scan_for(&*folder, shape.owner, shape.places, resumption)?;
+        let Some((mut found, mut resumed)) = found else {
             return Ok(None);
         };
+        // Learned decrees ascend, so all later ones were read, too.
+        let both = found.index.span().zip(resumption);
+        let is_read = both.is_some_and(|(learned, kept)| {
+            learned.contains(&kept.decree) && learned.contains(&kept.executed)
+        });
+        resumed.checkpoint = resumed.checkpoint.filter(|_| is_read);
         let (spare, cut) = (found.spare.take(), found.cut.take());
         let retired = std::mem::take(&mut found.retired);
         let pruned = found.preamble.pruned;
@@ -67,8 +88,14 @@ impl Journal {
             spare,
             retired,
             cut,
-            pruned,
+            pruned: pruned.max(resumed.skipped.up_to),
+            resumed,
         }))
+    }
+
+    /// The checkpoint of the kept state, if the journal has it and the decrees that follow.
+    pub(crate) fn checkpoint(&self) -> Option<Checkpoint> {
+        self.resumed.checkpoint
     }
 
     /// Records, durably, that the node runs without this journal, so it makes promises that the
@@ -109,7 +136,17 @@ impl Journal {
 
     /// Reads learned decrees into memory of `pool`, also while the journal is written.
     pub fn archive(&self, pool: Pool) -> Archive {
-        Archive::new(self.folder(), self.appender.index(), pool)
+        let mut archive = Archive::new(self.folder(), self.appender.index(), pool);
+        if let (Some(first), Some(last)) = (
+            self.resumed.skipped.segments.first(),
+            self.appender.kept().last(),
+        ) {
+            let (folder, of) = (self.folder(), (self.shape.owner, self.shape.places));
+            let numbers = first.number..last.number + 1;
+            let read = move |last| index_of(&*folder, of, numbers, last);
+            archive.unread = Some(Unread(Box::new(read)));
+        }
+        archive
     }
 
     /// The segments that an earlier process retired.
@@ -137,7 +174,10 @@ impl Journal {
             self.shape.owner,
             reading,
             self.pruned,
-            self.appender.kept().copied(),
+            self.appender
+                .kept()
+                .copied()
+                .skip(self.resumed.skipped.segments.len()),
             self.shape.places,
         )
     }

@@ -124,6 +124,10 @@ pub fn is_single(kind: u8) -> bool {
     !matches!(kind, PROPOSAL | VOTE | SEALED_VOTE | LEARNED)
 }
 
+pub(super) fn is_checkpoint(kind: u8) -> bool {
+    kind == CHECKPOINT
+}
+
 /// Whether the record need not be synced at once: only the next checkpoint relies on it.
 pub fn may_wait(kind: u8) -> bool {
     kind == LEARNED

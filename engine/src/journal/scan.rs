@@ -25,6 +25,8 @@
 //! is ambiguous: damage to the last write before a crash that came within milliseconds, between its
 //! sync and its mark, looks like an interrupted write, or like the end.
 
+use std::ops::Range;
+
 use tracing::warn;
 
 use super::archive::{EntryLocation, Index};
@@ -34,23 +36,13 @@ use super::format::{self, ENTRY_HEADER_BYTES, Entry, EntryHeader, HEADER_BYTES, 
 use super::manifest::Manifest;
 use super::preamble::Preamble;
 use super::record;
+pub use super::segment::UsedSegment;
 use super::segment::{self, RetiredSegment, Segment, file_name};
+use super::skipped::{Resumption, Skipped};
 use crate::disk::folder::Folder;
+use crate::message::Checkpoint;
+use crate::message::record::Record;
 use crate::types::Decree;
-
-/// A segment with entries.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct UsedSegment {
-    pub number: u64,
-    pub salt: u64,
-    /// The last record before the segment.
-    pub base: u64,
-    /// The end of its entries. Bytes.
-    pub end: usize,
-    pub length: u64,
-    /// The highest decree of its records.
-    pub newest: Decree,
-}
 
 /// An interrupted write that was removed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -88,6 +80,24 @@ pub fn scan(
     owner: Owner,
     places: usize,
 ) -> Result<Option<ScannedJournal>, JournalError> {
+    Ok(scan_for(folder, owner, places, None)?.map(|(journal, _)| journal))
+}
+
+/// What a scan finds for a node that has kept its state.
+#[derive(Debug, Default)]
+pub(super) struct Resumed {
+    pub skipped: Skipped,
+    /// The checkpoint that the node signed last before that state.
+    pub checkpoint: Option<Checkpoint>,
+}
+
+/// The same, without the segments that `resumption` does not need.
+pub(super) fn scan_for(
+    folder: &dyn Folder,
+    owner: Owner,
+    places: usize,
+    resumption: Option<&Resumption>,
+) -> Result<Option<(ScannedJournal, Resumed)>, JournalError> {
     let numbers = segment::numbers(folder)?;
     let (Some(first), Some(last)) = (numbers.first(), numbers.last()) else {
         return Ok(None);
@@ -109,17 +119,10 @@ pub fn scan(
         .iter()
         .map(|number| segment::retired(folder, *number))
         .collect::<Result<_, _>>()?;
-    let mut scan = Scan {
-        folder,
-        bytes: Vec::new(),
-        kept: Vec::new(),
-        active: None,
-        tail: None,
-        seq: 0,
-        preamble: Preamble::default(),
-        bodies: Bodies::new(places),
-        index: Index::default(),
-    };
+    let skipped = resumption.map(|one| one.skips(folder, owner, numbers));
+    let skipped = skipped.unwrap_or_default();
+    let numbers = &numbers[skipped.segments.len()..];
+    let mut scan = Scan::new(folder, places, resumption);
     let mut spare = None;
     let mut cut = None;
     for (place, number) in numbers.iter().enumerate() {
@@ -161,8 +164,8 @@ pub fn scan(
         segment::failed(folder, &file_name(active.header.number), "sync", source)
     })?;
     scan.index.forget(scan.preamble.pruned);
-    Ok(Some(ScannedJournal {
-        kept: scan.kept,
+    let journal = ScannedJournal {
+        kept: [&skipped.segments[..], &scan.kept].concat(),
         active,
         manifest,
         spare,
@@ -172,7 +175,43 @@ pub fn scan(
         bodies: scan.bodies,
         index: scan.index,
         cut,
-    }))
+    };
+    let checkpoint = scan.checkpoint;
+    Ok(Some((
+        journal,
+        Resumed {
+            skipped,
+            checkpoint,
+        },
+    )))
+}
+
+/// The learned decrees in these segments, up to about `last`. It writes nothing, and leaves out the
+/// segments that are gone or damaged.
+pub(super) fn index_of(
+    folder: &dyn Folder,
+    (owner, places): (Owner, usize),
+    numbers: Range<u64>,
+    last: Decree,
+) -> Index {
+    let mut scan = Scan::new(folder, places, None);
+    for number in numbers {
+        // Each segment counts by itself, so that one that is missing does not hide the others.
+        scan.kept.clear();
+        let read = segment::read(folder, owner, number, &mut scan.bytes);
+        let walked = read.and_then(|segment| {
+            let begins = scan.begins(segment.header)?;
+            if begins { scan.walk(segment) } else { Ok(()) }
+        });
+        match walked {
+            Ok(()) | Err(JournalError::Missing { .. }) => {}
+            Err(error) => warn!("other learners cannot get some old decrees here: {error}"),
+        }
+        if scan.index.span().is_some_and(|span| *span.end() >= last) {
+            break;
+        }
+    }
+    scan.index
 }
 
 struct Scan<'a> {
@@ -187,6 +226,8 @@ struct Scan<'a> {
     preamble: Preamble,
     bodies: Bodies<EntryLocation>,
     index: Index,
+    resumption: Option<&'a Resumption>,
+    checkpoint: Option<Checkpoint>,
 }
 
 /// Entries behind the last valid one of a segment.
@@ -224,7 +265,23 @@ impl Tail {
     }
 }
 
-impl Scan<'_> {
+impl<'a> Scan<'a> {
+    fn new(folder: &'a dyn Folder, places: usize, resumption: Option<&'a Resumption>) -> Scan<'a> {
+        Scan {
+            folder,
+            bytes: Vec::new(),
+            kept: Vec::new(),
+            active: None,
+            tail: None,
+            seq: 0,
+            preamble: Preamble::default(),
+            bodies: Bodies::new(places),
+            index: Index::default(),
+            resumption,
+            checkpoint: None,
+        }
+    }
+
     /// Whether the current segment begins with a preamble. If so, everything before it must be
     /// whole.
     fn begins(&mut self, Header { number, salt, .. }: Header) -> Result<bool, JournalError> {
@@ -300,6 +357,13 @@ impl Scan<'_> {
                 self.preamble
                     .singles
                     .put(entry.header.seq, kind, entry.payload);
+                if let Some(wanted) = self.resumption.filter(|_| record::is_checkpoint(kind))
+                    && let Ok(Record::Checkpoint(signed)) =
+                        record::read(kind, entry.payload, &wanted.reading, |_, _| None)
+                    && signed.checkpoint.decree == wanted.decree
+                {
+                    self.checkpoint = Some(signed.checkpoint);
+                }
             }
             kind if entry.is_record() => {
                 let head = record::head(kind, entry.payload).map_err(|error| error.to_string())?;

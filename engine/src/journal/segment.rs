@@ -10,6 +10,7 @@ use std::path::PathBuf;
 use super::error::JournalError;
 use super::format::{HEADER_BYTES, Header, HeaderError, Owner};
 use crate::disk::folder::{File, Folder};
+use crate::types::Decree;
 
 /// The name of a segment while it is created.
 pub const NEXT_FILE: &str = "next";
@@ -24,6 +25,20 @@ pub const SEGMENT_BYTES_MAX: u64 = 1 << 30;
 /// The number that the manifest has among the segments.
 pub(super) const MANIFEST: u64 = 0;
 const PREFIX: &str = "segment-";
+
+/// A segment with entries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct UsedSegment {
+    pub number: u64,
+    pub salt: u64,
+    /// The last record before the segment.
+    pub base: u64,
+    /// The end of its entries. Bytes.
+    pub end: usize,
+    pub length: u64,
+    /// The highest decree of its records.
+    pub newest: Decree,
+}
 
 #[derive(Debug)]
 pub struct Segment {
@@ -141,6 +156,17 @@ pub fn read(
     number: u64,
     bytes: &mut Vec<u8>,
 ) -> Result<Segment, JournalError> {
+    read_up_to(folder, owner, number, usize::MAX, bytes)
+}
+
+/// The same for at most its first `bytes_max` bytes.
+pub(super) fn read_up_to(
+    folder: &dyn Folder,
+    owner: Owner,
+    number: u64,
+    bytes_max: usize,
+    bytes: &mut Vec<u8>,
+) -> Result<Segment, JournalError> {
     let name = file_name(number);
     let path = || folder.path().join(&name);
     let damaged = |offset: u64, what: String| JournalError::Damaged {
@@ -184,8 +210,8 @@ pub fn read(
         let what = format!("the header says {length} bytes, the file has {size}");
         return Err(damaged(size.min(header.length), what));
     }
-    bytes.clear();
-    bytes.resize(usize::try_from(size).expect("below the largest segment"), 0);
+    let size = usize::try_from(size).expect("below the largest segment");
+    bytes.resize(size.min(bytes_max), 0);
     file.read_at(bytes, 0).map_err(io)?;
     Ok(Segment { header, file })
 }

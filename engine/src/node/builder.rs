@@ -21,6 +21,7 @@ use super::lanes::{Loops, LoopsPlan};
 use super::lifecycle::backup::load_first_state;
 use super::lifecycle::durable::{self, Durable, StatePlace};
 use super::lifecycle::epoch_removal::EpochRemoval;
+use super::lifecycle::kept_state;
 use super::observe::control;
 use super::observe::stall::Stall;
 use super::setup::epochs::{Epochs, destroy_old_keys};
@@ -147,35 +148,39 @@ impl NodeBuilder {
         let (sender, requests) = queue::bounded(control::REQUESTS_MAX, waker.clone());
         let stall = Stall::default();
         let server = control::Server::start(&folder, sender, stall.clone())?;
-        let mut durable = match options.durability {
-            Durability::Sync => Some(Durable::open(
-                &epochs.newest(),
-                &configuration,
-                node,
-                &options,
-            )?),
-            Durability::Memory => None,
-        };
-        let disk_faults = durable.as_ref().and_then(|durable| durable.faults.clone());
+        let disk_faults = durable::disk_faults(&options);
         let place = StatePlace::new(&folder, disk_faults.as_ref(), &options, stall.clone());
         let mut state_machine = make(&place)?;
-        if let Some(durable) = &mut durable {
-            durable.halted_at = stall.halt();
-        }
         let release = state_machine.release();
         configuration.check_spoken(release)?;
         let tentative = cluster.tentative && can_undo(&mut *state_machine);
         let mut executor = Executor::new(&clusters[0].configuration, state_machine);
         executor.keep_stream(options.stream_bytes);
-        if cluster.backup.is_some()
-            && epochs.executes_from_start(&clusters, node, options.durability)?
-        {
-            load_first_state(&folder, &clusters[0], &mut executor)?;
+        let (newest, me) = (epochs.newest(), (&*configuration, node));
+        let has_journal = options.durability == Durability::Sync;
+        let mut durable = None;
+        if has_journal {
+            durable =
+                kept_state::resume(&newest, me, &options, disk_faults.clone(), &mut executor)?;
         }
-        if durable.is_some() {
-            epochs.replay(&clusters, &identity, &configured, &mut executor)?;
-        } else if !epochs.is_first() {
-            executor.enter(&configuration, None);
+        if durable.is_none() {
+            executor.discard_kept();
+            let open = || Durable::open_for(&newest, me, &options, disk_faults.clone(), None);
+            durable = has_journal.then(open).transpose()?;
+            if cluster.backup.is_some()
+                && epochs.executes_from_start(&clusters, node, options.durability)?
+            {
+                load_first_state(&folder, &clusters[0], &mut executor)?;
+            }
+            if has_journal {
+                epochs.replay(&clusters, &identity, &configured, &mut executor)?;
+            } else if !epochs.is_first() {
+                executor.enter(&configuration, None);
+            }
+        }
+        if let Some(durable) = &mut durable {
+            durable.halted_at = stall.halt();
+            executor.begin_keeping();
         }
         let disk_history = match &durable {
             Some(durable) => durable.disk_history,

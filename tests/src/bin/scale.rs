@@ -20,7 +20,9 @@ fn main() -> ExitCode {
     let numbers = std::env::args().skip(1).map(|word| word.parse().ok());
     match numbers.collect::<Option<Vec<u16>>>().as_deref() {
         Some([]) => print_tables(),
-        Some(&[nodes @ 4..=101, gbit @ 1..=1000, micros @ 1..=u16::MAX]) if matches!(nodes % 5, 1 | 4) => {
+        Some(&[nodes @ 4..=101, gbit @ 1..=1000, micros @ 1..=u16::MAX])
+            if matches!(nodes % 5, 1 | 4) =>
+        {
             twostep_crypto::remember_signatures();
             let case = Case {
                 nodes: nodes.into(),
@@ -32,7 +34,9 @@ fn main() -> ExitCode {
             println!("mode {}: {}", case.model().0, cell(&measured));
         }
         _ => {
-            eprintln!("expected NODES GBIT MICROSECONDS_ONE_WAY, with 5f - 1 or 5f + 1 nodes up to 101");
+            eprintln!(
+                "expected NODES GBIT MICROSECONDS_ONE_WAY, with 5f - 1 or 5f + 1 nodes up to 101"
+            );
             return ExitCode::from(2);
         }
     }

@@ -14,6 +14,7 @@ mod liars;
 mod liveness;
 mod lost_disks;
 mod lying_reporters;
+mod many_nodes;
 mod mixed;
 mod mutants;
 mod poisoned_window;

@@ -103,7 +103,10 @@ pub fn run(args: &NewArgs) -> Result<ExitCode> {
         clients: args.clients.len(),
         trusted_clients: 0,
         admins: (admins, args.admins_needed.unwrap_or(admins / 2 + 1)),
-        limits: Limits::default(),
+        limits: Limits {
+            snapshot_every_bytes: Limits::BY_STATE,
+            ..Limits::default()
+        },
         options: NodeOptions::default(),
         carrier: args.carrier.carrier()?,
         tentative: false,

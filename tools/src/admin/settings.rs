@@ -12,7 +12,7 @@ use twostep_engine::node::file::unknown_key;
 use twostep_engine::quorum::FaultModel;
 use twostep_engine::types::Timestamp;
 
-use crate::arguments::Mode;
+use crate::arguments::{Mode, snapshot_bytes};
 
 /// The keys that are no limits.
 const KEYS: &[&str] = &["f", "mode", "version", "release", "time", "skip_block"];
@@ -49,6 +49,7 @@ impl FromStr for Setting {
                 let known = "expected mode=fab, mode=lean or mode=crash";
                 Setting::Mode(Mode::from_str(value, false).map_err(|_| known)?.into())
             }
+            "snapshot_every_bytes" => Setting::Limit(key.to_owned(), snapshot_bytes(value)?),
             _ if limits.contains_key(key) => {
                 Setting::Limit(key.to_owned(), value.parse().map_err(no_number)?)
             }
@@ -134,9 +135,15 @@ pub fn explain(now: &Configuration, after: &Configuration) {
     }
 }
 
-fn differences(one: &Limits, other: &Limits) -> impl Iterator<Item = (String, u64, u64)> {
+fn differences(one: &Limits, other: &Limits) -> impl Iterator<Item = (String, String, String)> {
     let pairs = by_name(one).into_iter().zip(by_name(other).into_values());
-    pairs.filter_map(|((name, one), other)| (one != other).then_some((name, one, other)))
+    pairs.filter_map(|((name, one), other)| {
+        let [one, other] = [one, other].map(|value| match (name.as_str(), value) {
+            ("snapshot_every_bytes", Limits::BY_STATE) => "auto".to_owned(),
+            _ => value.to_string(),
+        });
+        (one != other).then_some((name, one, other))
+    })
 }
 
 /// The limits by their names in the cluster file.

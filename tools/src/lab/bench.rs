@@ -13,7 +13,8 @@ use serde_json::{Value, json};
 use twostep_bench::config::StopFlag;
 use twostep_bench::{LoadConfig, LoadReport, Sample};
 use twostep_engine::client::host::OutgoingHook;
-use twostep_engine::node::tunables::StateMachineKind;
+use twostep_engine::configuration::Limits;
+use twostep_engine::node::tunables::{Durability, StateMachineKind};
 use twostep_engine::node::{ClientFolder, NodeOptions};
 use twostep_engine::quorum::FaultModel;
 use twostep_sim::byzantine::live;
@@ -21,6 +22,7 @@ use twostep_sim::byzantine::live;
 use super::cluster::{LocalCluster, LocalClusterConfig};
 use super::cluster_flags::LocalClusterFlags;
 use super::compare::{Comparison, ComparisonConfig};
+use super::growth::{self, GrowthConfig};
 use super::identities::{self, IDENTITIES_MAX};
 use super::key_flags::{KeyFlags, fill, in_words, summary_line};
 use super::laggard;
@@ -43,7 +45,7 @@ const LOAD_FOR: Duration = Duration::from_secs(10);
 /// The default of `--for` with `--baseline`: enough for thousands of operations, and short enough
 /// that both sides meet the machine in the same state.
 const SLICE: Duration = Duration::from_secs(1);
-/// The default of `--for` with `--laggard`.
+/// The default of `--for` with `--laggard` and `--growth`.
 const AROUND: Duration = Duration::from_secs(5);
 const CATCHES_UP_WITHIN: Duration = Duration::from_secs(120);
 
@@ -78,6 +80,16 @@ pub struct BenchArgs {
         requires = "laggard"
     )]
     missed: u64,
+    /// Measure how the cost grows with keys, clients, nodes and the state, on many new clusters. It
+    /// takes some minutes. --for sets how long each load lasts [default: 5s]
+    #[arg(long, conflicts_with_all = ["cluster", "misbehave", "baseline", "laggard", "history", "identities",
+        "many_keys", "f", "learners", "clients", "pipeline", "rate", "op_bytes", "unchecked"])]
+    growth: bool,
+    /// With --growth: the states have 30 MB, 300 MB, and so on up to this size. Each node needs five
+    /// times as much on the disk
+    #[arg(long, value_name = "MB", default_value_t = 300, requires = "growth",
+        value_parser = value_parser!(u64).range(30..=30_000))]
+    largest_state: u64,
     /// Print the report as a last line of JSON
     #[arg(long)]
     json: bool,
@@ -146,6 +158,20 @@ pub fn run(args: &BenchArgs) -> Result<ExitCode> {
     })?;
     args.keys.check(&new_cluster.options)?;
     new_cluster.clients = args.identities.map_or(1, usize::from);
+    if args.growth {
+        let config = GrowthConfig {
+            cluster: new_cluster,
+            duration: args.duration.unwrap_or(AROUND),
+            state_mb_max: args.largest_state,
+            interrupt: &interrupt,
+            stop: StopFlag::default(),
+        };
+        stop_with(&interrupt, &config.stop)?;
+        return growth::run(&config, args.json, args.report.as_deref());
+    }
+    if new_cluster.options.durability == Durability::Sync {
+        new_cluster.limits.snapshot_every_bytes = Limits::BY_STATE;
+    }
     new_cluster.misbehaviour = args.misbehave.is_some();
     let (mode, f) = (new_cluster.model, new_cluster.f);
     let nodes = mode.acceptors(f);
@@ -350,7 +376,11 @@ fn config(
 }
 
 /// The report, its samples, and how often the client lied.
-fn under_load(args: &BenchArgs, folder: &Path, config: LoadConfig) -> Result<(LoadReport, Vec<Sample>, u64)> {
+fn under_load(
+    args: &BenchArgs,
+    folder: &Path,
+    config: LoadConfig,
+) -> Result<(LoadReport, Vec<Sample>, u64)> {
     let mut samples = Vec::new();
     let each = |sample: &Sample| {
         samples.push(*sample);

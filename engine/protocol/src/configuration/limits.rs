@@ -15,7 +15,8 @@ pub struct Limits {
     /// S: learners sign a snapshot every S decrees. S must be a multiple of K.
     pub snapshot_every: u64,
     /// Learners also sign a snapshot at the next multiple of K once the bodies since the last one
-    /// have this length: journals run out of bytes, not of decrees. Bytes.
+    /// have this length: journals run out of bytes, not of decrees. Bytes. See also
+    /// [`Limits::BY_STATE`].
     pub snapshot_every_bytes: u64,
     /// E: learners drop a session that executed nothing for E decrees.
     pub session_decrees: u64,
@@ -69,6 +70,18 @@ impl Default for Limits {
 const BUNDLE_OVERHEAD_BYTES: u32 = 3072;
 
 impl Limits {
+    /// With this `snapshot_every_bytes`, or more, the state spaces the snapshots: the bodies between
+    /// two of them are at least as long as the state. It needs protocol version 2.
+    pub const BY_STATE: u64 = 1 << 40;
+
+    /// How many bytes of bodies make a snapshot due, unless a larger state delays it.
+    pub fn snapshot_bytes_usual(&self) -> u64 {
+        match self.snapshot_every_bytes {
+            Limits::BY_STATE.. => Limits::default().snapshot_every_bytes,
+            bytes => bytes,
+        }
+    }
+
     /// Where an epoch ends whose successor is ready since this decree. No acceptor that may not know the end votes
     /// above it (protocol.md section 9).
     pub fn end_of_epoch(&self, since: Decree) -> Decree {

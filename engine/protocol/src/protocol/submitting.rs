@@ -196,3 +196,42 @@ mod tests {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::configuration::Admission;
+    use crate::machine::Input;
+    use crate::message::batch::Batch;
+    use crate::protocol::testing::{Effect, TestNode, bundle, client, request, six, tag_keys};
+
+    #[test]
+    fn a_bad_signature_among_those_of_a_turn_costs_only_its_bundle() {
+        let mut leader = TestNode::one_of_six(0, Admission::Mac, |(): &mut (), _: Effect<'_>| {});
+        let (scope, id) = (six(Admission::Mac).scope(), client().public().client_id());
+        for seq in 1..=5 {
+            let bundle = bundle(&scope, id, [request(seq)], |writer| {
+                match seq {
+                    4 => writer.finish_mac(&scope, &tag_keys(&scope)),
+                    _ => writer.finish_signed(&scope, client().signing()),
+                };
+            });
+            let mut bytes = bundle.bytes().to_vec();
+            let in_signature = bytes.len() - 40;
+            bytes[in_signature] ^= u8::from(seq == 2);
+            let (from, retry, bundle) = (Party::Client(id), false, &bytes[..]);
+            let message = Message::Submit { retry, bundle };
+            leader.step(Input::Message { from, message });
+        }
+        assert_eq!(leader.replica.report().checked.bundles, 0);
+        leader.step(Input::Tick);
+        assert_eq!(leader.take_notes().1, [Refusal::Unauthentic]);
+        let proposer = leader.replica.protocols.ordering.proposer.as_ref().unwrap();
+        let bundles = proposer
+            .proposals()
+            .map(|(_, batch)| batch)
+            .flat_map(Batch::bundles);
+        let requests = bundles.flat_map(|bundle| bundle.requests());
+        assert_eq!(Vec::from_iter(requests.map(|one| one.seq.0)), [1, 3, 4, 5]);
+    }
+}

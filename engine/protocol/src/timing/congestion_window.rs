@@ -201,10 +201,17 @@ impl CongestionWindow {
         self.way = way.or(self.way);
     }
 
-    /// Whether batches wait on the links: even quick ones take clearly longer than a lone one.
+    /// Whether batches wait on the links: even quick ones take clearly longer than a lone one, or a
+    /// lone one fills the links for a quarter of its time.
     pub fn queues(&self) -> bool {
         let queue = (self.round_trip / 4).min(QUEUE_MAX / 2);
-        !self.round_trip.is_zero() && self.quickest > self.round_trip + queue
+        let fills = time_for(self.lone_bytes, self.rate()) > self.round_trip / 4;
+        !self.round_trip.is_zero() && (fills || self.quickest > self.round_trip + queue)
+    }
+
+    /// Whether more waits, here or at senders that have windows of their own.
+    pub(crate) fn is_busy(&self) -> bool {
+        self.busy
     }
 
     /// All bytes acknowledged so far.

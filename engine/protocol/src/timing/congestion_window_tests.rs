@@ -162,7 +162,13 @@ fn a_lost_batch_makes_room_once() {
 /// Processors need a fixed time for each batch, and a millisecond for each 100 KB. More waits all the time.
 #[test]
 fn batches_grow_until_their_fixed_cost_is_the_smaller_part() {
-    for (cost_us, least) in [(100, 80), (1000, 45), (4000, 45), (15_000, 45), (100_000, 30)] {
+    for (cost_us, least) in [
+        (100, 80),
+        (1000, 45),
+        (4000, 45),
+        (15_000, 45),
+        (100_000, 30),
+    ] {
         let mut window = CongestionWindow::new(2 << 10, ROUND_TRIP_MIN);
         window.set_way(Some(Duration::from_micros(100)));
         let (mut now, mut free_at, mut number) = (Time(0), Time(0), 0);

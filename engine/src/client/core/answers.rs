@@ -278,10 +278,11 @@ impl ClientCore {
         if call.sent == 1 && self.measured != (call.bundle, decree) {
             self.measured = (call.bundle, decree);
             let (bundle, took) = (call.bundle, now.since(call.since));
-            self.bundling.on_answer(bundle, decree, took);
             self.retry_time.answered(took);
             self.on_served(now);
             let freed = self.in_flight.on_acknowledged(bundle, now);
+            self.bundling
+                .on_answer(bundle, decree, self.in_flight.round_trip());
             self.make_room(freed);
         }
         let session = &mut self.sessions[at.session as usize];

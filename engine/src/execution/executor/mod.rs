@@ -10,10 +10,9 @@
 //! zeros (protocol.md section 5.4). Each message to a client has one digest, which a learner may
 //! send instead of the message. The digests cost one pass over the replies of a decree.
 //!
-//! After each decree that is a multiple of S (`snapshot_every`), the executor takes an image of the
-//! state and the sessions for [`crate::execution::snapshot`]. It also takes one at a multiple of K
-//! if the bodies since the last image have `snapshot_every_bytes`. The order alone determines these
-//! decrees, so all learners take the same images. [`Executor::install`] loads one.
+//! After some decrees (`schedule.rs`), the executor takes an image of the state and the sessions for
+//! [`crate::execution::snapshot`]. [`Executor::install`] loads one. A state machine on disk also keeps
+//! its state for the next start (`resumption.rs`).
 //!
 //! Admins send requests about the cluster itself. The `registry` executes these in place of the state machine.
 //!
@@ -38,6 +37,8 @@ mod parts;
 mod queries;
 mod reply_budget;
 mod requests;
+mod resumption;
+mod schedule;
 mod tentative;
 
 use std::io;
@@ -48,6 +49,9 @@ use twostep_crypto::{Context as DigestContext, Scope};
 
 use self::body_length::BodyLength;
 use self::reply_budget::ReplyBudget;
+use self::resumption::Keeping;
+pub(crate) use self::resumption::KeptState;
+use self::schedule::Schedule;
 use self::tentative::Tentative;
 use crate::clients::ClientDirectory;
 use crate::configuration::{Configuration, DATED_VERSION, Limits};
@@ -119,12 +123,9 @@ pub struct Executor<S: StateMachine> {
     /// The agreed time of that decree.
     time: Timestamp,
     results: Digest,
-    /// The decree of the newest image, and the length of the bodies since then. Bytes.
-    imaged: Decree,
-    /// A checkpoint with an image out of turn. An admin asked for it, or it is the first one of an epoch,
-    /// which some learners may have entered without a state.
-    extra_image: Option<Decree>,
-    bytes_since_image: u64,
+    schedule: Schedule,
+    /// None unless the state machine keeps its state across restarts.
+    keeping: Option<Keeping>,
     body_length: BodyLength,
     operations: u64,
     /// The newest image, until [`Executor::take_image`] takes it.
@@ -169,9 +170,8 @@ impl<S: StateMachine> Executor<S> {
             executed: Decree::NONE,
             time: Timestamp::NONE,
             results: Digest::ZERO,
-            imaged: Decree::NONE,
-            extra_image: first_checkpoint(configuration),
-            bytes_since_image: 0,
+            schedule: Schedule::new(configuration),
+            keeping: None,
             body_length: BodyLength::new(configuration),
             operations: 0,
             image: None,
@@ -256,22 +256,22 @@ impl<S: StateMachine> Executor<S> {
             hasher.update(&state.0);
         }
         self.results = hasher.finish();
-        self.bytes_since_image += length as u64;
-        let limits = &self.limits;
         if self.registry.take_snapshot_request() {
-            self.extra_image = Some(Decree(decree.0.next_multiple_of(limits.checkpoint_every)));
+            self.schedule.request(decree);
         }
-        if decree.0.is_multiple_of(limits.snapshot_every)
-            || Some(decree) == self.extra_image
-            || decree.0.is_multiple_of(limits.checkpoint_every)
-                && self.bytes_since_image >= limits.snapshot_every_bytes
-        {
-            let (sessions, state) = (self.sessions.image(), self.machine.snapshot());
-            let (chunk_bytes, clients) = (chunk_bytes(limits), self.registry.to_bytes());
-            let image = Image::new((decree, time), chunk_bytes, clients, sessions, state);
-            self.image = Some(image.with_transactions(&self.transactions));
-            (self.imaged, self.bytes_since_image) = (decree, 0);
+        let state_bytes = || self.machine.snapshot_bytes();
+        if self.schedule.is_due(decree, length as u64, state_bytes) {
+            self.image = Some(self.image_with(self.machine.snapshot()));
         }
+        self.keep_if_due(length as u64);
+    }
+
+    /// An image of the last decree, with this as its state.
+    fn image_with(&self, state: Box<dyn SnapshotReader>) -> Image {
+        let (chunk_bytes, clients) = (chunk_bytes(&self.limits), self.registry.to_bytes());
+        let (after, sessions) = ((self.executed, self.time), self.sessions.image());
+        Image::new(after, chunk_bytes, clients, sessions, state)
+            .with_transactions(&self.transactions)
     }
 
     fn executed_last(&mut self) -> Executed<'_> {
@@ -279,7 +279,7 @@ impl<S: StateMachine> Executor<S> {
             epoch: self.registry.take_decision(),
             replies: &self.replies,
             results: self.results,
-            imaged: self.imaged == self.executed,
+            imaged: self.schedule.imaged == self.executed,
         }
     }
 
@@ -301,6 +301,16 @@ impl<S: StateMachine> Executor<S> {
     /// Loads the state and the sessions of a certified snapshot. Execution goes on after its
     /// decree. After an error, the state is undefined until another snapshot is installed.
     pub fn install(&mut self, snapshot: &Snapshot, chunks: &mut dyn ChunkSource) -> io::Result<()> {
+        self.load((snapshot.decree, snapshot.results), chunks, S::restore)
+    }
+
+    /// Loads the image of a decree with these results. `restore` gets the chunks of its state.
+    fn load(
+        &mut self,
+        (decree, results): (Decree, Digest),
+        chunks: &mut dyn ChunkSource,
+        restore: impl FnOnce(&mut S, &mut dyn ChunkSource) -> io::Result<()>,
+    ) -> io::Result<()> {
         self.undo_tentative();
         let session_bytes_max = SessionReader::session_bytes_max(&self.limits);
         let mut image = ImageReader::new(chunks, session_bytes_max);
@@ -318,16 +328,16 @@ impl<S: StateMachine> Executor<S> {
             sessions.feed(&frame).map_err(broken)?;
         }
         self.sessions = sessions.finish().map_err(broken)?;
-        self.machine.restore(&mut image)?;
+        restore(&mut self.machine, &mut image)?;
         self.transactions = image.finish()?;
         if !self.registry.install(&registry) {
             return Err(broken_registry());
         }
         self.recent.clear();
-        self.bytes_since_image = 0;
+        self.schedule.bytes = 0;
+        self.keep_soon();
         self.image = None;
-        (self.executed, self.time) = (snapshot.decree, time);
-        self.results = snapshot.results;
+        (self.executed, self.time, self.results) = (decree, time, results);
         Ok(())
     }
 
@@ -452,7 +462,8 @@ impl<S: StateMachine> Executor<S> {
         self.replies_bytes_max = Bounds::of(configuration).replies_bytes_max();
         self.sessions.set_limits(&self.limits);
         self.scope = configuration.scope();
-        self.extra_image = first_checkpoint(configuration);
+        self.schedule.enter(configuration);
+        self.keep_soon();
         self.body_length = BodyLength::new(configuration);
         self.registry.enter(configuration, verifier);
     }
@@ -511,15 +522,6 @@ impl<S: StateMachine> Executor<S> {
         let machine = self.machine.digest();
         (hasher.update(&machine.0).finish(), machine)
     }
-}
-
-/// The first checkpoint of an epoch that continues another one.
-fn first_checkpoint(configuration: &Configuration) -> Option<Decree> {
-    let (base, every) = (
-        configuration.base(),
-        configuration.limits().checkpoint_every,
-    );
-    (base > Decree::NONE).then(|| Decree((base.0 / every + 1) * every))
 }
 
 fn broken_registry() -> io::Error {

@@ -1,5 +1,7 @@
 //! Executes the requests of one decree, each behind the session table.
 
+use arrayvec::ArrayVec;
+
 use super::external::Deferred;
 use super::reply_budget::shortened;
 use super::{Duplicates, Executor, queries};
@@ -8,6 +10,11 @@ use crate::execution::state_machine::{Context, StateMachine};
 use crate::message::batch::{Batch, Request, RequestKind};
 use crate::message::{Outcome, Reply};
 use crate::types::{ClientId, Decree, Digest, SessionId, Timestamp};
+
+/// A smaller state stays in the processor's caches. Bytes.
+const LOOKS_AHEAD_BYTES: u64 = 256 << 10;
+/// The state machine looks at this many operations at once.
+const AHEAD: usize = 16;
 
 impl<S: StateMachine> Executor<S> {
     /// Returns the digest of the state, if the state machine tells it.
@@ -19,10 +26,17 @@ impl<S: StateMachine> Executor<S> {
     ) -> Option<Digest> {
         let (mut index, mut deferred) = (0, Deferred::default());
         let is_external = self.machine.is_external();
+        let is_large = self.machine.snapshot_bytes() > LOOKS_AHEAD_BYTES;
+        let mut ahead = batch.bundles().flat_map(|bundle| bundle.requests());
         for bundle in batch.bundles() {
             let read_only = self.registry.clients().is_read_only(bundle.client);
             let may_run = bundle.may_run_at(time);
             for request in bundle.requests() {
+                if is_large && (index as usize).is_multiple_of(AHEAD) {
+                    let next = ahead.by_ref().take(AHEAD).map(|request| request.operation);
+                    self.machine
+                        .look_ahead(&next.collect::<ArrayVec<_, AHEAD>>());
+                }
                 match request.kind {
                     // The leader chose an old time. The request counts as lost, and its client repeats it.
                     _ if !may_run => self.recent.skip(index),

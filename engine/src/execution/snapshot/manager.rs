@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::io;
 
+use tracing::info;
 use twostep_crypto::Scope;
 use twostep_net::pool::Body;
 use twostep_protocol::certificates::CertificateVerifier;
@@ -163,6 +164,12 @@ impl SnapshotManager {
         self.outcomes.pop_front()
     }
 
+    /// The decree of the newest certified snapshot. Its chunks may be damaged.
+    pub(crate) fn newest_decree(&self) -> Option<Decree> {
+        let certified = self.kept.iter().rfind(|kept| kept.is_certified());
+        certified.map(|kept| kept.decree)
+    }
+
     /// The newest certified snapshot. Reads all its chunks first, and removes damaged snapshots, so
     /// that an executor never ends up with half a state.
     pub fn newest(&mut self) -> Option<(SnapshotCertificate, Box<dyn ChunkSource + Send>)> {
@@ -170,10 +177,10 @@ impl SnapshotManager {
             let mut kept = self.kept.iter().rev();
             let certificate = kept.find_map(|kept| kept.certificate.clone())?;
             let decree = certificate.snapshot.decree;
-            let sound = self.source(decree).and_then(|mut source| {
+            let sound = self.source(decree, "checking").and_then(|mut source| {
                 let mut chunk = Vec::new();
                 while source.next(&mut chunk)? {}
-                self.source(decree)
+                self.source(decree, "loading")
             });
             match sound {
                 Ok(source) => return Some((certificate, source)),
@@ -330,6 +337,12 @@ impl SnapshotManager {
         // A copy of a held piece may be damaged, and must not replace it.
         let held = receiving.holds(place);
         let good = held || receiving.accept(&self.scope, place, bytes);
+        if good && !held && place > 0 {
+            let chunks = receiving.held.iter().filter(|held| **held).count();
+            if let Some(share) = manifest::per_cent(chunks, receiving.held.len()) {
+                info!("fetching the snapshot after decree {decree}: {share} %");
+            }
+        }
         if good && !held && self.put(decree, place, bytes).is_err() {
             self.receiving = None;
             self.store.remove(decree);
@@ -362,7 +375,7 @@ impl SnapshotManager {
             manifest: receiving.manifest.expect("the snapshot is complete"),
             certificate: Some(certificate.clone()),
         });
-        match sealed.and_then(|()| self.source(decree)) {
+        match sealed.and_then(|()| self.source(decree, "loading")) {
             Ok(source) => {
                 let certificate = Box::new(certificate);
                 self.report(SnapshotOutcome::Held(certificate.clone()));
@@ -378,13 +391,20 @@ impl SnapshotManager {
     }
 
     /// The chunks of a complete snapshot. Each is checked when it is read.
-    fn source(&mut self, decree: Decree) -> io::Result<Box<dyn ChunkSource + Send>> {
+    fn source(
+        &mut self,
+        decree: Decree,
+        doing: &'static str,
+    ) -> io::Result<Box<dyn ChunkSource + Send>> {
         let kept = self.find(decree).ok_or(io::ErrorKind::NotFound)?;
         Ok(Box::new(CheckedChunks {
             scope: self.scope.clone(),
             manifest: kept.manifest.clone(),
             inner: self.store.source(decree)?,
             read: 0,
+            on_progress: Box::new(move |read| {
+                info!("{doing} the snapshot after decree {decree}: {read} %");
+            }),
         }))
     }
 

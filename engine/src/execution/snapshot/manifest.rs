@@ -72,6 +72,15 @@ pub(super) struct CheckedChunks {
     pub inner: Box<dyn ChunkSource + Send>,
     /// The number of chunks that were read.
     pub read: usize,
+    /// Gets each [`per_cent`] that was read.
+    pub on_progress: Box<dyn FnMut(usize) + Send>,
+}
+
+/// The progress in per cent, if the last of `done` chunks completes a tenth of a large snapshot.
+pub(super) fn per_cent(done: usize, all: usize) -> Option<usize> {
+    const LARGE: usize = 100;
+    let tenths = |done: usize| done * 10 / all;
+    (all >= LARGE && tenths(done) > tenths(done.saturating_sub(1))).then(|| tenths(done) * 10)
 }
 
 impl ChunkSource for CheckedChunks {
@@ -87,6 +96,21 @@ impl ChunkSource for CheckedChunks {
             return Err(io::Error::new(io::ErrorKind::InvalidData, what));
         }
         self.read += usize::from(more);
+        if let Some(read) = per_cent(self.read, self.manifest.len()).filter(|_| more) {
+            (self.on_progress)(read);
+        }
         Ok(more)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn progress_is_told_in_tenths_of_a_large_snapshot() {
+        let told = |all| Vec::from_iter((1..=all).filter_map(|done| per_cent(done, all)));
+        assert_eq!(told(99), []);
+        assert_eq!(told(137), [10, 20, 30, 40, 50, 60, 70, 80, 90, 100]);
     }
 }

@@ -3,6 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
+use tracing::info;
 use twostep_net::pool::Body;
 use twostep_protocol::snapshot::certification;
 
@@ -55,9 +56,19 @@ impl SealedSnapshot {
                 manifest,
                 inner: store.source(stored.decree)?,
                 read: 0,
+                on_progress: Box::new(move |read| {
+                    info!(
+                        "reading the snapshot after decree {}: {read} %",
+                        snapshot.decree
+                    );
+                }),
             },
             limits,
         })
+    }
+
+    pub(crate) fn on_progress(&mut self, tell: Box<dyn FnMut(usize) + Send>) {
+        self.chunks.on_progress = tell;
     }
 
     /// Checks all chunks. Returns their length in bytes.

@@ -138,6 +138,13 @@ impl Backup {
         self.sealed.snapshot
     }
 
+    /// While a large state is read, `tell` gets each tenth, in per cent. By default it is logged.
+    #[must_use]
+    pub fn on_progress(mut self, tell: impl FnMut(usize) + Send + 'static) -> Backup {
+        self.sealed.on_progress(Box::new(tell));
+        self
+    }
+
     /// Reads and checks the whole state. Returns its length in bytes.
     pub fn verify(self) -> Result<u64, BackupError> {
         self.sealed

@@ -10,11 +10,13 @@
 //!
 //! The snapshots are in another folder. The journal has the decrees above them.
 
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use tracing::{info, warn};
+use twostep_net::pool::Pool;
 
 use crate::configuration::Configuration;
 use crate::disk::faults::{DiskFaultHandle, FaultyFolder};
@@ -24,6 +26,7 @@ use crate::execution::snapshot::folder_store::FolderStore;
 use crate::execution::snapshot::{SnapshotManager, chunk_bytes};
 use crate::execution::state_machine::{StateMachine, StateTrouble, TroubleKind};
 use crate::journal::record::ReadContext;
+use crate::journal::skipped::Resumption;
 use crate::journal::{Journal, JournalError, JournalLayout};
 use crate::machine::SnapshotTask;
 use crate::message::record::Record;
@@ -31,7 +34,7 @@ use crate::message::{Checkpoint, Ending, Snapshot};
 use crate::node::NodeError;
 use crate::node::observe::stall::Stall;
 use crate::node::setup::journal_room;
-use crate::node::setup::tunables::NodeOptions;
+use crate::node::setup::tunables::{Durability, NodeOptions};
 use crate::protocol::{DiskHistory, Replica, RestoreError, Setup};
 use crate::types::{Decree, Digest, NodeId};
 
@@ -41,6 +44,9 @@ pub const JOURNAL_FOLDER: &str = "journal";
 pub const SNAPSHOTS_FOLDER: &str = "snapshots";
 /// The folder of a state machine that keeps its state on disk, in a node's folder.
 pub const STATE_FOLDER: &str = "state";
+
+/// How often a long start logs its progress.
+const TELL_EVERY: Duration = Duration::from_secs(2);
 
 /// An open journal, and the disk_history that it gives the node.
 pub(crate) struct Durable {
@@ -63,15 +69,30 @@ impl Durable {
         node: NodeId,
         options: &NodeOptions,
     ) -> Result<Durable, JournalError> {
+        let faults = disk_faults(options);
+        Durable::open_for(folder, (configuration, node), options, faults, None)
+    }
+
+    /// The same with these faults, and only with what a kept state needs. `kept_at` runs from its
+    /// checkpoint to its decree.
+    pub fn open_for(
+        folder: &Path,
+        (configuration, node): (&Configuration, NodeId),
+        options: &NodeOptions,
+        faults: Option<DiskFaultHandle>,
+        kept_at: Option<RangeInclusive<Decree>>,
+    ) -> Result<Durable, JournalError> {
         let path = folder.join(JOURNAL_FOLDER);
         let shape = shape(configuration, node, options);
-        let faults = options.faults.then(DiskFaultHandle::new);
-        if let Some(handle) = &faults {
-            handle.set(options.disk_faults.0);
-        }
+        let resumption = kept_at.map(|span| Resumption {
+            decree: *span.start(),
+            executed: *span.end(),
+            window: configuration.limits().window,
+            reading: ReadContext::new(configuration, Pool::new(0)),
+        });
         let files = open_folder(&path, faults.as_ref())?;
         let snapshots = open_folder(&folder.join(SNAPSHOTS_FOLDER), faults.as_ref())?;
-        let Some(journal) = Journal::open(files.clone(), shape)? else {
+        let Some(journal) = Journal::open_for(files.clone(), shape, resumption.as_ref())? else {
             warn!(
                 "{}: no journal, so this node has lost its disk; `twostep testnet` makes the journal of a new node",
                 path.display()
@@ -128,8 +149,9 @@ impl Durable {
         SnapshotManager::new(configuration, Box::new(store))
     }
 
-    /// Restores the replica from the journal. The executor installs the newest sound snapshot and
-    /// executes the decrees above it again. `cluster` is the file that lists the clients.
+    /// Restores the replica from the journal. The executor installs the newest sound snapshot,
+    /// unless it has resumed a kept state, and executes the decrees above that again.
+    /// `cluster` is the file that lists the clients.
     ///
     /// If snapshots are damaged or missing, there may be a gap. The node then skips the decrees
     /// above the gap, and learns them again from others.
@@ -144,7 +166,13 @@ impl Durable {
         let reading = ReadContext::new(&setup.configuration, setup.pool.clone());
         let mut records = self.journal.records(reading);
         let mut wrong = None;
-        let base = install_newest(executor, manager)?;
+        let base = match self.journal.checkpoint() {
+            Some(kept) => Some(Checkpoint {
+                ending: Ending::OPEN,
+                ..kept
+            }),
+            None => install_newest(executor, manager)?,
+        };
         let mut learned = base.map_or(setup.configuration.base(), |base| base.decree);
         let mut left_out = 0_u64;
         let halted_at = self.halted_at.filter(|decree| *decree > learned);
@@ -169,10 +197,15 @@ impl Durable {
                 }
             }
         });
+        let mut told_at = Instant::now();
         let restored = Replica::restore(setup, base.as_ref(), sound, &mut |decree, batch| {
-            // The node entered the epoch without a state.
+            // The node entered the epoch without a state, or its kept state includes the decree.
             if decree != executor.executed().next() {
                 return (Digest::ZERO, false);
+            }
+            if told_at.elapsed() >= TELL_EVERY {
+                told_at = Instant::now();
+                info!("executing the journal again: at decree {decree}");
             }
             // If the state machine is in trouble, the digest means nothing, and this function fails
             // below.
@@ -217,6 +250,14 @@ impl Durable {
         );
         Ok(replica)
     }
+}
+
+/// The faults of a node's disk. None if the node allows none, or has no journal.
+pub(crate) fn disk_faults(options: &NodeOptions) -> Option<DiskFaultHandle> {
+    let allowed = options.faults && options.durability == Durability::Sync;
+    let handle = allowed.then(DiskFaultHandle::new)?;
+    handle.set(options.disk_faults.0);
+    Some(handle)
 }
 
 /// Installs the newest sound snapshot, if there is one.
@@ -378,7 +419,6 @@ mod tests {
     };
     use crate::store::key_value::DiskKeyValue;
     use crate::types::Decree;
-    use twostep_net::pool::Pool;
 
     #[test]
     fn a_node_that_leaves_its_journal_has_lost_its_disk_when_it_returns() {

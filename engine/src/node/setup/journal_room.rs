@@ -7,6 +7,8 @@
 //!
 //! Snapshots are due at the first multiple of K after B bytes (`snapshot_every_bytes`), and M is the
 //! largest body. While the next snapshot is hashed and certified, the order may go on by a window W.
+//! If the state spaces the snapshots, B is the larger of 512 MiB and the state. This file counts with
+//! 512 MiB, and a cluster that is made for a quota gets a fixed B.
 
 use crate::configuration::Limits;
 use crate::journal::segment::SEGMENT_BYTES_MIN;
@@ -33,7 +35,7 @@ pub(crate) fn bytes_max(limits: &Limits, segment_bytes: u64) -> u64 {
 fn bodies_max(limits: &Limits) -> u64 {
     let body = u64::from(limits.body_bytes_max);
     let by_bytes = limits
-        .snapshot_every_bytes
+        .snapshot_bytes_usual()
         .saturating_add(limits.checkpoint_every.saturating_mul(body));
     let apart = by_bytes.min(limits.snapshot_every.saturating_mul(body));
     apart
@@ -61,7 +63,7 @@ pub(crate) fn fit(mut limits: Limits, quota_bytes: u64, segment_bytes: u64) -> L
     let body = u64::from(limits.body_bytes_max);
     with(
         &limits,
-        limits.snapshot_every_bytes.min((rest / 2).max(body)),
+        limits.snapshot_bytes_usual().min((rest / 2).max(body)),
     )
 }
 

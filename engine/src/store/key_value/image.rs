@@ -169,6 +169,11 @@ fn read_header(unread: &mut &[u8]) -> io::Result<Option<[u64; 3]>> {
     }))
 }
 
+/// The length of the entry of a key with a value of this length.
+pub(super) fn entry_bytes(key: &[u8], value_bytes: usize) -> u64 {
+    (size_of::<u16>() + key.len() + size_of::<u32>() + value_bytes) as u64
+}
+
 fn write_entry(key: &[u8], value: &[u8], mut sink: impl FnMut(&[u8])) {
     let key_len = u16::try_from(key.len()).expect("a key is short");
     let value_len = u32::try_from(value.len()).expect("a value is bounded by a request");

@@ -26,7 +26,6 @@
 //! stores keep the old value of each key that they change.
 
 mod bytes;
-mod checked_file;
 mod codec;
 mod deadlines;
 pub mod disk;
@@ -35,6 +34,7 @@ pub mod lease;
 mod lease_table;
 mod leasing;
 mod living;
+mod look_ahead;
 mod map;
 mod page;
 mod pages;
@@ -42,7 +42,6 @@ mod steps;
 pub mod transaction;
 mod tree;
 mod undo;
-mod waiting;
 
 use std::convert::Infallible;
 use std::io;
@@ -156,6 +155,14 @@ impl StateMachine for KeyValue {
     fn snapshot(&self) -> Box<dyn SnapshotReader> {
         let (counts, entries) = self.deadlines.behind(self.pages.entries());
         Box::new(Image::new(counts, entries))
+    }
+
+    fn snapshot_bytes(&self) -> u64 {
+        self.pages.bytes()
+    }
+
+    fn look_ahead(&self, operations: &[&[u8]]) {
+        look_ahead::look_ahead(&self.pages, operations);
     }
 
     fn restore(&mut self, chunks: &mut dyn ChunkSource) -> io::Result<()> {

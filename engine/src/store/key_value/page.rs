@@ -87,6 +87,24 @@ impl<T> Page<T> {
         }
     }
 
+    /// Likely the place of the last key that is not above `key`, by the heads alone.
+    #[inline]
+    pub fn guess(&self, key: &[u8]) -> usize {
+        let head = head(key.get(self.prefix..).unwrap_or_default());
+        let not_above: u32 = self.heads.iter().map(|one| u32::from(*one <= head)).sum();
+        (not_above as usize).saturating_sub(1)
+    }
+
+    /// Reads each cache line that a search begins with. The result means nothing.
+    #[inline]
+    pub fn load_heads(&self) -> usize {
+        let lines = [0, 16, 32, 48].map(|at| self.heads.get(at).copied().unwrap_or(0) as usize);
+        let first = self.entries.first().map_or(0, |(key, _)| key.len());
+        lines
+            .into_iter()
+            .fold(first + self.prefix, usize::wrapping_add)
+    }
+
     /// The place of the last key that is not above `key`.
     #[inline]
     pub fn floor(&self, key: &[u8]) -> Option<usize> {

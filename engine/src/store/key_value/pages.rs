@@ -5,13 +5,15 @@ use std::io;
 use std::sync::Arc;
 
 use super::bytes::Bytes;
-use super::image::Entries;
+use super::image::{Entries, entry_bytes};
 use super::tree::Tree;
 
 #[derive(Clone, Default)]
 pub(super) struct Pages {
     /// None while the map is empty.
     tree: Option<Tree>,
+    /// The length of all entries in an image.
+    bytes: u64,
     loan: Option<Loan>,
 }
 
@@ -97,17 +99,36 @@ impl Pages {
 
     #[inline]
     fn update(&mut self, key: &[u8], write: impl FnOnce(&mut Bytes)) {
+        let (keys, bytes) = (self.len(), &mut self.bytes);
         let tree = &mut self.tree;
         let tree = tree.get_or_insert_with(|| Tree::of_one(key, Bytes::EMPTY));
-        tree.update(key, write);
+        tree.update(key, |value| {
+            *bytes -= value.len() as u64;
+            write(value);
+            *bytes += value.len() as u64;
+        });
+        if tree.len() > keys {
+            *bytes += entry_bytes(key, 0);
+        }
+    }
+
+    /// The length of all entries in an image.
+    pub(super) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// See [`Tree::load`].
+    pub(super) fn load(&self, keys: &[&[u8]]) {
+        self.tree.iter().for_each(|tree| tree.load(keys));
     }
 
     /// Removes `key`; false if it is absent.
     pub(super) fn remove(&mut self, key: &[u8]) -> bool {
-        let Some(tree) = self.tree.take_if(|tree| tree.get(key).is_some()) else {
+        let Some(value) = self.get(key) else {
             return false;
         };
-        self.tree = tree.without(key);
+        self.bytes -= entry_bytes(key, value.len());
+        self.tree = self.tree.take().and_then(|tree| tree.without(key));
         true
     }
 

@@ -3,13 +3,19 @@
 //! No page is empty. In a branch, the key of an entry is not above any key of its subtree, and is
 //! above all keys of the subtree before. It was a key of the tree once, and may have been removed.
 
+use std::hint::black_box;
 use std::sync::Arc;
+
+use arrayvec::ArrayVec;
 
 use super::bytes::Bytes;
 use super::page::{ENTRIES_MAX, Page};
 
 /// A page with fewer entries joins a neighbour that has room for them.
 const ENTRIES_FEW: usize = ENTRIES_MAX / 4;
+/// The most keys of one [`Tree::load`].
+pub(super) const AHEAD_MAX: usize = 16;
+const CACHE_LINE_BYTES: usize = 64;
 
 #[derive(Clone)]
 pub(super) struct Tree {
@@ -51,6 +57,44 @@ impl Tree {
                 Node::Leaf(page) => return Some(&page.entries()[page.find(key).ok()?].1),
                 Node::Branch(page) => tree = &page.entries()[page.floor(key)?].1,
             }
+        }
+    }
+
+    /// Reads what lookups of these keys will read. Each loop has no load that waits for another one.
+    pub fn load(&self, keys: &[&[u8]]) {
+        let mut trees: ArrayVec<&Tree, AHEAD_MAX> = keys.iter().map(|_| self).collect();
+        while trees
+            .first()
+            .is_some_and(|tree| matches!(*tree.root, Node::Branch(_)))
+        {
+            for (tree, key) in trees.iter_mut().zip(keys) {
+                if let Node::Branch(page) = &*tree.root {
+                    *tree = &page.entries()[page.guess(key)].1;
+                }
+            }
+            let loaded = trees.iter().map(|tree| match &*tree.root {
+                Node::Leaf(page) => page.load_heads(),
+                Node::Branch(page) => page.load_heads(),
+            });
+            black_box(loaded.fold(0, usize::wrapping_add));
+        }
+        let entries = trees
+            .iter()
+            .zip(keys)
+            .filter_map(|(tree, key)| match &*tree.root {
+                Node::Leaf(page) => page.entries().get(page.guess(key)),
+                Node::Branch(_) => None,
+            });
+        let entries: ArrayVec<_, AHEAD_MAX> = entries.collect();
+        let lengths = entries.iter().map(|(key, value)| key.len() + value.len());
+        black_box(lengths.sum::<usize>());
+        for (key, value) in entries {
+            let lines = value
+                .iter()
+                .step_by(CACHE_LINE_BYTES)
+                .take(8)
+                .chain(key.first());
+            black_box(lines.fold(0, |sum, byte| sum ^ byte));
         }
     }
 

@@ -1,4 +1,7 @@
 //! Clusters that begin with protocol version 1. Most of them switch to the newest one under load.
+//! Of the others, some let the state space their snapshots.
+
+use twostep_engine::configuration::Limits;
 
 use super::{FaultKind, Scenario};
 use crate::random::Random;
@@ -9,6 +12,9 @@ impl Scenario {
         let mut liars = self.byzantine_nodes.iter();
         let pads_tags = liars.any(|one| one.strategies.contains(&"tag-padder"));
         if pads_tags || !random.chance(150) {
+            if random.chance(150) {
+                self.limits.snapshot_every_bytes = Limits::BY_STATE;
+            }
             return;
         }
         self.version = 1;

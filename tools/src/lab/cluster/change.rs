@@ -135,6 +135,19 @@ impl LocalCluster {
         Ok(())
     }
 
+    /// Runs `cluster set` with a setting that changes no node, and waits for the next epoch.
+    pub fn set(&mut self, setting: &str) -> Result<()> {
+        self.change = Some(ChangeUnderWay {
+            admin: self.start_admin(&["set".to_owned(), setting.to_owned()])?,
+            newcomers: Vec::new(),
+            leaves: None,
+        });
+        while !self.finish_change()? {
+            std::thread::sleep(std::time::Duration::from_millis(10));
+        }
+        Ok(())
+    }
+
     /// Starts a node that is no member yet.
     fn start_newcomer(&mut self, address: String) -> Result<(LocalNode, PublicIdentity)> {
         self.newcomers += 1;

@@ -84,7 +84,12 @@ impl ShardBenefit {
 
     /// Whether to send a new proposal in shards. They take longer, so the window of the links grows.
     pub fn choose(&mut self, links: &mut CongestionWindow, now: Time) -> bool {
-        let (full, before) = (self.are_full(now, FULL_FOR), self.whole_rate());
+        let before = self.whole_rate();
+        if before.is_none() && links.is_busy() && links.queues() {
+            // The grants keep what waits at the clients.
+            self.full_at = Some(now);
+        }
+        let full = self.are_full(now, FULL_FOR);
         self.state = match self.state {
             State::Rest { until } if now < until => return false,
             State::Shards(trial, whole, helped_at) if trial.is_over(now) => {
@@ -96,8 +101,7 @@ impl ShardBenefit {
                     State::Whole
                 }
             }
-            state @ State::Shards(..) => state,
-            _ if !full => State::Whole,
+            _ if !full && before.is_none() => State::Whole,
             State::Whole | State::Rest { .. } => State::TryWhole(Trial::new(links, now)),
             State::TryWhole(trial) if trial.is_over(now) => {
                 let steady = |rate: &u64| !self.near || *rate / 7 >= links.rate() / 8;
@@ -112,7 +116,8 @@ impl ShardBenefit {
             State::TryShards(trial, whole) if trial.is_over(now) => {
                 match self.helps(trial, whole, links, now) {
                     Some(true) => State::Shards(Trial::new(links, now), whole, now),
-                    Some(false) => State::Rest { until: now + REST },
+                    Some(false) if full => State::Rest { until: now + REST },
+                    Some(false) => State::Whole,
                     None => State::TryShards(Trial::new(links, now), whole),
                 }
             }

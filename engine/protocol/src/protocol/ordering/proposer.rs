@@ -39,6 +39,8 @@ const EACH: Duration = Duration::from_millis(2);
 const DISTANT_MAX: u64 = 64;
 /// All copies that are retransmitted at once have no more bytes than the window, or than this.
 const REPEATED_MIN: u64 = 64 << 10;
+/// If the copies of one proposal would fill so many windows, measured times do not hasten its repeat.
+const COSTLY_WINDOWS: u64 = 4;
 
 #[derive(Debug)]
 pub struct Proposer {
@@ -53,6 +55,9 @@ pub struct Proposer {
     resend: Earliest,
     /// How long acknowledgements take.
     pace: Pace,
+    /// How long it waits for them before it has measured that.
+    patience: Duration,
+    nodes: u64,
     /// What n_l − f learners acknowledged, as far as `pace` knows.
     acknowledged: Decree,
     acknowledged_at: Time,
@@ -89,6 +94,8 @@ impl Proposer {
             proposals: Window::empty(Decree::NONE, window),
             resend: Earliest::default(),
             pace: Pace::new(t0),
+            patience: Pace::new(t0).wait(0),
+            nodes: nodes as u64,
             acknowledged: Decree::NONE,
             acknowledged_at: Time(0),
             in_flight: CongestionWindow::new(batch_min, ROUND_TRIP_MIN),
@@ -206,8 +213,12 @@ impl Proposer {
     /// Whether to send a new proposal in shards. What others may hold already is sent whole, since
     /// they would not pass it on.
     pub fn sends_shards(&mut self, decree: Decree, now: Time) -> bool {
-        let again = self.proposals.entry(decree).is_none_or(|open| open.again);
-        !again && self.shards.choose(&mut self.in_flight, now)
+        self.is_new(decree) && self.shards.choose(&mut self.in_flight, now)
+    }
+
+    /// Whether no earlier leader may have proposed the same.
+    pub(crate) fn is_new(&self, decree: Decree) -> bool {
+        self.proposals.entry(decree).is_some_and(|open| !open.again)
     }
 
     #[cfg(test)]
@@ -319,6 +330,8 @@ impl Proposer {
         let restarted = self.acknowledged_at + self.pace.wait(0);
         // Links that are full, or recover lost packets, would get everything once more.
         let mut room = self.room_to_repeat();
+        // Copies for many nodes would stop the order for longer than a late answer does.
+        let (costly, patient) = (room * COSTLY_WINDOWS, self.acknowledged_at + self.patience);
         for decree in self.proposals.decrees() {
             let Some(open) = self.proposals.entry_mut(decree) else {
                 continue;
@@ -328,6 +341,8 @@ impl Proposer {
                 open.resend.stop();
             } else if open.resend.is_first() && restarted > now {
                 open.resend.postpone(restarted);
+            } else if first && patient > now && message_bytes(&open.batch) * self.nodes > costly {
+                open.resend.postpone(patient);
             } else if room == 0 {
                 open.resend.postpone(now + self.pace.wait(0));
             } else if open.resend.due(now, self.pace) {

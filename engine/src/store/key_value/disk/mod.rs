@@ -2,75 +2,83 @@
 //! memory.
 //!
 //! ```text
-//!  operations ──► Waiting: changes in memory ── above 1 MiB ──► one transaction ──► database ──► CheckedFile
-//!                      │                                                             │
-//!   get ◄──────────────┴── first here ───────────────── then here, as of the last commit
-//!   image ◄── a copy of the changes ──── merged with ──── a read transaction, on another thread
+//!  operations ──► changes in memory ── above 1 MiB ──► a thread commits them ──► database ──► CheckedFile
+//!                      │                                      │                     │
+//!   get ◄──────────────┴── first here ────────────────────────┴── then here ────────┴── then here
 //! ```
 //!
 //! Operations and images use the same code as [`KeyValue`](super::KeyValue), so both stores have
 //! the same results, digests and snapshots. Learners of one cluster may use different ones.
 //!
-//! *The database extends the memory; it is not durable.* The state and the session table must
-//! belong to the same decree, or requests would not be executed exactly once. The session table is
-//! lost when the process ends, so the store starts empty, too: both are restored from the newest
-//! certified snapshot and the journal. Therefore nothing is ever synced, and each start writes the
-//! whole state once.
+//! *The journal and the snapshots make the state durable; the database only spares a start from
+//! loading them.* A store from [`DiskKeyValue::open`] syncs it after some decrees, together with the
+//! session table (`keeping.rs`).
 //!
 //! *Failures.* If the disk is full, fails, or returns changed bytes, the store fails for good.
-//! [`StateMachine::trouble`] says why, and the node stops before it publishes a result. It counts
-//! among f until it is started again.
+//! [`StateMachine::trouble`] says why, and the node stops before it publishes a result that depends on
+//! it. It counts among f until it is started again.
 //!
-//! *Cost.* Memory: `cache_bytes` for database pages, about 1 MiB of changes, as much for each image
-//! that is being read, and 2 MiB of checksums for each GiB of the file. Each operation looks up its
-//! key in the changes and, if necessary, in the database. After each MiB of changes, execution
-//! waits for a transaction, which rewrites every changed page of 4 KiB. The database does not reuse
-//! pages while an image holds them.
+//! *Cost.* Memory: `cache_bytes` for database pages, at most three times 16 MiB of changes, as much
+//! for each image that is being read, and 2 MiB of checksums for each GiB of the file. Each operation
+//! looks up its key in the changes and, if necessary, in the database. A commit rewrites every changed
+//! page of 4 KiB. Execution waits for it only if 16 MiB of changes have piled up meanwhile. The
+//! database does not reuse pages while an image holds them.
 
+mod checked_file;
+mod database;
+mod keeping;
+mod merged;
+mod trouble;
+mod waiting;
+
+use std::collections::VecDeque;
 use std::io;
-use std::iter::Peekable;
 use std::ops::Bound;
-use std::path::PathBuf;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
-use redb::{
-    Builder, Database, OwnedAccessGuard, OwnedRange, ReadOnlyTable, ReadableDatabase,
-    ReadableTableMetadata, TableDefinition,
-};
+use redb::OwnedAccessGuard;
 
-use super::checked_file::CheckedFile;
+use self::checked_file::{CheckedFile, SUMS_FILE};
+use self::database::{Bytes, Commit, Committed, Database, Part};
+use self::merged::{Merged, next_of};
+use self::trouble::{Trouble, io_error};
+use self::waiting::Waiting;
 use super::deadlines::{Deadlines, WithDeadlines};
-use super::image::{self, Entries, Image};
+use super::image::{self, Image, entry_bytes};
 use super::living::Living;
 use super::map::Map;
 use super::steps;
 use super::undo::UndoLog;
-use super::waiting::{Changes, Waiting};
-use crate::disk::folder::{File, Folder};
+use crate::disk::folder::Folder;
 use crate::execution::state_machine::{
-    ChunkSource, Context, SnapshotReader, StateMachine, StateTrouble, TroubleKind, Undo,
-    Unsupported,
+    ChunkSource, Context, Keeper, SnapshotReader, StateMachine, StateTrouble, Undo, Unsupported,
 };
 use crate::types::{Digest, Timestamp};
 
 pub const DATABASE_FILE: &str = "key-value.redb";
 
-/// The store writes its changes to the database above this size. Bytes of memory, roughly.
+/// The store commits its changes above this size. Bytes of memory, roughly.
 const WAITING_BYTES: usize = 1 << 20;
-
-type Bytes = &'static [u8];
-const TABLE: TableDefinition<'static, Bytes, Bytes> = TableDefinition::new("key-value");
+/// While a commit is under way, this many times as much may pile up.
+const PILED_MAX: usize = 16;
 
 /// A replicated map from keys to values in a database. See the [module](self).
 pub struct DiskKeyValue {
-    database: Database,
     /// The state after the last commit.
-    committed: Arc<ReadOnlyTable<Bytes, Bytes>>,
+    committed: Committed,
+    database: Database,
+    /// The changes of the commits that are under way, the oldest first.
+    committing: VecDeque<Arc<Waiting>>,
     waiting: Waiting,
     waiting_bytes_max: usize,
+    /// The number of keys, and the length of their entries in an image.
+    keys: u64,
+    bytes: u64,
     deadlines: Deadlines,
     /// The changes since the savepoint, if there is one.
     undo: Option<UndoLog>,
+    /// Whether the database outlives the process.
+    keeps: bool,
     trouble: Trouble,
 }
 
@@ -78,63 +86,113 @@ impl DiskKeyValue {
     /// Creates an empty store in `folder`, in place of one of an earlier run. `cache_bytes` is the
     /// memory for database pages.
     pub fn create(folder: &dyn Folder, cache_bytes: usize) -> Result<DiskKeyValue, StateTrouble> {
+        DiskKeyValue::create_in(folder, None, cache_bytes)
+    }
+
+    fn create_in(
+        folder: &dyn Folder,
+        kept_in: Option<&Arc<dyn Folder>>,
+        cache_bytes: usize,
+    ) -> Result<DiskKeyValue, StateTrouble> {
         let trouble = Trouble::of(folder.path().join(DATABASE_FILE));
-        let made = new_file(folder).and_then(|file| {
-            let file = CheckedFile::new(file);
-            let mut builder = Builder::new();
-            builder.set_cache_size(cache_bytes);
-            let database = builder.create_with_backend(file).map_err(io_error)?;
-            let committed = empty(&database)?;
-            Ok((database, committed))
-        });
-        let (database, committed) = made.map_err(|why| trouble.note("make it", &why))?;
-        Ok(DiskKeyValue {
+        let make = || {
+            folder.remove_if_present(SUMS_FILE)?;
+            folder.remove_if_present(DATABASE_FILE)?;
+            let file = CheckedFile::new(folder.create(DATABASE_FILE)?).kept_in(kept_in);
+            let database = Database::start(file, cache_bytes, trouble.clone())?;
+            Ok((database.empty()?, database))
+        };
+        let (committed, database) = make().map_err(|why| trouble.note("make it", &why))?;
+        let mut store = DiskKeyValue::of(database, committed, trouble);
+        store.keeps = kept_in.is_some();
+        Ok(store)
+    }
+
+    fn of(database: Database, committed: Committed, trouble: Trouble) -> DiskKeyValue {
+        DiskKeyValue {
             database,
             committed,
+            committing: VecDeque::new(),
             waiting: Waiting::default(),
             waiting_bytes_max: WAITING_BYTES,
+            keys: 0,
+            bytes: 0,
             deadlines: Deadlines::default(),
             undo: None,
+            keeps: false,
             trouble,
-        })
+        }
     }
 
-    /// Changes a key, and flushes the changes if there are many.
-    fn set(&mut self, key: &[u8], value: Option<&[u8]>) -> io::Result<()> {
+    /// Changes a key whose value had the length `before`, and commits the changes if there are many.
+    fn set(&mut self, key: &[u8], before: Option<usize>, value: Option<&[u8]>) -> io::Result<()> {
+        let bytes = |length: Option<usize>| length.map_or(0, |length| entry_bytes(key, length));
+        self.bytes = self.bytes + bytes(value.map(<[u8]>::len)) - bytes(before);
+        self.keys = self.keys + u64::from(value.is_some()) - u64::from(before.is_some());
         self.waiting.set(key, value);
-        if self.waiting.bytes() > self.waiting_bytes_max {
-            self.flush()?;
+        if self.waiting.bytes() > self.waiting_bytes_max * PILED_MAX {
+            self.await_commits()?;
+        }
+        if self.waiting.bytes() > self.waiting_bytes_max && self.collect()? {
+            self.begin_commit(Vec::new());
         }
         Ok(())
     }
 
-    fn flush(&mut self) -> io::Result<()> {
-        let transaction = self.database.begin_write().map_err(io_error)?;
-        {
-            let mut table = transaction.open_table(TABLE).map_err(io_error)?;
-            for (key, value) in self.waiting.iter() {
-                match value {
-                    Some(value) => drop(table.insert(key, value).map_err(io_error)?),
-                    None => drop(table.remove(key).map_err(io_error)?),
-                }
-            }
+    fn begin_commit(&mut self, kept: Vec<(Part, Box<dyn SnapshotReader>)>) {
+        let changes = Arc::new(std::mem::take(&mut self.waiting));
+        self.committing.push_back(Arc::clone(&changes));
+        self.database.begin_commit(Commit { changes, kept });
+    }
+
+    /// Takes over the commits that have ended. Returns whether no other one is under way.
+    fn collect(&mut self) -> io::Result<bool> {
+        while let Ok(committed) = self.database.done.try_recv() {
+            self.committed = committed;
+            self.committing.pop_front();
         }
-        transaction.commit().map_err(io_error)?;
-        self.committed = committed(&self.database)?;
-        self.waiting.clear();
+        let trouble = self.trouble.get();
+        trouble.map_or(Ok(self.committing.is_empty()), |why| Err(why.into()))
+    }
+
+    fn await_commits(&mut self) -> io::Result<()> {
+        while !self.committing.is_empty() {
+            self.committed = self.database.done.recv().map_err(io::Error::other)?;
+            self.committing.pop_front();
+        }
         Ok(())
+    }
+
+    fn empty(&mut self) -> io::Result<()> {
+        self.await_commits()?;
+        self.waiting.clear();
+        self.committed = self.database.empty()?;
+        (self.keys, self.bytes, self.deadlines) = (0, 0, self.deadlines.emptied());
+        Ok(())
+    }
+
+    /// The changes that the database may lack, the newest first.
+    fn layers(&self) -> impl Iterator<Item = &Waiting> {
+        let committing = self.committing.iter().rev().map(Arc::as_ref);
+        std::iter::once(&self.waiting).chain(committing)
+    }
+
+    /// The new value of `key`, if it was changed lately.
+    #[expect(clippy::option_option, reason = "a change may remove the key")]
+    fn changed(&self, key: &[u8]) -> Option<Option<&[u8]>> {
+        self.layers().find_map(|changes| changes.get(key))
+    }
+
+    fn length_of(&self, key: &[u8]) -> io::Result<Option<usize>> {
+        Ok(self.get(key)?.map(|value| value.as_ref().len()))
     }
 
     /// The numbers of keys, deadlines and entries of leases, and all of them as they are now.
     fn entries(&self) -> io::Result<([u64; 3], WithDeadlines<Merged>)> {
-        let keys = self.count()?;
-        let mut stored = self.committed.range_owned::<Bytes>(..).map_err(io_error)?;
-        let entries = Merged {
-            next: next_of(&mut stored)?,
-            stored,
-            waiting: self.waiting.clone().into_changes().peekable(),
-        };
-        Ok(self.deadlines.behind((keys, entries)))
+        let newest = Arc::new(self.waiting.clone());
+        let layers = self.committing.iter().cloned().chain([newest]).collect();
+        let entries = Merged::new(&self.committed, layers)?;
+        Ok(self.deadlines.behind((self.keys, entries)))
     }
 
     /// Calls `change` with all that can be undone.
@@ -246,16 +304,23 @@ impl StateMachine for DiskKeyValue {
         if let Some(trouble) = self.trouble.get() {
             return Err(io::Error::other(trouble));
         }
-        self.waiting.clear();
-        self.committed = empty(&self.database).map_err(|why| self.trouble.note(doing, &why))?;
+        self.empty().map_err(|why| self.trouble.note(doing, &why))?;
         let mut deadlines = self.deadlines.emptied();
         let keep = |key: &[u8], value: &[u8]| {
-            let set = self.set(key, Some(value));
+            let set = self.set(key, None, Some(value));
             set.map_err(|why| self.trouble.note(doing, &why).into())
         };
         image::read(chunks, keep, |entry| deadlines.restore(entry))?;
         self.deadlines = deadlines;
         Ok(())
+    }
+
+    fn snapshot_bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    fn keeper(&mut self) -> Option<&mut dyn Keeper> {
+        self.keeps.then_some(self)
     }
 
     fn trouble(&self) -> Option<StateTrouble> {
@@ -292,7 +357,7 @@ impl Map for DiskKeyValue {
     type Failure = io::Error;
 
     fn get(&self, key: &[u8]) -> io::Result<Option<Found<'_>>> {
-        if let Some(changed) = self.waiting.get(key) {
+        if let Some(changed) = self.changed(key) {
             return Ok(changed.map(Found::Waiting));
         }
         let stored = self.committed.get_owned(key).map_err(io_error)?;
@@ -300,16 +365,7 @@ impl Map for DiskKeyValue {
     }
 
     fn count(&self) -> io::Result<u64> {
-        let mut keys = self.committed.len().map_err(io_error)?;
-        for (key, value) in self.waiting.iter() {
-            let stored = self.committed.get_owned(key).map_err(io_error)?.is_some();
-            match (stored, value.is_some()) {
-                (false, true) => keys += 1,
-                (true, false) => keys -= 1,
-                _ => {}
-            }
-        }
-        Ok(keys)
+        Ok(self.keys)
     }
 
     fn key_after(&self, key: &[u8]) -> io::Result<Option<Vec<u8>>> {
@@ -323,11 +379,12 @@ impl Map for DiskKeyValue {
                     .map_err(io_error)?,
             )?;
             let stored = stored.as_ref().map(|(key, _)| key.value());
-            let Some(next) = stored.into_iter().chain(self.waiting.key_after(&key)).min() else {
+            let changed = self.layers().filter_map(|changes| changes.key_after(&key));
+            let Some(next) = changed.chain(stored).min() else {
                 return Ok(None);
             };
             key = next.to_vec();
-            let is_removed = self.waiting.get(&key) == Some(None);
+            let is_removed = self.changed(&key) == Some(None);
             if !is_removed {
                 return Ok(Some(key));
             }
@@ -335,15 +392,15 @@ impl Map for DiskKeyValue {
     }
 
     fn put(&mut self, key: &[u8], value: &[u8]) -> io::Result<()> {
-        self.set(key, Some(value))
+        self.set(key, self.length_of(key)?, Some(value))
     }
 
     fn remove(&mut self, key: &[u8]) -> io::Result<bool> {
-        let stood = self.get(key)?.is_some();
-        if stood {
-            self.set(key, None)?;
+        let before = self.length_of(key)?;
+        if before.is_some() {
+            self.set(key, before, None)?;
         }
-        Ok(stood)
+        Ok(before.is_some())
     }
 }
 
@@ -362,47 +419,6 @@ impl AsRef<[u8]> for Found<'_> {
     }
 }
 
-type Stored = (OwnedAccessGuard<Bytes>, OwnedAccessGuard<Bytes>);
-
-/// The database merged with the changes, as of one moment. Both ascend.
-struct Merged {
-    stored: OwnedRange<Bytes, Bytes>,
-    /// The next entry of `stored`.
-    next: Option<Stored>,
-    waiting: Peekable<Changes>,
-}
-
-impl Entries for Merged {
-    fn next(&mut self, mut sink: impl FnMut(&[u8], &[u8])) -> io::Result<bool> {
-        loop {
-            let stored = self.next.as_ref().map(|(key, _)| key.value());
-            let waiting = self.waiting.peek().map(|(key, _)| &**key);
-            let Some(key) = stored.into_iter().chain(waiting).min() else {
-                return Ok(false);
-            };
-            let (is_stored, is_changed) = (stored == Some(key), waiting == Some(key));
-            let stored = if is_stored {
-                std::mem::replace(&mut self.next, next_of(&mut self.stored)?)
-            } else {
-                None
-            };
-            if is_changed {
-                if let Some((key, Some(value))) = self.waiting.next() {
-                    sink(&key, &value);
-                    return Ok(true);
-                }
-            } else if let Some((key, value)) = stored {
-                sink(key.value(), value.value());
-                return Ok(true);
-            }
-        }
-    }
-}
-
-fn next_of(stored: &mut OwnedRange<Bytes, Bytes>) -> io::Result<Option<Stored>> {
-    stored.next().transpose().map_err(io_error)
-}
-
 /// An image that reports failures of the disk to its store, too.
 struct DiskImage {
     image: Result<Image<WithDeadlines<Merged>>, StateTrouble>,
@@ -415,67 +431,6 @@ impl SnapshotReader for DiskImage {
         let image = image.map_err(|trouble| trouble.clone())?;
         let next = image.next(chunk);
         next.map_err(|why| self.trouble.note("read an image of it", &why).into())
-    }
-}
-
-/// The first failure, shared by the store and its images.
-#[derive(Clone)]
-struct Trouble {
-    path: Arc<PathBuf>,
-    first: Arc<OnceLock<StateTrouble>>,
-}
-
-impl Trouble {
-    fn of(path: PathBuf) -> Trouble {
-        Trouble {
-            path: Arc::new(path),
-            first: Arc::default(),
-        }
-    }
-
-    fn get(&self) -> Option<StateTrouble> {
-        self.first.get().cloned()
-    }
-
-    /// Notes a failure and returns the first one.
-    fn note(&self, doing: &str, why: &io::Error) -> StateTrouble {
-        let new = || StateTrouble {
-            kind: match why.kind() {
-                io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => TroubleKind::Full,
-                io::ErrorKind::InvalidData => TroubleKind::Damaged,
-                _ => TroubleKind::Failing,
-            },
-            what: format!("{}: cannot {doing}", self.path.display()),
-            why: why.to_string(),
-        };
-        self.first.get_or_init(new).clone()
-    }
-}
-
-fn new_file(folder: &dyn Folder) -> io::Result<Box<dyn File>> {
-    folder.remove_if_present(DATABASE_FILE)?;
-    folder.create(DATABASE_FILE)
-}
-
-fn empty(database: &Database) -> io::Result<Arc<ReadOnlyTable<Bytes, Bytes>>> {
-    let transaction = database.begin_write().map_err(io_error)?;
-    transaction.delete_table(TABLE).map_err(io_error)?;
-    transaction.open_table(TABLE).map_err(io_error)?;
-    transaction.commit().map_err(io_error)?;
-    committed(database)
-}
-
-fn committed(database: &Database) -> io::Result<Arc<ReadOnlyTable<Bytes, Bytes>>> {
-    let transaction = database.begin_read().map_err(io_error)?;
-    Ok(Arc::new(transaction.open_table(TABLE).map_err(io_error)?))
-}
-
-/// The I/O error behind an error of the database.
-fn io_error(error: impl Into<redb::Error>) -> io::Error {
-    match error.into() {
-        redb::Error::Io(error) => error,
-        error @ redb::Error::Corrupted(_) => io::Error::new(io::ErrorKind::InvalidData, error),
-        error => io::Error::other(error),
     }
 }
 

@@ -8,6 +8,7 @@ use super::super::{KeyValue, Operation};
 use super::*;
 use crate::disk::faults::{DiskFaultHandle, DiskFaults, FaultyFolder};
 use crate::disk::memory::MemoryFolder;
+use crate::execution::state_machine::TroubleKind;
 
 /// A store that flushes after a few changes, with hardly any cache.
 fn small(folder: &dyn Folder, waiting_bytes_max: usize) -> DiskKeyValue {
@@ -143,6 +144,7 @@ proptest! {
             }
         }
         prop_assert_eq!(memory.digest(), disk.digest());
+        prop_assert_eq!(memory.snapshot_bytes(), disk.snapshot_bytes());
         images.push((memory.snapshot(), disk.snapshot()));
         for (of_memory, of_disk) in images {
             prop_assert_eq!(chunks_of(of_memory), chunks_of(of_disk));
@@ -240,16 +242,16 @@ fn a_full_disk_is_reported_and_stops_the_store() {
     let folder = FaultyFolder::new(below, handle.scratch());
     let mut store = small(&*folder, 10_000);
     fill(&mut store, 100);
-    assert_eq!(store.trouble(), None);
+    store.await_commits().unwrap();
     handle.set(DiskFaults {
         full: true,
         ..DiskFaults::default()
     });
-    fill(&mut store, 100);
+    fill(&mut store, 1000);
     let trouble = store.trouble().expect("nothing can be written");
     assert_eq!(trouble.kind, TroubleKind::Full);
     let words = trouble.to_string();
-    assert!(words.contains("key-value.redb: cannot execute an operation on it: "));
+    assert!(words.contains("key-value.redb: cannot commit to it: "));
     assert!(words.contains("make room and start the node again"));
 
     // The failure is final, although there is room again.
@@ -296,6 +298,7 @@ fn damage_on_the_disk_stops_the_store_and_is_never_an_answer() {
         let folder = MemoryFolder::new();
         let mut store = small(&*folder, 10_000);
         fill(&mut store, 1000);
+        store.await_commits().unwrap();
         damage(&folder);
         look(&mut store);
         let trouble = store.trouble().expect("the damage is detected");
@@ -309,6 +312,7 @@ fn an_image_reports_damage_to_its_store() {
     let folder = MemoryFolder::new();
     let mut store = small(&*folder, 10_000);
     fill(&mut store, 5000);
+    store.await_commits().unwrap();
     let mut image = store.snapshot();
     let (mut chunk, mut chunks) = (Vec::new(), VecDeque::new());
     assert!(image.next(&mut chunk).unwrap());
@@ -325,4 +329,77 @@ fn an_image_reports_damage_to_its_store() {
     let trouble = store.trouble().expect("the damage is detected");
     assert_eq!(failed.to_string(), trouble.to_string());
     assert_eq!(run(&mut store, &Operation::Get { key: b"a" }), b"");
+}
+
+/// A store that has kept 1,000 keys and a deadline with a note, and has committed more since. Also
+/// returns the digest of what it kept.
+fn kept(folder: &Arc<dyn Folder>) -> (DiskKeyValue, Digest) {
+    let mut store = DiskKeyValue::open(folder, 0).unwrap();
+    store.waiting_bytes_max = 50_000;
+    fill(&mut store, 1000);
+    let (key, value, mut put) = (&b"lease"[..], &b"1"[..], Vec::new());
+    Operation::Put { key, value }.encode_for(Duration::from_secs(9), &mut put);
+    store.execute(&CONTEXT, &put, &mut Vec::new());
+    let digest = store.digest();
+    store.keep(KeyValue::new().snapshot());
+    for key in 0..1000_u32 {
+        run(
+            &mut store,
+            &Operation::Delete {
+                key: &key.to_be_bytes(),
+            },
+        );
+    }
+    fill(&mut store, 500);
+    store.await_commits().unwrap();
+    (store, digest)
+}
+
+#[test]
+fn a_store_opens_with_what_it_kept_after_an_end_or_a_crash() {
+    for crashes in [false, true] {
+        let folder: Arc<dyn Folder> = MemoryFolder::new();
+        let (store, digest) = kept(&folder);
+        if crashes {
+            std::mem::forget(store);
+        } else {
+            drop(store);
+        }
+        // The first start leaves it as it was, too.
+        drop(DiskKeyValue::open(&folder, 0).unwrap());
+        let mut store = DiskKeyValue::open(&folder, 0).unwrap();
+        assert_eq!(store.digest(), digest);
+        let mut memory = KeyValue::new();
+        memory
+            .restore(&mut Chunks(chunks_of(store.snapshot())))
+            .unwrap();
+        assert_eq!(store.snapshot_bytes(), memory.snapshot_bytes());
+        let mut note = Vec::new();
+        assert!(store.note().unwrap().next(&mut note).unwrap());
+        assert_eq!(note, chunks_of(KeyValue::new().snapshot())[0]);
+        store.clear();
+        drop(store);
+        let store = DiskKeyValue::open(&folder, 0).unwrap();
+        assert_eq!(store.digest(), KeyValue::new().digest());
+        assert!(store.note().is_none());
+    }
+}
+
+#[test]
+fn a_kept_store_with_a_damaged_file_never_answers_wrongly_and_then_begins_empty() {
+    for name in [DATABASE_FILE, SUMS_FILE] {
+        let folder: Arc<dyn Folder> = MemoryFolder::new();
+        drop(kept(&folder));
+        let file = folder.open(name).unwrap();
+        file.write_at(&vec![0x55; 200_000], file.size().unwrap() / 3)
+            .unwrap();
+        let store = DiskKeyValue::open(&folder, 0).unwrap();
+        if store.note().is_some() {
+            assert_eq!(store.digest(), Digest::ZERO, "{name}");
+            assert_eq!(store.trouble().unwrap().kind, TroubleKind::Damaged);
+        }
+        drop(store);
+        let store = DiskKeyValue::open(&folder, 0).unwrap();
+        assert_eq!(store.digest(), KeyValue::new().digest(), "{name}");
+    }
 }

@@ -58,6 +58,15 @@ impl Waiting {
         changes.map(|(key, value)| (&**key, value.as_deref()))
     }
 
+    /// Adds the changes of an older time, unless newer ones are here.
+    pub(super) fn add_older(&mut self, older: &Waiting) {
+        for (key, value) in older.iter() {
+            if self.get(key).is_none() {
+                self.set(key, value);
+            }
+        }
+    }
+
     pub(super) fn into_changes(self) -> Changes {
         self.changes.into_iter()
     }

@@ -2,19 +2,27 @@
 //!
 //! The database trusts its pages, so a byte that the disk changed would become a wrong answer or a
 //! panic. This file keeps a checksum of every block in memory and checks each block that it reads.
-//! The file does not outlive its process, so nothing is ever synced.
+//!
+//! A file that is *kept* outlives its process. Each sync replaces [`SUMS_FILE`] in one step:
+//! `length u64 | first block | checksum u64 … | checksum of all that u64`. The first block, the header
+//! of the database, is only there. The database overwrites no other block that its last synced header
+//! refers to. So after a crash the two files are the database as of that sync.
 //!
 //! *Cost.* 2 MiB of memory for each GiB, and one fast hash (xxh3) of every block that is read or
 //! written. The file does not shrink, but the database reuses its free space.
 
 use std::io;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{PoisonError, RwLock, RwLockReadGuard};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard};
 
 use redb::StorageBackend;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::disk::folder::File;
+use crate::disk::folder::{File, Folder};
+use crate::disk::lock;
+
+pub(super) const SUMS_FILE: &str = "key-value.sums";
+const NEXT_SUMS_FILE: &str = "key-value.sums.next";
 
 /// The length of a block. Database pages are one or more whole blocks. Bytes.
 const BLOCK_BYTES: usize = 4096;
@@ -26,6 +34,11 @@ const NEVER: u64 = 0;
 pub(super) struct CheckedFile {
     file: Box<dyn File>,
     blocks: RwLock<Blocks>,
+    first: Mutex<Box<[u8]>>,
+    /// The folder of a file that is kept.
+    folder: Option<Arc<dyn Folder>>,
+    /// Once this is set, nothing is written any more.
+    pub closed: Arc<AtomicBool>,
 }
 
 #[derive(Debug, Default)]
@@ -41,7 +54,58 @@ impl CheckedFile {
         CheckedFile {
             file,
             blocks: RwLock::default(),
+            first: Mutex::new(vec![0; BLOCK_BYTES].into()),
+            folder: None,
+            closed: Arc::default(),
         }
+    }
+
+    /// Keeps this file in `folder` from now on.
+    pub(super) fn kept_in(self, folder: Option<&Arc<dyn Folder>>) -> CheckedFile {
+        let folder = folder.cloned();
+        CheckedFile { folder, ..self }
+    }
+
+    /// The file as of its last sync.
+    pub(super) fn open(file: Box<dyn File>, folder: &Arc<dyn Folder>) -> io::Result<CheckedFile> {
+        let sums = folder.open(SUMS_FILE)?;
+        let broken = || io::Error::new(io::ErrorKind::InvalidData, "its checksums are damaged");
+        // The length for the database is at most twice that of its blocks.
+        let size = sums.size()?.min(file.size()? + (1 << 20));
+        let mut bytes = vec![0; usize::try_from(size).map_err(|_| broken())?];
+        sums.read_at(&mut bytes, 0)?;
+        let (bytes, check) = bytes.split_last_chunk().ok_or_else(broken)?;
+        let (len, rest) = bytes.split_first_chunk().ok_or_else(broken)?;
+        let (first, sums) = rest.split_at_checked(BLOCK_BYTES).ok_or_else(broken)?;
+        if checksum(0, bytes).to_le_bytes() != *check {
+            return Err(broken());
+        }
+        let sums = sums.as_chunks().0.iter().copied().map(u64::from_le_bytes);
+        Ok(CheckedFile {
+            blocks: RwLock::new(Blocks {
+                len: u64::from_le_bytes(*len),
+                sums: sums.map(AtomicU64::new).collect(),
+            }),
+            first: Mutex::new(first.into()),
+            ..CheckedFile::new(file).kept_in(Some(folder))
+        })
+    }
+
+    fn check_open(&self) -> io::Result<()> {
+        if self.closed.load(Ordering::Acquire) {
+            return Err(io::Error::other("the file is closed"));
+        }
+        Ok(())
+    }
+
+    fn encode_sums(&self) -> io::Result<Vec<u8>> {
+        let blocks = self.blocks_of(0, 0)?;
+        let mut bytes = [&blocks.len.to_le_bytes()[..], &lock(&self.first)].concat();
+        for sum in &blocks.sums {
+            bytes.extend_from_slice(&sum.load(Ordering::Acquire).to_le_bytes());
+        }
+        bytes.extend(checksum(0, &bytes).to_le_bytes());
+        Ok(bytes)
     }
 
     /// Locks the blocks, and checks that they hold `bytes` bytes from `offset` on.
@@ -56,6 +120,10 @@ impl CheckedFile {
     }
 
     fn read_block(&self, blocks: &Blocks, number: usize, block: &mut [u8]) -> io::Result<()> {
+        if number == 0 {
+            block.copy_from_slice(&lock(&self.first));
+            return Ok(());
+        }
         let sum = blocks.sums[number].load(Ordering::Acquire);
         if sum == NEVER {
             block.fill(0);
@@ -66,6 +134,10 @@ impl CheckedFile {
         // A file that ends too early was damaged, too.
         let cut = matches!(&read, Err(why) if why.kind() == io::ErrorKind::UnexpectedEof);
         if cut || (read.is_ok() && checksum(number, block) != sum) {
+            if let Some(folder) = &self.folder {
+                // The next start must make the database anew. If this fails, it finds the damage again.
+                let _ = folder.remove_if_present(SUMS_FILE);
+            }
             let what =
                 format!("the {BLOCK_BYTES} bytes at byte {offset} are not those that were written");
             return Err(io::Error::new(io::ErrorKind::InvalidData, what));
@@ -74,6 +146,11 @@ impl CheckedFile {
     }
 
     fn write_block(&self, blocks: &Blocks, number: usize, block: &[u8]) -> io::Result<()> {
+        self.check_open()?;
+        if number == 0 {
+            lock(&self.first).copy_from_slice(block);
+            return Ok(());
+        }
         let offset = number as u64 * BLOCK_BYTES as u64;
         self.file.write_at(block, offset)?;
         blocks.sums[number].store(checksum(number, block), Ordering::Release);
@@ -114,14 +191,26 @@ impl StorageBackend for CheckedFile {
             block[last_bytes..].fill(0);
             self.write_block(&blocks, count - 1, &block)?;
         }
+        if count == 0 {
+            lock(&self.first).fill(0);
+        }
         blocks.sums.resize_with(count, || AtomicU64::new(NEVER));
         blocks.len = len;
         Ok(())
     }
 
-    /// Does nothing: nobody needs the file after the process ends.
     fn sync_data(&self) -> io::Result<()> {
-        Ok(())
+        self.check_open()?;
+        let Some(folder) = &self.folder else {
+            return Ok(());
+        };
+        let bytes = self.encode_sums()?;
+        self.file.sync()?;
+        folder.remove_if_present(NEXT_SUMS_FILE)?;
+        let next = folder.create(NEXT_SUMS_FILE)?;
+        next.write_at(&bytes, 0).and_then(|()| next.sync())?;
+        folder.rename(NEXT_SUMS_FILE, SUMS_FILE)?;
+        folder.sync()
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {

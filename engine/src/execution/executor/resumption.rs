@@ -1,0 +1,165 @@
+//! Lets a state machine on disk keep its state across restarts.
+//!
+//! The state and the session table must belong to the same decree, or requests would not be executed
+//! exactly once. So after some decrees the executor hands the state machine a *note*, which it stores
+//! in one transaction with its state. The first chunk of a note is a [`KeptState`]. An image without a
+//! state follows.
+
+use std::io;
+
+use super::{Executor, schedule};
+use crate::execution::snapshot::Image;
+use crate::execution::state_machine::{SnapshotReader, StateMachine};
+use crate::types::{Decree, Digest};
+
+/// A start executes about this many bytes of bodies again.
+pub(super) const KEEP_EVERY_BYTES: u64 = 16 << 20;
+
+/// After which decree a state machine has kept its state, and how the snapshots stood then.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct KeptState {
+    pub decree: Decree,
+    results: Digest,
+    /// The last checkpoint up to that decree, and its results.
+    pub checkpoint: (Decree, Digest),
+    /// The decrees of the newest image, and of the newest one out of turn.
+    pub imaged: Decree,
+    pub extra: Decree,
+    bytes_since_image: u64,
+}
+
+impl KeptState {
+    fn to_bytes(self) -> Vec<u8> {
+        let (checkpoint, results) = self.checkpoint;
+        let decrees = [self.decree, checkpoint, self.imaged, self.extra];
+        let decrees = decrees.map(|decree| decree.0.to_le_bytes());
+        let bytes = self.bytes_since_image.to_le_bytes();
+        [&self.results.0, &results.0, decrees.as_flattened(), &bytes].concat()
+    }
+
+    fn parse(bytes: &[u8]) -> Option<KeptState> {
+        let (results, rest) = bytes.split_first_chunk()?;
+        let (signed, rest) = rest.split_first_chunk()?;
+        let (&[decree, checkpoint, imaged, extra, bytes], []) = rest.as_chunks() else {
+            return None;
+        };
+        let number = |bytes| Decree(u64::from_le_bytes(bytes));
+        Some(KeptState {
+            decree: number(decree),
+            results: Digest(*results),
+            checkpoint: (number(checkpoint), Digest(*signed)),
+            imaged: number(imaged),
+            extra: number(extra),
+            bytes_since_image: u64::from_le_bytes(bytes),
+        })
+    }
+}
+
+/// What an executor notes while its state machine keeps its state.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Keeping {
+    /// The bytes of the bodies since it last did.
+    bytes: u64,
+    /// The last checkpoint that was executed, and its results. A start finds it in the journal.
+    checkpoint: Option<(Decree, Digest)>,
+}
+
+struct Note(Option<KeptState>, Image);
+
+impl SnapshotReader for Note {
+    fn next(&mut self, chunk: &mut Vec<u8>) -> io::Result<bool> {
+        match self.0.take() {
+            Some(kept) => chunk.extend(kept.to_bytes()),
+            None => return self.1.next(chunk),
+        }
+        Ok(true)
+    }
+}
+
+struct NoState;
+
+impl SnapshotReader for NoState {
+    fn next(&mut self, _chunk: &mut Vec<u8>) -> io::Result<bool> {
+        Ok(false)
+    }
+}
+
+impl<S: StateMachine> Executor<S> {
+    /// What the state machine has kept from an earlier run. The host must then call
+    /// [`resume`](Self::resume) or [`discard_kept`](Self::discard_kept) before anything else.
+    pub(crate) fn kept(&mut self) -> Option<KeptState> {
+        let (mut note, mut first) = (self.machine.keeper()?.note()?, Vec::new());
+        note.next(&mut first).ok()?;
+        KeptState::parse(&first)
+    }
+
+    /// Goes on after the decree of the kept state. The executor must be in the epoch of that decree.
+    pub(crate) fn resume(&mut self, kept: KeptState) -> io::Result<()> {
+        let note = self.machine.keeper().and_then(|keeper| keeper.note());
+        let mut note = note.ok_or(io::ErrorKind::NotFound)?;
+        note.next(&mut Vec::new())?;
+        self.load((kept.decree, kept.results), &mut *note, |_, _| Ok(()))?;
+        (self.schedule.imaged, self.schedule.bytes) = (kept.imaged, kept.bytes_since_image);
+        self.schedule.extra = Some(kept.extra);
+        self.keeping = Some(Keeping {
+            bytes: 0,
+            checkpoint: Some(kept.checkpoint),
+        });
+        Ok(())
+    }
+
+    /// Empties a state machine that may have kept something.
+    pub(crate) fn discard_kept(&mut self) {
+        if let Some(keeper) = self.machine.keeper() {
+            keeper.clear();
+        }
+    }
+
+    /// From now on the state machine keeps its state, if it can. That needs a journal.
+    pub(crate) fn begin_keeping(&mut self) {
+        self.keeping = self
+            .machine
+            .keeper()
+            .map(|_| self.keeping.unwrap_or_default());
+    }
+
+    /// The state was replaced, or an epoch begins. What was kept is useless, so the state machine
+    /// keeps its state at the next checkpoint.
+    pub(super) fn keep_soon(&mut self) {
+        self.keeping = self.keeping.and(Some(Keeping {
+            bytes: KEEP_EVERY_BYTES,
+            checkpoint: None,
+        }));
+    }
+
+    /// A decree with a body of this length was executed.
+    pub(super) fn keep_if_due(&mut self, length: u64) {
+        let Some(keeping) = &mut self.keeping else {
+            return;
+        };
+        keeping.bytes += schedule::cost(length);
+        if self.executed.0.is_multiple_of(self.limits.checkpoint_every) {
+            keeping.checkpoint = Some((self.executed, self.results));
+        }
+        let is_due = keeping.bytes >= KEEP_EVERY_BYTES;
+        let Some(checkpoint) = keeping.checkpoint.filter(|_| is_due) else {
+            return;
+        };
+        if self.machine.keeper().is_none_or(|keeper| keeper.is_busy()) {
+            return;
+        }
+        keeping.bytes = 0;
+        let kept = KeptState {
+            decree: self.executed,
+            results: self.results,
+            checkpoint,
+            imaged: self.schedule.imaged,
+            extra: self.schedule.extra.unwrap_or(Decree::NONE),
+            bytes_since_image: self.schedule.bytes,
+        };
+        let note = Box::new(Note(Some(kept), self.image_with(Box::new(NoState))));
+        if let Some(keeper) = self.machine.keeper() {
+            keeper.keep(note);
+        }
+    }
+}

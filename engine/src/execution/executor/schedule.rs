@@ -1,0 +1,107 @@
+//! After which decrees learners make snapshots (protocol.md section 5.4). The order alone decides.
+
+use crate::configuration::{Configuration, FIRST_VERSION, Limits};
+use crate::types::Decree;
+
+/// A decree that is synced alone writes at least one block. Bytes.
+const DECREE_BYTES_MIN: u64 = 4096;
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Schedule {
+    limits: Limits,
+    /// Whether the state spaces the snapshots.
+    by_state: bool,
+    /// A checkpoint with an image out of turn. An admin asked for it, or it is the first one of an
+    /// epoch, which some learners may have entered without a state.
+    pub extra: Option<Decree>,
+    /// The decree of the newest image.
+    pub imaged: Decree,
+    /// The length of the bodies since then. Bytes.
+    pub bytes: u64,
+}
+
+impl Schedule {
+    pub fn new(configuration: &Configuration) -> Schedule {
+        let (limits, base) = (*configuration.limits(), configuration.base());
+        let every = limits.checkpoint_every;
+        Schedule {
+            limits,
+            by_state: limits.snapshot_every_bytes >= Limits::BY_STATE
+                && configuration.version() > FIRST_VERSION,
+            extra: (base > Decree::NONE).then(|| Decree((base.0 / every + 1) * every)),
+            imaged: Decree::NONE,
+            bytes: 0,
+        }
+    }
+
+    /// Goes on in the next epoch.
+    pub fn enter(&mut self, configuration: &Configuration) {
+        *self = Schedule {
+            imaged: self.imaged,
+            bytes: self.bytes,
+            ..Schedule::new(configuration)
+        };
+    }
+
+    /// An admin asks for a snapshot in this decree.
+    pub fn request(&mut self, decree: Decree) {
+        let every = self.limits.checkpoint_every;
+        self.extra = Some(Decree(decree.0.next_multiple_of(every)));
+    }
+
+    /// Counts a decree with a body of this length. Returns whether an image follows it.
+    pub fn is_due(&mut self, decree: Decree, length: u64, state_bytes: impl Fn() -> u64) -> bool {
+        let limits = &self.limits;
+        self.bytes += if self.by_state { cost(length) } else { length };
+        let regular = decree.0.is_multiple_of(limits.snapshot_every)
+            || decree.0.is_multiple_of(limits.checkpoint_every)
+                && self.bytes >= limits.snapshot_bytes_usual();
+        let pays = || !self.by_state || self.bytes >= rounded(state_bytes());
+        let due = regular && pays() || Some(decree) == self.extra;
+        if due {
+            (self.imaged, self.bytes) = (decree, 0);
+        }
+        due
+    }
+}
+
+/// What a body of this length costs a journal. Bytes.
+pub(super) fn cost(length: u64) -> u64 {
+    length.max(DECREE_BYTES_MIN)
+}
+
+/// Rounds up by less than a quarter. So a learner whose state is slightly wrong still makes the
+/// snapshots of the others, and finds that they differ.
+fn rounded(bytes: u64) -> u64 {
+    let step = 1 << bytes.checked_ilog2().unwrap_or(0).saturating_sub(2);
+    bytes.checked_next_multiple_of(step).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The bytes of the snapshots of a state during 2^20 decrees of 20,000 bytes.
+    fn written(by_state: bool, state_bytes: u64) -> u64 {
+        let mut schedule = Schedule {
+            limits: Limits::default(),
+            by_state,
+            extra: None,
+            imaged: Decree::NONE,
+            bytes: 0,
+        };
+        let due = |decree: &u64| schedule.is_due(Decree(*decree), 20_000, || state_bytes);
+        (1..=1 << 20).filter(due).count() as u64 * state_bytes
+    }
+
+    #[test]
+    fn snapshots_cost_no_more_than_the_journal() {
+        let journal = 20_000 << 20;
+        for state_bytes in [600_000_000, 3_000_000_000] {
+            assert!(written(false, state_bytes) > journal);
+            let bytes = written(true, state_bytes);
+            assert!((journal / 2..=journal).contains(&bytes), "{bytes}");
+        }
+        assert_eq!(written(true, 30_000_000), written(false, 30_000_000));
+    }
+}

@@ -1,0 +1,63 @@
+//! Starts a node from the state that its state machine has kept on disk, if the journal bears it out.
+//!
+//! | the kept state | the node |
+//! |---|---|
+//! | had the results of a checkpoint in this epoch's journal | reads only the newest segments, and no snapshot |
+//! | is ahead of the journal, of another epoch, or has diverged | makes it anew from a snapshot and the journal |
+//! | follows a snapshot that is needed and was not certified | the same, since it must make that snapshot again |
+
+use std::path::Path;
+
+use tracing::info;
+
+use super::durable::Durable;
+use crate::configuration::Configuration;
+use crate::disk::faults::DiskFaultHandle;
+use crate::execution::executor::{Executor, KeptState};
+use crate::execution::state_machine::{StateMachine, StateTrouble, TroubleKind};
+use crate::node::NodeError;
+use crate::node::setup::tunables::NodeOptions;
+use crate::types::{Decree, NodeId};
+
+/// Opens the journal in `folder`, and lets the executor resume. None if it has kept nothing that fits.
+pub(crate) fn resume<S: StateMachine>(
+    folder: &Path,
+    (configuration, node): (&Configuration, NodeId),
+    options: &NodeOptions,
+    faults: Option<DiskFaultHandle>,
+    executor: &mut Executor<S>,
+) -> Result<Option<Durable>, NodeError> {
+    let Some(kept) = executor.kept() else {
+        return Ok(None);
+    };
+    let (decree, (checkpoint, signed)) = (kept.decree, kept.checkpoint);
+    let span = Some(checkpoint..=decree);
+    let durable = Durable::open_for(folder, (configuration, node), options, faults, span)?;
+    let results = durable.journal.checkpoint().map(|signed| signed.results);
+    let held = durable.snapshot_manager(configuration).newest_decree();
+    if results != Some(signed) || held.unwrap_or_default() < needed(kept, options) {
+        info!(
+            "the state on disk, of decree {decree}, does not fit the journal and the snapshots: the node makes it anew"
+        );
+        return Ok(None);
+    }
+    if configuration.origin().is_some() {
+        executor.enter(configuration, None);
+    }
+    executor.resume(kept).map_err(|why| StateTrouble {
+        kind: TroubleKind::Damaged,
+        what: format!("cannot read the state on disk, of decree {decree}"),
+        why: why.to_string(),
+    })?;
+    info!("the state begins on disk, after decree {decree}");
+    Ok(Some(durable))
+}
+
+/// The snapshot that the node must hold. Newcomers and admins wait for one out of turn, and a journal
+/// with a quota for each.
+fn needed(kept: KeptState, options: &NodeOptions) -> Decree {
+    match options.journal_quota_bytes {
+        0 => kept.extra,
+        _ => kept.imaged,
+    }
+}

@@ -1,0 +1,173 @@
+//! The tables of a store on disk, and the thread that commits to them.
+//!
+//! | table | holds |
+//! |---|---|
+//! | `key-value` | the keys |
+//! | `kept` | by part and number, the chunks of what the last durable commit kept besides the keys |
+//!
+//! Only a commit that keeps something, or empties the database, is durable. A crash undoes all later
+//! ones, so a start finds the keys that belong to `kept`.
+
+use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, mpsc};
+use std::thread::{self, JoinHandle};
+
+use redb::{Builder, Durability, ReadOnlyTable, ReadableDatabase, TableDefinition};
+
+use super::checked_file::CheckedFile;
+use super::trouble::{Trouble, io_error};
+use super::waiting::Waiting;
+use crate::execution::state_machine::{ChunkSource, SnapshotReader};
+
+pub(super) type Bytes = &'static [u8];
+/// The keys after one commit.
+pub(super) type Committed = Arc<ReadOnlyTable<Bytes, Bytes>>;
+
+const KEYS: TableDefinition<'static, Bytes, Bytes> = TableDefinition::new("key-value");
+const KEPT: TableDefinition<'static, (u8, u64), Bytes> = TableDefinition::new("kept");
+
+#[derive(Clone, Copy)]
+pub(super) enum Part {
+    /// The length of the entries of all keys in an image, u64.
+    Length,
+    /// An image of the deadlines and leases.
+    Timed,
+    /// The note of the host.
+    Note,
+}
+
+/// One transaction.
+pub(super) struct Commit {
+    pub changes: Arc<Waiting>,
+    /// Empty, unless the commit is durable.
+    pub kept: Vec<(Part, Box<dyn SnapshotReader>)>,
+}
+
+pub(super) struct Database {
+    tables: Arc<redb::Database>,
+    closed: Arc<AtomicBool>,
+    commits: Option<mpsc::Sender<Commit>>,
+    /// The keys after each commit, in order. The thread ends at its first failure.
+    pub done: mpsc::Receiver<Committed>,
+    thread: Option<JoinHandle<()>>,
+}
+
+impl Database {
+    /// Opens the database in `file`, or makes one if that is empty.
+    pub fn start(file: CheckedFile, cache_bytes: usize, trouble: Trouble) -> io::Result<Database> {
+        let closed = Arc::clone(&file.closed);
+        let mut builder = Builder::new();
+        builder.set_cache_size(cache_bytes);
+        let tables = Arc::new(builder.create_with_backend(file).map_err(io_error)?);
+        let ((commits, waiting), (results, done)) = (mpsc::channel(), mpsc::channel());
+        let own = Arc::clone(&tables);
+        let thread = thread::Builder::new()
+            .name("state".to_owned())
+            .spawn(move || {
+                for one in waiting {
+                    match commit(&own, one) {
+                        // The receiver outlives this thread.
+                        Ok(committed) => drop(results.send(committed)),
+                        Err(why) => return drop(trouble.note("commit to it", &why)),
+                    }
+                }
+            })?;
+        Ok(Database {
+            tables,
+            closed,
+            commits: Some(commits),
+            done,
+            thread: Some(thread),
+        })
+    }
+
+    pub fn begin_commit(&self, commit: Commit) {
+        // If the thread has ended, the store knows its trouble.
+        let _ = self.commits.as_ref().map(|commits| commits.send(commit));
+    }
+
+    /// Removes everything, durably. No commit may be under way.
+    pub fn empty(&self) -> io::Result<Committed> {
+        let mut transaction = self.tables.begin_write().map_err(io_error)?;
+        transaction.set_quick_repair(true);
+        transaction.delete_table(KEYS).map_err(io_error)?;
+        transaction.delete_table(KEPT).map_err(io_error)?;
+        transaction.open_table(KEYS).map_err(io_error)?;
+        transaction.commit().map_err(io_error)?;
+        self.committed()
+    }
+
+    pub fn committed(&self) -> io::Result<Committed> {
+        committed(&self.tables)
+    }
+
+    /// The chunks of a part. Fails if nothing was kept.
+    pub fn kept(&self, part: Part) -> io::Result<KeptChunks> {
+        let transaction = self.tables.begin_read().map_err(io_error)?;
+        let table = transaction.open_table(KEPT).map_err(io_error)?;
+        Ok(KeptChunks(table, (part as u8, 0)))
+    }
+}
+
+/// The database would make its last commits durable when it closes. They belong to no note.
+impl Drop for Database {
+    fn drop(&mut self) {
+        self.commits = None;
+        // A panic of the thread was logged.
+        let _ = self.thread.take().map(JoinHandle::join);
+        self.closed.store(true, Ordering::Release);
+    }
+}
+
+fn commit(tables: &redb::Database, Commit { changes, kept }: Commit) -> io::Result<Committed> {
+    let mut transaction = tables.begin_write().map_err(io_error)?;
+    let mut keys = transaction.open_table(KEYS).map_err(io_error)?;
+    for (key, value) in changes.iter() {
+        match value {
+            Some(value) => drop(keys.insert(key, value).map_err(io_error)?),
+            None => drop(keys.remove(key).map_err(io_error)?),
+        }
+    }
+    drop(keys);
+    if kept.is_empty() {
+        transaction
+            .set_durability(Durability::None)
+            .map_err(io_error)?;
+    } else {
+        // Otherwise a start after a crash would read the whole database.
+        transaction.set_quick_repair(true);
+        transaction.delete_table(KEPT).map_err(io_error)?;
+    }
+    for (part, mut chunks) in kept {
+        let mut table = transaction.open_table(KEPT).map_err(io_error)?;
+        let (mut chunk, mut number) = (Vec::new(), 0);
+        while chunks.next(&mut chunk)? {
+            table
+                .insert((part as u8, number), &chunk[..])
+                .map_err(io_error)?;
+            chunk.clear();
+            number += 1;
+        }
+    }
+    transaction.commit().map_err(io_error)?;
+    committed(tables)
+}
+
+fn committed(tables: &redb::Database) -> io::Result<Committed> {
+    let transaction = tables.begin_read().map_err(io_error)?;
+    Ok(Arc::new(transaction.open_table(KEYS).map_err(io_error)?))
+}
+
+/// A table, and the key of the next chunk.
+pub(super) struct KeptChunks(ReadOnlyTable<(u8, u64), Bytes>, (u8, u64));
+
+impl ChunkSource for KeptChunks {
+    fn next(&mut self, chunk: &mut Vec<u8>) -> io::Result<bool> {
+        let found = self.0.get_owned(self.1).map_err(io_error)?;
+        chunk.clear();
+        chunk.extend_from_slice(found.as_ref().map_or(&[], |found| found.value()));
+        self.1.1 += 1;
+        Ok(found.is_some())
+    }
+}
