@@ -153,8 +153,11 @@ mod tests {
     use super::*;
     use crate::configuration::Admission;
     use crate::machine::Input;
+    use crate::message::batch::Batch;
     use crate::message::{ProofOfLeadership, RegencyVote};
-    use crate::protocol::testing::{TestNode, bundle, client, request, sign, six};
+    use crate::protocol::testing::{
+        Effect, TestNode, bundle, client, request, sign, six, tag_keys,
+    };
 
     /// The retry has more requests than a proposer tracks for one client.
     #[test]
@@ -195,15 +198,6 @@ mod tests {
             assert_eq!((taken, done), (1, 0), "retry: {retry}");
         }
     }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::configuration::Admission;
-    use crate::machine::Input;
-    use crate::message::batch::Batch;
-    use crate::protocol::testing::{Effect, TestNode, bundle, client, request, six, tag_keys};
 
     #[test]
     fn a_bad_signature_among_those_of_a_turn_costs_only_its_bundle() {

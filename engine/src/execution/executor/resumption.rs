@@ -9,7 +9,7 @@ use std::io;
 
 use super::{Executor, schedule};
 use crate::execution::snapshot::Image;
-use crate::execution::state_machine::{SnapshotReader, StateMachine};
+use crate::execution::state_machine::{Keeper, SnapshotReader, StateMachine};
 use crate::types::{Decree, Digest};
 
 /// A start executes about this many bytes of bodies again.
@@ -145,7 +145,7 @@ impl<S: StateMachine> Executor<S> {
         let Some(checkpoint) = keeping.checkpoint.filter(|_| is_due) else {
             return;
         };
-        if self.machine.keeper().is_none_or(|keeper| keeper.is_busy()) {
+        if self.machine.keeper().is_none_or(Keeper::is_busy) {
             return;
         }
         keeping.bytes = 0;
