@@ -16,7 +16,7 @@ use crate::types::{ClientId, Digest, NodeSet, Party, Timestamp};
 
 /// Tags may be this long, or as long as their bundle. The leader sends them to every node, so beyond
 /// that a signature alone costs less.
-const TAGS_BYTES_FREE: usize = 256;
+const TAGS_BYTES_FREE: usize = 512;
 
 /// How a bundle proves that this client made it.
 #[derive(Clone, Copy, PartialEq, Eq)]

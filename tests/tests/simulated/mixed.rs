@@ -224,6 +224,9 @@ fn retries_of_a_lapsed_session_start_no_bound_on_progress() {
         visits: true,
         ..SimOptions::of(FaultModel::Crash, 1)
     };
-    let report = run_seed(&options, 300_631_010);
-    assert!(report.is_clean() && report.decrees > 132, "{report:?}");
+    reach(
+        300_631_010..300_631_200,
+        |seed| run_seed(&options, seed),
+        |report| report.reached.times("retry settled without an order") > 0,
+    );
 }

@@ -187,6 +187,7 @@ mod tests {
                     bundle: bundle.bytes(),
                 },
             });
+            node.step(Input::Tick);
             let protocols = &node.replica.protocols;
             assert!(!protocols.regency_change.is_leading());
             let (taken, done) = protocols

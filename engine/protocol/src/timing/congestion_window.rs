@@ -37,7 +37,7 @@
 //! lower bound, and nothing waits for a timer.
 //!
 //! A batch also has a *fixed cost*: votes, signatures, syncs. It is at most what a lone batch takes
-//! longer than its way. If the fixed costs of the batches in flight filled the time of the window, each
+//! longer than twice its way. If the fixed costs of the batches in flight filled the time of the window, each
 //! round would shrink the next. So the window then holds fewer, larger batches, and lasts longer.
 
 use std::collections::VecDeque;
@@ -87,8 +87,8 @@ pub struct CongestionWindow {
     /// Each period begins with one.
     probe: Probe,
     round_trip: Duration,
-    /// The length of the batch that took it.
-    lone_bytes: u64,
+    /// What a lone batch took last, and its bytes. Probes may have raised the round trip since.
+    lone: (Duration, u64),
     /// How long a round trip takes on empty links, if nobody works on it. A client does not know.
     way: Option<Duration>,
     /// How long recent batches took on average.
@@ -148,7 +148,7 @@ impl CongestionWindow {
             period_ends: Time(0),
             probe: Probe::default(),
             round_trip: Duration::ZERO,
-            lone_bytes: 0,
+            lone: (Duration::ZERO, 0),
             way: None,
             usual: Duration::ZERO,
             quickest: Duration::ZERO,
@@ -170,7 +170,9 @@ impl CongestionWindow {
         let batches = self.batches();
         let batch = (window / batches).max(self.batch_min);
         // Many small batches take longer than the window explains.
-        let crowded = self.in_flight.len() as u64 > batches && self.usual > self.lasts();
+        let crowded = batches < BATCHES
+            && self.in_flight.len() as u64 > batches
+            && self.usual > self.lasts();
         let fits = self.in_flight_bytes + batch <= window && self.next_at <= now && !crowded;
         let batch = usize::try_from(batch).unwrap_or(usize::MAX);
         (fits || self.in_flight.is_empty()).then_some(batch)
@@ -191,9 +193,11 @@ impl CongestionWindow {
         let Some(way) = self.way else {
             return Duration::ZERO;
         };
-        let more = self.lone_bytes.saturating_sub(self.batch_min);
-        let carried = time_for(more, self.rate());
-        self.round_trip.saturating_sub(way).saturating_sub(carried)
+        let (took, bytes) = self.lone;
+        let carried = time_for(bytes.saturating_sub(self.batch_min), self.rate());
+        // Shards take another delay, and larger batches travel longer. So a long way hides the cost.
+        let own = took.min(self.round_trip).saturating_sub(way * 2);
+        own.saturating_sub(carried)
     }
 
     /// Says how long a round trip takes on empty links, without any work on the batch.
@@ -205,7 +209,7 @@ impl CongestionWindow {
     /// lone one fills the links for a quarter of its time.
     pub fn queues(&self) -> bool {
         let queue = (self.round_trip / 4).min(QUEUE_MAX / 2);
-        let fills = time_for(self.lone_bytes, self.rate()) > self.round_trip / 4;
+        let fills = time_for(self.lone.1, self.rate()) > self.round_trip / 4;
         !self.round_trip.is_zero() && (fills || self.quickest > self.round_trip + queue)
     }
 
@@ -462,12 +466,12 @@ impl CongestionWindow {
         if self.round_trip.is_zero() {
             // It may be long by chance. So the next lone batches count as well.
             (self.round_trip, self.usual, self.measure_at) = (took, took, now + MEASURE_EVERY);
-            self.lone_bytes = batch.bytes;
+            self.lone = (took, batch.bytes);
         } else if batch.alone && (self.starts || now >= self.measure_at) {
             match self.first_round_trip.take() {
                 Some(first) => {
-                    (self.round_trip, self.lone_bytes) = first.max((took, batch.bytes));
-                    self.measure_at = now + MEASURE_EVERY;
+                    self.lone = first.max((took, batch.bytes));
+                    (self.round_trip, self.measure_at) = (self.lone.0, now + MEASURE_EVERY);
                     self.usual = self.round_trip;
                     self.starts |= self.expected() > expected * 2;
                 }

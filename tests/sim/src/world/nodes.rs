@@ -392,7 +392,8 @@ impl World<'_> {
             if let Input::Settled { names, .. } = &answer
                 && !self.byzantine.contains(node)
             {
-                self.retried.settled(names);
+                let waited = self.retried.settled(names);
+                self.reached.note_times("retry settled without an order", waited);
             }
             self.step_machine(node, answer)?;
         }

@@ -46,13 +46,16 @@ impl RetriedRequests {
     }
 
     /// A correct learner says that these requests would execute nothing: their session has lapsed,
-    /// for instance. Proposers forget them, and no leader has to order them.
-    pub(super) fn settled(&mut self, names: &RequestNames<'_>) {
+    /// for instance. Proposers forget them, and no leader has to order them. Returns how many of
+    /// them waited.
+    pub(super) fn settled(&mut self, names: &RequestNames<'_>) -> u64 {
+        let before = self.waiting.len();
         for (session, seq) in names.iter() {
             let name = (names.client, session, seq);
             self.waiting.remove(&name);
             self.ordered.insert(name);
         }
+        (before - self.waiting.len()) as u64
     }
 
     /// A learner is the first to deliver this batch.

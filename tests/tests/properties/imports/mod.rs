@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use files::{Crate, File, crates};
 
 /// Files of the engine that host the protocol: they have the files, sockets, clocks and threads.
-const HOSTS: [&str; 15] = [
+const HOSTS: [&str; 16] = [
     "node",
     "discovery",
     "journal",
@@ -23,6 +23,7 @@ const HOSTS: [&str; 15] = [
     "client/facade.rs",
     "client/follower.rs",
     "client/pool.rs",
+    "store/key_value/disk",
     "store/recipes",
     "client/transaction.rs",
     "passive",

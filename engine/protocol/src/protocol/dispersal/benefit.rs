@@ -104,9 +104,13 @@ impl ShardBenefit {
             _ if !full && before.is_none() => State::Whole,
             State::Whole | State::Rest { .. } => State::TryWhole(Trial::new(links, now)),
             State::TryWhole(trial) if trial.is_over(now) => {
-                let steady = |rate: &u64| !self.near || *rate / 7 >= links.rate() / 8;
+                // The trial may have begun while the window still opened.
+                let least = links.rate() / 8 * 7;
+                let steady = |rate: &u64| !self.near || *rate >= least;
                 match trial.rate(links, now).filter(steady) {
-                    Some(rate) => State::OpenWindow(now + trial.span * OPEN_TRIALS, rate),
+                    Some(rate) => {
+                        State::OpenWindow(now + trial.span * OPEN_TRIALS, rate.max(least))
+                    }
                     None => State::TryWhole(Trial::new(links, now)),
                 }
             }

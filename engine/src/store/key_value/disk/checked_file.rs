@@ -13,7 +13,7 @@
 
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, RwLockReadGuard};
 
 use redb::StorageBackend;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -39,6 +39,8 @@ pub(super) struct CheckedFile {
     folder: Option<Arc<dyn Folder>>,
     /// Once this is set, nothing is written any more.
     pub closed: Arc<AtomicBool>,
+    /// The first error of the disk. The database tells only one of its threads which it was.
+    pub failure: Arc<OnceLock<io::Error>>,
 }
 
 #[derive(Debug, Default)]
@@ -57,6 +59,7 @@ impl CheckedFile {
             first: Mutex::new(vec![0; BLOCK_BYTES].into()),
             folder: None,
             closed: Arc::default(),
+            failure: Arc::default(),
         }
     }
 
@@ -70,7 +73,7 @@ impl CheckedFile {
     pub(super) fn open(file: Box<dyn File>, folder: &Arc<dyn Folder>) -> io::Result<CheckedFile> {
         let sums = folder.open(SUMS_FILE)?;
         let broken = || io::Error::new(io::ErrorKind::InvalidData, "its checksums are damaged");
-        // The length for the database is at most twice that of its blocks.
+        // The checksums are far shorter than their blocks. This bounds what a damaged size costs.
         let size = sums.size()?.min(file.size()? + (1 << 20));
         let mut bytes = vec![0; usize::try_from(size).map_err(|_| broken())?];
         sums.read_at(&mut bytes, 0)?;
@@ -91,11 +94,27 @@ impl CheckedFile {
         })
     }
 
+    fn fail(&self, why: io::Error) -> io::Error {
+        self.failure
+            .get_or_init(|| io::Error::new(why.kind(), why.to_string()));
+        why
+    }
+
     fn check_open(&self) -> io::Result<()> {
         if self.closed.load(Ordering::Acquire) {
             return Err(io::Error::other("the file is closed"));
         }
         Ok(())
+    }
+
+    fn sync_in(&self, folder: &dyn Folder) -> io::Result<()> {
+        let bytes = self.encode_sums()?;
+        self.file.sync()?;
+        folder.remove_if_present(NEXT_SUMS_FILE)?;
+        let next = folder.create(NEXT_SUMS_FILE)?;
+        next.write_at(&bytes, 0).and_then(|()| next.sync())?;
+        folder.rename(NEXT_SUMS_FILE, SUMS_FILE)?;
+        folder.sync()
     }
 
     fn encode_sums(&self) -> io::Result<Vec<u8>> {
@@ -140,9 +159,9 @@ impl CheckedFile {
             }
             let what =
                 format!("the {BLOCK_BYTES} bytes at byte {offset} are not those that were written");
-            return Err(io::Error::new(io::ErrorKind::InvalidData, what));
+            return Err(self.fail(io::Error::new(io::ErrorKind::InvalidData, what)));
         }
-        read
+        read.map_err(|why| self.fail(why))
     }
 
     fn write_block(&self, blocks: &Blocks, number: usize, block: &[u8]) -> io::Result<()> {
@@ -152,7 +171,9 @@ impl CheckedFile {
             return Ok(());
         }
         let offset = number as u64 * BLOCK_BYTES as u64;
-        self.file.write_at(block, offset)?;
+        self.file
+            .write_at(block, offset)
+            .map_err(|why| self.fail(why))?;
         blocks.sums[number].store(checksum(number, block), Ordering::Release);
         Ok(())
     }
@@ -201,16 +222,11 @@ impl StorageBackend for CheckedFile {
 
     fn sync_data(&self) -> io::Result<()> {
         self.check_open()?;
-        let Some(folder) = &self.folder else {
-            return Ok(());
-        };
-        let bytes = self.encode_sums()?;
-        self.file.sync()?;
-        folder.remove_if_present(NEXT_SUMS_FILE)?;
-        let next = folder.create(NEXT_SUMS_FILE)?;
-        next.write_at(&bytes, 0).and_then(|()| next.sync())?;
-        folder.rename(NEXT_SUMS_FILE, SUMS_FILE)?;
-        folder.sync()
+        let synced = self
+            .folder
+            .as_deref()
+            .map_or(Ok(()), |folder| self.sync_in(folder));
+        synced.map_err(|why| self.fail(why))
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
@@ -344,7 +360,7 @@ mod tests {
         folder.remove("file").unwrap();
         let cut = folder.create("file").unwrap();
         let file = CheckedFile { file: cut, ..file };
-        let why = file.read(0, &mut [0; 9]).expect_err("the file was cut");
+        let why = file.read(4096, &mut [0; 9]).expect_err("the file was cut");
         assert_eq!(why.kind(), io::ErrorKind::InvalidData);
     }
 }

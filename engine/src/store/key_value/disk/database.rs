@@ -55,7 +55,12 @@ pub(super) struct Database {
 
 impl Database {
     /// Opens the database in `file`, or makes one if that is empty.
-    pub fn start(file: CheckedFile, cache_bytes: usize, trouble: Trouble) -> io::Result<Database> {
+    pub fn start(
+        mut file: CheckedFile,
+        cache_bytes: usize,
+        trouble: Trouble,
+    ) -> io::Result<Database> {
+        file.failure = Arc::clone(&trouble.cause);
         let closed = Arc::clone(&file.closed);
         let mut builder = Builder::new();
         builder.set_cache_size(cache_bytes);

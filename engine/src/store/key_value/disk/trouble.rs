@@ -11,6 +11,8 @@ use crate::execution::state_machine::{StateTrouble, TroubleKind};
 pub(super) struct Trouble {
     path: Arc<PathBuf>,
     first: Arc<OnceLock<StateTrouble>>,
+    /// The error of the disk behind all later ones.
+    pub cause: Arc<OnceLock<io::Error>>,
 }
 
 impl Trouble {
@@ -18,6 +20,7 @@ impl Trouble {
         Trouble {
             path: Arc::new(path),
             first: Arc::default(),
+            cause: Arc::default(),
         }
     }
 
@@ -27,6 +30,7 @@ impl Trouble {
 
     /// Notes a failure and returns the first one.
     pub fn note(&self, doing: &str, why: &io::Error) -> StateTrouble {
+        let why = self.cause.get().unwrap_or(why);
         let new = || StateTrouble {
             kind: match why.kind() {
                 io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => TroubleKind::Full,
