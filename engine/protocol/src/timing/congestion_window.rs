@@ -48,7 +48,9 @@ use crate::types::Time;
 /// The window has room for this many of the largest batches, unless they have a high fixed cost.
 const BATCHES: u64 = 12;
 /// So many keep processors busy.
-const BATCHES_NEAR: u32 = 3;
+const BATCHES_NEAR: u64 = 3;
+/// The window lasts at least as long as this many fixed costs.
+const COSTS_MIN: u32 = 12;
 /// It always has room for this many of the smallest batches, and at first for more.
 const BATCHES_MIN: u64 = 2;
 const BATCHES_AT_START: u64 = 8;
@@ -170,22 +172,24 @@ impl CongestionWindow {
         let batches = self.batches();
         let batch = (window / batches).max(self.batch_min);
         // Many small batches take longer than the window explains.
-        let crowded = batches < BATCHES
-            && self.in_flight.len() as u64 > batches
-            && self.usual > self.lasts();
+        let crowded =
+            batches < BATCHES && self.in_flight.len() as u64 > batches && self.usual > self.lasts();
         let fits = self.in_flight_bytes + batch <= window && self.next_at <= now && !crowded;
         let batch = usize::try_from(batch).unwrap_or(usize::MAX);
         (fits || self.in_flight.is_empty()).then_some(batch)
     }
 
-    /// How many batches share the window. Their fixed costs take at most half of its time.
+    /// How many batches share the window. Their fixed costs should take an eighth of its time.
     fn batches(&self) -> u64 {
         if self.way.is_none() {
             let near = self.granted == u64::MAX;
-            return if near { BATCHES_NEAR.into() } else { BATCHES };
+            return if near { BATCHES_NEAR } else { BATCHES };
         }
-        let fit = self.lasts().as_nanos() / (self.fixed_cost().as_nanos() * 2).max(1);
-        u64::try_from(fit).map_or(BATCHES, |fit| fit.clamp(BATCHES_MIN, BATCHES))
+        let costs = self.lasts().as_nanos() / self.fixed_cost().as_nanos().max(1);
+        match u64::try_from(costs).unwrap_or(u64::MAX) {
+            ..6 => BATCHES_MIN,
+            costs => (costs / 8).clamp(BATCHES_NEAR, BATCHES),
+        }
     }
 
     /// At most how long each batch takes, however short it is.
@@ -310,7 +314,7 @@ impl CongestionWindow {
             (expected / 2).clamp(QUEUE_MIN, QUEUE_MAX).min(expected)
         };
         let cost = self.fixed_cost();
-        let for_cost = (cost * BATCHES_NEAR * 2).saturating_sub(expected);
+        let for_cost = (cost * COSTS_MIN).saturating_sub(expected);
         for_links.max(for_cost.min(QUEUE_FOR_COST_MAX.max(cost * 2)))
     }
 

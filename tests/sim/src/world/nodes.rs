@@ -393,7 +393,8 @@ impl World<'_> {
                 && !self.byzantine.contains(node)
             {
                 let waited = self.retried.settled(names);
-                self.reached.note_times("retry settled without an order", waited);
+                self.reached
+                    .note_times("retry settled without an order", waited);
             }
             self.step_machine(node, answer)?;
         }
