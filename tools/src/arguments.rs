@@ -162,7 +162,7 @@ pub fn snapshot_bytes(text: &str) -> Result<u64, String> {
         "auto" => Ok(Limits::BY_STATE),
         _ => text
             .parse()
-            .map_err(|error| format!("expected a number of bytes, or auto: {error}")),
+            .map_err(|_| "expected a number of bytes, or auto".to_owned()),
     }
 }
 

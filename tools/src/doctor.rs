@@ -11,6 +11,7 @@ use anyhow::{Result, anyhow, ensure};
 use clap::Args;
 use rustix::net::sockopt;
 use rustix::process::{Resource, getrlimit};
+use twostep_engine::configuration::Limits;
 use twostep_engine::discovery::News;
 use twostep_engine::node::cluster::IDENTITY_FILE;
 use twostep_engine::node::config::CONFIG_FILE;
@@ -156,8 +157,12 @@ fn space(config: &NodeConfig) -> Result<Outcome> {
         .options
         .journal_bytes_max(config.cluster.configuration.limits())
         >> 20;
+    let or = match config.cluster.configuration.limits().snapshot_every_bytes {
+        Limits::BY_STATE.. => " or three times a larger state",
+        _ => "",
+    };
     let words = format!(
-        "{free} MiB free. The journal grows to {needed} MiB, and snapshots need three times the state"
+        "{free} MiB free. The journal grows to {needed} MiB{or}, and snapshots need three times the state"
     );
     Ok(if free < needed {
         Warning(format!(

@@ -62,7 +62,8 @@ pub struct TestnetArgs {
     /// Make a snapshot sooner once the requests since the last one have this length. Journals grow to
     /// about three times as much. Use less than --log-bytes for nodes without journals. With `auto`
     /// it is 512 MiB, and a larger state delays snapshots until the requests are as long as the
-    /// state [default: auto; 536870912 with --snapshot-every or without journals]
+    /// state. A journal quota always gives a number [default: auto; 536870912 with another
+    /// --snapshot-every, or without journals]
     #[arg(long, value_name = "BYTES|auto", value_parser = snapshot_bytes)]
     snapshot_every_bytes: Option<u64>,
     /// Let `--misbehave` make nodes and clients of this cluster lie. Use it only for tests

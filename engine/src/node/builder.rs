@@ -280,7 +280,7 @@ impl NodeBuilder {
             waker,
             can_undo: executor.can_undo(),
             release,
-            snapshots: None,
+            snapshots: [None, None],
             removal: EpochRemoval::default(),
             ended: None,
         };

@@ -1,5 +1,5 @@
 //! Simulates how fast clusters of 4 to 101 nodes can be, and prints the tables of `docs/scale.md`.
-//! It takes a few minutes. With arguments it simulates one cluster in one region:
+//! It takes a few minutes. With arguments it simulates one cluster. A delay of 0 means five regions:
 //!
 //! ```text
 //! cargo run --release -p twostep-tests --bin scale
@@ -20,17 +20,18 @@ fn main() -> ExitCode {
     let numbers = std::env::args().skip(1).map(|word| word.parse().ok());
     match numbers.collect::<Option<Vec<u16>>>().as_deref() {
         Some([]) => print_tables(),
-        Some(&[nodes @ 4..=101, gbit @ 1..=1000, micros @ 1..=u16::MAX])
-            if matches!(nodes % 5, 1 | 4) =>
-        {
+        Some(&[nodes @ 4..=101, gbit @ 1..=1000, micros]) if matches!(nodes % 5, 1 | 4) => {
             twostep_crypto::remember_signatures();
             let case = Case {
                 nodes: nodes.into(),
-                regions: false,
+                regions: micros == 0,
                 gbit: gbit.into(),
                 shards: true,
             };
-            let measured = case.measure_at(Duration::from_micros(micros.into()));
+            let measured = match micros {
+                0 => case.measure(),
+                _ => case.measure_at(Duration::from_micros(micros.into())),
+            };
             println!("mode {}: {}", case.model().0, cell(&measured));
         }
         _ => {

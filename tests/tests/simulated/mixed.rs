@@ -95,7 +95,7 @@ fn a_dismissed_node_displaces_no_session() {
         visits: true,
         ..SimOptions::default()
     };
-    let seeds = [7_600_039, 7_600_096, 115];
+    let seeds = [7_600_039, 7_600_096, 91, 539, 685];
     reach(
         seeds,
         |seed| run_seed(&options, seed),

@@ -86,10 +86,10 @@ pub struct BenchArgs {
         "many_keys", "f", "learners", "clients", "pipeline", "rate", "op_bytes", "unchecked"])]
     growth: bool,
     /// With --growth: the states have 30 MB, 300 MB, and so on up to this size. Each node needs five
-    /// times as much on the disk
-    #[arg(long, value_name = "MB", default_value_t = 300, requires = "growth",
+    /// times as much on the disk [default: 300]
+    #[arg(long, value_name = "MB", requires = "growth",
         value_parser = value_parser!(u64).range(30..=30_000))]
-    largest_state: u64,
+    largest_state: Option<u64>,
     /// Print the report as a last line of JSON
     #[arg(long)]
     json: bool,
@@ -130,6 +130,13 @@ impl BenchArgs {
 
 /// Makes the load and prints its report; ends with status 0 if its checks found no fault.
 pub fn run(args: &BenchArgs) -> Result<ExitCode> {
+    if args.largest_state.is_some() && !args.growth {
+        bail!("--largest-state needs --growth");
+    }
+    args.report
+        .as_deref()
+        .map(pages::check_folder)
+        .transpose()?;
     let interrupt = Interrupt::install()?;
     if let Some(folder) = &args.cluster {
         let cluster = ClientFolder::load(folder)?.cluster;
@@ -162,7 +169,7 @@ pub fn run(args: &BenchArgs) -> Result<ExitCode> {
         let config = GrowthConfig {
             cluster: new_cluster,
             duration: args.duration.unwrap_or(AROUND),
-            state_mb_max: args.largest_state,
+            state_mb_max: args.largest_state.unwrap_or(300),
             interrupt: &interrupt,
             stop: StopFlag::default(),
         };

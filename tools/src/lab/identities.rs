@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, bail};
 use twostep_bench::LoadConfig;
 use twostep_engine::node::raise_descriptor_limit;
-use twostep_net::DriverChoice;
+use twostep_net::{DriverChoice, Transport};
 
 use super::load::of_client;
 
@@ -16,12 +16,15 @@ pub const IDENTITIES_MAX: i64 = 2000;
 /// one, and the others have the following numbers.
 pub fn configs(first: &LoadConfig, folder: &Path, count: u16) -> Result<Vec<LoadConfig>> {
     raise_descriptor_limit();
+    if first.tuning.carrier.transport != Transport::Tcp {
+        bail!("--identities needs a cluster with --transport tcp");
+    }
     if first.rate.is_some_and(|rate| rate < u64::from(count)) {
         bail!("--identities {count} needs a rate of at least {count} calls per second");
     }
     let config = |place: u16| {
         let own = of_client(&following(folder, place)?).with_context(|| {
-            format!("--identities {count} needs as many folders: see `twostep testnet --clients`")
+            format!("--identities {count} needs as many folders of clients (`twostep testnet --clients`)")
         })?;
         let mut config = first.clone();
         config.setup = own.setup;
@@ -36,6 +39,7 @@ pub fn configs(first: &LoadConfig, folder: &Path, count: u16) -> Result<Vec<Load
 
 /// The folder `client-(K + places)` beside the folder `client-K`.
 fn following(folder: &Path, places: u16) -> Result<PathBuf> {
+    let folder = std::path::absolute(folder)?;
     let name = folder.file_name().and_then(|name| name.to_str());
     let number = name.and_then(|name| name.strip_prefix("client-")?.parse::<u32>().ok());
     let Some(number) = number else {

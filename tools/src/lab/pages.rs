@@ -15,6 +15,13 @@ use crate::numbers::{grouped, grouped_rate};
 
 pub type Settings<'a> = [(&'a str, String)];
 
+/// Fails before the measurement, if its report could not be written afterwards.
+pub fn check_folder(file: &Path) -> Result<()> {
+    let folder = std::path::absolute(file)?.with_file_name(".");
+    let found = fs::read_dir(folder).map(drop);
+    found.with_context(|| format!("cannot write the report {}", file.display()))
+}
+
 pub fn write(page: &Page, file: &Path) -> Result<()> {
     fs::write(file, page.to_html())
         .with_context(|| format!("cannot write the report {}", file.display()))

@@ -7,7 +7,7 @@
 //! | `AskRelay` | proposer that lacks the retry | the node that sent `Relay` | link MAC | for the next `Relay` |
 //! | `Propose` | leader(r) | acceptors, learners | link MAC; the value is the body's digest | when acknowledgements are late, at the latest every T0/4, until n_l − f of them arrived |
 //! | `ProposeShard` | leader(r) whose links are full | acceptors, learners | link MAC; the value is the body's digest | never: the leader repeats the whole `Propose` |
-//! | `Shard` | acceptor | acceptors, learners | link MAC; its digest in `ProposeShard` | never |
+//! | `Shard` | acceptor | acceptors, learners | link MAC; the root or its digest in `ProposeShard` | never |
 //! | `Grant` | leader(r) | client | link MAC | once in a round trip, for the next bundle |
 //! | `Accepted` | acceptor | learners | link MAC | every T0/4 to each learner, until its `Ack` or low ≥ d |
 //! | `Replies`, `RepliesDigest` | learner | client | link MAC | never: learners answer a retry with `Found` |
@@ -132,9 +132,9 @@ pub enum Message<'a> {
         /// Mode L: as in `Propose`.
         seal: Option<Seal>,
         body_bytes: u32,
-        /// The digests of all shards, by place.
+        /// The Merkle root of the shards. In protocol version 1, the digests of all, by place.
         digests: Vec<Digest>,
-        /// That of the receiver. Empty if it is no acceptor.
+        /// That of the receiver, behind its path if there is a root. Empty if it is no acceptor.
         shard: &'a [u8],
     },
     /// An acceptor passes on the shard that the leader gave it.

@@ -26,7 +26,9 @@ const PERIOD: u32 = 32;
 const PINGS_MAX: usize = 8;
 /// The round trip to a quorum is shorter on a LAN.
 const DISTANT: Duration = Duration::from_millis(1);
-/// How long one round trip shows that the nodes are on a LAN. Those after it may be long because
+/// It is shorter than this within one region, also on busy links.
+const SPREAD: Duration = Duration::from_millis(50);
+/// How long one round trip shows that the nodes are so near. Those after it may be long because
 /// processors are busy.
 const NEAR_FOR: Duration = Duration::from_mins(10);
 /// How many clients get a ping in each interval.
@@ -52,6 +54,9 @@ pub(crate) struct RoundTrips {
     near_until: Time,
     /// Whether the nodes are farther apart than on a LAN.
     distant: bool,
+    /// The same two for one region.
+    in_region_until: Time,
+    spread: bool,
 }
 
 /// A sample of the clients that this learner answers. It only informs the operator.
@@ -78,6 +83,8 @@ impl RoundTrips {
             clients: Clients::default(),
             near_until: Time(0),
             distant: false,
+            in_region_until: Time(0),
+            spread: false,
         }
     }
 
@@ -85,6 +92,11 @@ impl RoundTrips {
     /// links may be.
     pub fn is_distant(&self) -> bool {
         self.distant
+    }
+
+    /// Whether the nodes are spread over several regions.
+    pub fn is_spread(&self) -> bool {
+        self.spread
     }
 
     /// The node sends a ping to all others. Returns its number.
@@ -138,7 +150,10 @@ impl RoundTrips {
                 if took < DISTANT {
                     self.near_until = now + NEAR_FOR;
                 }
-                self.distant = now >= self.near_until;
+                if took < SPREAD {
+                    self.in_region_until = now + NEAR_FOR;
+                }
+                (self.distant, self.spread) = (now >= self.near_until, now >= self.in_region_until);
             }
         }
     }

@@ -209,17 +209,10 @@ impl CongestionWindow {
         self.way = way.or(self.way);
     }
 
-    /// Whether batches wait on the links: even quick ones take clearly longer than a lone one, or a
-    /// lone one fills the links for a quarter of its time.
+    /// Whether batches wait on the links: even quick ones take clearly longer than a lone one.
     pub fn queues(&self) -> bool {
         let queue = (self.round_trip / 4).min(QUEUE_MAX / 2);
-        let fills = time_for(self.lone.1, self.rate()) > self.round_trip / 4;
-        !self.round_trip.is_zero() && (fills || self.quickest > self.round_trip + queue)
-    }
-
-    /// Whether more waits, here or at senders that have windows of their own.
-    pub(crate) fn is_busy(&self) -> bool {
-        self.busy
+        !self.round_trip.is_zero() && self.quickest > self.round_trip + queue
     }
 
     /// All bytes acknowledged so far.

@@ -55,8 +55,8 @@ impl DiskFaultHandle {
         DiskFaultHandle::default()
     }
 
-    /// The same faults for files that the node discards at each start. It never syncs them, so
-    /// faults of syncs do not apply.
+    /// The same faults for files that the node can make anew, such as the state on disk. Faults of
+    /// syncs do not apply to them.
     pub fn scratch(&self) -> DiskFaultHandle {
         DiskFaultHandle {
             shared: Arc::clone(&self.shared),

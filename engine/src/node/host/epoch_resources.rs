@@ -26,8 +26,9 @@ pub(crate) struct EpochResources {
     pub can_undo: bool,
     /// The newest release that the state machine has.
     pub release: u32,
-    /// Ends with the epoch.
-    pub snapshots: Option<SnapshotsThread>,
+    /// The threads of this epoch and of the one before. That one ends by itself, so the loop need not
+    /// wait while it frees an image.
+    pub snapshots: [Option<SnapshotsThread>; 2],
     pub removal: EpochRemoval,
     /// Why the node ends, if it does.
     pub ended: Option<Result<(), NodeError>>,

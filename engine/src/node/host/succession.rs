@@ -270,7 +270,7 @@ impl EpochResources {
         };
         let (snapshots, thread) = Snapshots::start(manager, archive, waker.clone())?;
         host.outbox.recorder = recorder;
-        self.snapshots = Some(thread);
+        self.snapshots = [Some(thread), self.snapshots[0].take()];
         Ok(snapshots)
     }
 }

@@ -147,7 +147,7 @@ impl Cluster {
             waker: WakeUp::new(|| {}),
             can_undo: false,
             release: 0,
-            snapshots: None,
+            snapshots: [None, None],
             removal: EpochRemoval::default(),
             ended: None,
         }

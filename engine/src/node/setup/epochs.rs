@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! node-0/          config.toml  identity  cluster.toml  journal/  snapshots/      the first epoch
+//! node-0/state/    the database of `state = "disk"`                               all epochs
 //! node-0/epoch-1/  birth  journal/  snapshots/                                    the second one
 //! ```
 //!

@@ -63,7 +63,7 @@ tunables! {
     state_machine: StateMachineKind = StateMachineKind::KeyValue, "NAME", "Replicated state machine: `key-value`, `abci` for an application in another process, or `null`, which does nothing. Use `null` to measure ordering alone";
     abci: String = "tcp://127.0.0.1:26658".to_owned(), "URL", "Where the application of `state_machine = abci` listens: tcp://HOST:PORT or unix:///PATH";
     abci_snapshots: bool = true, "BOOL", "Put snapshots of the ABCI application into those of the node. Switch it off at all nodes if their applications make different bytes";
-    state: StateForm = StateForm::Memory, "FORM", "Where the key-value store keeps its state: `memory`, or `disk`, a database in the node's folder. Use `disk` for states larger than the memory. Every start builds the database anew";
+    state: StateForm = StateForm::Memory, "FORM", "Where the key-value store keeps its state: `memory`, or `disk`, a database in the node's folder. Use `disk` for states larger than the memory. With a journal, a start goes on from the database";
     state_cache_bytes: usize = 64 << 20, "BYTES", "Memory for database pages with `state = disk`. Raise it if reads wait for the disk";
     durability: Durability = Durability::Sync, "MODE", "`sync`: the node syncs its journal before it sends anything that depends on it, so it may crash at any time. `memory` (the default of dev and bench): the node writes nothing to disk, so a restart counts as a lost disk, and a power cut as a Byzantine fault of every node that it hits. Use `memory` for tests and measurements only";
     journal_segment_bytes: u64 = SEGMENT_BYTES_USUAL, "BYTES", "Size of a journal file. The first files are smaller, and the node makes one file ahead. Lower it on small disks";

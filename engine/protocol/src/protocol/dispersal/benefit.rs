@@ -85,10 +85,6 @@ impl ShardBenefit {
     /// Whether to send a new proposal in shards. They take longer, so the window of the links grows.
     pub fn choose(&mut self, links: &mut CongestionWindow, now: Time) -> bool {
         let before = self.whole_rate();
-        if before.is_none() && links.is_busy() && links.queues() {
-            // The grants keep what waits at the clients.
-            self.full_at = Some(now);
-        }
         let full = self.are_full(now, FULL_FOR);
         self.state = match self.state {
             State::Rest { until } if now < until => return false,

@@ -18,7 +18,7 @@
 //! | event | rule |
 //! |---|---|
 //! | a leader's links are full, shards save a third of its bytes or more, and they help (`benefit.rs`) | send shards in place of the body |
-//! | a body is large, and there are many nodes | the same |
+//! | a body is large, and there are many nodes in one region | the same |
 //! | the leader of this regency proposes a shard, for the first time | pass it on |
 //! | enough shards that fit the leader's root are here (`merkle.rs`) | make the body whole, and treat the proposal like any other |
 //! | not enough come | nothing: the leader repeats the whole proposal when votes are late |
@@ -52,8 +52,8 @@ use crate::types::{Decree, Digest, NodeId, NodeSet, Party, Regency};
 
 /// A node may have early shards of as many bytes as this number of the largest bodies.
 const EARLY_BODIES: usize = 16;
-/// With so many acceptors, a leader sends shards without a trial if the copies of one body would have so
-/// many bytes. They would hold up a link of 1 Gbit/s for longer than the fifth delay takes.
+/// With so many acceptors in one region, a leader sends shards without a trial if the copies of one body would
+/// have so many bytes. They would hold up a link of 1 Gbit/s for longer than the fifth delay takes.
 const SHARDS_MANY: usize = 24;
 const FLOOD_BYTES: usize = 128 << 10;
 const DIGEST_BYTES: usize = size_of::<Digest>();
@@ -105,7 +105,9 @@ impl SubProtocols {
         });
         let proposer = self.ordering.proposer.as_mut();
         let code = code.filter(|code| {
-            let floods = code.len() >= SHARDS_MANY && code.len() * body.len() >= FLOOD_BYTES;
+            let floods = code.len() >= SHARDS_MANY
+                && code.len() * body.len() >= FLOOD_BYTES
+                && !self.round_trips.is_spread();
             proposer.is_some_and(|proposer| {
                 floods && proposer.is_new(proposal.decree)
                     || proposer.sends_shards(proposal.decree, turn.now)

@@ -41,7 +41,8 @@ impl DiskKeyValue {
         let file = CheckedFile::open(folder.open(DATABASE_FILE)?, folder)?;
         let database = Database::start(file, cache_bytes, trouble.clone())?;
         let Ok(mut chunks) = database.kept(Part::Length) else {
-            return Ok(None);
+            let cause = trouble.cause.get();
+            return cause.map_or(Ok(None), |why| Err(io::Error::other(why.to_string())));
         };
         let mut length = Vec::new();
         chunks.next(&mut length)?;
