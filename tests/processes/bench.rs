@@ -259,7 +259,7 @@ fn one_identity_has_hundreds_of_processes_and_one_too_many_is_told_so() {
         }
     };
     let mut clients: Vec<Client> = (0..511).map(connect).collect();
-    assert_eq!(testnet.answer("increment calls"), "1\n");
+    assert_eq!(testnet.answer("incr calls"), "1\n");
     has_links(511);
     clients.push(connect(511));
     has_links(512);

@@ -133,7 +133,7 @@ fn a_node_starts_from_its_database_and_serves_the_decrees_that_it_did_not_read()
     // Each start must find a state. The load goes on until all nodes have kept one.
     eventually("a start from the database", || {
         overwrite(&testnet);
-        testnet.answer("increment calls");
+        testnet.answer("incr calls");
         (0..3).for_each(|node| testnet.kill(node));
         let before = [0, 1, 2].map(|node| kept(&testnet, node));
         (0..3).for_each(|node| testnet.start(node, DISK));

@@ -14,7 +14,12 @@ use std::time::Duration;
 
 use twostep_sim::scale::{Case, Measured};
 
-const NODES: [usize; 5] = [4, 9, 14, 49, 99];
+/// Whether the nodes are in five regions, the Gbit/s of their uplinks, and their numbers.
+const TABLES: [(bool, u64, &[usize]); 3] = [
+    (false, 1, &[4, 9, 14, 49, 99]),
+    (false, 10, &[4, 14, 49]),
+    (true, 1, &[4, 14, 49]),
+];
 
 fn main() -> ExitCode {
     let numbers = std::env::args().skip(1).map(|word| word.parse().ok());
@@ -45,18 +50,19 @@ fn main() -> ExitCode {
 }
 
 fn print_tables() {
-    let networks = [(false, 1), (false, 10), (true, 1), (true, 10)];
-    let cases = networks.iter().flat_map(|&(regions, gbit)| {
+    let cases = TABLES.into_iter().flat_map(|(regions, gbit, nodes)| {
         let case = move |nodes, shards| Case {
             nodes,
             regions,
             gbit,
             shards,
         };
-        NODES.map(|nodes| [case(nodes, false), case(nodes, true)])
+        nodes
+            .iter()
+            .map(move |&nodes| [case(nodes, false), case(nodes, true)])
     });
     let measured = measure(cases.flatten().collect());
-    for (regions, gbit) in networks {
+    for (regions, gbit, _) in TABLES {
         let place = if regions {
             "Five regions"
         } else {

@@ -212,7 +212,8 @@ fn a_read_may_name_a_decree_that_only_tentative_replies_have_proved() {
 fn fills_for_a_node_that_cannot_rejoin_come_to_rest() {
     let seed = 830_002_741;
     let report = run_byzantine(Mix::default().scenario(seed), seed);
-    assert!(report.is_clean() && report.decrees > 4000, "{report:?}");
+    let was_filled = report.decrees > 4 * report.operations;
+    assert!(report.is_clean() && was_filled, "{report:?}");
 }
 
 /// Proposers rightly forgot these retries. After healing, the cluster had no work for a while.

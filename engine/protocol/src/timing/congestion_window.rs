@@ -60,6 +60,9 @@ const QUEUE_MIN: Duration = Duration::from_millis(15);
 const QUEUE_MAX: Duration = Duration::from_millis(40);
 /// The queue grows up to this for the sake of fixed costs, or up to that of two batches.
 const QUEUE_FOR_COST_MAX: Duration = Duration::from_millis(80);
+/// On a longer way the window lasts long enough for any fixed cost. A slow lone batch there has waited
+/// for a link.
+const WAY_LONG: Duration = Duration::from_millis(15);
 /// A measured rate counts for one to two periods of this many round trips.
 const PERIOD_ROUNDS: u32 = 8;
 const PROBE_ROUNDS: u32 = 2;
@@ -194,12 +197,12 @@ impl CongestionWindow {
 
     /// At most how long each batch takes, however short it is.
     fn fixed_cost(&self) -> Duration {
-        let Some(way) = self.way else {
+        let Some(way) = self.way.filter(|way| *way < WAY_LONG) else {
             return Duration::ZERO;
         };
         let (took, bytes) = self.lone;
         let carried = time_for(bytes.saturating_sub(self.batch_min), self.rate());
-        // Shards take another delay, and larger batches travel longer. So a long way hides the cost.
+        // Shards take another delay.
         let own = took.min(self.round_trip).saturating_sub(way * 2);
         own.saturating_sub(carried)
     }

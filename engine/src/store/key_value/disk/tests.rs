@@ -23,12 +23,13 @@ fn ask(store: &impl StateMachine, key: &[u8]) -> Vec<u8> {
 }
 
 fn fill(store: &mut impl StateMachine, keys: u32) {
-    for key in 0..keys {
-        let value = vec![key.to_le_bytes()[0]; 100 + (key % 900) as usize];
-        let key = key.to_be_bytes();
-        let (key, value) = (&key, &value);
-        run(store, &Operation::Put { key, value });
-    }
+    (0..keys).for_each(|key| put(store, key));
+}
+
+fn put(store: &mut impl StateMachine, key: u32) {
+    let value = vec![key.to_le_bytes()[0]; 100 + (key % 900) as usize];
+    let (key, value) = (&key.to_be_bytes(), &value);
+    run(store, &Operation::Put { key, value });
 }
 
 #[derive(Clone, Debug)]
@@ -213,6 +214,13 @@ fn overwriting_values_does_not_make_the_file_grow() {
     let folder = MemoryFolder::new();
     let mut store = small(&*folder, 50_000);
     let size = || folder.open(DATABASE_FILE).unwrap().size().unwrap();
+    // A commit that is late would be larger than the others.
+    let fill = |store: &mut DiskKeyValue, keys| {
+        for key in 0..keys {
+            put(store, key);
+            store.await_commits().unwrap();
+        }
+    };
     fill(&mut store, 2000);
     let mut image = store.snapshot();
     (0..3).for_each(|_| fill(&mut store, 2000));
