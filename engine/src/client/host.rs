@@ -69,6 +69,9 @@ pub struct ClientTurn<'a> {
     /// The time of this turn.
     pub now: Time,
     net: &'a Net,
+    /// Whether any node has sent a message. A node that has too many links refuses one only after
+    /// its handshake.
+    pub(super) is_admitted: bool,
 }
 
 impl ClientTurn<'_> {
@@ -241,6 +244,7 @@ impl ClientLoop {
             now: Time(0),
             asks_at: Time(0),
             is_news: false,
+            is_admitted: false,
         };
         (&mut self.reactor, host)
     }
@@ -271,6 +275,7 @@ struct ClientHost<'a> {
     asks_at: Time,
     /// Whether the application does not know the present cluster.
     is_news: bool,
+    is_admitted: bool,
 }
 
 impl ClientHost<'_> {
@@ -345,6 +350,7 @@ impl Service for ClientHost<'_> {
             return;
         };
         self.silence.end();
+        self.is_admitted = true;
         let (epoch, bytes) = wire::split_epoch(bytes);
         let present = self.cluster.configuration.epoch();
         if epoch != wire::short(present) && !wire::shows_birth(bytes) {
@@ -406,6 +412,7 @@ impl Service for ClientHost<'_> {
             core: self.core,
             now,
             net,
+            is_admitted: self.is_admitted,
         });
         if self.silence.is_too_long(self.core.unresolved() > 0, now) {
             tracing::warn!("no node answers: connecting to all of them again");

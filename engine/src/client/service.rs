@@ -319,7 +319,8 @@ impl ClientService {
         let Some((report, sender, until)) = self.connecting.take() else {
             return;
         };
-        if client.reachable() {
+        // Nodes that say nothing may be busy. The first call finds that out.
+        if client.reachable() && (client.is_admitted || until <= client.now) {
             if report.send(Ok(sender)).is_err() {
                 self.stopped = true;
             }
