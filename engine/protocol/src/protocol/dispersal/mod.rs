@@ -52,8 +52,8 @@ use crate::types::{Decree, Digest, NodeId, NodeSet, Party, Regency};
 
 /// A node may have early shards of as many bytes as this number of the largest bodies.
 const EARLY_BODIES: usize = 16;
-/// With so many acceptors in one region, a leader sends shards without a trial if the copies of one body would
-/// have so many bytes. They would hold up a link of 1 Gbit/s for longer than the fifth delay takes.
+/// A leader skips the trial if its region has [`SHARDS_MANY`] other acceptors, and its copies of one
+/// body would have [`FLOOD_BYTES`]. Those take a millisecond at 1 Gbit/s, more than the fifth delay.
 const SHARDS_MANY: usize = 24;
 const FLOOD_BYTES: usize = 128 << 10;
 const DIGEST_BYTES: usize = size_of::<Digest>();

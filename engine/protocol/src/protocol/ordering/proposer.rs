@@ -39,7 +39,7 @@ const EACH: Duration = Duration::from_millis(2);
 const DISTANT_MAX: u64 = 64;
 /// All copies that are retransmitted at once have no more bytes than the window, or than this.
 const REPEATED_MIN: u64 = 64 << 10;
-/// If the copies of one proposal would fill so many windows, measured times do not hasten its repeat.
+/// The leader waits T0/4 before it repeats a proposal whose copies would fill this many windows.
 const COSTLY_WINDOWS: u64 = 4;
 
 #[derive(Debug)]
