@@ -44,6 +44,8 @@ spec:
   serviceName: twostep
   replicas: 4
   podManagementPolicy: Parallel
+  # A rolling update of parallel pods would go on while another pod is down. README.md evicts them in turn.
+  updateStrategy: {type: OnDelete}
   minReadySeconds: 5
   selector:
     matchLabels: {app: twostep}

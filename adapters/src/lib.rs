@@ -6,15 +6,27 @@
 //! CometBFT client ─► rpc ──┘                         └─► abci ─► your application
 //! ```
 //!
-//! The modules `redis`, `rpc`, `abci` and `objects` need the features `redis`, `http`, `abci` and `s3`. They have a crate
+//! `order` lets any HTTP client append to the order and read it, whatever the state machine is.
+//!
+//! The modules `redis`, `order`, `rpc`, `abci` and `objects` need the features `redis`, `order`, `http`, `abci` and `s3`. They have a crate
 //! of their own, so the engine knows none of their libraries, and a release build optimises them.
 
 #![deny(missing_docs)]
 
 #[cfg(feature = "abci")]
 pub mod abci;
+#[cfg(any(feature = "order", feature = "redis"))]
+pub mod budget;
+#[cfg(feature = "order")]
+pub mod http_server;
+#[cfg(feature = "order")]
+mod metered;
 #[cfg(feature = "s3")]
 pub mod objects;
+#[cfg(feature = "order")]
+pub mod order;
+#[cfg(feature = "order")]
+mod raw_quotes;
 #[cfg(feature = "redis")]
 pub mod redis;
 #[cfg(feature = "http")]

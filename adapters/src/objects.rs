@@ -6,7 +6,7 @@ use std::time::Duration;
 use object_store::aws::AmazonS3Builder;
 use object_store::prefix::PrefixStore;
 use object_store::{Error, ObjectStore, ObjectStoreExt, PutMode, RetryConfig, UpdateVersion};
-use twostep_engine::passive::{Memory, Versioned};
+use twostep_engine::passive::{Memory, Versioned, in_time};
 
 /// Any store whose conditional writes go by ETags, such as S3 or `object_store::memory::InMemory`.
 #[derive(Debug)]
@@ -53,6 +53,16 @@ impl ObjectMemory {
 
 impl Memory for ObjectMemory {
     async fn read(&self, key: &str) -> io::Result<Option<Versioned>> {
+        in_time(self.get(key)).await
+    }
+
+    async fn swap(&self, key: &str, e_tag: Option<String>, bytes: Vec<u8>) -> io::Result<bool> {
+        in_time(self.put(key, e_tag, bytes)).await
+    }
+}
+
+impl ObjectMemory {
+    async fn get(&self, key: &str) -> io::Result<Option<Versioned>> {
         let object = match self.0.get(&key.into()).await {
             Err(Error::NotFound { .. }) => return Ok(None),
             object => object?,
@@ -68,7 +78,7 @@ impl Memory for ObjectMemory {
         }))
     }
 
-    async fn swap(&self, key: &str, e_tag: Option<String>, bytes: Vec<u8>) -> io::Result<bool> {
+    async fn put(&self, key: &str, e_tag: Option<String>, bytes: Vec<u8>) -> io::Result<bool> {
         let mode = match e_tag {
             None => PutMode::Create,
             Some(_) => PutMode::Update(UpdateVersion {

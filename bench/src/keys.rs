@@ -22,6 +22,26 @@ pub struct KeySpace {
 }
 
 impl KeySpace {
+    /// All its keys.
+    pub fn all(self) -> impl Iterator<Item = Vec<u8>> {
+        (0..self.keys).map(|number| key(number).to_vec())
+    }
+
+    /// The keys and values that the client at this place of a load puts, without an end.
+    pub fn puts_of(
+        self,
+        place: usize,
+        op_bytes: usize,
+    ) -> impl Iterator<Item = (Vec<u8>, Vec<u8>)> {
+        let mut steps = Steps::new(self, false, op_bytes).of_client(place);
+        std::iter::from_fn(move || {
+            let step @ (Step::Put(number) | Step::Read(number)) = steps.peek()?;
+            steps.take();
+            steps.operation(step);
+            Some((key(number).to_vec(), steps.value.clone()))
+        })
+    }
+
     pub(crate) fn check(self) -> Result<(), String> {
         let (keys, reads) = (self.keys, self.reads_per_cent);
         if keys == 0 || keys > KEYS_MAX {

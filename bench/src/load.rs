@@ -480,6 +480,7 @@ impl<F: FnMut(&Sample)> Load<F> {
             self.report.gaps += findings.gaps;
             self.report.duplicates += findings.duplicates;
             self.report.unverified += u32::from(worker.last.is_none());
+            self.report.counter_keys.push(worker.key.clone());
         }
         let increment = self.workers.first().map_or(0, |one| one.operation.len());
         self.report.op_bytes = self.steps.as_mut().map_or(increment, Steps::put_bytes);

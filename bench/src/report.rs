@@ -38,6 +38,9 @@ const PERCENTS: [f64; 16] = [
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct LoadReport {
+    /// The keys of the sessions' counters, which are still in the store.
+    #[serde(skip)]
+    pub counter_keys: Vec<Vec<u8>>,
     pub sessions: u32,
     pub pipeline: usize,
     /// The requested calls per second; null in a closed loop.
@@ -90,6 +93,7 @@ impl LoadReport {
         };
         let mut all = first.clone();
         for load in &loads[1..] {
+            all.counter_keys.extend_from_slice(&load.counter_keys);
             all.seconds += load.seconds;
             all.operations += load.operations;
             all.client_cpu_s += load.client_cpu_s;

@@ -76,6 +76,7 @@ contexts! {
     NextSeed = "next seed",
     Renewal = "renewal",
     Announcement = "announcement",
+    Block = "block",
 }
 
 /// The digest of `bytes` without a cluster: only for [`Context::Configuration`],

@@ -17,7 +17,7 @@
 use std::fmt;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Write};
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
@@ -67,7 +67,7 @@ pub enum KeyError {
     #[error("identity {path}: expected a regular file")]
     NotAFile { path: PathBuf },
     #[error(
-        "identity {path}: mode {mode:04o} lets others at the private keys; run: chmod 600 {path}"
+        "identity {path}: mode {mode:04o} lets others at the private keys. A Secret of Kubernetes needs defaultMode 0440 and an fsGroup; elsewhere run: chmod 600 {path}"
     )]
     OpenToOthers { path: PathBuf, mode: u32 },
     #[error(
@@ -166,6 +166,9 @@ impl Identity {
     pub fn load(path: &Path) -> Result<Identity, KeyError> {
         // Checked before opening, because opening a pipe would wait for its writer.
         let before = fs::metadata(path).map_err(|source| match source.kind() {
+            io::ErrorKind::NotFound if path.is_symlink() => {
+                io_error(path, "follow the link", source)
+            }
             io::ErrorKind::NotFound => KeyError::Missing { path: path.into() },
             _ => io_error(path, "find the file", source),
         })?;
@@ -177,7 +180,10 @@ impl Identity {
             .metadata()
             .map_err(|source| io_error(path, "read the mode", source))?;
         let mode = metadata.permissions().mode() & 0o7777;
-        if mode & 0o077 != 0 {
+        // A Secret of Kubernetes belongs to root, and its pod reads it as a member of the group.
+        let is_lent =
+            metadata.uid() == 0 && fs::metadata("/proc/self").is_ok_and(|own| own.uid() != 0);
+        if mode & if is_lent { 0o037 } else { 0o077 } != 0 {
             return Err(KeyError::OpenToOthers {
                 path: path.into(),
                 mode,
@@ -216,6 +222,8 @@ impl Identity {
             return Err((1, "at most 512 bytes in the file"));
         }
         let mut lines = text
+            .strip_prefix(b"\xef\xbb\xbf")
+            .unwrap_or(text)
             .split(|&byte| byte == b'\n')
             .map(|line| std::str::from_utf8(line).unwrap_or("").trim_end());
         if lines.next() != Some(HEADER) {

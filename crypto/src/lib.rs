@@ -52,6 +52,7 @@
 //! | [`Context::Hello`] | `hello` | the first packet of a link |
 //! | [`Context::Renewal`] | `renewal` | signed; a node's keys for the next epoch |
 //! | [`Context::Announcement`] | `announcement` | signed; a node's address and versions |
+//! | [`Context::Block`] | `block` | signed; the next block of an ABCI application |
 //! | [`Context::NextSeed`] | `next seed` | unscoped; [`Identity::renewed`] |
 //! | [`Context::SigningSeed`] | `signing seed` | unscoped; [`Identity`] |
 //! | [`Context::AgreementSeed`] | `agreement seed` | unscoped; [`Identity`] |

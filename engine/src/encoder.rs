@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use twostep_net::packet::GAP_BYTES_MIN;
-use twostep_net::{LinkId, Net, SendOutcome};
+use twostep_net::{Body, LinkId, Net, SendOutcome};
 
 use crate::message::Message;
 use crate::message::wire;
@@ -20,6 +20,8 @@ pub(crate) struct MessageEncoder {
 /// An encoded message. Its bundle or body is not copied.
 pub(crate) struct EncodedMessage<'a> {
     pub parts: [&'a [u8]; 2],
+    /// The second part, if links can share its buffer.
+    pub shared: Option<&'a Body>,
     pub gaps: &'a [Range<usize>],
 }
 
@@ -38,6 +40,7 @@ impl MessageEncoder {
         wire::gaps(message, self.head.len(), GAP_BYTES_MIN, &mut self.gaps);
         EncodedMessage {
             parts: [&self.head, rest],
+            shared: message.body(),
             gaps: &self.gaps,
         }
     }
@@ -45,6 +48,9 @@ impl MessageEncoder {
 
 impl EncodedMessage<'_> {
     pub(crate) fn send(&self, net: &mut Net, link: LinkId) -> SendOutcome {
-        net.send_gapped(link, &self.parts, self.gaps)
+        match self.shared {
+            Some(body) => net.send_shared(link, self.parts[0], body, self.gaps),
+            None => net.send_gapped(link, &self.parts, self.gaps),
+        }
     }
 }

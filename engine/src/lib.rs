@@ -120,10 +120,14 @@ mod first_release;
 pub mod guide;
 #[doc(hidden)]
 pub mod journal;
+mod mirror;
 #[doc(hidden)]
 pub mod node;
+#[doc(hidden)]
+pub mod order;
 #[cfg(feature = "passive")]
 pub mod passive;
+pub mod proof;
 #[cfg(feature = "store")]
 pub mod store;
 mod wall_clock;
@@ -137,9 +141,10 @@ pub use twostep_protocol::{
 
 #[doc(inline)]
 pub use self::client::{
-    Answer, CallError, CallRefused, Client, ClientOptions, ClientSetup, ClientTuning, Committed,
-    ConnectError, FollowError, Follower, Freshness, OpenError, OrderedOperation, PoolError,
-    ReadError, Rejection, Session, SessionError, SessionPool, StreamStart, Transaction,
+    Answer, AppendError, Appended, BadCursor, CallError, CallRefused, Client, ClientOptions,
+    ClientSetup, ClientTuning, Committed, ConnectError, Cursor, FollowError, Follower, Freshness,
+    OpenError, OrderedDecree, OrderedOperation, PoolError, ReadError, Rejection, SavedState,
+    Session, SessionError, SessionPool, StreamStart, Transaction,
 };
 #[doc(inline)]
 pub use self::execution::{
@@ -151,6 +156,7 @@ pub use self::execution::{
 };
 #[doc(hidden)]
 pub use self::first_release::*;
+pub use self::mirror::{Mirror, MirrorError, MirrorHandle, MirrorStatus};
 #[cfg(feature = "program")]
 #[doc(inline)]
 pub use self::node::program::NodeArgs;
@@ -160,3 +166,5 @@ pub use self::node::{
     client_folder::ClientFolderError,
     config::{ConfigError, Override},
 };
+#[doc(inline)]
+pub use self::order::replay::ReplayError;

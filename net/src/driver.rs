@@ -2,12 +2,14 @@
 //!
 //! Events are edges, as in epoll. After `readable` the loop reads until a read is short or returns
 //! `WouldBlock`; after `writable` it writes in the same way. A completion-based driver such as
-//! `io_uring` reads ahead into its own buffers and copies what the loop writes. All drivers pass
-//! the same tests.
+//! `io_uring` has buffers of its own for small reads and writes. All drivers pass the same tests.
 
-use std::io;
+use std::fs::File;
+use std::io::{self, IoSlice};
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::os::fd::{BorrowedFd, RawFd};
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::cookie::Cookies;
@@ -35,6 +37,16 @@ pub struct Syscalls {
     pub writes: u64,
     /// Waits for events. With `io_uring` they also carry reads and writes.
     pub polls: u64,
+}
+
+/// A write to a file. It owns all that the kernel uses meanwhile.
+#[derive(Debug)]
+pub struct FileWrite {
+    pub file: Arc<File>,
+    pub buffer: Vec<u8>,
+    /// The bytes of `buffer` to write.
+    pub range: Range<usize>,
+    pub offset: u64,
 }
 
 /// The sockets of one loop. See the module for the meaning of events.
@@ -74,6 +86,13 @@ pub trait Driver: Send {
     /// Reads bytes; zero bytes mean the end of the stream. `WouldBlock` if nothing is there.
     fn read(&mut self, key: Key, into: &mut [u8]) -> io::Result<usize>;
 
+    /// As [`read`](Self::read), into `first` and then into `second`.
+    fn read_both(&mut self, key: Key, first: &mut [u8], second: &mut [u8]) -> io::Result<usize> {
+        let count = self.read(key, first)?;
+        let more = (count == first.len()).then(|| self.read(key, second));
+        Ok(count + more.and_then(Result::ok).unwrap_or(0))
+    }
+
     /// The loop reads nothing of this socket until it says otherwise. Drivers whose sockets share
     /// buffers must not leave its bytes there.
     fn pause_reads(&mut self, key: Key, paused: bool) {
@@ -83,11 +102,34 @@ pub trait Driver: Send {
     /// Writes the front of `from`, perhaps not all of it. `WouldBlock` if there is no room.
     fn write(&mut self, key: Key, from: &[u8]) -> io::Result<usize>;
 
+    /// As [`write`](Self::write), for the joined `parts`.
+    fn write_parts(&mut self, key: Key, parts: &[IoSlice<'_>]) -> io::Result<usize> {
+        let joined: Vec<u8> = parts.iter().flat_map(|part| part.iter().copied()).collect();
+        self.write(key, &joined)
+    }
+
     /// Writes all `bytes` without a copy, and leaves an empty buffer in their place. Returns false,
     /// and does nothing, if the driver cannot do that now or has no use for it.
     fn take_buffer(&mut self, key: Key, bytes: &mut Vec<u8>) -> bool {
         let _ = (key, bytes);
         false
+    }
+
+    /// See [`Net::takes_file_write`](crate::Net::takes_file_write).
+    fn takes_file_write(&self) -> bool {
+        false
+    }
+
+    /// See [`Net::write_file`](crate::Net::write_file).
+    fn write_file(&mut self, write: FileWrite) {
+        drop(write);
+        panic!("the {} driver writes no files", self.name());
+    }
+
+    /// See [`Net::written_file`](crate::Net::written_file).
+    fn written_file(&mut self, patience: Duration) -> Option<(FileWrite, io::Result<usize>)> {
+        let _ = patience;
+        None
     }
 
     /// The socket of a stream, for its options. None if the key names no TCP stream.

@@ -20,9 +20,9 @@
 //!   why links end.
 //! * [`public_pages`]: what a node shows to parties that have no link.
 //! * `cookie`: what a stranger must return before we spend anything on it.
-//! * `reassembly`: fragments of large messages on a stream. On datagrams: `replay` (counters
-//!   already received), `fragments` (incomplete messages), `retransmission` (missing fragments) and
-//!   `flow` (how much may be in flight).
+//! * On a stream, `large_packet` and `reassembly` receive large messages into the buffers that they
+//!   keep. On datagrams: `replay` (counters already received), `fragments` (incomplete messages),
+//!   `retransmission` (missing fragments) and `flow` (how much may be in flight).
 //! * [`driver`]: the interface to the operating system, implemented by [`mio`], `uring` and, for
 //!   datagrams, `udp`. [`choice`] selects one. `poller`, `by_key` and `tcp` are shared by drivers.
 //! * [`net`](mod@net): the links of a loop. [`reactor`]: the loop. [`clock`]: monotonic time.
@@ -44,6 +44,7 @@ pub mod fault;
 mod flow;
 mod fragments;
 mod hello;
+mod large_packet;
 pub mod link;
 pub mod mio;
 pub mod net;
@@ -70,6 +71,7 @@ pub use clock::{CLOCK_OFFSET_MS_MAX, Clock, ClockOffset};
 pub use config::{Carrier, DriverChoice, Idle, Limits, ReactorConfig, Transport, UnknownDriver};
 pub use cookie::{COOKIE_BYTES, Cookies};
 pub use counters::Counters;
+pub use driver::FileWrite;
 pub use fault::{Direction, FaultRule, Faults};
 pub use hello::{DATAGRAM_HELLO_BYTES, Directory, HELLO_BYTES, MAGIC};
 pub use link::{LinkId, PeerIdentity, SendOutcome, dials};

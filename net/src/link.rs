@@ -30,16 +30,21 @@ use std::time::Instant;
 use twostep_crypto::{EphemeralKey, Party, PublicIdentity};
 
 use crate::hello::{HELLO_BYTES, Hello, Local};
+use crate::large_packet::{LARGE_BYTES_MIN, LargePacket};
 use crate::outbox::Outbox;
 use crate::packet::{
     Fragment, Frames, Header, Opener, PacketKind, PacketLimits, Sealer, frames, split,
 };
+use crate::pool::{Body, LazyPool};
 use crate::reassembly::Reassembly;
 use crate::refusal::{LinkError, Refused, read_refusal};
 use datagrams::Datagrams;
 use handshake::push_plain_refusal;
 
 pub(crate) use datagram_handshake::UnverifiedRefusal;
+
+/// A link copies shorter bodies: that costs less than a packet of their own.
+const SHARED_BYTES_MIN: usize = 8 * 1024;
 
 /// Names a link of a loop. Never reused within a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -99,6 +104,10 @@ pub(crate) enum Step<'a> {
     Up(usize),
     /// A data packet and its frames.
     Data(usize, Frames<'a>),
+    /// The link has taken all bytes for a large packet, which is still incomplete.
+    Partial,
+    /// The last bytes of a large data packet. Return it with [`Link::reuse`].
+    Large(usize, Box<LargePacket>),
     /// A datagram that needs no further action.
     Done(usize),
     /// A datagram that does not verify, or not yet. Anybody may have sent it.
@@ -106,6 +115,13 @@ pub(crate) enum Step<'a> {
     /// The peer ends the link and says why.
     RefusedUs(Refused),
     Closed,
+}
+
+/// A message that came in fragments.
+pub(crate) enum Reassembled {
+    Stream(Body),
+    /// Return the buffer with [`Link::give_back`].
+    Datagrams(Vec<u8>),
 }
 
 pub(crate) struct Link {
@@ -149,6 +165,39 @@ struct Session {
     sealer: Sealer,
     opener: Opener,
     reassembly: Reassembly,
+    /// None before the first one, and while its messages are delivered.
+    large: Option<Box<LargePacket>>,
+}
+
+impl Session {
+    /// Takes the front of `bytes` for a large packet that has begun.
+    fn continue_large(
+        &mut self,
+        bytes: &[u8],
+        pool: &LazyPool,
+    ) -> Result<Step<'static>, LinkError> {
+        let large = self.large.as_mut().expect("it has begun");
+        let length = large.add(bytes, &mut self.reassembly, pool.get())?;
+        let Some(mut large) = self.large.take_if(|large| large.is_complete()) else {
+            return Ok(Step::Partial);
+        };
+        large.verify(&mut self.opener, &self.reassembly)?;
+        Ok(Step::Large(length, large))
+    }
+
+    /// Receives an incomplete packet in parts, if that pays off.
+    fn begin_large(&mut self, bytes: &[u8], pool: &LazyPool) -> Result<Step<'static>, LinkError> {
+        let Some((header, rest)) = bytes.split_first_chunk() else {
+            return Ok(Step::Incomplete);
+        };
+        let Header { length, kind, .. } = Header::read(header);
+        let is_large = length as usize >= LARGE_BYTES_MIN && PacketKind::holds_messages(kind);
+        if !is_large || self.opener.decrypts() {
+            return Ok(Step::Incomplete);
+        }
+        self.large.get_or_insert_default().begin(header);
+        self.continue_large(rest, pool)
+    }
 }
 
 impl Link {
@@ -194,13 +243,17 @@ impl Link {
         &mut self,
         local: &Local,
         bytes: &'a mut [u8],
+        pool: &LazyPool,
     ) -> Result<Step<'a>, LinkError> {
         if self.datagrams.is_some() {
             return self.receive_datagram(local, bytes);
         }
         if let State::Up(session) = &mut self.state {
+            if session.large.as_ref().is_some_and(|one| one.has_begun()) {
+                return session.continue_large(bytes, pool);
+            }
             let Some(packet) = split(bytes, self.limits.packet_bytes_max)? else {
-                return Ok(Step::Incomplete);
+                return session.begin_large(bytes, pool);
             };
             let (length, kind) = (packet.len(), Header::read(packet).kind);
             let body = session.opener.unseal(&mut bytes[..length])?;
@@ -218,34 +271,85 @@ impl Link {
         self.handshake(local, bytes)
     }
 
+    /// Whether large packets can be received in parts.
+    pub fn receives_in_parts(&self) -> bool {
+        let is_plain = matches!(&self.state, State::Up(session) if !session.opener.decrypts());
+        is_plain && self.datagrams.is_none()
+    }
+
+    /// Where the next bytes of the stream belong. Empty unless they are a payload of a large packet.
+    pub fn payload_room(&mut self) -> &mut [u8] {
+        match self.large() {
+            Some((large, reassembly)) => large.room(reassembly),
+            None => &mut [],
+        }
+    }
+
+    /// The first `count` bytes of the [`payload_room`](Self::payload_room) have arrived.
+    pub fn payload_filled(&mut self, count: usize) {
+        if let Some((large, reassembly)) = self.large() {
+            large.filled(count, reassembly);
+        }
+    }
+
+    fn large(&mut self) -> Option<(&mut LargePacket, &mut Reassembly)> {
+        let State::Up(session) = &mut self.state else {
+            return None;
+        };
+        Some((session.large.as_deref_mut()?, &mut session.reassembly))
+    }
+
+    pub fn reuse(&mut self, mut packet: Box<LargePacket>) {
+        if let State::Up(session) = &mut self.state {
+            packet.clear();
+            session.large = Some(packet);
+        }
+    }
+
     /// Adds a fragment of a packet that [`receive`](Self::receive) has just opened. Returns the
-    /// message if it is complete. Return its buffer with [`give_back`](Self::give_back).
+    /// message if it is complete.
     pub fn reassemble(
         &mut self,
         fragment: &Fragment<'_>,
+        pool: &LazyPool,
         now: Instant,
-    ) -> Result<Option<Vec<u8>>, LinkError> {
+    ) -> Result<Option<Reassembled>, LinkError> {
         let State::Up(session) = &mut self.state else {
             return Ok(None);
         };
-        let max = self.limits.message_bytes_max;
         if let Some(datagrams) = &mut self.datagrams {
-            return Ok(datagrams.fragments.add(fragment, max, now)?);
+            let max = self.limits.message_bytes_max;
+            let message = datagrams.fragments.add(fragment, max, now)?;
+            return Ok(message.map(Reassembled::Datagrams));
         }
-        let complete = session.reassembly.add(fragment, max)?;
-        Ok(complete.then(|| session.reassembly.take()))
+        let message = session.reassembly.add(fragment, pool.get())?;
+        Ok(message.map(Reassembled::Stream))
     }
 
     pub fn give_back(&mut self, buffer: Vec<u8>) {
         if let Some(datagrams) = &mut self.datagrams {
             datagrams.fragments.give_back(buffer);
-        } else if let State::Up(session) = &mut self.state {
-            session.reassembly.give_back(buffer);
         }
     }
 
     /// Queues one message, given in parts. The tag does not cover its `gaps`. Never blocks.
     pub fn send(&mut self, parts: &[&[u8]], gaps: &[Range<usize>]) -> SendOutcome {
+        self.queue(parts, None, gaps)
+    }
+
+    /// The same for the message of `head` and `body`. A plain stream does not copy a large body.
+    pub fn send_shared(&mut self, head: &[u8], body: &Body, gaps: &[Range<usize>]) -> SendOutcome {
+        let shares = body.len() >= SHARED_BYTES_MIN && self.datagrams.is_none();
+        self.queue(&[head, body], shares.then_some(body), gaps)
+    }
+
+    /// `shared`: the second and last part.
+    fn queue(
+        &mut self,
+        parts: &[&[u8]],
+        shared: Option<&Body>,
+        gaps: &[Range<usize>],
+    ) -> SendOutcome {
         let State::Up(session) = &mut self.state else {
             return SendOutcome::NoLink;
         };
@@ -255,6 +359,11 @@ impl Link {
         }
         if !self.outbox.has_room(self.limits.wire_bytes_max(total)) {
             return SendOutcome::Dropped;
+        }
+        if let Some(body) = shared.filter(|_| session.sealer.shares(parts[0])) {
+            let sealer = &mut session.sealer;
+            sealer.push_shared(&mut self.outbox, parts[0], body, gaps);
+            return SendOutcome::Queued;
         }
         let before = session.sealer.split_messages();
         session.sealer.push(&mut self.outbox.bytes, parts, gaps);
@@ -268,22 +377,22 @@ impl Link {
     }
 
     /// Seals the open packet and returns all bytes to write.
-    pub fn outgoing(&mut self) -> &[u8] {
+    pub fn outgoing_parts(&mut self) -> impl Iterator<Item = &[u8]> {
         if let State::Proving { session, .. } | State::Up(session) = &mut self.state {
             session.sealer.seal(&mut self.outbox.bytes);
         }
-        self.outbox.unsent()
+        self.outbox.parts()
     }
 
-    /// The first `count` bytes of [`outgoing`](Self::outgoing) are written.
+    /// The same for a link that shares no body.
+    #[cfg(test)]
+    pub fn outgoing(&mut self) -> &[u8] {
+        self.outgoing_parts().next().unwrap_or_default()
+    }
+
+    /// The first `count` bytes of [`outgoing_parts`](Self::outgoing_parts) are written.
     pub fn sent(&mut self, count: usize) {
         self.outbox.sent(count);
-    }
-
-    /// Offers all of [`outgoing`](Self::outgoing) to `take`, which may exchange the buffer for an
-    /// empty one. Returns whether it did.
-    pub fn offer(&mut self, take: impl FnOnce(&mut Vec<u8>) -> bool) -> bool {
-        self.outbox.offer(take)
     }
 
     /// Changes how many bytes may wait to be sent.

@@ -1,6 +1,6 @@
 //! The portable driver: TCP by mio, which uses edge-triggered epoll on Linux.
 
-use std::io::{self, Read, Write};
+use std::io::{self, IoSlice, IoSliceMut, Read, Write};
 use std::net::{Shutdown, SocketAddr};
 use std::os::fd::{AsFd, BorrowedFd, RawFd};
 use std::time::Duration;
@@ -106,6 +106,20 @@ impl Driver for MioDriver {
     fn write(&mut self, key: Key, from: &[u8]) -> io::Result<usize> {
         self.syscalls.writes += 1;
         retry(|| self.stream(key)?.write(from))
+    }
+
+    fn read_both(&mut self, key: Key, first: &mut [u8], second: &mut [u8]) -> io::Result<usize> {
+        self.syscalls.reads += 1;
+        let mut both = [first, second].map(IoSliceMut::new);
+        retry(|| self.stream(key)?.read_vectored(&mut both))
+    }
+
+    fn write_parts(&mut self, key: Key, parts: &[IoSlice<'_>]) -> io::Result<usize> {
+        if let [only] = parts {
+            return self.write(key, only);
+        }
+        self.syscalls.writes += 1;
+        retry(|| tcp::send_parts(self.stream(key)?, parts))
     }
 
     fn tcp_socket(&mut self, key: Key) -> Option<BorrowedFd<'_>> {

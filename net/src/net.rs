@@ -7,6 +7,7 @@ mod datagrams;
 mod lifecycle;
 mod peers;
 mod table;
+mod transfer;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
@@ -24,8 +25,9 @@ use crate::counters::Counters;
 use crate::driver::{Driver, Key};
 use crate::fault::{DelayedMessage, Direction, Faults};
 use crate::hello::Local;
-use crate::link::{LinkId, PeerIdentity, SendOutcome};
+use crate::link::{Link, LinkId, PeerIdentity, SendOutcome};
 use crate::packet::DATAGRAM_BYTES_MAX;
+use crate::pool::{Body, LazyPool, Pool};
 use crate::refusal::{LinkDown, LinkError, RemoteEnd};
 
 pub use peers::PeerState;
@@ -67,6 +69,8 @@ pub struct Net {
     pub(crate) ready: Vec<u32>,
     pub(crate) downs: VecDeque<(LinkId, RemoteEnd, LinkDown)>,
     faults: Faults,
+    /// Large messages get their buffers here.
+    pool: LazyPool,
     pub(crate) counters: Counters,
     random: SplitMix,
     nonce_key: MacKey,
@@ -116,6 +120,7 @@ impl Net {
             ready: Vec::new(),
             downs: VecDeque::new(),
             faults: Faults::new(config.fault_seed),
+            pool: LazyPool::default(),
             counters: Counters::default(),
             random: SplitMix(random_seed),
             nonce_key,
@@ -135,6 +140,11 @@ impl Net {
     /// New links prove these keys. Those that are up stay.
     pub fn set_identity(&mut self, identity: Arc<Identity>) {
         self.local.identity = identity;
+    }
+
+    /// Receives large messages into buffers of this pool from now on.
+    pub fn use_pool(&mut self, pool: Pool) {
+        self.pool = LazyPool(pool.into());
     }
 
     /// Random, drawn when the process started. It lets peers tell a restart from a reconnect.
@@ -171,6 +181,21 @@ impl Net {
             return outcome;
         }
         self.send_now(link, parts, gaps)
+    }
+
+    /// As [`send_gapped`](Self::send_gapped), for the message of `head` and `body`. A TCP link that
+    /// is not encrypted writes a large body from its own buffer.
+    pub fn send_shared(
+        &mut self,
+        link: LinkId,
+        head: &[u8],
+        body: &Body,
+        gaps: &[Range<usize>],
+    ) -> SendOutcome {
+        if self.faults.is_active() {
+            return self.send_gapped(link, &[head, body], gaps);
+        }
+        self.queue(link, |link| link.send_shared(head, body, gaps))
     }
 
     /// Writes what the socket takes at once, then ends the link. If we dialled the peer, we dial it
@@ -391,10 +416,14 @@ impl Net {
     }
 
     fn send_now(&mut self, link: LinkId, parts: &[&[u8]], gaps: &[Range<usize>]) -> SendOutcome {
+        self.queue(link, |link| link.send(parts, gaps))
+    }
+
+    fn queue(&mut self, link: LinkId, send: impl FnOnce(&mut Link) -> SendOutcome) -> SendOutcome {
         let Some(connection) = self.connection_mut(link) else {
             return SendOutcome::NoLink;
         };
-        let outcome = connection.link.send(parts, gaps);
+        let outcome = send(&mut connection.link);
         match outcome {
             SendOutcome::Queued => {
                 self.counters.messages_out += 1;
@@ -451,49 +480,6 @@ impl Net {
         {
             connection.dirty = true;
             self.dirty.push(link.index());
-        }
-    }
-
-    fn flush_link(&mut self, index: u32) {
-        if self.datagrams {
-            return self.flush_datagrams(index);
-        }
-        let slot = self.slots.get_mut(index as usize);
-        let Some((link, connection)) = slot.and_then(|slot| slot.connection(index)) else {
-            return;
-        };
-        connection.dirty = false;
-        if !connection.writable {
-            return;
-        }
-        let (restarts, driver) = (&mut connection.bbr_restarts, &mut self.driver);
-        restarts.tend(self.now, || driver.tcp_socket(Key(index)));
-        let waiting = connection.link.outgoing().len();
-        // Clients are too many to have two large buffers each.
-        let to_node = matches!(connection.phase, Phase::Up(Party::Node(_)));
-        let take = |bytes: &mut Vec<u8>| to_node && self.driver.take_buffer(Key(index), bytes);
-        let outcome = if waiting == 0 || connection.link.offer(take) {
-            Ok(waiting)
-        } else {
-            let written = self.driver.write(Key(index), connection.link.outgoing());
-            written.inspect(|count| connection.link.sent(*count))
-        };
-        let sealed = connection.link.newly_sealed();
-        self.counters.packets_out += sealed;
-        self.counters.macs += sealed;
-        match outcome {
-            Ok(count) => {
-                self.counters.bytes_out += count as u64;
-                // A short write filled the socket. An event reports when there is room again.
-                connection.writable = count == waiting;
-                if connection.phase == Phase::Lingering && count == waiting {
-                    self.driver.shutdown_write(Key(index));
-                }
-            }
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => connection.writable = false,
-            Err(error) => {
-                self.drop_connection(link, LinkDown::Io(error));
-            }
         }
     }
 }

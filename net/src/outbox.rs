@@ -1,10 +1,18 @@
-//! The bounded send buffer of one link. Packets are built, sealed and written in place.
+//! The bounded send buffer of one link. Packets are built, sealed and written in place. Large bodies
+//! stay in their own buffers, and a write gathers from both.
+
+use std::collections::VecDeque;
+
+use crate::pool::Body;
 
 #[derive(Debug)]
 pub(crate) struct Outbox {
     pub bytes: Vec<u8>,
     /// Bytes at the front that are written already.
     head: usize,
+    /// Parts of bodies, each with the place in `bytes` where it belongs. Ascending.
+    shared: VecDeque<(usize, Body)>,
+    shared_bytes: usize,
     pub bytes_max: usize,
     /// Most bytes that waited at once since the last check of the capacity.
     peak: usize,
@@ -13,8 +21,6 @@ pub(crate) struct Outbox {
 
 /// The capacity never shrinks below this.
 const KEPT_BYTES: usize = 128 * 1024;
-/// The largest capacity that another owner may get.
-const OFFERED_BYTES_MAX: usize = 4 << 20;
 /// How often the buffer runs empty between two checks of its capacity.
 const DRAINS_PER_JUDGEMENT: u32 = 256;
 
@@ -23,6 +29,8 @@ impl Outbox {
         Self {
             bytes: Vec::new(),
             head: 0,
+            shared: VecDeque::new(),
+            shared_bytes: 0,
             bytes_max,
             peak: 0,
             drains: 0,
@@ -30,40 +38,70 @@ impl Outbox {
     }
 
     pub fn pending(&self) -> usize {
-        self.bytes.len() - self.head
+        self.bytes.len() - self.head + self.shared_bytes
     }
 
     pub fn has_room(&self, more: usize) -> bool {
         self.pending() + more <= self.bytes_max
     }
 
+    /// Inserts `body` before the byte at `place`, without a copy.
+    pub fn share(&mut self, place: usize, body: Body) {
+        self.shared_bytes += body.len();
+        self.shared.push_back((place, body));
+    }
+
+    /// All that waits, if no body is shared.
     pub fn unsent(&self) -> &[u8] {
+        assert!(self.shared.is_empty(), "shared bodies are written in parts");
         &self.bytes[self.head..]
     }
 
+    /// All that waits, in order.
+    pub fn parts(&self) -> impl Iterator<Item = &[u8]> {
+        let mut at = self.head;
+        let shared = self.shared.iter().flat_map(move |(place, body)| {
+            [
+                &self.bytes[std::mem::replace(&mut at, *place)..*place],
+                body,
+            ]
+        });
+        let last = self.shared.back().map_or(self.head, |(place, _)| *place);
+        let parts = shared.chain([&self.bytes[last..]]);
+        parts.filter(|part| !part.is_empty())
+    }
+
     /// Removes the first `count` bytes that wait. No packet may be open, because positions shift.
-    pub fn sent(&mut self, count: usize) {
+    pub fn sent(&mut self, mut count: usize) {
         assert!(count <= self.pending(), "no more is sent than waits");
-        self.peak = self.peak.max(self.pending());
+        self.peak = self.peak.max(self.bytes.len() - self.head);
+        while let Some((place, body)) = self.shared.front_mut()
+            && count > *place - self.head
+        {
+            count -= *place - self.head;
+            self.head = *place;
+            let taken = count.min(body.len());
+            count -= taken;
+            self.shared_bytes -= taken;
+            if taken < body.len() {
+                *body = body.slice(taken..);
+            } else {
+                self.shared.pop_front();
+            }
+        }
         self.head += count;
-        if self.head == self.bytes.len() {
+        if self.pending() == 0 {
             self.bytes.clear();
             self.head = 0;
             self.judge_capacity();
         } else if self.head > self.bytes.len() / 2 {
             // Moves at most half of the buffer, so each byte is copied less than once on average.
             self.bytes.drain(..self.head);
+            for (place, _) in &mut self.shared {
+                *place -= self.head;
+            }
             self.head = 0;
         }
-    }
-
-    /// Offers all bytes to `take`, which may exchange the buffer for an empty one. Returns whether it
-    /// did. No packet may be open.
-    pub fn offer(&mut self, take: impl FnOnce(&mut Vec<u8>) -> bool) -> bool {
-        self.peak = self.peak.max(self.pending());
-        // The taker would keep the memory of a burst for as long as the link lasts.
-        let is_small = self.bytes.capacity() <= OFFERED_BYTES_MAX;
-        self.head == 0 && is_small && take(&mut self.bytes)
     }
 
     /// Returns memory after a burst, but so rarely that steady load does not allocate.
@@ -114,8 +152,6 @@ mod tests {
         let mut outbox = Outbox::new(1 << 24);
         outbox.bytes.resize(1 << 22, 0);
         outbox.sent(1 << 22);
-        outbox.bytes.reserve(1 << 23);
-        assert!(!outbox.offer(|_| true));
         for _ in 0..2 * DRAINS_PER_JUDGEMENT {
             outbox.bytes.push(1);
             outbox.sent(1);

@@ -24,8 +24,7 @@
 //! retransmitted fragments have counters of their own, from 2^63 on and strictly ascending, since
 //! they leave before waiting data.
 //!
-//! Sealing and opening work in place and copy only fragments. [`crate::link`] describes the
-//! handshake.
+//! Sealing and opening work in place. [`crate::link`] describes the handshake.
 
 mod gaps;
 mod opener;
@@ -53,7 +52,10 @@ pub const DATAGRAM_BYTES: usize = 1472;
 /// Counters from here on belong to packets that may leave before waiting data.
 pub(crate) const CONTROL_COUNTERS: u64 = 1 << 63;
 
-const FRAGMENT_FLAG: u32 = 1 << 31;
+/// The longest list of gaps that a sender writes.
+pub(crate) const LIST_BYTES_MAX: usize = gaps::list_bytes(GAPS_MAX);
+
+pub(crate) const FRAGMENT_FLAG: u32 = 1 << 31;
 /// Precedes a Hello in what its proof covers. No packet starts with these bytes: they would be too
 /// large a length.
 const ANSWER_CONTEXT: &[u8] = b"twostep answers ";
@@ -202,7 +204,7 @@ impl PacketLimits {
 
     /// Most bytes that a message adds to a send buffer, with all headers and lists of gaps.
     pub fn wire_bytes_max(&self, message_bytes: usize) -> usize {
-        let overhead = HEADER_BYTES + FRAGMENT_HEADER_BYTES + gaps::list_bytes(GAPS_MAX);
+        let overhead = HEADER_BYTES + FRAGMENT_HEADER_BYTES + LIST_BYTES_MAX;
         let per_packet = self.packet_bytes_max - overhead;
         // The first fragment may fill up an open packet, which makes one packet more.
         let packets = message_bytes.div_ceil(per_packet) + 1;
@@ -278,6 +280,13 @@ pub struct Frames<'a> {
     rest: &'a [u8],
 }
 
+impl<'a> Frames<'a> {
+    /// The frames in `bytes`, up to the first one that does not fit.
+    pub(crate) fn unchecked(bytes: &'a [u8]) -> Self {
+        Self { rest: bytes }
+    }
+}
+
 impl<'a> Iterator for Frames<'a> {
     type Item = Frame<'a>;
 
@@ -305,13 +314,17 @@ fn next_frame(bytes: &[u8]) -> Option<(Frame<'_>, &[u8])> {
         return Some((Frame::Whole(content), rest));
     }
     let (head, bytes) = content.split_at_checked(FRAGMENT_HEADER_BYTES - FRAME_HEADER_BYTES)?;
-    let fragment = Fragment {
+    Some((Frame::Fragment(fragment(head, bytes)), rest))
+}
+
+/// `head`: the header of the fragment, without its length.
+pub(crate) fn fragment<'a>(head: &[u8], bytes: &'a [u8]) -> Fragment<'a> {
+    Fragment {
         id: read_u64(head, 0),
         offset: read_u32(head, 8),
         total: read_u32(head, 12),
         bytes,
-    };
-    Some((Frame::Fragment(fragment), rest))
+    }
 }
 
 /// A length on the wire. The checked limits keep it below 2^31.

@@ -4,6 +4,7 @@ use proptest::prelude::*;
 use twostep_crypto::MacKey;
 
 use super::*;
+use crate::pool::Pool;
 use crate::reassembly::Reassembly;
 
 const LIMITS: PacketLimits = PacketLimits {
@@ -36,18 +37,14 @@ fn sealed_gapped(messages: &[(Vec<u8>, Vec<Range<usize>>)]) -> Vec<u8> {
 
 fn opened(mut bytes: &[u8]) -> Result<Vec<Vec<u8>>, PacketError> {
     let mut opener = Opener::new(key());
-    let mut reassembly = Reassembly::default();
+    let (mut reassembly, pool) = (Reassembly::new(LIMITS.message_bytes_max), Pool::new(0));
     let mut messages = Vec::new();
     while let Some(packet) = split(bytes, LIMITS.packet_bytes_max)? {
         for frame in opener.open(packet)? {
             match frame {
                 Frame::Whole(message) => messages.push(message.to_vec()),
                 Frame::Fragment(fragment) => {
-                    if reassembly.add(&fragment, LIMITS.message_bytes_max)? {
-                        let message = reassembly.take();
-                        messages.push(message.clone());
-                        reassembly.give_back(message);
-                    }
+                    messages.extend(reassembly.add(&fragment, &pool)?.map(|body| body.to_vec()));
                 }
             }
         }
@@ -183,12 +180,12 @@ proptest! {
     #[test]
     fn arbitrary_frames_never_panic_nor_exceed_the_limit(body in prop::collection::vec(prop_oneof![Just(0u8), Just(128), any::<u8>()], 0..200)) {
         if let Ok(parsed) = frames(&body) {
-            let mut reassembly = Reassembly::default();
+            let (mut reassembly, pool) = (Reassembly::new(64), Pool::new(0));
             for frame in parsed {
                 if let Frame::Fragment(fragment) = frame
-                    && reassembly.add(&fragment, 64).unwrap_or(false)
+                    && let Ok(Some(message)) = reassembly.add(&fragment, &pool)
                 {
-                    prop_assert!(reassembly.take().len() <= 64);
+                    prop_assert!(message.len() <= 64);
                 }
             }
         }

@@ -10,6 +10,7 @@
 //! The free lists have a common bound; the allocator gets the rest. The pool does not keep buffers
 //! above the largest class.
 
+use std::cell::OnceCell;
 use std::fmt;
 use std::ops::{Bound, Deref, DerefMut, RangeBounds};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -104,6 +105,16 @@ impl fmt::Debug for Pool {
             .field("free_bytes", &self.free_bytes())
             .field("buffers_made", &self.buffers_made())
             .finish_non_exhaustive()
+    }
+}
+
+/// The pool of a loop. Most loops never receive a large message, so it is made on demand.
+#[derive(Debug, Default)]
+pub(crate) struct LazyPool(pub OnceCell<Pool>);
+
+impl LazyPool {
+    pub fn get(&self) -> &Pool {
+        self.0.get_or_init(|| Pool::new(2 * CLASS_BYTES_MAX))
     }
 }
 

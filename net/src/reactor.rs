@@ -13,6 +13,7 @@
 //! An idle loop blocks until an event, a deadline or a wake-up. [`Idle`](crate::Idle) can make it
 //! poll instead.
 
+mod reading;
 mod together;
 
 use std::io;
@@ -22,25 +23,29 @@ use std::time::{Duration, Instant};
 
 use twostep_crypto::{EphemeralKeys, Identity, MacKey, Party, Scope};
 
+use self::reading::{READ_BYTES_MAX, read};
 use crate::choice;
 use crate::clock::{Clock, ClockOffset};
 use crate::config::ReactorConfig;
 use crate::cookie::Cookies;
 use crate::driver::Event;
 use crate::hello::{Directory, Local};
-use crate::link::{LinkId, Step};
+use crate::link::LinkId;
 use crate::net::Net;
-use crate::packet::Frame;
+use crate::pool::Body;
 use crate::queue::WakeUp;
 use crate::refusal::{LinkDown, RemoteEnd};
 
 pub use self::together::run_together;
 
-const READ_BYTES_MAX: usize = 256 * 1024;
-
 /// What runs on a loop. The loop's thread makes all calls, so none may block.
 pub trait Service {
     fn message(&mut self, net: &mut Net, link: LinkId, from: Party, bytes: &[u8]);
+
+    /// A message that has a buffer of its own. The service may keep it without a copy.
+    fn large_message(&mut self, net: &mut Net, link: LinkId, from: Party, message: &Body) {
+        self.message(net, link, from, message);
+    }
 
     /// A link is up, and the peer has proved that it is `party`. The link of a node replaces its
     /// older one.
@@ -286,118 +291,6 @@ impl Reactor {
                     self.net.mark_readable(link, event.read_closed);
                 }
             }
-        }
-    }
-}
-
-/// Reads `link` until it is empty or has used its share of the turn.
-fn read(net: &mut Net, scratch: &mut [u8], service: &mut dyn Service, link: LinkId) {
-    let mut share = net.limits().read_bytes_per_turn;
-    net.unmark_readable(link);
-    loop {
-        let Some(connection) = net.connection_mut(link) else {
-            return;
-        };
-        if connection.paused.is_some() {
-            return;
-        }
-        let (held, read_closed) = (connection.rest.len(), connection.read_closed);
-        if std::mem::take(&mut connection.unopened) {
-            scratch[..held].copy_from_slice(&connection.rest);
-            connection.rest.clear();
-            open(net, service, link, &mut scratch[..held]);
-            continue;
-        }
-        let room = READ_BYTES_MAX.min(scratch.len() - held);
-        let count = match net.driver.read(
-            crate::driver::Key(link.index()),
-            &mut scratch[held..held + room],
-        ) {
-            Ok(0) => return net.ended(link),
-            Ok(count) => count,
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => return,
-            Err(error) => return net.read_failed(link, error),
-        };
-        net.counters.bytes_in += count as u64;
-        if let Some(connection) = net.connection_mut(link) {
-            scratch[..held].copy_from_slice(&connection.rest);
-            connection.rest.clear();
-        }
-        open(net, service, link, &mut scratch[..held + count]);
-        if count < room && !read_closed {
-            // A short read has emptied the socket. New bytes will raise an event.
-            return;
-        }
-        share = share.saturating_sub(count);
-        if share == 0 || !service.takes_messages() {
-            return net.mark_readable(link, read_closed);
-        }
-    }
-}
-
-/// Opens each packet in `bytes`, delivers its messages, and keeps an incomplete packet.
-fn open(net: &mut Net, service: &mut dyn Service, link: LinkId, bytes: &mut [u8]) {
-    let mut at = 0;
-    while let Some(step) = net.step(link, &mut bytes[at..]) {
-        match step {
-            Step::Incomplete => {
-                if let Some(connection) = net.connection_mut(link) {
-                    connection.rest.extend_from_slice(&bytes[at..]);
-                }
-                return;
-            }
-            Step::Handshake(length) | Step::Done(length) | Step::Stray(length) => at += length,
-            Step::Up(length) => {
-                at += length;
-                if let Some(party) = net.came_up(link) {
-                    report_downs(net, service);
-                    service.link_up(net, link, party);
-                }
-            }
-            Step::Data(length, frames) => {
-                at += length;
-                let Some(party) = net.peer(link).map(|peer| peer.party) else {
-                    return;
-                };
-                let mut paused = false;
-                for frame in frames {
-                    match frame {
-                        Frame::Whole(_) if paused => {}
-                        Frame::Whole(message) => deliver(net, service, link, party, message),
-                        Frame::Fragment(fragment) => {
-                            if let Some(message) = net.reassemble(link, &fragment) {
-                                if !paused {
-                                    deliver(net, service, link, party, &message);
-                                }
-                                if let Some(connection) = net.connection_mut(link) {
-                                    connection.link.give_back(message);
-                                }
-                            }
-                        }
-                    }
-                    match net.connection(link) {
-                        Some(connection) if connection.is_up() => {
-                            paused = connection.paused.is_some();
-                        }
-                        _ => return,
-                    }
-                }
-                if paused && let Some(connection) = net.connection_mut(link) {
-                    connection.rest.extend_from_slice(&bytes[at..]);
-                    connection.unopened = true;
-                    return;
-                }
-            }
-            Step::RefusedUs(_) | Step::Closed => return,
-        }
-    }
-}
-
-fn deliver(net: &mut Net, service: &mut dyn Service, link: LinkId, party: Party, message: &[u8]) {
-    for _ in 0..net.deliveries_now(link, party, message) {
-        if net.is_up(link) {
-            net.counters.messages_in += 1;
-            service.message(net, link, party, message);
         }
     }
 }

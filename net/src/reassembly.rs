@@ -1,65 +1,82 @@
 //! Reassembly on a stream: fragments arrive in order, so there is one incomplete message at a time.
 //! A missing or foreign fragment ends the link. `fragments` does this for datagrams.
 
+use std::ops::Range;
+
 use crate::packet::{Fragment, PacketError};
+use crate::pool::{Body, BodyMut, Pool};
 
-/// A larger buffer is not kept between messages: such messages are rare, and links are many.
-const KEPT_BYTES: usize = 4 * 1024 * 1024;
-
-/// Joins the fragments of one message at a time. Holds at most `message_bytes_max` bytes.
-#[derive(Debug, Default)]
+/// Joins the fragments of one message at a time, in the buffer that the message keeps.
+#[derive(Debug)]
 pub(crate) struct Reassembly {
-    buffer: Vec<u8>,
+    message_bytes_max: usize,
+    /// None between messages.
+    buffer: Option<BodyMut>,
+    /// The end of the last fragment.
+    end: usize,
     /// The current message, or the newest one.
     id: u64,
-    /// Length of the current message; zero between messages.
-    total: u32,
 }
 
 impl Reassembly {
-    /// Adds a fragment. Returns whether its message is complete; then [`take`](Self::take) it.
+    pub fn new(message_bytes_max: usize) -> Self {
+        Self {
+            message_bytes_max,
+            buffer: None,
+            end: 0,
+            id: 0,
+        }
+    }
+
+    /// Adds a fragment. Returns its message if that is complete.
     pub fn add(
         &mut self,
         fragment: &Fragment<'_>,
-        message_bytes_max: usize,
-    ) -> Result<bool, PacketError> {
-        let (id, total, bytes) = (fragment.id, fragment.total, fragment.bytes);
-        let refused = PacketError::Fragment(id, fragment.offset, total);
-        if self.total == 0 {
-            if id <= self.id || total == 0 || total as usize > message_bytes_max {
-                return Err(refused);
-            }
-            self.id = id;
-            self.total = total;
-            self.buffer.clear();
-        }
-        let continues = fragment.offset as usize == self.buffer.len();
-        let continues = continues && id == self.id && total == self.total;
-        // Without this check a sender could send empty fragments for ever.
-        if !continues || bytes.is_empty() || self.buffer.len() + bytes.len() > total as usize {
+        pool: &Pool,
+    ) -> Result<Option<Body>, PacketError> {
+        let place = self.reserve(fragment, fragment.bytes.len(), pool)?;
+        self.message_mut()[place].copy_from_slice(fragment.bytes);
+        Ok(self.take_complete())
+    }
+
+    /// Checks the header of a fragment of `length` bytes. Returns their place in the message, which
+    /// the caller must fill.
+    pub fn reserve(
+        &mut self,
+        &Fragment {
+            id, offset, total, ..
+        }: &Fragment<'_>,
+        length: usize,
+        pool: &Pool,
+    ) -> Result<Range<usize>, PacketError> {
+        let refused = PacketError::Fragment(id, offset, total);
+        let (place, total) = (offset as usize..offset as usize + length, total as usize);
+        let fits = match &self.buffer {
+            Some(buffer) => id == self.id && total == buffer.len() && place.start == self.end,
+            None => id > self.id && total <= self.message_bytes_max && place.start == 0,
+        };
+        // Without the second check a sender could send empty fragments for ever.
+        if !fits || place.is_empty() || place.end > total {
             return Err(refused);
         }
-        self.buffer.extend_from_slice(bytes);
-        Ok(self.buffer.len() == total as usize)
+        self.buffer.get_or_insert_with(|| pool.take(total));
+        (self.id, self.end) = (id, place.end);
+        Ok(place)
     }
 
-    /// Returns the complete message. Return its buffer with [`give_back`](Self::give_back), which
-    /// saves an allocation.
-    pub fn take(&mut self) -> Vec<u8> {
-        assert_eq!(
-            self.buffer.len(),
-            self.total as usize,
-            "only a complete message is taken"
-        );
-        self.total = 0;
-        std::mem::take(&mut self.buffer)
+    /// The buffer of the incomplete message.
+    pub fn message(&self) -> &[u8] {
+        self.buffer.as_deref().unwrap_or_default()
     }
 
-    pub fn give_back(&mut self, buffer: Vec<u8>) {
-        if buffer.capacity() <= KEPT_BYTES {
-            self.buffer = buffer;
-            self.buffer.clear();
-        }
+    pub fn message_mut(&mut self) -> &mut [u8] {
+        self.buffer.as_deref_mut().unwrap_or_default()
+    }
+
+    /// The message, if its last fragment was reserved.
+    pub fn take_complete(&mut self) -> Option<Body> {
+        let complete = self.buffer.take_if(|buffer| buffer.len() == self.end);
+        complete.map(BodyMut::freeze)
     }
 }
 
@@ -76,11 +93,11 @@ mod tests {
             bytes,
         };
         let refused = |earlier: &[Fragment<'_>], last: Fragment<'_>| {
-            let mut reassembly = Reassembly::default();
+            let (mut reassembly, pool) = (Reassembly::new(100), Pool::new(0));
             for fragment in earlier {
-                reassembly.add(fragment, 100).unwrap();
+                reassembly.add(fragment, &pool).unwrap();
             }
-            reassembly.add(&last, 100).unwrap_err();
+            reassembly.add(&last, &pool).unwrap_err();
         };
         refused(&[], part(1, 0, 101, b"too long"));
         refused(&[], part(1, 0, 0, b""));

@@ -78,6 +78,21 @@ impl Backoff {
     }
 }
 
+/// Sends as much of the joined `parts` as fits, and never waits.
+pub(crate) fn send_parts(socket: &impl AsFd, parts: &[io::IoSlice<'_>]) -> io::Result<usize> {
+    use rustix::net::{SendAncillaryBuffer, SendFlags, sendmsg};
+    #[cfg(target_os = "linux")]
+    let flags = SendFlags::DONTWAIT | SendFlags::NOSIGNAL;
+    #[cfg(not(target_os = "linux"))]
+    let flags = SendFlags::DONTWAIT;
+    Ok(sendmsg(
+        socket,
+        parts,
+        &mut SendAncillaryBuffer::default(),
+        flags,
+    )?)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -7,18 +7,20 @@
 //!                                  └─ then the wait, which runs receives
 //! ```
 //!
-//! * **Receive**: one multishot receive per socket, into a ring of buffers that all sockets share
-//!   (`uring/buffers.rs`). `read` copies from there.
+//! * **Receive**: one receive per socket, into a ring of small buffers that all sockets share
+//!   (`uring/buffers.rs`). `read` copies from there. If the socket has more, `read` takes that with a
+//!   system call, straight into the caller's buffer.
 //!   While the loop reads nothing of a socket for a time, the driver takes its bytes out of the ring
 //!   and receives no more, so that they do not use up the buffers of the others.
-//! * **Send**: `write` copies into the socket's own buffer, and `take_buffer` exchanges it. The
-//!   kernel owns that buffer until it has finished. It first tries to send at once and reports only
+//! * **Send**: many bytes leave with a system call of their own. `write` copies few ones into the
+//!   socket's buffer, which the kernel owns until it has finished. It first tries to send at once and reports only
 //!   a failure. So a normal send causes no completion and does not end the wait that the same call
 //!   begins. If the socket is full, the driver submits the rest again, to wait for room; until then
 //!   `write` returns `WouldBlock`.
 //! * **Accept**: one connection at a time. A multishot accept takes all that wait, and strangers could
 //!   use up the process's descriptors. **Connect**: one entry. **Wake-up**: a multishot poll of an
 //!   eventfd.
+//! * **Files**: one write at a time (`uring/files.rs`).
 //! * From Linux 6.13 on, sockets are in the ring's table of registered files. Older kernels keep a
 //!   removed socket open while any older request on another registered socket lives (liburing issue
 //!   1192). There the driver uses descriptors only.
@@ -27,26 +29,28 @@
 //!   connection down before it closes the descriptor, so that the peer notices even if somebody
 //!   else still holds the socket.
 //!
-//! `uring/submission.rs` submits entries, and `uring/completion.rs` handles their completions.
+//! `uring/streams.rs` reads and writes, `uring/submission.rs` submits entries, and
+//! `uring/completion.rs` handles their completions.
 //!
-//! Bounds: 2 MiB of receive buffers per loop, 256 KiB of send buffer per socket or one taken
-//! buffer, and one accepted connection per listener that the loop has not taken. The loop must
+//! Bounds: 2 MiB of receive buffers per loop, 256 KiB of send buffer per socket,
+//! and one accepted connection per listener that the loop has not taken. The loop must
 //! stay on the thread of its first [`wait`](Driver::wait), which owns the ring (`uring/ring.rs`).
 
 #![expect(unsafe_code, reason = "descriptors and memory pass through the kernel")]
 
 mod buffers;
 mod completion;
+mod files;
 mod ring;
 mod slot;
+mod streams;
 mod submission;
 #[cfg(test)]
 mod tests;
 
-use std::io;
+use std::io::{self, IoSlice};
 use std::mem;
 use std::net::{Shutdown, SocketAddr};
-use std::ops::Range;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::sync::Arc;
 use std::time::Duration;
@@ -55,23 +59,22 @@ use rustix::event::{EventfdFlags, eventfd};
 use socket2::{Domain, Protocol, SockAddr, SockRef, Socket, Type};
 
 use crate::by_key::ByKey;
-use crate::driver::{Driver, Event, Key, Syscalls};
+use crate::driver::{Driver, Event, FileWrite, Key, Syscalls};
 use crate::queue::WakeUp;
 use crate::tcp;
 
 use buffers::{ReceivedChunks, RecvBuffers};
+use files::FileSlot;
 use ring::Ring;
 use slot::{
-    Connecting, Listener, Operation, SEND_BYTES_MAX, SendState, SocketRole, SocketSlot, Stream,
-    StreamEnd, cancel_entry, error_of, tag,
+    Connecting, Listener, Operation, SendState, SocketRole, SocketSlot, Stream, cancel_entry,
+    error_of, tag,
 };
 
 pub use ring::Refused;
 
-const RECV_BUFFERS: u16 = 64;
-const RECV_BUFFER_BYTES: usize = 32 * 1024;
-/// The lengths of buffers that the driver takes over. It copies all others.
-const TAKEN_BYTES: Range<usize> = 16 * 1024..2 * 1024 * 1024;
+const RECV_BUFFERS: u16 = 512;
+const RECV_BUFFER_BYTES: usize = 4096;
 /// How long a driver that ends waits for the kernel's last completions. They take microseconds.
 const END_PATIENCE: Duration = Duration::from_millis(100);
 
@@ -93,6 +96,9 @@ pub struct UringDriver {
     wake_event: Arc<OwnedFd>,
     wake_event_armed: bool,
     wake_up: WakeUp,
+    file: FileSlot,
+    /// Reads and writes that bypass the ring.
+    syscalls: Syscalls,
 }
 
 impl UringDriver {
@@ -130,6 +136,8 @@ impl UringDriver {
             wake_event,
             wake_event_armed: false,
             wake_up,
+            file: FileSlot::default(),
+            syscalls: Syscalls::default(),
         })
     }
 
@@ -221,7 +229,9 @@ impl UringDriver {
             unsafe { self.ring.push(entry) };
         }
         let in_flight = |driver: &Self| {
-            driver.wake_event_armed || driver.slots.iter().any(|slot| slot.in_flight > 0)
+            driver.wake_event_armed
+                || driver.file.is_in_flight()
+                || driver.slots.iter().any(|slot| slot.in_flight > 0)
         };
         let mut patience = 10;
         while in_flight(self) && patience > 0 {
@@ -304,28 +314,11 @@ impl Driver for UringDriver {
     }
 
     fn read(&mut self, key: Key, into: &mut [u8]) -> io::Result<usize> {
-        let (index, slot) = self.slot_of(key)?;
-        let stream = slot.stream()?;
-        let mut chunks = mem::take(&mut stream.chunks);
-        let end = stream.end;
-        let aside = stream.aside.len().min(into.len());
-        if aside > 0 {
-            into[..aside].copy_from_slice(&stream.aside[..aside]);
-            stream.aside.drain(..aside);
-        }
-        let emptied = stream.aside.is_empty();
-        let count = aside + self.buffers.read(&mut chunks, &mut into[aside..]);
-        let emptied = emptied && chunks.is_empty();
-        self.slots[index as usize].stream()?.chunks = chunks;
-        if emptied {
-            self.list_unarmed(index);
-        }
-        match end {
-            _ if count > 0 || into.is_empty() => Ok(count),
-            None => Err(io::ErrorKind::WouldBlock.into()),
-            Some(StreamEnd::Closed) => Ok(0),
-            Some(StreamEnd::Failed(number)) => Err(error_of(number)),
-        }
+        self.receive(key, [into, &mut []])
+    }
+
+    fn read_both(&mut self, key: Key, first: &mut [u8], second: &mut [u8]) -> io::Result<usize> {
+        self.receive(key, [first, second])
     }
 
     fn pause_reads(&mut self, key: Key, paused: bool) {
@@ -341,58 +334,29 @@ impl Driver for UringDriver {
         if paused {
             self.buffers
                 .move_aside(&mut stream.chunks, &mut stream.aside);
-            if stream.armed {
-                self.push(index, cancel_entry(Operation::Receive, index));
-            }
         } else {
             self.list_unarmed(index);
         }
     }
 
     fn write(&mut self, key: Key, from: &[u8]) -> io::Result<usize> {
-        let (index, slot) = self.slot_of(key)?;
-        let stream = slot.stream()?;
-        if let Some(StreamEnd::Failed(number)) = stream.end {
-            return Err(error_of(number));
-        }
-        if !matches!(stream.connecting, Connecting::Done) {
-            return Err(io::ErrorKind::WouldBlock.into());
-        }
-        if slot.sending.state == SendState::Trying {
-            // A second write in one turn happens only when a link ends. Submit the first one now.
-            self.enter(Some(Duration::ZERO))?;
-        }
-        let slot = &mut self.slots[index as usize];
-        let sending = &mut slot.sending;
-        if sending.state != SendState::Idle {
-            sending.wanted = true;
-            return Err(io::ErrorKind::WouldBlock.into());
-        }
-        let count = from.len().min(SEND_BYTES_MAX);
-        sending.bytes.clear();
-        sending.bytes.extend_from_slice(&from[..count]);
-        sending.wanted = count < from.len();
-        self.try_send(index);
-        Ok(count)
+        self.send_copy(key, &[IoSlice::new(from)], false)
     }
 
-    fn take_buffer(&mut self, key: Key, bytes: &mut Vec<u8>) -> bool {
-        if !TAKEN_BYTES.contains(&bytes.len()) {
-            return false;
-        }
-        let Ok((index, slot)) = self.slot_of(key) else {
-            return false;
-        };
-        let is_open = |stream: &mut Stream| {
-            stream.end.is_none() && matches!(stream.connecting, Connecting::Done)
-        };
-        if slot.sending.state != SendState::Idle || !slot.stream().is_ok_and(is_open) {
-            return false;
-        }
-        slot.sending.bytes.clear();
-        mem::swap(&mut slot.sending.bytes, bytes);
-        self.try_send(index);
-        true
+    fn write_parts(&mut self, key: Key, parts: &[IoSlice<'_>]) -> io::Result<usize> {
+        self.send(key, parts)
+    }
+
+    fn takes_file_write(&self) -> bool {
+        self.file.is_free()
+    }
+
+    fn write_file(&mut self, write: FileWrite) {
+        self.begin_file_write(write);
+    }
+
+    fn written_file(&mut self, patience: Duration) -> Option<(FileWrite, io::Result<usize>)> {
+        self.end_file_write(patience)
     }
 
     fn tcp_socket(&mut self, key: Key) -> Option<BorrowedFd<'_>> {
@@ -445,12 +409,13 @@ impl Driver for UringDriver {
 
     fn wait(&mut self, timeout: Option<Duration>, events: &mut Vec<Event>) -> io::Result<()> {
         self.arm();
-        let may_wait = self.changed.is_empty() && !self.needs_answer;
+        let may_wait = self.changed.is_empty() && !self.needs_answer && !self.file.is_news;
         self.enter(if may_wait {
             timeout
         } else {
             Some(Duration::ZERO)
         })?;
+        self.file.is_news = false;
         for index in self.changed.drain(..) {
             let slot = &mut self.slots[index as usize];
             let changes = mem::take(&mut slot.changes);
@@ -480,7 +445,7 @@ impl Driver for UringDriver {
     fn syscalls(&self) -> Syscalls {
         Syscalls {
             polls: self.ring.enters(),
-            ..Syscalls::default()
+            ..self.syscalls
         }
     }
 }
@@ -491,6 +456,7 @@ impl Drop for UringDriver {
             // The kernel may use our memory until it has destroyed the ring, at an unknown time. So
             // leak the memory.
             self.buffers.leak();
+            self.file.leak();
             for slot in &mut self.slots {
                 if matches!(slot.role, SocketRole::Stream(_)) {
                     shutdown(slot, Shutdown::Both);

@@ -112,6 +112,12 @@ impl Store {
                     ..Default::default()
                 })
             }
+            Ask::PrepareProposal(offer) => {
+                Answer::PrepareProposal(abci::ResponsePrepareProposal { txs: offer.txs })
+            }
+            Ask::ProcessProposal(_) => {
+                Answer::ProcessProposal(abci::ResponseProcessProposal { status: ACCEPT })
+            }
             other => panic!("a node never sends {other:?}"),
         }
     }

@@ -16,7 +16,7 @@ async function main(port) {
   assert.equal((await block).header.height, height);
   assert.deepEqual((await event).hash, hash);
   assert.equal((await client.tx({ hash })).result.events[0].type, "credit");
-  assert.equal((await client.block(1)).block.txs.length, 1);
+  assert.equal((await client.block(height)).block.txs.length, 1);
   assert.equal((await client.blockResults(height)).results.length, 1);
   assert.equal((await client.abciInfo()).lastBlockHeight, height);
   const answer = await client.abciQuery({ path: "/balance", data: Buffer.from("eve") });

@@ -1,12 +1,14 @@
 """ABCI applications behind real nodes, and clients of CometBFT before the gateway."""
 
 import base64
+import hashlib
 import json
 import os
 import re
 import shutil
 import signal
 import socket
+import tempfile
 import unittest
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
@@ -129,6 +131,23 @@ class Applications(unittest.TestCase):
     def test_tower_abci(self):
         self.survives("kvstore_38 --port PORT")
 
+    def test_a_mirror_runs_an_application_from_a_snapshot(self):
+        with AbciCluster("abci-store PORT") as cluster:
+            cluster.put(range(250))
+            eventually("a snapshot", lambda: cluster.commit("tick=1") and cluster.status(1)["status"]["snapshot"])
+            cluster.start_application(4)
+            mirror = f"twostep mirror --cluster ../client-0 --dir . --abci tcp://127.0.0.1:{cluster.ports[4]}"
+            for first in (250, 500):
+                port = free_port()
+                cluster.start("mirror", f"{mirror} --ops 127.0.0.1:{port}")
+                cluster.put(range(first, first + 250))
+                decree = cluster.status(1)["status"]["executed"]
+                status = lambda port=port: json.loads(get(port, "/status")[1] or "{}")
+                eventually("the mirror is current", lambda decree=decree: status().get("executed", 0) >= decree)
+                self.assertEqual(cluster.values(4, [0, first + 200]), [0, first + 200])
+                cluster.stop("mirror")
+            self.assertIn("begins at the snapshot", cluster.log("mirror"))
+
     def test_one_with_snapshots(self):
         self.survives("abci-store PORT", "has installed the snapshot")
 
@@ -160,12 +179,17 @@ class Failures(unittest.TestCase):
             height = cluster.wait_halted(range(4))
             skip_as_the_manual_says(cluster, height)
             self.assertEqual(cluster.rpc("block_results", height=height)["txs_results"][0]["codespace"], "twostep")
+            found = get(cluster.http_port, f"/tx?hash=0x{hashlib.sha256(b'fatal').hexdigest()}")[1]
+            self.assertEqual(json.loads(found)["result"]["height"], str(height))
 
     def test_a_transaction_that_nobody_checked_is_not_accepted(self):
         with AbciCluster("abci-store PORT") as cluster:
             cluster.commit("first=1")
             for node in range(4):
                 cluster.stop(f"node-{node}")
+            # What leaves before the gateway has closed its links may have arrived.
+            links = "|".join(f"{cluster.base_port + node:04X}" for node in range(4))
+            eventually("no links", lambda: not re.search(f":({links}) 0[18] ", Path("/proc/net/tcp").read_text()))
             for method in ["sync", "async", "commit"]:
                 answer = json.loads(get(cluster.http_port, f"/broadcast_tx_{method}?tx=0x61")[1])
                 self.assertIn("The transaction was not sent", str(answer.get("error")))
@@ -242,7 +266,36 @@ class Failures(unittest.TestCase):
             cluster.processes["node-0"].wait(10)
 
 
+MOODY_BANK = """
+import os, random
+from abci.types import ProposalStatus, ResponsePrepareProposal, ResponseProcessProposal
+
+class Moody(Bank):
+    async def prepare_proposal(self, request):
+        forged = [b"deposit eve 1"] * (IS_LIAR and random.random() < 0.5)
+        return ResponsePrepareProposal(txs=random.sample(request.txs, len(request.txs)) + forged)
+
+    async def process_proposal(self, request):
+        rejects = IS_LIAR and random.random() < 0.2
+        return ResponseProcessProposal(status=ProposalStatus.REJECT if rejects else ProposalStatus.ACCEPT)
+
+IS_LIAR = os.getcwd().endswith("app-0")
+app = Moody()
+"""
+
+
 class Bank(unittest.TestCase):
+    def test_proposals_that_differ_at_each_node_fork_nobody(self):
+        with tempfile.TemporaryDirectory() as folder:
+            Path(folder, "moody.py").write_text((BANK / "bank.py").read_text() + MOODY_BANK)
+            with AbciCluster(python(f"{folder}/moody.py")) as cluster, ThreadPoolExecutor(16) as pool:
+                cluster.wait_applications()
+                balances = pool.map(lambda _: int(base64.b64decode(cluster.commit("deposit ann 1")["data"])), range(300))
+                self.assertEqual(sorted(balances), list(range(1, 301)))
+                self.assertEqual(cluster.rpc("abci_query", data="eve")["response"]["value"], "MA==")
+                digests = lambda: {json.dumps(cluster.status(node)["status"]["digests"]) for node in range(4)}
+                eventually("equal digests", lambda: len(digests()) == 1)
+
     def test_in_python_with_clients_of_cometbft(self):
         with AbciCluster(python(BANK / "bank.py")) as cluster:
             cluster.wait_applications()

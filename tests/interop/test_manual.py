@@ -46,12 +46,16 @@ NOT_RUN = [
     ("docs/scale.md", "cargo run", "builds, and simulates for ten minutes"),
     ("deploy/README.md", "install target/dist", "needs a machine with systemd"),
     ("deploy/README.md", "twostep man /usr", "writes into the system's folders"),
-    ("deploy/README.md", "kubectl", "needs Kubernetes"),
+    ("deploy/README.md", "kubectl apply", "needs Kubernetes"),
+    ("deploy/README.md", "kubectl create", "needs Kubernetes"),
+    ("deploy/README.md", "namespace=", "needs Kubernetes"),
 ]
 # The blocks of these pages need a fault first. The file named here asks for them by their headings.
 RUN_BY = {
     "docs/runbook.md": "test_runbook.py",
+    "docs/abci.md#A chain of the Cosmos SDK": "test_cosmos.py",
     "docs/abci.md#Skip a block": "test_abci.py",
+    "docs/ordering.md#A consumer in Python": "test_ordering.py",
 }
 # A page with one of these links continues after the first block of that section.
 STARTS = {

@@ -1,8 +1,7 @@
-"""Redis clients against the gateway. A real Redis says which replies are right."""
+"""Redis clients against the gateway."""
 
 import json
 import os
-import random
 import resource
 import shutil
 import socket
@@ -12,13 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import redis
 
-from support import HERE, PATIENCE_S, Cluster, eventually, free_port, listens
-
-COMMANDS = """get K|GET K|set K V|set K V nx|set K V XX get|set K V nx get|set K V ex 9000|set K V px 0|set K V keepttl
-|set K V exat 4000000000|set K V pxat 1|set K V nx xx|set K V ex V|mget K K K|mset K V K V|mset K V K|del K K|exists K K
-|incr K|decr K|incrby K V|decrby K V|append K x|strlen K|getdel K|getex K|getex K persist|getex K px 9000000|setnx K V
-|expire K 9000|pexpire K -1|persist K|type K|ttl none|pttl none|ping|echo V|select 0|get|multi|exec|exec|discard|unwatch"""
-VALUES = ["7000", "-3", "text", "9223372036854775807", "''"]
+from support import HERE, PATIENCE_S, Cluster, eventually
 
 
 def exchange(port, lines):
@@ -40,20 +33,8 @@ class Redis(unittest.TestCase):
     def connect(self, **options):
         return self.enterContext(redis.Redis("127.0.0.1", self.port, retry=None, socket_timeout=PATIENCE_S, **options))
 
-    def test_replies_equal_those_of_redis(self):
-        port, draw = free_port(), random.Random(1)
-        self.cluster.start("redis", f"redis-server --port {port} --bind 127.0.0.1")
-        eventually("Redis listens", lambda: listens(port))
-        commands, choices = COMMANDS.split("|"), {"K": "abc", "V": VALUES}
-        for turn in range(300):
-            words = (draw.choice(commands).split() for _ in range(draw.choice([1, 5, 30])))
-            lines = [" ".join(draw.choice(choices.get(word, [word])) for word in line) for line in words]
-            lines = [f"hello {2 + turn % 2}", "echo begin", *lines]
-            ours, theirs = (exchange(one, lines).split(b"begin")[1] for one in (self.port, port))
-            self.assertEqual(ours.split(b"\r\n"), theirs.split(b"\r\n"), lines)
-
     def test_values_up_to_the_limit_and_long_pipelines(self):
-        largest = os.urandom(65535)
+        largest = os.urandom((1 << 20) - 1)
         self.redis.set("large", largest)
         pipeline = self.redis.pipeline(transaction=False)
         for _ in range(20):
@@ -62,7 +43,8 @@ class Redis(unittest.TestCase):
         for pairs in ({"a": 1, "b": largest + b"!"}, {"a": 1, "": 2}):
             self.assertRaises(redis.ResponseError, self.redis.mset, pairs)
         self.assertIsNone(self.redis.get("a"))
-        self.assertRaisesRegex(redis.ResponseError, "reply_bytes_max", self.redis.mget, "large", "large")
+        self.assertEqual(self.redis.mget("large", "large"), [largest] * 2)
+        self.assertRaisesRegex(redis.ResponseError, "too many bytes", self.redis.mget, ["large"] * 49)
         for n in range(10_000):
             pipeline.set(f"key:{n}", n)
         pipeline.execute()

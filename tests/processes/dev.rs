@@ -244,12 +244,12 @@ fn nodes_end_with_their_parent() {
 
 /// Flags, and a part of the error that each must give.
 const REFUSED: &str = r#"
---for soon => expected a time such as 10s, 500ms or 2m, found "soon"
+--for soon => expected a time such as 500ms, 1.5s or 1h30m, found "soon"
 --kill-at 3 => expected TIME=NODE such as 3s=4, found "3"
 --kill-at 3s=4 => there is no node 4, only 0 to 3
 --kill-at 1s=1 --kill-at 1s=2 => at most f = 1 nodes may be faulty
 --kill-at 1s=1 --kill-leader-at 2s => at most f = 1 nodes may be faulty
---kill-leader-at 0=1 => expected a time such as 10s, 500ms or 2m, found "0=1"
+--kill-leader-at 0=1 => expected a time such as 500ms, 1.5s or 1h30m, found "0=1"
 --kill-at 1s=1 --misbehave silent => at most f = 1 nodes may be faulty
 --misbehave liar => there is no strategy `liar`; there are
 --misbehave silent@9 => --misbehave: there is no node 9, only 0 to 3

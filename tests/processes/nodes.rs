@@ -89,7 +89,8 @@ fn a_missing_peer_is_named_with_the_reason() {
         assert_eq!(status["ready"], false, "five acceptors are needed");
         let mut missing = status["missing"].as_array()?.iter();
         let why = missing.find(|one| one["node"] == 5)?["why"].as_str()?;
-        (why.contains("not connected to 127.0.0.1:") && why.contains("refused")).then_some(())
+        (why.contains("not connected: cannot connect to 127.0.0.1:") && why.contains("refused"))
+            .then_some(())
     });
     testnet.wait_log(0, "waiting for node 5");
     testnet.wait_shown("", |shown| {

@@ -117,7 +117,8 @@ fn only_the_key_value_store_has_a_form_on_disk() {
 
 /// About 20 MB in decrees of at most 64 KB.
 fn overwrite(testnet: &Testnet) {
-    let keys = "--keys 300 --op-bytes 30000 --clients 1 --pipeline 2 --rate 200 --for 2s";
+    let keys =
+        "--keep-keys --keys 300 --op-bytes 30000 --clients 1 --pipeline 2 --rate 200 --for 2s";
     testnet.bench(keys).ok();
 }
 

@@ -29,6 +29,19 @@ fn defines(help: &str, flag: &str) -> bool {
     flags.any(|defined| defined == flag)
 }
 
+/// Not each help lists them. An unknown flag before `--help` is an error.
+fn takes_tunables(command: &str) -> bool {
+    let flags = tunables()
+        .into_iter()
+        .map(|key| format!("--{}=1", key.replace('_', "-")));
+    let mut twostep = Command::new(env!("CARGO_BIN_EXE_twostep"));
+    twostep
+        .args(command.split(' ').skip(1))
+        .args(flags)
+        .arg("--help");
+    twostep.output().unwrap().status.success()
+}
+
 #[test]
 fn each_command_has_its_flags_and_their_values() {
     for (command, words) in entries().skip(1) {
@@ -39,10 +52,7 @@ fn each_command_has_its_flags_and_their_values() {
         let help = String::from_utf8(output.stdout).unwrap();
         for word in words {
             let is_there = match word {
-                "TUNABLES" => tunables().iter().all(|key| {
-                    let flag = format!("--{}", key.replace('_', "-"));
-                    defines(&help, &flag)
-                }),
+                "TUNABLES" => takes_tunables(command),
                 flag if flag.starts_with('-') => defines(&help, flag),
                 value => help
                     .split([' ', '\n', ',', ':', ']'])

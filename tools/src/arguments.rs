@@ -3,9 +3,11 @@
 use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail};
+use clap::builder::BoolishValueParser;
 use clap::{Args, ValueEnum};
 use twostep_engine::configuration::Limits;
-use twostep_engine::node::cluster::check_tentative;
+use twostep_engine::node::cluster::{check_tentative, is_tentative_by_default};
+use twostep_engine::node::units;
 use twostep_engine::quorum::FaultModel;
 use twostep_net::packet::{DATAGRAM_BYTES, DATAGRAM_BYTES_MAX};
 use twostep_net::{Carrier, Transport};
@@ -32,18 +34,20 @@ impl From<Mode> for FaultModel {
 
 #[derive(Args, Clone, Copy, Debug)]
 pub struct TentativeFlag {
-    /// In mode lean: let nodes execute requests before they are decided, on state that they can undo.
-    /// A client then has its answer after three message delays instead of four. Use it if nodes are
-    /// far apart and the load is light
-    #[arg(long)]
-    tentative: bool,
+    /// Let nodes execute requests before they are decided, on state that they can undo. A client then
+    /// has its answer after three message delays instead of four. Not in mode crash [default: on if f = 1]
+    #[arg(long, value_name = "on|off", num_args = 0..=1, require_equals = true, default_missing_value = "on", value_parser = BoolishValueParser::new())]
+    tentative: Option<bool>,
 }
 
 impl TentativeFlag {
-    /// Whether it is set. Only one mode allows it.
-    pub fn checked(self, model: FaultModel) -> Result<bool> {
-        check_tentative(self.tentative, model).map_err(|what| anyhow!("--{what}"))?;
-        Ok(self.tentative)
+    /// Whether a new cluster executes tentatively.
+    pub fn checked(self, model: FaultModel, f: usize) -> Result<bool> {
+        let tentative = self
+            .tentative
+            .unwrap_or_else(|| is_tentative_by_default(model, f));
+        check_tentative(tentative, model).map_err(|what| anyhow!("--{what}"))?;
+        Ok(tentative)
     }
 }
 
@@ -135,24 +139,11 @@ enum Switch {
     On,
 }
 
-/// Reads `10s`, `500ms`, `2m`.
+/// Reads `500ms`, `1.5s`, `1h30m`. A bare number counts seconds.
 pub fn duration(text: &str) -> Result<Duration, String> {
-    let digits = text
-        .find(|c: char| !c.is_ascii_digit())
-        .unwrap_or(text.len());
-    let (number, unit) = text.split_at(digits);
-    let wrong = || format!("expected a time such as 10s, 500ms or 2m, found \"{text}\"");
-    let number: u64 = number.parse().map_err(|_| wrong())?;
-    let ms = match unit {
-        "ms" => 1,
-        "s" | "" => 1000,
-        "m" => 60_000,
-        _ => return Err(wrong()),
-    };
-    let time = number
-        .checked_mul(ms)
-        .filter(|ms| *ms <= 366 * 24 * 3_600_000);
-    time.map(Duration::from_millis)
+    let time = units::time(text, Duration::from_secs(1))?;
+    let fits = time <= Duration::from_hours(366 * 24);
+    fits.then_some(time)
         .ok_or_else(|| format!("\"{text}\" is longer than a year"))
 }
 
@@ -160,9 +151,7 @@ pub fn duration(text: &str) -> Result<Duration, String> {
 pub fn snapshot_bytes(text: &str) -> Result<u64, String> {
     match text {
         "auto" => Ok(Limits::BY_STATE),
-        _ => text
-            .parse()
-            .map_err(|_| "expected a number of bytes, or auto".to_owned()),
+        _ => units::size(text).map_err(|why| format!("{why}; or auto")),
     }
 }
 
@@ -190,7 +179,9 @@ mod tests {
         assert_eq!(duration("7"), Ok(Duration::from_secs(7)));
         assert_eq!(duration("250ms"), Ok(Duration::from_millis(250)));
         assert_eq!(duration("2m"), Ok(Duration::from_secs(120)));
-        for wrong in ["", "s", "1h", "-1s", "1.5s", "99999999999999999999s"] {
+        assert_eq!(duration("1h30m"), Ok(Duration::from_mins(90)));
+        assert_eq!(duration("1.5s"), Ok(Duration::from_millis(1500)));
+        for wrong in ["", "s", "1x", "-1s", "99999999999999999999s"] {
             assert!(duration(wrong).is_err(), "{wrong}");
         }
         assert!(

@@ -1,19 +1,33 @@
 //! `twostep client`: runs one operation of the key-value store.
 
+use std::ffi::OsString;
+use std::io::{self, Read};
+use std::net::SocketAddr;
+use std::os::unix::ffi::OsStrExt;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use anyhow::{Result, bail};
+use anyhow::{Context, Result, bail};
 use clap::{Args, Subcommand};
+use serde_json::json;
+use twostep_engine::Decree;
 use twostep_engine::client::Freshness;
 use twostep_engine::store::key_value::{KeyValueError, KeyValueReply, Operation};
-use twostep_engine::store::recipes::RecipeError;
+use twostep_engine::store::recipes::{KeyRange, Store};
 
 use crate::arguments::duration;
 use crate::connection::Connection;
+use crate::exit::{Failure, Status};
 use crate::follow::{self, FollowArgs};
+use crate::output::{json_of, print_while_read};
+
+/// No cluster has longer values. Bytes.
+const INPUT_BYTES_MAX: u64 = 64 << 20;
 
 #[derive(Args)]
+#[command(
+    after_help = "Exit status: 1 absent, 2 wrong arguments, 65 refused, 69 busy or down, 74 perhaps executed, 78 any other failure."
+)]
 pub struct ClientArgs {
     #[command(subcommand)]
     command: Command,
@@ -23,124 +37,233 @@ pub struct ClientArgs {
 
 #[derive(Subcommand)]
 enum Command {
-    #[command(flatten)]
-    Operation(What),
+    /// Set the value of a key
+    Put(PutArgs),
+    /// Print the value of a key. Without a flag, the read is ordered as writes are
+    Get(GetArgs),
+    /// Remove a key
+    Del {
+        key: OsString,
+        /// Remove all keys that begin with it, and print their number
+        #[arg(long)]
+        prefix: bool,
+    },
+    /// Add to the number of a key and print the sum
+    Incr {
+        key: OsString,
+        #[arg(default_value_t = 1, allow_negative_numbers = true)]
+        by: i64,
+    },
     /// Print each executed operation, in the agreed order
     Follow(FollowArgs),
 }
 
-#[derive(Subcommand)]
-enum What {
-    /// Set the value of a key
-    Put {
-        key: String,
-        value: String,
-        /// Remove the key after this time, unless it is set again. The cluster measures it by its agreed
-        /// time
-        #[arg(long, value_name = "TIME", value_parser = duration)]
-        ttl: Option<Duration>,
-    },
-    /// Print the value of a key. Without a flag, the read is ordered as writes are
-    Get {
-        key: String,
-        /// Read without an order. The value is as new as any that this command has seen, or newer. It may
-        /// lack what others have just changed
-        #[arg(long)]
-        stale: bool,
-        /// Read the newest value without an order. Use it for most reads: it takes one round trip while
-        /// nobody writes
-        #[arg(long, conflicts_with = "stale")]
-        fresh: bool,
-    },
-    /// Remove a key
-    Del { key: String },
-    /// Add to the number of a key and print the sum
-    Incr {
-        key: String,
-        #[arg(default_value_t = 1, allow_negative_numbers = true)]
-        by: i64,
-    },
+#[derive(Args)]
+struct PutArgs {
+    key: OsString,
+    /// Without it, the value is the standard input
+    #[arg(allow_negative_numbers = true)]
+    value: Option<OsString>,
+    /// Remove the key after this time, unless it is set again. The cluster measures it by its agreed
+    /// time
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    ttl: Option<Duration>,
+    /// Only if the key has this value
+    #[arg(long, value_name = "VALUE", allow_negative_numbers = true)]
+    if_value: Option<OsString>,
+    /// Only if the key has no value
+    #[arg(long, conflicts_with = "if_value")]
+    if_absent: bool,
 }
 
-impl What {
-    fn operation(&self) -> Vec<u8> {
-        let mut bytes = Vec::new();
-        let operation = match self {
-            What::Put { key, value, ttl } => {
-                let (key, value) = (key.as_bytes(), value.as_bytes());
-                let put = Operation::Put { key, value };
-                if let Some(ttl) = ttl {
-                    put.encode_for(*ttl, &mut bytes);
-                    return bytes;
-                }
-                put
-            }
-            What::Get { key, .. } => Operation::Get {
-                key: key.as_bytes(),
-            },
-            What::Del { key } => Operation::Delete {
-                key: key.as_bytes(),
-            },
-            What::Incr { key, by } => Operation::Increment {
-                key: key.as_bytes(),
-                by: *by,
-                padding: &[],
-            },
-        };
-        operation.encode(&mut bytes);
-        bytes
-    }
-
-    /// Whether to read without an order.
-    fn freshness(&self) -> Option<Freshness> {
-        match self {
-            What::Get { stale: true, .. } => Some(Freshness::Stale),
-            What::Get { fresh: true, .. } => Some(Freshness::Fresh),
-            _ => None,
-        }
-    }
+#[derive(Args)]
+struct GetArgs {
+    key: OsString,
+    /// Read without an order. The value is as new as any that this command has seen, or newer. It may
+    /// lack what others have just changed
+    #[arg(long)]
+    stale: bool,
+    /// Read the newest value without an order. Use it for most reads: it takes one round trip while
+    /// nobody writes
+    #[arg(long, conflicts_with = "stale")]
+    fresh: bool,
+    /// Ask the mirror with this operations port in place of the cluster. Its value may be old
+    #[arg(long, value_name = "ADDR", conflicts_with_all = ["stale", "fresh"])]
+    mirror: Option<SocketAddr>,
+    /// Print all keys that begin with it, each with its newest value
+    #[arg(long, conflicts_with_all = ["stale", "mirror"])]
+    prefix: bool,
+    /// Print a line of JSON for each key
+    #[arg(long)]
+    json: bool,
 }
 
 /// Prints the value on standard output, and its decree on standard error.
 pub fn run(args: &ClientArgs) -> Result<ExitCode> {
     let connection = &args.connection;
-    let what = match &args.command {
-        Command::Operation(what) => what,
-        Command::Follow(args) => return follow::run(args, connection),
+    match &args.command {
+        Command::Put(args) => put(args, connection),
+        Command::Get(args) if args.prefix => {
+            connection.with_store(async |store| list(args, store).await)
+        }
+        Command::Get(args) => get(args, connection),
+        Command::Del { key, prefix: true } => connection.with_store(async |store| {
+            let keys = store.keys(&KeyRange::Prefix(key.as_bytes().into())).await?;
+            let removed = store.delete_all(keys).await?;
+            print_line!("{removed}");
+            Ok(crate::exit_code(removed > 0))
+        }),
+        Command::Del { key, .. } => write(
+            &encoded(&Operation::Delete {
+                key: key.as_bytes(),
+            }),
+            connection,
+        ),
+        Command::Incr { key, by } => write(
+            &encoded(&Operation::Increment {
+                key: key.as_bytes(),
+                by: *by,
+                padding: &[],
+            }),
+            connection,
+        ),
+        Command::Follow(args) => follow::run(args, connection),
+    }
+}
+
+fn encoded(operation: &Operation<'_>) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    operation.encode(&mut bytes);
+    bytes
+}
+
+fn put(args: &PutArgs, connection: &Connection) -> Result<ExitCode> {
+    let mut input = Vec::new();
+    if args.value.is_none() {
+        io::stdin()
+            .take(INPUT_BYTES_MAX)
+            .read_to_end(&mut input)
+            .context("cannot read the value")?;
+    }
+    let (key, value) = (
+        args.key.as_bytes(),
+        args.value
+            .as_ref()
+            .map_or(&input[..], |value| value.as_bytes()),
+    );
+    let put = match args.if_value.as_ref().map(|value| value.as_bytes()) {
+        None if !args.if_absent => Operation::Put { key, value },
+        expected => Operation::CompareAndSwap {
+            key,
+            expected,
+            value,
+        },
     };
-    let (decree, reply) = match what.freshness() {
-        Some(freshness) => connection.with_client(async |client| {
-            let answer = client.read(what.operation(), freshness).await?;
+    let mut operation = Vec::new();
+    match args.ttl {
+        Some(ttl) => put.encode_for(ttl, &mut operation),
+        None => put.encode(&mut operation),
+    }
+    connection.with_store(async |store| {
+        let bytes_max = store.0.client().configuration().limits().reply_bytes_max as usize - 1;
+        if value.len() > bytes_max {
+            let why = KeyValueError::ValueLength;
+            bail!(Failure(
+                Status::Refused,
+                format!("{why}; use at most {bytes_max} bytes, or raise reply_bytes_max")
+            ));
+        }
+        let committed = store.call(&operation).await?;
+        report(committed.decree, &committed.reply)
+    })
+}
+
+fn write(operation: &[u8], connection: &Connection) -> Result<ExitCode> {
+    let committed = connection.with_store(async |store| Ok(store.call(operation).await?))?;
+    report(committed.decree, &committed.reply)
+}
+
+fn get(args: &GetArgs, connection: &Connection) -> Result<ExitCode> {
+    let key = args.key.as_bytes();
+    let operation = encoded(&Operation::Get { key });
+    let is_ordered = !args.stale && !args.fresh && args.mirror.is_none();
+    let (decree, reply) = match args.mirror {
+        Some(address) => crate::mirror::query(address, operation, connection.timeout)?,
+        None if is_ordered => connection.with_store(async |store| {
+            let committed = store.call(&operation).await?;
+            Ok((committed.decree, committed.reply))
+        })?,
+        None => connection.with_client(async |client| {
+            let freshness = if args.stale {
+                Freshness::Stale
+            } else {
+                Freshness::Fresh
+            };
+            let answer = client.read(operation, freshness).await?;
             Ok((answer.decree, answer.reply))
-        }),
-        None => connection.with_store(async |store| match store.call(&what.operation()).await {
-            Ok(committed) => Ok((committed.decree, committed.reply)),
-            Err(why @ RecipeError::Refused(KeyValueError::ValueLength)) => {
-                let value_bytes_max = connection.configuration()?.limits().reply_bytes_max - 1;
-                bail!("{why}; use at most {value_bytes_max} bytes")
+        })?,
+    };
+    let KeyValueReply::Value(value) = KeyValueReply::decode(&reply)? else {
+        return report(decree, &reply);
+    };
+    if args.json {
+        let mut line = json_of(&[("key", Some(key)), ("value", Some(value))]);
+        line["decree"] = json!(decree.0);
+        print_line!("{line}");
+    } else {
+        print_while_read(value);
+    }
+    print_notice!(
+        "read {} decree {decree}",
+        if is_ordered { "in" } else { "at" }
+    );
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn list(args: &GetArgs, store: &Store) -> Result<ExitCode> {
+    let (mut watch, mut has_found) = (
+        store.watch(KeyRange::Prefix(args.key.as_bytes().into())),
+        false,
+    );
+    loop {
+        for (key, value) in watch.look().await? {
+            let Some(value) = value else { continue };
+            has_found = true;
+            let line = match args.json {
+                true => json_of(&[("key", Some(&key)), ("value", Some(&value))]).to_string(),
+                false => format!("{} {}", key.escape_ascii(), value.escape_ascii()),
+            };
+            if !print_while_read(line.as_bytes()) {
+                return Ok(ExitCode::SUCCESS);
             }
-            Err(error) => Err(error.into()),
-        }),
-    }?;
-    match KeyValueReply::decode(&reply)? {
-        KeyValueReply::Done => print_notice!("done in decree {decree}"),
-        KeyValueReply::Value(value) => {
-            print_line!("{}", String::from_utf8_lossy(value));
-            let at = what.freshness().map_or("in", |_| "at");
-            print_notice!("read {at} decree {decree}");
         }
-        KeyValueReply::Number(number) => {
-            print_line!("{number}");
-            print_notice!("done in decree {decree}");
+        if !watch.has_more() {
+            return Ok(crate::exit_code(has_found));
         }
+    }
+}
+
+fn report(decree: Decree, reply: &[u8]) -> Result<ExitCode> {
+    let refused =
+        |why: &dyn std::fmt::Display| Failure(Status::Refused, format!("{why} (decree {decree})"));
+    match KeyValueReply::decode(reply)? {
+        KeyValueReply::Done => {}
+        KeyValueReply::Number(number) => print_line!("{number}"),
         KeyValueReply::Absent => {
             print_notice!("the key has no value at decree {decree}");
             return Ok(ExitCode::FAILURE);
         }
-        KeyValueReply::Mismatch(_) => {
+        KeyValueReply::Mismatch(None) => {
+            bail!(refused(&"nothing changed, because the key is absent"))
+        }
+        KeyValueReply::Mismatch(Some(_)) => bail!(refused(
+            &"nothing changed, because the key has a value that the condition excludes"
+        )),
+        KeyValueReply::Error(why) => bail!(refused(&why)),
+        KeyValueReply::Value(_) => {
             bail!("the reply does not fit the operation; does the cluster run the key-value store?")
         }
-        KeyValueReply::Error(why) => bail!("{why} (decree {decree})"),
     }
+    print_notice!("done in decree {decree}");
     Ok(ExitCode::SUCCESS)
 }

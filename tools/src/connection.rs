@@ -16,7 +16,7 @@ use crate::arguments::duration;
 #[derive(Args)]
 pub struct Connection {
     /// The folder of a client, such as client-0 or admin-0. `testnet` makes it, and `dev` prints it
-    #[arg(long, value_name = "DIR", global = true)]
+    #[arg(long, value_name = "DIR", global = true, env = "TWOSTEP_CLUSTER")]
     cluster: Option<PathBuf>,
     /// How long to wait for f+1 equal replies. Use more time if the cluster is far away or changes
     /// its leader
@@ -28,16 +28,31 @@ pub struct Connection {
 }
 
 impl Connection {
+    pub fn of(folder: PathBuf, timeout: Duration) -> Connection {
+        Connection {
+            cluster: Some(folder),
+            timeout,
+            driver: DriverChoice::default(),
+        }
+    }
+
     pub fn folder(&self) -> Result<ClientFolder> {
         let Some(folder) = &self.cluster else {
             bail!(
-                "--cluster is missing: the folder of a client, such as DIR/client-0 in the folder that `twostep testnet` wrote"
+                "--cluster is missing: the folder of a client, such as DIR/client-0 in the folder that `twostep testnet` wrote. TWOSTEP_CLUSTER may name it, too"
             );
         };
         Ok(ClientFolder::load(folder)?)
     }
 
     pub fn options(&self, folder: &ClientFolder) -> Result<ClientOptions> {
+        if let Some(node) = folder.cluster.configuration.find(&folder.identity.public())
+            && folder.options().is_err()
+        {
+            bail!(
+                "--cluster: this is the folder of node {node}; name that of a client, such as client-0"
+            );
+        }
         let mut options = folder.options()?;
         options.setup.tuning.deadline = self.timeout;
         options.connect_timeout = self.timeout;

@@ -35,6 +35,12 @@ pub struct DoctorArgs {
     /// The folder of a node on this machine. Run the command as the user of that node
     #[arg(long, value_name = "DIR")]
     dir: PathBuf,
+    /// The node's configuration, if it is not in that folder
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
+    /// Print a line of JSON for each check
+    #[arg(long)]
+    json: bool,
 }
 
 /// What a check found, if the node can work. Otherwise the check returns an error.
@@ -45,16 +51,23 @@ enum Outcome {
 }
 
 /// Ends with status 0 unless a check fails.
-pub fn run(DoctorArgs { dir }: &DoctorArgs) -> Result<ExitCode> {
+pub fn run(DoctorArgs { dir, config, json }: &DoctorArgs) -> Result<ExitCode> {
     let mut is_sound = true;
     let mut print = |name: &str, outcome: Result<Outcome>| {
         is_sound &= outcome.is_ok();
         let (mark, words) = match outcome {
             Ok(Fine(words)) => ("ok", words),
             Ok(Warning(words)) => ("WARN", words),
-            Err(error) => ("FAIL", format!("{error:#}")),
+            Err(error) => ("FAIL", twostep_engine::node::program::explained(&error)),
         };
-        print_line!("{mark:<5} {name:<12} {}", printable(&words));
+        if *json {
+            print_line!(
+                "{}",
+                serde_json::json!({"check": name, "outcome": mark.to_lowercase(), "text": words})
+            );
+        } else {
+            print_line!("{mark:<5} {name:<12} {}", printable(&words));
+        }
     };
     print("io_uring", io_uring());
     print("open files", Ok(open_files()));
@@ -63,7 +76,8 @@ pub fn run(DoctorArgs { dir }: &DoctorArgs) -> Result<ExitCode> {
     if let Ok(file) = fs::metadata(dir.join(IDENTITY_FILE)) {
         print("key file", key_file(dir, file.permissions().mode()));
     }
-    let config = NodeConfig::load(&dir.join(CONFIG_FILE), &[])?;
+    let config = NodeConfig::load(config.as_ref().unwrap_or(&dir.join(CONFIG_FILE)), &[])?;
+    let dir = &config.folder;
     print("fsync", sync_time(dir));
     print("space", space(&config));
     print("clock", clock(dir));
@@ -114,9 +128,9 @@ fn memory_lock() -> Outcome {
 }
 
 fn key_file(dir: &Path, mode: u32) -> Result<Outcome> {
-    let folder = dir.display();
+    let folder = crate::output::quoted(dir);
     ensure!(
-        mode & 0o077 == 0,
+        mode & 0o077 == 0 || twostep_crypto::Identity::load(&dir.join(IDENTITY_FILE)).is_ok(),
         "mode {:o}. Other users can act as this node, so it refuses to start. Run `chmod 600 {folder}/{IDENTITY_FILE}`",
         mode & 0o777
     );

@@ -1,63 +1,150 @@
-//! `twostep client follow`: prints the order as a stream.
+//! `twostep client follow`: prints the order as a stream, or writes a proof of it.
 
-use std::io::{self, Write};
+use std::fs::Permissions;
+use std::io::{self, BufWriter, Write};
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::{Context, Result};
 use clap::Args;
-use twostep_engine::client::{OrderedOperation, StreamStart};
-use twostep_engine::types::Decree;
+use twostep_engine::{Client, Cursor, Decree, OrderedOperation, StreamStart, proof};
 
 use crate::connection::Connection;
 
 #[derive(Args)]
 pub struct FollowArgs {
-    /// Where to begin: `oldest`, `newest`, or the number of a decree
-    #[arg(long, value_name = "START", value_parser = start, default_value = "newest")]
-    from: StreamStart,
+    /// Where to begin: `oldest`, `newest`, the number of a decree, or after a cursor that --json
+    /// printed [default: newest; with --proof: oldest]
+    #[arg(long, value_name = "START", value_parser = start)]
+    from: Option<Start>,
+    /// End after this decree [default: never; with --proof: the newest]
+    #[arg(long, value_name = "DECREE")]
+    until: Option<u64>,
     /// Print one line of JSON for each operation, with its bytes in hexadecimal
     #[arg(long)]
     json: bool,
+    /// Write the decrees into this file, with all that `twostep check` needs to verify them
+    #[arg(long, value_name = "FILE", conflicts_with = "json")]
+    proof: Option<PathBuf>,
 }
 
-fn start(text: &str) -> Result<StreamStart, &'static str> {
-    match (text, text.parse()) {
-        ("oldest", _) => Ok(StreamStart::Oldest),
-        ("newest", _) => Ok(StreamStart::Newest),
-        (_, Ok(decree)) => Ok(StreamStart::At(Decree(decree))),
-        _ => Err("expected oldest, newest, or the number of a decree"),
+#[derive(Clone, Copy)]
+enum Start {
+    At(StreamStart),
+    After(Cursor),
+}
+
+fn start(text: &str) -> Result<Start, &'static str> {
+    match (text, text.parse(), text.parse()) {
+        ("oldest", ..) => Ok(Start::At(StreamStart::Oldest)),
+        ("newest", ..) => Ok(Start::At(StreamStart::Newest)),
+        (_, Ok(decree), _) => Ok(Start::At(StreamStart::At(Decree(decree)))),
+        (_, _, Ok(cursor)) => Ok(Start::After(cursor)),
+        _ => Err(
+            "expected oldest, newest, the number of a decree, or a cursor such as 5f3a09c1-17.0",
+        ),
     }
 }
 
 /// Runs until a signal, or until the reader has ended.
 pub fn run(args: &FollowArgs, connection: &Connection) -> Result<ExitCode> {
-    connection.with_client(async |client| {
-        let mut follower = client.follow(args.from).await?;
-        loop {
-            let operations = follower.next().await?;
-            let lines: String = operations
-                .iter()
-                .map(|one| line(one, args.json) + "\n")
-                .collect();
-            match io::stdout().write_all(lines.as_bytes()) {
-                Err(error) if error.kind() == io::ErrorKind::BrokenPipe => {
-                    return Ok(ExitCode::SUCCESS);
-                }
-                written => written.context("cannot write the output")?,
-            }
-        }
-    })
+    connection.with_client(async |client| match &args.proof {
+        Some(path) => prove(args, (client, connection), path).await,
+        None => print(args, client).await,
+    })?;
+    Ok(ExitCode::SUCCESS)
 }
 
-fn line(one: &OrderedOperation, is_json: bool) -> String {
+async fn print(args: &FollowArgs, client: &Client) -> Result<()> {
+    let mut follower = match args.from.unwrap_or(Start::At(StreamStart::Newest)) {
+        Start::At(start) => client.follow(start).await?,
+        Start::After(cursor) => client.follow_after(cursor).await?,
+    };
+    let (mut has_ended, mut lines) = (false, Vec::new());
+    while !has_ended {
+        let operations = match args.until {
+            None => follower.next().await?,
+            Some(until) => {
+                let decrees = follower.next_decrees().await?;
+                has_ended = decrees.iter().any(|one| one.decree.0 >= until);
+                let wanted = decrees.into_iter().filter(|one| one.decree.0 <= until);
+                wanted.flat_map(|one| one.operations).collect()
+            }
+        };
+        lines.clear();
+        for one in &operations {
+            write_line(client, one, args.json, &mut lines)?;
+        }
+        match io::stdout().write_all(&lines) {
+            Err(error) if error.kind() == io::ErrorKind::BrokenPipe => break,
+            written => written.context("cannot write the output")?,
+        }
+    }
+    Ok(())
+}
+
+/// Replaces the file only by a whole proof.
+async fn prove(
+    args: &FollowArgs,
+    (client, connection): (&Client, &Connection),
+    path: &Path,
+) -> Result<()> {
+    let start = match args.from.unwrap_or(Start::At(StreamStart::Oldest)) {
+        Start::At(start) => start,
+        Start::After(cursor) => {
+            client.follow_after(cursor).await?;
+            StreamStart::At(cursor.decree)
+        }
+    };
+    let (folder, cannot) = (connection.folder()?, || {
+        format!("cannot write {}", path.display())
+    });
+    let is_other =
+        path.metadata().is_ok_and(|about| about.len() > 0) && !crate::check::is_proof(path);
+    anyhow::ensure!(
+        !is_other,
+        "{}: exists and is no proof; choose another file",
+        path.display()
+    );
+    let beside = path
+        .parent()
+        .filter(|parent| !parent.as_os_str().is_empty());
+    // Others will read a proof, so only the umask limits its permissions.
+    let file = tempfile::Builder::new()
+        .permissions(Permissions::from_mode(0o666))
+        .tempfile_in(beside.unwrap_or(Path::new(".")))
+        .map_err(|error| io::Error::from(error.kind()));
+    let mut file = BufWriter::new(file.with_context(cannot)?);
+    proof::write((client, &folder), start, args.until.map(Decree), &mut file).await?;
+    let file = file.into_inner().map_err(io::IntoInnerError::into_error);
+    file.and_then(|file| Ok(file.persist(path)?))
+        .with_context(cannot)?;
+    let id = folder.cluster.configuration.shared_scope().cluster();
+    print_notice!(
+        "wrote {}; `twostep check` verifies it with --id {id}",
+        path.display()
+    );
+    Ok(())
+}
+
+fn write_line(
+    through: &Client,
+    one: &OrderedOperation,
+    is_json: bool,
+    out: &mut Vec<u8>,
+) -> io::Result<()> {
     let (decree, index, client, time) = (one.decree.0, one.index, one.client, one.time.0);
     if is_json {
-        let operation = hex::encode(&one.operation);
-        serde_json::json!({"decree": decree, "index": index, "client": client, "time_ns": time, "operation": operation}).to_string()
-    } else {
-        format!(
-            "{decree}.{index}  {client}  {time}  {}",
-            one.operation.escape_ascii()
-        )
+        let (operation, cursor) = (
+            hex::encode(&one.operation),
+            through.cursor(one.decree, index),
+        );
+        return writeln!(
+            out,
+            r#"{{"client":"{client}","cursor":"{cursor}","decree":{decree},"index":{index},"operation":"{operation}","time_ns":{time}}}"#
+        );
     }
+    one.write_text(out);
+    writeln!(out)
 }

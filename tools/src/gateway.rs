@@ -30,14 +30,35 @@ pub struct GatewayArgs {
     /// A file with the password that Redis clients must send
     #[arg(long, value_name = "FILE", requires = "redis")]
     redis_password_file: Option<PathBuf>,
-    /// Serve an ABCI application to clients of CometBFT at this address, such as 127.0.0.1:26657
+    /// Serve /order, and with the feature abci the RPC of CometBFT, at this address, such as 127.0.0.1:26657
     #[arg(long, value_name = "ADDR", group = "listen")]
     http: Option<SocketAddr>,
+    /// With an ABCI application: make an empty block when there was none for this long, such as 5s
+    /// [default: never]
+    #[arg(long, value_name = "TIME", requires = "http", value_parser = crate::arguments::duration)]
+    empty_blocks: Option<Duration>,
+    /// Let web pages of this origin use the RPC of CometBFT, such as `https://wallet.example`, or `*` for
+    /// any. You may repeat it
+    #[arg(long, value_name = "ORIGIN", requires = "http", value_parser = origin)]
+    cors_origin: Vec<String>,
+    /// The memory that all clients may hold together: requests, queued commands, unread replies
+    #[arg(long, value_name = "BYTES", default_value = "128MiB", value_parser = twostep_engine::node::units::size::<usize>)]
+    memory: usize,
     /// End when the standard input ends. Use it if another program starts the gateway
     #[arg(long)]
     exit_with_parent: bool,
     #[command(flatten)]
     connection: Connection,
+}
+
+fn origin(text: &str) -> Result<String, &'static str> {
+    let origin = text.trim_end_matches('/').to_ascii_lowercase();
+    let host = origin.split_once("://").map(|(_, host)| host);
+    let is_sound = origin == "*"
+        || host.is_some_and(|host| !host.is_empty() && !host.contains(['/', '*', ' ', ',']));
+    is_sound
+        .then_some(origin)
+        .ok_or("expected an origin such as https://wallet.example, or *")
 }
 
 pub fn run(args: &GatewayArgs) -> Result<ExitCode> {
@@ -46,10 +67,16 @@ pub fn run(args: &GatewayArgs) -> Result<ExitCode> {
         "--redis: build twostep with `--features redis`"
     );
     ensure!(
-        cfg!(feature = "abci") || args.http.is_none(),
-        "--http: build twostep with `--features abci`"
+        cfg!(feature = "order") || args.http.is_none(),
+        "--http: build twostep with `--features order`"
+    );
+    ensure!(
+        cfg!(feature = "abci") || args.empty_blocks.is_none() && args.cors_origin.is_empty(),
+        "--empty-blocks, --cors-origin: build twostep with `--features abci`"
     );
     raise_descriptor_limit();
+    #[cfg(any(feature = "redis", feature = "order"))]
+    twostep_adapters::budget::set_bytes_max(args.memory);
     let (log, _) = start_log("info")?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -59,7 +86,10 @@ pub fn run(args: &GatewayArgs) -> Result<ExitCode> {
     ended
 }
 
-#[cfg_attr(not(all(feature = "redis", feature = "abci")), allow(unused_variables))]
+#[cfg_attr(
+    not(all(feature = "redis", feature = "order")),
+    allow(unused_variables)
+)]
 async fn serve(args: &GatewayArgs) -> Result<ExitCode> {
     let mut folder = args.connection.folder()?;
     let password = args
@@ -99,16 +129,26 @@ async fn serve(args: &GatewayArgs) -> Result<ExitCode> {
             password,
         ));
     }
-    #[cfg(feature = "abci")]
+    #[cfg(feature = "order")]
     if let Some(listener) = http {
-        let first_epoch =
-            twostep_engine::node::ClusterFile::load(&folder.cluster.path)?.configuration;
-        print_line!("READY for HTTP clients at {}", listener.local_addr()?);
-        tokio::spawn(twostep_adapters::rpc::serve(
-            listener,
-            Arc::clone(&sessions),
-            first_epoch,
-        ));
+        let address = listener.local_addr()?;
+        let routes = twostep_adapters::order::routes(Arc::clone(&sessions));
+        #[cfg(feature = "abci")]
+        let routes = {
+            let first =
+                twostep_engine::node::ClusterFile::load(&folder.cluster.path)?.configuration;
+            let mut options = twostep_adapters::rpc::RpcOptions::default();
+            (options.empty_blocks, options.cors_origins) =
+                (args.empty_blocks, args.cors_origin.clone());
+            routes.merge(twostep_adapters::rpc::routes(
+                Arc::clone(&sessions),
+                &first,
+                address,
+                &options,
+            ))
+        };
+        print_line!("READY for HTTP clients at {address}");
+        tokio::spawn(twostep_adapters::http_server::serve(listener, routes));
     }
     let mut has_warned = false;
     while !interrupt.is_raised() {

@@ -3,42 +3,70 @@
 pub mod keeper;
 mod process_tree;
 
+use std::cell::{Cell, RefCell};
 use std::ffi::OsString;
 use std::pin::pin;
 use std::process::{Command, ExitCode};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use rustix::process::{Pid, Signal, kill_process};
-use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM, SIGTSTP};
+use rustix::process::{Pid, Signal, kill_current_process_group, kill_process};
+use signal_hook::consts::{SIGINT, SIGTSTP};
+use signal_hook::iterator::SignalsInfo;
+use signal_hook::iterator::exfiltrator::WithRawSiginfo;
 use tokio::time::timeout;
 
 use self::process_tree::ProcessTree;
+use crate::exit::Status;
+use crate::interrupt::ending_signals;
 
-/// `EX_TEMPFAIL` of sysexits.h.
-const EXIT_LOST: u8 = 75;
 const LOOK_EVERY: Duration = Duration::from_millis(5);
+/// The code of a signal that a terminal has sent to its whole foreground group.
+const SI_KERNEL: i32 = 0x80;
 
-/// Whether a signal has asked this process to end.
-pub struct Ending(Arc<AtomicBool>);
+/// Whether a signal has asked this process to end. Drop it after the lock is released.
+pub struct Ending {
+    signals: RefCell<SignalsInfo<WithRawSiginfo>>,
+    /// Whether Ctrl-C was pressed, and has ended the command or the wait so far.
+    is_interrupted: Cell<bool>,
+}
+
+impl Drop for Ending {
+    /// A shell goes on with its script unless its child dies of the same Ctrl-C.
+    fn drop(&mut self) {
+        if self.is_interrupted.get() {
+            let _ = signal_hook::low_level::emulate_default_handler(SIGINT);
+        }
+    }
+}
 
 impl Ending {
     pub fn install() -> Result<Ending> {
-        let flag = Arc::default();
-        for signal in [SIGHUP, SIGINT, SIGTERM] {
-            signal_hook::flag::register(signal, Arc::clone(&flag))?;
+        let signals = SignalsInfo::new(ending_signals().chain([SIGTSTP]))?;
+        Ok(Ending {
+            signals: RefCell::new(signals),
+            is_interrupted: Cell::new(false),
+        })
+    }
+
+    /// Whether a signal other than Ctrl-C has come since the last call. A command gets Ctrl-C itself.
+    fn is_asked(&self) -> bool {
+        let mut is_asked = false;
+        for signal in self.signals.borrow_mut().pending() {
+            match (signal.si_signo, signal.si_code) {
+                // Ctrl-Z would stop the renewals, but not all of the command. So it is taken back.
+                (SIGTSTP, _) => drop(kill_current_process_group(Signal::CONT)),
+                (SIGINT, SI_KERNEL) => self.is_interrupted.set(true),
+                _ => is_asked = true,
+            }
         }
-        // Ctrl-Z would stop the renewals, but not the command.
-        signal_hook::flag::register(SIGTSTP, Arc::default())?;
-        Ok(Ending(flag))
+        is_asked
     }
 
     /// None if a signal comes first.
     pub async fn or<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         let mut work = pin!(work);
-        while !self.0.load(Ordering::SeqCst) {
+        while !self.is_asked() && !self.is_interrupted.get() {
             if let Ok(done) = timeout(LOOK_EVERY, &mut work).await {
                 return Some(done);
             }
@@ -63,10 +91,13 @@ impl Ending {
             print_line!("{fence}");
             self.or(lost).await.is_none().then_some(0)
         };
+        self.is_asked();
+        self.is_interrupted
+            .update(|is_pressed| is_pressed && status.map(i32::from) == Some(128 + SIGINT));
         if status.is_none() {
             print_notice!("twostep: the lock is lost, so another process may hold it now");
         }
-        Ok(status.unwrap_or(EXIT_LOST).into())
+        Ok(status.unwrap_or(Status::Lost as u8).into())
     }
 
     /// The exit status as a shell gives it. None if the lock was lost. No process of the command
@@ -84,7 +115,7 @@ impl Ending {
                 child = Some(keeper.spawn()?);
                 continue;
             };
-            if self.0.swap(false, Ordering::SeqCst) {
+            if self.is_asked() {
                 kill_process(Pid::from_child(running), Signal::TERM)?;
             }
             status = running.try_wait()?;

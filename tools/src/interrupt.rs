@@ -15,6 +15,18 @@ const EXIT_INTERRUPTED: i32 = 130;
 /// Signals within this time are one key press: a terminal and a launcher may both send one.
 const ONE_PRESS: Duration = Duration::from_millis(300);
 
+/// The signals that end a command. A handler for SIGHUP would undo `nohup`, also for children.
+pub fn ending_signals() -> impl Iterator<Item = i32> {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let ignored = status
+        .lines()
+        .find_map(|line| u64::from_str_radix(line.strip_prefix("SigIgn:")?.trim(), 16).ok());
+    let hangs_up = ignored.unwrap_or(0) & 1 << (SIGHUP - 1) == 0;
+    [SIGINT, SIGTERM]
+        .into_iter()
+        .chain(hangs_up.then_some(SIGHUP))
+}
+
 /// Whether the user wants the end, and what an immediate end has to clean up. Clones share it.
 #[derive(Clone, Debug, Default)]
 pub struct Interrupt {
@@ -29,11 +41,11 @@ struct Leftovers {
 }
 
 impl Interrupt {
-    /// Handles the signals of this process, even if the launcher ignored them.
+    /// Handles the signals of this process, even if the launcher ignored them. Only `nohup` has its way.
     pub fn install() -> Result<Interrupt> {
         let interrupt = Interrupt::default();
         let seen = interrupt.clone();
-        let mut signals = Signals::new([SIGINT, SIGTERM, SIGHUP]).context("cannot take signals")?;
+        let mut signals = Signals::new(ending_signals()).context("cannot take signals")?;
         let watch = move || {
             let mut first = None;
             for _ in signals.forever() {

@@ -12,6 +12,7 @@ use twostep_net::Address;
 
 use crate::admin::{confirm, in_words};
 use crate::node::{self, NodeArgs};
+use crate::output::quoted;
 
 #[derive(Args)]
 #[command(group(ArgGroup::new("source").required(true).args(["cluster", "from"])))]
@@ -47,11 +48,14 @@ fn join_running(args: &JoinArgs, address: &Address) -> Result<ExitCode> {
     let id = now.shared_scope().cluster();
     print_line!("cluster {id}, epoch {}: {}", now.epoch(), in_words(now));
     if let Some(file) = remote.unproved_file() {
-        let encryption = file.carrier.encryption;
-        let (transport, tentative, lease) =
-            (file.carrier.transport, file.tentative, file.read_lease);
+        let encryption = if file.carrier.encryption { "on" } else { "off" };
+        let (transport, tentative, lease) = (
+            format!("{:?}", file.carrier.transport).to_lowercase(),
+            file.tentative,
+            file.read_lease,
+        );
         print_notice!(
-            "Ask an admin whether these are right, because the id does not cover them: transport = {transport:?}, encryption = {encryption}, tentative = {tentative}, read_lease = {lease}"
+            "Ask an admin whether these are right, because the id does not cover them: transport = {transport}, encryption = {encryption}, tentative = {tentative}, read_lease = {lease}"
         );
     }
     match args.id {
@@ -67,14 +71,14 @@ fn join_running(args: &JoinArgs, address: &Address) -> Result<ExitCode> {
         _ => {}
     }
     remote.keep()?;
-    let (dir, config) = (args.dir.display(), args.dir.join(CONFIG_FILE));
+    let (dir, config) = (quoted(&args.dir), args.dir.join(CONFIG_FILE));
     if !config.exists() {
         print_notice!("{dir} knows the present nodes. Use it with --cluster {dir}");
         return Ok(ExitCode::SUCCESS);
     }
     print_notice!(
         "The node runs now. Next time start it with:\n  twostep node --config {}",
-        config.display()
+        quoted(&config)
     );
     Ok(node::run(&NodeArgs::of(config)))
 }
@@ -82,7 +86,7 @@ fn join_running(args: &JoinArgs, address: &Address) -> Result<ExitCode> {
 /// Puts the cluster file into the folder. A node gets its journal.
 fn join_new(dir: &Path, file: &Path) -> Result<ExitCode> {
     let node = testnet::join(dir, file)?;
-    let dir = dir.display();
+    let dir = quoted(dir);
     let cluster = ClusterFile::load(file)?;
     let configuration = &cluster.configuration;
     print_line!(

@@ -10,6 +10,8 @@ use twostep_engine::node::config::{CONFIG_FILE, config_text};
 use twostep_engine::node::program::Tunables;
 use twostep_engine::node::{ClientFolder, NodeOptions};
 
+use crate::output::quoted;
+
 #[derive(Args)]
 pub struct KeygenArgs {
     /// The folder of the new client or node
@@ -29,19 +31,23 @@ pub struct KeygenArgs {
 
 /// Writes the folder, and prints the public keys.
 pub fn run(args: &KeygenArgs) -> Result<ExitCode> {
-    let dir = args.dir.display();
+    let dir = quoted(&args.dir);
+    // A wrong option must leave no keys behind.
+    let options = args
+        .node
+        .then(|| args.tunables.apply_to_all(NodeOptions::default()))
+        .transpose()?;
     let public = match &args.cluster {
         Some(known) => ClientFolder::create(&args.dir, known)?.identity.public(),
         None => ClientFolder::create_keys(&args.dir)?.public(),
     };
     print_line!("{public}");
     let config = args.dir.join(CONFIG_FILE);
-    if args.node {
-        let options = args.tunables.apply_to_all(NodeOptions::default())?;
+    if let Some(options) = options {
         fs::write(&config, config_text(None, &options))
             .with_context(|| format!("cannot write into {dir}"))?;
     }
-    let config = config.display();
+    let config = quoted(&config);
     match (&args.cluster, args.node) {
         (None, _) => print_notice!(
             "These are the public keys. For a new cluster, `twostep cluster new` needs them. With the file that it writes:\n  twostep join {dir} --cluster cluster.toml\nFor a cluster that runs, an admin needs them. With the address of any node:\n  twostep join {dir} --from ADDRESS"

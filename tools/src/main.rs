@@ -27,12 +27,15 @@ macro_rules! print_notice {
 mod admin;
 mod arguments;
 mod backup;
+mod check;
 mod client;
 mod connection;
 mod doctor;
+mod exit;
 mod follow;
 mod gateway;
 mod guarded;
+mod help;
 mod interrupt;
 mod join;
 mod keygen;
@@ -40,9 +43,11 @@ mod keygen;
 mod lab;
 mod lead;
 mod migrate;
+mod mirror;
 mod node;
 mod numbers;
 mod old_names;
+mod output;
 mod passive;
 mod recipes;
 mod screen;
@@ -57,7 +62,10 @@ use std::process::ExitCode;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Context, Result};
-use clap::{CommandFactory, Parser, Subcommand};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+use twostep_engine::node::program::explained;
+
+use crate::exit::Status;
 
 /// A Byzantine fault-tolerant ordering service that commits in two message delays.
 #[derive(Parser)]
@@ -102,18 +110,19 @@ enum What {
     Recipe(recipes::Recipe),
     /// Keep a log and locks on three folders or buckets, without any node
     Passive(passive::PassiveArgs),
-    /// Serve Redis clients or clients of CometBFT, beside their programs
+    /// Serve Redis or HTTP clients, beside their programs
     Gateway(gateway::GatewayArgs),
+    /// Run a replica that is no member, from the order of a cluster
+    Mirror(mirror::MirrorArgs),
     /// Put load on a cluster and measure it
     #[cfg(feature = "lab")]
     Bench(lab::bench::BenchArgs),
     /// Inject random faults into a cluster of processes, and judge the replies to its clients
     #[cfg(feature = "lab")]
     Chaos(Box<lab::chaos::ChaosArgs>),
-    /// Check a history of `bench --history`: is it linearizable, and is nothing lost or executed
-    /// twice?
-    #[cfg(feature = "lab")]
-    Check(lab::check::CheckArgs),
+    /// Verify a proof of the order. Or check a history of `bench --history`: is it linearizable, and
+    /// is nothing lost or executed twice?
+    Check(check::CheckArgs),
     /// Run one process of the baseline; `bench --baseline` starts it
     #[command(hide = true)]
     #[cfg(feature = "lab")]
@@ -143,7 +152,17 @@ fn printed(outcome: io::Result<()>) {
 }
 
 fn main() -> ExitCode {
-    let result = match Command::parse().what {
+    let matches = help::arranged(Command::command()).get_matches();
+    let what = Command::from_arg_matches(&matches)
+        .unwrap_or_else(|error| error.exit())
+        .what;
+    let failure = match what {
+        What::Client(_) | What::Recipe(recipes::Recipe::Elect { show: true, .. }) => {
+            ExitCode::from(Status::Failed as u8)
+        }
+        _ => ExitCode::FAILURE,
+    };
+    let result = match what {
         #[cfg(feature = "lab")]
         What::Dev(args) => lab::dev::run(&args),
         What::Node(args) => Ok(node::run(&args)),
@@ -166,8 +185,8 @@ fn main() -> ExitCode {
         What::Bench(args) => lab::bench::run(&args),
         #[cfg(feature = "lab")]
         What::Chaos(args) => lab::chaos::run(&args),
-        #[cfg(feature = "lab")]
-        What::Check(args) => lab::check::run(&args),
+        What::Mirror(args) => mirror::run(&args),
+        What::Check(args) => check::run(&args),
         #[cfg(feature = "lab")]
         What::BaselineNode(args) => lab::baseline::run(&args),
         What::LockKeeper(args) => guarded::keeper::run(&args),
@@ -177,11 +196,11 @@ fn main() -> ExitCode {
         What::Man { dir } => write_man_pages(&dir),
     };
     match result {
-        Ok(_) if OUTPUT_LOST.load(Ordering::Relaxed) => ExitCode::FAILURE,
+        Ok(_) if OUTPUT_LOST.load(Ordering::Relaxed) => failure,
         Ok(code) => code,
         Err(error) => {
-            print_notice!("twostep: {error:#}");
-            ExitCode::FAILURE
+            print_notice!("twostep: {}", explained(&error));
+            Status::of(&error).map_or(failure, |status| ExitCode::from(status as u8))
         }
     }
 }

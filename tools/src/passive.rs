@@ -13,11 +13,15 @@ use twostep_engine::passive::{
     Clock, FolderMemory, Leader, Memory, PassiveError, SystemClock, Versioned,
 };
 
+use crate::exit::{Failure, Status};
 use crate::guarded::Ending;
-use crate::recipes::{Held, print_while_read};
+use crate::output::{json_of, print_while_read};
+use crate::recipes::{Held, still_held};
 
 const FOLLOW_EVERY: Duration = Duration::from_millis(500);
 const RETRY_EVERY: Duration = Duration::from_millis(100);
+/// A store that takes longer to show itself is reported, and `--wait` gives the stores at least this long.
+const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 
 #[derive(Args)]
 pub struct PassiveArgs {
@@ -34,7 +38,7 @@ pub struct PassiveArgs {
 
 #[derive(Subcommand)]
 enum What {
-    /// Make a set of these empty stores. Run it once
+    /// Make a set of these empty stores, which must exist. Repeat it after an error
     Init,
     /// Add an entry, and print its number
     Append {
@@ -51,6 +55,9 @@ enum What {
         /// Then wait for new ones
         #[arg(short, long)]
         follow: bool,
+        /// Print a line of JSON for each
+        #[arg(long)]
+        json: bool,
     },
     /// Wait for a lock, and run a command while it is held
     Lock(Held),
@@ -75,6 +82,30 @@ pub fn run(args: &PassiveArgs) -> Result<ExitCode> {
 async fn execute(leader: &Leader<Store, SystemClock>, args: &PassiveArgs) -> Result<ExitCode> {
     const IN_DOUBT: &str = "the entry may or may not be in the log";
     let mut log = leader.log(&args.log)?;
+    let lost = match args.what {
+        What::Init => Vec::new(),
+        _ => leader.lost_stores(ANSWER_WITHIN).await,
+    };
+    for (number, why) in &lost {
+        // The options of a URL may be secret.
+        let name = args.stores[number - 1]
+            .split('?')
+            .next()
+            .unwrap_or_default();
+        print_notice!("twostep: store {number} does not work ({name}): {why}");
+    }
+    // A slow store may still answer.
+    let gone = lost
+        .iter()
+        .filter(|(_, why)| why.kind() != io::ErrorKind::TimedOut)
+        .count();
+    ensure!(
+        gone <= args.stores.len() / 2,
+        Failure(
+            Status::Busy,
+            "too few stores work; nothing has changed".to_owned()
+        )
+    );
     match &args.what {
         What::Init => leader.initialize().await?,
         What::Append { entry, after: None } => {
@@ -90,22 +121,23 @@ async fn execute(leader: &Leader<Store, SystemClock>, args: &PassiveArgs) -> Res
                 .context(IN_DOUBT)?;
             ensure!(
                 is_appended,
-                "entry {last} is not the last one, so nothing was appended"
+                Failure(
+                    Status::Refused,
+                    format!("entry {last} is not the last one, so nothing was appended")
+                )
             );
             print_line!("{}", last + 1);
         }
-        What::Tail { lines, follow } => {
+        What::Tail {
+            lines,
+            follow,
+            json,
+        } => {
             let (last, _) = log.last().await?;
             let mut number = last.saturating_sub(*lines) + 1;
             while number <= last || *follow {
-                match log.get(number).await? {
-                    Some(entry)
-                        if print_while_read(
-                            &[format!("{number} ").as_bytes(), &entry].concat(),
-                        ) =>
-                    {
-                        number += 1;
-                    }
+                match outlast(*follow, async || log.get(number).await).await? {
+                    Some(entry) if print_while_read(&line(number, &entry, *json)) => number += 1,
                     Some(_) => break,
                     None => sleep(FOLLOW_EVERY).await,
                 }
@@ -116,12 +148,45 @@ async fn execute(leader: &Leader<Store, SystemClock>, args: &PassiveArgs) -> Res
     Ok(ExitCode::SUCCESS)
 }
 
+fn line(number: u64, entry: &[u8], as_json: bool) -> Vec<u8> {
+    if !as_json {
+        return [format!("{number} ").as_bytes(), entry].concat();
+    }
+    let mut line = json_of(&[("entry", Some(entry))]);
+    line["number"] = number.into();
+    line.to_string().into()
+}
+
+/// If it `waits`, repeats a call until enough stores work.
+async fn outlast<T>(
+    waits: bool,
+    mut call: impl AsyncFnMut() -> Result<T, PassiveError>,
+) -> Result<T, PassiveError> {
+    let mut has_told = false;
+    loop {
+        match call().await {
+            Err(why @ (PassiveError::Store(..) | PassiveError::Outvoted(_))) if waits => {
+                if !std::mem::replace(&mut has_told, true) {
+                    print_notice!("twostep: still waiting: {why}");
+                }
+                sleep(FOLLOW_EVERY).await;
+            }
+            outcome => return outcome,
+        }
+    }
+}
+
 async fn hold(leader: &Leader<Store, SystemClock>, held: &Held) -> Result<ExitCode> {
     let ending = Ending::install()?;
-    let mut lock = ending
-        .or(leader.lock(&held.name, held.ttl))
+    let acquire = outlast(true, async || leader.lock(&held.name, held.ttl).await);
+    let patience = held
+        .wait
+        .map_or(Duration::MAX, |wait| wait.max(ANSWER_WITHIN));
+    let acquired = ending
+        .or(timeout(patience, acquire))
         .await
-        .context("interrupted")??;
+        .context("interrupted")?;
+    let mut lock = acquired.map_err(|_| still_held(held))??;
     let fence = lock.fence();
     let lost = async {
         loop {

@@ -1,18 +1,26 @@
 //! `twostep lock`, `elect`, `barrier` and `watch`.
 
 use std::ffi::OsString;
-use std::io::{self, Write};
 use std::num::NonZeroUsize;
 use std::process::ExitCode;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result};
+use anyhow::{Result, bail, ensure};
 use clap::{Args, Subcommand};
-use twostep_engine::store::recipes::{KeyRange, Lock, RecipeError, Store};
+use tokio::time::{sleep, timeout};
+use twostep_engine::store::recipes::{KeyRange, RecipeError, Store, Watch};
 
 use crate::arguments::duration;
 use crate::connection::Connection;
+use crate::exit::{Failure, Status};
 use crate::guarded::Ending;
+use crate::output::{json_of, print_while_read};
+
+const RETRY_EVERY: Duration = Duration::from_millis(500);
+/// A dropped ticket is released in the background.
+const RELEASE_WITHIN: Duration = Duration::from_millis(300);
+/// After `--wait`, the cluster has this long for its last answer.
+const LAST_ANSWER_WITHIN: Duration = Duration::from_secs(2);
 
 #[derive(Subcommand)]
 pub enum Recipe {
@@ -46,12 +54,18 @@ pub enum Recipe {
         /// How long a process still counts after it has died
         #[arg(long, value_name = "TIME", value_parser = duration, default_value = "10s")]
         ttl: Duration,
+        /// Give up after this time, with exit status 69 [default: wait for ever]
+        #[arg(long, value_name = "TIME", value_parser = duration)]
+        wait: Option<Duration>,
         #[command(flatten)]
         connection: Connection,
     },
     /// Print the keys with a prefix, and then their changes
     Watch {
         prefix: String,
+        /// Print a line of JSON for each change. The value of a removed key is null
+        #[arg(long)]
+        json: bool,
         #[command(flatten)]
         connection: Connection,
     },
@@ -63,85 +77,126 @@ pub struct Held {
     /// How long others wait after this process has died. Raise it to ride out longer outages
     #[arg(long, value_name = "TIME", value_parser = duration, default_value = "10s")]
     pub ttl: Duration,
-    /// It gets the variable FENCING_NUMBER, and cannot read the terminal. If the lease is lost, it is killed
+    /// Give up after this time, with exit status 69. 0 tries once [default: wait for ever]
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    pub wait: Option<Duration>,
+    /// It gets the variable FENCING_NUMBER. If the lease is lost, it is killed
     /// and the exit status is 75. Without a command, twostep prints the number and holds on until Ctrl-C
     #[arg(last = true)]
     pub command: Vec<OsString>,
 }
 
 pub fn run(recipe: &Recipe) -> Result<ExitCode> {
+    let host = rustix::system::uname()
+        .nodename()
+        .to_string_lossy()
+        .into_owned();
     match recipe {
         Recipe::Lock {
             held,
             permits,
             connection,
-        } => connection.with_store(async |store| {
-            hold(held, || {
-                store.semaphore(&held.name, permits.get(), held.ttl)
-            })
-            .await
-        }),
+        } => {
+            let holder = format!("{host}, process {}", std::process::id());
+            connection.with_store(async |store| hold(store, held, &holder, permits.get()).await)
+        }
         Recipe::Elect {
             held,
             show: true,
             connection,
             ..
         } => connection.with_store(async |store| {
-            let value = store
-                .leader(&held.name)
-                .await?
-                .context("nobody stands for this election")?;
-            print_line!("{}", String::from_utf8_lossy(&value));
-            Ok(ExitCode::SUCCESS)
+            let value = store.leader(&held.name).await?;
+            match &value {
+                Some(value) => drop(print_while_read(value)),
+                None => print_notice!("twostep: nobody stands for this election"),
+            }
+            Ok(crate::exit_code(value.is_some()))
         }),
         Recipe::Elect {
             held,
             value,
             connection,
             ..
-        } => {
-            let host = rustix::system::uname();
-            let value = value
-                .as_ref()
-                .map_or(host.nodename().to_bytes(), String::as_bytes);
-            connection.with_store(async |store| {
-                hold(held, || store.elect(&held.name, value, held.ttl)).await
-            })
-        }
+        } => connection
+            .with_store(async |store| hold(store, held, value.as_ref().unwrap_or(&host), 1).await),
         Recipe::Barrier {
             name,
             parties,
             ttl,
+            wait,
             connection,
         } => connection.with_store(async |store| {
-            store.barrier(name, *parties, *ttl).await?;
-            Ok(ExitCode::SUCCESS)
+            let opened = outlast(async || store.barrier(name, *parties, *ttl).await);
+            let Ok(opened) = timeout(wait.unwrap_or(Duration::MAX), opened).await else {
+                sleep(RELEASE_WITHIN).await;
+                bail!(Failure(
+                    Status::Busy,
+                    format!("fewer than {parties} have come")
+                ));
+            };
+            opened.map(|()| ExitCode::SUCCESS)
         }),
-        Recipe::Watch { prefix, connection } => {
-            connection.with_store(async |store| watch(store, prefix).await)
-        }
+        Recipe::Watch {
+            prefix,
+            json,
+            connection,
+        } => connection.with_store(async |store| watch(store, prefix, *json).await),
     }
 }
 
-async fn hold<F: Future<Output = Result<Lock, RecipeError>>>(
-    held: &Held,
-    acquire: impl Fn() -> F,
-) -> Result<ExitCode> {
-    let ending = Ending::install()?;
-    let lock = loop {
-        let Some(acquired) = ending.or(acquire()).await else {
-            // The dropped ticket is released in the background.
-            tokio::time::sleep(Duration::from_millis(300)).await;
-            anyhow::bail!("interrupted");
+/// Repeats a wait that an outage has ended.
+async fn outlast<T>(mut wait: impl AsyncFnMut() -> Result<T, RecipeError>) -> Result<T> {
+    let mut told = None;
+    loop {
+        let error = match wait().await {
+            Ok(done) => return Ok(done),
+            Err(error) => error,
         };
-        match acquired {
-            Err(RecipeError::Lost) => {
-                print_notice!(
-                    "twostep: the lease ran out during the wait. If this repeats, check this machine's clock"
-                );
-                tokio::time::sleep(Duration::from_millis(500)).await;
+        let (status, why) = (Status::of_recipe(&error), error.to_string());
+        let why = match status {
+            Status::Lost => {
+                "the lease ran out during the wait. If this repeats, check this machine's clock"
             }
-            acquired => break acquired?,
+            Status::Busy | Status::Unknown => &why,
+            Status::Refused | Status::Failed => bail!(error),
+        };
+        if told.replace(status) != Some(status) {
+            print_notice!("twostep: still waiting: {why}");
+        }
+        sleep(RETRY_EVERY).await;
+    }
+}
+
+pub fn still_held(held: &Held) -> Failure {
+    Failure(Status::Busy, format!("others still hold {:?}", held.name))
+}
+
+async fn hold(store: &Store, held: &Held, value: &str, permits: usize) -> Result<ExitCode> {
+    let (ending, until) = (
+        Ending::install()?,
+        held.wait.map(|wait| Instant::now() + wait),
+    );
+    let acquire = async || {
+        store
+            .acquire_by(&held.name, value.as_bytes(), permits, held.ttl, until)
+            .await
+    };
+    let patience = held
+        .wait
+        .map_or(Duration::MAX, |wait| wait + LAST_ANSWER_WITHIN);
+    let lock = match ending.or(timeout(patience, outlast(acquire))).await {
+        Some(Ok(acquired)) => acquired?.ok_or_else(|| still_held(held))?,
+        ended => {
+            sleep(RELEASE_WITHIN).await;
+            ensure!(
+                ended.is_none(),
+                Failure(
+                    Status::Busy,
+                    "the cluster has not answered within --wait".to_owned()
+                )
+            );
+            bail!("interrupted");
         }
     };
     let status = ending
@@ -153,25 +208,23 @@ async fn hold<F: Future<Output = Result<Lock, RecipeError>>>(
     status
 }
 
-async fn watch(store: &Store, prefix: &str) -> Result<ExitCode> {
+async fn watch(store: &Store, prefix: &str, as_json: bool) -> Result<ExitCode> {
     let mut watch = store.watch(KeyRange::Prefix(prefix.into()));
     loop {
-        for (key, value) in watch.next().await? {
-            let key = key.escape_ascii();
-            let line = value.map_or(format!("del {key}"), |value| {
-                format!("put {key} {}", value.escape_ascii())
-            });
+        for (key, value) in outlast(async || watch.look().await).await? {
+            let line = match value {
+                _ if as_json => {
+                    json_of(&[("key", Some(&key)), ("value", value.as_deref())]).to_string()
+                }
+                Some(value) => format!("put {} {}", key.escape_ascii(), value.escape_ascii()),
+                None => format!("del {}", key.escape_ascii()),
+            };
             if !print_while_read(line.as_bytes()) {
                 return Ok(ExitCode::SUCCESS);
             }
         }
+        if !watch.has_more() {
+            Watch::pause().await;
+        }
     }
-}
-
-/// Prints a line of an endless output. Returns whether somebody still reads it.
-pub fn print_while_read(line: &[u8]) -> bool {
-    let outcome = io::stdout().write_all(&[line, b"\n"].concat());
-    let goes_on = outcome.is_ok();
-    crate::printed(outcome);
-    goes_on
 }

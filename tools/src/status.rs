@@ -141,7 +141,7 @@ fn elsewhere(source: &Source, known: &[&NodeStatus]) -> Option<String> {
 
 /// The folder itself if it is that of a node, or all folders node-K in it.
 pub fn node_folders(dir: &Path) -> Result<Vec<PathBuf>> {
-    if dir.join(CONFIG_FILE).exists() {
+    if dir.join(CONFIG_FILE).exists() || dir.join(LOCK_FILE).exists() {
         return Ok(vec![dir.to_owned()]);
     }
     let entries = fs::read_dir(dir).with_context(|| format!("--dir {}", dir.display()))?;
@@ -179,7 +179,7 @@ fn differing_clients<'a>(digests: impl Iterator<Item = (u16, &'a str)>) -> Optio
         })
         .collect();
     Some(format!(
-        "the nodes' lists of clients differ ({}): those behind are just getting the newest one. Look again",
+        "the nodes' lists of clients differ ({}): that is usual for a moment after a change. Look again",
         lists.join("; ")
     ))
 }

@@ -139,11 +139,11 @@ impl TestnetArgs {
                 checkpoint_every: self.checkpoint_every,
                 snapshot_every: self.snapshot_every,
                 snapshot_every_bytes: self.snapshot_every_bytes(options.durability),
-                ..Limits::default()
+                ..Limits::of_new_cluster()
             },
             options,
             carrier: self.carrier.carrier()?,
-            tentative: self.tentative.checked(mode)?,
+            tentative: self.tentative.checked(mode, self.f)?,
             misbehaviour: self.allow_misbehaviour,
             backup: None,
         })
@@ -163,7 +163,7 @@ impl TestnetArgs {
 
     pub fn print_next_steps(&self, plan: &TestnetPlan, configuration: &Configuration) {
         let (mode, nodes) = (plan.mode, plan.addresses.len());
-        let dir = self.dir.display();
+        let dir = crate::output::quoted(&self.dir);
         print_line!(
             "cluster {}: mode {mode}, f = {}, {nodes} nodes, {} clients in {dir}",
             configuration.cluster(),
@@ -186,7 +186,7 @@ impl TestnetArgs {
             Durability::Memory => " --first-start",
         };
         print_line!(
-            "start one node:   twostep node --config {dir}/node-0/config.toml{first}     (0 to {})",
+            "start one node:   twostep node --config {dir}/node-0/config.toml{first}     # 0 to {}",
             nodes - 1
         );
         print_line!(

@@ -6,11 +6,12 @@ use prost::Message;
 use prost::bytes::Bytes;
 use tendermint_proto::v0_38::abci::response_apply_snapshot_chunk::Result as ChunkResult;
 use tendermint_proto::v0_38::abci::response_offer_snapshot::Result as OfferResult;
+use tendermint_proto::v0_38::abci::response_process_proposal::ProposalStatus;
 use tendermint_proto::v0_38::abci::{
     CheckTxType, RequestApplySnapshotChunk, RequestCheckTx, RequestCommit, RequestInfo,
-    RequestListSnapshots, RequestLoadSnapshotChunk, RequestOfferSnapshot, RequestQuery,
-    ResponseCheckTx, ResponseFinalizeBlock, ResponseInfo, ResponseQuery, Snapshot, request,
-    response,
+    RequestListSnapshots, RequestLoadSnapshotChunk, RequestOfferSnapshot, RequestPrepareProposal,
+    RequestProcessProposal, RequestQuery, ResponseCheckTx, ResponseFinalizeBlock, ResponseInfo,
+    ResponseInitChain, ResponseQuery, Snapshot, request, response,
 };
 use tracing::{debug, info};
 use twostep_engine::node::Stall;
@@ -18,8 +19,10 @@ use twostep_engine::node::Stall;
 use super::block::Block;
 use super::connection::{Address, Connection};
 use super::error::AbciError;
-use super::genesis::{BLOCK_VERSION, COMETBFT_VERSION, Genesis, P2P_VERSION};
+use super::genesis::{BLOCK_VERSION, COMETBFT_VERSION, P2P_VERSION};
+use super::shared::Shared;
 use super::store::{BlockStore, DESCRIPTION, REPLACED, Reader, SNAPSHOT};
+use super::{requests, unfinished};
 
 /// Sends a request, and expects the response of the same name.
 macro_rules! call {
@@ -38,7 +41,12 @@ macro_rules! call {
 
 /// Decrees wait behind a question. Blocks and snapshots have no time-out: the application would
 /// get the request again while it still works on the first copy.
-const QUESTION_PATIENCE: Duration = Duration::from_secs(10);
+pub const QUESTION_PATIENCE: Duration = Duration::from_secs(10);
+/// So many transactions and bytes of CheckTx go in one piece.
+const CHECKS_MAX: usize = 256;
+const CHECKS_BYTES: usize = 32 << 10;
+/// How often the application may ask for the same chunk of a snapshot.
+const CHUNK_ATTEMPTS: usize = 5;
 
 /// After any error, drop it and connect again. If it [is in a block](Self::is_in_block), wait for
 /// its restart first.
@@ -48,8 +56,12 @@ pub struct Application {
     query: Connection,
     snapshot: Connection,
     stall: Stall,
-    /// The last block that it has committed.
+    /// The last block that it has committed, or the height before the first one.
     pub height: i64,
+    /// Its answer to InitChain, if it got that on these connections.
+    pub begun: Option<ResponseInitChain>,
+    /// Differs from start to start. Empty if the node cannot tell.
+    pub process: String,
     /// Whether it has had InitChain, or a snapshot.
     has_state: bool,
     /// Whether it may hold changes of a block that it has not committed.
@@ -58,22 +70,32 @@ pub struct Application {
 
 impl Application {
     /// Connects, and checks that the state of the application belongs to the store.
-    pub fn connect(
-        address: &Address,
-        stall: &Stall,
-        store: &BlockStore,
-    ) -> Result<Application, AbciError> {
+    pub fn connect(shared: &Shared) -> Result<Application, AbciError> {
+        let (address, stall, store) = (&shared.options.address, &shared.stall, &shared.store);
         let open = |patience| Connection::open(address, stall, patience);
         let mut application = Application {
             query: open(QUESTION_PATIENCE)?,
             snapshot: open(Duration::MAX)?,
-            mempool: open(QUESTION_PATIENCE)?,
+            // A new connection would cost the whole mempool.
+            mempool: open(if shared.options.genesis.has_file() {
+                Duration::MAX
+            } else {
+                QUESTION_PATIENCE
+            })?,
             consensus: open(Duration::MAX)?,
             stall: stall.clone(),
-            height: 0,
+            height: shared.options.genesis.init_chain.initial_height - 1,
+            begun: None,
+            process: String::new(),
             has_state: false,
             is_in_block: false,
         };
+        if shared.unfinished.is_some() {
+            application.process = match address {
+                Address::Tcp(_) => unfinished::listener(application.query.local_port, ""),
+                Address::Unix(path) => unfinished::listener(None, path),
+            };
+        }
         application.read_height(&store.read()?)?;
         if let Some(replaced) = store.read()?.first_key(REPLACED)? {
             if replaced <= application.height {
@@ -116,31 +138,29 @@ impl Application {
                 "it has another app_hash than block {height}"
             )));
         }
-        (self.height, self.has_state) = (height, height > 0);
+        if height > 0 {
+            (self.height, self.has_state) = (height, true);
+        }
         Ok(())
     }
 
-    /// Gives it what it lacks up to this height.
-    pub fn catch_up(
-        &mut self,
-        height: i64,
-        store: &BlockStore,
-        genesis: &Genesis,
-        app_state: &Bytes,
-    ) -> Result<(), AbciError> {
+    /// Gives it what it lacks up to the latest block.
+    pub fn catch_up(&mut self, shared: &Shared) -> Result<(), AbciError> {
+        let height = shared.latest().height;
         if self.has_state && self.height >= height {
             return Ok(());
         }
-        let store = store.read()?;
+        let store = shared.store.read()?;
         let lacks_blocks = store.block(self.height + 1)?.is_none();
         match store.snapshot(height)? {
             // CometBFT offers snapshots only to an empty application, so another one may refuse it.
             Some(snapshot) if !self.has_state || lacks_blocks => self.install(&snapshot, &store)?,
-            None if !self.has_state => drop(call!(
-                self.consensus,
-                InitChain,
-                genesis.init_chain(app_state.clone())
-            )),
+            None if !self.has_state => {
+                self.begun = Some(self.init_chain(shared).map_err(|error| match error {
+                    AbciError::Exception(why) => AbciError::RefusedGenesis(why),
+                    other => other,
+                })?);
+            }
             _ => {}
         }
         self.has_state = true;
@@ -159,7 +179,7 @@ impl Application {
             )));
             let stored = stored_block(&store, next)?;
             let mut repeated = stored.clone();
-            repeated.set_results(&self.finalize(genesis, &stored)?);
+            repeated.set_results(&self.finalize(shared, &stored)?);
             if repeated != stored {
                 return Err(AbciError::OtherState(format!(
                     "it is not deterministic: block {next} had other results before"
@@ -168,6 +188,15 @@ impl Application {
             self.commit()?;
         }
         Ok(())
+    }
+
+    fn init_chain(&mut self, shared: &Shared) -> Result<ResponseInitChain, AbciError> {
+        let genesis = &shared.options.genesis;
+        let answer = call!(self.consensus, InitChain, genesis.init_chain.clone());
+        if genesis.consensus.begun(&answer).validators.is_empty() {
+            return Err(AbciError::NoValidator);
+        }
+        Ok(answer)
     }
 
     fn install(&mut self, snapshot: &Snapshot, store: &Reader) -> Result<(), AbciError> {
@@ -194,7 +223,12 @@ impl Application {
                 chunk: chunk.unwrap_or_default(),
                 sender: "twostep".to_owned(),
             };
-            let result = call!(self.snapshot, ApplySnapshotChunk, apply).result();
+            let mut result = ChunkResult::Retry;
+            for _ in 0..CHUNK_ATTEMPTS {
+                if result == ChunkResult::Retry {
+                    result = call!(self.snapshot, ApplySnapshotChunk, apply.clone()).result();
+                }
+            }
             if result != ChunkResult::Accept {
                 return Err(refused(result.as_str_name()));
             }
@@ -238,11 +272,16 @@ impl Application {
 
     pub fn finalize(
         &mut self,
-        genesis: &Genesis,
+        shared: &Shared,
         block: &Block,
     ) -> Result<ResponseFinalizeBlock, AbciError> {
-        let request = genesis.finalize_block(block);
+        let request = requests::finalize_block(&shared.options.genesis, block);
         let sent = request.txs.len();
+        if let Some(unfinished) = &shared.unfinished {
+            unfinished
+                .note(request.height, &self.process)
+                .map_err(redb::Error::from)?;
+        }
         self.is_in_block = true;
         let response = call!(self.consensus, FinalizeBlock, request);
         match response.tx_results.len() {
@@ -253,20 +292,60 @@ impl Application {
         }
     }
 
-    pub fn commit(&mut self) -> Result<(), AbciError> {
-        call!(self.consensus, Commit, RequestCommit {});
+    /// Returns its `retain_height`.
+    pub fn commit(&mut self) -> Result<i64, AbciError> {
+        let response = call!(self.consensus, Commit, RequestCommit {});
         (self.height, self.is_in_block) = (self.height + 1, false);
-        Ok(())
+        Ok(response.retain_height)
+    }
+
+    pub fn prepare(&mut self, request: RequestPrepareProposal) -> Result<Vec<Bytes>, AbciError> {
+        Ok(call!(self.consensus, PrepareProposal, request).txs)
+    }
+
+    pub fn process(
+        &mut self,
+        request: RequestProcessProposal,
+    ) -> Result<ProposalStatus, AbciError> {
+        Ok(call!(self.consensus, ProcessProposal, request).status())
     }
 
     pub fn info(&mut self) -> Result<ResponseInfo, AbciError> {
-        let request = RequestInfo {
-            version: COMETBFT_VERSION.to_owned(),
-            block_version: BLOCK_VERSION,
-            p2p_version: P2P_VERSION,
-            abci_version: "2.0.0".to_owned(),
+        Ok(call!(self.query, Info, info_request()))
+    }
+
+    /// Without `genesis.json` they go one at a time: some servers shed what waits.
+    pub fn check_all(
+        &mut self,
+        shared: &Shared,
+        txs: impl Iterator<Item = Bytes>,
+        kind: CheckTxType,
+    ) -> Result<Vec<ResponseCheckTx>, AbciError> {
+        let most = if shared.options.genesis.has_file() {
+            CHECKS_MAX
+        } else {
+            1
         };
-        Ok(call!(self.query, Info, request))
+        let (mut txs, mut all) = (txs.peekable(), Vec::new());
+        while txs.peek().is_some() {
+            let (mut requests, mut bytes) = (Vec::new(), 0);
+            while let Some(tx) = txs.next_if(|_| requests.len() < most && bytes < CHECKS_BYTES) {
+                bytes += tx.len();
+                requests.push(request::Value::CheckTx(RequestCheckTx {
+                    tx,
+                    r#type: kind.into(),
+                }));
+            }
+            for response in self.mempool.exchange_all(requests)? {
+                let response::Value::CheckTx(response) = response else {
+                    return Err(AbciError::Nonsense(
+                        "it answers CheckTx with something else".to_owned(),
+                    ));
+                };
+                all.push(response);
+            }
+        }
+        Ok(all)
     }
 
     pub fn query(&mut self, request: RequestQuery) -> Result<ResponseQuery, AbciError> {
@@ -279,6 +358,15 @@ impl Application {
             r#type: CheckTxType::New.into(),
         };
         Ok(call!(self.mempool, CheckTx, request))
+    }
+}
+
+pub fn info_request() -> RequestInfo {
+    RequestInfo {
+        version: COMETBFT_VERSION.to_owned(),
+        block_version: BLOCK_VERSION,
+        p2p_version: P2P_VERSION,
+        abci_version: "2.0.0".to_owned(),
     }
 }
 

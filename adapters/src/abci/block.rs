@@ -1,4 +1,4 @@
-//! Blocks, and what a gateway may ask about them. A decree with new operations is one block.
+//! Blocks, and what a gateway may ask about them by a read.
 
 use prost::Message;
 use prost::bytes::Bytes;
@@ -6,8 +6,36 @@ use serde::{Deserialize, Serialize};
 use tendermint_proto::google::protobuf::Timestamp;
 use tendermint_proto::v0_38::abci::{ExecTxResult, ResponseFinalizeBlock};
 
-/// The code of all transactions in a block that is skipped. Its codespace is `twostep`.
-const CODE_FATAL: u32 = 1;
+use super::consensus::{Consensus, Updates, Validator, sha256};
+use super::proposal::{Origin, Proposal};
+
+const NS_PER_S: u64 = 1_000_000_000;
+
+pub type TxHash = [u8; 32];
+/// Names a transaction in the mempools: its hash, and the nonce of its [`Origin`].
+pub type TxKey = (TxHash, u64);
+
+pub fn tx_hash(tx: &[u8]) -> TxHash {
+    sha256(tx)
+}
+
+/// Since 1970. An earlier time is 0.
+pub fn nanoseconds(time: &Timestamp) -> u64 {
+    let seconds = u64::try_from(time.seconds).ok();
+    seconds.map_or(0, |seconds| {
+        seconds.min(u64::MAX / NS_PER_S - 1) * NS_PER_S + u64::from(time.nanos.cast_unsigned())
+    })
+}
+
+/// The result of a transaction that the application does not get.
+pub fn own_result(log: &str) -> ExecTxResult {
+    ExecTxResult {
+        code: 1,
+        codespace: "twostep".to_owned(),
+        log: log.to_owned(),
+        ..ExecTxResult::default()
+    }
+}
 
 /// Equal at all correct learners.
 #[derive(Clone, PartialEq, Message)]
@@ -16,7 +44,7 @@ pub struct Header {
     pub height: i64,
     #[prost(uint64, tag = "2")]
     pub decree: u64,
-    /// The agreed time. Nanoseconds since 1970.
+    /// That of the proposal, or else the agreed time. Nanoseconds since 1970.
     #[prost(uint64, tag = "3")]
     pub time: u64,
     /// Of the header before, the time and the transactions.
@@ -32,6 +60,14 @@ pub struct Header {
     /// Whether the block is skipped: the application gets it without its transactions.
     #[prost(bool, tag = "8")]
     pub is_fatal: bool,
+    /// None in a chain that began in protocol version 1.
+    #[prost(message, optional, tag = "9")]
+    pub consensus: Option<Consensus>,
+    #[prost(message, optional, tag = "10")]
+    pub updates: Option<Updates>,
+    /// Whether it came as a proposal.
+    #[prost(bool, tag = "11")]
+    pub is_proposed: bool,
 }
 
 /// Equal at all correct learners.
@@ -44,6 +80,9 @@ pub struct Block {
     /// One for each transaction, without logs and events: ABCI lets those differ.
     #[prost(message, repeated, tag = "3")]
     pub results: Vec<ExecTxResult>,
+    /// One for each transaction, or none.
+    #[prost(message, repeated, tag = "4")]
+    pub origins: Vec<Origin>,
 }
 
 impl Header {
@@ -51,8 +90,17 @@ impl Header {
         blake3::hash(&self.encode_to_vec()).into()
     }
 
+    /// Whether it stands before the first block.
+    pub fn is_genesis(&self) -> bool {
+        self.hash.is_empty()
+    }
+
+    pub fn consensus_after(&self) -> Option<Consensus> {
+        let updates = self.updates.clone().unwrap_or_default();
+        Some(self.consensus.as_ref()?.after(&updates))
+    }
+
     pub fn timestamp(&self) -> Timestamp {
-        const NS_PER_S: u64 = 1_000_000_000;
         Timestamp {
             seconds: (self.time / NS_PER_S).cast_signed(),
             nanos: (self.time % NS_PER_S) as i32,
@@ -61,25 +109,70 @@ impl Header {
 }
 
 impl Block {
-    /// The next block, still without results.
+    /// The next block, still without validators and results.
     pub fn after(last: &Header, decree: u64, time: u64, txs: Vec<Bytes>) -> Block {
         let header = Header {
-            height: last.height + 1,
             decree,
             time,
-            last_hash: last.hash.clone(),
-            last_app_hash: last.app_hash.clone(),
+            ..Header::default()
+        };
+        Block {
+            header,
+            txs,
+            ..Block::default()
+        }
+        .chained(last)
+    }
+
+    /// The same for a proposal. ProcessProposal gets its hash, so that does not cover the decree.
+    pub fn proposed(last: &Header, proposal: Proposal, decree: u64) -> Block {
+        let Proposal {
+            time, txs, origins, ..
+        } = proposal;
+        let header = Header {
+            time,
+            is_proposed: true,
             ..Header::default()
         };
         let mut block = Block {
             header,
             txs,
+            origins,
             results: Vec::new(),
-        };
-        block.header.hash = Bytes::copy_from_slice(
-            blake3::keyed_hash(&last.digest(), &block.encode_to_vec()).as_bytes(),
-        );
+        }
+        .chained(last);
+        block.header.decree = decree;
         block
+    }
+
+    fn chained(mut self, last: &Header) -> Block {
+        self.header.height = last.height + 1;
+        (self.header.last_hash, self.header.last_app_hash) =
+            (last.hash.clone(), last.app_hash.clone());
+        let hash = blake3::keyed_hash(&last.digest(), &self.encode_to_vec());
+        self.header.hash = Bytes::copy_from_slice(hash.as_bytes());
+        self
+    }
+
+    fn original(&self, place: usize) -> Option<TxHash> {
+        self.origins.get(place)?.original[..].try_into().ok()
+    }
+
+    pub fn key(&self, place: usize) -> TxKey {
+        let hash = self
+            .original(place)
+            .unwrap_or_else(|| tx_hash(&self.txs[place]));
+        (
+            hash,
+            self.origins.get(place).map_or(0, |origin| origin.nonce),
+        )
+    }
+
+    /// The hashes under which clients find a transaction.
+    pub fn tx_hashes(&self, place: usize) -> impl Iterator<Item = TxHash> + use<> {
+        [tx_hash(&self.txs[place])]
+            .into_iter()
+            .chain(self.original(place))
     }
 
     /// Takes what is deterministic in a response. A missing result means success.
@@ -91,12 +184,18 @@ impl Block {
             gas_used: result.gas_used,
             ..ExecTxResult::default()
         };
-        let mut missing = ExecTxResult::default();
-        if self.header.is_fatal {
-            (missing.code, missing.codespace) = (CODE_FATAL, "twostep".to_owned());
-            missing.log =
-                "not executed: a transaction of this block crashes the application".to_owned();
-        }
+        let fatal =
+            || own_result("not executed: a transaction of this block crashes the application");
+        let missing = self.header.is_fatal.then(fatal).unwrap_or_default();
+        let updates = Updates {
+            validators: response
+                .validator_updates
+                .iter()
+                .filter_map(Validator::of)
+                .collect(),
+            params: response.consensus_param_updates.clone(),
+        };
+        self.header.updates = self.header.consensus.is_some().then_some(updates);
         self.results = response.tx_results.iter().map(deterministic).collect();
         self.results.resize(self.txs.len(), missing);
         self.header.app_hash = Bytes::copy_from_slice(&response.app_hash);
@@ -119,6 +218,8 @@ pub enum Question<'a> {
         offset: usize,
         length: u16,
     },
+    /// As `Status`, without the oldest block. From protocol version 2 on.
+    Tip,
 }
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -130,7 +231,7 @@ pub enum RecordKind {
 
 #[derive(Clone, PartialEq, Message)]
 pub struct ChainStatus {
-    /// The oldest block that every learner has.
+    /// The oldest block that the learner serves.
     #[prost(message, required, tag = "1")]
     pub earliest: Header,
     #[prost(message, required, tag = "2")]

@@ -58,10 +58,15 @@ pub struct Connection {
     stall: Stall,
     /// How long an exchange may take.
     patience: Duration,
+    /// Whether the status does not say that it waits.
+    is_quiet: bool,
+    /// The application's port, if that is one of this machine.
+    pub local_port: Option<u16>,
 }
 
 impl Connection {
     pub fn open(address: &Address, stall: &Stall, patience: Duration) -> io::Result<Connection> {
+        let mut local_port = None;
         let stream: Box<dyn Stream> = match address {
             Address::Unix(path) => Box::new(UnixStream::connect(path)?),
             Address::Tcp(address) => {
@@ -70,6 +75,8 @@ impl Connection {
                     stream = stream.or_else(|_| TcpStream::connect_timeout(&address, SLOW_AFTER));
                 }
                 let stream = stream?;
+                let (own, peer) = (stream.local_addr()?.ip(), stream.peer_addr()?);
+                local_port = (peer.ip().is_loopback() || peer.ip() == own).then_some(peer.port());
                 stream.set_nodelay(true)?;
                 // A block has no time-out, so only this notices a machine that is gone.
                 sockopt::set_socket_keepalive(&stream, true)?;
@@ -86,7 +93,17 @@ impl Connection {
             received: BytesMut::new(),
             stall: stall.clone(),
             patience,
+            is_quiet: false,
+            local_port,
         })
+    }
+
+    /// For requests that no block waits for.
+    pub fn quiet(self) -> Connection {
+        Connection {
+            is_quiet: true,
+            ..self
+        }
     }
 
     /// Between exchanges, an open connection has nothing to read.
@@ -98,28 +115,45 @@ impl Connection {
         ) == Err(rustix::io::Errno::AGAIN)
     }
 
-    /// Sends a request and a Flush in one piece, and reads both responses. After an error the connection is useless.
     pub fn exchange(&mut self, request: request::Value) -> Result<response::Value, AbciError> {
-        let frame = |value| Request { value: Some(value) }.encode_length_delimited_to_vec();
-        let mut frames = frame(request);
-        frames.extend(frame(request::Value::Flush(RequestFlush {})));
+        Ok(self.exchange_all(vec![request])?.remove(0))
+    }
+
+    /// Sends requests and a Flush in one piece, and reads all responses. All requests but the last must fit
+    /// into the buffer of the socket. After an error the connection is useless.
+    pub fn exchange_all(
+        &mut self,
+        requests: Vec<request::Value>,
+    ) -> Result<Vec<response::Value>, AbciError> {
+        let (count, mut frames) = (requests.len(), Vec::new());
+        for value in requests
+            .into_iter()
+            .chain([request::Value::Flush(RequestFlush {})])
+        {
+            Request { value: Some(value) }
+                .encode_length_delimited(&mut frames)
+                .expect("a vector grows");
+        }
         let (begun, mut sent) = (Instant::now(), 0);
         while sent < frames.len() {
             let written = self.stream.write(&frames[sent..]);
             sent += self.progress(written, begun)?;
         }
-        match self.receive(begun)? {
+        let response = |_| match self.receive(Instant::now())? {
             response::Value::Exception(exception) => {
-                Err(AbciError::Exception(format!("{:.200}", exception.error)))
+                Err(AbciError::Exception(format!("{:.400}", exception.error)))
             }
-            response if matches!(self.receive(begun)?, response::Value::Flush(_)) => Ok(response),
+            response => Ok(response),
+        };
+        let responses = (0..count).map(response).collect::<Result<_, _>>()?;
+        match self.receive(Instant::now())? {
+            response::Value::Flush(_) => Ok(responses),
             _ => Err(AbciError::Nonsense("it does not answer Flush".to_owned())),
         }
     }
 
     fn receive(&mut self, begun: Instant) -> Result<response::Value, AbciError> {
         let nonsense = || AbciError::Nonsense("it sent bytes that are no response".to_owned());
-        let mut buffer = [0; 32 << 10];
         loop {
             let mut body = &self.received[..];
             match prost::decode_length_delimiter(&mut body) {
@@ -141,6 +175,7 @@ impl Connection {
             // which would take 40 ms. A Unix socket refuses this option.
             #[cfg(target_os = "linux")]
             let _ = sockopt::set_tcp_quickack(&self.stream, true);
+            let mut buffer = [0; 32 << 10];
             let read = self.stream.read(&mut buffer);
             let count = self.progress(read, begun)?;
             self.received.extend_from_slice(&buffer[..count]);
@@ -154,10 +189,13 @@ impl Connection {
             if self.stall.is_interrupted() {
                 return Err(AbciError::Interrupted);
             }
-            self.stall.replace(Some(format!(
-                "the application has not answered for {} s",
-                waited.as_secs()
-            )));
+            if !self.is_quiet {
+                let reason = format!(
+                    "the application has not answered for {} s",
+                    waited.as_secs()
+                );
+                self.stall.replace(Some(reason));
+            }
         }
         match moved {
             _ if waited > self.patience => Err(AbciError::Timeout),

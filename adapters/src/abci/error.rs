@@ -11,14 +11,14 @@ pub enum OptionsError {
     /// The option `abci` is no address.
     #[error("abci: expected tcp://HOST:PORT or unix:///PATH, found {0:?}")]
     Address(String),
-    /// The file with the first state exists, and cannot be read.
+    /// `genesis.json` or `app_state.json` exists, and cannot be read or is malformed.
     #[error("cannot read {0}: {1}")]
     AppState(PathBuf, io::Error),
 }
 
 /// The node tries again after each of these, except the last two.
 #[derive(Debug, Error)]
-pub(super) enum AbciError {
+pub enum AbciError {
     #[error("{0}; check that it runs")]
     Connection(#[from] io::Error),
     #[error("no answer in time; check whether it hangs")]
@@ -27,12 +27,27 @@ pub(super) enum AbciError {
     Nonsense(String),
     #[error("it reports {0:?}")]
     Exception(String),
-    #[error("it failed in a block ({0}); restart it, with a program that takes the block")]
+    #[error("{0}")]
     NeedsRestart(String),
+    #[error("it refuses InitChain: {0:?}")]
+    RefusedGenesis(String),
+    #[error("other nodes have signed the next block, and {0} and its application")]
+    OtherGenesis(&'static str),
+    #[error(
+        "neither its answer to InitChain nor genesis.json names a validator with a key of Ed25519"
+    )]
+    NoValidator,
     #[error("{0}; delete the data of the application, and restart the application")]
     OtherState(String),
     #[error(transparent)]
     Store(#[from] redb::Error),
     #[error("the node ends")]
     Interrupted,
+}
+
+impl AbciError {
+    /// Whether nothing listens at the application's address.
+    pub fn is_refused_connection(&self) -> bool {
+        matches!(self, AbciError::Connection(error) if error.kind() == io::ErrorKind::ConnectionRefused)
+    }
 }

@@ -1,103 +1,51 @@
-//! The state machine that drives an application, and what it does when the application fails.
-//!
-//! A learner never gives a block up by itself: another learner's application may take it. It waits
-//! for an application that takes the block, or for the ordered decision of admins to skip it.
+//! The state machine that turns operations into blocks.
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::VecDeque;
-use std::path::PathBuf;
+use std::sync::atomic::AtomicI64;
+use std::sync::{Arc, Condvar, Mutex};
 use std::time::{Duration, Instant};
-use std::{fs, io, thread};
+use std::{fs, io};
 
 use prost::Message;
 use prost::bytes::Bytes;
-use tendermint_proto::v0_38::abci::{RequestQuery, ResponseFinalizeBlock, TxResult};
-use tracing::{debug, info, warn};
+use tendermint_proto::v0_38::abci::{RequestQuery, TxResult};
+use tracing::{debug, warn};
+use twostep_engine::configuration::{Configuration, FIRST_VERSION};
+use twostep_engine::execution::responder::Responder;
 use twostep_engine::execution::state_machine::{
     ChunkSource, Context, Invocation, SnapshotReader, StateMachine, StateTrouble, TroubleKind,
     Unsupported,
 };
-use twostep_engine::node::tunables::Durability;
-use twostep_engine::node::{NodeConfig, Stall};
+use twostep_engine::node::Stall;
 use twostep_engine::types::{Decree, Digest};
 
 use super::application::Application;
-use super::block::{Block, ChainStatus, Header, Question, RecordKind};
-use super::connection::{Address, POLL_EVERY};
-use super::error::{AbciError, OptionsError};
-use super::genesis::Genesis;
+use super::block::{Block, ChainStatus, Question, RecordKind, own_result};
+use super::driver::{Driver, Learner, execute_block};
+use super::error::AbciError;
 use super::image::{self, Image, NoImage};
-use super::store::{BLOCKS, BlockStore, HALTED, RESPONSES};
+use super::index::Index;
+use super::options::AbciOptions;
+use super::proposal::{Signers, TAKEN, is_proposal};
+use super::responder;
+use super::shared::{Shared, lock};
+use super::store::{BLOCKS, BlockStore, RESPONSES};
+use super::unfinished::UnfinishedBlock;
 
-/// In the node's folder.
-const STORE_FILE: &str = "blocks.redb";
-const APP_STATE_FILE: &str = "app_state.json";
+/// Beside the block store.
+const INDEX_FILE: &str = "index.redb";
+const UNFINISHED_FILE: &str = "unfinished-block";
 /// Questions may take half of the time, and this much more. Then they get no answer, so that decrees go on.
 const QUESTIONS_BURST: Duration = Duration::from_secs(4);
 
-/// What a node knows about its application.
-#[derive(Debug)]
-pub struct AbciOptions {
-    url: String,
-    address: Address,
-    genesis: Genesis,
-    app_state: Bytes,
-    store: PathBuf,
-    syncs: bool,
-    takes_snapshots: bool,
-}
-
-impl AbciOptions {
-    /// Reads the option `abci`, and the file `app_state.json` if the node's folder has one.
-    ///
-    /// # Errors
-    /// [`OptionsError`].
-    pub fn of(config: &NodeConfig) -> Result<AbciOptions, OptionsError> {
-        let path = config.folder.join(APP_STATE_FILE);
-        let app_state = match fs::read(&path) {
-            Ok(bytes) => bytes.into(),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Bytes::from_static(b"{}"),
-            Err(error) => return Err(OptionsError::AppState(path, error)),
-        };
-        Ok(AbciOptions {
-            url: config.options.abci.clone(),
-            address: config.options.abci.parse()?,
-            genesis: Genesis::of(&config.first_epoch().configuration),
-            app_state,
-            store: config.folder.join(STORE_FILE),
-            takes_snapshots: config.options.abci_snapshots,
-            syncs: config.options.durability == Durability::Sync,
-        })
-    }
-
-    fn store_trouble(&self, error: &redb::Error) -> StateTrouble {
-        StateTrouble {
-            kind: match error {
-                redb::Error::Io(error) if error.kind() == io::ErrorKind::StorageFull => {
-                    TroubleKind::Full
-                }
-                _ => TroubleKind::Failing,
-            },
-            what: format!(
-                "cannot use {} (if it is damaged, delete it and the data of the application)",
-                self.store.display()
-            ),
-            why: error.to_string(),
-        }
-    }
-}
-
-/// An operation is a transaction, and its reply a `TxResult` of ABCI. Execution waits while the
-/// application is away, so give the node at least two lanes.
+/// An operation is a transaction, and its reply a `TxResult` of ABCI. A gateway sends whole blocks,
+/// and a chain with `genesis.json` takes only those. Execution waits while the application is away,
+/// so give the node at least two lanes.
 pub struct AbciMachine {
-    options: AbciOptions,
-    stall: Stall,
-    store: BlockStore,
-    /// Of the last executed block. After a restart the store is ahead of it.
-    latest: Header,
-    application: RefCell<Option<Application>>,
-    /// One that failed in a block, and why. It gets no request until it has restarted.
-    failed: RefCell<Option<(Application, String)>>,
+    shared: Arc<Learner>,
+    /// Whether the protocol version has proposals.
+    has_proposals: bool,
     /// When the questions so far will have taken half of the time.
     questions_paid_at: Cell<Instant>,
     /// Of each image that a restart may begin with: the decree of its last block, and its first height.
@@ -110,169 +58,114 @@ impl AbciMachine {
     ///
     /// # Errors
     /// If the store cannot be opened.
-    pub fn open(options: AbciOptions, stall: Stall) -> Result<AbciMachine, StateTrouble> {
-        let store = BlockStore::open(&options.store, options.syncs)
-            .map_err(|error| options.store_trouble(&error))?;
-        let halted = store.read().and_then(|store| store.halted_at());
-        if let Some(decree) = halted.map_err(|error| options.store_trouble(&error))? {
+    pub fn open(mut options: AbciOptions, stall: Stall) -> Result<AbciMachine, StateTrouble> {
+        let (genesis, path) = (&options.genesis, &options.store);
+        let open = || {
+            let store = BlockStore::open(path, options.syncs, genesis.init_chain.initial_height)?;
+            let unfinished = genesis
+                .has_file()
+                .then(|| UnfinishedBlock::open(&path.with_file_name(UNFINISHED_FILE)));
+            Ok((store.read()?.halted_at()?, store, unfinished.transpose()?))
+        };
+        let (halted, store, unfinished) = open().map_err(|error| options.store_trouble(&error))?;
+        if let Some(decree) = halted {
             stall.halted_at(Decree(decree));
         }
-        Ok(AbciMachine {
+        let shared = Shared {
+            latest: Mutex::new(Arc::new(genesis.header())),
+            identity: Mutex::new(options.identity.take()),
             options,
             stall,
             store,
-            latest: Header::default(),
-            application: RefCell::default(),
-            failed: RefCell::default(),
+            unfinished,
+            advanced: Condvar::new(),
+            application_height: AtomicI64::new(-1),
+            signers: Mutex::default(),
+        };
+        Ok(AbciMachine {
+            shared: Arc::new(Learner {
+                shared,
+                driver: Mutex::default(),
+            }),
+            has_proposals: false,
             questions_paid_at: Cell::new(Instant::now()),
             images: RefCell::default(),
             trouble: OnceCell::new(),
         })
     }
 
-    /// Brings the application to the latest block and uses it. A failure closes its connections.
-    fn with_application<T>(
-        &self,
-        work: impl FnOnce(&mut Application) -> Result<T, AbciError>,
-    ) -> Result<T, AbciError> {
-        let AbciOptions {
-            address,
-            genesis,
-            app_state,
-            ..
-        } = &self.options;
-        let mut failed = self.failed.borrow_mut();
-        failed.take_if(|(application, _)| !application.is_running());
-        if let Some((_, why)) = &*failed {
-            return Err(AbciError::NeedsRestart(why.clone()));
-        }
-        let mut application = match self.application.take().filter(Application::is_connected) {
-            Some(application) => application,
-            None => Application::connect(address, &self.stall, &self.store)?,
+    /// A proposal for another height has lost against that of another gateway.
+    fn execute_proposal(&self, one: &mut Invocation<'_>) -> Result<(), AbciError> {
+        let (shared, last) = (&self.shared, self.shared.latest());
+        let Some(proposal) = shared
+            .signers()
+            .and_then(|signers| signers.open(one.operation))
+        else {
+            return Ok(());
         };
-        let done = application
-            .catch_up(self.latest.height, &self.store, genesis, app_state)
-            .and_then(|()| work(&mut application));
-        match &done {
-            Ok(_) => drop(self.application.replace(Some(application))),
-            // It would execute the block a second time, on top of the first.
-            Err(error) if application.is_in_block => {
-                *failed = Some((application, error.to_string()));
-            }
-            Err(_) => {}
-        }
-        done
-    }
-
-    /// Gives the block its results. Waits for the application without a time limit.
-    fn execute_block(&self, mut block: Block) -> Result<Block, AbciError> {
-        let Header { height, decree, .. } = block.header;
-        let (mut logged, mut has_failed) = (None, false);
-        loop {
-            if let Some(stored) = self.store.read()?.block(height)?
-                && stored.header.hash == block.header.hash
-            {
-                return Ok(stored);
-            }
-            let attempt = self.with_application(|application| {
-                block.header.is_fatal = self
-                    .stall
-                    .is_skipped(height.cast_unsigned(), Decree(decree));
-                let tried = self.try_block(application, &mut block);
-                has_failed |= tried.is_err() && application.is_in_block;
-                tried
-            });
-            let error = match attempt {
-                Ok(()) => break,
-                Err(error @ AbciError::Store(_)) => return Err(error),
-                Err(error) => error,
-            };
-            if logged.is_none() {
-                self.note_halt(&block.header)?;
-            }
-            if self.stall.is_interrupted() {
-                return Err(AbciError::Interrupted);
-            }
-            let reason = self.why_it_waits(&block.header, &error, has_failed);
-            if logged.as_ref() != Some(&reason) {
-                warn!("{reason}");
-            }
-            self.stall.replace(Some(reason.clone()));
-            logged = Some(reason);
-            thread::sleep(POLL_EVERY);
-        }
-        if block.header.is_fatal {
-            warn!("block {height} goes without its transactions, as admins have decided");
-        } else if logged.is_some() {
-            info!("the application is back at block {height}");
-        }
-        Ok(block)
-    }
-
-    fn why_it_waits(&self, header: &Header, error: &AbciError, has_failed: bool) -> String {
-        let (height, url) = (header.height, &self.options.url);
-        let waits = format!("block {height} waits for the application at {url}: {error}");
-        if self
-            .stall
-            .is_skipped(height.cast_unsigned(), Decree(header.decree))
+        let genesis = proposal.genesis.clone();
+        if proposal.height == last.height + 1 || genesis != shared.options.genesis.consensus.genesis
         {
-            format!("{waits}. Admins have decided to skip its transactions")
-        } else if has_failed {
-            format!(
-                "HALTED: {waits}. If no program can take the block, admins skip it: twostep cluster set skip_block={height}"
-            )
-        } else {
-            waits
+            execute_block(
+                shared,
+                Block::proposed(&last, proposal, one.context.decree.0),
+                &genesis,
+            )?;
+            one.reply.extend(TAKEN);
         }
+        Ok(())
     }
 
-    /// Lets the next start of the node go on without this block.
-    fn note_halt(&self, header: &Header) -> Result<(), redb::Error> {
-        let writer = self.store.write()?;
-        writer.clear(HALTED)?;
-        writer.put(HALTED, header.height, &header.decree.encode_to_vec())?;
-        writer.commit()
-    }
-
-    fn try_block(&self, application: &mut Application, block: &mut Block) -> Result<(), AbciError> {
-        let height = block.header.height;
-        if application.height >= height {
-            return Err(AbciError::OtherState(format!(
-                "it is at height {}, but this node lacks these results",
-                application.height
-            )));
-        }
-        let response = application.finalize(&self.options.genesis, block)?;
-        block.set_results(&response);
-        self.keep(block, &response)?;
-        for update in &response.validator_updates {
-            warn!(
-                "in block {height} the application proposes {}",
-                self.options.genesis.proposal(update)
+    /// Transactions that come straight from clients are one block.
+    fn execute_transactions(&self, all: &mut [Invocation<'_>]) -> Result<(), AbciError> {
+        let (shared, last) = (&self.shared, self.shared.latest());
+        let (height, results) = if shared.options.genesis.has_file() {
+            let refusal = own_result(
+                "not executed: this chain takes transactions only through the RPC of a gateway",
             );
+            (0, vec![refusal; all.len()])
+        } else {
+            let Context { decree, time, .. } = all[0].context;
+            let time = if self.has_proposals {
+                time.0.max(last.time + 1)
+            } else {
+                time.0
+            };
+            let txs = all.iter().map(|one| Bytes::copy_from_slice(one.operation));
+            let block = execute_block(
+                shared,
+                Block::after(&last, decree.0, time, txs.collect()),
+                &[],
+            )?;
+            (block.header.height, block.results)
+        };
+        for ((index, result), one) in (0..).zip(results).zip(all) {
+            one.reply = TxResult {
+                height,
+                index,
+                tx: Bytes::new(),
+                result: Some(result),
+            }
+            .encode_to_vec();
         }
-        application.commit()
-    }
-
-    fn keep(&self, block: &Block, response: &ResponseFinalizeBlock) -> Result<(), redb::Error> {
-        let (writer, height) = (self.store.write()?, block.header.height);
-        writer.put(BLOCKS, height, &block.encode_to_vec())?;
-        writer.put(RESPONSES, height, &response.encode_to_vec())?;
-        writer.commit()
+        Ok(())
     }
 
     fn answer(&self, question: Question<'_>) -> Result<Option<Vec<u8>>, AbciError> {
-        let (store, latest) = (self.store.read()?, self.latest.height);
+        let (store, latest) = (self.shared.store.read()?, self.shared.latest());
         match question {
             Question::Status => {
+                let is_kept = self.shared.options.genesis.has_file();
+                let first = store.first_key(BLOCKS)?.filter(|_| is_kept);
+                let earliest = first.map_or_else(|| store.earliest(latest.height), Ok)?;
                 let earliest = store
-                    .block(store.earliest(latest)?.min(latest))?
+                    .block(earliest.min(latest.height))?
                     .unwrap_or_default()
                     .header;
                 Ok(Some(
                     ChainStatus {
                         earliest,
-                        latest: self.latest.clone(),
+                        latest: (*latest).clone(),
                     }
                     .encode_to_vec(),
                 ))
@@ -287,12 +180,21 @@ impl AbciMachine {
                     RecordKind::Block => BLOCKS,
                     RecordKind::Response => RESPONSES,
                 };
-                let record = store.get(table, height)?.filter(|_| height <= latest);
+                let record = store
+                    .get(table, height)?
+                    .filter(|_| height <= latest.height);
                 let rest = record
                     .as_ref()
                     .and_then(|record| record.value().get(offset..))
                     .unwrap_or_default();
                 Ok(Some(rest[..rest.len().min(length.into())].to_vec()))
+            }
+            Question::Tip => {
+                let tip = ChainStatus {
+                    latest: (*latest).clone(),
+                    ..ChainStatus::default()
+                };
+                Ok(Some(tip.encode_to_vec()))
             }
             Question::Info => self.ask(Application::info),
             Question::CheckTx(tx) => self.ask(|application| application.check_tx(tx)),
@@ -313,7 +215,8 @@ impl AbciMachine {
         }
         self.with_application(|application| {
             let begun = Instant::now();
-            let response = (application.height == self.latest.height).then(|| ask(application));
+            let response =
+                (application.height == self.shared.latest().height).then(|| ask(application));
             self.questions_paid_at
                 .update(|at| at.max(begun) + 2 * begun.elapsed());
             Ok(response
@@ -322,46 +225,67 @@ impl AbciMachine {
         })
     }
 
+    /// Clears the reason in the status afterwards.
+    fn with_application<T>(
+        &self,
+        work: impl FnOnce(&mut Application) -> Result<T, AbciError>,
+    ) -> Result<T, AbciError> {
+        let done = Driver::of(&self.shared).with_application(|application, _| work(application));
+        self.shared.stall.replace(None);
+        done
+    }
+
     fn image(&self) -> Result<Image, AbciError> {
-        let height = self.latest.height;
-        if self.options.takes_snapshots {
-            // If this fails, the image differs from that of the other learners, and this one installs theirs.
-            self.finish_attempt(
-                self.with_application(|application| application.save_snapshot(height, &self.store)),
+        let (Shared { options, store, .. }, latest) = (&**self.shared, self.shared.latest());
+        let height = latest.height;
+        if options.takes_snapshots && !latest.is_genesis() {
+            // If this fails, the image may differ from that of the other learners.
+            self.noting_trouble(
+                self.with_application(|application| application.save_snapshot(height, store)),
             );
         }
-        let earliest = self.store.read()?.earliest(height)?;
-        if earliest == 1 && height > 1 {
-            let bytes = fs::metadata(&self.options.store).map_or(0, |file| file.len());
+        let (earliest, first) = (
+            store.read()?.earliest(height)?,
+            options.genesis.init_chain.initial_height,
+        );
+        if earliest == first && height > first {
+            let (count, bytes) = (
+                height - first + 1,
+                fs::metadata(&options.store).map_or(0, |file| file.len()),
+            );
             warn!(
-                "the application offers no snapshot, so this node keeps all {height} blocks in {bytes} bytes. Each snapshot \
+                "the application offers no snapshot, so this node keeps all {count} blocks in {bytes} bytes. Each snapshot \
                  of the cluster copies them, and a new replica executes them all"
             );
         }
-        let image = (Decree(self.latest.decree), earliest);
-        self.images.borrow_mut().push_back(image);
-        Ok(Image::new(self.store.read()?, height)?)
+        self.images
+            .borrow_mut()
+            .push_back((Decree(latest.decree), earliest));
+        Ok(Image::new(store.read()?, height)?)
     }
 
     fn prune(&self, certified: Decree) -> Result<(), AbciError> {
-        let mut images = self.images.borrow_mut();
+        let (mut images, shared) = (self.images.borrow_mut(), &self.shared);
         let old = images.partition_point(|(decree, _)| *decree <= certified);
         let Some((_, earliest)) = images.drain(..old).next_back() else {
             return Ok(());
         };
         // The next image needs all blocks since the present snapshot of the application.
-        let earliest = earliest.min(self.store.read()?.earliest(self.latest.height)?);
-        let writer = self.store.write()?;
+        let earliest = earliest.min(shared.store.read()?.earliest(shared.latest().height)?);
+        let earliest = match lock(&shared.driver).retain_height {
+            0 if !shared.options.genesis.has_file() => earliest,
+            retain_height => earliest.min(retain_height),
+        };
+        let writer = shared.store.write()?;
         writer.remove_blocks(0..earliest)?;
         Ok(writer.commit()?)
     }
 
-    /// Clears the reason in the status, and notes an error after which the node cannot go on.
-    fn finish_attempt<T>(&self, outcome: Result<T, AbciError>) -> Option<T> {
-        self.stall.replace(None);
+    /// Notes an error after which the node cannot go on.
+    fn noting_trouble<T>(&self, outcome: Result<T, AbciError>) -> Option<T> {
         let trouble = match outcome {
             Ok(done) => return Some(done),
-            Err(AbciError::Store(error)) => self.options.store_trouble(&error),
+            Err(AbciError::Store(error)) => self.shared.options.store_trouble(&error),
             Err(error @ AbciError::Interrupted) => StateTrouble {
                 kind: TroubleKind::Interrupted,
                 what: "the node waited for its application".to_owned(),
@@ -389,26 +313,15 @@ impl StateMachine for AbciMachine {
     }
 
     fn execute_decree(&mut self, invocations: &mut [Invocation<'_>]) -> Option<Digest> {
-        let Context { decree, time, .. } = invocations.first()?.context;
-        let txs = invocations
-            .iter()
-            .map(|one| Bytes::copy_from_slice(one.operation));
-        let block = self.finish_attempt(self.execute_block(Block::after(
-            &self.latest,
-            decree.0,
-            time.0,
-            txs.collect(),
-        )))?;
-        for ((index, result), invocation) in (0..).zip(block.results).zip(invocations) {
-            let reply = TxResult {
-                height: block.header.height,
-                index,
-                tx: Bytes::new(),
-                result: Some(result),
+        let is_block = |one: &Invocation<'_>| self.has_proposals && is_proposal(one.operation);
+        for group in invocations.chunk_by_mut(|one, next| !is_block(one) && !is_block(next)) {
+            let done = match group {
+                [one] if is_block(one) => self.execute_proposal(one),
+                all => self.execute_transactions(all),
             };
-            invocation.reply = reply.encode_to_vec();
+            self.shared.stall.replace(None);
+            self.noting_trouble(done)?;
         }
-        self.latest = block.header;
         Some(self.digest())
     }
 
@@ -416,10 +329,28 @@ impl StateMachine for AbciMachine {
         true
     }
 
+    fn enter_epoch(&mut self, configuration: &Configuration) {
+        let (signers, mut identity) = (Signers::of(configuration), lock(&self.shared.identity));
+        if let Some(renewed) = identity.as_ref().and_then(|own| signers.renewed(own)) {
+            *identity = Some(renewed);
+        }
+        *lock(&self.shared.signers) = Some(Arc::new(signers));
+        self.has_proposals = configuration.version() > FIRST_VERSION;
+    }
+
+    fn responder(&mut self) -> Option<Arc<dyn Responder>> {
+        let options = &self.shared.options;
+        let index = Index::open(&options.store.with_file_name(INDEX_FILE), options.syncs);
+        let queues = index.and_then(|index| Ok(responder::start(&self.shared, index)?));
+        Some(Arc::new(
+            self.noting_trouble(queues.map_err(AbciError::Store))?,
+        ))
+    }
+
     fn query(&self, question: &[u8], reply: &mut Vec<u8>) -> Result<(), Unsupported> {
         let question = postcard::from_bytes(question).map_err(|_| Unsupported)?;
         reply.extend(
-            self.finish_attempt(self.answer(question))
+            self.noting_trouble(self.answer(question))
                 .flatten()
                 .ok_or(Unsupported)?,
         );
@@ -427,27 +358,36 @@ impl StateMachine for AbciMachine {
     }
 
     fn digest(&self) -> Digest {
-        Digest(self.latest.digest())
+        Digest(self.shared.latest().digest())
     }
 
     fn snapshot(&self) -> Box<dyn SnapshotReader> {
-        match self.finish_attempt(self.image()) {
+        match self.noting_trouble(self.image()) {
             Some(image) => Box::new(image),
             None => Box::new(NoImage),
         }
     }
 
     fn forget_before(&mut self, decree: Decree) {
-        self.finish_attempt(self.prune(decree));
+        self.noting_trouble(self.prune(decree));
     }
 
     fn restore(&mut self, chunks: &mut dyn ChunkSource) -> io::Result<()> {
+        let (shared, mut driver) = (&self.shared, Driver::of(&self.shared));
         // The next connection checks the application against the new blocks.
-        self.application.take();
+        driver.disconnect();
         self.images.take();
         let restored =
-            self.finish_attempt(image::restore(&self.store, chunks).map_err(AbciError::Store));
-        self.latest = restored.ok_or_else(|| io::Error::other("the block store has failed"))??;
+            self.noting_trouble(image::restore(&shared.store, chunks).map_err(AbciError::Store));
+        let latest = restored.ok_or_else(|| io::Error::other("the block store has failed"))??;
+        if shared.options.genesis.has_file() {
+            self.noting_trouble(driver.recall(latest.height).map_err(AbciError::Store));
+        }
+        driver.set_latest(if latest.is_genesis() {
+            shared.options.genesis.header()
+        } else {
+            latest
+        });
         Ok(())
     }
 

@@ -10,7 +10,7 @@ use redb::{
     Builder, Database, Error, OwnedAccessGuard, ReadTransaction, ReadableDatabase, ReadableTable,
     StorageBackend, TableDefinition, WriteTransaction,
 };
-use tendermint_proto::v0_38::abci::Snapshot;
+use tendermint_proto::v0_38::abci::{ResponseFinalizeBlock, Snapshot};
 
 use super::block::Block;
 
@@ -30,23 +30,27 @@ pub const HALTED: Table = Table::new("halted");
 
 const CACHE_BYTES: usize = 16 << 20;
 
-pub struct BlockStore(Database);
+/// With the first height of the chain.
+pub struct BlockStore(Database, i64);
+
+/// Without `syncs` a database survives the end of the process, but no power cut.
+pub fn open_database(path: &Path, syncs: bool) -> Result<Database, Error> {
+    let mut options = File::options();
+    let file = options
+        .read(true)
+        .write(true)
+        .create(true)
+        .truncate(false)
+        .mode(0o600)
+        .open(path)?;
+    Ok(Builder::new()
+        .set_cache_size(CACHE_BYTES)
+        .create_with_backend(Backend { file, syncs })?)
+}
 
 impl BlockStore {
-    /// Without `syncs` the store survives the end of the process, but no power cut.
-    pub fn open(path: &Path, syncs: bool) -> Result<BlockStore, Error> {
-        let file = File::options()
-            .read(true)
-            .write(true)
-            .create(true)
-            .truncate(false)
-            .mode(0o600)
-            .open(path)?;
-        let store = BlockStore(
-            Builder::new()
-                .set_cache_size(CACHE_BYTES)
-                .create_with_backend(Backend { file, syncs })?,
-        );
+    pub fn open(path: &Path, syncs: bool, first_height: i64) -> Result<BlockStore, Error> {
+        let store = BlockStore(open_database(path, syncs)?, first_height);
         let writer = store.write()?;
         for table in [BLOCKS, RESPONSES, SNAPSHOT, REPLACED, HALTED] {
             writer.0.open_table(table)?;
@@ -56,7 +60,7 @@ impl BlockStore {
     }
 
     pub fn read(&self) -> Result<Reader, Error> {
-        Ok(Reader(self.0.begin_read()?))
+        Ok(Reader(self.0.begin_read()?, self.1))
     }
 
     pub fn write(&self) -> Result<Writer, Error> {
@@ -65,7 +69,7 @@ impl BlockStore {
 }
 
 /// The store as it was at one moment.
-pub struct Reader(ReadTransaction);
+pub struct Reader(ReadTransaction, i64);
 
 impl Reader {
     pub fn get(
@@ -88,6 +92,22 @@ impl Reader {
         self.decoded(BLOCKS, height)
     }
 
+    pub fn key_after(&self, table: Table, key: i64) -> Result<Option<i64>, Error> {
+        let next = self
+            .0
+            .open_table(table)?
+            .range(key + 1..)?
+            .next()
+            .transpose()?;
+        Ok(next.map(|(key, _)| key.value()))
+    }
+
+    /// A block with its response, which is empty if the store lacks it.
+    pub fn results(&self, height: i64) -> Result<Option<(Block, ResponseFinalizeBlock)>, Error> {
+        let response = self.decoded(RESPONSES, height)?.unwrap_or_default();
+        Ok(self.block(height)?.map(|block| (block, response)))
+    }
+
     /// The decree of the block that waits for the application, if one does.
     pub fn halted_at(&self) -> Result<Option<u64>, Error> {
         let Some(height) = self.first_key(HALTED)? else {
@@ -107,7 +127,7 @@ impl Reader {
     pub fn earliest(&self, height: i64) -> Result<i64, Error> {
         Ok(self
             .snapshot(height)?
-            .map_or(1, |snapshot| snapshot.height.cast_signed()))
+            .map_or(self.1, |snapshot| snapshot.height.cast_signed()))
     }
 
     fn decoded<T: Message + Default>(&self, table: Table, key: i64) -> Result<Option<T>, Error> {

@@ -1,40 +1,54 @@
-//! One client: its pipeline, its transaction, and the commands that change its connection.
+//! One client: what it may hold, and the commands that change its connection.
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use constant_time_eq::constant_time_eq;
 use tokio::net::TcpStream;
-use twostep_engine::client::{PoolError, SessionPool};
-use twostep_engine::store::key_value::transaction::{Action, Step};
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+use twostep_engine::client::SessionPool;
 
-use super::commands;
 use super::introspection::{self, REDIS_VERSION, unknown_subcommand};
-use super::plan::{Plan, Shape};
-use super::resp::{Command, Parser, Reply, SYNTAX_ERROR, Version, word};
+use super::optimistic::Optimist;
+use super::pipeline::Pipeline;
+use super::reply::{Reply, SYNTAX_ERROR, Version};
+use super::resp::{Command, Parser, word};
 use super::scan::{self, Cursors};
-use super::socket::Socket;
-use super::store::{Store, TOO_LARGE, TRANSACTION_BYTES_MAX};
+use super::scripts::Scripts;
+use super::socket::{PATIENCE, Socket};
+use super::store::{Store, is_unknown};
+use super::transaction::Transaction;
+use super::work::Work;
+use crate::budget::{Account, USED_UP};
 
-/// The most commands that wait together, in a pipeline or after MULTI.
-const PLANS_MAX: usize = 4096;
+const CONNECTIONS_MAX: usize = 16_384;
+/// While connections are scarce, a client has about this long to send the password.
+const STRANGER_PATIENCE: Duration = Duration::from_secs(2);
+const NAME_BYTES_MAX: usize = 1024;
 /// These run after all earlier commands, and before all later ones.
-const BARRIERS: [&str; 11] = [
-    "multi", "exec", "discard", "watch", "hello", "auth", "client", "reset", "quit", "scan", "keys",
+const BARRIERS: [&str; 13] = [
+    "multi", "exec", "discard", "watch", "hello", "auth", "client", "reset", "quit", "scan",
+    "keys", "flushdb", "flushall",
 ];
 
 pub struct Shared {
-    store: Store,
+    optimist: Arc<Optimist>,
+    scripts: Scripts,
     cursors: Cursors,
     password: Option<Vec<u8>>,
+    pub connections: Arc<Semaphore>,
 }
 
 impl Shared {
     pub fn new(sessions: Arc<SessionPool>, password: Option<Vec<u8>>) -> Shared {
         Shared {
-            store: Store::new(sessions),
+            optimist: Arc::new(Optimist::new(Store::new(sessions))),
+            scripts: Scripts::default(),
             cursors: Cursors::default(),
             password,
+            connections: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
         }
     }
 }
@@ -43,7 +57,10 @@ pub struct Connection {
     id: i64,
     shared: Arc<Shared>,
     socket: Socket,
-    pipeline: Vec<Plan>,
+    pipeline: Pipeline,
+    /// The bytes of commands that are not in the pipeline yet.
+    unparsed: usize,
+    account: Account,
     state: State,
 }
 
@@ -56,144 +73,190 @@ struct State {
     transaction: Transaction,
 }
 
-#[derive(Default)]
-struct Transaction {
-    /// One for each watched key.
-    guards: Vec<Plan>,
-    /// The commands since MULTI.
-    queued: Option<Vec<Plan>>,
-    /// The bytes in the arguments of WATCH and of the queued commands.
-    bytes: usize,
-    is_aborted: bool,
-}
-
 impl Connection {
     pub fn new(id: i64, stream: TcpStream, shared: Arc<Shared>) -> Connection {
         Connection {
             id,
             shared,
             socket: Socket::new(stream),
-            pipeline: Vec::new(),
+            pipeline: Pipeline::default(),
+            unparsed: 0,
+            account: Account::default(),
             state: State::default(),
         }
     }
 
     pub async fn serve(mut self) -> io::Result<()> {
         let (mut parser, mut input, mut goes_on) = (Parser::default(), Vec::new(), true);
-        while goes_on && self.socket.receive(&mut input).await? {
+        while goes_on && self.receive(&mut input).await? {
             let mut rest = &input[..];
-            while goes_on
-                && let Some(parsed) = parser
-                    .next(&mut rest, self.check_authenticated().is_ok())
-                    .transpose()
+            while goes_on && let Some(parsed) = parser.next(&mut rest, self.is_known()).transpose()
             {
                 goes_on = match parsed {
-                    Ok(command) => self.on_command(&command).await?,
-                    Err(why) => {
-                        self.pipeline
-                            .push(Plan::fixed(Reply::error(format!("Protocol error: {why}"))));
-                        false
-                    }
+                    Ok(command) => self.on_command(command).await?,
+                    Err(why) => self.end_with(Reply::error(format!("Protocol error: {why}"))),
                 };
             }
             if rest.len() < input.len() {
                 input = rest.to_vec();
             }
             self.flush().await?;
+            // A whole command is copied once more.
+            self.unparsed = 2 * (input.len() + parser.held());
+            if goes_on && !self.hold() {
+                goes_on = self.end_with(Reply::coded("OOM", USED_UP));
+            }
         }
-        self.socket.send_down_to(0).await
+        drop((parser, input));
+        self.unparsed = 0;
+        self.flush().await?;
+        self.socket.send_down_to(0).await?;
+        drop(self.account);
+        self.socket.close().await
+    }
+
+    fn end_with(&mut self, error: Reply) -> bool {
+        self.pipeline.push(Work::fixed(error));
+        false
+    }
+
+    /// False at the end.
+    async fn receive(&mut self, input: &mut Vec<u8>) -> io::Result<bool> {
+        loop {
+            let patience = match self.is_known() {
+                false => STRANGER_PATIENCE,
+                true if self.unparsed == 0 && self.socket.unsent.is_empty() => {
+                    return self.socket.receive(input).await;
+                }
+                true => PATIENCE,
+            };
+            if let Ok(received) = timeout(patience, self.socket.receive(input)).await {
+                return received;
+            }
+            if self.is_known() {
+                self.socket.send_down_to(0).await?;
+                // A stalled command is in the way of others only while memory is short.
+                if !self.hold() || !Account::default().hold_if_ample(self.unparsed) {
+                    return Ok(self.end_with(Reply::coded("OOM", USED_UP)));
+                }
+            } else if self.shared.connections.available_permits() < CONNECTIONS_MAX / 4 {
+                return Ok(false);
+            }
+        }
+    }
+
+    fn held(&self) -> usize {
+        self.unparsed + self.pipeline.bytes + self.socket.unsent.capacity()
+    }
+
+    /// Whether the budget has room for all that it holds.
+    fn hold(&mut self) -> bool {
+        match self.is_known() {
+            true => self.account.hold(self.held()),
+            false => self.account.hold_as_stranger(self.held()),
+        }
+    }
+
+    /// Whether it has room to collect more.
+    fn may_collect(&mut self) -> bool {
+        self.is_known() && self.account.hold_if_ample(self.held())
     }
 
     /// Returns whether the connection goes on.
-    async fn on_command(&mut self, command: &Command) -> io::Result<bool> {
-        let (name, arguments) = (&*word(&command[0]), &command[1..]);
+    async fn on_command(&mut self, command: Command) -> io::Result<bool> {
+        let name = &*word(&command[0]);
         if matches!(name, "post" | "host:") {
             // A web page can make a browser send this, with commands in the body.
             return Ok(false);
         }
-        let plan = if let Err(error) = self.admit(name, arguments) {
-            let transaction = &mut self.state.transaction;
-            transaction.is_aborted |= transaction.queued.is_some();
-            Plan::fixed(error)
+        let work = if let Err(error) = self.admit(name, &command) {
+            if self.state.transaction.is_open() {
+                self.state.transaction.abort();
+            }
+            Work::fixed(error)
         } else if BARRIERS.contains(&name) {
             self.flush().await?;
             // Idle connections do not pay for this large future.
-            let (Ok(reply) | Err(reply)) = Box::pin(self.on_barrier(name, arguments)).await;
-            Plan::fixed(reply)
+            let (Ok(reply) | Err(reply)) = Box::pin(self.on_barrier(name, &command[1..])).await;
+            Work::fixed(reply)
         } else {
-            self.plan(name, arguments)
+            self.work(name, &command[1..])
         };
-        self.pipeline.push(plan);
-        // The reply of COMMAND is large, and that of EXEC may end the connection.
-        if self.pipeline.len() == PLANS_MAX || matches!(name, "command" | "exec") {
+        drop(command);
+        self.pipeline.push(work);
+        // The reply of EXEC may end the connection.
+        if self.pipeline.is_full() || name == "exec" || !self.may_collect() {
             self.flush().await?;
         }
         Ok(name != "quit")
     }
 
-    fn admit(&mut self, name: &str, arguments: &[Vec<u8>]) -> Result<(), Reply> {
-        introspection::check(name, arguments)?;
+    fn admit(&mut self, name: &str, command: &Command) -> Result<(), Reply> {
+        introspection::check(name, command)?;
         if !matches!(name, "auth" | "hello" | "quit" | "reset") {
             self.check_authenticated()?;
         }
-        let Transaction {
-            guards,
-            queued,
-            bytes,
-            ..
-        } = &mut self.state.transaction;
-        match (name, queued) {
-            ("hello" | "auth" | "client" | "command" | "scan" | "keys", Some(_)) => {
-                Err(Reply::error("Command not allowed inside a transaction"))
-            }
-            ("exec" | "discard" | "reset" | "quit", _) => Ok(()),
-            ("watch", queued) | (_, queued @ Some(_)) => {
-                *bytes += arguments.iter().map(|one| one.len() + 1).sum::<usize>();
-                let fits = *bytes <= TRANSACTION_BYTES_MAX
-                    && guards.len() + queued.as_ref().map_or(0, Vec::len) < PLANS_MAX;
-                self.state.transaction.is_aborted |= !fits;
-                fits.then_some(()).ok_or_else(|| Reply::error(TOO_LARGE))
-            }
-            _ => Ok(()),
+        let is_barred = matches!(
+            name,
+            "hello" | "auth" | "client" | "command" | "scan" | "keys" | "flushdb" | "flushall"
+        );
+        if is_barred && self.state.transaction.is_open() {
+            return Err(Reply::error("Command not allowed inside a transaction"));
         }
+        Ok(())
     }
 
-    fn plan(&mut self, name: &str, arguments: &[Vec<u8>]) -> Plan {
-        let value_bytes_max = self.shared.store.limits.reply_bytes_max as usize - 1;
-        let plan = commands::plan(name, arguments, value_bytes_max).unwrap_or_else(Plan::fixed);
-        if let Some(queued) = &mut self.state.transaction.queued {
-            queued.push(plan);
-            return Plan::fixed(Reply::Status("QUEUED"));
+    fn work(&mut self, name: &str, arguments: &[Vec<u8>]) -> Work {
+        let work = match arguments {
+            [first, rest @ ..] if name == "script" || name.starts_with("eval") => self
+                .shared
+                .scripts
+                .work(name, first, rest)
+                .unwrap_or_else(Work::fixed),
+            _ => Work::new(name, arguments, self.shared.optimist.store.rules()),
+        };
+        if self.state.transaction.is_open() {
+            let (Ok(reply) | Err(reply)) = self.state.transaction.queue(work);
+            return Work::fixed(reply);
         }
         if name == "unwatch" {
             self.state.transaction = Transaction::default();
         }
-        plan
+        work
     }
 
     /// Executes the pipeline, and queues its replies.
     async fn flush(&mut self) -> io::Result<()> {
-        let pipeline = std::mem::take(&mut self.pipeline);
-        let mut done = 0;
-        while done < pipeline.len() {
-            let replies = self.shared.store.execute_some(&pipeline[done..]).await;
-            done += replies.len();
-            for reply in &replies {
+        while !self.pipeline.is_empty() {
+            let mut is_unsure = false;
+            for reply in self.pipeline.execute_some(&self.shared.optimist).await {
+                is_unsure |= is_unknown(&reply);
                 reply.write(self.state.version, &mut self.socket.unsent);
             }
-            if replies.iter().any(is_unknown) {
+            if is_unsure {
                 // That command could be executed after the next one.
                 self.socket.send_down_to(0).await?;
                 return Err(io::ErrorKind::TimedOut.into());
             }
-            self.socket.wait_for_room().await?;
+            let unsent_max = if self.may_collect() {
+                Socket::UNSENT_BYTES_MAX
+            } else {
+                0
+            };
+            if self.socket.unsent.len() > unsent_max {
+                self.socket.try_send()?;
+                if !self.socket.unsent.is_empty() && !self.hold() {
+                    return Err(io::Error::other(USED_UP));
+                }
+                self.socket.send_down_to(unsent_max).await?;
+            }
         }
         Ok(())
     }
 
     async fn on_barrier(&mut self, name: &str, arguments: &[Vec<u8>]) -> Result<Reply, Reply> {
         let (shared, transaction) = (&self.shared, &mut self.state.transaction);
-        let is_open = transaction.queued.is_some();
+        let (store, is_open) = (&shared.optimist.store, transaction.is_open());
         match (name, arguments) {
             ("multi", _) if is_open => return Err(Reply::error("MULTI calls can not be nested")),
             ("watch", _) if is_open => {
@@ -205,14 +268,18 @@ impl Connection {
                     name.to_uppercase()
                 )));
             }
-            ("multi", _) => transaction.queued = Some(Vec::new()),
-            ("watch", keys) => transaction.watch(&shared.store, keys).await?,
-            ("exec", _) => return std::mem::take(transaction).execute(&shared.store).await,
+            ("multi", _) => transaction.open(),
+            ("watch", keys) => transaction.watch(store, keys).await?,
+            ("exec", _) => return std::mem::take(transaction).execute(&shared.optimist).await,
             ("discard", _) => *transaction = Transaction::default(),
             ("scan", [cursor, options @ ..]) => {
-                return shared.cursors.scan(&shared.store, cursor, options).await;
+                return shared.cursors.scan(store, cursor, options).await;
             }
-            ("keys", [pattern]) => return scan::keys(&shared.store, pattern).await,
+            ("keys", [pattern]) => return scan::keys(store, pattern).await,
+            ("flushdb" | "flushall", []) => scan::remove_all(store).await?,
+            ("flushdb" | "flushall", [how]) if matches!(&*word(how), "sync" | "async") => {
+                scan::remove_all(store).await?;
+            }
             ("hello", _) => return self.hello(arguments),
             ("auth", [_]) if shared.password.is_none() => {
                 return Err(Reply::error(
@@ -224,7 +291,7 @@ impl Connection {
             ("client", [subcommand, rest @ ..]) => return self.client(&word(subcommand), rest),
             ("reset", _) => {
                 self.state = State::default();
-                return Ok(Reply::Status("RESET"));
+                return Ok(Reply::status("RESET"));
             }
             ("quit", _) => {}
             _ => return Err(Reply::error(SYNTAX_ERROR)),
@@ -236,8 +303,15 @@ impl Connection {
         match (subcommand, arguments) {
             ("id", []) => Ok(Reply::Integer(self.id)),
             ("getname", []) => Ok(self.state.name.clone().map_or(Reply::Null, Reply::Bulk)),
+            ("setname", [name])
+                if name.len() > NAME_BYTES_MAX || !name.iter().all(u8::is_ascii_graphic) =>
+            {
+                Err(Reply::error(
+                    "Client names cannot contain spaces, newlines or special characters.",
+                ))
+            }
             ("setname", [name]) => {
-                self.state.name = Some(name.clone());
+                self.state.name = Some(name.clone()).filter(|name| !name.is_empty());
                 Ok(Reply::OK)
             }
             ("setinfo", [_, _]) => Ok(Reply::OK),
@@ -269,7 +343,7 @@ impl Connection {
         }
         self.check_authenticated()?;
         self.state.version = version;
-        Ok(Reply::Map(vec![
+        let fields = [
             ("server", Reply::bulk("twostep")),
             ("version", Reply::bulk(REDIS_VERSION)),
             ("proto", Reply::Integer(version as i64)),
@@ -277,7 +351,12 @@ impl Connection {
             ("mode", Reply::bulk("standalone")),
             ("role", Reply::bulk("master")),
             ("modules", Reply::Array(Vec::new())),
-        ]))
+        ];
+        Ok(Reply::Map(
+            fields
+                .map(|(name, value)| [Reply::bulk(name), value])
+                .into(),
+        ))
     }
 
     fn authenticate(&mut self, user: &[u8], password: &[u8]) -> Result<(), Reply> {
@@ -293,49 +372,12 @@ impl Connection {
         Ok(())
     }
 
+    fn is_known(&self) -> bool {
+        self.state.has_authenticated || self.shared.password.is_none()
+    }
+
     fn check_authenticated(&self) -> Result<(), Reply> {
-        let may = self.state.has_authenticated || self.shared.password.is_none();
-        may.then_some(())
-            .ok_or_else(|| Reply::Error("NOAUTH Authentication required.".to_owned()))
-    }
-}
-
-fn is_unknown(reply: &Reply) -> bool {
-    matches!(reply, Reply::Error(_)) && *reply == Reply::error(PoolError::Unknown)
-}
-
-impl Transaction {
-    async fn watch(&mut self, store: &Store, keys: &[Vec<u8>]) -> Result<(), Reply> {
-        let steps = keys.iter().map(|key| Step::new(key, Action::Fingerprint));
-        let fingerprints = store.strings(Plan::new(Shape::All, steps)).await;
-        // The client may have sent EXEC already.
-        self.is_aborted |= fingerprints.is_err();
-        for (key, fingerprint) in keys.iter().zip(fingerprints?) {
-            self.guards.push(Plan::new(
-                Shape::First,
-                [Step::new(key, Action::Guard(&fingerprint))],
-            ));
-        }
-        Ok(())
-    }
-
-    async fn execute(self, store: &Store) -> Result<Reply, Reply> {
-        if self.is_aborted {
-            return Err(Reply::Error(
-                "EXECABORT Transaction discarded because of previous errors.".to_owned(),
-            ));
-        }
-        let (guards, mut plans) = (self.guards.len(), self.guards);
-        plans.extend(self.queued.into_iter().flatten());
-        let mut replies = store.execute_all(&plans).await?;
-        let held = replies
-            .iter()
-            .take(guards)
-            .filter(|reply| **reply == Reply::OK);
-        Ok(if held.count() == guards {
-            Reply::Array(replies.split_off(guards))
-        } else {
-            Reply::NullArray
-        })
+        let refusal = || Reply::coded("NOAUTH", "Authentication required.");
+        self.is_known().then_some(()).ok_or_else(refusal)
     }
 }

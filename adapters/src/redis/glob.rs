@@ -1,5 +1,15 @@
 //! The patterns of KEYS and SCAN, on bytes: `*`, `?`, `[a-c]`, `[^a]` and `\`.
 
+use twostep_engine::store::key_value::KEY_BYTES_MAX;
+
+use super::reply::Reply;
+
+pub fn check(pattern: &[u8]) -> Result<(), Reply> {
+    let fits = pattern.len() <= 2 * KEY_BYTES_MAX;
+    fits.then_some(())
+        .ok_or_else(|| Reply::error("the pattern is much longer than any key"))
+}
+
 /// Takes at most as many steps as the product of both lengths.
 pub fn matches(mut pattern: &[u8], mut text: &[u8]) -> bool {
     // Where to go on if the last star has to take one more byte.

@@ -1,38 +1,62 @@
 //! Which commands exist, and what the gateway says about itself.
 
 use super::glob;
-use super::resp::{Reply, integer, word};
+use super::numbers::integer;
+use super::reply::Reply;
+use super::resp::{quoted, word};
 
 /// Clients choose their commands by this version.
 pub const REDIS_VERSION: &str = "7.0.0";
 
-/// The commands by their arity, which counts the name. A negative one is a least number.
-const ARITIES: [(i64, &[&str]); 7] = [
-    (-3, &["set", "mset", "eval", "evalsha"]),
+/// What a command needs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Kind {
+    Reads,
+    Writes,
+    /// No script may call it.
+    Outside,
+}
+
+/// The commands by kind and arity. The arity counts the name, and a negative one is a least number.
+#[rustfmt::skip]
+const COMMANDS: [(Kind, i64, &[&str]); 20] = [
+    (Kind::Reads, 1, &["time"]),
+    (Kind::Reads, 2, &["get", "strlen", "ttl", "pttl", "expiretime", "pexpiretime", "type", "echo", "select"]),
+    (Kind::Reads, 2, &["hlen", "hkeys", "hvals", "hgetall", "zcard"]),
+    (Kind::Reads, 3, &["hget", "hexists", "hstrlen", "zscore", "zrank"]),
+    (Kind::Reads, 4, &["getrange", "zcount"]),
+    (Kind::Reads, -1, &["ping", "info"]),
+    (Kind::Reads, -2, &["mget", "exists"]),
+    (Kind::Reads, -3, &["hmget", "hscan"]),
+    (Kind::Reads, -4, &["zrange", "zrevrange", "zrangebyscore", "zrevrangebyscore"]),
+    (Kind::Writes, 2, &["getdel", "incr", "decr", "persist"]),
+    (Kind::Writes, 3, &["setnx", "getset", "incrby", "decrby", "incrbyfloat", "append", "rename", "renamenx"]),
+    (Kind::Writes, 4, &["setex", "psetex", "hsetnx", "hincrby", "hincrbyfloat", "zincrby", "zremrangebyscore"]),
+    (Kind::Writes, -2, &["getex", "del", "unlink"]),
+    (Kind::Writes, -3, &["set", "mset", "msetnx", "expire", "pexpire", "expireat", "pexpireat", "hdel", "zrem"]),
+    (Kind::Writes, -4, &["hset", "hmset", "zadd"]),
+    (Kind::Outside, 1, &["multi", "exec", "discard", "unwatch", "dbsize", "reset"]),
+    (Kind::Outside, 2, &["keys"]),
+    (Kind::Outside, -1, &["hello", "command", "quit", "flushdb", "flushall"]),
+    (Kind::Outside, -2, &["scan", "watch", "auth", "client", "config", "script"]),
+    (Kind::Outside, -3, &["eval", "evalsha", "eval_ro", "evalsha_ro"]),
+];
+
+/// The commands of what twostep leaves out.
+const ABSENT: [(&str, &str); 4] = [
     (
-        2,
-        &[
-            "get", "getdel", "incr", "decr", "strlen", "ttl", "pttl", "persist", "type", "keys",
-            "echo", "select",
-        ],
+        "lists",
+        "lpush rpush lpushx rpushx lpop rpop blpop brpop lrange llen lindex linsert lset lrem ltrim lpos lmove blmove rpoplpush brpoplpush",
     ),
     (
-        3,
-        &["setnx", "incrby", "decrby", "append", "expire", "pexpire"],
+        "sets",
+        "sadd srem smembers sismember smismember scard spop srandmember smove sscan sunion sinter sdiff",
     ),
     (
-        -2,
-        &[
-            "mget", "getex", "del", "unlink", "exists", "scan", "watch", "auth", "client",
-            "config", "script",
-        ],
+        "publishing",
+        "publish subscribe unsubscribe psubscribe punsubscribe pubsub spublish ssubscribe",
     ),
-    (4, &["setex", "psetex"]),
-    (
-        1,
-        &["multi", "exec", "discard", "unwatch", "dbsize", "reset"],
-    ),
-    (-1, &["ping", "hello", "info", "command", "quit"]),
+    ("streams", "xadd xread xreadgroup xrange xlen xack xgroup"),
 ];
 
 /// There is one database, nothing is evicted, and the gateway writes no files.
@@ -44,34 +68,55 @@ const CONFIGURATION: [(&str, &str); 5] = [
     ("appendonly", "no"),
 ];
 
-fn arity(name: &str) -> Option<i64> {
-    let (arity, _) = ARITIES.iter().find(|(_, names)| names.contains(&name))?;
-    Some(*arity)
+fn find(name: &str) -> Option<(Kind, i64)> {
+    let (kind, arity, _) = COMMANDS.iter().find(|(.., names)| names.contains(&name))?;
+    Some((*kind, *arity))
 }
 
-/// Checks that the command exists, and takes this number of arguments.
-pub fn check(name: &str, arguments: &[Vec<u8>]) -> Result<(), Reply> {
-    let found = i64::try_from(arguments.len() + 1).unwrap_or(i64::MAX);
-    match arity(name) {
-        Some(arity) if arity == found || (arity < 0 && -arity <= found) => Ok(()),
-        Some(_) => Err(wrong_arity(name)),
-        None => Err(Reply::error(format!("unknown command '{name}'"))),
+pub fn writes(name: &str) -> bool {
+    matches!(find(name), Some((Kind::Writes, _)))
+}
+
+/// Checks that a command exists, and takes this number of arguments. `name` is its first word.
+pub fn check(name: &str, command: &[Vec<u8>]) -> Result<Kind, Reply> {
+    let found = i64::try_from(command.len()).unwrap_or(i64::MAX);
+    match find(name) {
+        Some((kind, arity)) if arity == found || (arity < 0 && -arity <= found) => Ok(kind),
+        Some(_) => Err(Reply::wrong_arity(name)),
+        None => Err(unknown(name, command)),
     }
 }
 
-fn wrong_arity(name: &str) -> Reply {
-    Reply::error(format!("wrong number of arguments for '{name}' command"))
+fn unknown(name: &str, command: &[Vec<u8>]) -> Reply {
+    let mut text = format!("unknown command '{}'", quoted(&command[0]));
+    if let Some((what, _)) = ABSENT
+        .iter()
+        .find(|(_, names)| names.split(' ').any(|one| one == name))
+    {
+        return Reply::error(format!("{text}: twostep has no {what}"));
+    }
+    text.push_str(", with args beginning with: ");
+    for argument in command[1..].iter().take(8) {
+        text.push_str(&format!("'{}' ", quoted(argument)));
+    }
+    Reply::error(text)
 }
 
 pub fn unknown_subcommand(name: &str) -> Reply {
     Reply::error(format!("unknown subcommand '{name}'"))
 }
 
-pub fn answer(name: &str, arguments: &[Vec<u8>]) -> Result<Reply, Reply> {
-    let names = || ARITIES.iter().flat_map(|(_, names)| names.iter().copied());
-    Ok(match (name, arguments) {
-        ("ping", []) => Reply::Status("PONG"),
+/// None if the command needs the store.
+pub fn answer(name: &str, arguments: &[Vec<u8>]) -> Result<Option<Reply>, Reply> {
+    let names = || {
+        COMMANDS
+            .iter()
+            .flat_map(|(.., names)| names.iter().copied())
+    };
+    Ok(Some(match (name, arguments) {
+        ("ping", []) => Reply::status("PONG"),
         ("ping" | "echo", [text]) => Reply::Bulk(text.clone()),
+        ("ping", _) => Reply::wrong_arity(name),
         ("select", [index]) if integer(index)? != 0 => Reply::error("DB index is out of range"),
         ("select" | "unwatch", _) => Reply::OK,
         ("info", _) => Reply::bulk(format!(
@@ -82,9 +127,12 @@ pub fn answer(name: &str, arguments: &[Vec<u8>]) -> Result<Reply, Reply> {
         ("command", []) => Reply::Array(names().map(describe).collect()),
         ("command" | "config", [subcommand, rest @ ..]) => match (name, &*word(subcommand)) {
             ("command", "count") => Reply::Integer(names().map(|_| 1).sum()),
-            ("command", "info") => {
-                Reply::Array(rest.iter().map(|name| describe(&word(name))).collect())
-            }
+            ("command", "info") => Reply::Array(
+                rest.iter()
+                    .take(names().count())
+                    .map(|name| describe(&word(name)))
+                    .collect(),
+            ),
             ("command", "docs") => Reply::Map(Vec::new()),
             ("config", "get") => {
                 let is_asked = |name: &str| {
@@ -94,19 +142,19 @@ pub fn answer(name: &str, arguments: &[Vec<u8>]) -> Result<Reply, Reply> {
                 let asked = CONFIGURATION.into_iter().filter(|(name, _)| is_asked(name));
                 Reply::Map(
                     asked
-                        .map(|(name, value)| (name, Reply::bulk(value)))
+                        .map(|(name, value)| [name, value].map(Reply::bulk))
                         .collect(),
                 )
             }
             (_, other) => unknown_subcommand(other),
         },
-        _ => wrong_arity(name),
-    })
+        _ => return Ok(None),
+    }))
 }
 
 /// Without flags and places of keys: only clients of Redis Cluster need those.
 fn describe(name: &str) -> Reply {
-    arity(name).map_or(Reply::Null, |arity| {
+    find(name).map_or(Reply::Null, |(_, arity)| {
         let mut fields = vec![
             Reply::bulk(name),
             Reply::Integer(arity),

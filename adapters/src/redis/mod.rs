@@ -1,23 +1,36 @@
 //! Serves the key-value store to Redis clients, in RESP2 and RESP3. `docs/redis.md` lists the commands.
 //!
 //! ```text
-//! socket ─► resp ─► connection ─► commands ─► plan: steps of the store ─► store ─► cluster
+//! socket ─► resp ─► connection ─► pipeline ─┬─► plan: steps of the store ──────────► store ─► cluster
+//!                                           └─► optimistic: computed and lua, on a view ─┘
 //! ```
 //!
 //! A connection has one transaction under way, with all commands that have arrived. So its commands
 //! keep their order, also when the leader changes.
 
 mod commands;
+mod computed;
 mod connection;
+mod evaluate;
+mod fetch;
 mod glob;
 mod introspection;
+mod lua;
+mod numbers;
+mod optimistic;
+mod pipeline;
 mod plan;
+mod reply;
 mod resp;
 mod scan;
 mod scripts;
 mod socket;
 mod store;
+mod transaction;
+mod view;
+mod work;
 
+use std::io::Write;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -33,8 +46,16 @@ pub async fn serve(listener: TcpListener, sessions: Arc<SessionPool>, password: 
     for id in 1.. {
         match listener.accept().await {
             Ok((stream, address)) => {
+                let Ok(permit) = Arc::clone(&shared.connections).try_acquire_owned() else {
+                    let refusal = b"-ERR max number of clients reached\r\n";
+                    let _ = stream
+                        .into_std()
+                        .and_then(|mut stream| stream.write(refusal));
+                    continue;
+                };
                 let connection = Connection::new(id, stream, Arc::clone(&shared));
                 tokio::spawn(async move {
+                    let _permit = permit;
                     if let Err(error) = connection.serve().await {
                         debug!("the connection of {address} ended: {error}");
                     }

@@ -3,15 +3,14 @@
 use std::io::{self, ErrorKind};
 use std::time::Duration;
 
+use tokio::io::AsyncWrite;
 use tokio::io::Interest;
 use tokio::net::TcpStream;
 
 const READ_BYTES: usize = 32 << 10;
-/// Some clients read only after they have sent a whole pipeline. Above this many unread bytes, the
-/// gateway executes nothing more for them.
-const UNSENT_BYTES_MAX: usize = 8 << 20;
-/// Then it closes the connection if the client reads nothing for this long.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// A connection ends if it has replies, and its client reads nothing for this long.
+pub const PATIENCE: Duration = Duration::from_secs(30);
+const LINGER: Duration = Duration::from_secs(2);
 
 pub struct Socket {
     stream: TcpStream,
@@ -19,6 +18,10 @@ pub struct Socket {
 }
 
 impl Socket {
+    /// Some clients read only after they have sent a whole pipeline. Above this many unread bytes, the
+    /// gateway executes nothing more for them.
+    pub const UNSENT_BYTES_MAX: usize = 8 << 20;
+
     pub fn new(stream: TcpStream) -> Socket {
         // This fails only if the connection has ended.
         let _ = stream.set_nodelay(true);
@@ -28,12 +31,17 @@ impl Socket {
         }
     }
 
-    /// Appends the next bytes to `input`, and sends replies meanwhile. False at the end.
+    /// Appends the next bytes to `input`, and sends replies meanwhile. False at the end. It also
+    /// returns once long replies have left, so that the caller knows that it holds less.
     pub async fn receive(&mut self, input: &mut Vec<u8>) -> io::Result<bool> {
         // A client that never pauses must not starve the others.
         tokio::task::consume_budget().await;
         loop {
+            let was_long = self.unsent.capacity() > READ_BYTES / 2;
             self.try_send()?;
+            if was_long && self.unsent.is_empty() {
+                return Ok(true);
+            }
             let interest = if self.unsent.is_empty() {
                 Interest::READABLE
             } else {
@@ -52,10 +60,6 @@ impl Socket {
         }
     }
 
-    pub async fn wait_for_room(&mut self) -> io::Result<()> {
-        self.send_down_to(UNSENT_BYTES_MAX).await
-    }
-
     pub async fn send_down_to(&mut self, bytes: usize) -> io::Result<()> {
         while self.unsent.len() > bytes {
             tokio::time::timeout(PATIENCE, self.stream.writable()).await??;
@@ -64,7 +68,20 @@ impl Socket {
         Ok(())
     }
 
-    fn try_send(&mut self) -> io::Result<()> {
+    /// Unread input would reset the connection, and the client would miss the last error.
+    pub async fn close(mut self) -> io::Result<()> {
+        let discard = async {
+            std::future::poll_fn(|context| {
+                std::pin::Pin::new(&mut self.stream).poll_shutdown(context)
+            })
+            .await?;
+            while self.receive(&mut Vec::new()).await? {}
+            Ok(())
+        };
+        tokio::time::timeout(LINGER, discard).await?
+    }
+
+    pub fn try_send(&mut self) -> io::Result<()> {
         if self.unsent.is_empty() {
             return Ok(());
         }

@@ -1,152 +1,241 @@
-//! Executes plans on the cluster, as many as fit into one transaction.
+//! Sends transactions to the cluster, and gives its refusals the error words of Redis.
 
 use std::sync::Arc;
 
-use twostep_engine::client::Freshness;
-use twostep_engine::client::SessionPool;
-use twostep_engine::configuration::Limits;
-use twostep_engine::store::key_value::{KeyValueReply, Operation, transaction};
-use twostep_engine::store::recipes;
+use tokio::sync::{RwLock, Semaphore};
+use twostep_engine::client::{
+    CallError, Freshness, OpenError, PoolError, SessionError, SessionPool,
+};
+use twostep_engine::store::key_value::transaction::{self, Options, StepReply};
+use twostep_engine::store::key_value::{KeyValueError, KeyValueReply, Operation};
+use twostep_engine::store::recipes::{self, RecipeError};
 
-use super::plan::{NO_ROOM, Plan, Shape};
-use super::resp::Reply;
+use super::commands::Rules;
+use super::plan::Plan;
+use super::reply::Reply;
+use super::view::too_large;
 
-/// The largest transaction. Each connection may collect one. Bytes.
+/// The largest transaction. Bytes.
 pub const TRANSACTION_BYTES_MAX: usize = 100 << 20;
-pub const TOO_LARGE: &str =
-    "this does not fit into one transaction of the cluster; send less at a time";
+/// The most calls under way whose replies may be as long as the cluster allows.
+const LONG_REPLIES_MAX: usize = 32;
 
 pub struct Store {
-    sessions: Arc<SessionPool>,
-    /// As they were at the start. They only grow.
-    pub limits: Limits,
+    pub sessions: Arc<SessionPool>,
+    /// Writes share it. What has lost against them again and again takes it alone.
+    pub writers: RwLock<()>,
+    long_replies: Semaphore,
+    /// Held with the bytes of a transaction that needs several requests.
+    large_transaction: Semaphore,
 }
 
 impl Store {
     pub fn new(sessions: Arc<SessionPool>) -> Store {
-        let limits = *sessions.client().cluster().configuration.limits();
-        Store { sessions, limits }
-    }
-
-    /// Executes the first plans, at least one, and returns their replies.
-    pub async fn execute_some(&self, mut plans: &[Plan]) -> Vec<Reply> {
-        loop {
-            let (count, operation) = self.pack(plans, true);
-            if count == 0 {
-                return vec![Reply::error(TOO_LARGE)];
-            }
-            plans = &plans[..count];
-            match self.read_or_order(plans, &operation).await {
-                Err(error) => {
-                    return plans
-                        .iter()
-                        .map(|plan| plan.reply(&mut &[][..]).unwrap_or_else(|| error.clone()))
-                        .collect();
-                }
-                Ok(replies) if !replies.is_empty() => return replies,
-                Ok(_) if count == 1 => return vec![self.get_largest(&plans[0]).await],
-                // Later steps reserve room in the reply, so the first plan may fit alone.
-                Ok(_) => plans = &plans[..1],
-            }
+        Store {
+            sessions,
+            writers: RwLock::default(),
+            long_replies: Semaphore::new(LONG_REPLIES_MAX),
+            large_transaction: Semaphore::new(1),
         }
     }
 
-    /// Executes a plan whose reply is a list of strings.
-    pub async fn strings(&self, plan: Plan) -> Result<Vec<Vec<u8>>, Reply> {
-        let string = |item| match item {
-            Reply::Bulk(bytes) => Ok(bytes),
-            other => Err(other),
-        };
-        match self.execute_some(&[plan]).await.remove(0) {
-            Reply::Array(items) => items.into_iter().map(string).collect(),
-            error => Err(error),
+    pub fn rules(&self) -> Rules {
+        let configuration = self.sessions.client().configuration();
+        let reply_bytes_max = configuration.limits().reply_bytes_max as usize;
+        Rules {
+            value_bytes_max: reply_bytes_max - 1,
+            steps_max: transaction::steps_max(reply_bytes_max),
+            is_second_version: configuration.version() >= 2,
         }
+    }
+
+    /// For a transaction of plans with a short reply.
+    pub fn options(&self, is_divisible: bool) -> Options {
+        let (mut options, is_new) = (Options::default(), self.rules().is_second_version);
+        (options.is_divisible, options.is_short, options.is_typed) = (is_divisible, is_new, is_new);
+        options
+    }
+
+    /// Executes the first plans, and returns their replies. None, and no change, if the first one
+    /// needs a longer reply.
+    pub async fn execute_some(&self, plans: &[&Plan]) -> Vec<Reply> {
+        // A pipeline goes on in the next request.
+        let count = self
+            .fitting(plans, self.sessions.client().request_bytes_max())
+            .max(1);
+        let (plans, options) = (&plans[..count], self.options(true));
+        if plans.iter().all(|plan| plan.steps == 0) {
+            return translate(plans, &[]);
+        }
+        if !plans.iter().any(|plan| plan.writes)
+            && let Some(answer) = self.ask(encode(options, plans)).await
+            && let replies = translate(plans, &decode(&answer).unwrap_or_default())
+            && !replies.is_empty()
+        {
+            return replies;
+        }
+        self.execute(options, plans).await.unwrap_or_else(|error| {
+            let own = |plan: &&Plan| plan.reply(&mut &[][..]).unwrap_or_else(|| error.clone());
+            plans.iter().map(own).collect()
+        })
+    }
+
+    /// Executes one plan with a short reply that is a list of strings.
+    pub async fn strings(&self, plan: &Plan) -> Result<Vec<Vec<u8>>, Reply> {
+        strings(self.execute_some(&[plan]).await)
     }
 
     /// Executes all plans at once. The replies end early only if a guard fails.
-    pub async fn execute_all(&self, plans: &[Plan]) -> Result<Vec<Reply>, Reply> {
-        let (count, operation) = self.pack(plans, false);
-        if count < plans.len() {
-            return Err(Reply::error(TOO_LARGE));
+    pub async fn execute_all(&self, plans: &[&Plan]) -> Result<Vec<Reply>, Reply> {
+        if self.fitting(plans, TRANSACTION_BYTES_MAX) < plans.len() {
+            return Err(too_large());
         }
-        self.order(plans, &operation).await
+        let mut options = self.options(false);
+        options.is_short &= !plans.iter().any(|plan| plan.values > 0);
+        self.execute(options, plans).await
     }
 
-    /// How many plans fit into a transaction, and that transaction.
-    fn pack(&self, plans: &[Plan], is_divisible: bool) -> (usize, Vec<u8>) {
-        let steps_max = transaction::steps_max(self.limits.reply_bytes_max as usize);
-        let (mut operation, mut steps, mut scans) = (transaction::begin(is_divisible), 0, 0);
-        for (count, plan) in plans.iter().enumerate() {
-            (steps, scans) = (steps + plan.steps, scans + plan.scans);
-            // A pipeline goes on in the next request. What must stay together goes in parts.
-            let bytes_max = if is_divisible && count > 0 {
-                self.limits.request_bytes_max as usize
-            } else {
-                TRANSACTION_BYTES_MAX
-            };
-            if steps > steps_max || scans > 1 || operation.len() + plan.encoded.len() > bytes_max {
-                return (count, operation);
-            }
-            operation.extend_from_slice(&plan.encoded);
-        }
-        (plans.len(), operation)
-    }
-
-    async fn read_or_order(&self, plans: &[Plan], operation: &[u8]) -> Result<Vec<Reply>, Reply> {
-        if plans.iter().all(|plan| plan.steps == 0) {
-            return Ok(plans
-                .iter()
-                .filter_map(|plan| plan.reply(&mut &[][..]))
-                .collect());
-        }
-        if !plans.iter().any(|plan| plan.writes)
-            && let Ok(Some(answer)) = self
-                .sessions
-                .client()
-                .try_read(operation.to_vec(), Freshness::Fresh)
-                .await
-            && let replies = translate(plans, &answer.reply)?
-            && !replies.is_empty()
-        {
-            return Ok(replies);
-        }
-        self.order(plans, operation).await
-    }
-
-    async fn order(&self, plans: &[Plan], operation: &[u8]) -> Result<Vec<Reply>, Reply> {
-        let store = recipes::Store(Arc::clone(&self.sessions));
-        let committed = store.call(operation).await.map_err(Reply::error)?;
-        translate(plans, &committed.reply)
-    }
-
-    /// The largest values fit only the reply of a plain get.
-    async fn get_largest(&self, plan: &Plan) -> Reply {
-        let Shape::Get(key) = &plan.shape else {
-            return Reply::error(NO_ROOM);
+    pub async fn execute(&self, options: Options, plans: &[&Plan]) -> Result<Vec<Reply>, Reply> {
+        let bytes: usize = plans.iter().map(|plan| plan.encoded.len()).sum();
+        let _large = match bytes > self.sessions.client().request_bytes_max() {
+            true => Some(self.large_transaction.acquire().await),
+            false => None,
         };
+        let writes = plans.iter().any(|plan| plan.writes);
+        let _shared = if writes {
+            Some(self.writers.read().await)
+        } else {
+            None
+        };
+        let is_long = !options.is_short && plans.iter().any(|plan| plan.values > 0);
+        let reply = self.order(&encode(options, plans), writes, is_long).await?;
+        Ok(translate(plans, &decode(&reply)?))
+    }
+
+    /// How many plans fit into a transaction.
+    fn fitting(&self, plans: &[&Plan], bytes_max: usize) -> usize {
+        let (steps_max, mut steps, mut scans, mut bytes) = (self.rules().steps_max, 0, 0, 2);
+        let fits = |plan: &&&Plan| {
+            (steps, scans, bytes) = (
+                steps + plan.steps,
+                scans + plan.scans,
+                bytes + plan.encoded.len(),
+            );
+            steps <= steps_max && scans <= 1 && bytes <= bytes_max
+        };
+        plans.iter().take_while(fits).count()
+    }
+
+    /// Reads without the order. None if the learners do not agree.
+    pub async fn ask(&self, question: Vec<u8>) -> Option<Vec<u8>> {
+        let answer = self
+            .sessions
+            .client()
+            .try_read(question, Freshness::Fresh)
+            .await;
+        Some(answer.ok()??.reply)
+    }
+
+    /// `is_long`: whether the reply may be as long as the cluster allows.
+    pub async fn order(
+        &self,
+        operation: &[u8],
+        writes: bool,
+        is_long: bool,
+    ) -> Result<Vec<u8>, Reply> {
+        let is_rationed = is_long && self.rules().value_bytes_max >= transaction::SHORT_BYTES_MAX;
+        let _turn = if is_rationed {
+            Some(self.long_replies.acquire().await)
+        } else {
+            None
+        };
+        let committed = recipes::Store(Arc::clone(&self.sessions))
+            .call(operation)
+            .await;
+        committed
+            .map(|committed| committed.reply)
+            .map_err(|error| refusal(&error, writes))
+    }
+
+    /// The longest values fit only the reply of a plain get.
+    pub async fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Reply> {
         let mut operation = Vec::new();
         Operation::Get { key }.encode(&mut operation);
-        match self.sessions.call(&operation).await {
-            Ok(committed) => match KeyValueReply::decode(&committed.reply) {
-                Ok(KeyValueReply::Value(value)) => Reply::bulk(value),
-                Ok(KeyValueReply::Absent) => Reply::Null,
-                Ok(KeyValueReply::Error(error)) => Reply::error(error),
-                _ => {
-                    Reply::error("the reply is no value; does the cluster run the key-value store?")
-                }
-            },
-            Err(error) => Reply::error(error),
+        let reply = match self.order(&operation, false, true).await {
+            Err(Reply::Error(why)) if why.starts_with("NOPERM") => {
+                let _turn = self.long_replies.acquire().await;
+                self.ask(operation).await.ok_or(Reply::Error(why))?
+            }
+            reply => reply?,
+        };
+        match KeyValueReply::decode(&reply) {
+            Ok(KeyValueReply::Value(value)) => Ok(Some(value.to_vec())),
+            Ok(KeyValueReply::Absent) => Ok(None),
+            _ => Err(no_store()),
         }
     }
 }
 
+/// Whether the command may have been executed, or may be later.
+pub fn is_unknown(reply: &Reply) -> bool {
+    matches!(reply, Reply::Error(_)) && *reply == Reply::error(PoolError::Unknown)
+}
+
+fn refusal(error: &RecipeError, writes: bool) -> Reply {
+    use PoolError::{Aborted, Call, Session};
+    match error {
+        RecipeError::Call(
+            Call(CallError::Rejected(_)) | Session(SessionError::Open(OpenError::Rejected(_))),
+        ) => match writes {
+            true => Reply::coded(
+                "READONLY",
+                "the cluster takes no writes from the client of this gateway",
+            ),
+            false => Reply::coded(
+                "NOPERM",
+                "this read needs the order, and the client of this gateway is read-only",
+            ),
+        },
+        RecipeError::Call(Call(CallError::Busy { .. }) | Aborted)
+        | RecipeError::Refused(KeyValueError::Cached) => Reply::coded("TRYAGAIN", error),
+        RecipeError::Call(Session(SessionError::Open(_))) => Reply::coded("CLUSTERDOWN", error),
+        _ => Reply::error(error),
+    }
+}
+
+pub fn no_store() -> Reply {
+    Reply::error("the reply is not one of the key-value store; does the cluster run it?")
+}
+
+pub fn decode(reply: &[u8]) -> Result<Vec<StepReply<'_>>, Reply> {
+    transaction::replies(reply).map_err(|_| no_store())
+}
+
+/// The strings in the first reply.
+pub fn strings(replies: Vec<Reply>) -> Result<Vec<Vec<u8>>, Reply> {
+    let string = |item| match item {
+        Reply::Bulk(bytes) => Ok(bytes),
+        other => Err(other),
+    };
+    match replies.into_iter().next().ok_or_else(too_large)? {
+        Reply::Array(items) => items.into_iter().map(string).collect(),
+        error => Err(error),
+    }
+}
+
+fn encode(options: Options, plans: &[&Plan]) -> Vec<u8> {
+    let mut operation = options.begin();
+    operation.reserve_exact(plans.iter().map(|plan| plan.encoded.len()).sum());
+    for plan in plans {
+        operation.extend_from_slice(&plan.encoded);
+    }
+    operation
+}
+
 /// The store stops within a plan only if that plan reads. So the caller may repeat those without a reply.
-fn translate(plans: &[Plan], reply: &[u8]) -> Result<Vec<Reply>, Reply> {
-    let replies = transaction::replies(reply)
-        .map_err(|error| Reply::error(format!("{error}; does the cluster run it?")))?;
-    let mut rest = &replies[..];
-    Ok(plans
+fn translate(plans: &[&Plan], mut replies: &[StepReply<'_>]) -> Vec<Reply> {
+    plans
         .iter()
-        .map_while(|plan| plan.reply(&mut rest))
-        .collect())
+        .map_while(|plan| plan.reply(&mut replies))
+        .collect()
 }

@@ -1,34 +1,32 @@
-//! Reads blocks from the learners. Keeps a few of them, and an index of recent transactions.
+//! The chain as a gateway sees it: its height, its blocks and the application's answers.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use aws_lc_rs::digest::{SHA256, digest};
+use futures_util::future::join;
 use prost::Message;
-use tendermint_proto::v0_38::abci::ResponseFinalizeBlock;
-use tokio::sync::{Mutex, OnceCell};
+use prost::bytes::Bytes;
+use tendermint_proto::v0_38::abci::{
+    RequestQuery, ResponseFinalizeBlock, ResponseInfo, ResponseQuery,
+};
+use tokio::sync::{Mutex, OnceCell, Semaphore, watch};
 use twostep_engine::client::SessionPool;
-use twostep_engine::client::{Freshness, ReadError};
+use twostep_engine::configuration::FIRST_VERSION;
 
+use super::learners::{agree, decode, unpack};
+use super::reads::Reads;
 use super::request::RpcError;
-use crate::abci::block::{Block, ChainStatus, Question, RecordKind};
+use crate::abci::block::{Block, ChainStatus, Header, Question, RecordKind, TxHash};
+use crate::abci::direct::{Ask, Found, Search, Topic};
 
 /// How often subscribers look for a new block.
 pub const POLL_EVERY: Duration = Duration::from_millis(50);
 /// The logs of the applications may differ for ever.
 const RESPONSE_ATTEMPTS: u32 = 4;
 const CACHED_BLOCKS_MAX: usize = 16;
-/// The index reaches no further back than this many blocks, and this many transactions.
-const INDEXED_BLOCKS_MAX: i64 = 10_000;
-const INDEXED_TXS_MAX: usize = 500_000;
-
-pub type TxHash = [u8; 32];
-
-pub fn tx_hash(tx: &[u8]) -> TxHash {
-    let hash = digest(&SHA256, tx);
-    hash.as_ref().try_into().expect("SHA-256 has 32 bytes")
-}
+/// The questions under way for stored records, and for the application. A node takes 32 of a client.
+const QUESTIONS_MAX: usize = 10;
 
 /// A block with the logs and events of its results, if f+1 learners have them alike.
 pub struct FullBlock {
@@ -41,73 +39,80 @@ type CacheEntry = Arc<OnceCell<Arc<FullBlock>>>;
 
 pub struct Chain {
     pub sessions: Arc<SessionPool>,
+    pub reads: Reads,
+    /// The gateway knows that a correct learner has this height.
+    pub height: watch::Sender<i64>,
+    /// Whether the chain has a `genesis.json`.
+    has_file: OnceCell<bool>,
     cache: Mutex<VecDeque<(i64, CacheEntry)>>,
     polled: Mutex<Option<(Instant, i64)>>,
-    index: Mutex<TxIndex>,
-}
-
-#[derive(Default)]
-struct TxIndex {
-    height: i64,
-    /// The height and the index. A transaction that was sent twice has its first place.
-    places: HashMap<TxHash, (i64, usize)>,
-    oldest_first: VecDeque<TxHash>,
+    records: Semaphore,
+    queries: Semaphore,
 }
 
 impl Chain {
     pub fn new(sessions: Arc<SessionPool>) -> Chain {
         Chain {
+            reads: Reads::new(Arc::clone(&sessions)),
             sessions,
+            height: watch::Sender::new(0),
+            has_file: OnceCell::new(),
             cache: Mutex::default(),
             polled: Mutex::default(),
-            index: Mutex::default(),
+            records: Semaphore::new(QUESTIONS_MAX),
+            queries: Semaphore::new(QUESTIONS_MAX),
         }
     }
 
-    /// None if the learners give no f+1 equal answers, within `attempts` and before the gateway's deadline.
-    pub async fn try_ask(
-        &self,
-        question: Question<'_>,
-        freshness: Freshness,
-        mut attempts: u32,
-    ) -> Result<Option<Vec<u8>>, RpcError> {
-        let question = postcard::to_stdvec(&question).map_err(RpcError::internal)?;
-        let (deadline, mut pause) = (self.sessions.deadline(), Duration::from_millis(1));
-        loop {
-            attempts -= 1;
-            match self
-                .sessions
-                .client()
-                .try_read(question.clone(), freshness)
-                .await
-            {
-                Ok(Some(answer)) => return Ok(Some(answer.reply)),
-                Ok(None) if attempts == 0 || Instant::now() + pause > deadline => return Ok(None),
-                Ok(None) => tokio::time::sleep(pause).await,
-                // The question may have crashed them, so it is not repeated.
-                Err(ReadError::NoAnswer) => {
-                    return Err(RpcError::internal(
-                        "the applications give no answer: they are down or busy, or it exceeds reply_bytes_max",
-                    ));
-                }
-                Err(error) => return Err(RpcError::internal(error)),
-            }
-            pause += pause / 2;
-        }
+    /// Whether the learners have no mempools, and answer no direct questions.
+    pub fn is_first_version(&self) -> bool {
+        self.sessions.client().cluster().configuration.version() == FIRST_VERSION
     }
 
-    /// Asks the newest state.
-    pub async fn ask<T: Message + Default>(&self, question: Question<'_>) -> Result<T, RpcError> {
-        decode(
-            &self
-                .try_ask(question, Freshness::Fresh, u32::MAX)
-                .await?
-                .ok_or_else(no_agreement)?,
-        )
+    pub fn saw(&self, height: i64) {
+        self.height.send_if_modified(|known| {
+            let is_higher = *known < height;
+            *known = height.max(*known);
+            is_higher
+        });
     }
 
     pub async fn status(&self) -> Result<ChainStatus, RpcError> {
-        self.ask(Question::Status).await
+        let status: ChainStatus = self.reads.ask(Question::Status).await?;
+        self.saw(status.latest.height);
+        Ok(status)
+    }
+
+    /// No learner has a newer block.
+    pub async fn latest(&self) -> Result<Header, RpcError> {
+        let question = if self.is_first_version() {
+            Question::Status
+        } else {
+            Question::Tip
+        };
+        let latest = self.reads.ask::<ChainStatus>(question).await?.latest;
+        self.saw(latest.height);
+        Ok(latest)
+    }
+
+    /// The first call also learns the height.
+    pub async fn has_file(&self) -> Result<bool, RpcError> {
+        let ask = async || {
+            Ok(self
+                .latest()
+                .await?
+                .consensus
+                .is_some_and(|one| !one.genesis.is_empty()))
+        };
+        self.has_file.get_or_try_init(ask).await.copied()
+    }
+
+    /// A question for learners that have the known height.
+    pub fn ask(&self, topic: Topic) -> Ask {
+        Ask {
+            floor: *self.height.borrow(),
+            topic,
+        }
     }
 
     /// A recent height. All subscribers share one question for it.
@@ -118,12 +123,101 @@ impl Chain {
         {
             return Ok(height);
         }
-        let height = self.status().await?.latest.height;
+        let height = self.latest().await?.height;
         *polled = Some((Instant::now(), height));
         Ok(height)
     }
 
-    /// The gateway must have seen this height.
+    /// Asks learners with the newest block. See [`agree`].
+    pub async fn agree<K: PartialEq, R>(
+        &self,
+        topic: Topic,
+        attempts: u32,
+        read: impl Fn(Bytes) -> Option<(K, R)>,
+    ) -> Result<(K, Vec<R>), RpcError> {
+        if self.is_first_version() {
+            return Err(RpcError::internal(
+                "this method needs protocol version 2; see docs/upgrading.md",
+            ));
+        }
+        let floor = self.latest().await?.height;
+        let _permit = self.queries.acquire().await;
+        agree(&self.sessions, &Ask { floor, topic }, attempts, read).await
+    }
+
+    pub async fn equal(&self, topic: Topic) -> Result<Bytes, RpcError> {
+        Ok(self
+            .agree(topic, u32::MAX, |bytes| Some((bytes, ())))
+            .await?
+            .0)
+    }
+
+    pub async fn info(&self) -> Result<ResponseInfo, RpcError> {
+        if self.is_first_version() {
+            return self.reads.ask(Question::Info).await;
+        }
+        decode(&self.equal(Topic::Info).await?)
+    }
+
+    /// Blocks go on meanwhile, so the same answer may come from different heights. The lowest counts.
+    pub async fn query(&self, query: &RequestQuery) -> Result<ResponseQuery, RpcError> {
+        if self.is_first_version() {
+            return self
+                .reads
+                .ask(Question::Query(&query.encode_to_vec()))
+                .await;
+        }
+        let known = *self.height.borrow();
+        let read = |bytes| {
+            let mut answer = ResponseQuery::decode(bytes).ok()?;
+            let is_newest = query.height == 0 && !query.prove && answer.height >= known;
+            let height = is_newest.then(|| std::mem::take(&mut answer.height));
+            Some(((answer, is_newest), height))
+        };
+        let ((answer, _), heights) = self
+            .agree(Topic::Query(query.encode_to_vec().into()), u32::MAX, read)
+            .await?;
+        Ok(ResponseQuery {
+            height: heights.into_iter().flatten().min().unwrap_or(answer.height),
+            ..answer
+        })
+    }
+
+    pub async fn search(&self, search: Search) -> Result<Found, RpcError> {
+        unpack(&self.equal(Topic::Search(search)).await?)
+    }
+
+    /// The first place of a transaction that was not skipped, or else its last one. Or that of a block.
+    pub async fn find(
+        &self,
+        hash: &TxHash,
+        of_blocks: bool,
+    ) -> Result<Option<(i64, usize)>, RpcError> {
+        if self.is_first_version() && !of_blocks {
+            return self.reads.find(hash, self.latest().await?.height).await;
+        }
+        let query = format!(
+            "{}.hash='{}'",
+            if of_blocks { "block" } else { "tx" },
+            hex::encode(hash)
+        );
+        let search = Search {
+            query,
+            of_blocks,
+            is_descending: false,
+            skip: 0,
+            count: CACHED_BLOCKS_MAX,
+        };
+        let places = self.search(search).await?.places;
+        for place in &places {
+            if !self.block(place.0).await?.block.header.is_fatal {
+                return Ok(Some(*place));
+            }
+        }
+        Ok(places.last().copied())
+    }
+
+    /// The gateway must have seen this height, or have sent its proposal.
     pub async fn block(&self, height: i64) -> Result<Arc<FullBlock>, RpcError> {
         let mut cache = self.cache.lock().await;
         let known = cache.iter().find(|(cached, _)| *cached == height);
@@ -139,19 +233,21 @@ impl Chain {
     }
 
     async fn fetch(&self, height: i64) -> Result<Arc<FullBlock>, RpcError> {
-        let block: Block = self.record(RecordKind::Block, height, u32::MAX).await?;
+        let (block, response) = join(
+            self.record::<Block>(RecordKind::Block, height, u32::MAX),
+            self.record::<ResponseFinalizeBlock>(RecordKind::Response, height, RESPONSE_ATTEMPTS),
+        )
+        .await;
+        let (block, mut response) = (block?, response.unwrap_or_default());
         if block.header.height != height {
             return Err(RpcError::internal(format!(
                 "height {height} is not available"
             )));
         }
-        let response = self
-            .record(RecordKind::Response, height, RESPONSE_ATTEMPTS)
-            .await;
-        let mut response: ResponseFinalizeBlock = response.unwrap_or_default();
+        self.saw(height);
         let missing = block.results.iter().skip(response.tx_results.len());
         response.tx_results.extend(missing.cloned());
-        // Each page had its own f+1 learners, so pages of different logs may have been joined.
+        // Each page of a read had its own f+1 learners, so pages of different logs may have been joined.
         for (full, certain) in response.tx_results.iter_mut().zip(&block.results) {
             (full.code, full.data) = (certain.code, certain.data.clone());
         }
@@ -165,71 +261,24 @@ impl Chain {
         height: i64,
         attempts: u32,
     ) -> Result<T, RpcError> {
-        let limit = self
-            .sessions
-            .client()
-            .cluster()
-            .configuration
-            .limits()
-            .reply_bytes_max;
-        let (length, mut bytes) = (u16::try_from(limit).unwrap_or(u16::MAX), Vec::new());
-        loop {
-            let question = Question::Record {
-                kind,
-                height,
-                offset: bytes.len(),
-                length,
-            };
-            let page = self
-                .try_ask(question, Freshness::Stale, attempts)
+        if self.is_first_version() {
+            return self.reads.record(kind, height, attempts).await;
+        }
+        let topic = match kind {
+            RecordKind::Block => Topic::Block(height),
+            RecordKind::Response => Topic::Response(height),
+        };
+        let (ask, _permit) = (
+            Ask {
+                floor: height,
+                topic,
+            },
+            self.records.acquire().await,
+        );
+        decode(
+            &agree(&self.sessions, &ask, attempts, |bytes| Some((bytes, ())))
                 .await?
-                .ok_or_else(no_agreement)?;
-            bytes.extend_from_slice(&page);
-            if page.len() < length.into() {
-                return decode(&bytes);
-            }
-        }
+                .0,
+        )
     }
-
-    /// The height and the index of a transaction. The index grows only when somebody asks.
-    pub async fn find(&self, hash: &TxHash) -> Result<Option<(i64, usize)>, RpcError> {
-        let latest = self.status().await?.latest.height;
-        let mut index = self.index.lock().await;
-        index.height = index.height.max(latest - INDEXED_BLOCKS_MAX);
-        while index.height < latest && !index.places.contains_key(hash) {
-            let block = self
-                .record(RecordKind::Block, index.height + 1, u32::MAX)
-                .await?;
-            index.push(&block);
-        }
-        Ok(index.places.get(hash).copied())
-    }
-}
-
-impl TxIndex {
-    fn push(&mut self, block: &Block) {
-        self.height += 1;
-        for (place, tx) in block.txs.iter().enumerate() {
-            self.places.entry(tx_hash(tx)).or_insert_with_key(|hash| {
-                self.oldest_first.push_back(*hash);
-                (self.height, place)
-            });
-        }
-        let excess = self.oldest_first.len().saturating_sub(INDEXED_TXS_MAX);
-        for hash in self.oldest_first.drain(..excess) {
-            self.places.remove(&hash);
-        }
-    }
-}
-
-pub fn decode<T: Message + Default>(bytes: &[u8]) -> Result<T, RpcError> {
-    T::decode(bytes).map_err(|_| {
-        RpcError::internal("cannot read the answer; do the nodes run with --state-machine abci?")
-    })
-}
-
-fn no_agreement() -> RpcError {
-    RpcError::internal(
-        "no f+1 equal answers in time; check `twostep status`, and that the answer is quick and deterministic",
-    )
 }

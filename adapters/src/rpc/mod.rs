@@ -3,35 +3,57 @@
 //!
 //! All that it says comes from f+1 equal answers. Blocks carry no signatures, so light clients cannot use them.
 
+mod blocks;
+mod broadcast;
 mod chain;
 mod events;
+mod history;
+mod learners;
 mod methods;
+mod reads;
 mod render;
 mod request;
+mod submitting;
+mod waiters;
 mod websocket;
 
 use std::collections::BTreeMap;
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::body::Bytes;
-use axum::extract::{DefaultBodyLimit, Path, Query, State, WebSocketUpgrade};
-use axum::response::Response;
+use axum::extract::{DefaultBodyLimit, FromRequest, Path, Query, State, WebSocketUpgrade};
+use axum::http::{HeaderValue, Method, StatusCode};
+use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
-use axum::serve::ListenerExt;
 use axum::{Json, Router};
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
+use tokio::time::timeout;
+use tower_http::cors::{AllowHeaders, AllowOrigin, CorsLayer};
 use twostep_engine::configuration::Configuration;
 
 use self::methods::Server;
-use self::request::{Params, Request, RpcError, response};
+use self::request::{Params, Request, RpcError, parse, response};
+use crate::http_server::PATIENCE;
 use twostep_engine::client::SessionPool;
 
 /// The most requests in one POST, as in CometBFT.
 const BATCH_MAX: usize = 10;
 /// The longest message on a WebSocket. The body of a POST has the same limit: 10 MiB in Base64. Bytes.
 const MESSAGE_BYTES_MAX: usize = 14 << 20;
+
+/// How a gateway serves the chain.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct RpcOptions {
+    /// The gateway makes an empty block when there was none for this long.
+    pub empty_blocks: Option<Duration>,
+    /// Pages of these origins may read the answers. `*` is any.
+    pub cors_origins: Vec<String>,
+}
 
 /// Serves clients for ever. `first_epoch` names the chain and its validators.
 ///
@@ -42,14 +64,45 @@ pub async fn serve(
     sessions: Arc<SessionPool>,
     first_epoch: Arc<Configuration>,
 ) -> io::Result<()> {
-    let server = Arc::new(Server::new(sessions, &first_epoch, listener.local_addr()?));
+    let routes = routes(
+        sessions,
+        &first_epoch,
+        listener.local_addr()?,
+        &RpcOptions::default(),
+    );
+    crate::http_server::serve(listener, routes).await;
+    Ok(())
+}
+
+/// The routes of a gateway that listens at `address`. It makes blocks until the tokio runtime ends.
+pub fn routes(
+    sessions: Arc<SessionPool>,
+    first_epoch: &Configuration,
+    address: SocketAddr,
+    options: &RpcOptions,
+) -> Router {
     let routes = Router::new()
         .route("/", post(on_post))
         .route("/websocket", get(on_upgrade))
-        .route("/{method}", get(on_get))
-        .layer(DefaultBodyLimit::max(MESSAGE_BYTES_MAX));
-    let listener = listener.tap_io(|stream| drop(stream.set_nodelay(true)));
-    axum::serve(listener, routes.with_state(server)).await
+        .route("/{method}", get(on_get).post(on_post))
+        .layer(DefaultBodyLimit::max(MESSAGE_BYTES_MAX))
+        .with_state(Arc::new(Server::new(
+            sessions,
+            first_epoch,
+            address,
+            options,
+        )));
+    let origins = options.cors_origins.clone();
+    if origins.is_empty() {
+        return routes;
+    }
+    let is_allowed =
+        move |origin: &HeaderValue, _: &_| origins.iter().any(|one| one == "*" || origin == one);
+    let cors = CorsLayer::new().allow_origin(AllowOrigin::predicate(is_allowed));
+    routes.layer(
+        cors.allow_methods([Method::GET, Method::POST])
+            .allow_headers(AllowHeaders::mirror_request()),
+    )
 }
 
 async fn on_get(
@@ -63,8 +116,16 @@ async fn on_get(
     ))
 }
 
-async fn on_post(State(server): State<Arc<Server>>, body: Bytes) -> Json<Value> {
-    Json(match serde_json::from_slice(&body) {
+async fn on_post(State(server): State<Arc<Server>>, request: axum::extract::Request) -> Response {
+    match timeout(PATIENCE, Bytes::from_request(request, &())).await {
+        Ok(Ok(body)) => respond(&server, &body).await.into_response(),
+        Ok(Err(refusal)) => refusal.into_response(),
+        Err(_) => (StatusCode::REQUEST_TIMEOUT, "the body came too slowly\n").into_response(),
+    }
+}
+
+async fn respond(server: &Server, body: &[u8]) -> Json<Value> {
+    Json(match parse(body) {
         Ok(Value::Array(batch)) if batch.len() > BATCH_MAX => response(
             &Value::Null,
             Err(RpcError::Request(format!(
@@ -79,7 +140,7 @@ async fn on_post(State(server): State<Arc<Server>>, body: Bytes) -> Json<Value> 
             Value::Array(responses)
         }
         Ok(request) => server.respond(&Request::from(request)).await,
-        Err(error) => response(&Value::Null, Err(RpcError::Parse(error))),
+        Err(error) => response(&Value::Null, Err(error)),
     })
 }
 

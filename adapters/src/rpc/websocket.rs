@@ -8,14 +8,17 @@ use std::time::Duration;
 use axum::extract::ws::{Message, WebSocket};
 use serde_json::{Value, json};
 
-use super::chain::POLL_EVERY;
-use super::events::{Event, Filter};
+use super::chain::{FullBlock, POLL_EVERY};
+use super::events::Event;
 use super::methods::Server;
-use super::request::{Request, RpcError, response};
+use super::request::{Request, RpcError, parse, response};
+use crate::abci::query::{Filter, QUERY_BYTES_MAX};
+use crate::budget::{Account, USED_UP};
 
-/// Both as in CometBFT.
+/// As in CometBFT.
 const SUBSCRIPTIONS_MAX: usize = 5;
-const QUERY_BYTES_MAX: usize = 512;
+/// The events of a block take about this many times its bytes.
+const EVENT_COPIES: usize = 6;
 
 struct Subscriber {
     socket: WebSocket,
@@ -59,12 +62,12 @@ impl Subscriber {
         if !matches!(message, Message::Text(_) | Message::Binary(_)) {
             return Ok(());
         }
-        match serde_json::from_slice::<Value>(&message.into_data()).map(Request::from) {
+        match parse(&message.into_data()).map(Request::from) {
             Ok(request) => {
                 let outcome = self.call(&request).await;
                 send(&mut self.socket, &request.id, outcome).await
             }
-            Err(error) => send(&mut self.socket, &Value::Null, Err(RpcError::Parse(error))).await,
+            Err(error) => send(&mut self.socket, &Value::Null, Err(error)).await,
         }
     }
 
@@ -80,9 +83,9 @@ impl Subscriber {
                 )));
             }
             "subscribe" => {
-                let filter = Filter::parse(&query()?)?;
+                let filter = Filter::parse(&query()?).map_err(RpcError::Params)?;
                 if self.subscriptions.is_empty() {
-                    self.height = self.server.chain.status().await?.latest.height;
+                    self.height = self.server.chain.latest().await?.height;
                 }
                 self.subscriptions
                     .insert(query()?, (request.id.clone(), filter));
@@ -105,17 +108,23 @@ impl Subscriber {
         }
         let chain = &self.server.chain;
         for height in self.height + 1..=chain.polled_height().await.unwrap_or(0) {
-            let Ok(full) = chain.block(height).await else {
-                for (id, _) in std::mem::take(&mut self.subscriptions).into_values() {
-                    let why =
-                        format!("subscription was canceled (reason: cannot read block {height})");
-                    send(&mut self.socket, &id, Err(RpcError::Internal(why))).await?;
+            let mut account = Account::default();
+            let full = match chain.block(height).await {
+                Ok(full) if account.hold(EVENT_COPIES * bytes_of(&full)) => full,
+                failed => {
+                    let why = failed.map_or(format!("cannot read block {height}"), |_| {
+                        USED_UP.to_owned()
+                    });
+                    let why = format!("subscription was canceled (reason: {why})");
+                    for (id, _) in std::mem::take(&mut self.subscriptions).into_values() {
+                        send(&mut self.socket, &id, Err(RpcError::internal(&why))).await?;
+                    }
+                    break;
                 }
-                break;
             };
             for event in Event::all(&full, &self.server.genesis) {
                 for (query, (id, filter)) in &self.subscriptions {
-                    if filter.selects(&event) {
+                    if filter.selects(&event.attributes) {
                         send(&mut self.socket, id, Ok(json!({"query": query, "data": event.data, "events": event.attributes}))).await?;
                     }
                 }
@@ -124,6 +133,11 @@ impl Subscriber {
         }
         Ok(())
     }
+}
+
+fn bytes_of(full: &FullBlock) -> usize {
+    let txs: usize = full.block.txs.iter().map(prost::bytes::Bytes::len).sum();
+    txs + prost::Message::encoded_len(&full.response)
 }
 
 async fn send(

@@ -127,6 +127,16 @@ fn round_step(step: f64) -> f64 {
 }
 
 impl Chart {
+    /// As a file of its own.
+    pub fn to_svg_file(&self) -> String {
+        let head = format!(
+            "role=\"img\" xmlns=\"http://www.w3.org/2000/svg\" font-family=\"sans-serif\" font-size=\"12\">\n\
+             <title>{}</title><rect width=\"100%\" height=\"100%\" fill=\"white\"/>",
+            escaped(&self.title)
+        );
+        self.to_svg().replacen("role=\"img\">", &head, 1) + "\n"
+    }
+
     pub fn to_svg(&self) -> String {
         let points = || self.series.iter().flat_map(|series| series.points.iter());
         let x = Scale::of(self.x, points().map(|point| point.0));

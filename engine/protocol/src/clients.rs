@@ -6,7 +6,7 @@
 
 #![deny(missing_docs)]
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use serde::{Deserialize, Serialize};
 use twostep_crypto::{Context, PublicIdentity, Scope};
@@ -74,6 +74,8 @@ pub struct ClientDirectory {
     clients: BTreeMap<ClientId, ClientEntry>,
     /// Oldest first.
     revoked: VecDeque<ClientEntry>,
+    /// The clients that may not read the order.
+    withheld: BTreeSet<ClientId>,
 }
 
 impl ClientDirectory {
@@ -111,6 +113,11 @@ impl ClientDirectory {
         self.get(client).is_some_and(|entry| entry.read_only)
     }
 
+    /// Whether admins have withheld the order from this client, or have revoked the client.
+    pub fn is_order_withheld(&self, client: ClientId) -> bool {
+        self.withheld.contains(&client) || self.get(client).is_none() && self.has_revoked(client)
+    }
+
     /// All clients, ascending by id.
     pub fn iter(&self) -> impl Iterator<Item = (ClientId, &ClientEntry)> {
         self.clients.iter().map(|(client, entry)| (*client, entry))
@@ -137,7 +144,14 @@ impl ClientDirectory {
         let client = entry.public.client_id();
         self.revoked
             .retain(|revoked| revoked.public.client_id() != client);
+        self.withheld.remove(&client);
         self.clients.insert(client, entry);
+    }
+
+    /// The same for a client that may not read the order.
+    pub fn set_without_order(&mut self, entry: ClientEntry) {
+        self.set(entry);
+        self.withheld.insert(entry.public.client_id());
     }
 
     /// Removes a client. Returns whether there was one.
@@ -145,6 +159,7 @@ impl ClientDirectory {
         let Some(entry) = self.clients.remove(&client) else {
             return false;
         };
+        self.withheld.remove(&client);
         if self.revoked.len() == REVOKED_MAX {
             self.revoked.pop_front();
         }
@@ -154,10 +169,14 @@ impl ClientDirectory {
 
     /// The length of [`ClientDirectory::to_bytes`].
     pub fn encoded_len(&self) -> usize {
-        8 + 4 + 4 + (self.clients.len() + self.revoked.len()) * CLIENT_BYTES
+        8 + 4
+            + 4
+            + (self.clients.len() + self.revoked.len()) * CLIENT_BYTES
+            + 16 * self.withheld.len()
     }
 
-    /// `changes u64 | count u32 | client … | count u32 | revoked client …`. Equal directories have equal bytes.
+    /// `changes u64 | count u32 | client … | count u32 | revoked client … | id without the order …`.
+    /// Equal directories have equal bytes.
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(self.encoded_len());
         let count = |len: usize| u32::try_from(len).expect("a directory fits a message");
@@ -170,6 +189,7 @@ impl ClientDirectory {
         self.revoked
             .iter()
             .for_each(|entry| entry.write(&mut bytes));
+        bytes.extend(self.withheld.iter().flat_map(|client| client.0));
         bytes
     }
 
@@ -181,9 +201,10 @@ impl ClientDirectory {
         let directory = ClientDirectory {
             changes: u64::from_le_bytes(*changes),
             revoked: revoked.into(),
+            withheld: rest.as_chunks().0.iter().copied().map(ClientId).collect(),
             ..ClientDirectory::new(clients)
         };
-        (rest.is_empty() && directory.to_bytes() == bytes).then_some(directory)
+        (directory.to_bytes() == bytes).then_some(directory)
     }
 
     /// A digest of the whole list, for a quick comparison between nodes.

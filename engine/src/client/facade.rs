@@ -23,13 +23,16 @@ use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore, oneshot, watch};
 use twostep_net::queue;
 
 use super::epochs::Cluster;
+use super::order_questions::OrderQuestion;
 use super::service::{
     AdminError, Answer, Call, CallError, CallKind, ClientOptions, Command, Committed, ConnectError,
     Read, ReadError, SessionError, serve,
 };
 use super::{Freshness, SessionHandle};
+use crate::configuration::Configuration;
 use crate::message::admin::{AdminReply, AdminRequest};
-use crate::types::{Seq, SessionId};
+use crate::order::messages;
+use crate::types::{NodeId, Seq, SessionId};
 
 /// A client of one cluster with one identity. Dropping it ends its sessions and calls.
 #[derive(Debug)]
@@ -85,6 +88,11 @@ impl Client {
     /// newest one after each call.
     pub fn cluster(&self) -> Cluster {
         self.clusters.borrow().clone()
+    }
+
+    /// The members and rules of the present epoch.
+    pub fn configuration(&self) -> Arc<crate::configuration::Configuration> {
+        Arc::clone(&self.clusters.borrow().configuration)
     }
 
     /// The longest operation or question of one request, in the present epoch.
@@ -163,8 +171,35 @@ impl Client {
         answered.await.map_err(|_| ReadError::Stopped)?
     }
 
+    /// None if the node has no link, or the client has ended.
+    pub(super) async fn ask_about_order(
+        &self,
+        node: NodeId,
+        question: Vec<u8>,
+    ) -> Option<messages::Answer> {
+        let (answer, answered) = oneshot::channel();
+        let permit = self.shared.permit().await?;
+        let asked = OrderQuestion {
+            node,
+            question,
+            answer,
+            permit,
+        };
+        self.shared
+            .commands
+            .send(Command::AskAboutOrder(asked))
+            .ok()?;
+        answered.await.ok()
+    }
+
+    /// The present epoch, and its leader.
+    pub(super) fn epoch_and_leader(&self) -> (Arc<Configuration>, NodeId) {
+        let cluster = self.clusters.borrow();
+        (Arc::clone(&cluster.configuration), cluster.leader)
+    }
+
     /// Lets the cluster order a question, in a session that all such questions share.
-    async fn order(&self, question: Vec<u8>) -> Result<Answer, ReadError> {
+    pub(crate) async fn order(&self, question: Vec<u8>) -> Result<Answer, ReadError> {
         let mut reader = self.reader.lock().await;
         let session = match reader.take() {
             Some(session) => session,

@@ -1,57 +1,62 @@
-//! Reads the order as a stream. `execution/stream.rs` has the half of the learners.
+//! Reads the order as a stream of operations or of decrees.
 
-use std::time::Duration;
-
-use thiserror::Error;
-
+use super::cursor::Cursor;
 use super::facade::Client;
+use super::follow_error::FollowError;
+use super::learners::POLL_EVERY;
+use super::page_follower::{PageFollower, newest};
 use super::reads::Freshness;
-use super::service::ReadError;
-use crate::execution::stream::{OrderedOperation, Page, PageQuestion, Position, take_operations};
-use crate::types::Decree;
+use crate::configuration::FIRST_VERSION;
+use crate::execution::notes::ExecutedDecree;
+use crate::execution::stream::OrderedOperation;
+use crate::order::reader::{Missing, Reader};
+use crate::types::{Decree, Timestamp};
 
-/// The pause before a follower asks again.
-const POLL_EVERY: Duration = Duration::from_millis(20);
+/// While nothing is ordered, the pause between two questions grows to this many times its length.
+const PAUSES_MAX: u32 = 5;
 
 /// Where a follower begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StreamStart {
-    /// With the oldest decree that f+1 learners keep (their option `stream_bytes`).
+    /// With the oldest decree that f+1 learners keep.
     Oldest,
     /// After all calls that have ended so far.
     Newest,
-    /// With the first operation of this decree.
+    /// With the first operation of this decree. It may be the next one, but no later one.
     At(Decree),
 }
 
-/// Why a follower cannot go on.
-#[derive(Clone, Debug, PartialEq, Eq, Error)]
-pub enum FollowError {
-    /// f+1 learners lack the decree. Mostly the follower is too far behind. A liar and a learner that
-    /// has just installed a snapshot are enough, too, so another attempt may succeed.
-    #[error(
-        "the learners do not keep decree {0} any more; follow from a newer one, or raise their stream_bytes"
-    )]
-    Gone(Decree),
-    /// The nodes do not know the stream.
-    #[error("the nodes answer with no page of the stream; use the same version as they do")]
-    Unsupported,
-    /// The client has ended, or `reply_bytes_max` has no room for a page.
-    #[error(transparent)]
-    Read(#[from] ReadError),
+/// A decree with all that its execution depends on.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct OrderedDecree {
+    /// Its number. The stream has no gaps.
+    pub decree: Decree,
+    /// Its agreed time, which [`StateMachine::begin`](crate::StateMachine::begin) got.
+    pub time: Timestamp,
+    /// The epoch that ordered it.
+    pub epoch: u32,
+    /// The release of the state machine in that epoch.
+    pub release: u32,
+    /// What the state machine executed. May be empty.
+    pub operations: Vec<OrderedOperation>,
 }
 
 /// Gets each executed operation once, in the agreed order. Nothing in the cluster waits for it.
 #[derive(Debug)]
 pub struct Follower<'a> {
     client: &'a Client,
-    position: Position,
-    /// The newest decree that it knows to be executed.
-    newest: u64,
+    /// In protocol version 1 it takes the place of `reader`.
+    pages: Option<PageFollower<'a>>,
+    reader: Reader,
     /// Whether it may skip decrees that are gone: it wants the oldest, and has got none.
     seeks_oldest: bool,
-    /// The beginning of an operation that goes on in the next page.
-    unfinished: Vec<u8>,
+    /// Its owner has the operations up to here.
+    after: Option<(Decree, u32)>,
+    /// What it has read to see whether it can begin.
+    first: Vec<ExecutedDecree>,
+    /// Whether it should pause before it asks again.
+    is_current: bool,
 }
 
 impl Client {
@@ -60,90 +65,143 @@ impl Client {
     /// # Errors
     /// [`FollowError`].
     pub async fn follow(&self, start: StreamStart) -> Result<Follower<'_>, FollowError> {
-        let newest = newest(self, Freshness::Fresh).await?;
-        Ok(Follower {
+        let newest = self.newest_decree().await?;
+        let decree = match start {
+            StreamStart::Oldest => None,
+            StreamStart::Newest => Some(newest.0 + 1),
+            StreamStart::At(wanted) if wanted > newest.next() => {
+                return Err(FollowError::Beyond { wanted, newest });
+            }
+            StreamStart::At(decree) => Some(decree.0.max(1)),
+        };
+        let has_pages = self.epoch_and_leader().0.version() == FIRST_VERSION;
+        let mut follower = Follower {
             client: self,
-            position: Position::at(match start {
-                StreamStart::Oldest => 1,
-                StreamStart::Newest => newest + 1,
-                StreamStart::At(decree) => decree.0.max(1),
-            }),
-            newest,
-            seeks_oldest: start == StreamStart::Oldest,
-            unfinished: Vec::new(),
-        })
+            pages: has_pages.then(|| PageFollower::new(self, decree, newest.0)),
+            reader: Client::reader(decree.unwrap_or(1)),
+            seeks_oldest: decree.is_none(),
+            after: None,
+            first: Vec::new(),
+            is_current: false,
+        };
+        if !has_pages {
+            follower.first = follower.read_once().await?;
+        }
+        Ok(follower)
+    }
+
+    /// Follows the order from the operation after this one on.
+    ///
+    /// # Errors
+    /// [`FollowError`].
+    pub async fn follow_after(&self, cursor: Cursor) -> Result<Follower<'_>, FollowError> {
+        if cursor != self.cursor(cursor.decree, cursor.index) {
+            return Err(FollowError::OtherCluster);
+        }
+        let (wanted, newest) = (cursor.decree, self.newest_decree().await?);
+        if wanted > newest {
+            return Err(FollowError::Beyond { wanted, newest });
+        }
+        let mut follower = self.follow(StreamStart::At(wanted)).await?;
+        follower.after = Some((wanted, cursor.index));
+        Ok(follower)
+    }
+
+    /// No call that has ended has a later decree.
+    pub(crate) async fn newest_decree(&self) -> Result<Decree, FollowError> {
+        newest(self, Freshness::Fresh).await.map(Decree)
     }
 }
 
 impl Follower<'_> {
-    /// Waits for the next operations, at least one. f+1 learners sent them alike. If you drop the
+    /// Waits for the next operations, at least one. f+1 learners vouch for them. If you drop the
     /// future, no operation is lost.
     ///
     /// # Errors
     /// [`FollowError`].
     pub async fn next(&mut self) -> Result<Vec<OrderedOperation>, FollowError> {
         loop {
-            while self.position.decree > self.newest {
-                self.newest = newest(self.client, Freshness::Stale).await?;
-                if self.position.decree > self.newest {
-                    tokio::time::sleep(POLL_EVERY).await;
-                }
+            let mut operations = Vec::new();
+            match &mut self.pages {
+                Some(pages) => operations = pages.next().await?,
+                None => self
+                    .read()
+                    .await?
+                    .iter()
+                    .for_each(|one| add_operations(one, &mut operations)),
             }
-            let Some(page) = self.page(self.position, self.newest).await? else {
-                if !self.seeks_oldest {
-                    return Err(FollowError::Gone(Decree(self.position.decree)));
-                }
-                self.position = Position::at(self.oldest().await?);
-                continue;
-            };
-            (self.position, self.seeks_oldest) = (page.next, false);
-            self.unfinished.extend(page.bytes);
-            let operations = take_operations(&mut self.unfinished);
+            operations.retain(|one| self.after < Some((one.decree, one.index)));
             if !operations.is_empty() {
                 return Ok(operations);
             }
         }
     }
 
-    /// Learners keep different ranges, so this bisects for the oldest decree that f+1 of them have.
-    async fn oldest(&self) -> Result<u64, FollowError> {
-        let (mut gone, mut kept) = (self.position.decree, self.newest + 1);
-        while gone + 1 < kept {
-            let middle = gone.midpoint(kept);
-            match self.page(Position::at(middle), 0).await? {
-                Some(_) => kept = middle,
-                None => gone = middle,
+    /// As [`next`](Self::next), but returns whole decrees, also those without operations.
+    ///
+    /// # Errors
+    /// [`FollowError`]; `Unsupported` in protocol version 1.
+    pub async fn next_decrees(&mut self) -> Result<Vec<OrderedDecree>, FollowError> {
+        if self.pages.is_some() {
+            return Err(FollowError::Unsupported);
+        }
+        let decrees = self.read().await?;
+        let decrees = decrees.iter().map(|one| {
+            let mut operations = Vec::new();
+            add_operations(one, &mut operations);
+            operations.retain(|one| self.after < Some((one.decree, one.index)));
+            let note = &one.note;
+            let (decree, time) = (Decree(note.decree), Timestamp(note.time));
+            OrderedDecree {
+                decree,
+                time,
+                epoch: note.epoch,
+                release: note.release,
+                operations,
+            }
+        });
+        Ok(decrees.collect())
+    }
+
+    /// Waits for the next decrees, at least one.
+    pub(crate) async fn read(&mut self) -> Result<Vec<ExecutedDecree>, FollowError> {
+        let (mut decrees, mut polls) = (std::mem::take(&mut self.first), 0_u32);
+        while decrees.is_empty() {
+            if self.is_current {
+                polls = polls.saturating_add(1);
+                tokio::time::sleep(POLL_EVERY * polls.div_ceil(25).min(PAUSES_MAX)).await;
+            }
+            decrees = self.read_once().await?;
+        }
+        Ok(decrees)
+    }
+
+    async fn read_once(&mut self) -> Result<Vec<ExecutedDecree>, FollowError> {
+        loop {
+            match self.reader.read(self.client, !self.seeks_oldest).await {
+                Ok(decrees) => {
+                    self.seeks_oldest &= decrees.is_empty();
+                    self.is_current = decrees.is_empty() || !self.reader.is_behind();
+                    return Ok(decrees);
+                }
+                Err(Missing::Gone { kept_from }) if self.seeks_oldest => {
+                    self.reader.go_to(kept_from);
+                }
+                Err(missing) => return Err(FollowError::of(missing, self.reader.next_decree())),
             }
         }
-        Ok(kept)
-    }
-
-    async fn page(&self, from: Position, until: u64) -> Result<Option<Page>, FollowError> {
-        let (_, page) = ask(self.client, &PageQuestion { from, until }, Freshness::Stale).await?;
-        Ok(page)
     }
 }
 
-/// No learner has decree 0, so all answer alike. Later reads see no older state.
-async fn newest(client: &Client, freshness: Freshness) -> Result<u64, FollowError> {
-    let nothing = PageQuestion {
-        from: Position::at(0),
-        until: 0,
-    };
-    let (decree, _) = ask(client, &nothing, freshness).await?;
-    Ok(decree.0)
-}
-
-async fn ask(
-    client: &Client,
-    question: &PageQuestion,
-    freshness: Freshness,
-) -> Result<(Decree, Option<Page>), FollowError> {
-    loop {
-        if let Some(answer) = client.try_read(question.to_bytes(), freshness).await? {
-            let page = postcard::from_bytes(&answer.reply).map_err(|_| FollowError::Unsupported)?;
-            return Ok((answer.decree, page));
-        }
-        tokio::time::sleep(POLL_EVERY).await;
-    }
+fn add_operations(one: &ExecutedDecree, operations: &mut Vec<OrderedOperation>) {
+    let (decree, time) = (Decree(one.note.decree), Timestamp(one.note.time));
+    one.operations(|index, client, operation| {
+        operations.push(OrderedOperation {
+            decree,
+            index,
+            client,
+            time,
+            operation: operation.to_vec(),
+        });
+    });
 }

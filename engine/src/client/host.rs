@@ -33,6 +33,7 @@ use crate::discovery::Discovery;
 use crate::encoder::MessageEncoder;
 use crate::message::wire::{self, Bounds};
 use crate::message::{Birth, Message};
+use crate::order::messages::is_about_order;
 use crate::types::{NodeId, NodeSet, Party, SessionId, Time, earlier};
 use crate::wall_clock::WallClock;
 
@@ -51,6 +52,10 @@ pub trait Application {
     fn done(&mut self, now: Time, session: SessionHandle, token: u64, outcome: CallOutcome<'_>);
     /// A read has ended. See [`ClientEffects::answered`].
     fn answered(&mut self, _now: Time, _token: u64, _outcome: ReadOutcome<'_>) {}
+    /// A node has answered a question about the order. See [`ClientTurn::ask_about_order`].
+    #[doc(hidden)]
+    fn order_answered(&mut self, _node: NodeId, _answer: &[u8]) {}
+
     /// The end of a turn: the place to make calls. The loop sends them after this returns.
     fn turn(&mut self, client: &mut ClientTurn<'_>);
     /// The latest time of the next turn. The client sends no new calls before
@@ -68,7 +73,7 @@ pub struct ClientTurn<'a> {
     pub core: &'a mut ClientCore,
     /// The time of this turn.
     pub now: Time,
-    net: &'a Net,
+    net: &'a mut Net,
     /// Whether any node has sent a message. A node that has too many links refuses one only after
     /// its handshake.
     pub(super) is_admitted: bool,
@@ -78,6 +83,12 @@ impl ClientTurn<'_> {
     /// Whether there are enough links for a call to commit. See [`ClientCore::reachable`].
     pub fn reachable(&self) -> bool {
         self.core.reachable()
+    }
+
+    /// Sends a question about the order. Returns false if the node has no link.
+    pub(super) fn ask_about_order(&mut self, node: NodeId, question: &[u8]) -> bool {
+        let link = self.net.link_to(node);
+        link.map(|link| self.net.send(link, question)).is_some()
     }
 
     /// The proposers and learners without a link, with the reasons.
@@ -227,6 +238,7 @@ impl ClientLoop {
         let mut encoder = MessageEncoder::default();
         encoder.enter(self.cluster.configuration.epoch());
         let host = ClientHost {
+            dialled: self.core.contacts(),
             core: &mut self.core,
             application,
             bounds: Bounds::of(&self.cluster.configuration),
@@ -275,6 +287,7 @@ struct ClientHost<'a> {
     asks_at: Time,
     /// Whether the application does not know the present cluster.
     is_news: bool,
+    dialled: NodeSet,
     is_admitted: bool,
 }
 
@@ -306,7 +319,11 @@ impl ClientHost<'_> {
                 self.is_news |= self.discovery.on_announcement(announcement);
             }
             self.cluster.nodes = self.discovery.addresses();
-            dial(net, &self.cluster.nodes, self.core.contacts());
+            self.dialled = NodeSet::EMPTY;
+        }
+        let wanted = self.core.wanted_links();
+        if std::mem::replace(&mut self.dialled, wanted) != wanted {
+            dial(net, &self.cluster.nodes, wanted);
         }
         let missing = self.core.contacts().minus(self.core.links());
         self.discovery.on_turn(now, !missing.is_empty());
@@ -329,7 +346,8 @@ impl ClientHost<'_> {
             return;
         }
         self.keys.enter(configuration);
-        let contacts = self.core.contacts();
+        let contacts = self.core.wanted_links();
+        self.dialled = contacts;
         change_links(
             net,
             &before.configuration,
@@ -351,6 +369,9 @@ impl Service for ClientHost<'_> {
         };
         self.silence.end();
         self.is_admitted = true;
+        if is_about_order(bytes) {
+            return self.application.order_answered(from, bytes);
+        }
         let (epoch, bytes) = wire::split_epoch(bytes);
         let present = self.cluster.configuration.epoch();
         if epoch != wire::short(present) && !wire::shows_birth(bytes) {
@@ -372,6 +393,7 @@ impl Service for ClientHost<'_> {
         }
         if let Message::Status(status) = &message
             && !status.diverged
+            && self.core.contacts().contains(from)
         {
             self.is_news |= self.cluster.with_state.insert(from);
         }

@@ -19,18 +19,26 @@
 
 #![deny(missing_docs)]
 
+mod appending;
 mod belief;
 pub mod bundling;
 pub mod call_history;
 mod core;
+mod cursor;
 mod dates;
+mod direct;
 pub(crate) mod epochs;
 pub mod facade;
+mod follow_error;
 mod follower;
 pub mod host;
+mod learners;
 mod matching;
+mod order_questions;
+mod page_follower;
 mod pool;
 mod reads;
+pub(crate) mod saved_state;
 mod sender;
 mod sent_bundles;
 mod service;
@@ -38,6 +46,7 @@ mod session;
 mod setup;
 mod silence;
 mod skipping;
+mod snapshot_fetch;
 mod tally;
 mod transaction;
 
@@ -51,7 +60,6 @@ use crate::types::{Decree, NodeSet, Seq, SessionId};
 pub use self::core::{ClientCore, ClientCounters};
 pub use self::epochs::Cluster;
 pub use self::facade::{Client, Session};
-pub use self::follower::{FollowError, Follower, StreamStart};
 pub use self::pool::{PoolError, SessionPool};
 pub use self::reads::{Freshness, ReadOutcome};
 pub use self::service::{
@@ -63,6 +71,12 @@ pub use self::transaction::Transaction;
 pub use crate::execution::stream::OrderedOperation;
 #[cfg(feature = "store")]
 pub use crate::store::recipes;
+pub use appending::{AppendError, Appended};
+pub use cursor::{BadCursor, Cursor};
+pub use direct::DirectError;
+pub use follow_error::FollowError;
+pub use follower::{Follower, OrderedDecree, StreamStart};
+pub use saved_state::SavedState;
 
 /// One session of a [`ClientCore`]. The core refuses the handle once the session is closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

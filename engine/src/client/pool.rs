@@ -13,7 +13,7 @@ use tokio::sync::Semaphore;
 
 use super::CallRefused;
 use super::facade::{Client, Session};
-use super::service::{CallError, Committed, SessionError};
+use super::service::{CallError, CallKind, Committed, SessionError};
 
 /// The most calls under way. Further ones wait.
 const SESSIONS_MAX: usize = 1024;
@@ -85,11 +85,20 @@ impl SessionPool {
     /// # Errors
     /// [`PoolError`].
     pub async fn call(&self, operation: &[u8]) -> Result<Committed, PoolError> {
-        let deadline = self.deadline();
-        let _permit = self.call_permits.acquire().await;
         if operation.len() > self.client.request_bytes_max() {
+            let _permit = self.call_permits.acquire().await;
             return Box::pin(self.call_in_parts(operation)).await;
         }
+        self.request(CallKind::Operation, operation).await
+    }
+
+    pub(super) async fn request(
+        &self,
+        kind: CallKind,
+        operation: &[u8],
+    ) -> Result<Committed, PoolError> {
+        let deadline = self.deadline();
+        let _permit = self.call_permits.acquire().await;
         loop {
             let pooled = self.idle().pop();
             let was_pooled = pooled.is_some();
@@ -97,7 +106,7 @@ impl SessionPool {
                 Some(session) => session,
                 None => self.client.session().await?,
             };
-            match session.call(operation).await {
+            match session.make_call(kind, operation.to_vec()).await {
                 Ok(committed) => {
                     self.idle().push(session);
                     return Ok(committed);

@@ -110,7 +110,7 @@ impl Sender {
     /// Returns the number of bundles sent.
     pub(super) fn add(
         &mut self,
-        request: &Request<'_>,
+        (request, is_first): &(Request<'_>, bool),
         proof: Proof,
         retry: bool,
         to: NodeSet,
@@ -119,12 +119,12 @@ impl Sender {
         let bundle_bytes_max = self.bundle_bytes_max;
         let writer = self.writer(proof);
         let room = writer.len() + request_bytes(request.operation.len()) <= bundle_bytes_max;
-        if room && writer.push(request) {
+        if room && writer.push_marked(request, *is_first) {
             return 0;
         }
         let sent = self.send(proof, retry, to, fx);
         assert!(
-            self.writer(proof).push(request),
+            self.writer(proof).push_marked(request, *is_first),
             "an empty bundle takes any request within the limits"
         );
         sent

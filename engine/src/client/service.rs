@@ -10,6 +10,7 @@ use twostep_net::{Address, NetError, queue};
 
 use super::epochs::Cluster;
 use super::host::{Application, ClientLoop, ClientTurn, LoopTuning};
+use super::order_questions::{OrderQuestion, OrderQuestions};
 use super::{
     CallOutcome, CallRefused, ClientCore, ClientEffects, ClientSetup, Freshness, OpenError,
     ReadOutcome, Rejection, SessionHandle,
@@ -148,7 +149,7 @@ pub enum ReadError {
     #[error("not asked: {0}")]
     Refused(#[from] CallRefused),
     /// Too few learners gave equal answers, and there is no session in which to order the question.
-    #[error("too few nodes gave equal answers, and the question cannot be ordered: {0}")]
+    #[error("the question cannot be ordered: {0}")]
     NoSession(#[from] SessionError),
     /// Too few learners gave equal answers, and the cluster did not order the question in time.
     #[error(
@@ -184,6 +185,7 @@ pub(super) enum Command {
     },
     Call(Call),
     Read(Read),
+    AskAboutOrder(OrderQuestion),
     Close(SessionHandle),
     /// The last command. Closed sessions are told to the cluster before the loop ends.
     Stop,
@@ -242,6 +244,7 @@ pub(super) fn serve(options: ClientOptions, report: Report, clusters: watch::Sen
         commands,
         waiting: BTreeMap::new(),
         waiting_reads: VecDeque::new(),
+        order_questions: OrderQuestions::default(),
         pending: Pending::default(),
         clusters,
         stopped: false,
@@ -260,6 +263,7 @@ struct ClientService {
     waiting: BTreeMap<SessionHandle, VecDeque<Call>>,
     /// Reads that wait for room.
     waiting_reads: VecDeque<Read>,
+    order_questions: OrderQuestions,
     pending: Pending,
     clusters: watch::Sender<Cluster>,
     stopped: bool,
@@ -284,10 +288,14 @@ impl Application for ClientService {
         self.pending.answered(token, outcome);
     }
 
+    fn order_answered(&mut self, node: NodeId, answer: &[u8]) {
+        self.order_questions.on_answer(node, answer);
+    }
+
     fn turn(&mut self, client: &mut ClientTurn<'_>) {
         self.connect(client);
         while let Some(command) = self.commands.receive() {
-            self.take(client.core, client.now, command);
+            self.take(client, command);
         }
         self.begin_reads(client.core, client.now);
         let sessions: Vec<SessionHandle> = self.waiting.keys().copied().collect();
@@ -334,8 +342,10 @@ impl ClientService {
         }
     }
 
-    fn take(&mut self, core: &mut ClientCore, now: Time, command: Command) {
+    fn take(&mut self, client: &mut ClientTurn<'_>, command: Command) {
+        let (core, now) = (&mut *client.core, client.now);
         match command {
+            Command::AskAboutOrder(question) => self.order_questions.ask(client, question),
             Command::Open { answer, permit } => match core.open_session(self.pending.next, now) {
                 Ok(_) => self.pending.put(Waiter::Open(answer), permit),
                 Err(why) => drop(answer.send(Err(why.into()))),

@@ -5,6 +5,7 @@
 //! numbers below the oldest unresolved number + 64, and at most 64 above the largest number whose
 //! commit it knows.
 
+use crate::execution::session::Fingerprint;
 use crate::message::batch::{Request, RequestKind};
 use crate::types::{Decree, Seq, SessionId, Time};
 
@@ -43,8 +44,38 @@ pub(super) struct Call {
     pub(super) bundle: u64,
     /// Whether it applies an operation, asks a question, or is about the cluster itself.
     pub(super) kind: RequestKind,
+    /// A short one stays after the call has ended.
     pub(super) operation: Vec<u8>,
+    /// The first operation that was sent under this number, unless `operation` still holds it.
+    first: Option<Fingerprint>,
+    /// Whether `operation` is that one. Only then may learners go without its fingerprint.
+    pub(super) is_first: bool,
     pub(super) tally: Tally,
+}
+
+impl Call {
+    pub(super) fn set_operation(&mut self, operation: &[u8]) {
+        let first = || {
+            self.first
+                .unwrap_or_else(|| Fingerprint::of(&self.operation))
+        };
+        self.first = (self.sent > 0).then(first);
+        self.is_first = self
+            .first
+            .is_none_or(|first| first == Fingerprint::of(operation));
+        self.operation.clear();
+        self.operation.extend_from_slice(operation);
+    }
+
+    /// Frees the memory of a long operation.
+    fn shrink(&mut self) {
+        if self.operation.capacity() > KEPT_BYTES_MAX {
+            self.first
+                .get_or_insert_with(|| Fingerprint::of(&self.operation));
+            self.operation.clear();
+            self.operation.shrink_to(KEPT_BYTES_MAX);
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -109,6 +140,7 @@ impl Session {
         (self.next, self.oldest, self.committed) = (1, 1, 0);
         self.returned = 0;
         (self.calls[0].seq, self.calls[0].sent) = (nonce, 0);
+        self.calls[0].set_operation(&[]);
         self.activate(0);
         0
     }
@@ -178,8 +210,7 @@ impl Session {
         self.unsent &= !(1 << place);
         let call = &mut self.calls[place];
         call.tally.reset();
-        call.operation.clear();
-        call.operation.shrink_to(KEPT_BYTES_MAX);
+        call.shrink();
         if matches!(self.state, State::Opening(_)) {
             // The number of an Open is a nonce, and must not look like a number that can be called
             // again.
@@ -223,8 +254,8 @@ impl Session {
         })
     }
 
-    /// The call at `place` as a request.
-    pub(super) fn request(&self, place: usize) -> Request<'_> {
+    /// The call at `place` as a request, and whether it is the first operation under its number.
+    pub(super) fn request(&self, place: usize) -> (Request<'_>, bool) {
         let call = &self.calls[place];
         let (kind, session) = match self.state {
             State::Open(session) | State::Lapsed(session) => (call.kind, session),
@@ -232,12 +263,13 @@ impl Session {
                 (RequestKind::Open, SessionId::opening(self.recent))
             }
         };
-        Request {
+        let request = Request {
             kind,
             session,
             seq: call.seq,
             operation: &call.operation,
-        }
+        };
+        (request, call.is_first)
     }
 
     /// The places whose bit is set in `bits`, in the order of their numbers.
@@ -362,5 +394,25 @@ mod tests {
         assert_eq!(seqs, [4, 5, 6, 7]);
         let one = open(1);
         assert_eq!(one.in_order(1).collect::<Vec<_>>(), [0]);
+    }
+}
+
+#[cfg(test)]
+mod first_operation_tests {
+    use super::*;
+
+    #[test]
+    fn only_the_first_operation_that_was_sent_under_a_number_is_marked() {
+        for len in [1, KEPT_BYTES_MAX + 1] {
+            let mut call = Call::default();
+            let mut set = |byte: u8, sent| {
+                call.set_operation(&vec![byte; len]);
+                call.sent += sent;
+                call.shrink();
+                call.is_first
+            };
+            let marks = [set(0, 0), set(1, 1), set(2, 1), set(2, 1), set(1, 1)];
+            assert_eq!(marks, [true, true, false, false, true]);
+        }
     }
 }

@@ -4,21 +4,22 @@
 //! |---|---|
 //! | [`File::write_at`], [`File::write_uncached`] | nothing |
 //! | [`File::sync`] | every byte written to the file before |
-//! | [`File::preallocate`] | the zeros, so that overwriting them changes no metadata |
+//! | a write to [`File::durable_handle`] | its bytes |
+//! | [`File::preallocate`] | the length, and the space for it |
 //! | [`Folder::create`], [`Folder::rename`], [`Folder::remove`] | nothing |
 //! | [`Folder::sync`] | the names of the folder |
 //!
 //! A power cut may keep or lose unsynced changes in any order.
 //!
-//! *Cost.* Overwriting preallocated bytes and syncing them is one write to the disk. Growing a file
-//! costs two, because its size must become durable, too.
+//! *Cost.* Overwriting bytes and syncing them is one write to the disk. The first write to a place
+//! costs two, because the file's metadata must become durable, too.
 
 use std::fmt::Debug;
 use std::fs;
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, RwLock, RwLockWriteGuard};
+use std::sync::{Arc, OnceLock, RwLock, RwLockWriteGuard};
 
 use rustix::fs::{Advice, FallocateFlags, fadvise, fallocate, fstatvfs};
 use rustix::io::Errno;
@@ -56,7 +57,7 @@ pub trait Folder: Debug + Send + Sync {
 
 pub trait File: Debug + Send + Sync {
     fn size(&self) -> io::Result<u64>;
-    /// Fills the file with `bytes` zeros, durably, so that overwriting them needs no more space.
+    /// Makes the file `bytes` long, durably. It reads as zeros, and overwriting them needs no more space.
     /// After an error the file is useless.
     fn preallocate(&self, bytes: u64) -> io::Result<()>;
     /// Fills `bytes` from `offset` on. Fails with [`io::ErrorKind::UnexpectedEof`] at the end.
@@ -66,6 +67,11 @@ pub trait File: Debug + Send + Sync {
     /// The same for bytes that are seldom read. It is cheaper if they end at a multiple of 4 KiB.
     fn write_uncached(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         self.write_at(bytes, offset)
+    }
+    /// A handle for whole pages from aligned memory. Each write is durable when it completes. None
+    /// if the file has no such handle at present.
+    fn durable_handle(&self) -> Option<Arc<fs::File>> {
+        None
     }
     /// Makes all written bytes and the length durable. After an error nobody knows which bytes are
     /// durable, and a second call may succeed without syncing them: write them again first.
@@ -185,12 +191,16 @@ struct DiskFile {
     file: fs::File,
     /// Reads and writes hold this lock, because an uncached write changes the flags of the handle.
     uncached: RwLock<UncachedWriter>,
+    durable: OnceLock<Option<Arc<fs::File>>>,
 }
 
 impl DiskFile {
     fn new(file: fs::File) -> DiskFile {
-        let uncached = RwLock::default();
-        DiskFile { file, uncached }
+        DiskFile {
+            file,
+            uncached: RwLock::default(),
+            durable: OnceLock::new(),
+        }
     }
 
     fn lock(&self) -> RwLockWriteGuard<'_, UncachedWriter> {
@@ -204,9 +214,10 @@ impl File for DiskFile {
     }
 
     fn preallocate(&self, bytes: u64) -> io::Result<()> {
-        // This reserves one stretch of the disk, if the file system supports it.
         match fallocate(&self.file, FallocateFlags::empty(), 0, bytes) {
-            Err(Errno::NOSYS | Errno::OPNOTSUPP | Errno::INVAL) | Ok(()) => {}
+            Ok(()) => return self.file.sync_all(),
+            // On this file system only a write reserves space.
+            Err(Errno::NOSYS | Errno::OPNOTSUPP | Errno::INVAL) => {}
             Err(error) => return Err(error.into()),
         }
         let mut zeros = vec![0; ZEROED_BYTES + PAGE_BYTES];
@@ -235,6 +246,11 @@ impl File for DiskFile {
 
     fn write_uncached(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         self.lock().write(&self.file, bytes, offset)
+    }
+
+    fn durable_handle(&self) -> Option<Arc<fs::File>> {
+        let reopen = || super::direct::reopen(&self.file).map(Arc::new);
+        self.durable.get_or_init(reopen).clone()
     }
 
     fn sync(&self) -> io::Result<()> {

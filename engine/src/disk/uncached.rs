@@ -8,23 +8,19 @@
 //! page therefore repeats the bytes before it, as the cache would. A write goes through the cache if it ends
 //! within a page, or if the file system refuses it.
 //!
-//! The writer copies bytes into aligned memory. It saves that copy if the caller has aligned them with
-//! [`padding`].
+//! The writer copies bytes into aligned memory. It saves that copy if they begin a page, and
+//! the caller has aligned them with [`padding`].
 
 use std::fs::File;
-use std::io::{self, IoSlice};
+use std::io;
 use std::os::unix::fs::FileExt;
 
 use rustix::fs::{OFlags, fcntl_setfl};
-use rustix::io::{Errno, pwritev};
 
 /// The unit of uncached writes. Bytes.
 pub const PAGE_BYTES: usize = 4096;
 /// Longer writes go in pieces. Bytes.
 const PIECE_BYTES: usize = 1 << 20;
-
-/// The writer copies shorter writes even if they are aligned. Bytes.
-const IN_PLACE_BYTES_MIN: usize = 4 * PAGE_BYTES;
 
 /// Writes to one file. Nobody else may use that handle during a write.
 #[derive(Default)]
@@ -62,7 +58,7 @@ impl UncachedWriter {
         let is_aligned = (bytes.as_ptr().addr() as u64 | offset).is_multiple_of(PAGE_BYTES as u64);
         if is_aligned {
             self.forget();
-            return write_direct(file, [bytes], offset);
+            return write_direct(file, bytes, offset);
         }
         if self.buffer.is_empty() {
             self.buffer = vec![0; PIECE_BYTES + PAGE_BYTES];
@@ -79,22 +75,12 @@ impl UncachedWriter {
         }
         self.prefix = Some((offset, prefix));
         pages[..before].copy_from_slice(&prefix[..before]);
-        if let Some((head, rest)) = bytes.split_at_checked(PAGE_BYTES - before)
-            && rest.len() >= IN_PLACE_BYTES_MIN
-            && rest.as_ptr().addr().is_multiple_of(PAGE_BYTES)
-        {
-            pages[before..PAGE_BYTES].copy_from_slice(head);
-            write_direct(file, [&pages[..PAGE_BYTES], rest], first)?;
-            pages[..PAGE_BYTES].copy_from_slice(&rest[rest.len() - PAGE_BYTES..]);
-            self.last_page = Some((first + rest.len() as u64, 0));
-            return Ok(());
-        }
         let mut last_page = None;
         while !bytes.is_empty() {
             let (piece, rest) = bytes.split_at(bytes.len().min(PIECE_BYTES - before));
             let len = before + piece.len();
             pages[before..len].copy_from_slice(piece);
-            write_direct(file, [&pages[..len]], first)?;
+            write_direct(file, &pages[..len], first)?;
             (bytes, before, first) = (rest, 0, first + len as u64);
             last_page = Some((first - PAGE_BYTES as u64, len - PAGE_BYTES));
         }
@@ -114,22 +100,9 @@ pub(super) fn aligned(buffer: &mut [u8]) -> &mut [u8] {
     &mut buffer[skipped..][..len]
 }
 
-/// Writes the parts one after the other, usually with one system call.
-fn write_direct<const N: usize>(file: &File, parts: [&[u8]; N], mut offset: u64) -> io::Result<()> {
+fn write_direct(file: &File, pages: &[u8], offset: u64) -> io::Result<()> {
     fcntl_setfl(file, OFlags::DIRECT)?;
-    let mut left = &mut parts.map(IoSlice::new)[..];
-    let mut written = Ok(());
-    while written.is_ok() && left.iter().any(|part| !part.is_empty()) {
-        match pwritev(file, left, offset) {
-            Ok(0) => written = Err(io::ErrorKind::WriteZero.into()),
-            Ok(count) => {
-                IoSlice::advance_slices(&mut left, count);
-                offset += count as u64;
-            }
-            Err(Errno::INTR) => {}
-            Err(error) => written = Err(error.into()),
-        }
-    }
+    let written = file.write_all_at(pages, offset);
     fcntl_setfl(file, OFlags::empty())?;
     written
 }

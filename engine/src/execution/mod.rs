@@ -1,11 +1,15 @@
 //! Execution of decided batches: the session table, the state machine, and their snapshots.
 
+mod append_keys;
 pub(crate) mod epoch_plan;
 pub mod executor;
+pub mod notes;
 pub mod null;
 mod open_transactions;
+pub mod recent;
 mod registry;
 pub mod replicated;
+pub mod responder;
 pub mod safe_change;
 pub mod session;
 pub mod snapshot;

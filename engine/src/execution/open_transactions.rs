@@ -13,6 +13,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::execution::append_keys::{AppendKeys, MARK, Page};
 use crate::execution::state_machine::{Context, SnapshotReader};
 use crate::message::part::Part;
 use crate::types::{ClientId, SessionId, Timestamp};
@@ -25,11 +26,16 @@ const PIECE_BYTES: usize = 512 << 10;
 #[derive(Debug, Default)]
 pub struct OpenTransactions {
     open: BTreeMap<Name, Open>,
+    /// Appends are parts, too. Their keys follow the open transactions in an image.
+    pub(super) keys: AppendKeys,
 }
 
 /// The open transactions after one decree.
 #[derive(Debug, Default)]
-pub struct TransactionImage(VecDeque<(Name, Timestamp, Arc<Vec<u8>>)>);
+pub struct TransactionImage(
+    VecDeque<(Name, Timestamp, Arc<Vec<u8>>)>,
+    VecDeque<(ClientId, Page)>,
+);
 
 type Name = (ClientId, SessionId);
 
@@ -92,11 +98,14 @@ impl OpenTransactions {
                 .iter()
                 .map(|piece| (*name, open.deadline, Arc::clone(piece)))
         });
-        TransactionImage(pieces.collect())
+        TransactionImage(pieces.collect(), self.keys.image())
     }
 
     /// Takes the next frame of an image.
     pub fn feed(&mut self, frame: &[u8]) -> io::Result<()> {
+        if let Some(page) = frame.strip_prefix(&MARK) {
+            return self.keys.feed(page);
+        }
         let ((client, decree, index, deadline), bytes) =
             postcard::take_from_bytes(frame).map_err(io::Error::other)?;
         self.append(
@@ -129,7 +138,9 @@ impl OpenTransactions {
 impl SnapshotReader for TransactionImage {
     fn next(&mut self, chunk: &mut Vec<u8>) -> io::Result<bool> {
         let Some(((client, session), deadline, piece)) = self.0.pop_front() else {
-            return Ok(false);
+            let keys = self.1.pop_front();
+            let written = keys.map(|(client, page)| AppendKeys::write_frame(client, &page, chunk));
+            return Ok(written.transpose()?.is_some());
         };
         let head = (client.0, session.decree.0, session.index, deadline.0);
         postcard::to_io(&head, &mut *chunk).map_err(io::Error::other)?;

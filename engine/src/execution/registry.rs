@@ -63,6 +63,10 @@ impl Registry {
         &self.clients
     }
 
+    pub fn shared_clients(&self) -> &Arc<ClientDirectory> {
+        &self.clients
+    }
+
     /// Whether an ordered Open of this client counts. In mode L one liar can bind a new leader to requests of
     /// a client that it made up. In the other modes a correct acceptor found the client in its list.
     pub fn may_open(&self, client: ClientId) -> bool {
@@ -199,7 +203,15 @@ impl Registry {
         request: &[u8],
         bytes_max: usize,
     ) -> Result<(AdminReply, Option<ClientId>), ChangeRefused> {
-        let request = AdminRequest::parse(request).map_err(|_| ChangeRefused::Malformed);
+        let is_known = |request: &AdminRequest| match request {
+            _ if self.configuration.version() >= 2 => true,
+            AdminRequest::Change(signed) => {
+                !matches!(signed.numbered.change, Change::SetClientWithoutOrder(_))
+            }
+            request => !matches!(request, AdminRequest::ListWithheld { .. }),
+        };
+        let request = AdminRequest::parse(request).ok().filter(is_known);
+        let request = request.ok_or(ChangeRefused::Malformed);
         if !matches!(request, Ok(AdminRequest::Ready | AdminRequest::ShowNext)) {
             self.admins.get(client).ok_or(ChangeRefused::NotAdmin)?;
         }
@@ -214,7 +226,8 @@ impl Registry {
                 Ok((AdminReply::Ordered(decree), None))
             }
             AdminRequest::ShowNext => Ok((EpochPlan::show(self.plan.as_ref(), bytes_max), None)),
-            AdminRequest::ListClients { after } => Ok((self.page(after, bytes_max), None)),
+            AdminRequest::ListClients { after } => Ok((self.page(after, false, bytes_max), None)),
+            AdminRequest::ListWithheld { after } => Ok((self.page(after, true, bytes_max), None)),
             AdminRequest::Change(signed) => {
                 self.check(&signed)?;
                 let revoked = self.change(decree, signed.numbered.change)?;
@@ -225,8 +238,10 @@ impl Registry {
         }
     }
 
-    fn page(&self, after: ClientId, bytes_max: usize) -> AdminReply {
+    fn page(&self, after: ClientId, only_withheld: bool, bytes_max: usize) -> AdminReply {
         let clients = self.clients.iter().filter(|(client, _)| *client > after);
+        let clients =
+            clients.filter(|(client, _)| !only_withheld || self.clients.is_order_withheld(*client));
         let clients = clients.take(AdminReply::page_len(bytes_max));
         AdminReply::Page {
             changes: self.clients.changes(),
@@ -270,6 +285,11 @@ impl Registry {
         let revoked = match change {
             Change::SetClient(entry) => {
                 clients.set(*entry);
+                self.check_room(&clients)?;
+                None
+            }
+            Change::SetClientWithoutOrder(entry) => {
+                clients.set_without_order(*entry);
                 self.check_room(&clients)?;
                 None
             }

@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 use thiserror::Error;
 use twostep_crypto::{Context as DigestContext, digest_unscoped};
 
-use super::state_machine::{ChunkSource, Context, SnapshotReader, StateMachine, Unsupported};
+use super::state_machine::{ChunkSource, Context, SnapshotReader, StateMachine, Undo, Unsupported};
 use crate::types::Digest;
 
 const CHUNK_BYTES: u64 = 1 << 20;
@@ -33,6 +33,12 @@ pub trait Application: Serialize + DeserializeOwned + Send {
 
     /// Answers a question.
     fn query(&self, question: Self::Question) -> Self::Reply;
+
+    /// Returns `Some(self)` if the application implements [`Undo`]. Calls then take three message
+    /// delays in place of four. Keep the savepoint in a field with `#[serde(skip)]`.
+    fn undo(&mut self) -> Option<&mut dyn Undo> {
+        None
+    }
 }
 
 /// Makes a [`StateMachine`] of an [`Application`]. Execution waits while a snapshot copies the state.
@@ -79,6 +85,10 @@ impl<T: Application> StateMachine for Replicated<T> {
         Ok(())
     }
 
+    fn undo(&mut self) -> Option<&mut dyn Undo> {
+        self.0.undo()
+    }
+
     fn digest(&self) -> Digest {
         digest_unscoped(DigestContext::State, &encode(&self.0))
     }
@@ -101,5 +111,56 @@ impl<T: Application> StateMachine for Replicated<T> {
 impl SnapshotReader for Cursor<Vec<u8>> {
     fn next(&mut self, chunk: &mut Vec<u8>) -> io::Result<bool> {
         Ok(self.take(CHUNK_BYTES).read_to_end(chunk)? > 0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde::Deserialize;
+
+    use super::*;
+
+    #[derive(Default, Serialize, Deserialize)]
+    struct Counter {
+        count: u64,
+        #[serde(skip)]
+        saved: u64,
+    }
+
+    impl Application for Counter {
+        type Operation = ();
+        type Question = ();
+        type Reply = ();
+
+        fn execute(&mut self, _: &Context, (): ()) {}
+
+        fn query(&self, (): ()) {}
+
+        fn undo(&mut self) -> Option<&mut dyn Undo> {
+            Some(self)
+        }
+    }
+
+    impl Undo for Counter {
+        fn savepoint(&mut self) {
+            self.saved = self.count;
+        }
+
+        fn roll_back(&mut self) {
+            self.count = self.saved;
+        }
+
+        fn release(&mut self) {}
+    }
+
+    #[test]
+    fn an_application_that_can_undo_returns_to_its_digest() {
+        let mut machine = Replicated(Counter { count: 3, saved: 0 });
+        let before = machine.digest();
+        machine.undo().unwrap().savepoint();
+        machine.0.count += 1;
+        assert_ne!(machine.digest(), before);
+        machine.undo().unwrap().roll_back();
+        assert_eq!(machine.digest(), before);
     }
 }

@@ -13,6 +13,8 @@ use std::sync::Arc;
 
 use thiserror::Error;
 
+use super::responder::Responder;
+use crate::configuration::Configuration;
 use crate::types::{ClientId, Decree, Digest, Seq, SessionId, Timestamp};
 
 /// What a state machine may know about an operation. Equal at every learner.
@@ -99,6 +101,16 @@ pub trait StateMachine: Send {
     /// when an epoch begins. The state machines of this project keep their old rules for old versions.
     /// Applications use [`Context::release`] for that.
     fn enter_version(&mut self, _version: u32) {}
+
+    /// The following decrees belong to this epoch.
+    #[doc(hidden)]
+    fn enter_epoch(&mut self, _configuration: &Configuration) {}
+
+    /// What answers direct questions, if anything does. The host asks once.
+    #[doc(hidden)]
+    fn responder(&mut self) -> Option<Arc<dyn Responder>> {
+        None
+    }
 
     /// A decree begins, at this agreed time. Its operations follow, if it has any. Do what is due, but
     /// only a bounded amount: all learners wait for it. This must not panic.
@@ -231,6 +243,12 @@ impl StateMachine for Box<dyn StateMachine> {
     }
     fn enter_version(&mut self, version: u32) {
         (**self).enter_version(version);
+    }
+    fn enter_epoch(&mut self, configuration: &Configuration) {
+        (**self).enter_epoch(configuration);
+    }
+    fn responder(&mut self) -> Option<Arc<dyn Responder>> {
+        (**self).responder()
     }
     fn begin(&mut self, time: Timestamp) {
         (**self).begin(time);

@@ -1,4 +1,5 @@
-//! The executed operations as one stream of bytes, for clients that follow the order.
+//! The executed operations as one stream of bytes, for followers in protocol version 1 and those of
+//! release 0.1.0. All others read the order as [`crate::order`] says.
 //!
 //! A follower reads pages of the stream as it reads the state (protocol.md section 12), so f+1 equal
 //! answers prove each page. A learner remembers nothing about followers, and waits for none.
@@ -8,21 +9,17 @@
 //! page        none, if the learner lacks `from`; else next: decree, offset | part of the stream
 //! stream      for each operation: decree | index | client | time | operation
 //! ```
-//!
-//! *Cost.* One reference to each recent batch. The learner's log holds the same bodies.
 
-use std::collections::VecDeque;
-use std::sync::Arc;
+use std::sync::LazyLock;
 
 use serde::{Deserialize, Serialize};
 
-use crate::message::batch::{Batch, RequestKind};
+use super::notes::ExecutedDecree;
+use super::recent::{Recent, bytes_beside_body};
 use crate::types::{ClientId, Decree, Timestamp};
 
 /// A question that begins with these bytes is for the stream, not for the state machine.
 const MARK: &[u8; 16] = b"\0twostep/stream\0";
-/// What a decree costs beside its body, with the unused part of a small buffer. Bytes.
-const DECREE_BYTES: usize = 1024;
 /// The most bytes of a page that are not stream.
 const PAGE_HEADER_BYTES: usize = 32;
 /// A page covers no more bodies than this, even if they have no operations. Bytes.
@@ -42,6 +39,34 @@ pub struct OrderedOperation {
     /// What the state machine got.
     pub operation: Vec<u8>,
 }
+
+impl OrderedOperation {
+    /// Appends its place, client, time and escaped bytes, as `twostep client follow` prints them.
+    #[doc(hidden)]
+    pub fn write_text(&self, out: &mut Vec<u8>) {
+        use std::io::Write;
+        let (decree, index, time) = (self.decree.0, self.index, self.time.0);
+        let client = u128::from_be_bytes(self.client.0);
+        write!(out, "{decree}.{index}  {client:032x}  {time}  ").expect("memory takes any text");
+        let (escapes, mut end) = (&*ESCAPES, out.len());
+        out.resize(end + 4 * self.operation.len(), 0);
+        for byte in &self.operation {
+            let (escape, length) = escapes[usize::from(*byte)];
+            out[end..end + 4].copy_from_slice(&escape);
+            end += length;
+        }
+        out.truncate(end);
+    }
+}
+
+/// What `escape_ascii` makes of each byte, and its length. A table is several times as fast.
+static ESCAPES: LazyLock<[([u8; 4], usize); 256]> = LazyLock::new(|| {
+    std::array::from_fn(|byte| {
+        let mut escape = byte.to_le_bytes()[0].escape_ascii();
+        let length = escape.len();
+        ([(); 4].map(|()| escape.next().unwrap_or(0)), length)
+    })
+});
 
 /// A place in the stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -99,99 +124,30 @@ pub fn take_operations(stream: &mut Vec<u8>) -> Vec<OrderedOperation> {
     operations
 }
 
-/// The newest decrees of a learner, without a gap.
-#[derive(Debug, Default)]
-pub struct RecentDecrees {
-    decrees: VecDeque<RecentDecree>,
-    bytes: usize,
-    bytes_max: usize,
-    /// Of the decree that is being executed.
-    skipped: Vec<u32>,
-    assembled: Vec<Assembled>,
-}
-
-/// An operation that came in parts, and the place of its last part among the requests.
-type Assembled = (u32, Arc<Vec<u8>>);
-
-#[derive(Debug)]
-struct RecentDecree {
-    decree: Decree,
-    time: Timestamp,
-    batch: Batch,
-    /// The length of its body, as all learners count it.
-    length: usize,
-    /// The requests that were not executed, ascending.
-    skipped: Box<[u32]>,
-    assembled: Vec<Assembled>,
-}
-
-impl RecentDecrees {
-    pub fn new(bytes_max: usize) -> RecentDecrees {
-        RecentDecrees {
-            bytes_max,
-            ..RecentDecrees::default()
-        }
-    }
-
-    pub fn clear(&mut self) {
-        *self = RecentDecrees::new(self.bytes_max);
-    }
-
-    /// The next decree does not execute this request.
-    pub fn skip(&mut self, index: u32) {
-        if self.bytes_max > 0 {
-            self.skipped.push(index);
-        }
-    }
-
-    /// This request of the next decree commits an operation that came in parts.
-    pub fn assembled(&mut self, index: u32, operation: Arc<Vec<u8>>) {
-        self.assembled.push((index, operation));
-    }
-
-    /// `length` is that of the body, as all learners count it. It decides where pages end.
-    pub fn push(&mut self, decree: Decree, time: Timestamp, batch: &Batch, length: usize) {
-        let (batch, skipped) = (batch.clone(), self.skipped.drain(..).collect());
-        let new = RecentDecree {
-            decree,
-            time,
-            batch,
-            length,
-            skipped,
-            assembled: std::mem::take(&mut self.assembled),
-        };
-        self.bytes += new.bytes();
-        self.decrees.push_back(new);
-        while self.bytes > self.bytes_max
-            && let Some(oldest) = self.decrees.pop_front()
-        {
-            self.bytes -= oldest.bytes();
-        }
-    }
-
-    /// Writes the answer to a question, with at most `bytes_max`.
-    pub fn answer(&self, question: &PageQuestion, bytes_max: usize, reply: &mut Vec<u8>) {
-        let page = self.page(question, bytes_max.saturating_sub(PAGE_HEADER_BYTES).max(1));
+impl PageQuestion {
+    /// Writes the answer, with at most `bytes_max`.
+    pub fn answer(&self, recent: &Recent, client: ClientId, bytes_max: usize, reply: &mut Vec<u8>) {
+        let bytes_max = bytes_max.saturating_sub(PAGE_HEADER_BYTES).max(1);
+        let may_read = !recent.clients.is_order_withheld(client);
+        let page = may_read.then(|| self.page(recent, bytes_max)).flatten();
         postcard::to_io(&page, reply).expect("memory takes any page");
     }
 
-    fn page(&self, question: &PageQuestion, bytes_max: usize) -> Option<Page> {
-        let oldest = self.decrees.front()?.decree.0;
-        let first = usize::try_from(question.from.decree.checked_sub(oldest)?).ok()?;
+    fn page(&self, recent: &Recent, bytes_max: usize) -> Option<Page> {
         let mut page = Page {
-            next: question.from,
+            next: self.from,
             bytes: Vec::new(),
         };
         let mut work = 0;
-        for one in self.decrees.iter().skip(first) {
-            if one.decree.0 > question.until || work > PAGE_WORK_BYTES {
+        for one in recent.since(self.from.decree)? {
+            if one.note.decree > self.until || work > PAGE_WORK_BYTES {
                 break;
             }
-            work += one.length + one.bytes_beside_body();
+            work += one.note.length + bytes_beside_body(&one.note);
             let room = bytes_max - page.bytes.len();
             // `rest` counts the bytes of this decree from the offset on.
             let (mut skip, mut rest) = (page.next.offset, 0);
-            one.write_stream(|piece| {
+            write_stream(one, |piece| {
                 let (skipped, piece) = piece.split_at(skip.min(piece.len()));
                 page.bytes
                     .extend_from_slice(&piece[..piece.len().min(room.saturating_sub(rest))]);
@@ -204,51 +160,22 @@ impl RecentDecrees {
                 page.next.offset += room;
                 break;
             }
-            page.next = Position::at(one.decree.0 + 1);
+            page.next = Position::at(one.note.decree + 1);
         }
         Some(page)
     }
 }
 
-impl RecentDecree {
-    fn bytes(&self) -> usize {
-        self.batch.body().len() + self.bytes_beside_body()
-    }
-
-    fn bytes_beside_body(&self) -> usize {
-        let assembled: usize = self
-            .assembled
-            .iter()
-            .map(|(_, operation)| operation.len())
-            .sum();
-        assembled + DECREE_BYTES
-    }
-
-    fn write_stream(&self, mut write: impl FnMut(&[u8])) {
-        let (mut assembled, mut index) = (self.assembled.iter().peekable(), 0_u32);
-        for bundle in self.batch.bundles() {
-            for request in bundle.requests() {
-                let is_executed = request.kind == RequestKind::Operation
-                    && self.skipped.binary_search(&index).is_err();
-                let whole = assembled
-                    .next_if(|(last, _)| *last == index)
-                    .map(|(_, whole)| &whole[..]);
-                if let Some(operation) = whole.or(is_executed.then_some(request.operation)) {
-                    let head = (
-                        self.decree.0,
-                        index,
-                        bundle.client.0,
-                        self.time.0,
-                        operation.len(),
-                    );
-                    write(
-                        postcard::to_slice(&head, &mut [0; 64])
-                            .expect("these take at most 51 bytes"),
-                    );
-                    write(operation);
-                }
-                index += 1;
-            }
-        }
-    }
+fn write_stream(one: &ExecutedDecree, mut write: impl FnMut(&[u8])) {
+    one.operations(|index, client, operation| {
+        let head = (
+            one.note.decree,
+            index,
+            client.0,
+            one.note.time,
+            operation.len(),
+        );
+        write(postcard::to_slice(&head, &mut [0; 64]).expect("these take at most 51 bytes"));
+        write(operation);
+    });
 }

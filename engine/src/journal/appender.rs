@@ -5,11 +5,18 @@
 //! all of it again. After a failed sync, nobody knows which bytes are on the disk.
 //!
 //! When an entry does not fit, the caller commits and begins the next segment.
+//!
+//! *Zeros.* The first write to a place of a new file also writes the file's metadata. That costs a
+//! long write little, and a short one as much again. So after [`SHORT_WRITES`] short writes in a row,
+//! a write that enters such space takes [`ZEROS_AHEAD_BYTES`] with it. Nothing else writes zeros.
 
 use std::collections::VecDeque;
 use std::io;
 use std::ops::Range;
+use std::os::unix::fs::FileExt;
 use std::sync::Arc;
+
+use twostep_net::FileWrite;
 
 use super::archive::{EntryLocation, Index};
 use super::bodies::Bodies;
@@ -17,20 +24,23 @@ use super::error::JournalError;
 use super::format::{self, ENTRY_HEADER_BYTES, HEADER_BYTES, entry_bytes, write_entry};
 use super::layout::JournalLayout;
 use super::manifest::{Manifest, SegmentSpan};
+use super::pages::Pages;
 use super::preamble::Preamble;
 use super::record;
 use super::scan::{ScannedJournal, UsedSegment};
 use super::segment::{self, RetiredSegment, Segment};
 use crate::disk::folder::Folder;
-use crate::disk::uncached::{PAGE_BYTES, padding};
+use crate::disk::uncached::PAGE_BYTES;
 use crate::message::record::Record;
 use crate::types::Decree;
 
 /// Records leave this room at the end of a segment for marks and prune entries. If old segments are
 /// small, several of them must go before the next one fits. Bytes.
 const RESERVED_BYTES: usize = 32 * (ENTRY_HEADER_BYTES + 8);
-/// The buffer shrinks to this size after a large group. Bytes.
-const BUFFER_KEPT_BYTES: usize = 4 << 20;
+/// A write of fewer bytes of entries is short.
+const SHORT_BYTES: usize = 16 << 10;
+pub const SHORT_WRITES: u32 = 16;
+pub const ZEROS_AHEAD_BYTES: usize = 128 << 10;
 
 /// The writing end of a journal.
 #[derive(Debug)]
@@ -41,10 +51,17 @@ pub struct Appender {
     kept: VecDeque<UsedSegment>,
     active: Segment,
     manifest: Manifest,
-    /// Padding, then the entries that may not be durable yet. They follow the `end` of the active segment.
-    buffer: Vec<u8>,
-    /// The length of the padding. With it, the disk can read the entries where they are.
-    padding: usize,
+    /// The entries that may not be durable yet. They follow the `end` of the active segment.
+    pages: Pages,
+    /// Whether `pages` still lacks what an earlier process wrote into the last page.
+    lacks_front: bool,
+    /// The length of the entries, while a write has their buffer.
+    lent_bytes: usize,
+    /// The active segment was written up to here, perhaps with zeros.
+    written_to: usize,
+    short_writes: u32,
+    /// Whether the file system has refused a write to the durable handle.
+    refuses_handle: bool,
     /// The number of the last record, buffered or not.
     seq: u64,
     /// The number of the last durable record.
@@ -62,14 +79,19 @@ pub struct NoRoom;
 
 impl Appender {
     pub fn new(folder: Arc<dyn Folder>, shape: JournalLayout, found: ScannedJournal) -> Appender {
+        let end = found.kept.last().map_or(0, |active| active.end);
         Appender {
             folder,
             shape,
             kept: found.kept.into(),
             active: found.active,
             manifest: found.manifest,
-            buffer: Vec::new(),
-            padding: 0,
+            pages: Pages::behind(end % PAGE_BYTES),
+            lacks_front: true,
+            lent_bytes: 0,
+            written_to: end,
+            short_writes: 0,
+            refuses_handle: false,
             seq: found.seq,
             durable: found.seq,
             marked: false,
@@ -97,8 +119,12 @@ impl Appender {
         let first = segment::create(&*folder, shape.owner, 1, length)?;
         let mut appender = Appender {
             kept: VecDeque::new(),
-            buffer: Vec::new(),
-            padding: 0,
+            pages: Pages::default(),
+            lacks_front: false,
+            lent_bytes: 0,
+            written_to: 0,
+            short_writes: 0,
+            refuses_handle: false,
             seq: 0,
             durable: 0,
             marked: true,
@@ -133,7 +159,7 @@ impl Appender {
         })?;
         self.seq += 1;
         if record::is_single(kind) {
-            let payload = &self.buffer[payload];
+            let payload = &self.pages.buffer[payload];
             self.preamble.singles.put(self.seq, kind, payload);
         }
         if let Some((decree, batch)) = batch {
@@ -162,26 +188,97 @@ impl Appender {
         if self.buffered() == 0 {
             return Ok(());
         }
-        let active = self.kept.back().expect("one is active");
-        let (begin, length) = (active.end, self.buffered());
-        // Only whole pages can bypass the cache. Segments end at a page boundary.
-        let end = (begin + length).next_multiple_of(PAGE_BYTES);
-        self.buffer.resize(self.padding + end - begin, 0);
-        let pages = &self.buffer[self.padding..];
-        let written = self.active.file.write_uncached(pages, begin as u64);
-        self.buffer.truncate(self.padding + length);
-        written?;
-        self.active.file.sync()?;
+        let end = self.end() - self.buffered();
+        if self.lacks_front {
+            let offset = end - end % PAGE_BYTES;
+            self.active
+                .file
+                .read_at(self.pages.front(), offset as u64)?;
+            self.lacks_front = false;
+        }
+        let handle = self.handle();
+        let (buffer, range, offset) = self.lend(handle.is_some());
+        let (file, pages) = (&self.active.file, &buffer[range]);
+        let written = match &handle {
+            Some(handle) => handle.write_all_at(pages, offset),
+            None => file
+                .write_uncached(pages, offset)
+                .and_then(|()| file.sync()),
+        };
+        let written_to = offset + pages.len() as u64;
+        self.pages.give_back(buffer, self.lent_bytes);
+        match written {
+            Err(error) if handle.is_some() && error.kind() == io::ErrorKind::InvalidInput => {
+                self.refuses_handle = true;
+                return self.commit();
+            }
+            written => written?,
+        }
         let span = self.needed();
         self.manifest.write(span)?;
-        let active = self.kept.back_mut().expect("one is active");
-        active.end += length;
-        self.durable = self.seq;
-        self.buffer.clear();
-        self.buffer.shrink_to(BUFFER_KEPT_BYTES);
-        self.padding = padding(&self.buffer, active.end);
-        self.buffer.resize(self.padding, 0);
+        self.on_durable(written_to);
         Ok(())
+    }
+
+    /// Whether a [`begin_write`](Self::begin_write) would succeed.
+    pub(super) fn can_write_apart(&self) -> bool {
+        !self.lacks_front && self.needed() == self.manifest.span() && self.handle().is_some()
+    }
+
+    /// The write that makes the buffer durable, if it takes no more than that. The next call to
+    /// the appender must be [`end_write`](Self::end_write).
+    pub(super) fn begin_write(&mut self) -> Option<FileWrite> {
+        let file = self.handle().filter(|_| self.can_write_apart())?;
+        let (buffer, range, offset) = self.lend(true);
+        Some(FileWrite {
+            file,
+            buffer,
+            range,
+            offset,
+        })
+    }
+
+    /// Unless the write `succeeded`, the entries stay in the buffer.
+    pub(super) fn end_write(&mut self, write: FileWrite, succeeded: bool) {
+        self.pages.give_back(write.buffer, self.lent_bytes);
+        if succeeded {
+            self.on_durable(write.offset + write.range.len() as u64);
+        }
+    }
+
+    fn handle(&self) -> Option<Arc<std::fs::File>> {
+        let handle = self.active.file.durable_handle();
+        handle.filter(|_| !self.refuses_handle)
+    }
+
+    /// The buffer, the range of the pages to write, and their offset in the file.
+    fn lend(&mut self, may_add_zeros: bool) -> (Vec<u8>, Range<usize>, u64) {
+        self.lent_bytes = self.buffered();
+        let begin = (self.end() - self.lent_bytes) / PAGE_BYTES * PAGE_BYTES;
+        let mut end = self.end().next_multiple_of(PAGE_BYTES);
+        let is_short = self.lent_bytes < SHORT_BYTES;
+        self.short_writes = if is_short {
+            self.short_writes.saturating_add(1)
+        } else {
+            0
+        };
+        if may_add_zeros && self.short_writes > SHORT_WRITES && end > self.written_to {
+            let length = usize::try_from(self.active.header.length).unwrap_or(usize::MAX);
+            // Segments end at a page boundary.
+            end = length.min(end + ZEROS_AHEAD_BYTES);
+        }
+        let (buffer, range) = self.pages.lend(end - begin);
+        (buffer, range, begin as u64)
+    }
+
+    fn on_durable(&mut self, written_to: u64) {
+        let written_to = usize::try_from(written_to).expect("within a segment");
+        self.written_to = self.written_to.max(written_to);
+        let end = self.end();
+        self.kept.back_mut().expect("one is active").end = end;
+        self.durable = self.seq;
+        self.index.on_durable();
+        self.pages.clear();
     }
 
     /// The same, with an error that names the file.
@@ -208,15 +305,26 @@ impl Appender {
         assert_eq!(next.header.number, number + 1, "segments have no gaps");
         self.active.file.drop_cache();
         self.active = next;
+        self.pages.begin_page();
+        (self.lacks_front, self.written_to) = (false, 0);
         self.begin();
+    }
+
+    /// The active segment has the file of an old one, so it needs no zeros.
+    pub(super) fn mark_recycled(&mut self) {
+        self.written_to = usize::MAX;
+    }
+
+    /// Whether a segment holds nothing but decrees up to this one, and is not the active one.
+    pub(super) fn can_prune(&self, decree: Decree) -> bool {
+        self.kept.len() > 1 && self.kept[0].newest <= decree
     }
 
     /// Notes that nobody needs the decrees up to `decree`. Returns true if the caller can remove
     /// segments after the next commit.
     #[must_use]
     pub fn prune(&mut self, decree: Decree) -> bool {
-        let first_two = (self.kept.front(), self.kept.len());
-        let removable = matches!(first_two, (Some(oldest), 2..) if oldest.newest <= decree);
+        let removable = self.can_prune(decree);
         if removable && decree > self.preamble.pruned {
             let pruned = decree.0.to_le_bytes();
             let seq = self.seq;
@@ -253,7 +361,7 @@ impl Appender {
     }
 
     pub fn buffered(&self) -> usize {
-        self.buffer.len() - self.padding
+        self.pages.entries_bytes()
     }
 
     /// Whether the file states how far it is durable.
@@ -359,11 +467,16 @@ impl Appender {
         write: impl FnOnce(&mut Vec<u8>),
     ) -> Result<Range<usize>, NoRoom> {
         let header = self.active.header;
-        let (begin, end) = (self.buffer.len(), self.end());
+        let (begin, end) = (self.pages.buffer.len(), self.end());
         let place = (header.salt, end);
-        let payload = write_entry(&mut self.buffer, place, (kind, seq, self.durable), write);
+        let payload = write_entry(
+            &mut self.pages.buffer,
+            place,
+            (kind, seq, self.durable),
+            write,
+        );
         if (self.end() + reserved) as u64 > header.length {
-            self.buffer.truncate(begin);
+            self.pages.buffer.truncate(begin);
             return Err(NoRoom);
         }
         self.marked = false;

@@ -21,6 +21,7 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::io;
 use std::ops::RangeInclusive;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use tracing::warn;
@@ -50,7 +51,7 @@ pub struct EntryLocation {
 
 /// The positions of the bodies of learned decrees. The writer and the [`Archive`] share it.
 #[derive(Debug, Default)]
-pub struct Index(Mutex<VecDeque<Learned>>);
+pub struct Index(Mutex<VecDeque<Learned>>, AtomicU64);
 
 #[derive(Clone, Copy, Debug)]
 struct Learned {
@@ -75,6 +76,18 @@ impl Index {
             value,
             place,
         });
+    }
+
+    /// The records of all decrees so far are durable.
+    pub(super) fn on_durable(&self) {
+        if let Some(last) = lock(&self.0).back() {
+            self.1.store(last.decree.0, Ordering::Release);
+        }
+    }
+
+    /// The newest decree whose record is durable.
+    pub(crate) fn durable(&self) -> Decree {
+        Decree(self.1.load(Ordering::Acquire))
     }
 
     /// Removes the decrees up to this one.
@@ -114,12 +127,18 @@ impl Index {
         }
     }
 
-    fn find(&self, decree: Decree, value: Value) -> Option<EntryLocation> {
+    pub(crate) fn find(&self, decree: Decree, value: Value) -> Option<EntryLocation> {
         let all = lock(&self.0);
         let place = all.binary_search_by_key(&decree, |learned| learned.decree);
         let learned = all[place.ok()?];
         (learned.value == value).then_some(learned.place)
     }
+}
+
+/// The body in the bytes that were read from this place, if they are a sound entry.
+pub(crate) fn body_in(bytes: &[u8], place: EntryLocation) -> Option<(record::Head, &[u8])> {
+    let entry = Entry::at(bytes, place.salt, place.offset)?;
+    record::body(entry.header.kind, entry.payload)
 }
 
 /// Reads back what was learned. See the [module](self).
@@ -194,9 +213,7 @@ impl Archive {
     fn body(&mut self, decree: Decree, value: Value) -> Option<Body> {
         let place = self.index.find(decree, value)?;
         let read = self.read(place).and_then(|()| {
-            let entry = Entry::at(&self.bytes, place.salt, place.offset);
-            let body = entry.and_then(|entry| record::body(entry.header.kind, entry.payload));
-            let (head, body) = body.ok_or(io::ErrorKind::InvalidData)?;
+            let (head, body) = body_in(&self.bytes, place).ok_or(io::ErrorKind::InvalidData)?;
             if (head.decree, head.value) == (decree, value) {
                 Ok(self.pool.copy(body))
             } else {

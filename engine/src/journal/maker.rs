@@ -10,8 +10,6 @@ use std::sync::mpsc::{
 use std::thread;
 use std::time::Duration;
 
-use twostep_net::WakeUp;
-
 use super::error::JournalError;
 use super::format::Owner;
 use super::retired::RetiredSegments;
@@ -28,9 +26,18 @@ const REST: Duration = Duration::from_millis(100);
 #[derive(Debug)]
 pub(super) struct Maker {
     tasks: SyncSender<Task>,
-    made: Receiver<io::Result<Segment>>,
+    made: Receiver<io::Result<Spare>>,
+    /// What [`Maker::has_made`] has found.
+    found: Option<io::Result<Spare>>,
     /// The length of all retired segments. Bytes.
     retired_bytes: Arc<AtomicU64>,
+}
+
+/// A segment that was made ahead.
+#[derive(Debug)]
+pub(super) struct Spare {
+    pub segment: Segment,
+    pub is_recycled: bool,
 }
 
 #[derive(Debug)]
@@ -40,11 +47,11 @@ enum Task {
 }
 
 impl Maker {
-    /// Starts the thread. It calls `wake_up` when a segment is ready.
+    /// Starts the thread. It calls `wake` when a segment is ready.
     pub fn start(
         folder: Arc<dyn Folder>,
         owner: Owner,
-        wake_up: WakeUp,
+        wake: impl Fn() + Send + 'static,
     ) -> Result<Maker, JournalError> {
         let (tasks, to_do) = sync_channel(TASKS_MAX);
         let (done, made) = sync_channel(TASKS_MAX);
@@ -54,10 +61,14 @@ impl Maker {
             while let Ok(task) = to_do.recv() {
                 match task {
                     Task::Make { number, length } => {
-                        let segment = match retired.recycle(owner, number, length) {
-                            Some(segment) => Ok(segment),
-                            None => segment::create(&*folder, owner, number, length),
-                        };
+                        let recycled = retired.recycle(owner, number, length);
+                        let is_recycled = recycled.is_some();
+                        let create = || segment::create(&*folder, owner, number, length);
+                        let segment = recycled.map_or_else(create, Ok);
+                        let segment = segment.map(|segment| Spare {
+                            segment,
+                            is_recycled,
+                        });
                         let segment = segment.map_err(|error| match error {
                             JournalError::Io { source, .. } => source,
                             other => io::Error::other(other),
@@ -68,7 +79,7 @@ impl Maker {
                         if done.send(segment).is_err() {
                             return;
                         }
-                        wake_up.wake();
+                        wake();
                     }
                     Task::Retire(segments) => retired.add(segments),
                 }
@@ -79,6 +90,7 @@ impl Maker {
         Ok(Maker {
             tasks,
             made,
+            found: None,
             retired_bytes,
         })
     }
@@ -89,7 +101,10 @@ impl Maker {
     }
 
     /// The next segment, or why it cannot be created, if that is known within `patience`.
-    pub fn wait(&self, patience: Duration) -> Option<io::Result<Segment>> {
+    pub fn wait(&mut self, patience: Duration) -> Option<io::Result<Spare>> {
+        if self.found.is_some() {
+            return self.found.take();
+        }
         match self.made.recv_timeout(patience) {
             Ok(made) => Some(made),
             Err(RecvTimeoutError::Timeout) => None,
@@ -97,12 +112,17 @@ impl Maker {
         }
     }
 
-    pub fn take(&self) -> Option<io::Result<Segment>> {
-        match self.made.try_recv() {
+    pub fn has_made(&mut self) -> bool {
+        self.found = self.take();
+        self.found.is_some()
+    }
+
+    pub fn take(&mut self) -> Option<io::Result<Spare>> {
+        self.found.take().or_else(|| match self.made.try_recv() {
             Ok(made) => Some(made),
             Err(TryRecvError::Empty) => None,
             Err(TryRecvError::Disconnected) => Some(Err(ended())),
-        }
+        })
     }
 
     /// Recycles or removes segments in this order. They stay in `segments` if too many tasks wait.
@@ -153,7 +173,7 @@ mod tests {
             epoch: Epoch(0),
             node: NodeId(0),
         };
-        let maker = Maker::start(folder, owner, WakeUp::new(|| {})).unwrap();
+        let mut maker = Maker::start(folder, owner, || {}).unwrap();
         let begun = Instant::now();
         for _ in 0..3 {
             assert!(maker.ask(1, 1 << 20));

@@ -18,7 +18,7 @@
 //!   ([`preamble`]), so the journal can retire a whole segment when no role needs its decrees.
 //! - The node's loop never waits for the disk, and [`recorder`] bounds what waits for it.
 //!
-//! *Cost.* Each record costs a copy and a checksum, each group of records one write and one sync. A
+//! *Cost.* Each record costs a copy and a checksum, each group of records one durable write. A
 //! start reads everything twice: to check it, and to use it. A node that has kept its state reads only
 //! the newest segments (`skipped`).
 //!
@@ -29,7 +29,8 @@
 //! | [`manifest`] | which segments there must be |
 //! | [`scan`], [`records`] | checks a journal when it is opened, and reads its records |
 //! | [`opened`], [`appender`] | a journal that is open, and its writing end |
-//! | [`writer`], [`recorder`] | the thread that writes, and the node's side of it |
+//! | [`writer`], [`recorder`] | forms groups and writes them; the node's side of that |
+//! | `in_ring`, `pages` | the writer on a loop with `io_uring`; the memory of a write |
 //! | [`archive`] | reads learned decrees back while the journal is written |
 
 #![expect(
@@ -43,10 +44,12 @@ pub mod archive;
 pub mod bodies;
 mod error;
 pub mod format;
+mod in_ring;
 mod layout;
 mod maker;
 pub mod manifest;
 pub mod opened;
+mod pages;
 pub mod preamble;
 pub mod record;
 pub mod recorder;

@@ -149,6 +149,14 @@ impl Journal {
         archive
     }
 
+    /// Where the bodies of the learned decrees are.
+    pub(crate) fn index(&self) -> Arc<super::archive::Index> {
+        let index = self.appender.index();
+        // Opening has synced what an earlier process wrote.
+        index.on_durable();
+        index
+    }
+
     /// The segments that an earlier process retired.
     pub fn retired(&self) -> &[RetiredSegment] {
         &self.retired

@@ -128,9 +128,9 @@ pub(super) fn is_checkpoint(kind: u8) -> bool {
     kind == CHECKPOINT
 }
 
-/// Whether the record need not be synced at once: only the next checkpoint relies on it.
+/// Whether the record need not be synced at once, because no message waits for it.
 pub fn may_wait(kind: u8) -> bool {
-    kind == LEARNED
+    matches!(kind, LEARNED | SEEN_VOTES)
 }
 
 pub fn is_learned(kind: u8) -> bool {

@@ -6,6 +6,7 @@
 //! | [`Recorder::store`] | for every record |
 //! | [`Recorder::hand_over`] | at the end of every turn |
 //! | [`Recorder::stored`], [`Recorder::changed`] | at the beginning of every turn |
+//! | `collect`, `submit` | around these, on a loop with `io_uring` |
 //! | [`Recorder::takes_more`] | before input that may lead to records |
 //!
 //! *Bounds.* At most [`CHUNKS_MAX`] chunks wait in the queue. Further records wait here. From
@@ -14,14 +15,16 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::mpsc::sync_channel;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use tracing::warn;
-use twostep_net::{Idle, Sleeper, WakeUp, queue};
+use twostep_net::{Idle, Net, Sleeper, WakeUp, queue};
 
 use super::error::JournalError;
-use super::maker::Maker;
+use super::in_ring::RingWriter;
+use super::maker::{Maker, Spare};
 use super::opened::Journal;
 use super::shared::{Chunk, JournalStats, Shared, body_bytes};
 use super::writer::{Pending, Writer};
@@ -53,6 +56,7 @@ pub struct Recorder {
     state: JournalState,
     waker: WakeUp,
     thread: Option<JoinHandle<()>>,
+    ring: RingWriter,
     /// Faults that a test injects.
     faults: Option<DiskFaultHandle>,
     /// The last record that was stored.
@@ -75,25 +79,29 @@ impl Recorder {
         // Nobody waits for empty chunks, so nobody is woken.
         let (back, spent) = queue::bounded(CHUNKS_MAX, WakeUp::new(|| {}));
         let (folder, owner) = (journal.folder(), journal.owner());
-        let maker = Maker::start(folder, owner, waker.clone())?;
+        let wakers = [waker.clone(), loop_waker.clone()];
+        let maker = Maker::start(folder, owner, move || wakers.iter().for_each(WakeUp::wake))?;
         let retired = journal.retired().to_vec();
         let (appender, spare) = journal.into_appender();
-        let writer = Writer {
+        let writer = Box::new(Writer {
             appender,
-            spare,
+            spare: spare.map(|segment| Spare {
+                segment,
+                is_recycled: false,
+            }),
             chunks,
             spent: back,
             shared: Arc::clone(&shared),
             maker,
             loop_waker,
-            sleeper,
             quota_bytes,
             pending: Pending::default(),
             retired,
-        };
+        });
+        let ((to_loop, from_thread), (to_thread, from_loop)) = (sync_channel(1), sync_channel(1));
         let thread = thread::Builder::new().name("journal".to_owned());
         let thread = thread
-            .spawn(move || writer.run())
+            .spawn(move || writer.run(sleeper, &to_loop, &from_loop))
             .map_err(JournalError::Thread)?;
         Ok(Recorder {
             chunk: Chunk::new(),
@@ -104,6 +112,7 @@ impl Recorder {
             state: JournalState::Ok,
             waker,
             thread: Some(thread),
+            ring: RingWriter::new(from_thread, to_thread),
             faults: None,
             handed: RecordSeq(0),
         })
@@ -122,7 +131,7 @@ impl Recorder {
         self.shared
             .waiting_bytes
             .fetch_add(bytes, Ordering::Relaxed);
-        self.chunk.push((seq, record.clone()));
+        self.chunk.push_back((seq, record.clone()));
         self.handed = seq;
     }
 
@@ -141,6 +150,37 @@ impl Recorder {
                 self.chunk = chunk;
             }
         }
+    }
+
+    /// The node waits for the records up to `seq`, so none of them may wait for later ones.
+    pub fn hurry(&self, seq: RecordSeq) {
+        if self.shared.awaited.fetch_max(seq.0, Ordering::Relaxed) < seq.0 {
+            self.waker.wake();
+        }
+    }
+
+    /// Ends a write that has completed in the ring of `net`.
+    pub(crate) fn collect(&mut self, net: &mut Net) {
+        self.ring.collect(net, Duration::ZERO);
+    }
+
+    /// Writes what was handed over through the ring of `net`, if it has one.
+    pub(crate) fn submit(&mut self, net: &mut Net) {
+        if net.takes_file_write() {
+            self.shared.has_ring.store(true, Ordering::Relaxed);
+        }
+        self.ring.submit(net);
+    }
+
+    /// When [`submit`](Self::submit) has work without further records.
+    pub(crate) fn deadline(&self) -> Option<Instant> {
+        self.ring.deadline
+    }
+
+    /// Waits for the write in the ring of `net`. Otherwise a recorder that is dropped cannot write its
+    /// last records.
+    pub(crate) fn leave_ring(&mut self, net: &mut Net) {
+        self.ring.collect(net, ENDS_WITHIN);
     }
 
     /// The last durable record, if it has changed since the last call.
@@ -214,6 +254,8 @@ impl Drop for Recorder {
         };
         let until = Instant::now() + ENDS_WITHIN;
         while !thread.is_finished() {
+            // The thread may lend the writer once more before it sees the flag.
+            self.ring.close();
             if Instant::now() > until {
                 warn!(
                     "the journal's disk does not respond: the last records are lost, as in a power cut"

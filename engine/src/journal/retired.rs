@@ -1,14 +1,16 @@
 //! Segments that the journal no longer needs. New segments get their files.
 //!
-//! A new file must be filled with zeros and synced, or each later sync would also write metadata. So
-//! it costs as many bytes as the journal will write to it. A recycled one costs two syncs.
+//! Each first write to a place of a new file also writes metadata. A recycled file costs two syncs, and
+//! nothing after that.
 //!
 //! *Rules.* The oldest segment goes first, so that none is missing in the middle. A file that has
-//! another length than the next segment is removed. So are the oldest ones if there are more than
+//! another length than the next segment is removed, and so is one that the kept order has
+//! under another name. So are the oldest ones if there are more than
 //! [`KEPT_BYTES_MAX`], and all if the disk is nearly full. The files never make a journal larger than
 //! it was before they were retired.
 
 use std::collections::VecDeque;
+use std::os::unix::fs::MetadataExt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -57,7 +59,9 @@ impl RetiredSegments {
     /// Makes the segment `number` from an old one; none if there is none of this length.
     pub fn recycle(&mut self, owner: Owner, number: u64, length: u64) -> Option<Segment> {
         while let Some(oldest) = self.segments.front() {
-            if oldest.length == length {
+            let path = self.folder.path().join(file_name(oldest.number));
+            let is_shared = path.metadata().is_ok_and(|about| about.nlink() > 1);
+            if oldest.length == length && !is_shared {
                 match segment::recycle(&*self.folder, owner, *oldest, number) {
                     Ok(segment) => {
                         self.forget_oldest();

@@ -1,6 +1,6 @@
 //! The files of a journal.
 //!
-//! A new file is called [`NEXT_FILE`] until it is full of zeros and synced. A [recycled](super::retired)
+//! A new file is called [`NEXT_FILE`] until its space is reserved and synced. A [recycled](super::retired)
 //! one keeps its old name until its new header is synced. So each segment that the journal needs has
 //! an intact header, and disk space for all its entries.
 
@@ -81,6 +81,17 @@ pub fn numbers(folder: &dyn Folder) -> Result<Vec<u64>, JournalError> {
     Ok(numbers)
 }
 
+/// Waits until no write of an earlier process to the journal in `folder` is in flight.
+pub(crate) fn await_earlier_writes(folder: &dyn Folder) {
+    // The newest segment may be a spare.
+    for number in numbers(folder).unwrap_or_default().iter().rev().take(2) {
+        let path = folder.path().join(file_name(*number));
+        if !crate::disk::direct::await_writes(&path) {
+            tracing::warn!("{}: another process has it open", path.display());
+        }
+    }
+}
+
 /// Creates an empty, durable segment in a new file.
 pub fn create(
     folder: &dyn Folder,
@@ -92,8 +103,6 @@ pub fn create(
         folder.remove_if_present(NEXT_FILE)?;
         let file = folder.create(NEXT_FILE)?;
         file.preallocate(length)?;
-        // The appender writes whole pages, so nobody reads these zeros.
-        file.drop_cache();
         begin(folder, file, NEXT_FILE, (owner, number, length))
     };
     make().map_err(|source| failed(folder, &file_name(number), "make", source))

@@ -1,5 +1,6 @@
 //! What the journal's writer and the node's loop share. Neither waits for the other.
 
+use std::collections::VecDeque;
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard};
@@ -14,7 +15,7 @@ use crate::message::record::Record;
 use crate::types::{Decree, RecordSeq};
 
 /// Records on their way to the writer.
-pub(super) type Chunk = Vec<(RecordSeq, Record)>;
+pub(super) type Chunk = VecDeque<(RecordSeq, Record)>;
 
 /// The length of the body that a record holds.
 pub(super) fn body_bytes(stored: &Record) -> usize {
@@ -36,6 +37,8 @@ const FAILED: u8 = 2;
 pub(super) struct Shared {
     began: Instant,
     durable: AtomicU64,
+    /// The node waits for the records up to this one, whatever their kind.
+    pub awaited: AtomicU64,
     trouble: AtomicU8,
     /// When the writer began to use the disk, in nanoseconds since `began`, plus one; 0 if it does
     /// not.
@@ -46,6 +49,8 @@ pub(super) struct Shared {
     /// Nobody needs the decrees up to this one.
     pruned: AtomicU64,
     pub stopping: AtomicBool,
+    /// Whether the loop can write through its ring.
+    pub has_ring: AtomicBool,
     pub low_space: AtomicBool,
     /// Whether only the room is left that is kept for what frees space.
     pub on_reserve: AtomicBool,
@@ -72,12 +77,14 @@ impl Shared {
         Shared {
             began: Instant::now(),
             durable: AtomicU64::new(0),
+            awaited: AtomicU64::new(0),
             trouble: AtomicU8::new(OK),
             busy_since: AtomicU64::new(0),
             waiting_records: AtomicUsize::new(0),
             waiting_bytes: AtomicUsize::new(0),
             pruned: AtomicU64::new(0),
             stopping: AtomicBool::new(false),
+            has_ring: AtomicBool::new(false),
             low_space: AtomicBool::new(false),
             on_reserve: AtomicBool::new(false),
             stats: Mutex::new(JournalStats {

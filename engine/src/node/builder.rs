@@ -3,18 +3,19 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use tracing::warn;
+use tracing::info;
 use twostep_net::pool::Pool;
 use twostep_net::{ClockOffset, Reactor, Sleeper, queue};
 
 use super::host::effects::ClientLinks;
 use super::host::epoch_resources::EpochResources;
 use super::host::faults::ControlPort;
+use super::host::line_limit::LineLimit;
 use super::host::links;
 use super::host::links::LinkDirectory;
 use super::host::node_discovery::{NodeDiscovery, announcement};
 use super::host::prober::Prober;
-use super::host::replica_host::{Hosted, Identification, LineLimit, ReplicaHost};
+use super::host::replica_host::{Hosted, Identification, ReplicaHost};
 use super::host::single_loop::{LocalExecution, SingleLoop};
 use super::host::snapshots::Snapshots;
 use super::lanes::{Loops, LoopsPlan};
@@ -24,6 +25,7 @@ use super::lifecycle::epoch_removal::EpochRemoval;
 use super::lifecycle::kept_state;
 use super::observe::control;
 use super::observe::stall::Stall;
+use super::order::{OrderPort, OrderThreads};
 use super::setup::epochs::{Epochs, destroy_old_keys};
 use super::setup::folder;
 use super::setup::tunables::{Durability, NodeOptions};
@@ -66,7 +68,9 @@ impl NodeBuilder {
     /// Gives the node at least this many lanes. With two or more, a slow state machine does not hold the order up.
     #[must_use]
     pub fn lanes_min(mut self, lanes: usize) -> NodeBuilder {
-        self.config.options.lanes = self.config.options.lanes.max(lanes);
+        if self.config.options.lane_count() < lanes {
+            self.config.options.lanes = lanes;
+        }
         self
     }
 
@@ -121,13 +125,15 @@ impl NodeBuilder {
             clusters,
         } = self.config;
         let lock = folder::lock(&folder)?;
+        durable::await_earlier_writes(&epochs.newest());
         if !epochs.is_first() {
             folder::unmark_never_ran(&folder)?;
             destroy_old_keys(&identity_path, &identity);
         }
         let configuration = Arc::clone(&cluster.configuration);
         configured.log_unfit(&configuration);
-        let options = configured.fitted(&configuration);
+        let mut options = configured.fitted(&configuration);
+        options.lanes = options.lane_count();
         let clock = ClockOffset::default();
         clock.set_ms(options.clock_offset_ms);
         let verifier = RequestVerifier::new(&configuration, node, Arc::clone(&identity));
@@ -154,8 +160,12 @@ impl NodeBuilder {
         let release = state_machine.release();
         configuration.check_spoken(release)?;
         let tentative = cluster.tentative && can_undo(&mut *state_machine);
+        let responder = state_machine.responder();
         let mut executor = Executor::new(&clusters[0].configuration, state_machine);
         executor.keep_stream(options.stream_bytes);
+        let order_threads = OrderThreads::start(&folder, executor.stream(), responder, &options);
+        let order_threads = order_threads.map_err(NodeError::Thread)?;
+        let order = Arc::clone(&order_threads.order);
         let (newest, me) = (epochs.newest(), (&*configuration, node));
         let has_journal = options.durability == Durability::Sync;
         let mut durable = None;
@@ -173,13 +183,14 @@ impl NodeBuilder {
                 load_first_state(&folder, &clusters[0], &mut executor)?;
             }
             if has_journal {
-                epochs.replay(&clusters, &identity, &configured, &mut executor)?;
+                epochs.replay(&clusters, &identity, &configured, (&mut executor, &order))?;
             } else if !epochs.is_first() {
                 executor.enter(&configuration, None);
             }
         }
         if let Some(durable) = &mut durable {
             durable.halted_at = stall.halt();
+            durable.attach(&order, &configuration);
             executor.begin_keeping();
         }
         let disk_history = match &durable {
@@ -189,6 +200,9 @@ impl NodeBuilder {
             None => standing_in_memory(&epochs, &configuration, node, &options, self.first_start)?,
         };
         let pool = Pool::new(options.pool_bytes);
+        for reactor in &mut reactors {
+            reactor.net().use_pool(pool.clone());
+        }
         let setup = Setup {
             configuration: Arc::clone(&configuration),
             me: node,
@@ -196,6 +210,7 @@ impl NodeBuilder {
             verifier: Arc::clone(&verifier),
             tuning: Tuning {
                 tentative,
+                snapshots_may_differ: executor.machine().is_external(),
                 read_lease: cluster.read_lease.then_some(READ_LEASE),
                 ..options.tuning()
             },
@@ -248,6 +263,7 @@ impl NodeBuilder {
             now,
         );
         host.stall = executor.machine().is_external().then_some(stall);
+        host.outbox.order = Some(Arc::clone(&order));
         host.wall_clock = Some(WallClock::new(clock.clone()));
         if let Some(Durable { journal, .. }) = durable {
             let recorder = Recorder::start(journal, waker.clone(), options.journal_quota_bytes)?;
@@ -298,10 +314,12 @@ impl NodeBuilder {
                 encoder,
                 control,
                 refusal_lines: LineLimit::new(now),
+                followers: OrderPort::new(&order, reactor.waker()),
                 succession,
             };
             Box::new(move || {
                 reactor.run(&mut single)?;
+                single.host.close_journal(Some(reactor.net()));
                 if let Some(ended) = single.succession.ended.take() {
                     return ended;
                 }
@@ -325,6 +343,7 @@ impl NodeBuilder {
             work,
             identification,
             stopper,
+            _order: order_threads,
             _snapshots: snapshots_thread,
             _control: server,
             _lock: lock,
@@ -336,7 +355,7 @@ impl NodeBuilder {
 fn can_undo(state_machine: &mut dyn StateMachine) -> bool {
     let can = state_machine.undo().is_some();
     if !can {
-        warn!(
+        info!(
             "tentative execution is off at this node: its state machine does not support undo. Clients get its replies \
              after four message delays"
         );

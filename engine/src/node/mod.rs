@@ -70,6 +70,7 @@ mod host;
 mod lanes;
 mod lifecycle;
 mod observe;
+mod order;
 #[cfg(feature = "program")]
 pub mod program;
 mod setup;
@@ -78,6 +79,8 @@ pub use builder::NodeBuilder;
 pub use host::descriptors::raise_limit as raise_descriptor_limit;
 pub use host::replica_host::Hosted;
 pub use host::report::cpu_seconds;
+#[cfg(feature = "ops")]
+pub(crate) use host::report::resident_bytes;
 pub use lifecycle::durable::StatePlace;
 pub use lifecycle::newcomer::Newcomer;
 pub use lifecycle::{backup, durable, migration, testnet};
@@ -92,7 +95,7 @@ pub use setup::cluster::{ClusterFile, check_format, roles_in_words};
 pub use setup::config::NodeConfig;
 pub use setup::remote_cluster::{FetchError, RemoteCluster};
 pub use setup::tunables::NodeOptions;
-pub use setup::{client_folder, cluster, config, file, folder, tunables};
+pub use setup::{client_folder, cluster, config, file, folder, tunables, units};
 
 /// Why a node cannot start or go on.
 #[derive(Debug, Error)]
@@ -144,6 +147,7 @@ pub struct Node {
     work: Box<dyn FnOnce() -> Result<(), NodeError>>,
     identification: host::replica_host::Identification,
     stopper: Stopper,
+    _order: order::OrderThreads,
     _snapshots: host::snapshots::SnapshotsThread,
     _control: observe::control::Server,
     _lock: setup::folder::FolderLock,

@@ -3,22 +3,32 @@
 //! A hard link fails if its name exists, so only one writer makes the next version. Unlike with a
 //! file lock, a suspended writer holds nobody up.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 
+use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 
-use super::memory::{Memory, Versioned};
+use super::memory::{Memory, Versioned, in_time};
 
-/// An existing folder, on a file system with hard links and coherent lookups. It needs a tokio runtime.
+/// The most threads that one folder occupies. If it hangs, they never end.
+const THREADS_MAX: usize = 8;
+
+/// The free threads of each folder that has calls under way.
+static THREADS: Mutex<BTreeMap<PathBuf, Weak<Semaphore>>> = Mutex::new(BTreeMap::new());
+
+/// An existing folder, on a file system with hard links and coherent lookups. It needs a tokio runtime
+/// with timers.
 #[derive(Clone, Debug)]
 pub struct FolderMemory(pub PathBuf);
 
 impl Memory for FolderMemory {
     async fn read(&self, key: &str) -> io::Result<Option<Versioned>> {
         let (folder, key) = (self.clone(), key.to_owned());
-        spawn_blocking(move || folder.read_newest(&key)).await?
+        self.on_thread(move || folder.read_newest(&key)).await
     }
 
     async fn swap(&self, key: &str, expected: Option<String>, bytes: Vec<u8>) -> io::Result<bool> {
@@ -26,11 +36,31 @@ impl Memory for FolderMemory {
             .map_or(Ok(0), |version| version.parse())
             .map_err(io::Error::other)?;
         let (folder, path) = (self.clone(), self.path(key, version.saturating_add(1)));
-        spawn_blocking(move || folder.create(&path, &bytes)).await?
+        self.on_thread(move || folder.create(&path, &bytes)).await
     }
 }
 
 impl FolderMemory {
+    async fn on_thread<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        in_time(async {
+            let thread = self.threads().acquire_owned().await;
+            spawn_blocking(move || (work(), thread).0).await?
+        })
+        .await
+    }
+
+    fn threads(&self) -> Arc<Semaphore> {
+        let mut all = THREADS.lock().unwrap_or_else(PoisonError::into_inner);
+        all.retain(|_, threads| threads.strong_count() > 0);
+        let threads = all.get(&self.0).and_then(Weak::upgrade);
+        let threads = threads.unwrap_or_else(|| Arc::new(Semaphore::new(THREADS_MAX)));
+        all.insert(self.0.clone(), Arc::downgrade(&threads));
+        threads
+    }
+
     fn read_newest(&self, key: &str) -> io::Result<Option<Versioned>> {
         let mut version = 0;
         while fs::exists(self.path(key, version + 1))? {

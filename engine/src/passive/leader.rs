@@ -1,21 +1,25 @@
 //! Decides one value for a key: reads, queries, commands. Each step waits for a majority.
 
-use std::io;
+use std::io::{self, ErrorKind};
+use std::pin::pin;
 use std::sync::OnceLock;
 use std::time::Duration;
 
 use futures_util::StreamExt;
+use futures_util::future::{Either, join_all, select};
 use futures_util::stream::FuturesUnordered;
 use thiserror::Error;
 
 use super::agent::AgentState;
 use super::clock::Clock;
-use super::memory::Memory;
+use super::memory::{Memory, no_answer};
 use crate::quorum::{FaultModel, Quorums};
 
 /// Says which store of which set this is. A store without it has lost its content, or never had any.
 const MEMBER_KEY: &str = "member";
 const PROBE_KEY: &str = "probe";
+/// Written once all stores are members. From then on no store may become one again.
+const FOUNDED_KEY: &str = "founded";
 const ROUNDS_MAX: u32 = 64;
 /// Rounds that fail for errors of stores, and not for other leaders.
 const FAILURES_MAX: u32 = 4;
@@ -64,26 +68,75 @@ impl<M: Memory, C: Clock> Leader<M, C> {
         })
     }
 
-    /// Makes a set of empty memories. One leader does this once, while all of them work.
+    /// Makes a set of empty memories, while all of them work. Repeat it after an error. It leaves a
+    /// whole set as it is.
     pub async fn initialize(&self) -> Result<(), PassiveError> {
-        let set = self.clock.random();
+        let (mut members, mut is_founded) = (Vec::new(), false);
         for (place, memory) in self.memories.iter().enumerate() {
-            let member = memory.read(MEMBER_KEY).await.map_err(failed(place))?;
-            if member.is_some() || !probe(memory, set).await.map_err(failed(place))? {
-                return Err(PassiveError::InUse(place + 1));
-            }
-        }
-        for (place, memory) in self.memories.iter().enumerate() {
-            let member = format!("{} in set {set}", self.member(place));
-            if !memory
-                .swap(MEMBER_KEY, None, member.into())
+            members.push(memory.read(MEMBER_KEY).await.map_err(failed(place))?);
+            is_founded |= memory
+                .read(FOUNDED_KEY)
                 .await
                 .map_err(failed(place))?
-            {
-                return Err(PassiveError::InUse(place + 1));
+                .is_some();
+        }
+        let begun = members.iter().position(Option::is_some);
+        let set = match begun {
+            Some(place) => self
+                .set_of(place)
+                .await
+                .map_err(|_| PassiveError::InUse(place + 1))?,
+            None => self.clock.random().to_string().into(),
+        };
+        let set = String::from_utf8_lossy(&set);
+        let (probe_key, member) = (format!("{PROBE_KEY}-{set}"), |place| {
+            format!("{} in set {set}", self.member(place)).into_bytes()
+        });
+        for (place, (memory, found)) in self.memories.iter().zip(&members).enumerate() {
+            // Only a store that an unfinished run has probed may still join. Another one may have lost votes.
+            let fits = match (found, begun) {
+                (Some(found), _) => Ok(found.bytes == member(place)),
+                (None, Some(_)) => memory
+                    .read(&probe_key)
+                    .await
+                    .map(|probe| probe.is_some() && !is_founded),
+                (None, None) => probe(memory, &probe_key, place).await,
+            };
+            if !fits.map_err(failed(place))? {
+                return Err(PassiveError::InUse(
+                    begun.filter(|_| found.is_none()).unwrap_or(place) + 1,
+                ));
+            }
+        }
+        for key in [MEMBER_KEY, FOUNDED_KEY] {
+            for (place, memory) in self.memories.iter().enumerate() {
+                if !write(memory, key, None, member(place))
+                    .await
+                    .map_err(failed(place))?
+                {
+                    return Err(PassiveError::InUse(place + 1));
+                }
             }
         }
         Ok(())
+    }
+
+    /// The stores that do not show in this time that they belong to a set, by their numbers from 1.
+    /// Calls succeed without them while they are fewer than half.
+    pub async fn lost_stores(&self, patience: Duration) -> Vec<(usize, io::Error)> {
+        let check =
+            async |place| match select(pin!(self.set_of(place)), pin!(self.clock.sleep(patience)))
+                .await
+            {
+                Either::Left((Err(PassiveError::Store(number, why)), _)) => Some((number, why)),
+                Either::Left(_) => None,
+                Either::Right(_) => Some((place + 1, no_answer(patience))),
+            };
+        join_all((0..self.memories.len()).map(check))
+            .await
+            .into_iter()
+            .flatten()
+            .collect()
     }
 
     /// The value of `key`, which never changes. If it has none yet, this tries to make it `wanted`.
@@ -97,6 +150,8 @@ impl<M: Memory, C: Clock> Leader<M, C> {
             let begun = self.clock.now();
             match self.round(key, wanted, highest).await {
                 Err(PassiveError::Outvoted(next)) if rounds < ROUNDS_MAX => highest = next,
+                Err(PassiveError::Store(_, why))
+                    if why.kind() == ErrorKind::ResourceBusy && rounds < ROUNDS_MAX => {}
                 Err(PassiveError::Store(..)) if failures < FAILURES_MAX => failures += 1,
                 outcome => return outcome,
             }
@@ -180,12 +235,16 @@ impl<M: Memory, C: Clock> Leader<M, C> {
         let after = rule(&before).ok_or(PassiveError::Outvoted(before.next))?;
         if after != before {
             let is_stored = self.memories[place]
-                .swap(key, version, after.to_bytes())
+                .swap(key, version.clone(), after.to_bytes())
                 .await
                 .map_err(failed(place))?;
             // The store may have been emptied since the read, and have lost a newer vote.
             self.set_of(place).await?;
             if !is_stored {
+                // A store that refuses each write must not pass for another leader: the others suffice.
+                if self.read(place, key).await.map_err(failed(place))?.1 == version {
+                    return Err(failed(place)(refuses_writes()));
+                }
                 return Err(PassiveError::Outvoted(before.next));
             }
         }
@@ -209,6 +268,7 @@ impl<M: Memory, C: Clock> Leader<M, C> {
             .read(MEMBER_KEY)
             .await
             .map_err(failed(place))?;
+        let is_empty = found.is_none();
         let set = found.and_then(|found| {
             Some(
                 found
@@ -217,12 +277,16 @@ impl<M: Memory, C: Clock> Leader<M, C> {
                     .to_vec(),
             )
         });
-        let advice = "name the stores in their first order, or run `twostep passive init`";
+        let why = || match is_empty {
+            true => format!(
+                "it has no `{MEMBER_KEY}`, so it was emptied or is new. If all are new, run `twostep passive init`"
+            ),
+            false => {
+                format!("it is not {expected} of this set; name the stores in their first order")
+            }
+        };
         set.filter(|set| self.set.get().is_none_or(|own| own == set))
-            .ok_or_else(|| {
-                io::Error::other(format!("it is not {expected}; {advice} for a new set"))
-            })
-            .map_err(failed(place))
+            .ok_or_else(|| failed(place)(io::Error::other(why())))
     }
 
     fn member(&self, place: usize) -> String {
@@ -230,21 +294,46 @@ impl<M: Memory, C: Clock> Leader<M, C> {
     }
 }
 
-/// Tries both kinds of condition. Returns false if this set has probed the memory before.
-async fn probe(memory: &impl Memory, set: u64) -> io::Result<bool> {
-    let key = &format!("{PROBE_KEY}-{set}");
-    if !memory.swap(key, None, vec![0]).await? {
+/// A write whose answer was lost may have been repeated, and then refused for its own sake. So this
+/// also returns true if the key has these bytes.
+async fn write(
+    memory: &impl Memory,
+    key: &str,
+    expected: Option<String>,
+    bytes: Vec<u8>,
+) -> io::Result<bool> {
+    if memory.swap(key, expected.clone(), bytes.clone()).await? {
+        return Ok(true);
+    }
+    match memory.read(key).await? {
+        Some(found) if Some(&found.version) != expected.as_ref() => Ok(found.bytes == bytes),
+        _ => Err(refuses_writes()),
+    }
+}
+
+/// Tries both kinds of condition. Returns false if this set has probed the memory at another place.
+async fn probe(memory: &impl Memory, key: &str, place: usize) -> io::Result<bool> {
+    let bytes = |step: u8| [&[step][..], &place.to_le_bytes()].concat();
+    if !write(memory, key, None, bytes(0)).await? {
         return Ok(false);
     }
     let first = memory.read(key).await?.map(|found| found.version);
-    for (expected, holds) in [(first.clone(), true), (first, false), (None, false)] {
-        if memory.swap(key, expected, vec![1]).await? != holds {
-            return Err(io::Error::other(
-                "it ignores the condition of a write; use another store",
-            ));
-        }
+    if !write(memory, key, first.clone(), bytes(1)).await?
+        || memory.swap(key, first, bytes(2)).await?
+        || memory.swap(key, None, bytes(2)).await?
+    {
+        return Err(io::Error::other(
+            "it ignores the condition of a write; use another store",
+        ));
     }
     Ok(true)
+}
+
+fn refuses_writes() -> io::Error {
+    io::Error::new(
+        ErrorKind::ResourceBusy,
+        "it refuses a write whose condition holds",
+    )
 }
 
 fn failed(place: usize) -> impl FnOnce(io::Error) -> PassiveError {

@@ -1,6 +1,9 @@
 //! What a store must offer to be an agent.
 
 use std::io;
+use std::time::Duration;
+
+const CALL_WITHIN: Duration = Duration::from_secs(10);
 
 /// The content of a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,4 +24,19 @@ pub trait Memory {
 
     /// Writes if the key has the `expected` version, or none. True says that it did so.
     async fn swap(&self, key: &str, expected: Option<String>, bytes: Vec<u8>) -> io::Result<bool>;
+}
+
+/// Gives one call of a [`Memory`] its deadline. It needs a tokio runtime with timers.
+pub async fn in_time<T>(call: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    let late = |_| Err(no_answer(CALL_WITHIN));
+    tokio::time::timeout(CALL_WITHIN, call)
+        .await
+        .unwrap_or_else(late)
+}
+
+pub(super) fn no_answer(within: Duration) -> io::Error {
+    io::Error::new(
+        io::ErrorKind::TimedOut,
+        format!("no answer within {within:?}"),
+    )
 }

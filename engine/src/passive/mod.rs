@@ -38,4 +38,7 @@ pub use self::leader::{Leader, PassiveError};
 pub use self::leased::{Leased, PlainMemory};
 pub use self::lock::Lock;
 pub use self::log::Log;
-pub use self::memory::{Memory, Versioned};
+pub use self::memory::{Memory, Versioned, in_time};
+
+#[cfg(test)]
+mod leader_tests;

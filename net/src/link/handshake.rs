@@ -214,6 +214,7 @@ pub(super) fn session(
         },
         sealer,
         opener,
-        reassembly: Reassembly::default(),
+        reassembly: Reassembly::new(limits.message_bytes_max),
+        large: None,
     }))
 }

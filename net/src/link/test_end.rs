@@ -6,7 +6,9 @@ use twostep_crypto::{ClusterId, EphemeralKeys, Epoch, Identity, NodeId, Party, S
 
 use super::{Link, SendOutcome, Step};
 use crate::hello::Local;
+use crate::large_packet::Content;
 use crate::packet::{Frame, PacketLimits, split};
+use crate::pool::LazyPool;
 use crate::refusal::Refusal;
 
 pub const MTU: usize = 1200;
@@ -104,13 +106,38 @@ impl End {
         datagrams
     }
 
+    fn take<'a>(&mut self, contents: impl Iterator<Item = Content<'a>>, pool: &LazyPool) {
+        for content in contents {
+            self.received.extend(match content {
+                Content::Message(body) => Some(body.to_vec()),
+                Content::Frame(Frame::Whole(message)) => Some(message.to_vec()),
+                Content::Frame(Frame::Fragment(fragment)) => {
+                    let message = self.link.reassemble(&fragment, pool, Instant::now());
+                    message.unwrap().map(|message| match message {
+                        super::Reassembled::Stream(body) => body.to_vec(),
+                        super::Reassembled::Datagrams(bytes) => bytes,
+                    })
+                }
+            });
+        }
+    }
+
     pub fn receive(&mut self, bytes: &[u8]) {
         self.rest.extend_from_slice(bytes);
         let mut bytes = std::mem::take(&mut self.rest);
-        let mut at = 0;
+        let (mut at, pool) = (0, LazyPool::default());
         loop {
-            match self.link.receive(&self.local, &mut bytes[at..]) {
+            match self.link.receive(&self.local, &mut bytes[at..], &pool) {
                 Ok(Step::Incomplete) => break,
+                Ok(Step::Partial) => {
+                    at = bytes.len();
+                    break;
+                }
+                Ok(Step::Large(length, packet)) => {
+                    at += length;
+                    self.take(packet.contents(), &pool);
+                    self.link.reuse(packet);
+                }
                 Ok(Step::Handshake(length) | Step::Done(length)) => at += length,
                 Ok(Step::Stray(length)) => {
                     self.strays += 1;
@@ -122,15 +149,7 @@ impl End {
                 }
                 Ok(Step::Data(length, frames)) => {
                     at += length;
-                    for frame in frames {
-                        let message = match frame {
-                            Frame::Whole(message) => Some(message.to_vec()),
-                            Frame::Fragment(fragment) => {
-                                self.link.reassemble(&fragment, Instant::now()).unwrap()
-                            }
-                        };
-                        self.received.extend(message);
-                    }
+                    self.take(frames.map(Content::Frame), &pool);
                 }
                 Ok(Step::RefusedUs(refused)) => {
                     self.refused_us = Some(refused.reason);

@@ -16,7 +16,7 @@ use super::peers::Dial;
 use super::table::{Connection, Phase};
 use crate::driver::Key;
 use crate::fault::Direction;
-use crate::link::{Link, LinkId, Step};
+use crate::link::{Link, LinkId, Reassembled, Step};
 use crate::packet::{Fragment, split};
 use crate::refusal::{LinkDown, LinkError, Refused, RemoteEnd};
 
@@ -93,10 +93,10 @@ impl Net {
         {
             return Some(Step::Done(lost.len()));
         }
-        match connection.link.receive(&self.local, bytes) {
+        match connection.link.receive(&self.local, bytes, &self.pool) {
             Ok(step) => {
                 match &step {
-                    Step::Data(..) => {
+                    Step::Data(..) | Step::Large(..) => {
                         self.counters.packets_in += 1;
                         self.counters.macs += 1;
                         if self.datagrams {
@@ -128,7 +128,7 @@ impl Net {
                         let refused = refused.clone();
                         self.refused_us(link, refused);
                     }
-                    Step::Incomplete => {}
+                    Step::Incomplete | Step::Partial => {}
                 }
                 Some(step)
             }
@@ -139,10 +139,17 @@ impl Net {
         }
     }
 
-    pub(crate) fn reassemble(&mut self, link: LinkId, fragment: &Fragment<'_>) -> Option<Vec<u8>> {
-        let now = self.now;
-        let link_of = &mut self.connection_mut(link)?.link;
-        match link_of.reassemble(fragment, now) {
+    pub(crate) fn reassemble(
+        &mut self,
+        link: LinkId,
+        fragment: &Fragment<'_>,
+    ) -> Option<Reassembled> {
+        let slot = self.slots.get_mut(link.index() as usize)?;
+        let (_, connection) = slot
+            .connection(link.index())
+            .filter(|(id, _)| *id == link)?;
+        let link_of = &mut connection.link;
+        match link_of.reassemble(fragment, &self.pool, self.now) {
             Ok(None) => {
                 let at = link_of.request_missing_at();
                 self.request_missing_by(at);

@@ -18,7 +18,7 @@ use std::ops::Range;
 
 use twostep_crypto::{MacKey, Tag};
 
-use super::{COVERED_BYTES, HEADER_BYTES, read_u16, read_u32, wire_u32};
+use super::{COVERED_BYTES, read_u16, read_u32, wire_u32};
 
 /// A smaller gap does not pay off.
 pub const GAP_BYTES_MIN: usize = 256;
@@ -29,7 +29,7 @@ const ENTRY_BYTES: usize = 8;
 const COUNT_BYTES: usize = 2;
 
 /// Length of a list of `count` gaps.
-pub(super) fn list_bytes(count: usize) -> usize {
+pub(super) const fn list_bytes(count: usize) -> usize {
     if count == 0 {
         0
     } else {
@@ -58,8 +58,11 @@ impl Gaps {
         self.0.push(gap);
     }
 
-    /// Appends the list and clears it.
+    /// Appends the list, unless it is empty, and clears it.
     pub(super) fn write(&mut self, out: &mut Vec<u8>) {
+        if self.is_empty() {
+            return;
+        }
         let count = u16::try_from(self.0.len()).expect("at most GAPS_MAX");
         for gap in self.0.drain(..) {
             out.extend_from_slice(&wire_u32(gap.start).to_le_bytes());
@@ -69,36 +72,43 @@ impl Gaps {
     }
 }
 
-/// Splits the body of a gapped packet into its frames and the list. None if the list is empty, does
-/// not fit, or does not ascend within the frames.
-pub(super) fn split_list(body: &[u8]) -> Option<(&[u8], &[u8])> {
-    let (rest, count) = body.split_at_checked(body.len().checked_sub(COUNT_BYTES)?)?;
-    let entries = usize::from(read_u16(count, 0)) * ENTRY_BYTES;
-    let (frames, list) = rest.split_at_checked(rest.len().checked_sub(entries)?)?;
+/// The list at the end of a gapped packet. `tail`: the last bytes of its body of `body_bytes`. None
+/// if the list is empty, does not fit, or does not ascend within the frames.
+pub(super) fn find_list(tail: &[u8], body_bytes: usize) -> Option<&[u8]> {
+    let count = read_u16(tail, tail.len().checked_sub(COUNT_BYTES)?);
+    let list = &tail[tail.len().checked_sub(list_bytes(count.into()))?..];
     let mut end = 0;
     for gap in entries_of(list) {
-        if gap.start < end || gap.end > frames.len() {
+        if gap.start < end || gap.end > body_bytes - list.len() {
             return None;
         }
         end = gap.end;
     }
-    (!list.is_empty()).then_some((frames, &body[frames.len()..]))
+    (!list.is_empty()).then_some(list)
 }
 
-/// The tag of a gapped `packet`, whose list [`split_list`] has checked or [`Gaps::write`] has
-/// written.
-pub(super) fn tag(key: &MacKey, packet: &[u8]) -> Tag {
-    let body = &packet[HEADER_BYTES..];
-    let list = body.len() - COUNT_BYTES;
-    let list = list - usize::from(read_u16(body, list)) * ENTRY_BYTES;
+/// The tag of a packet whose body is the joined `parts`. It leaves out the gaps in `list`, which
+/// [`find_list`] has checked or [`Gaps::write`] has written.
+pub(super) fn tag<'a>(
+    key: &MacKey,
+    header: &[u8],
+    parts: impl IntoIterator<Item = &'a [u8]>,
+    list: &[u8],
+) -> Tag {
     let mut hasher = key.hasher();
-    hasher.update(&packet[..COVERED_BYTES]);
-    let mut at = 0;
-    for gap in entries_of(&body[list..body.len() - COUNT_BYTES]) {
-        hasher.update(&body[at..gap.start]);
-        at = gap.end;
+    hasher.update(&header[..COVERED_BYTES]);
+    let (mut gaps, mut at) = (entries_of(list).peekable(), 0);
+    for part in parts {
+        let (start, end) = (at, at + part.len());
+        while at < end {
+            let gap = gaps.peek().map_or(end..end, Range::clone);
+            let covered = gap.start.clamp(at, end);
+            hasher.update(&part[at - start..covered - start]);
+            at = gap.end.clamp(covered, end);
+            gaps.next_if(|gap| gap.end <= end);
+        }
     }
-    hasher.update(&body[at..]).finish()
+    hasher.finish()
 }
 
 fn entries_of(list: &[u8]) -> impl Iterator<Item = Range<usize>> + '_ {

@@ -82,6 +82,35 @@ impl Opener {
         self.take(Header::read(packet).counter).map(|()| body)
     }
 
+    /// Whether the messages of the link are encrypted.
+    pub(crate) fn decrypts(&self) -> bool {
+        self.cipher.is_some()
+    }
+
+    /// As [`check`](Self::check), for a packet whose body is the joined `front`, and then `tail`.
+    /// Returns `tail` without the list of gaps.
+    pub(crate) fn check_parts<'a>(
+        &mut self,
+        header: &[u8],
+        front: impl Iterator<Item = &'a [u8]>,
+        tail: &'a [u8],
+    ) -> Result<&'a [u8], PacketError> {
+        let fields = Header::read(header);
+        if fields.version != WIRE_VERSION {
+            return Err(PacketError::Version(fields.version));
+        }
+        let list = if fields.kind == PacketKind::Gapped as u16 {
+            gaps::find_list(tail, fields.length as usize - HEADER_BYTES).ok_or(PacketError::Gaps)?
+        } else {
+            &[]
+        };
+        if gaps::tag(&self.key, header, front.chain([tail]), list) != Tag(fields.tag) {
+            return Err(PacketError::BadTag);
+        }
+        self.take(fields.counter)?;
+        Ok(&tail[..tail.len() - list.len()])
+    }
+
     fn take(&mut self, counter: u64) -> Result<(), PacketError> {
         let (taken, last) = match &mut self.counters {
             CounterRule::Stream { newest } => ascend(newest, counter),
@@ -104,8 +133,9 @@ impl Opener {
         }
         let body = &packet[HEADER_BYTES..];
         let (body, tag) = if header.kind == PacketKind::Gapped as u16 {
-            let (frames, _) = gaps::split_list(body).ok_or(PacketError::Gaps)?;
-            (frames, gaps::tag(&self.key, packet))
+            let list = gaps::find_list(body, body.len()).ok_or(PacketError::Gaps)?;
+            let tag = gaps::tag(&self.key, packet, [body], list);
+            (&body[..body.len() - list.len()], tag)
         } else {
             (body, self.key.tag(&[&packet[..COVERED_BYTES], body]))
         };

@@ -11,6 +11,8 @@ use super::{
     FRAGMENT_HEADER_BYTES, FRAME_HEADER_BYTES, HEADER_BYTES, Header, PacketKind, PacketLimits,
     wire_u32,
 };
+use crate::outbox::Outbox;
+use crate::pool::Body;
 
 pub struct Sealer {
     key: MacKey,
@@ -69,6 +71,33 @@ impl Sealer {
         }
     }
 
+    /// Whether [`push_shared`](Self::push_shared) takes a message with this head.
+    pub(crate) fn shares(&self, head: &[u8]) -> bool {
+        self.cipher.is_none() && head.len() < FRAGMENT_BYTES_MIN
+    }
+
+    /// Appends the message of `head` and `body`, and copies only its head.
+    pub(crate) fn push_shared(
+        &mut self,
+        out: &mut Outbox,
+        head: &[u8],
+        body: &Body,
+        gaps: &[Range<usize>],
+    ) {
+        self.message_id += 1;
+        let (mut offset, total) = (0, head.len() + body.len());
+        while offset < total {
+            let end = offset + self.begin_fragment(&mut out.bytes, offset, total, gaps);
+            out.bytes
+                .extend_from_slice(head.get(offset..).unwrap_or_default());
+            let part = body.slice(offset.saturating_sub(head.len())..end - head.len());
+            let place = out.bytes.len();
+            self.seal_around(&mut out.bytes, &part);
+            out.share(place, part);
+            offset = end;
+        }
+    }
+
     /// The id of the newest message that was sent in fragments.
     pub(crate) fn split_messages(&self) -> u64 {
         self.message_id
@@ -105,17 +134,31 @@ impl Sealer {
 
     /// Seals the open packet, if there is one.
     pub fn seal(&mut self, out: &mut Vec<u8>) {
-        let Some(start) = self.open.take() else {
-            return;
-        };
+        if !self.gaps.is_empty() {
+            self.seal_around(out, &[]);
+        } else if let Some(start) = self.open.take() {
+            self.counter += 1;
+            self.seal_packet(PacketKind::Data, self.counter, &mut out[start..]);
+        }
+    }
+
+    /// Seals the open packet of a link that is not encrypted. Its frames end with `shared`, which is
+    /// not in `out`.
+    fn seal_around(&mut self, out: &mut Vec<u8>, shared: &[u8]) {
+        let start = self.open.take().expect("a packet is open");
         let kind = if self.gaps.is_empty() {
             PacketKind::Data
         } else {
-            self.gaps.write(out);
             PacketKind::Gapped
         };
+        let frames_bytes = out.len() - start - HEADER_BYTES;
+        self.gaps.write(out);
         self.counter += 1;
-        self.seal_packet(kind, self.counter, &mut out[start..]);
+        let length = out.len() - start + shared.len();
+        let mut header = Header::new(kind, length, self.counter, [0; 16]);
+        let (frames, list) = out[start + HEADER_BYTES..].split_at(frames_bytes);
+        header.tag = gaps::tag(&self.key, &header.to_bytes(), [frames, shared, list], list).0;
+        out[start..start + HEADER_BYTES].copy_from_slice(&header.to_bytes());
     }
 
     /// Appends one sealed packet of another kind.
@@ -178,20 +221,7 @@ impl Sealer {
         let mut parts = parts.iter().copied();
         let mut part: &[u8] = &[];
         while offset < total {
-            // The number of gaps depends on the fragment's length, so reserve room for all that it
-            // may contain.
-            let reach = (total - offset).min(self.limits.packet_bytes_max);
-            let within = gaps
-                .iter()
-                .filter(|gap| gap.end > offset && gap.start < offset + reach);
-            let list = gaps::list_bytes(within.count().min(GAPS_MAX));
-            if self.room(out) < FRAGMENT_HEADER_BYTES + list + FRAGMENT_BYTES_MIN {
-                self.seal(out);
-            }
-            self.begin(out);
-            let bytes = (total - offset).min(self.room(out) - FRAGMENT_HEADER_BYTES - list);
-            put_fragment_header(out, self.message_id, offset, total, bytes);
-            self.leave_out(out, gaps, offset..offset + bytes);
+            let bytes = self.begin_fragment(out, offset, total, gaps);
             let mut missing = bytes;
             while missing > 0 {
                 if part.is_empty() {
@@ -204,6 +234,32 @@ impl Sealer {
             }
             offset += bytes;
         }
+    }
+
+    /// Appends the header of the fragment at `offset` of the current message. Returns how many bytes
+    /// of the message follow it.
+    fn begin_fragment(
+        &mut self,
+        out: &mut Vec<u8>,
+        offset: usize,
+        total: usize,
+        gaps: &[Range<usize>],
+    ) -> usize {
+        // The number of gaps depends on the fragment's length, so reserve room for all that it
+        // may contain.
+        let reach = (total - offset).min(self.limits.packet_bytes_max);
+        let within = gaps
+            .iter()
+            .filter(|gap| gap.end > offset && gap.start < offset + reach);
+        let list = gaps::list_bytes(within.count().min(GAPS_MAX));
+        if self.room(out) < FRAGMENT_HEADER_BYTES + list + FRAGMENT_BYTES_MIN {
+            self.seal(out);
+        }
+        self.begin(out);
+        let bytes = (total - offset).min(self.room(out) - FRAGMENT_HEADER_BYTES - list);
+        put_fragment_header(out, self.message_id, offset, total, bytes);
+        self.leave_out(out, gaps, offset..offset + bytes);
+        bytes
     }
 
     fn append_packet(&mut self, out: &mut Vec<u8>, kind: PacketKind, counter: u64, body: &[u8]) {
@@ -221,7 +277,6 @@ impl Sealer {
         let covered = &header[..COVERED_BYTES];
         let tag = match (kind, &mut self.cipher) {
             (PacketKind::Data, Some(cipher)) => cipher.encrypt(counter, covered, body),
-            (PacketKind::Gapped, _) => gaps::tag(&self.key, packet),
             _ => self.key.tag(&[covered, body]),
         };
         packet[COVERED_BYTES..HEADER_BYTES].copy_from_slice(&tag.0);

@@ -53,28 +53,23 @@ impl UringDriver {
 
     pub(super) fn completed(&mut self, completion: &cqueue::Entry) {
         let (operation, index) = untag(completion.user_data());
-        let more = cqueue::more(completion.flags());
         if operation == Operation::Wake {
-            self.wake_event_armed = more;
+            self.wake_event_armed = cqueue::more(completion.flags());
             return;
         }
         let result = completion.result();
-        if !more && operation != Operation::Send {
+        if operation == Operation::WriteFile {
+            return self.file.completed(result);
+        }
+        if operation != Operation::Send {
             self.slots[index as usize].in_flight -= 1;
         }
         match operation {
             Operation::Accept => self.accepted(index, result),
             Operation::Connect => self.connect_ended(index, result),
-            Operation::Receive => {
-                self.received(
-                    index,
-                    result,
-                    more,
-                    cqueue::buffer_select(completion.flags()),
-                );
-            }
+            Operation::Receive => self.received(index, result, completion.flags()),
             Operation::Send => self.send_answered(index, result),
-            Operation::Cancel | Operation::Wake => {}
+            Operation::Cancel | Operation::Wake | Operation::WriteFile => {}
         }
         self.free_if_done(index);
     }
@@ -103,14 +98,14 @@ impl UringDriver {
         }
     }
 
-    fn received(&mut self, index: u32, result: i32, more: bool, buffer: Option<u16>) {
+    fn received(&mut self, index: u32, result: i32, flags: u32) {
         let slot = &mut self.slots[index as usize];
         let closed = slot.key.is_none();
         let SocketRole::Stream(stream) = &mut slot.role else {
             unreachable!("only streams receive")
         };
-        stream.armed = more;
-        if let Some(buffer) = buffer {
+        (stream.armed, stream.has_more) = (false, cqueue::sock_nonempty(flags));
+        if let Some(buffer) = cqueue::buffer_select(flags) {
             let bytes = u32::try_from(result.max(0)).expect("not negative");
             self.buffers.received(&mut stream.chunks, buffer, bytes);
             if stream.paused {
@@ -133,7 +128,7 @@ impl UringDriver {
         self.list_unarmed(index);
     }
 
-    fn ended(&mut self, index: u32, end: StreamEnd) {
+    pub(super) fn ended(&mut self, index: u32, end: StreamEnd) {
         if let SocketRole::Stream(stream) = &mut self.slots[index as usize].role {
             stream.end.get_or_insert(end);
             self.change(index, |changes| {

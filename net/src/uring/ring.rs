@@ -256,8 +256,9 @@ fn check_enter() -> Result<(), Refused> {
         opcode::AsyncCancel2::CODE,
         opcode::Connect::CODE,
         opcode::PollAdd::CODE,
-        opcode::RecvMulti::CODE,
+        opcode::Recv::CODE,
         opcode::Send::CODE,
+        opcode::Write::CODE,
     ];
     let parameters = ring.params();
     if !operations.iter().all(|&code| probe.is_supported(code))

@@ -18,6 +18,9 @@ pub(super) const SEND_BYTES_MAX: usize = 256 * 1024;
 /// A larger send buffer shrinks when its socket closes.
 const SEND_BYTES_KEPT: usize = 64 * 1024;
 
+/// `IORING_RECVSEND_POLL_FIRST`: the socket is probably empty, so the kernel need not try at once.
+const POLL_FIRST: u16 = 1;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Operation {
     Wake = 0,
@@ -26,6 +29,7 @@ pub(super) enum Operation {
     Receive = 3,
     Send = 4,
     Cancel = 5,
+    WriteFile = 6,
 }
 
 pub(super) fn tag(operation: Operation, slot: u32) -> u64 {
@@ -33,13 +37,14 @@ pub(super) fn tag(operation: Operation, slot: u32) -> u64 {
 }
 
 pub(super) fn untag(tag: u64) -> (Operation, u32) {
-    const ALL: [Operation; 6] = [
+    const ALL: [Operation; 7] = [
         Operation::Wake,
         Operation::Accept,
         Operation::Connect,
         Operation::Receive,
         Operation::Send,
         Operation::Cancel,
+        Operation::WriteFile,
     ];
     let slot = u32::try_from(tag >> 8).expect("slots are counted in 32 bits");
     (ALL[usize::from(tag.to_le_bytes()[0])], slot)
@@ -86,6 +91,8 @@ pub(super) struct Stream {
     /// Whether the slot is in the list of streams that must receive again.
     pub listed: bool,
     pub chunks: ReceivedChunks,
+    /// Whether the last receive left bytes in the socket.
+    pub has_more: bool,
     /// Whether the loop reads nothing for a time. Then the shared buffers hold nothing either.
     pub paused: bool,
     /// What was received before a pause took effect: bytes in front of the chunks.
@@ -180,8 +187,15 @@ impl SocketSlot {
     }
 
     pub fn receive_entry(&self, index: u32) -> squeue::Entry {
-        with_file!(self, index, |file| opcode::RecvMulti::new(file, GROUP))
-            .user_data(tag(Operation::Receive, index))
+        with_file!(self, index, |file| opcode::Recv::new(
+            file,
+            ptr::null_mut(),
+            0
+        )
+        .buf_group(GROUP)
+        .ioprio(POLL_FIRST))
+        .flags(squeue::Flags::BUFFER_SELECT)
+        .user_data(tag(Operation::Receive, index))
     }
 
     /// The address must stay in place until the completion.

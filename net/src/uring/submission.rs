@@ -16,8 +16,8 @@ impl UringDriver {
         // SAFETY: entries name three kinds of memory. Receive buffers are a mapping that outlives
         // the ring's use of it (see `drop`). A send buffer and the address of a connection belong
         // to the slot and are on the heap, so they stay in place when the slot moves. Neither is
-        // changed nor freed before the completion: a send buffer is written or exchanged only if it is
-        // idle, and `clear` requires that no operation is in flight.
+        // changed nor freed before the completion: a send buffer is written only if it is idle,
+        // and `clear` requires that no operation is in flight.
         unsafe { self.ring.push(entry) };
     }
 
@@ -67,11 +67,18 @@ impl UringDriver {
         }
         let mut unarmed = mem::take(&mut self.unarmed);
         for index in unarmed.drain(..) {
-            let SocketRole::Stream(stream) = &mut self.slots[index as usize].role else {
+            let slot = &mut self.slots[index as usize];
+            // The socket may be closed by now, and another one may have its slot.
+            let (Some(_), SocketRole::Stream(stream)) = (slot.key, &mut slot.role) else {
                 continue;
             };
-            stream.listed = false;
-            if !stream.armed && !stream.paused && stream.end.is_none() && stream.is_empty() {
+            let is_listed = mem::take(&mut stream.listed);
+            if is_listed
+                && !stream.armed
+                && !stream.paused
+                && stream.end.is_none()
+                && stream.is_empty()
+            {
                 self.push_receive(index);
             }
         }

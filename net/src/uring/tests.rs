@@ -6,6 +6,7 @@ use std::net::{TcpListener, TcpStream};
 use std::thread;
 use std::time::Instant;
 
+use super::slot::SEND_BYTES_MAX;
 use super::*;
 
 const A: Key = Key(0);
@@ -104,25 +105,54 @@ fn two_small_buffers_carry_streams_of_any_length() {
 }
 
 #[test]
-fn a_large_buffer_is_taken_whole_unless_another_is_under_way() {
-    let Some(mut driver) = driver_with(2, 512) else {
-        return;
+fn parts_that_do_not_fit_follow_in_order() {
+    let Some(mut driver) = driver(4) else { return };
+    let mut peer = connect(&mut driver, A);
+    let sent = pattern(32 << 20);
+    let write = |driver: &mut UringDriver, at: usize| {
+        let parts: Vec<_> = sent[at..].chunks(100_001).map(IoSlice::new).collect();
+        driver.write_parts(A, &parts).unwrap()
     };
-    let mut a = connect(&mut driver, A);
-    let sent = pattern(1 << 20);
-    let (mut first, mut second) = (sent.clone(), sent.clone());
-    assert!(!driver.take_buffer(A, &mut b"short".to_vec()));
-    assert!(driver.take_buffer(A, &mut first) && first.is_empty());
-    assert!(!driver.take_buffer(A, &mut second) && second == sent);
+    let mut written = write(&mut driver, 0);
+    assert!(written < sent.len(), "nobody reads");
     let reader = thread::spawn(move || {
-        let mut read = vec![0; 1 << 20];
-        a.read_exact(&mut read).unwrap();
-        read
+        let mut all = Vec::new();
+        peer.read_to_end(&mut all).unwrap();
+        all
     });
+    while written < sent.len() {
+        until(&mut driver, |event| event.writable);
+        written += write(&mut driver, written);
+    }
+    driver.shutdown_write(A);
     while !reader.is_finished() {
         driver.wait(SOON, &mut Vec::new()).unwrap();
     }
     assert!(reader.join().unwrap() == sent);
+}
+
+#[test]
+fn a_write_to_a_file_returns_its_buffer_and_its_result() {
+    let Some(mut driver) = driver(4) else { return };
+    for (path, error) in [
+        ("/dev/null", None),
+        ("/dev/full", Some(ErrorKind::StorageFull)),
+    ] {
+        let file = std::fs::File::options().write(true).open(path).unwrap();
+        driver.write_file(FileWrite {
+            file: Arc::new(file),
+            buffer: pattern(100),
+            range: 10..30,
+            offset: 0,
+        });
+        assert!(!driver.takes_file_write() && driver.written_file(Duration::ZERO).is_none());
+        let (write, result) = driver.written_file(PATIENCE).unwrap();
+        assert_eq!(
+            result.map_err(|error| error.kind()),
+            error.map_or(Ok(20), Err)
+        );
+        assert!(write.buffer == pattern(100) && driver.takes_file_write());
+    }
 }
 
 #[test]
@@ -133,7 +163,7 @@ fn a_paused_socket_leaves_the_buffers_to_others() {
     let (mut a, mut b) = (connect(&mut driver, A), connect(&mut driver, B));
     let sent = pattern(1 << 20);
     let expected = sent.clone();
-    // Its bytes fill both buffers.
+    // Its bytes take a buffer.
     let writer = thread::spawn(move || a.write_all(&sent).unwrap());
     until(&mut driver, |event| event.key == A && event.readable);
     driver.pause_reads(A, true);

@@ -378,8 +378,12 @@ fn run_phases(world: &mut World<'_>, on_step: OnStep<'_>) -> Result<Recovery, Fa
     // If no request waits, no client retries, and only learners that are behind still have to move.
     let retries = world.scenario.clients.retry_max * 2;
     let patience = retries + settled.since(world.now) + catch_up;
-    let starts =
-        |world: &World<'_>| world.now >= settled && world.work_is_known() || all_moved(world);
+    // A lying leader may let one learner alone have the only call. Its retry then counts as ordered.
+    let retried_by = world.now + (patience - retries / 4);
+    let starts = |world: &World<'_>| {
+        let is_half_ordered = world.now >= retried_by && world.decrees() > before;
+        world.now >= settled && world.work_is_known() || is_half_ordered || all_moved(world)
+    };
     let goal = Goal {
         decree: before.next(),
         ..goal

@@ -16,6 +16,7 @@ mod clocks;
 mod epochs;
 mod faults;
 mod identities;
+mod mirror;
 mod nodes;
 mod progress;
 mod queue;
@@ -42,6 +43,7 @@ use self::admin::Admin;
 pub use self::clocks::CLOCKS_BEGIN;
 use self::clocks::Clocks;
 use self::epochs::Epochs;
+use self::mirror::SimMirror;
 use self::queue::{NodeEvent, Queue, ScheduledEvent};
 use self::retried::RetriedRequests;
 pub use self::standstill::{Goal, Milestones};
@@ -76,6 +78,7 @@ pub struct World<'f> {
     configuration: Arc<Configuration>,
     epochs: Epochs,
     admin: Admin,
+    mirror: Option<SimMirror>,
     bounds: Bounds,
     pool: Pool,
     pub now: Time,
@@ -216,6 +219,8 @@ impl<'f> World<'f> {
             factory,
             epochs: Epochs::new(&configuration),
             admin: Admin::new(&scenario, seed),
+            mirror: SimMirror::draw(seed, &configuration, || factory.executor(&configuration))
+                .filter(|_| scenario.scale.is_none()),
             bounds: Bounds::of(&configuration),
             now: Time(0),
             queue: Queue::default(),
@@ -262,7 +267,7 @@ impl<'f> World<'f> {
             scenario,
         };
         for id in (0..nodes).map(node_id) {
-            let mut executor = factory.executor(&world.configuration);
+            let mut executor = world.new_executor();
             let machine = world.configuration.member(id).map(|_| {
                 let setup = world.setup(id, 0, DiskHistory::Fresh);
                 executor.inform(Arc::clone(&setup.verifier));
@@ -317,6 +322,7 @@ impl<'f> World<'f> {
         self.advance(at);
         let handled = self.handle(event).and_then(|()| self.inject_faults());
         handled.map_err(|finding| self.violation(finding))?;
+        self.tend_mirror();
         Ok(true)
     }
 

@@ -32,7 +32,8 @@ use self::switch::Switch;
 #[derive(Debug)]
 pub struct TestNetwork {
     hosts: Vec<Host>,
-    switch: Switch,
+    /// None if all hosts share one namespace and its loopback device.
+    switch: Option<Switch>,
 }
 
 /// A namespace, which exists as long as this process runs.
@@ -60,8 +61,30 @@ impl TestNetwork {
             Ok(tap)
         });
         let taps = taps.collect::<io::Result<Vec<_>>>()?;
-        let switch = Switch::start(taps, links)?;
+        let switch = Some(Switch::start(taps, links)?);
         Ok(TestNetwork { hosts, switch })
+    }
+
+    /// Starts one namespace that has the addresses of all hosts. No switch delays or counts packets.
+    pub fn loopback() -> io::Result<TestNetwork> {
+        let host = Host::start()?;
+        let script = format!(
+            "ip link set lo up && ip addr add {}/24 dev lo",
+            Self::address(0)
+        );
+        let done = host
+            .command(Path::new("sh"))
+            .args(["-c", &script])
+            .status()?;
+        if !done.success() {
+            return Err(io::Error::other("`ip` cannot set up the loopback device"));
+        }
+        let (hosts, switch) = (vec![host], None);
+        Ok(TestNetwork { hosts, switch })
+    }
+
+    fn host(&self, host: usize) -> &Host {
+        &self.hosts[if self.switch.is_some() { host } else { 0 }]
     }
 
     pub fn address(host: usize) -> Ipv4Addr {
@@ -70,19 +93,21 @@ impl TestNetwork {
 
     /// A command that runs on this host.
     pub fn command(&self, host: usize, program: &Path) -> Command {
-        self.hosts[host].command(program)
+        self.host(host).command(program)
     }
 
     /// Moves the calling thread to this host, for good. Its sockets belong to the host from now on.
     pub fn enter(&self, host: usize) -> io::Result<()> {
-        let namespace = File::open(self.hosts[host].namespace())?;
+        let namespace = File::open(self.host(host).namespace())?;
         let network = Some(LinkNameSpaceType::Network);
         Ok(move_into_link_name_space(namespace.as_fd(), network)?)
     }
 
     /// How much this host has sent, with the headers of Ethernet, IP and TCP. Bytes.
     pub fn sent_bytes(&self, host: usize) -> u64 {
-        self.switch.sent_bytes(host)
+        self.switch
+            .as_ref()
+            .map_or(0, |switch| switch.sent_bytes(host))
     }
 
     /// How many TCP segments all hosts have sent, and how many of these were sent before.

@@ -32,6 +32,8 @@ pub struct OneDecree {
     pub rules: RuleSet,
     pub learners: Learners,
     reduction: Reduction,
+    /// In mode F all leaders lie, unless a test says otherwise.
+    pub leaders_lie: bool,
     /// The liars are f in mode F, none in mode C.
     pub signers: Signers,
     /// Vouchers for regency 1, 2, … and for the one after the last.
@@ -45,6 +47,8 @@ pub struct State {
     /// Mode C: the one proposal of each regency's leader. In mode F every leader proposes
     /// everything to everybody.
     pub proposed: [Option<ModelValue>; REGENCIES_MAX],
+    /// What it proposed before a crash, one bit for each value (`forgetful.rs`).
+    pub forgotten: [u8; REGENCIES_MAX],
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,6 +67,14 @@ pub enum Action {
     Act(usize, Step),
     /// Mode C: the leader of a regency proposes, once, what some voucher allows.
     Lead(u8, ModelValue, Plan),
+}
+
+impl State {
+    /// All that the correct leader of a regency has proposed, one bit for each value.
+    pub fn proposals(&self, regency: u8) -> u8 {
+        let regency = usize::from(regency);
+        self.forgotten[regency] | self.proposed[regency].map_or(0, |value| 1 << value.0)
+    }
 }
 
 impl OneDecree {
@@ -101,6 +113,7 @@ impl OneDecree {
             rules,
             learners,
             reduction,
+            leaders_lie: quorums.model == FaultModel::Fab,
             signers: Signers { liars, repeat },
             tables,
         }
@@ -201,7 +214,7 @@ impl OneDecree {
     }
 
     fn correct_leader_steps(&self, state: &State, regency: u8, actions: &mut Vec<Action>) {
-        let Some(value) = state.proposed[usize::from(regency)] else {
+        if state.proposed[usize::from(regency)].is_none() {
             let plans = self.plans(state, regency);
             for value in self.learners.values() {
                 let mut plans = plans.iter(self.learners.value_count);
@@ -209,15 +222,15 @@ impl OneDecree {
                     actions.push(Action::Lead(regency, value, plan));
                 }
             }
-            return;
-        };
+        }
         // The leader's plan is believed: nothing else binds the acceptor.
         let mut believed = Plans::default();
         believed.insert(Plan::Free);
         for (place, acceptor) in self.distinct(state) {
-            if let Some(vote) = self.votes(acceptor, regency, believed, value) {
-                actions.push(Action::Act(place, vote));
-            }
+            let proposed = |value: &ModelValue| state.proposals(regency) & (1 << value.0) != 0;
+            let values = self.learners.values().filter(proposed);
+            let votes = values.filter_map(|value| self.votes(acceptor, regency, believed, value));
+            actions.extend(votes.map(|vote| Action::Act(place, vote)));
         }
     }
 
@@ -277,6 +290,7 @@ impl Model for OneDecree {
         vec![State {
             acceptors: vec![Acceptor::default(); correct],
             proposed: [None; REGENCIES_MAX],
+            forgotten: [0; REGENCIES_MAX],
         }]
     }
 
@@ -287,10 +301,10 @@ impl Model for OneDecree {
                     actions.push(Action::Act(place, Step::Enter(regency)));
                 }
             }
-            match self.quorums.model {
-                FaultModel::Fab => self.lying_leader_steps(state, regency, actions),
-                FaultModel::Lean => unreachable!("it has a model of its own"),
-                FaultModel::Crash => self.correct_leader_steps(state, regency, actions),
+            if self.leaders_lie {
+                self.lying_leader_steps(state, regency, actions);
+            } else {
+                self.correct_leader_steps(state, regency, actions);
             }
         }
     }

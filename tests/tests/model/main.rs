@@ -51,7 +51,8 @@
 //! - *Voucher and proposal in one step*: a leader that shows its voucher early could as well show
 //!   it with its proposal, and only that proposal needs the plan.
 //!   `merging_voucher_and_proposal_loses_nothing` compares it with plans that are kept.
-//! - *Crashes*: a crashed acceptor takes no further step. The simulator tests lost disks.
+//! - *Crashes*: a crashed acceptor takes no further step. `model/forgetful.rs` adds leaders that restart
+//!   without their proposal. The simulator tests lost disks.
 //! - *One decree*: a report promises for all decrees alike, and each decree has its own plan. The
 //!   simulator and the tests of the wire check checkpoints, the window, bodies and signatures.
 //! - *Two values*: a violation is about two. Two regencies are also checked with three.
@@ -77,17 +78,19 @@ mod broken;
 mod clocks;
 mod counterexample;
 mod decree;
+mod forgetful;
 mod form;
 mod lean {
     mod acceptor;
     mod broken;
-    mod decree;
+    pub mod decree;
     mod engine;
-    mod safe;
+    pub mod safe;
     mod voucher;
     mod words;
 }
 mod learners;
+mod one_sync;
 mod passive;
 mod properties;
 mod regency_votes;

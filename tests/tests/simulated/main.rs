@@ -21,6 +21,7 @@ mod poisoned_window;
 mod scripts;
 mod service;
 mod signatures;
+mod slow_execution;
 mod slow_links;
 mod swarm;
 mod tentative;

@@ -95,7 +95,7 @@ fn a_dismissed_node_displaces_no_session() {
         visits: true,
         ..SimOptions::default()
     };
-    let seeds = [7_600_039, 7_600_096, 91, 539, 685];
+    let seeds = [7_600_039, 7_600_096, 119, 149, 202];
     reach(
         seeds,
         |seed| run_seed(&options, seed),
@@ -214,6 +214,15 @@ fn fills_for_a_node_that_cannot_rejoin_come_to_rest() {
     let report = run_byzantine(Mix::default().scenario(seed), seed);
     let was_filled = report.decrees > 4 * report.operations;
     assert!(report.is_clean() && was_filled, "{report:?}");
+}
+
+/// After healing, two lying leaders follow each other, and one correct learner has the only call.
+#[test]
+#[ignore = "slow"]
+fn a_call_that_one_learner_alone_has_starts_the_bound_on_progress() {
+    let seed = 940_001_142;
+    let report = run_byzantine(Mix::default().scenario(seed), seed);
+    assert!(report.is_clean(), "{report:?}");
 }
 
 /// Proposers rightly forgot these retries. After healing, the cluster had no work for a while.

@@ -1,4 +1,4 @@
-//! Tentative execution, an option of mode L. `two_steps.rs` counts its message delays.
+//! Tentative execution, in modes L and F. `two_steps.rs` counts its message delays.
 
 use std::time::Duration;
 
@@ -21,13 +21,15 @@ fn liars_and_crashes_take_no_answer_back_at_length() {
 }
 
 fn lie_and_crash(seeds: u64) {
-    let options = |f| SimOptions {
+    let options = |model, f| SimOptions {
         faults: Faults::All,
         tentative: true,
-        ..SimOptions::of(FaultModel::Lean, f)
+        ..SimOptions::of(model, f)
     };
-    run_clean(&options(1), 0..seeds);
-    run_clean(&options(2), 0..seeds.div_ceil(10));
+    for model in [FaultModel::Lean, FaultModel::Fab] {
+        run_clean(&options(model, 1), 0..seeds);
+        run_clean(&options(model, 2), 0..seeds.div_ceil(10));
+    }
 }
 
 /// The mean time of a call if nodes and clients are spread over five regions.

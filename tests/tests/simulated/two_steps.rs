@@ -168,8 +168,10 @@ fn after_a_leader_change_it_is_two_steps_again() {
 #[test]
 fn with_tentative_execution_a_client_has_its_answer_one_unit_earlier() {
     for (f, from) in [(1, 0), (2, 0), (1, 1), (1, 5), (2, 5)] {
-        let mut scenario = Scenario::unit(FaultModel::Lean, f, Topology::Shared, UNIT_NS);
-        scenario.tuning.tentative = true;
-        check_scenario(scenario, from, 3, |ns, expected| ns <= expected);
+        for model in [FaultModel::Lean, FaultModel::Fab] {
+            let mut scenario = Scenario::unit(model, f, Topology::Shared, UNIT_NS);
+            scenario.tuning.tentative = true;
+            check_scenario(scenario, from, 3, |ns, expected| ns <= expected);
+        }
     }
 }

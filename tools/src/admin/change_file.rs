@@ -32,6 +32,8 @@ enum ChangeEntry {
         trusted: bool,
         #[serde(default)]
         read_only: bool,
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        no_order: bool,
         #[serde(skip_serializing_if = "Option::is_none")]
         sessions: Option<u32>,
     },
@@ -75,22 +77,29 @@ impl SignatureEntry {
 }
 
 pub fn read(path: &Path, folder: &ClientFolder) -> Result<SignedChange> {
-    let name = path.display();
-    let text = fs::read_to_string(path).with_context(|| format!("cannot read {name}"))?;
-    let file: ChangeFile = toml::from_str(&text).with_context(|| name.to_string())?;
+    let text = twostep_engine::node::file::read(path)?;
+    let file: ChangeFile = twostep_engine::node::file::parse(path, &text)?;
     check_cluster(path, &file.cluster, folder)?;
     let change = match file.change {
         ChangeEntry::AddClient {
             keys,
             trusted,
             read_only,
+            no_order,
             sessions,
-        } => Change::SetClient(Box::new(ClientEntry {
-            public: keys,
-            trusted,
-            read_only,
-            sessions_max: sessions,
-        })),
+        } => {
+            let change = if no_order {
+                Change::SetClientWithoutOrder
+            } else {
+                Change::SetClient
+            };
+            change(Box::new(ClientEntry {
+                public: keys,
+                trusted,
+                read_only,
+                sessions_max: sessions,
+            }))
+        }
         ChangeEntry::RevokeClient(client) => Change::RevokeClient(client),
         ChangeEntry::Nodes(successor) => Change::NextEpoch(successor.to_bytes()),
         ChangeEntry::TimeSetBack { time_ns, nodes } => {
@@ -109,12 +118,15 @@ pub fn read(path: &Path, folder: &ClientFolder) -> Result<SignedChange> {
 
 pub fn write(path: &Path, signed: &SignedChange, folder: &ClientFolder) -> Result<ExitCode> {
     let change = match &signed.numbered.change {
-        Change::SetClient(entry) => ChangeEntry::AddClient {
-            keys: entry.public,
-            trusted: entry.trusted,
-            read_only: entry.read_only,
-            sessions: entry.sessions_max,
-        },
+        change @ (Change::SetClient(entry) | Change::SetClientWithoutOrder(entry)) => {
+            ChangeEntry::AddClient {
+                no_order: matches!(change, Change::SetClientWithoutOrder(_)),
+                keys: entry.public,
+                trusted: entry.trusted,
+                read_only: entry.read_only,
+                sessions: entry.sessions_max,
+            }
+        }
         Change::RevokeClient(client) => ChangeEntry::RevokeClient(*client),
         Change::NextEpoch(successor) => {
             let nodes = Successor::parse(successor).map_err(|why| anyhow!(why))?;
@@ -155,14 +167,18 @@ pub fn check_cluster(path: &Path, named: &str, folder: &ClientFolder) -> Result<
 
 /// Says what to do with a file that has `found` signatures.
 pub fn say_next_step(path: &Path, found: usize, folder: &ClientFolder) -> ExitCode {
-    let (name, needed) = (path.display(), folder.cluster.configuration.admins().needed);
+    let (name, needed) = (
+        crate::output::quoted(path),
+        folder.cluster.configuration.admins().needed,
+    );
+    let own = crate::output::quoted(folder.cluster.path.parent().unwrap_or(Path::new(".")));
     if found < needed {
         print_notice!(
             "{name} has {found} of {needed} signatures. The next admin signs it:\n  twostep cluster sign {name} --cluster ADMIN-FOLDER"
         );
     } else {
         print_notice!(
-            "{name} has all signatures:\n  twostep cluster submit {name} --cluster ADMIN-FOLDER"
+            "{name} has all signatures:\n  twostep cluster submit {name} --cluster {own}"
         );
     }
     ExitCode::SUCCESS

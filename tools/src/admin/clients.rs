@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use clap::Subcommand;
 use twostep_crypto::{ClientId, PublicIdentity};
 use twostep_engine::client::Session;
@@ -12,14 +12,18 @@ use twostep_engine::message::admin::Change;
 
 use super::how::How;
 use super::members::show_change;
-use super::ordering::{page, propose};
+use super::ordering::{page, propose, withheld};
 use crate::connection::Connection;
 
 #[derive(Subcommand)]
 #[expect(clippy::large_enum_variant, reason = "it is parsed once")]
 pub enum ClientsCommand {
     /// List all clients
-    List,
+    List {
+        /// Print a line of JSON for each
+        #[arg(long)]
+        json: bool,
+    },
     /// Add a client, or change what it may do
     Add {
         /// The public keys that `twostep keygen` printed
@@ -30,6 +34,9 @@ pub enum ClientsCommand {
         /// It may read (`client get --fresh`, `--stale`), and change nothing
         #[arg(long)]
         read_only: bool,
+        /// It may not read the order or fetch snapshots, so it sees no operations of others
+        #[arg(long)]
+        no_order: bool,
         /// The most sessions that it may have open, if that is fewer than the cluster allows
         #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
         sessions: Option<u32>,
@@ -47,15 +54,16 @@ pub enum ClientsCommand {
 
 pub fn run(what: &ClientsCommand, connection: &Connection) -> Result<ExitCode> {
     let (change, how) = match what {
-        ClientsCommand::List => {
+        ClientsCommand::List { json } => {
             return connection.with_session(async |client, session| {
-                list(session, &client.cluster().configuration).await
+                list(session, &client.cluster().configuration, *json).await
             });
         }
         ClientsCommand::Add {
             keys,
             trusted,
             read_only,
+            no_order,
             sessions,
             how,
         } => {
@@ -65,7 +73,20 @@ pub fn run(what: &ClientsCommand, connection: &Connection) -> Result<ExitCode> {
                 read_only: *read_only,
                 sessions_max: *sessions,
             };
-            (Change::SetClient(Box::new(entry)), how)
+            if *no_order {
+                connection.follow()?;
+                let version = connection.configuration()?.version();
+                ensure!(
+                    version >= 2,
+                    "--no-order needs protocol version 2; switch with `twostep cluster set version=2`"
+                );
+            }
+            let change = if *no_order {
+                Change::SetClientWithoutOrder
+            } else {
+                Change::SetClient
+            };
+            (change(Box::new(entry)), how)
         }
         ClientsCommand::Revoke { client, how } => (Change::RevokeClient(*client), how),
     };
@@ -74,16 +95,26 @@ pub fn run(what: &ClientsCommand, connection: &Connection) -> Result<ExitCode> {
     propose(connection, change, how)
 }
 
-async fn list(session: &Session, now: &Configuration) -> Result<ExitCode> {
+async fn list(session: &Session, now: &Configuration, as_json: bool) -> Result<ExitCode> {
     let mut after = ClientId([0; 16]);
     loop {
         let (_, clients) = page(session, after).await?;
+        let withheld = withheld(session, now, after).await?;
         let Some(last) = clients.last() else {
             return Ok(ExitCode::SUCCESS);
         };
         after = last.public.client_id();
         for entry in &clients {
             let id = entry.public.client_id();
+            if as_json {
+                let line = serde_json::json!({
+                    "client": id.to_string(), "keys": entry.public, "admin": now.admins().get(id).is_some(),
+                    "node": now.find(&entry.public).map(|node| node.0), "trusted": entry.trusted, "read_only": entry.read_only,
+                    "no_order": withheld.contains(&id), "sessions": entry.sessions_max,
+                });
+                print_line!("{line}");
+                continue;
+            }
             let admin = now.admins().get(id).map_or("", |_| "  admin");
             // New nodes reach the cluster as clients at first.
             let node = now.find(&entry.public);
@@ -92,7 +123,12 @@ async fn list(session: &Session, now: &Configuration) -> Result<ExitCode> {
             let read_only = if entry.read_only { "  read-only" } else { "" };
             let sessions = entry.sessions_max;
             let sessions = sessions.map_or_else(String::new, |max| format!("  {max} sessions"));
-            print_line!("{id}{admin}{node}{trusted}{read_only}{sessions}");
+            let no_order = if withheld.contains(&id) {
+                "  no-order"
+            } else {
+                ""
+            };
+            print_line!("{id}{admin}{node}{trusted}{read_only}{no_order}{sessions}");
         }
     }
 }

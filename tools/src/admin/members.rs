@@ -171,7 +171,7 @@ pub fn check(survey: &Survey, successor: &[u8]) -> Result<Configuration> {
 /// Says what an admin is about to sign.
 pub fn show_change(file: &ClusterFile, change: &Change) -> Result<()> {
     match change {
-        Change::SetClient(entry) => {
+        Change::SetClient(entry) | Change::SetClientWithoutOrder(entry) => {
             let (client, keys) = (entry.public.client_id(), entry.public);
             print_notice!("  client {client} with the keys {keys} may use the cluster");
             if entry.trusted {
@@ -179,6 +179,9 @@ pub fn show_change(file: &ClusterFile, change: &Change) -> Result<()> {
             }
             if entry.read_only {
                 print_notice!("  it may only read");
+            }
+            if matches!(change, Change::SetClientWithoutOrder(_)) {
+                print_notice!("  it may not read the order");
             }
             if let Some(sessions) = entry.sessions_max {
                 print_notice!("  it may have {sessions} sessions");

@@ -51,7 +51,11 @@ enum ClusterCommand {
     /// Make the file of a new cluster from the public keys of its nodes and admins
     New(Box<NewArgs>),
     /// Show the nodes, their roles, and how many faults the cluster bears
-    Show,
+    Show {
+        /// Print one line of JSON
+        #[arg(long)]
+        json: bool,
+    },
     /// Let the learners certify a snapshot now, for `twostep backup`. Prints its decree
     Snapshot,
     /// Add nodes. They take roles over from nodes that have several
@@ -139,9 +143,9 @@ pub fn run(args: &ClusterArgs) -> Result<ExitCode> {
     let connection = &args.connection;
     let (edit, how) = match &args.what {
         ClusterCommand::New(args) => return new::run(args),
-        ClusterCommand::Show => {
+        ClusterCommand::Show { json } => {
             return connection.with_session(async |client, session| {
-                waiting::show_all(connection, client, session).await
+                waiting::show_all(connection, client, session, *json).await
             });
         }
         ClusterCommand::Snapshot => return connection.with_session(crate::backup::order_snapshot),
@@ -152,7 +156,8 @@ pub fn run(args: &ClusterArgs) -> Result<ExitCode> {
             }
             if let Err(error) = connection.follow() {
                 print_notice!(
-                    "the cluster does not answer, so the folder may not know its last changes: {error:#}"
+                    "the cluster does not answer, so the folder may not know its last changes: {}",
+                    twostep_engine::node::program::explained(&error)
                 );
             }
             let folder = connection.folder()?;

@@ -18,7 +18,7 @@ use twostep_engine::node::testnet::{TestnetPlan, define, nodes_of};
 use twostep_engine::quorum::FaultModel;
 
 use super::members::{NewNode, in_words};
-use crate::arguments::{CarrierFlags, LearnersFlag, Mode};
+use crate::arguments::{CarrierFlags, LearnersFlag, Mode, TentativeFlag};
 
 #[derive(Args)]
 pub struct NewArgs {
@@ -42,6 +42,8 @@ pub struct NewArgs {
     learners: LearnersFlag,
     #[command(flatten)]
     carrier: CarrierFlags,
+    #[command(flatten)]
+    tentative: TentativeFlag,
     /// Begin with the state of this backup. Each node needs a copy in its folder, named `backup`
     #[arg(long, value_name = "DIR")]
     backup: Option<PathBuf>,
@@ -103,13 +105,10 @@ pub fn run(args: &NewArgs) -> Result<ExitCode> {
         clients: args.clients.len(),
         trusted_clients: 0,
         admins: (admins, args.admins_needed.unwrap_or(admins / 2 + 1)),
-        limits: Limits {
-            snapshot_every_bytes: Limits::BY_STATE,
-            ..Limits::default()
-        },
+        limits: Limits::of_new_cluster(),
         options: NodeOptions::default(),
         carrier: args.carrier.carrier()?,
-        tentative: false,
+        tentative: args.tentative.checked(mode, f)?,
         misbehaviour: false,
         backup: None,
     };
@@ -122,7 +121,7 @@ pub fn run(args: &NewArgs) -> Result<ExitCode> {
     let keys: Vec<PublicIdentity> = args.members.iter().map(|member| member.node.keys).collect();
     let cluster =
         define(&plan, &keys, &args.clients, args.admins.clone()).context("no cluster was made")?;
-    let out = args.out.display();
+    let out = crate::output::quoted(&args.out);
     std::fs::write(&args.out, cluster.text()).with_context(|| format!("cannot write {out}"))?;
     let configuration = &cluster.configuration;
     print_line!(

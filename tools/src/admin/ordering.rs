@@ -22,6 +22,7 @@ use super::members::{self, Edit};
 use super::survey::Survey;
 use super::waiting::{Waiting, wait_for_epoch};
 use crate::connection::Connection;
+use twostep_engine::configuration::Configuration;
 
 /// The list of clients begins after this id.
 const FIRST: ClientId = ClientId([0; 16]);
@@ -104,6 +105,14 @@ pub fn submit(connection: &Connection, signed: SignedChange) -> Result<ExitCode>
     })
 }
 
+fn before(client: ClientId) -> ClientId {
+    ClientId(
+        u128::from_be_bytes(client.0)
+            .saturating_sub(1)
+            .to_be_bytes(),
+    )
+}
+
 fn is_used(connection: &Connection, number: u64) -> Result<bool> {
     let (changes, _) = connection.with_session(async |_, session| page(session, FIRST).await)?;
     Ok(number <= changes)
@@ -151,10 +160,17 @@ impl View<'_> {
     /// Whether the cluster is as this change wants it. Says so if it is.
     async fn holds(&self, change: &Change) -> Result<bool> {
         let (holds, words) = match change {
-            Change::SetClient(entry) => {
-                let found = self.find(entry.public.client_id()).await?;
+            Change::SetClient(entry) | Change::SetClientWithoutOrder(entry) => {
+                let (client, now) = (
+                    entry.public.client_id(),
+                    self.client.cluster().configuration,
+                );
+                let found = self.find(client).await?;
+                let reads = !withheld(self.session, &now, before(client))
+                    .await?
+                    .contains(&client);
                 (
-                    found == Some(**entry),
+                    found == Some(**entry) && reads == matches!(change, Change::SetClient(_)),
                     "the client has these rights already",
                 )
             }
@@ -182,8 +198,7 @@ impl View<'_> {
     }
 
     async fn find(&self, client: ClientId) -> Result<Option<ClientEntry>> {
-        let before = u128::from_be_bytes(client.0).saturating_sub(1);
-        let (_, clients) = page(self.session, ClientId(before.to_be_bytes())).await?;
+        let (_, clients) = page(self.session, before(client)).await?;
         Ok(clients
             .first()
             .copied()
@@ -256,6 +271,27 @@ pub async fn page(session: &Session, after: ClientId) -> Result<(u64, Vec<Client
         AdminReply::Page {
             changes, clients, ..
         } => Ok((changes, clients)),
+        other => Err(anyhow!("the cluster answered {other:?} in place of a list")),
+    }
+}
+
+/// The first clients above this id that may not read the order.
+pub async fn withheld(
+    session: &Session,
+    now: &Configuration,
+    after: ClientId,
+) -> Result<Vec<ClientId>> {
+    if now.version() < 2 {
+        return Ok(Vec::new());
+    }
+    match session
+        .administer(&AdminRequest::ListWithheld { after })
+        .await?
+    {
+        AdminReply::Page { clients, .. } => Ok(clients
+            .iter()
+            .map(|entry| entry.public.client_id())
+            .collect()),
         other => Err(anyhow!("the cluster answered {other:?} in place of a list")),
     }
 }

@@ -50,6 +50,9 @@ impl FromStr for Setting {
                 Setting::Mode(Mode::from_str(value, false).map_err(|_| known)?.into())
             }
             "snapshot_every_bytes" => Setting::Limit(key.to_owned(), snapshot_bytes(value)?),
+            _ if limits.contains_key(key) && key.contains("bytes") => {
+                Setting::Limit(key.to_owned(), twostep_engine::node::units::size(value)?)
+            }
             _ if limits.contains_key(key) => {
                 Setting::Limit(key.to_owned(), value.parse().map_err(no_number)?)
             }
@@ -88,7 +91,13 @@ impl Setting {
                 let mut limits = by_name(next.limits.as_ref().unwrap_or(now.limits()));
                 limits.insert(name.clone(), *value);
                 let limits = serde_json::from_value(json!(limits));
-                next.limits = Some(limits.with_context(|| format!("choose a smaller {name}"))?);
+                let limits: Limits = limits.with_context(|| format!("choose a smaller {name}"))?;
+                let needs_room = matches!(&**name, "request_bytes_max" | "reply_bytes_max");
+                next.limits = Some(if needs_room {
+                    limits.with_room()
+                } else {
+                    limits
+                });
             }
         }
         Ok(())

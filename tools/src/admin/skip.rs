@@ -67,8 +67,7 @@ pub fn submit(connection: &Connection, decision: &SkipDecision) -> Result<ExitCo
 
 /// None if the file holds no such decision.
 pub fn read(path: &Path, folder: &ClientFolder) -> Result<Option<SkipDecision>> {
-    let text =
-        fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))?;
+    let text = twostep_engine::node::file::read(path)?;
     if !text
         .parse::<toml::Table>()
         .is_ok_and(|table| table.contains_key("skip_block"))

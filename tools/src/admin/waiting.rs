@@ -89,10 +89,16 @@ pub async fn show_all(
     connection: &Connection,
     client: &Client,
     session: &Session,
+    as_json: bool,
 ) -> Result<ExitCode> {
     let transport = connection.folder()?.cluster.carrier.transport;
     let survey = Survey::take(client.cluster(), transport);
     let (cluster, now) = (&survey.cluster, &survey.cluster.configuration);
+    if as_json {
+        let waits = Waiting::ask(session).await?.is_some();
+        print_line!("{}", to_json(&survey, waits));
+        return Ok(ExitCode::SUCCESS);
+    }
     let shown = members::show(cluster, Some(cluster.leader));
     print_line!("cluster {}", now.shared_scope().cluster());
     for node in now
@@ -109,6 +115,19 @@ pub async fn show_all(
         }
     }
     Ok(shown)
+}
+
+fn to_json(survey: &Survey, change_waits: bool) -> serde_json::Value {
+    let (cluster, now) = (&survey.cluster, &survey.cluster.configuration);
+    let nodes = cluster.nodes.iter().filter_map(|(node, address)| {
+        let roles = twostep_engine::node::roles_in_words(now.member(*node).filter(|_| now.nodes().contains(*node))?.roles);
+        Some(serde_json::json!({"node": node.0, "address": address.to_string(), "roles": roles, "answers": survey.has_answered(*node)}))
+    });
+    serde_json::json!({
+        "cluster": now.shared_scope().cluster(), "epoch": now.epoch().0, "mode": now.model().to_string(), "f": now.f(),
+        "version": now.version(), "release": now.release(), "limits": now.limits(),
+        "leader": cluster.leader.0, "nodes": Vec::from_iter(nodes), "change_waits": change_waits,
+    })
 }
 
 /// Waits until the epoch `ordered_in` ends. Succeeds only if the next one is this `successor`.

@@ -7,8 +7,13 @@
 //! ```
 //!
 //! If the keeper dies, the holder ends the tree. If both die at once, `sh` still kills the group.
+//!
+//! At a terminal the command stays in the group of the holder, because only one group can have the
+//! terminal. Then `sh` kills just the command's first process.
 
 use std::ffi::OsString;
+use std::fs::File;
+use std::io::Write;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::PathBuf;
 use std::process::{Command, ExitCode, ExitStatus, Stdio};
@@ -19,14 +24,14 @@ use std::{env, io, thread};
 
 use anyhow::{Context, Result};
 use clap::Args;
-use rustix::process::{Pid, Signal, WaitOptions, getppid, kill_process_group, wait};
-use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
+use rustix::process::{Pid, Signal, WaitOptions, getpgid, getppid, kill_process_group, wait};
 
 use super::process_tree::ProcessTree;
+use crate::interrupt::ending_signals;
 
 const LOOK_EVERY: Duration = Duration::from_millis(5);
-/// Kills its process group when its input ends.
-const GROUP_LEADER: &str = "trap '' HUP INT TERM TTIN TTOU; read _; kill -KILL 0";
+/// When its input ends, kills the process that it names, and its own group.
+const GROUP_LEADER: &str = "trap '' HUP INT TERM TTIN TTOU; read id; read _; kill -KILL $id 0";
 
 #[derive(Args)]
 pub struct KeeperArgs {
@@ -50,23 +55,46 @@ pub fn of(command: &[OsString]) -> io::Result<Command> {
 /// Runs the command until it or the holder ends. Passes a request to end on as SIGTERM.
 pub fn run(args: &KeeperArgs) -> Result<ExitCode> {
     let is_asked = Arc::new(AtomicBool::new(false));
-    for signal in [SIGHUP, SIGINT, SIGTERM] {
+    for signal in ending_signals() {
         signal_hook::flag::register(signal, Arc::clone(&is_asked))?;
     }
     let (program, arguments) = args.command.split_first().expect("clap demands one");
+    // Declared first, so that the tree kills it before its input ends.
+    let leader;
     let tree = ProcessTree::begin()?;
-    let leader = Command::new("sh")
+    leader = Command::new("sh")
         .args(["-c", GROUP_LEADER])
         .stdin(Stdio::piped())
+        .stderr(Stdio::null())
         .process_group(0)
         .spawn()
         .context("cannot run sh")?;
     let group = Pid::from_child(&leader);
+    let has_terminal = File::open("/dev/tty").is_ok();
+    let joined = if has_terminal {
+        getpgid(Pid::from_raw(args.holder))?
+    } else {
+        group
+    };
     let command = Command::new(program)
         .args(arguments)
-        .process_group(group.as_raw_pid())
-        .spawn()
-        .with_context(|| format!("cannot run {}", program.display()))?;
+        .process_group(joined.as_raw_pid())
+        .spawn();
+    let command = match command {
+        Ok(command) => command,
+        Err(error) => {
+            print_notice!("twostep: cannot run {}: {error}", program.display());
+            // As a shell ends.
+            return Ok(ExitCode::from(if error.kind() == io::ErrorKind::NotFound {
+                127
+            } else {
+                126
+            }));
+        }
+    };
+    if let Some(mut input) = leader.stdin.as_ref().filter(|_| has_terminal) {
+        writeln!(input, "{}", command.id())?;
+    }
     while getppid().map(Pid::as_raw_pid) == Some(args.holder) {
         if is_asked.swap(false, Ordering::SeqCst) {
             // The group may be empty.

@@ -54,6 +54,9 @@ pub struct BenchArgs {
     /// The folder of a client of a running cluster [default: start a cluster on this machine]
     #[arg(long, value_name = "DIR/client-K", conflicts_with_all = ["f", "mode", "learners", "tentative"])]
     cluster: Option<PathBuf>,
+    /// With --cluster: leave the keys of the load in the store, below `bench/`
+    #[arg(long, requires = "cluster")]
+    keep_keys: bool,
     #[command(flatten)]
     new_cluster: LocalClusterFlags,
     /// How long to make calls; with --baseline, how long each measurement takes [default: 10s; 1s
@@ -150,8 +153,16 @@ pub fn run(args: &BenchArgs) -> Result<ExitCode> {
             );
         }
         let mut own = json!({ "cluster": cluster.configuration.cluster() });
-        let config = config(args, folder, true, &interrupt, &mut own)?;
-        let (report, samples, lies) = under_load(args, folder, config)?;
+        let config = config(args, folder, true, &interrupt, &mut own);
+        let loaded = config.and_then(|config| under_load(args, folder, config));
+        remove_keys(
+            args,
+            args.keys
+                .space()
+                .into_iter()
+                .flat_map(twostep_bench::KeySpace::all),
+        );
+        let (report, samples, lies) = loaded?;
         report_lies(args, lies, &mut own);
         if let Some(file) = &args.report {
             let settings = settings(args, &report, &[("cluster", folder.display().to_string())]);
@@ -411,13 +422,33 @@ fn make_calls(
     hook: Option<Box<dyn OutgoingHook>>,
     each: impl FnMut(&Sample),
 ) -> Result<LoadReport> {
-    Ok(match (args.identities, args.keys.space()) {
+    let report = match (args.identities, args.keys.space()) {
         (Some(count), space) => {
             twostep_bench::run_many(identities::configs(&config, folder, count)?, space, each)?
         }
         (None, Some(space)) => twostep_bench::run_on_keys(config, space, each)?,
         (None, None) => twostep_bench::run_as(config, hook, each)?,
-    })
+    };
+    remove_keys(args, report.counter_keys.iter().cloned());
+    Ok(report)
+}
+
+/// Only a cluster of the user outlasts the command.
+fn remove_keys(args: &BenchArgs, keys: impl Iterator<Item = Vec<u8>>) {
+    let mut keys = keys.peekable();
+    let Some(folder) = args
+        .cluster
+        .clone()
+        .filter(|_| !args.keep_keys && keys.peek().is_some())
+    else {
+        return;
+    };
+    let connection = crate::connection::Connection::of(folder, LOAD_DEFAULTS.drain);
+    if let Err(error) = connection.with_store(async |store| Ok(store.delete_all(keys).await?)) {
+        print_notice!(
+            "twostep: keys may be left; `twostep client del --prefix bench/` removes them: {error}"
+        );
+    }
 }
 
 /// Stops the load on an interrupt. The thread ends with the process.

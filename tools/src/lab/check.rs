@@ -7,7 +7,6 @@ use std::process::ExitCode;
 use std::time::Instant;
 
 use anyhow::{Context, Result};
-use clap::Args;
 use serde_json::json;
 use twostep_engine::client::call_history;
 use twostep_sim::checkers::calls::{Judgement, judge};
@@ -15,28 +14,17 @@ use twostep_sim::checkers::calls::{Judgement, judge};
 use crate::exit_code;
 use crate::numbers::grouped;
 
-#[derive(Args)]
-pub struct CheckArgs {
-    /// The history that `bench --history` wrote. Give several files if clients on one machine
-    /// called the same cluster at the same time
-    #[arg(required = true, value_name = "FILE")]
-    files: Vec<PathBuf>,
-    /// Print the verdict as a line of JSON
-    #[arg(long)]
-    json: bool,
-}
-
 /// Judges the histories; ends with status 0 if they are clean.
-pub fn run(args: &CheckArgs) -> Result<ExitCode> {
+pub fn run(files: &[PathBuf], is_json: bool) -> Result<ExitCode> {
     let mut calls = Vec::new();
-    for path in &args.files {
+    for path in files {
         let file = File::open(path).with_context(|| path.display().to_string())?;
         let history = call_history::read(BufReader::new(file));
         calls.extend(history.with_context(|| path.display().to_string())?);
     }
     let began = Instant::now();
     let judgement = judge(&calls);
-    if args.json {
+    if is_json {
         let mut fields = json!(judgement);
         fields["seconds"] = json!(began.elapsed().as_secs_f64());
         print_line!("{fields}");

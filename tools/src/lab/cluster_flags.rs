@@ -54,7 +54,7 @@ impl LocalClusterFlags {
             options: self.tunables.apply_to_all(defaults)?,
             carrier: self.carrier.local_carrier()?,
             limits: Limits::default(),
-            tentative: self.tentative.checked(model)?,
+            tentative: self.tentative.checked(model, f)?,
             misbehaviour: false,
         })
     }

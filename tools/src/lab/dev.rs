@@ -19,6 +19,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 use clap::Args;
+use twostep_engine::configuration::Limits;
 use twostep_engine::configuration::Roles;
 use twostep_engine::node::status::MissingNode;
 use twostep_engine::node::tunables::Durability;
@@ -145,6 +146,8 @@ pub fn run(args: &DevArgs) -> Result<ExitCode> {
         ..NodeOptions::default()
     })?;
     (config.clients, config.misbehaviour) = (2, true);
+    config.limits.reply_bytes_max = Limits::of_new_cluster().reply_bytes_max;
+    config.limits = config.limits.with_room();
     let schedule = args.schedule()?;
     let interrupt = Interrupt::install()?;
     let disk_faults = config.options.disk_faults.0;

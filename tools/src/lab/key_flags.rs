@@ -21,8 +21,7 @@ const STANDARD_OP_BYTES: usize = 512;
 ))]
 pub struct KeyFlags {
     /// Put values at random into this many keys of 16 bytes, in place of one counter for each
-    /// session. The keys begin with `bench/`, and are filled before the clock starts. With
-    /// --cluster they stay in the store
+    /// session. The keys begin with `bench/`, and are filled before the clock starts
     #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(1..=KEYS_MAX))]
     keys: Option<u64>,
     /// With --keys or --standard: the share of calls that are fresh reads [default: 0]

@@ -29,7 +29,7 @@ pub struct LoadFlags {
     #[arg(long, value_name = "R|N%|half|closed", value_parser = rate)]
     pub rate: Option<Rate>,
     /// The size of an operation. Set it to the size of your own
-    #[arg(long, value_name = "BYTES", default_value_t = 64)]
+    #[arg(long, value_name = "BYTES", default_value_t = 64, value_parser = twostep_engine::node::units::size::<usize>)]
     pub op_bytes: usize,
     /// Sign every bundle instead of tagging it, as clients that nodes do not trust do in mode lean
     #[arg(long)]

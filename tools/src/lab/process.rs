@@ -26,7 +26,7 @@ pub struct LocalNode {
     pub address: String,
     pub folder: PathBuf,
     pub child: Option<Child>,
-    /// Whether it was started again without a journal, so that it abstains.
+    /// Whether it was started again without a journal, and still abstains.
     pub restarted: bool,
     /// CPU seconds of its earlier processes.
     pub cpu_before_s: f64,
@@ -98,6 +98,7 @@ impl LocalNode {
     pub fn query(&mut self, digests: bool) -> Option<NodeStatus> {
         self.child.as_ref()?;
         let status = control::status(&self.folder, digests, ANSWER_WITHIN).ok()?;
+        self.restarted &= status.abstaining.is_some();
         self.last_status = Some(status.clone());
         Some(status)
     }

@@ -158,6 +158,9 @@ fn state(status: &NodeStatus) -> Vec<String> {
             short(&digests.application)
         ));
     }
+    if let Some(oldest) = status.oldest_decree {
+        lines.push(format!("keeps the order from decree {oldest} on"));
+    }
     if status.lacks_state {
         lines.push("fetches the state: it is new, or missed a change of the nodes".to_owned());
     }

@@ -74,6 +74,30 @@ impl Limits {
     /// two of them are at least as long as the state. It needs protocol version 2.
     pub const BY_STATE: u64 = 1 << 40;
 
+    /// What the commands give a new cluster. A cluster file that names no limit means the defaults.
+    pub fn of_new_cluster() -> Limits {
+        let limits = Limits {
+            snapshot_every_bytes: Limits::BY_STATE,
+            reply_bytes_max: 1 << 20,
+            ..Limits::default()
+        };
+        limits.with_room()
+    }
+
+    /// Raises the limits that must have room for the largest request or reply.
+    #[must_use]
+    pub fn with_room(self) -> Limits {
+        let (request, reply) = (self.request_bytes_max, self.reply_bytes_max);
+        Limits {
+            body_bytes_max: self
+                .body_bytes_max
+                .max(request.saturating_add(BUNDLE_OVERHEAD_BYTES)),
+            decree_reply_bytes_max: self.decree_reply_bytes_max.max(reply.saturating_add(64)),
+            session_reply_bytes_max: self.session_reply_bytes_max.max(reply),
+            ..self
+        }
+    }
+
     /// How many bytes of bodies make a snapshot due, unless a larger state delays it.
     pub fn snapshot_bytes_usual(&self) -> u64 {
         match self.snapshot_every_bytes {

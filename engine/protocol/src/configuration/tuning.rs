@@ -26,6 +26,9 @@ pub struct Tuning {
     /// Mode L: the node executes decrees before they are decided
     /// ([`crate::protocol::ordering::tentative`]). Its host must be able to undo that.
     pub tentative: bool,
+    /// The state is in another process, which makes snapshots in its own time. The results of each
+    /// decree cover that state.
+    pub snapshots_may_differ: bool,
     /// Mode C: how long a leader may answer reads of the newest state alone
     /// ([`crate::protocol::reads`]). All nodes need the same value. None: it never does.
     pub read_lease: Option<Duration>,
@@ -57,6 +60,7 @@ impl Default for Tuning {
             waiting_bundles_max: 16_384,
             waiting_bytes_max: 64 << 20,
             tentative: false,
+            snapshots_may_differ: false,
             read_lease: None,
             log_decrees_max: 1 << 20,
             log_bytes_max: 64 << 20,

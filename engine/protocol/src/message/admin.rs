@@ -6,10 +6,12 @@
 //!           2                                                                  a node of the next epoch is ready
 //!           3                                                                  asks for the next epoch
 //!           4                                                                  asks for a snapshot
+//!           5 | after [16]                                                     lists those that may not read the order
 //! change    0 | client entry                                                   adds a client, or gives it other rights
 //!           1 | client [16]                                                    revokes a client
 //!           2 | len u32 | successor                                            ends the epoch
 //!           3                                                                  lets it go on
+//!           4 | client entry                                                   as 0, but it may not read the order
 //! reply     0 | changes u64                                                    done
 //!           1 | changes u64 | all u32 | client entry …                         a page of the list
 //!           2 | code u8 | number u64                                           refused
@@ -33,10 +35,12 @@ const CHANGE: u8 = 1;
 const READY: u8 = 2;
 const SHOW_NEXT: u8 = 3;
 const SNAPSHOT: u8 = 4;
+const LIST_WITHHELD: u8 = 5;
 const SET_CLIENT: u8 = 0;
 const REVOKE_CLIENT: u8 = 1;
 const NEXT_EPOCH: u8 = 2;
 const WITHDRAW: u8 = 3;
+const SET_WITHOUT_ORDER: u8 = 4;
 const DONE: u8 = 0;
 const PAGE: u8 = 1;
 const REFUSED: u8 = 2;
@@ -59,6 +63,10 @@ pub enum AdminRequest {
     ShowNext,
     /// Makes the learners certify a snapshot at the first checkpoint from this decree on.
     Snapshot,
+    /// As `ListClients`, but only those that may not read the order. From protocol version 2 on.
+    ListWithheld {
+        after: ClientId,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -71,6 +79,8 @@ pub enum Change {
     NextEpoch(Vec<u8>),
     /// The epoch does not end, if it has not ended yet.
     Withdraw,
+    /// As `SetClient`, but the client may not read the order. From protocol version 2 on.
+    SetClientWithoutOrder(Box<ClientEntry>),
 }
 
 /// What admins sign. A change has one number, and a number at most one change.
@@ -181,6 +191,10 @@ impl Signable for NumberedChange {
                 out.extend_from_slice(successor);
             }
             Change::Withdraw => out.push(WITHDRAW),
+            Change::SetClientWithoutOrder(entry) => {
+                out.push(SET_WITHOUT_ORDER);
+                entry.write(out);
+            }
         }
     }
 }
@@ -211,6 +225,7 @@ impl NumberedChange {
                 REVOKE_CLIENT => Change::RevokeClient(reader.client(WHAT)?),
                 NEXT_EPOCH => Change::NextEpoch(reader.sized(WHAT, u32::MAX as usize)?.to_vec()),
                 WITHDRAW => Change::Withdraw,
+                SET_WITHOUT_ORDER => Change::SetClientWithoutOrder(Box::new(read_entry(reader)?)),
                 found => return Err(WireError::Case { what: WHAT, found }),
             },
         })
@@ -230,6 +245,10 @@ impl AdminRequest {
         match self {
             AdminRequest::ListClients { after } => {
                 out.push(LIST);
+                out.extend_from_slice(&after.0);
+            }
+            AdminRequest::ListWithheld { after } => {
+                out.push(LIST_WITHHELD);
                 out.extend_from_slice(&after.0);
             }
             AdminRequest::Ready => out.push(READY),
@@ -267,6 +286,9 @@ impl AdminRequest {
                     signatures,
                 })
             }
+            LIST_WITHHELD => AdminRequest::ListWithheld {
+                after: reader.client(WHAT)?,
+            },
             READY => AdminRequest::Ready,
             SHOW_NEXT => AdminRequest::ShowNext,
             SNAPSHOT => AdminRequest::Snapshot,

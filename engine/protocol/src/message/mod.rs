@@ -12,7 +12,7 @@
 //! | `Accepted` | acceptor | learners | link MAC | every T0/4 to each learner, until its `Ack` or low ≥ d |
 //! | `Replies`, `RepliesDigest` | learner | client | link MAC | never: learners answer a retry with `Found` |
 //! | `Found` | learner | client | link MAC | when the client retries |
-//! | `Tentative` | acceptor that learns, in mode L | client | link MAC; n − f equal ones count | never: `Replies` follow |
+//! | `Tentative` | acceptor, in modes L and F | client | link MAC; n − f equal votes count | never: `Replies` follow |
 //! | `Ack` | learner | leader; acceptors, proposers | link MAC | to the leader after each turn that learned something, to all others within T0/8; every `Status` includes it |
 //! | `Checkpoint` | learner | all | signature (mode C: link MAC) | every T0/4 until a certificate ≥ c |
 //! | `Certificate` | any node | a node that is behind | the signatures inside | when a `Status` shows a lower low |
@@ -371,6 +371,14 @@ pub enum Message<'a> {
 }
 
 impl Message<'_> {
+    /// The body at its end, if it has one.
+    pub fn body(&self) -> Option<&Body> {
+        match self {
+            Message::Propose { body, .. } | Message::Fetched { body, .. } => Some(body),
+            _ => None,
+        }
+    }
+
     /// The number of node signatures that the receiver may have to verify.
     pub fn signatures(&self) -> usize {
         let of = |report: &Signed<Report>| {

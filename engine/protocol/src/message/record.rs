@@ -3,12 +3,12 @@
 //! | record | stored before | kept until |
 //! |---|---|---|
 //! | `Lead` | the first proposal of a leader in its regency | a higher regency |
-//! | `Proposal` | `Propose` | a higher regency, or low ≥ d |
+//! | `Proposal` | nothing: only earlier releases store it | low ≥ d |
 //! | `Vote` | `Accepted` | low ≥ d |
 //! | `Plan` | `Accepted` for what the plan binds (mode L) | a higher one |
 //! | `Promise` | `Report` | a higher one |
 //! | `Entered` | a proposer's messages in the regency, if its node is no acceptor | a higher regency |
-//! | `NewRegency` | `NewRegency` | a higher regency |
+//! | `NewRegency` | `NewRegency`, and the first proposal | a higher regency |
 //! | `RegencyVote` | `RegencyVote` | a higher one |
 //! | `Low` | votes that need the new window, and pruning | a higher one |
 //! | `Learned` | `Checkpoint` at or above it | a certified snapshot includes it |

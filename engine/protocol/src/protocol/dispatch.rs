@@ -66,7 +66,12 @@ impl SubProtocols {
                 bundle,
                 authentic,
             } => {
-                let taken = self.on_submit(client, retry, bundle, authentic, turn);
+                let taken = if authentic.is_some() {
+                    self.check_submitted(turn);
+                    self.on_submit(client, retry, bundle, authentic, turn)
+                } else {
+                    self.on_unchecked(client, retry, bundle, turn)
+                };
                 (Party::Client(client), taken)
             }
             Content::Propose { from, proposal } => {
@@ -179,6 +184,7 @@ impl SubProtocols {
             Message::Pong { number } => {
                 let trips = &mut self.round_trips;
                 trips.on_pong(from, number, turn.now);
+                ordering.is_near = !trips.is_distant();
                 if let Some(proposer) = &mut ordering.proposer {
                     proposer.on_round_trip(trips.to_quorum(), trips.is_distant());
                 }

@@ -104,8 +104,12 @@ impl Member {
     }
 
     /// Whether clients may get their replies before a decree is decided.
+    pub fn answers_tentatively(&self) -> bool {
+        self.tuning.tentative && !self.crash_only()
+    }
+
     pub fn executes_tentatively(&self) -> bool {
-        self.tuning.tentative && self.is_lean() && self.roles.learner
+        self.answers_tentatively() && self.roles.learner
     }
 
     /// A proposal of this node as the leader.

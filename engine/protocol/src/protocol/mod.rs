@@ -85,7 +85,7 @@ use crate::machine::{
 };
 use crate::message::batch::Bundle;
 use crate::message::{EpochDecision, Message};
-use crate::types::{Decree, Digest, NodeId, NodeSet, Party, Time, earlier};
+use crate::types::{Decree, Digest, NodeId, NodeSet, Party, RecordSeq, Time, earlier};
 
 #[derive(Clone, Debug)]
 pub struct Setup {
@@ -244,6 +244,15 @@ impl Replica {
         let log = log.map(|_| self.protocols.transfer.snapshots.covered());
         let votes = ordering.acceptor.as_ref().map(|_| low);
         log.into_iter().chain(votes).min().unwrap_or(low)
+    }
+
+    /// The newest record that the replica waits for. Later ones may ride with the next sync.
+    pub fn awaited_record(&self) -> RecordSeq {
+        // Others leave the epoch only when this node has stored its end.
+        if self.protocols.ordering.has_learned_end() {
+            return self.outbox.recorded();
+        }
+        self.outbox.awaited()
     }
 
     pub fn precheck(&self) -> Precheck {
@@ -509,6 +518,7 @@ impl SubProtocols {
     /// As leader: proposes what waits, or fills an idle order for nodes that want to rejoin.
     fn propose(&mut self, turn: &mut Turn<'_>) {
         self.ordering.free_shares(turn);
+        self.ordering.execution.observe_pace(turn);
         if !self.regency_change.is_leading() || turn.is_in_trouble() {
             if let Some(proposer) = &mut self.ordering.proposer {
                 proposer.rest();

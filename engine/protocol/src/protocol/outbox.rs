@@ -5,6 +5,8 @@
 //! send_after_sync ──► pending (n, …) ───┴──► released in this order, to this node's own roles too
 //! ```
 //!
+//! A proposal waits only for the records that show a restarted node that it may have proposed.
+//!
 //! The outbox also watches the journal. Trouble is a journal that is full, failed, or silent for
 //! four intervals:
 //!
@@ -55,6 +57,10 @@ pub(crate) struct Outbox {
     recorded: RecordSeq,
     stored: RecordSeq,
     pending: VecDeque<(RecordSeq, PendingSend)>,
+    /// The newest `Lead` or `NewRegency` record.
+    leadership: RecordSeq,
+    /// Each with the record that it waits for.
+    proposals: VecDeque<(RecordSeq, Proposal)>,
     journal: JournalState,
     /// Since when records wait to be stored.
     waits_since: Option<Time>,
@@ -70,6 +76,8 @@ impl Default for Outbox {
             recorded: RecordSeq(0),
             stored: RecordSeq(0),
             pending: VecDeque::new(),
+            leadership: RecordSeq(0),
+            proposals: VecDeque::new(),
             journal: JournalState::Ok,
             waits_since: None,
             was_in_trouble: false,
@@ -91,13 +99,35 @@ impl Outbox {
         self.pending.push_back((self.recorded, send));
     }
 
+    /// Later proposals wait until all records so far are durable.
+    pub fn hold_proposals(&mut self) {
+        self.leadership = self.recorded;
+    }
+
+    pub fn push_proposal(&mut self, proposal: Proposal, now: Time) {
+        if self.stored < self.leadership {
+            self.waits_since.get_or_insert(now);
+        }
+        self.proposals.push_back((self.leadership, proposal));
+    }
+
     pub fn on_stored(&mut self, seq: RecordSeq, now: Time) {
         assert!(
             seq <= self.recorded,
             "the journal stored a record that was never written"
         );
         self.stored = self.stored.max(seq);
-        self.waits_since = (self.stored < self.recorded).then_some(now);
+        self.waits_since = (self.stored < self.awaited()).then_some(now);
+    }
+
+    /// The newest record that something waits for.
+    pub fn awaited(&self) -> RecordSeq {
+        let pending = self.pending.back().map_or(self.stored, |(needs, _)| *needs);
+        pending.max(self.leadership)
+    }
+
+    pub fn recorded(&self) -> RecordSeq {
+        self.recorded
     }
 
     /// Whether the journal has stored all records.
@@ -108,7 +138,10 @@ impl Outbox {
     pub fn release(&mut self) -> Option<PendingSend> {
         let stored = self.stored;
         let released = self.pending.pop_front_if(|(needs, _)| *needs <= stored);
-        released.map(|(_, send)| send)
+        released.map(|(_, send)| send).or_else(|| {
+            let released = self.proposals.pop_front_if(|(needs, _)| *needs <= stored);
+            released.map(|(_, proposal)| PendingSend::Propose(proposal))
+        })
     }
 
     /// The highest certified checkpoint whose record waits to be stored.
@@ -136,6 +169,7 @@ impl Outbox {
 
     /// Forgets the promises that were not sent yet.
     pub fn forget_promises(&mut self) {
+        self.proposals.clear();
         self.pending.retain(|(_, send)| {
             matches!(
                 send,

@@ -182,6 +182,11 @@ impl CongestionWindow {
         (fits || self.in_flight.is_empty()).then_some(batch)
     }
 
+    /// How many bytes a batch may have if no other one follows for at least this long.
+    pub(crate) fn room_alone(&self, time: Duration) -> usize {
+        usize::try_from(self.carried_in(time)).unwrap_or(usize::MAX)
+    }
+
     /// How many batches share the window. Their fixed costs should take an eighth of its time.
     fn batches(&self) -> u64 {
         if self.way.is_none() {

@@ -10,6 +10,7 @@ use super::{CallPlace, ClientCore};
 use crate::client::session::State;
 use crate::client::{CallOutcome, ClientEffects, OpenError, Rejection};
 use crate::message::{Message, Outcome, Reply, ReplyEntries, TOO_EARLY};
+use crate::protocol::vote::Vote;
 use crate::types::{Digest, NodeId, NodeSet, Regency, SessionId, Time};
 
 /// A leader on a long route renews what it grants in each round trip.
@@ -49,10 +50,12 @@ impl ClientCore {
                 value,
                 entries,
             } => {
-                let votes = self.sender.configuration.acceptors().contains(from);
-                if self.is_learner(now, from, *regency) && votes {
-                    let vote = (*regency, *decree, *value);
+                self.on_regency(now, from, *regency);
+                if self.sender.configuration.acceptors().contains(from) {
+                    let vote = Vote::new(*regency, *decree, *value);
                     self.on_tentative(now, from, vote, *entries, fx);
+                } else {
+                    self.counters.refused += 1;
                 }
             }
             Message::Status(status) => {

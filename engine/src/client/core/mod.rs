@@ -39,6 +39,7 @@ use std::time::Duration;
 use twostep_crypto::Scope;
 
 use self::reading::Reads;
+use self::tentative::TentativeAnswers;
 use super::belief::Belief;
 use super::bundling::Bundling;
 use super::dates::Dates;
@@ -47,7 +48,6 @@ use super::sender::Sender;
 use super::session::{Session, State};
 use super::setup::{ClientSetup, ClientTuning};
 use super::{CallRefused, ClientEffects, SessionHandle};
-use crate::message::TENTATIVE_BYTES_MAX;
 use crate::message::batch::{Request, RequestKind};
 use crate::message::wire::Bounds;
 use crate::timing::congestion_window::CongestionWindow;
@@ -152,8 +152,9 @@ pub struct ClientCore {
     /// Since when it does so without a pause.
     served_since: Time,
     matching: Matching,
-    /// The same for replies that come with votes.
-    tentative: Matching,
+    tentative: TentativeAnswers,
+    /// Whether learners have answered tentatively, in any epoch.
+    counts_votes: bool,
     reads: Reads,
     retry_time: RetryTime,
     counters: ClientCounters,
@@ -219,11 +220,8 @@ impl ClientCore {
                 quorums.reply,
                 KEPT_MESSAGES * Bounds::of(&configuration).replies_bytes_max(),
             ),
-            tentative: Matching::new(
-                configuration.learners(),
-                quorums.learn,
-                KEPT_MESSAGES * TENTATIVE_BYTES_MAX,
-            ),
+            tentative: TentativeAnswers::new(&configuration),
+            counts_votes: false,
             reads: Reads::new(mix(seed)),
             retry_time: RetryTime::new(tuning.retry, tuning.retry, tuning.retry_max),
             counters: ClientCounters::default(),
@@ -494,7 +492,7 @@ impl ClientCore {
         }
         let place = take(session)?;
         let call = &mut session.calls[place];
-        call.operation.extend_from_slice(operation);
+        call.set_operation(operation);
         call.kind = kind;
         let seq = call.seq;
         self.begin_call(handle.index, place, token, now);

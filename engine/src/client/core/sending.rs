@@ -15,7 +15,7 @@ impl ClientCore {
         let leader = NodeSet::one(self.leader());
         for request in self.closing.drain(..) {
             let proof = self.sender.proof(request.kind);
-            let sent = self.sender.add(&request, proof, false, leader, fx);
+            let sent = self.sender.add(&(request, false), proof, false, leader, fx);
             self.counters.bundles += sent;
         }
         while due
@@ -61,7 +61,7 @@ impl ClientCore {
                 session.unsent &= !(1 << place);
                 session.count_copy(place, self.newest.get());
                 let request = session.request(place);
-                let proof = self.sender.proof(request.kind);
+                let proof = self.sender.proof(request.0.kind);
                 self.counters.bundles += self.sender.add(&request, proof, false, leader, fx);
                 let call = &mut session.calls[place];
                 (call.bundle, call.since, call.due) = (self.bundling.filling(), now, due);

@@ -5,7 +5,7 @@ use std::io;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
-use super::handle::DiskFaultHandle;
+use super::handle::{DiskFaultHandle, DiskFaults};
 use crate::disk::folder::{File, Folder};
 use crate::disk::lock;
 
@@ -257,6 +257,16 @@ impl File for FaultyFile {
 
     fn write_uncached(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         self.write(bytes, offset, File::write_uncached)
+    }
+
+    fn durable_handle(&self) -> Option<Arc<std::fs::File>> {
+        // Such a write leaves nothing unsynced that could be lost.
+        let others = DiskFaults {
+            lose_unsynced: false,
+            ..self.handle.faults()
+        };
+        let is_plain = others == DiskFaults::default() && lock(&self.unsynced).is_empty();
+        self.below.durable_handle().filter(|_| is_plain)
     }
 
     fn drop_cache(&self) {

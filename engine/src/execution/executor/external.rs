@@ -7,9 +7,11 @@ use std::sync::Arc;
 
 use super::Executor;
 use super::reply_budget::shortened;
+use crate::execution::append_keys::Key;
 use crate::execution::session::{Fingerprint, SessionVerdict};
 use crate::execution::state_machine::{Context, Invocation, StateMachine};
 use crate::message::batch::Request;
+use crate::message::part::{AppendFate, AppendReply};
 use crate::message::{Outcome, Reply};
 use crate::types::Digest;
 
@@ -19,6 +21,8 @@ pub(super) struct Deferred<'a> {
     pub invocations: Vec<Invocation<'a>>,
     /// The operations that came in parts, with their places among the invocations.
     pub assembled: Vec<(usize, Arc<Vec<u8>>)>,
+    /// The appends: their places among the invocations and among the requests, and their keys.
+    pub appends: Vec<(usize, u32, Option<Key>)>,
 }
 
 impl<S: StateMachine> Executor<S> {
@@ -27,6 +31,7 @@ impl<S: StateMachine> Executor<S> {
         &mut self,
         context: &Context,
         request: &Request<'a>,
+        fingerprint: Fingerprint,
         deferred: &mut Deferred<'a>,
     ) -> bool {
         let Request {
@@ -35,7 +40,6 @@ impl<S: StateMachine> Executor<S> {
             operation,
             ..
         } = *request;
-        let fingerprint = Fingerprint::of(operation);
         match self
             .sessions
             .judge(context.client, session, seq, fingerprint)
@@ -52,7 +56,7 @@ impl<S: StateMachine> Executor<S> {
             }
             // The first copy gets the reply.
             SessionVerdict::Repeat { decree, .. } if decree == context.decree => false,
-            _ => self.apply(context, request),
+            _ => self.apply(context, request, fingerprint),
         }
     }
 
@@ -64,6 +68,22 @@ impl<S: StateMachine> Executor<S> {
         }
         let state = self.machine.execute_decree(&mut invocations);
         self.caller = None;
+        for (place, index, key) in deferred.appends {
+            let Invocation { context, reply, .. } = &mut invocations[place];
+            if let Some(key) = key {
+                self.transactions
+                    .keys
+                    .set_reply(context.client, &key, reply);
+            }
+            let (fate, decree) = (AppendFate::Appended, context.decree);
+            *reply = AppendReply {
+                fate,
+                decree,
+                index,
+                reply: Some(reply),
+            }
+            .to_bytes(self.reply_bytes_max);
+        }
         self.answer_deferred(&invocations);
         state
     }

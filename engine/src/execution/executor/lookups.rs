@@ -1,7 +1,6 @@
 //! Looks retried requests up in the session table, without executing anything.
 
 use super::Executor;
-use crate::execution::session::Fingerprint;
 use crate::execution::state_machine::StateMachine;
 use crate::machine::Replies;
 use crate::message::batch::{Bundle, Request, RequestKind};
@@ -15,14 +14,14 @@ impl<S: StateMachine> Executor<S> {
     pub fn lookup(&mut self, bundle: &Bundle) -> Option<&Replies> {
         self.found.begin(self.replies_bytes_max);
         let view = bundle.view();
-        for request in view.requests() {
+        for (request, is_first) in view.marked_requests() {
             let Request { session, seq, .. } = request;
             let found = match request.kind {
                 RequestKind::Open => self
                     .settled_open(view.client, seq, session.decree)
                     .map(opened),
                 _ if session.decree <= self.executed => {
-                    let operation = Fingerprint::of(request.operation);
+                    let operation = self.sessions.fingerprint(view.client, &request, is_first);
                     self.sessions.recall(view.client, session, seq, operation)
                 }
                 _ => None,

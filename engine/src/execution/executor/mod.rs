@@ -30,6 +30,7 @@
 //!   gets `ExecutedReplyGone`. It answers no duplicate that would need more.
 //! - An answer to a retry has the same bound. The client retries again to get the rest.
 
+mod appends;
 mod body_length;
 mod external;
 mod lookups;
@@ -57,11 +58,11 @@ use crate::clients::ClientDirectory;
 use crate::configuration::{Configuration, DATED_VERSION, Limits};
 use crate::execution::epoch_plan::PlannedSuccessor;
 use crate::execution::open_transactions::OpenTransactions;
+use crate::execution::recent::{RecentDecrees, SharedDecrees};
 use crate::execution::registry::Registry;
 use crate::execution::session::{SessionReader, SessionTable};
 use crate::execution::snapshot::{Image, ImageReader, SealedSnapshot, chunk_bytes};
 use crate::execution::state_machine::{ChunkSource, SnapshotReader, StateMachine, StateTrouble};
-use crate::execution::stream::RecentDecrees;
 use crate::machine::{Input, Question, Replies};
 use crate::message::batch::Batch;
 use crate::message::wire::Bounds;
@@ -151,12 +152,17 @@ impl<S: StateMachine> Executor<S> {
     /// Starts with `machine` in its initial state and an empty session table.
     pub fn new(configuration: &Configuration, mut machine: S) -> Executor<S> {
         machine.enter_version(configuration.version());
+        machine.enter_epoch(configuration);
+        let mut recent = RecentDecrees::default();
+        recent.enter(configuration);
+        let registry = Registry::new(configuration);
+        recent.resume(Decree::NONE, registry.shared_clients());
         Executor {
             machine,
             caller: None,
             panicked: None,
             sessions: SessionTable::new(configuration.limits()),
-            registry: Registry::new(configuration),
+            registry,
             transactions: OpenTransactions::default(),
             scope: configuration.scope(),
             limits: *configuration.limits(),
@@ -176,7 +182,7 @@ impl<S: StateMachine> Executor<S> {
             operations: 0,
             image: None,
             tentative: None,
-            recent: RecentDecrees::default(),
+            recent,
             replies: Replies::default(),
             found: Replies::default(),
             reply: Vec::new(),
@@ -243,7 +249,11 @@ impl<S: StateMachine> Executor<S> {
             state = self.execute_requests(decree, time, batch);
         }
         let length = self.body_length.of(batch);
-        self.recent.push(decree, time, batch, length);
+        self.recent.push(
+            (decree, time),
+            (batch, length),
+            self.registry.shared_clients(),
+        );
         (self.executed, self.time) = (decree, time);
         let mut hasher = self.scope.hasher(DigestContext::Results);
         hasher
@@ -270,8 +280,14 @@ impl<S: StateMachine> Executor<S> {
     fn image_with(&self, state: Box<dyn SnapshotReader>) -> Image {
         let (chunk_bytes, clients) = (chunk_bytes(&self.limits), self.registry.to_bytes());
         let (after, sessions) = ((self.executed, self.time), self.sessions.image());
-        Image::new(after, chunk_bytes, clients, sessions, state)
-            .with_transactions(&self.transactions)
+        Image::new(
+            after,
+            chunk_bytes,
+            clients,
+            sessions,
+            self.recent.after_notes(state),
+        )
+        .with_transactions(&self.transactions)
     }
 
     fn executed_last(&mut self) -> Executed<'_> {
@@ -290,7 +306,17 @@ impl<S: StateMachine> Executor<S> {
 
     /// Keeps about this many bytes of the newest decrees, for clients that follow the order.
     pub fn keep_stream(&mut self, bytes_max: usize) {
-        self.recent = RecentDecrees::new(bytes_max);
+        self.stream().lock().keep_bytes(bytes_max);
+    }
+
+    pub fn stream(&self) -> &SharedDecrees {
+        self.recent.shared()
+    }
+
+    /// An image of the last decree, out of turn.
+    pub(crate) fn image_now(&mut self) -> Image {
+        self.undo_tentative();
+        self.image_with(self.machine.snapshot())
     }
 
     /// Takes the newest image. None if it was taken already.
@@ -305,7 +331,7 @@ impl<S: StateMachine> Executor<S> {
     }
 
     /// Loads the image of a decree with these results. `restore` gets the chunks of its state.
-    fn load(
+    pub(crate) fn load(
         &mut self,
         (decree, results): (Decree, Digest),
         chunks: &mut dyn ChunkSource,
@@ -333,7 +359,7 @@ impl<S: StateMachine> Executor<S> {
         if !self.registry.install(&registry) {
             return Err(broken_registry());
         }
-        self.recent.clear();
+        self.recent.resume(decree, self.registry.shared_clients());
         self.schedule.bytes = 0;
         self.keep_soon();
         self.image = None;
@@ -449,6 +475,7 @@ impl<S: StateMachine> Executor<S> {
         self.image = None;
         self.version = configuration.version();
         self.machine.enter_version(self.version);
+        self.machine.enter_epoch(configuration);
         self.release = configuration.release();
         if let Some(time) = configuration.time_set_back()
             && self.executed == configuration.base()
@@ -463,6 +490,7 @@ impl<S: StateMachine> Executor<S> {
         self.sessions.set_limits(&self.limits);
         self.scope = configuration.scope();
         self.schedule.enter(configuration);
+        self.recent.enter(configuration);
         self.keep_soon();
         self.body_length = BodyLength::new(configuration);
         self.registry.enter(configuration, verifier);

@@ -4,9 +4,11 @@ use std::sync::Arc;
 
 use super::Executor;
 use super::external::Deferred;
+use crate::configuration::FIRST_VERSION;
+use crate::execution::session::Fingerprint;
 use crate::execution::state_machine::{Context, StateMachine};
 use crate::message::batch::Request;
-use crate::message::part::{Part, TRANSACTION_BYTES_MAX};
+use crate::message::part::{Append, Part, TRANSACTION_BYTES_MAX};
 
 /// All open transactions may commit in one decree, and a block of CometBFT has at most 21 MiB.
 const EXTERNAL_BYTES_MAX: usize = 10 << 20;
@@ -21,6 +23,12 @@ impl<S: StateMachine> Executor<S> {
         index: u32,
         deferred: &mut Deferred<'a>,
     ) {
+        if let Some(append) = Append::parse(request.operation) {
+            if self.version > FIRST_VERSION {
+                return self.execute_append(context, (request, append), index, deferred);
+            }
+            self.recent.skip(index);
+        }
         let is_external = self.machine.is_external();
         let bytes_max = if is_external {
             EXTERNAL_BYTES_MAX
@@ -37,7 +45,12 @@ impl<S: StateMachine> Executor<S> {
             return self.close(context.client, request, context.decree);
         }
         let mut own = Deferred::default();
-        let is_new = self.defer(context, request, &mut own);
+        let is_new = self.defer(
+            context,
+            request,
+            Fingerprint::of(request.operation),
+            &mut own,
+        );
         let Some(part) = part.filter(|_| is_new) else {
             return;
         };
@@ -46,7 +59,7 @@ impl<S: StateMachine> Executor<S> {
         };
         self.operations += 1;
         self.machine.lend(&operation);
-        self.recent.assembled(index, Arc::clone(&operation));
+        self.recent.assembled((index, Arc::clone(&operation)));
         deferred
             .assembled
             .push((deferred.invocations.len(), operation));

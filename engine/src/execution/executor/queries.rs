@@ -9,6 +9,13 @@ use crate::machine::Input;
 use crate::types::ClientId;
 
 impl<S: StateMachine> Executor<S> {
+    /// Asks the state machine of a mirror. None if it has no answer.
+    pub(crate) fn query(&self, question: &[u8]) -> Option<Vec<u8>> {
+        let mut reply = Vec::new();
+        let answers = answers(|| self.machine.query_at(self.time, question, &mut reply));
+        (answers && self.trouble().is_none()).then_some(reply)
+    }
+
     /// Answers a query of a client that is not ordered. None if the state machine has failed.
     pub(super) fn answer_query(
         &mut self,
@@ -19,8 +26,8 @@ impl<S: StateMachine> Executor<S> {
         self.undo_tentative();
         self.reply.clear();
         let answers = if let Some(page) = PageQuestion::parse(question) {
-            self.recent
-                .answer(&page, self.reply_bytes_max, &mut self.reply);
+            let recent = self.recent.shared().lock();
+            page.answer(&recent, client, self.reply_bytes_max, &mut self.reply);
             true
         } else {
             answers(|| self.machine.query_at(self.time, question, &mut self.reply))

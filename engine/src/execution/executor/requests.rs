@@ -16,6 +16,31 @@ const LOOKS_AHEAD_BYTES: u64 = 256 << 10;
 /// The state machine looks at this many operations at once.
 const AHEAD: usize = 16;
 
+/// A request, and whether it is the first operation under its seq.
+type Marked<'a> = (Request<'a>, bool);
+
+/// How far the execution of a batch has come.
+struct Position<I> {
+    index: u32,
+    /// The requests that the state machine has not looked at. None if its state is small.
+    ahead: Option<I>,
+}
+
+impl<'a, I: Iterator<Item = Request<'a>>> Position<I> {
+    /// Returns the index of the next request.
+    #[inline]
+    fn advance(&mut self, machine: &mut impl StateMachine) -> u32 {
+        if let Some(ahead) = &mut self.ahead
+            && (self.index as usize).is_multiple_of(AHEAD)
+        {
+            let next = ahead.take(AHEAD).map(|request| request.operation);
+            machine.look_ahead(&next.collect::<ArrayVec<_, AHEAD>>());
+        }
+        self.index += 1;
+        self.index - 1
+    }
+}
+
 impl<S: StateMachine> Executor<S> {
     /// Returns the digest of the state, if the state machine tells it.
     pub(super) fn execute_requests(
@@ -24,19 +49,29 @@ impl<S: StateMachine> Executor<S> {
         time: Timestamp,
         batch: &Batch,
     ) -> Option<Digest> {
-        let (mut index, mut deferred) = (0, Deferred::default());
-        let is_external = self.machine.is_external();
+        let (mut deferred, is_external) = (Deferred::default(), self.machine.is_external());
         let is_large = self.machine.snapshot_bytes() > LOOKS_AHEAD_BYTES;
-        let mut ahead = batch.bundles().flat_map(|bundle| bundle.requests());
+        let mut position = Position {
+            index: 0,
+            ahead: is_large.then(|| batch.bundles().flat_map(|bundle| bundle.requests())),
+        };
         for bundle in batch.bundles() {
             let read_only = self.registry.clients().is_read_only(bundle.client);
             let may_run = bundle.may_run_at(time);
-            for request in bundle.requests() {
-                if is_large && (index as usize).is_multiple_of(AHEAD) {
-                    let next = ahead.by_ref().take(AHEAD).map(|request| request.operation);
-                    self.machine
-                        .look_ahead(&next.collect::<ArrayVec<_, AHEAD>>());
+            let has_runs =
+                may_run && !read_only && !is_external && self.duplicates == Duplicates::Suppressed;
+            let mut requests = bundle.marked_requests();
+            let mut next = requests.next();
+            while let Some((request, is_first)) = next {
+                let context = self.context(bundle.client, &request, decree, time);
+                if has_runs
+                    && request.kind == RequestKind::Operation
+                    && self.execute_run(context, (&mut next, &mut requests), &mut position)
+                {
+                    continue;
                 }
+                next = requests.next();
+                let index = position.advance(&mut self.machine);
                 match request.kind {
                     // The leader chose an old time. The request counts as lost, and its client repeats it.
                     _ if !may_run => self.recent.skip(index),
@@ -49,11 +84,12 @@ impl<S: StateMachine> Executor<S> {
                         self.open(bundle.client, &request, SessionId { decree, index });
                     }
                     RequestKind::Operation | RequestKind::Query | RequestKind::Admin => {
-                        let context = self.context(bundle.client, &request, decree, time);
+                        let fingerprint =
+                            self.sessions.fingerprint(bundle.client, &request, is_first);
                         let is_new = if is_external && request.kind == RequestKind::Operation {
-                            self.defer(&context, &request, &mut deferred)
+                            self.defer(&context, &request, fingerprint, &mut deferred)
                         } else {
-                            self.apply(&context, &request)
+                            self.apply(&context, &request, fingerprint)
                         };
                         self.operations += u64::from(is_new);
                         if !is_new {
@@ -61,15 +97,72 @@ impl<S: StateMachine> Executor<S> {
                         }
                     }
                     RequestKind::Part => {
-                        let context = self.context(bundle.client, &request, decree, time);
                         self.execute_part(&context, &request, index, &mut deferred);
                     }
                     RequestKind::Close => self.close(bundle.client, &request, decree),
                 }
-                index += 1;
             }
         }
         self.execute_deferred(deferred)
+    }
+
+    /// Executes the `next` request and those behind it, while they are new operations of the session
+    /// of `context`. Returns false if the session table must judge the first one.
+    fn execute_run<'a>(
+        &mut self,
+        mut context: Context,
+        (next, rest): (
+            &mut Option<Marked<'a>>,
+            &mut impl Iterator<Item = Marked<'a>>,
+        ),
+        position: &mut Position<impl Iterator<Item = Request<'a>>>,
+    ) -> bool {
+        let Context {
+            client,
+            session,
+            seq,
+            decree,
+            ..
+        } = context;
+        self.sessions.run(client, (session, seq), decree, |table| {
+            while let Some((request, is_first)) = *next
+                && request.session == session
+                && request.kind == RequestKind::Operation
+                && table.takes(request.seq)
+            {
+                position.advance(&mut self.machine);
+                context.seq = request.seq;
+                self.caller = Some(client);
+                let outcome = run(&mut self.machine, &context, &request, &mut self.reply);
+                self.caller.take();
+                let kept = match outcome {
+                    Outcome::Executed(reply) if self.budget.take(client, reply.len()) => {
+                        Some(reply)
+                    }
+                    _ => None,
+                };
+                let fingerprint = if is_first {
+                    Fingerprint::FIRST
+                } else {
+                    Fingerprint::of(request.operation)
+                };
+                table.record(request.seq, fingerprint, kept);
+                let outcome = kept.map_or(Outcome::ExecutedReplyGone, Outcome::Executed);
+                let reply = Reply {
+                    session,
+                    seq: request.seq,
+                    decree,
+                    outcome,
+                };
+                let room = self
+                    .decree_reply_bytes_max
+                    .saturating_sub(self.replies.bytes().len());
+                self.replies
+                    .push(client, &shortened(reply, room, &self.scope));
+                self.operations += 1;
+                *next = rest.next();
+            }
+        })
     }
 
     fn open(&mut self, client: ClientId, request: &Request<'_>, id: SessionId) {
@@ -127,8 +220,12 @@ impl<S: StateMachine> Executor<S> {
     }
 
     /// Answers a request. Returns whether it is new, and was executed.
-    #[inline(always)]
-    pub(super) fn apply(&mut self, context: &Context, request: &Request<'_>) -> bool {
+    pub(super) fn apply(
+        &mut self,
+        context: &Context,
+        request: &Request<'_>,
+        fingerprint: Fingerprint,
+    ) -> bool {
         let Request {
             session,
             seq,
@@ -136,7 +233,6 @@ impl<S: StateMachine> Executor<S> {
             ..
         } = *request;
         let Context { client, decree, .. } = *context;
-        let fingerprint = Fingerprint::of(operation);
         let verdict = match self.duplicates {
             Duplicates::Suppressed => Some(self.sessions.judge(client, session, seq, fingerprint)),
             Duplicates::Executed => None,

@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 
 use super::requests::run;
 use super::{Duplicates, Executor};
-use crate::execution::session::{Fingerprint, SessionVerdict};
+use crate::execution::session::SessionVerdict;
 use crate::execution::state_machine::StateMachine;
 use crate::machine::{Input, Replies};
 use crate::message::batch::{Batch, RequestKind};
@@ -98,9 +98,9 @@ impl<S: StateMachine> Executor<S> {
         let groups = replies.groups();
         let mut entries = groups.flat_map(|(_, entries)| entries.iter()).flatten();
         for bundle in batch.bundles() {
-            for request in bundle.requests() {
+            for (request, is_first) in bundle.marked_requests() {
                 let (session, seq) = (request.session, request.seq);
-                let operation = Fingerprint::of(request.operation);
+                let operation = self.sessions.fingerprint(bundle.client, &request, is_first);
                 let verdict = self.sessions.judge(bundle.client, session, seq, operation);
                 let (SessionVerdict::Execute(ticket), Some(reply)) = (verdict, entries.next())
                 else {

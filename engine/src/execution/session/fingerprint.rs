@@ -15,6 +15,10 @@ impl Fingerprint {
     /// The fingerprint in unused entries.
     pub(super) const NONE: Fingerprint = Fingerprint([0; 16]);
 
+    /// Stands for the first operation that the client has sent under a seq. Any other one comes
+    /// with its hash.
+    pub(in crate::execution) const FIRST: Fingerprint = Fingerprint([0xff; 16]);
+
     #[inline]
     pub fn of(operation: &[u8]) -> Fingerprint {
         Fingerprint(xxh3_128(operation).to_le_bytes())

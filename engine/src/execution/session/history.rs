@@ -156,20 +156,22 @@ impl History {
     #[inline]
     pub(super) fn keep(&mut self, seq: Seq, reply: &[u8]) {
         self.reply_bytes += reply.len();
-        let kept = match u8::try_from(reply.len()) {
+        match u8::try_from(reply.len()) {
             Ok(len) if reply.len() <= SHORT_BYTES_MAX => {
-                let mut bytes = [0; SHORT_BYTES_MAX];
-                bytes[..reply.len()].copy_from_slice(reply);
-                KeptReply::Short { len, bytes }
+                // In place: the processor stalls if it reads a short copy back as a whole.
+                let (kept, bytes) = (&mut self.entries[place(seq.0)].reply, [0; SHORT_BYTES_MAX]);
+                *kept = KeptReply::Short { len, bytes };
+                if let KeptReply::Short { bytes, .. } = kept {
+                    bytes[..reply.len()].copy_from_slice(reply);
+                }
             }
             _ => {
                 self.make_room(reply.len());
                 let (start, len) = (self.bytes.len(), reply.len());
                 self.bytes.extend_from_slice(reply);
-                KeptReply::At { start, len }
+                self.entries[place(seq.0)].reply = KeptReply::At { start, len };
             }
-        };
-        self.entries[place(seq.0)].reply = kept;
+        }
     }
 
     /// Forgets the replies of the smallest seqs until at most `bytes` are left. Empty replies stay.
@@ -284,7 +286,15 @@ impl History {
     }
 
     /// Moves the end of the window up to `max`.
+    #[inline]
     fn advance(&mut self, max: u64) {
+        if max == self.max + 1 {
+            if self.executed >> (SEQS - 1) != 0 {
+                self.forget(max - SEQS);
+            }
+            (self.max, self.executed) = (max, self.executed << 1);
+            return;
+        }
         for seq in self.seqs() {
             if max - seq < SEQS || self.reply_bytes == 0 {
                 break;

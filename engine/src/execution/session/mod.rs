@@ -45,8 +45,8 @@
 //! alike. Buffers take up to half as much again, and up to four times as much right after replies
 //! were dropped. Each session has up to 64 entries of 48 bytes: 200 MB for 65,536 busy sessions.
 //!
-//! *Cost.* Successive requests of one session find it at once, others in O(log sessions). Warm
-//! sessions allocate nothing.
+//! *Cost.* A run of new requests finds its session once, in O(log sessions) (`run.rs`). Warm sessions
+//! allocate nothing.
 
 mod fingerprint;
 mod history;
@@ -54,12 +54,14 @@ mod image;
 mod lapsed;
 mod limits;
 mod recency;
+mod run;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::configuration::Limits;
 use crate::message::Outcome;
+use crate::message::batch::Request;
 use crate::types::{ClientId, Decree, Seq, SessionId};
 
 /// How many decrees after the one that it names an Open can be ordered.
@@ -270,6 +272,27 @@ impl SessionTable {
         self.by_open
             .get(&(client, nonce))
             .map(|slot| self.session(*slot).id)
+    }
+
+    /// The fingerprint of a request. A first operation needs a hash only if the table holds one for its
+    /// seq: an earlier copy had no mark, or another operation came first.
+    pub(in crate::execution) fn fingerprint(
+        &self,
+        client: ClientId,
+        request: &Request<'_>,
+        is_first: bool,
+    ) -> Fingerprint {
+        let has_hash = |slot| {
+            let known = self
+                .session(slot)
+                .history
+                .find(request.seq, Fingerprint::FIRST);
+            known == SeqState::Reused
+        };
+        if is_first && !self.find(client, request.session).is_some_and(has_hash) {
+            return Fingerprint::FIRST;
+        }
+        Fingerprint::of(request.operation)
     }
 
     /// Decides what to do with an ordered request.

@@ -6,7 +6,7 @@ use std::io;
 use super::CHUNK_BYTES_MAX;
 use crate::execution::open_transactions::{OpenTransactions, TransactionImage};
 use crate::execution::session::SessionImage;
-use crate::execution::state_machine::{ChunkSource, SnapshotReader};
+use crate::execution::state_machine::{ChunkSource, SnapshotReader, StateMachine};
 use crate::types::{Decree, Timestamp};
 
 /// The image collects sessions into frames of at least this length. Only the last may be shorter.
@@ -195,6 +195,16 @@ impl ImageReader<'_> {
         }
         frame.clear();
         self.read_to(frame, len)
+    }
+
+    /// Gives the state to `machine`, without clients and sessions. Returns its agreed time.
+    pub(crate) fn restore_only(mut self, machine: &mut impl StateMachine) -> io::Result<Timestamp> {
+        let (time, mut frame) = (self.time()?, Vec::new());
+        for _part in ["clients", "sessions"] {
+            while self.next_frame(&mut frame)? {}
+        }
+        machine.restore(&mut self)?;
+        self.finish().map(|_| time)
     }
 
     /// Skips the rest of the state, and reads what follows it.

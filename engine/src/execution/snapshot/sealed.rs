@@ -99,12 +99,6 @@ impl SealedSnapshot {
     /// Gives the state to `machine`, without clients and sessions. Returns its agreed time.
     pub fn load_state(mut self, machine: &mut impl StateMachine) -> io::Result<Timestamp> {
         let session_bytes_max = SessionReader::session_bytes_max(&self.limits);
-        let mut image = ImageReader::new(&mut self.chunks, session_bytes_max);
-        let (time, mut frame) = (image.time()?, Vec::new());
-        for _part in ["clients", "sessions"] {
-            while image.next_frame(&mut frame)? {}
-        }
-        machine.restore(&mut image)?;
-        image.finish().map(|_| time)
+        ImageReader::new(&mut self.chunks, session_bytes_max).restore_only(machine)
     }
 }

@@ -1,6 +1,7 @@
 //! Takes the effects of a step: it sends messages at once and leaves everything else to the host.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 use std::time::Duration;
 
 use tracing::{debug, error, info, warn};
@@ -16,6 +17,7 @@ use crate::message::Message;
 use crate::message::batch::Batch;
 use crate::node::observe::stages::{Stage, Stages};
 use crate::node::observe::timeline::Timeline;
+use crate::node::order::KeptOrder;
 use crate::types::{ClientId, Decree, Party, RecordSeq, Regency, Time};
 
 /// The links of this loop, or those of the lanes.
@@ -26,6 +28,11 @@ pub(crate) trait Links {
 
     /// Sends a message to one link of a client, in the same way.
     fn send_to_asker(&mut self, client: ClientId, asker: Asker, message: &Message<'_>);
+
+    /// The loop of the links, if the replica runs on it.
+    fn own_loop(&mut self) -> Option<&mut Net> {
+        None
+    }
 }
 
 /// The links of all clients that are connected to one loop.
@@ -104,6 +111,10 @@ impl Links for LoopLinks<'_> {
             let _: SendOutcome = self.encoder.encode(message).send(self.net, link);
         }
     }
+
+    fn own_loop(&mut self) -> Option<&mut Net> {
+        Some(self.net)
+    }
 }
 
 /// The effects of a step that the host has to carry out.
@@ -114,6 +125,8 @@ pub(crate) struct Outbox {
     pub stored: Option<RecordSeq>,
     /// The journal, if there is one.
     pub recorder: Option<Recorder>,
+    /// None in tests without followers.
+    pub order: Option<Arc<KeptOrder>>,
     /// Batches that wait for execution.
     pub delivered: VecDeque<(Decree, Batch)>,
     /// Questions that wait for their answer.
@@ -142,6 +155,7 @@ impl Outbox {
             asker: Asker::default(),
             stored: None,
             recorder: None,
+            order: None,
             delivered: VecDeque::new(),
             questions: VecDeque::new(),
             ended: None,
@@ -215,6 +229,9 @@ impl<L: Links> Effects for Sink<'_, L> {
 
     fn store(&mut self, seq: RecordSeq, record: &Record) {
         self.outbox.counts.records += 1;
+        if let (Record::Low(certificate), Some(order)) = (record, &self.outbox.order) {
+            order.on_certificate(certificate);
+        }
         match &mut self.outbox.recorder {
             Some(recorder) => recorder.store(seq, record),
             None => self.outbox.stored = Some(seq),

@@ -5,6 +5,8 @@ pub mod descriptors;
 pub mod effects;
 pub mod epoch_resources;
 pub mod faults;
+mod journaling;
+pub(super) mod line_limit;
 pub mod link_change;
 pub mod links;
 pub mod node_discovery;

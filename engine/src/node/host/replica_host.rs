@@ -13,16 +13,15 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use tracing::{debug, info, warn};
-use twostep_net::pool::Pool;
-use twostep_net::{LinkDown, PeerState, RemoteEnd};
+use twostep_net::PeerState;
+use twostep_net::pool::{Body, Pool};
 
 use super::client_pauses::{ClientPauses, cost};
 use super::effects::{Links, Outbox, Sink};
 use super::sleep::SleepWatch;
 use crate::configuration::LeaderLimits;
 use crate::execution::executor::Executed;
-use crate::journal::Recorder;
-use crate::machine::{Effects, Input, JournalState, Machine, Question, Refusal, To};
+use crate::machine::{Effects, Input, Machine, Question, Refusal, To};
 use crate::message::Message;
 use crate::message::batch::Batch;
 use crate::message::wire::{self, Bounds};
@@ -46,8 +45,6 @@ const READINESS_EVERY: Duration = Duration::from_millis(250);
 const BIRTHS_EVERY: Duration = Duration::from_millis(100);
 /// The node remembers this many parties that got births.
 const TOLD_MAX: usize = 1024;
-/// How many ended connections the node logs per second. It only counts the others.
-const REFUSAL_LINES_PER_S: u32 = 5;
 
 /// A machine that a node can run: a [`Replica`], or a Byzantine strategy that wraps one.
 pub trait Hosted: Machine + Send {
@@ -239,8 +236,14 @@ impl ReplicaHost {
 
     /// The latest time of the machine's next turn.
     pub fn deadline(&self) -> Option<Instant> {
-        let deadline = self.machine.deadline()?;
-        self.started.checked_add(Duration::from_nanos(deadline.0))
+        let at = |deadline: Time| self.started.checked_add(Duration::from_nanos(deadline.0));
+        let journal = self
+            .outbox
+            .recorder
+            .as_ref()
+            .and_then(crate::journal::Recorder::deadline);
+        let machine = self.machine.deadline().and_then(at);
+        machine.into_iter().chain(journal).min()
     }
 
     /// Hands one input to the machine and carries out everything that follows from it.
@@ -372,55 +375,6 @@ impl ReplicaHost {
         Answer::Done
     }
 
-    /// Tells the replica which records are durable and how the journal is. Returns whether anything
-    /// was new.
-    pub fn poll_journal(
-        &mut self,
-        links: &mut impl Links,
-        execution: &mut impl Execution,
-        now: Instant,
-    ) -> bool {
-        let Some(recorder) = &mut self.outbox.recorder else {
-            return false;
-        };
-        let (stored, changed) = (recorder.stored(), recorder.changed());
-        let time = self.time(now);
-        if let Some(state) = changed {
-            match state {
-                JournalState::Ok => info!("the journal keeps up again"),
-                JournalState::Slow => warn!("the journal is slow"),
-                JournalState::Full | JournalState::Failed => warn!(
-                    "the journal is {}: this node promises nothing until that is over",
-                    if state == JournalState::Full {
-                        "full"
-                    } else {
-                        "failing"
-                    }
-                ),
-            }
-            self.step(links, execution, time, Input::Journal(state));
-        }
-        if let Some(seq) = stored {
-            self.step(links, execution, time, Input::Stored(seq));
-        }
-        stored.is_some() || changed.is_some()
-    }
-
-    /// Passes the records of this turn to the journal.
-    pub fn flush_journal(&mut self) {
-        if let Some(recorder) = &mut self.outbox.recorder {
-            let prunable = self.machine.replica().prunable();
-            recorder.prune(prunable);
-            recorder.hand_over();
-        }
-    }
-
-    /// Whether the journal has room for the records of further messages.
-    pub fn takes_messages(&self) -> bool {
-        let recorder = self.outbox.recorder.as_ref();
-        recorder.is_none_or(Recorder::takes_more)
-    }
-
     /// Handles a message as it came over a link. Then look for the [`next_pause`](Self::next_pause).
     pub fn on_message(
         &mut self,
@@ -460,6 +414,22 @@ impl ReplicaHost {
         self.end_message(&measured, || wire::carries_requests(bytes));
         if let Party::Client(client) = from {
             self.judge(client, bytes.len(), wire::is_retry(bytes));
+        }
+    }
+
+    /// The same for a message with a buffer of its own. Its bundle or body stays there.
+    pub fn on_large_message(
+        &mut self,
+        links: &mut impl Links,
+        execution: &mut impl Execution,
+        now: Time,
+        from: Party,
+        message: &Body,
+    ) {
+        let configuration = &self.identification.cluster.configuration;
+        match Prechecked::share(configuration, &self.bounds, from, message) {
+            Some(shared) => self.on_prechecked(links, execution, now, shared),
+            None => self.on_message(links, execution, now, from, message),
         }
     }
 
@@ -579,36 +549,6 @@ impl ReadinessLog {
         ReadinessLog {
             logged: None,
             check_at: now + 4 * READINESS_EVERY,
-        }
-    }
-}
-
-/// Limits the log lines per second, so that strangers at the port cannot fill the log.
-pub(crate) struct LineLimit {
-    since: Instant,
-    lines: u32,
-}
-
-impl LineLimit {
-    pub fn new(now: Instant) -> LineLimit {
-        LineLimit {
-            since: now,
-            lines: 0,
-        }
-    }
-
-    fn take(&mut self, now: Instant) -> bool {
-        if now.saturating_duration_since(self.since) >= Duration::from_secs(1) {
-            (self.since, self.lines) = (now, 0);
-        }
-        self.lines = self.lines.saturating_add(1);
-        self.lines <= REFUSAL_LINES_PER_S
-    }
-
-    /// Logs the end of a connection, within the limit.
-    pub fn log_down(&mut self, now: Instant, end: RemoteEnd, why: &LinkDown) {
-        if self.take(now) {
-            info!("{end}: {why}");
         }
     }
 }

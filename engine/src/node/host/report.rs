@@ -74,6 +74,18 @@ pub(crate) struct ExecutionReport {
     pub time: Timestamp,
 }
 
+impl Default for ExecutionReport {
+    fn default() -> ExecutionReport {
+        ExecutionReport {
+            executed: Decree::NONE,
+            results: Digest::ZERO,
+            state: None,
+            operations: 0,
+            time: Timestamp::NONE,
+        }
+    }
+}
+
 impl ExecutionReport {
     /// With `digests` it reads the whole state.
     pub fn of<S: StateMachine>(executor: &mut Executor<S>, digests: bool) -> ExecutionReport {
@@ -189,6 +201,7 @@ impl ReplicaHost {
             results: (roles.learner && diverged.is_none())
                 .then(|| (executed.0, results.to_string())),
             snapshot: report.snapshot.0,
+            oldest_decree: self.outbox.order.as_ref().and_then(|order| order.oldest()),
             regencies: self.outbox.timeline.regencies.clone().into(),
             lies_seen: self.outbox.timeline.lies.values().cloned().collect(),
             encryption: who.cluster.carrier.encryption,
@@ -286,7 +299,7 @@ pub fn cpu_seconds() -> f64 {
 }
 
 /// Resident memory of this process. 0 if the system does not report it.
-fn resident_bytes() -> u64 {
+pub(crate) fn resident_bytes() -> u64 {
     // Pages: size, resident, shared, …
     let pages = std::fs::read_to_string("/proc/self/statm").ok();
     let pages = pages.and_then(|text| text.split(' ').nth(1)?.parse::<u64>().ok());

@@ -9,13 +9,14 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use tracing::{debug, info, warn};
-use twostep_net::{Address, LinkDown, LinkId, Net, RemoteEnd, Service};
+use twostep_net::{Address, Body, LinkDown, LinkId, Net, RemoteEnd, Service};
 
 use super::effects::{ClientLinks, LoopLinks};
 use super::epoch_resources::EpochResources;
 use super::faults::{ControlPort, FAULTS_FORBIDDEN, set_fault};
+use super::line_limit::LineLimit;
 use super::link_change::{LinkChange, redial};
-use super::replica_host::{Execution, LineLimit, ReplicaHost};
+use super::replica_host::{Execution, ReplicaHost};
 use super::report::{ExecutionReport, LinksReport};
 use super::snapshots::{FromSnapshots, Snapshots};
 use super::succession::{EpochExecution, EpochLinks};
@@ -26,8 +27,9 @@ use crate::execution::state_machine::StateMachine;
 use crate::machine::{Asker, Input, Question};
 use crate::message::batch::Batch;
 use crate::node::observe::control::{Answer, Request};
+use crate::node::order::OrderPort;
 use crate::protocol::client_auth::verifier::RequestVerifier;
-use crate::types::{ClientId, Decree, NodeId, Party, Timestamp};
+use crate::types::{ClientId, Decree, NodeId, Party, Time, Timestamp};
 
 /// Serves the links of a node with one lane.
 pub(crate) struct SingleLoop<S: StateMachine> {
@@ -37,6 +39,7 @@ pub(crate) struct SingleLoop<S: StateMachine> {
     pub encoder: MessageEncoder,
     pub control: ControlPort,
     pub refusal_lines: LineLimit,
+    pub followers: OrderPort,
     pub succession: EpochResources,
 }
 
@@ -92,6 +95,7 @@ impl EpochLinks for LoopLinks<'_> {
 
     fn enter(&mut self, change: LinkChange, host: &ReplicaHost) {
         change.apply(self.net);
+        self.net.use_pool(host.pool.clone());
         self.encoder.enter(host.epoch());
     }
 }
@@ -120,6 +124,29 @@ impl<S: StateMachine> LocalExecution<S> {
 }
 
 impl<S: StateMachine> SingleLoop<S> {
+    /// Lets the host handle a message of `link`, and pauses the clients that waste its time.
+    fn receive(
+        &mut self,
+        net: &mut Net,
+        link: LinkId,
+        handle: impl FnOnce(&mut ReplicaHost, &mut LoopLinks<'_>, &mut LocalExecution<S>, Time),
+    ) {
+        let (lane, link) = (0, link.number());
+        self.host.outbox.asker = Asker { lane, link };
+        let now = self.host.time(net.now());
+        let links = &mut LoopLinks {
+            net,
+            clients: &self.clients,
+            encoder: &mut self.encoder,
+        };
+        handle(&mut self.host, links, &mut self.execution, now);
+        while let Some((client, time)) = self.host.next_pause(now) {
+            for link in self.clients.of(client) {
+                net.pause(*link, time);
+            }
+        }
+    }
+
     fn answer(&mut self, net: &mut Net, request: &Request) -> Answer {
         let now = self.host.time(net.now());
         let links = &mut LoopLinks {
@@ -162,21 +189,21 @@ impl<S: StateMachine> SingleLoop<S> {
 
 impl<S: StateMachine> Service for SingleLoop<S> {
     fn message(&mut self, net: &mut Net, link: LinkId, from: Party, bytes: &[u8]) {
-        let (lane, link) = (0, link.number());
-        self.host.outbox.asker = Asker { lane, link };
-        let now = self.host.time(net.now());
-        let links = &mut LoopLinks {
-            net,
-            clients: &self.clients,
-            encoder: &mut self.encoder,
-        };
-        self.host
-            .on_message(links, &mut self.execution, now, from, bytes);
-        while let Some((client, time)) = self.host.next_pause(now) {
-            for link in self.clients.of(client) {
-                net.pause(*link, time);
-            }
+        if self.followers.takes(net, link, from, bytes) {
+            return;
         }
+        self.receive(net, link, |host, links, execution, now| {
+            host.on_message(links, execution, now, from, bytes);
+        });
+    }
+
+    fn large_message(&mut self, net: &mut Net, link: LinkId, from: Party, message: &Body) {
+        if self.followers.takes(net, link, from, message) {
+            return;
+        }
+        self.receive(net, link, |host, links, execution, now| {
+            host.on_large_message(links, execution, now, from, message);
+        });
     }
 
     fn link_up(&mut self, net: &mut Net, link: LinkId, party: Party) {
@@ -211,6 +238,7 @@ impl<S: StateMachine> Service for SingleLoop<S> {
 
     fn turn(&mut self, net: &mut Net, now: Instant) {
         self.host.end_of_messages(now);
+        self.followers.send_answers(net);
         let links = &mut LoopLinks {
             net,
             clients: &self.clients,
@@ -228,7 +256,7 @@ impl<S: StateMachine> Service for SingleLoop<S> {
             self.host.step(links, &mut self.execution, time, input);
         }
         self.host.end_turn(links, &mut self.execution, time);
-        self.host.flush_journal();
+        self.host.flush_journal(links);
         self.host.announce_leader(links, &mut self.execution, time);
         self.succession
             .succeed(&mut self.host, links, &mut self.execution, time);

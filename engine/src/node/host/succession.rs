@@ -90,7 +90,7 @@ impl EpochResources {
         }
         if self.ended.is_none() {
             host.end_turn(links, execution, now);
-            host.flush_journal();
+            host.flush_journal(links);
         }
     }
 
@@ -126,7 +126,7 @@ impl EpochResources {
             ] {
                 host.step(links, execution, now, input);
             }
-            host.flush_journal();
+            host.flush_journal(links);
         }
     }
 
@@ -180,6 +180,7 @@ impl EpochResources {
             // It may have started from an old copy, and have voted in the next epoch before.
             replica.ask_witnesses();
         }
+        host.close_journal(links.own_loop());
         let snapshots = self.renew_disk(host, node, &cluster, birth)?;
         // Only now is the birth durable. Before, a restart would need the old keys.
         destroy_old_keys(&self.identity_path, &self.identity);
@@ -228,6 +229,7 @@ impl EpochResources {
             verifier,
             tuning: Tuning {
                 tentative: cluster.tentative && self.can_undo,
+                snapshots_may_differ: host.stall.is_some(),
                 read_lease: cluster.read_lease.then_some(READ_LEASE),
                 ..self.options.fitted(configuration).tuning()
             },
@@ -255,6 +257,9 @@ impl EpochResources {
                 self.removal
                     .begin(older, old, Arc::clone(&before.configuration));
                 let durable = Durable::open(&folder, configuration, node, options)?;
+                if let Some(order) = &host.outbox.order {
+                    durable.attach(order, configuration);
+                }
                 let manager = durable.snapshot_manager(configuration);
                 let archive = durable.journal.archive(host.pool.clone());
                 let quota = options.journal_quota_bytes;

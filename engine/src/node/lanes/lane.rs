@@ -1,13 +1,16 @@
 //! A lane: one loop with links of its own. It receives messages, makes the checks that need no
 //! state, and sends the messages of the order loop.
+//!
+//! All proposals come over the one link to the leader. So its lane passes large ones to the other
+//! lanes, in turn by decree, and checks one itself only if they all have work waiting.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use tracing::{debug, info};
-use twostep_net::pool::Pool;
-use twostep_net::{Address, LinkDown, LinkId, Net, RemoteEnd, SendOutcome, Service, queue};
+use twostep_net::pool::{Body, Pool};
+use twostep_net::{Address, LinkDown, LinkId, Net, RemoteEnd, SendOutcome, Service, WakeUp, queue};
 
 use super::chunk::Chunk;
 use super::output::{Output, Route};
@@ -15,12 +18,13 @@ use crate::machine::To;
 use crate::message::wire::{self, Bounds};
 use crate::node::host::effects::ClientLinks;
 use crate::node::host::faults::set_fault;
+use crate::node::host::line_limit::LineLimit;
 use crate::node::host::link_change::{LinkChange, redial};
-use crate::node::host::replica_host::LineLimit;
 use crate::node::host::report::LinksReport;
 use crate::node::observe::control::Fault;
 use crate::node::observe::refused_time::thread_time;
-use crate::protocol::client_auth::prechecked::{Horizon, Precheck};
+use crate::node::order::OrderPort;
+use crate::protocol::client_auth::prechecked::{Horizon, Precheck, Prechecked};
 use crate::types::{ClientId, Decree, NodeId, NodeSet, Party, Regency};
 
 #[derive(Debug)]
@@ -73,6 +77,13 @@ impl SharedHorizon {
     }
 }
 
+/// A proposal that another lane has received, and this one shall check.
+#[derive(Debug)]
+pub(super) struct PassedProposal {
+    from: Party,
+    message: Body,
+}
+
 /// Serves the links of one lane.
 pub(super) struct Lane {
     pub index: usize,
@@ -86,8 +97,13 @@ pub(super) struct Lane {
     /// Chunks that the order loop gives back.
     pub spent: queue::Receiver<Chunk>,
     pub from_order: queue::Receiver<LaneCommand>,
+    pub passed: queue::Receiver<PassedProposal>,
+    /// The queues into the other lanes.
+    pub others: Vec<queue::Sender<PassedProposal>>,
+    pub waker: WakeUp,
     pub stopping: Arc<AtomicBool>,
     pub refusal_lines: LineLimit,
+    pub followers: Option<OrderPort>,
     pub state: LaneState,
 }
 
@@ -116,20 +132,60 @@ impl LaneState {
 impl Lane {
     /// Checks a message and adds it to the chunk.
     pub fn take(&mut self, link: LinkId, from: Party, bytes: &[u8]) {
-        let chunk = &mut self.state.chunk;
         let (epoch, message) = wire::split_epoch(bytes);
-        if wire::carries_requests(message)
-            && epoch == self.epoch
-            && let Ok(message) = wire::decode(message, &self.pool, &self.bounds)
-            && let Some(found) = self.precheck.check(self.horizon.get(), from, &message)
-        {
-            chunk.push_prechecked(found);
-            self.state.prechecked += 1;
-        } else {
-            chunk.push_bytes(link, from, bytes);
+        let is_worth = wire::carries_requests(message) && epoch == self.epoch;
+        let message = is_worth.then(|| wire::decode(message, &self.pool, &self.bounds).ok());
+        let check = |message| self.precheck.check(self.horizon.get(), from, &message);
+        let found = message.flatten().and_then(check);
+        self.push(found, link, from, bytes);
+    }
+
+    /// The same for a message with a buffer of its own.
+    fn take_large(&mut self, link: LinkId, from: Party, message: &Body) {
+        let found = self
+            .precheck
+            .check_shared(self.horizon.get(), &self.bounds, from, message);
+        self.push(found, link, from, message);
+    }
+
+    fn push(&mut self, found: Option<Prechecked>, link: LinkId, from: Party, bytes: &[u8]) {
+        self.state.prechecked += u64::from(found.is_some());
+        match found {
+            Some(found) => self.state.chunk.push_prechecked(found),
+            None => self.state.chunk.push_bytes(link, from, bytes),
         }
         if self.state.chunk.is_full() && !self.state.stalled {
             self.hand_over();
+        }
+    }
+
+    /// Passes a proposal of this epoch to another lane. Returns false if none has room.
+    fn pass_on(&self, from: Party, message: &Body) -> bool {
+        let (epoch, bytes) = wire::split_epoch(message);
+        let decree = wire::proposed_decree(bytes).filter(|_| epoch == self.epoch);
+        let Some(decree) = decree.filter(|_| from.node().is_some()) else {
+            return false;
+        };
+        let first = decree.0.checked_rem(self.others.len() as u64).unwrap_or(0);
+        let (before, behind) = self
+            .others
+            .split_at(usize::try_from(first).expect("a lane"));
+        behind.iter().chain(before).any(|lane| {
+            let message = message.clone();
+            lane.send(PassedProposal { from, message }).is_ok()
+        })
+    }
+
+    /// Checks one proposal of another lane, so that the links of this one wait for no more.
+    fn check_passed(&mut self) {
+        if !self.state.stalled
+            && let Some(PassedProposal { from, message }) = self.passed.receive()
+        {
+            self.take_large(LinkId::NONE, from, &message);
+            self.hand_over();
+            if !self.passed.is_empty() {
+                self.waker.wake();
+            }
         }
     }
 
@@ -163,6 +219,7 @@ impl Lane {
 
     fn enter(&mut self, net: &mut Net, next: LaneEpoch) {
         next.links.apply(net);
+        net.use_pool(next.pool.clone());
         (self.epoch, self.precheck) = (next.epoch, next.precheck);
         (self.bounds, self.pool) = (next.bounds, next.pool);
         self.state.chunk.push_entered();
@@ -217,8 +274,20 @@ impl Lane {
 }
 
 impl Service for Lane {
-    fn message(&mut self, _net: &mut Net, link: LinkId, from: Party, bytes: &[u8]) {
-        self.take(link, from, bytes);
+    fn message(&mut self, net: &mut Net, link: LinkId, from: Party, bytes: &[u8]) {
+        let port = self.followers.as_mut();
+        if !port.is_some_and(|port| port.takes(net, link, from, bytes)) {
+            self.take(link, from, bytes);
+        }
+    }
+
+    fn large_message(&mut self, net: &mut Net, link: LinkId, from: Party, message: &Body) {
+        let port = self.followers.as_mut();
+        if !port.is_some_and(|port| port.takes(net, link, from, message))
+            && !self.pass_on(from, message)
+        {
+            self.take_large(link, from, message);
+        }
     }
 
     fn link_up(&mut self, _net: &mut Net, link: LinkId, party: Party) {
@@ -255,6 +324,10 @@ impl Service for Lane {
 
     fn turn(&mut self, net: &mut Net, _now: Instant) {
         self.hand_over();
+        self.check_passed();
+        if let Some(port) = &mut self.followers {
+            port.send_answers(net);
+        }
         while let Some(command) = self.from_order.receive() {
             match command {
                 LaneCommand::Output(output) => self.send(net, &output),

@@ -11,7 +11,8 @@
 //!
 //! | work | loop | why there |
 //! |---|---|---|
-//! | receive, MACs, decode, digests, tags and signatures of clients | lane | grows with traffic, needs no state |
+//! | receive, MACs, decode, the checks of submitted bundles | lane of the link | grows with traffic, needs no state |
+//! | digests, tags and signatures of a large proposal | any lane, by decree | one link brings all of them |
 //! | every rule of the protocol | order loop | one order of inputs decides; see [`order`] |
 //! | state machine, session table, reply bytes | execution loop | in decree order; no other loop waits for it |
 //! | encode | order loop, once per message | the lanes share the encoded messages |
@@ -39,7 +40,7 @@
 //! *Cost.* A message crosses two queues instead of none, and the reply three more. A crossing costs
 //! a wake-up when the other side sleeps (6 µs between cores, 1.3 µs on one core), and next to
 //! nothing when it is busy. So a single operation takes longer than with one lane, and a loaded
-//! node is faster if it has cores for N + 2 busy threads. Below three cores per node, use one lane.
+//! node is faster if it has cores of its own.
 
 mod chunk;
 mod epoch_links;
@@ -68,8 +69,10 @@ use self::output::{LinkTable, Outputs};
 use self::status_collector::StatusCollector;
 use super::host::epoch_resources::EpochResources;
 use super::host::faults::ControlPort;
-use super::host::replica_host::{LineLimit, ReplicaHost};
+use super::host::line_limit::LineLimit;
+use super::host::replica_host::ReplicaHost;
 use super::host::snapshots::Snapshots;
+use super::order::OrderPort;
 use super::setup::tunables::Cores;
 use crate::execution::executor::Executor;
 use crate::execution::state_machine::StateMachine;
@@ -81,6 +84,9 @@ use crate::protocol::client_auth::prechecked::Precheck;
 const CHUNKS_MAX: usize = 16;
 /// Commands that may wait for a lane: outputs of as many turns of the order loop.
 const COMMANDS_MAX: usize = 256;
+
+/// Proposals of other lanes that may wait for a lane: enough to keep it busy.
+const PASSED_MAX: usize = 2;
 
 /// The parts of a node with lanes.
 pub(super) struct LoopsPlan<S: StateMachine> {
@@ -109,12 +115,17 @@ impl<S: StateMachine + 'static> Loops<S> {
         let (host, control) = (plan.host, plan.control);
         let mut wakers = plan.lanes.clone();
         let (mut lanes, mut handles) = (Vec::new(), Vec::new());
-        for (index, waker) in plan.lanes.into_iter().enumerate() {
+        let passing = plan.lanes.iter();
+        let passing = passing.map(|waker| queue::bounded(PASSED_MAX, waker.clone()));
+        let (to_lanes, passed): (Vec<_>, Vec<_>) = passing.unzip();
+        for (index, (waker, passed)) in plan.lanes.into_iter().zip(passed).enumerate() {
+            let mut others = to_lanes.clone();
+            others.remove(index);
             let room = waker.clone();
             let (to_order, chunks) = queue::bounded_both(CHUNKS_MAX, order_waker.clone(), room);
             // The lane wakes the order loop when it makes room for commands.
             let (commands, from_order) =
-                queue::bounded_both(COMMANDS_MAX, waker, order_waker.clone());
+                queue::bounded_both(COMMANDS_MAX, waker.clone(), order_waker.clone());
             // Nothing waits for empty chunks.
             let (back, spent) = queue::bounded(CHUNKS_MAX, WakeUp::new(|| {}));
             lanes.push(Lane {
@@ -127,6 +138,14 @@ impl<S: StateMachine + 'static> Loops<S> {
                 to_order,
                 spent,
                 from_order,
+                passed,
+                others,
+                followers: host
+                    .outbox
+                    .order
+                    .as_ref()
+                    .map(|order| OrderPort::new(order, waker.clone())),
+                waker,
                 stopping: Arc::clone(&control.stopping),
                 refusal_lines: LineLimit::new(host.started),
                 state: LaneState::default(),

@@ -204,7 +204,7 @@ impl OrderLoop {
                 .step(links, &mut self.execution, time, Input::Slept);
         }
         self.host.end_turn(links, &mut self.execution, time);
-        self.host.flush_journal();
+        self.host.flush_journal(links);
         let links = &mut LaneLinks {
             lanes: &mut self.lanes,
             table: &self.table,
@@ -281,13 +281,25 @@ impl OrderLoop {
 
     /// Begins a round of reports if a request waits, and answers when the round has ended.
     fn collect(&mut self, now: Instant) {
+        let stall = self
+            .host
+            .stall
+            .as_ref()
+            .filter(|_| self.collector.is_wanted());
+        let is_stalled = stall.is_some_and(|stall| stall.reason().is_some());
         // The execution loop may still work on the report of an earlier round.
-        if self.collector.may_begin() && !self.execution.is_reporting() {
+        let is_reporting = self.execution.is_reporting();
+        if self.collector.may_begin() && (is_stalled || !is_reporting) {
             let (round, digests) = self.collector.begin(now, self.lanes.len());
-            self.execution.ask_report(digests);
+            if !is_reporting {
+                self.execution.ask_report(digests);
+            }
             for lane in &mut self.lanes {
                 lane.sender.ask_report(round);
             }
+        }
+        if is_stalled {
+            self.collector.take_last_execution();
         }
         let Some(reports) = self.collector.take(now) else {
             return;

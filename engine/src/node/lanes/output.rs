@@ -51,13 +51,10 @@ impl Output {
         let rest = wire::encode_head(message, &mut self.bytes);
         let head = self.bytes.len() - start;
         wire::gaps(message, head, GAP_BYTES_MIN, &mut self.gaps);
-        let body = match message {
-            Message::Propose { body, .. } | Message::Fetched { body, .. } => Some(body.clone()),
-            _ => {
-                self.bytes.extend_from_slice(rest);
-                None
-            }
-        };
+        let body = message.body().cloned();
+        if body.is_none() {
+            self.bytes.extend_from_slice(rest);
+        }
         self.messages.push(Outgoing {
             to,
             end: self.bytes.len(),
@@ -80,8 +77,15 @@ impl Output {
             let gaps = &self.gaps[gaps_start..message.gaps_end];
             (start, gaps_start) = (message.end, message.gaps_end);
             let body = message.body.as_deref().unwrap_or_default();
-            let parts = [head, body];
-            (message.to, EncodedMessage { parts, gaps })
+            let (parts, shared) = ([head, body], message.body.as_ref());
+            (
+                message.to,
+                EncodedMessage {
+                    parts,
+                    shared,
+                    gaps,
+                },
+            )
         })
     }
 }

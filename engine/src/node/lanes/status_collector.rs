@@ -38,6 +38,7 @@ pub(super) struct StatusCollector {
     missing: Vec<usize>,
     links: Option<LinksReport>,
     execution: Option<(ExecutionReport, u64)>,
+    last_execution: (ExecutionReport, u64),
 }
 
 /// The outcome of a round.
@@ -86,6 +87,7 @@ impl StatusCollector {
             round: self.round + 1,
             until: Some(now + ROUND_TIME_MAX),
             missing: (0..lanes).collect(),
+            last_execution: self.last_execution,
             ..StatusCollector::default()
         };
         let with = |one: &Purpose| matches!(one, Purpose::Status { digests: true, .. });
@@ -114,6 +116,23 @@ impl StatusCollector {
     /// Needs no round: the execution loop is asked again only after it has reported.
     pub fn on_execution(&mut self, report: ExecutionReport, cpu_us: u64) {
         self.execution = Some((report, cpu_us));
+        self.last_execution = (
+            ExecutionReport {
+                state: None,
+                ..report
+            },
+            cpu_us,
+        );
+    }
+
+    /// The state machine waits, so the round does with the report before.
+    pub fn take_last_execution(&mut self) {
+        self.execution.get_or_insert(self.last_execution);
+    }
+
+    /// Whether a round is under way, or waits.
+    pub fn is_wanted(&self) -> bool {
+        !self.purposes.is_empty() || !self.waiting.is_empty()
     }
 
     /// The outcome of the round, if it has ended.

@@ -33,13 +33,13 @@ use crate::message::record::Record;
 use crate::message::{Checkpoint, Ending, Snapshot};
 use crate::node::NodeError;
 use crate::node::observe::stall::Stall;
+use crate::node::order::KeptOrder;
 use crate::node::setup::journal_room;
 use crate::node::setup::tunables::{Durability, NodeOptions};
 use crate::protocol::{DiskHistory, Replica, RestoreError, Setup};
 use crate::types::{Decree, Digest, NodeId};
 
-/// The folder of the journal in a node's folder.
-pub const JOURNAL_FOLDER: &str = "journal";
+pub use crate::node::setup::cluster::JOURNAL_FOLDER;
 /// The folder of the snapshots in a node's folder.
 pub const SNAPSHOTS_FOLDER: &str = "snapshots";
 /// The folder of a state machine that keeps its state on disk, in a node's folder.
@@ -140,6 +140,12 @@ impl Durable {
             faults,
             halted_at: None,
         })
+    }
+
+    /// Tells the keeper of the order where the files of this epoch are.
+    pub fn attach(&self, order: &KeptOrder, epoch: &Configuration) {
+        let folders = [self.path.clone(), self.snapshots.path().to_owned()];
+        order.attach(epoch, folders, self.journal.index());
     }
 
     /// The manager of the snapshots on disk.
@@ -258,6 +264,13 @@ pub(crate) fn disk_faults(options: &NodeOptions) -> Option<DiskFaultHandle> {
     let handle = allowed.then(DiskFaultHandle::new)?;
     handle.set(options.disk_faults.0);
     Some(handle)
+}
+
+/// Waits until no write of an earlier process to the journal of this epoch's folder is in flight.
+pub(crate) fn await_earlier_writes(folder: &Path) {
+    if let Ok(journal) = DiskFolder::open_to_read(&folder.join(JOURNAL_FOLDER)) {
+        crate::journal::segment::await_earlier_writes(&*journal);
+    }
 }
 
 /// Installs the newest sound snapshot, if there is one.

@@ -12,6 +12,7 @@ use super::epoch_removal::remove_epochs;
 use crate::execution::executor::Executor;
 use crate::execution::state_machine::StateMachine;
 use crate::message::Birth;
+use crate::node::order::KeptOrder;
 use crate::node::setup::epochs::Epochs;
 use crate::node::setup::folder::{self, FolderError, cannot};
 use crate::node::setup::tunables::{Durability, NodeOptions};
@@ -90,7 +91,7 @@ impl Epochs {
         clusters: &[ClusterFile],
         identity: &Arc<Identity>,
         options: &NodeOptions,
-        executor: &mut Executor<S>,
+        (executor, order): (&mut Executor<S>, &KeptOrder),
     ) -> Result<(), NodeError> {
         let present = self.since(0).len();
         // The keys of earlier epochs are gone. Their replicas send nothing, so any keys will do.
@@ -124,6 +125,7 @@ impl Epochs {
                 executor.enter(configuration, None);
             }
             let durable = open(epoch)?;
+            durable.attach(order, configuration);
             let mut manager = durable.snapshot_manager(configuration);
             let verifier = RequestVerifier::new(configuration, node, Arc::clone(identity));
             let setup = Setup {

@@ -62,6 +62,9 @@ const SILENCE_MAX: Duration = Duration::from_secs(60);
 /// folder.
 const SOCKET_PATH_BYTES_MAX: usize = 107;
 
+/// Asks for the status, also while the state machine waits.
+const FIGURES: &str = "{\"request\":\"figures\"}\n";
+
 /// A request to a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "request", rename_all = "kebab-case", deny_unknown_fields)]
@@ -164,7 +167,7 @@ impl PendingRequest {
 #[allow(missing_docs, reason = "the names of the fields say it")]
 pub enum ControlError {
     #[error(
-        "{0}: no node runs from this folder ({1}); start it, or look at its log: a new node first waits until an admin adds it"
+        "{0}: no node runs from this folder ({1}); start it, or look at its log. If it is new, it waits until an admin adds it"
     )]
     NotRunning(PathBuf, io::Error),
     #[error("{path}: cannot make the control socket: {source}", path = path.display())]
@@ -181,6 +184,11 @@ pub enum ControlError {
 /// Sends a request to the node that runs from `folder`, and waits at most `patience` for the
 /// answer.
 pub fn ask(folder: &Path, request: &Request, patience: Duration) -> Result<Answer, ControlError> {
+    let line = serde_json::to_string(request).expect("a request has a form in JSON");
+    ask_line(folder, &(line + "\n"), patience)
+}
+
+fn ask_line(folder: &Path, request: &str, patience: Duration) -> Result<Answer, ControlError> {
     let path = folder.join(SOCKET_FILE);
     let stream = with_short_path(&path, |short| UnixStream::connect(short))
         .map_err(|source| ControlError::NotRunning(path.clone(), source))?;
@@ -213,11 +221,23 @@ pub fn status(
     }
 }
 
-fn exchange(mut stream: UnixStream, request: &Request, patience: Duration) -> io::Result<String> {
+/// The status of a node whose loops answer, and why its state machine waits, if it does.
+pub fn health(
+    folder: &Path,
+    patience: Duration,
+) -> Result<(NodeStatus, Option<String>), ControlError> {
+    match status(folder, false, patience) {
+        Err(ControlError::Refused(why)) => match ask_line(folder, FIGURES, patience) {
+            Ok(Answer::Status(status)) => Ok((*status, Some(why))),
+            _ => Err(ControlError::Refused(why)),
+        },
+        other => other.map(|status| (status, None)),
+    }
+}
+
+fn exchange(mut stream: UnixStream, line: &str, patience: Duration) -> io::Result<String> {
     stream.set_read_timeout(Some(patience))?;
     stream.set_write_timeout(Some(patience))?;
-    let mut line = serde_json::to_string(request).expect("a request has a form in JSON");
-    line.push('\n');
     stream.write_all(line.as_bytes())?;
     let mut answer = String::new();
     BufReader::new(stream.take(ANSWER_BYTES_MAX)).read_line(&mut answer)?;
@@ -355,6 +375,7 @@ fn serve(
             );
         }
         let answer = match serde_json::from_str(&line) {
+            _ if line == FIGURES => hand_over(Request::Status { digests: false }, requests),
             Ok(Request::Status { .. }) if let Some(reason) = stall.reason() => {
                 Answer::Error(reason)
             }

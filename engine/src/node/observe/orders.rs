@@ -42,7 +42,7 @@ pub fn in_one_line(nodes: &[&NodeStatus], asked: usize) -> (bool, String) {
             )
         }
         (false, _) if role.serving >= role.needed => format!(
-            "orders: NO, {counts}; requests wait, and one leader after the other fails. Check clocks and links with `twostep doctor`"
+            "orders: NO, {counts}; enough nodes take part, but requests wait, and the nodes cannot tell why. Look at their logs, and run `twostep doctor`"
         ),
         (false, _) => {
             let missing = missing_in_words(&agreeing.missing);

@@ -76,6 +76,11 @@ impl Stall {
         }
     }
 
+    /// Says that the host ends.
+    pub fn interrupt(&self) {
+        self.stopping.store(true, Ordering::Release);
+    }
+
     /// Whether the node ends. The state machine must then stop waiting, and report a trouble.
     pub fn is_interrupted(&self) -> bool {
         self.stopping.load(Ordering::Acquire)

@@ -89,6 +89,9 @@ pub struct NodeStatus {
     /// The decree of the newest certified snapshot that the node holds.
     #[serde(default)]
     pub snapshot: u64,
+    /// The oldest decree that it serves to followers.
+    #[serde(default)]
+    pub oldest_decree: Option<u64>,
     /// The last regencies, ascending.
     #[serde(default)]
     pub regencies: Vec<RegencyStatus>,
@@ -165,7 +168,7 @@ impl NodeStatus {
                 needed,
                 members,
             }) => format!("no quorum: {serving} of {members} {role} take part, {needed} needed"),
-            None => "requests wait, and one leader after the other fails to order them".to_owned(),
+            None => "requests wait, although enough nodes take part".to_owned(),
         });
         let own = self
             .missing
@@ -330,7 +333,10 @@ pub(crate) fn missing(peers: &[PeerStatus], readiness: &Readiness, me: NodeId) -
         None => "unknown".to_owned(),
         Some(peer) if !peer.up => {
             let why = peer.why.as_deref().unwrap_or("no link");
-            format!("not connected to {}: {why}", peer.address)
+            match why.contains(&peer.address) {
+                true => format!("not connected: {why}"),
+                false => format!("not connected to {}: {why}", peer.address),
+            }
         }
         Some(peer) => match (&peer.trouble, peer.heard_ms_ago) {
             (Some(trouble), _) => trouble.clone(),
@@ -355,10 +361,8 @@ pub(crate) fn trouble(status: &Status) -> Option<&'static str> {
     } else if status.abstaining {
         Some("abstaining: lost disk")
     } else if status.journal_stuck && status.restarted {
-        // One learner that is down keeps it asking, so a full disk may be the reason as well.
-        Some(
-            "restarted: it asks the learners which votes of it they saw, or its journal takes no records",
-        )
+        // It may still ask the learners what they saw of it, or its disk may be full.
+        Some("restarted, and cannot vote yet")
     } else if status.journal_stuck {
         Some("its journal takes no records: check its disk")
     } else {

@@ -60,11 +60,30 @@ pub fn start_log(filter: &str) -> Result<(Log, LogFilter)> {
 }
 
 pub fn parse_filter(filter: &str) -> Result<Targets> {
-    let targets: Targets = filter.parse().with_context(|| {
+    let parts: Vec<&str> = filter
+        .split(',')
+        .map(str::trim)
+        .filter(|part| !part.is_empty())
+        .collect();
+    let mut targets: Targets = parts.join(",").parse().with_context(|| {
         format!(
             "log_filter = \"{filter}\" is not a valid filter; write a level such as info, or twostep_net=debug,info"
         )
     })?;
+    // A mistyped level is a valid name of a module, and would switch all others off.
+    let is_word =
+        |part: &&&str| part.chars().all(char::is_alphabetic) && !part.starts_with("twostep");
+    if parts.is_empty() {
+        targets = targets.with_default(tracing::Level::INFO);
+    } else if targets.default_level().is_none()
+        && let Some(word) = parts.iter().find(is_word)
+    {
+        let _ = writeln!(
+            io::stderr(),
+            "WARNING: log_filter: `{word}` is none of off, error, warn, info, debug and trace, so it names a module. All others log from warn up"
+        );
+        targets = targets.with_default(tracing::Level::WARN);
+    }
     let mut all = targets.clone();
     for (target, level) in &targets {
         for (old, new) in ALIASES {

@@ -130,7 +130,7 @@ impl NodeArgs {
             let _ = writeln!(io::stderr(), "twostep: {error}");
             return ExitCode::from(EXIT_ADDRESS_IN_USE);
         }
-        let _ = writeln!(io::stderr(), "twostep: {error:#}");
+        let _ = writeln!(io::stderr(), "twostep: {}", explained(&error));
         ExitCode::FAILURE
     }
 
@@ -196,6 +196,17 @@ impl NodeArgs {
         }
         Ok(node.run()?)
     }
+}
+
+/// An error with its causes. Many errors quote their cause, which is then not repeated.
+pub fn explained(error: &anyhow::Error) -> String {
+    let mut text = error.to_string();
+    for cause in error.chain().skip(1).map(ToString::to_string) {
+        if !text.contains(&cause) {
+            text = format!("{text}: {cause}");
+        }
+    }
+    text
 }
 
 /// Starts the log and the operations port.

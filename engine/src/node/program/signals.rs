@@ -147,9 +147,9 @@ pub fn serve(
 fn report(folder: &Path) {
     let every = sd_notify::watchdog_enabled().map_or(PATIENCE, |time| PATIENCE.min(time / 3));
     loop {
-        if let Ok(status) = control::status(folder, false, PATIENCE) {
-            let line = status
-                .why_not_serving()
+        if let Ok((status, waits)) = control::health(folder, PATIENCE) {
+            let line = waits
+                .or_else(|| status.why_not_serving())
                 .unwrap_or_else(|| "ready".to_owned());
             drop(sd_notify::notify(&[
                 NotifyState::Ready,

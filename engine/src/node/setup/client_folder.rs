@@ -6,12 +6,14 @@ use std::{fs, io};
 
 use thiserror::Error;
 use twostep_crypto::{Identity, KeyError, WeakKey};
+use twostep_protocol::certificates::prove_birth;
 
 use super::cluster::{CLUSTER_FILE, ClusterFile, IDENTITY_FILE};
 use super::epochs::Epochs;
 use super::file::FileError;
 use super::folder::FolderError;
 use crate::client::{ClientOptions, ClientSetup};
+use crate::configuration::Configuration;
 use crate::message::Birth;
 
 /// The content of a client's folder.
@@ -47,7 +49,7 @@ impl ClientFolder {
     /// Reads the folder.
     pub fn load(folder: &Path) -> Result<ClientFolder, ClientFolderError> {
         let path = folder.join(CLUSTER_FILE);
-        if !path.exists() {
+        if !path.exists() && !path.is_symlink() {
             return Err(ClientFolderError::NoClient(folder.to_owned()));
         }
         let identity = Arc::new(Identity::load(&folder.join(IDENTITY_FILE))?);
@@ -117,6 +119,18 @@ impl ClientFolder {
     /// How the epochs before [`cluster`](Self::cluster) ended, from the first one on.
     pub fn births(&self) -> &[Birth] {
         self.epochs.since(0)
+    }
+
+    /// All epochs from the first one on: those that the folder knows, and those of `later` births.
+    pub(crate) fn epochs_with(
+        &self,
+        later: &[Birth],
+    ) -> Result<Vec<Arc<Configuration>>, ClientFolderError> {
+        let mut epochs = vec![ClusterFile::load(&self.cluster.path)?.configuration];
+        for birth in self.births().iter().chain(later) {
+            epochs.extend(prove_birth(&epochs[epochs.len() - 1], birth).map(Arc::new));
+        }
+        Ok(epochs)
     }
 
     /// The options for [`Client::connect`](crate::client::Client::connect), with default time-outs.

@@ -16,7 +16,7 @@
 //! transport = "udp"          # the default is "tcp"
 //! mtu = 1472                 # with udp: maximum datagram size, 1472 by default
 //! encryption = "on"          # encrypts all links; "off" by default
-//! tentative = true           # in mode lean: clients get replies after three message delays; false by default
+//! tentative = true           # replies after three message delays; the default with f = 1 in version 2, unless in mode crash
 //! read_lease = true          # in mode crash: the leader alone answers reads of the newest state; false by default
 //! misbehaviour = true        # lets nodes and load generators lie, for tests; false by default
 //! [limits]                   # see `Limits`
@@ -46,6 +46,8 @@ use crate::types::{Digest, NodeId};
 pub const CLUSTER_FILE: &str = "cluster.toml";
 /// The name of the identity file in the folder of a node or client.
 pub const IDENTITY_FILE: &str = "identity";
+/// The name of the folder of the journal in that of a node.
+pub const JOURNAL_FOLDER: &str = "journal";
 
 /// A checked cluster file.
 #[derive(Clone, Debug)]
@@ -98,8 +100,8 @@ struct Document {
     mtu: Option<usize>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     encryption: Option<Switch>,
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    tentative: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    tentative: Option<bool>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     read_lease: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -186,7 +188,7 @@ impl ClusterFile {
         let document: Document = file::parse(path, text)?;
         let wrong = |what: String| FileError::whole(path, what);
         let carrier = document.carrier().map_err(wrong)?;
-        check_tentative(document.tentative, document.mode).map_err(wrong)?;
+        check_tentative(document.tentative == Some(true), document.mode).map_err(wrong)?;
         if document.read_lease && document.mode != FaultModel::Crash {
             let mode = document.mode;
             return Err(wrong(format!(
@@ -240,12 +242,15 @@ impl ClusterFile {
             let address = entry.address.parse();
             address.map_err(|error| wrong(format!("node {node}: {error}")))
         });
+        let tentative = document
+            .tentative
+            .unwrap_or_else(|| is_tentative_unless_said(&configuration));
         Ok(ClusterFile {
             path: path.to_owned(),
             configuration: Arc::new(configuration),
             addresses: addresses.collect::<Result<_, _>>()?,
             carrier,
-            tentative: document.tentative,
+            tentative,
             read_lease: document.read_lease,
             misbehaviour: document.misbehaviour,
             backup,
@@ -283,7 +288,10 @@ impl ClusterFile {
             transport: carrier.transport,
             mtu: (!is_tcp(&carrier.transport)).then_some(carrier.mtu),
             encryption: carrier.encryption.then_some(Switch::On),
-            tentative: self.tentative,
+            tentative: Some(self.tentative).filter(|on| {
+                *on && self.configuration.model() == FaultModel::Lean
+                    || *on != is_tentative_unless_said(&self.configuration)
+            }),
             read_lease: self.read_lease,
             misbehaviour: self.misbehaviour,
             limits: *configuration.limits(),
@@ -320,11 +328,21 @@ impl ClusterFile {
     }
 }
 
+/// Whether a new cluster executes tentatively by default.
+pub fn is_tentative_by_default(mode: FaultModel, f: usize) -> bool {
+    mode != FaultModel::Crash && f == 1
+}
+
+/// What a file without the key `tentative` means. Clients of release 0.1.0 refuse that key in mode `fab`.
+fn is_tentative_unless_said(configuration: &Configuration) -> bool {
+    configuration.version() > 1 && is_tentative_by_default(configuration.model(), configuration.f())
+}
+
 /// Refuses tentative execution in a mode that does not have it.
 pub fn check_tentative(tentative: bool, mode: FaultModel) -> Result<(), String> {
-    if tentative && mode != FaultModel::Lean {
+    if tentative && mode == FaultModel::Crash {
         return Err(format!(
-            "tentative: only mode lean can execute decrees before they are decided, and this is mode {mode}; choose mode lean, or leave it out"
+            "tentative: mode {mode} does not execute decrees before they are decided; choose mode lean or fab, or leave it out"
         ));
     }
     Ok(())
@@ -432,15 +450,16 @@ mod tests {
     }
 
     #[test]
-    fn tentative_execution_is_written_if_it_is_on_and_does_not_change_the_cluster_id() {
+    fn tentative_execution_is_written_and_does_not_change_the_cluster_id() {
         let (mode, limits) = (FaultModel::Lean, Limits::default());
         let configuration = testing::cluster(mode, 1, Admission::Signed, limits);
         let mut written = ClusterFile {
             configuration: Arc::new(configuration),
             ..cluster()
         };
-        assert!(!written.text().contains("tentative ="));
+        assert!(!load(&written.text()).unwrap().tentative);
         written.tentative = true;
+        assert!(written.text().contains("tentative = true"));
         assert!(load(&written.text()).unwrap().tentative);
     }
 
@@ -513,11 +532,7 @@ mod tests {
                 "mode fab with f = 2 needs exactly 11 acceptors",
             ),
             ("mode = \"fab\"", "mode = \"fap\"", "did you mean `fab`?"),
-            (
-                "f = 1",
-                "f = 1\ntentative = true",
-                "only mode lean can execute decrees before they are decided",
-            ),
+            ("tentative = false", "tentative = 3", "expected a boolean"),
             (
                 "[limits]",
                 "[limit]",

@@ -5,6 +5,7 @@
 //! node = 0                   # the number of this node in the cluster
 //! cluster = "cluster.toml"   # relative to this file
 //! identity = "identity"
+//! data_dir = "/var/lib/node" # the node's folder, if this file is elsewhere
 //! t0_ms = 250                # any tunable of `TUNABLES`
 //! ```
 
@@ -17,7 +18,7 @@ use thiserror::Error;
 use toml::de::{DeTable, DeValue};
 use twostep_crypto::{Identity, KeyError};
 
-use super::cluster::{CLUSTER_FILE, ClusterFile, IDENTITY_FILE};
+use super::cluster::{CLUSTER_FILE, ClusterFile, IDENTITY_FILE, JOURNAL_FOLDER};
 use super::epochs::Epochs;
 use super::file::{self, FileError};
 use super::tunables::{NodeOptions, TUNABLES, Tunable};
@@ -89,7 +90,7 @@ pub fn overrides_of_environment(
     let (mut overrides, mut warnings) = (Vec::new(), Vec::new());
     for (name, value) in variables {
         let name = name.to_string_lossy().into_owned();
-        if !name.starts_with("TWOSTEP_") {
+        if !name.starts_with("TWOSTEP_") || name == "TWOSTEP_CLUSTER" {
             continue;
         }
         if name == "TWOSTEP_SESSION_TABLE" {
@@ -177,14 +178,24 @@ impl NodeFiles {
                 what,
             })?;
         }
-        let folder = match path.parent() {
+        let beside = match path.parent() {
             Some(folder) if folder != Path::new("") => folder.to_owned(),
             _ => PathBuf::from("."),
         };
-        let identity_path = folder.join(document.identity);
+        let folder = document
+            .data_dir
+            .as_ref()
+            .map_or_else(|| beside.clone(), |data| beside.join(data));
+        // The usual names mean the files in the node's folder, unless one lies beside this file.
+        let find = |name: &str| match name {
+            CLUSTER_FILE | IDENTITY_FILE if !beside.join(name).exists() => folder.join(name),
+            _ => beside.join(name),
+        };
+        let identity_path = find(&document.identity);
+        check_folder(path, &folder, &identity_path)?;
         Ok(NodeFiles {
             node: document.node,
-            cluster: ClusterFile::load(&folder.join(document.cluster))?,
+            cluster: ClusterFile::load(&find(&document.cluster))?,
             identity: Arc::new(Identity::load(&identity_path)?),
             identity_path,
             folder,
@@ -225,6 +236,23 @@ impl NodeFiles {
     }
 }
 
+/// A node that misses its journal would count as one that has lost its disk.
+fn check_folder(path: &Path, folder: &Path, identity: &Path) -> Result<(), FileError> {
+    let of_keys = identity.parent().unwrap_or(folder);
+    let has_journal = |folder: &Path| folder.join(JOURNAL_FOLDER).exists();
+    let what = if !folder.is_dir() {
+        format!("data_dir: {} is no folder", folder.display())
+    } else if has_journal(of_keys) && !has_journal(folder) {
+        format!(
+            "the journal of this node is not in {}, but beside its keys; set data_dir = {of_keys:?}",
+            folder.display()
+        )
+    } else {
+        return Ok(());
+    };
+    Err(FileError::whole(path, what))
+}
+
 /// The text of a node's file as `testnet` and `keygen` write it. It shows every tunable; those with default values
 /// are comments. A new node has no number yet.
 pub fn config_text(node: Option<NodeId>, chosen: &NodeOptions) -> String {
@@ -258,6 +286,7 @@ struct Document {
     node: Option<NodeId>,
     cluster: String,
     identity: String,
+    data_dir: Option<String>,
     options: NodeOptions,
 }
 
@@ -271,20 +300,29 @@ impl Document {
         let table = DeTable::parse(text).map_err(|error| FileError {
             path: path.to_owned(),
             line: error.span().map(|span| file::line(text, &span)),
-            what: error.message().to_owned(),
+            what: match error.message() {
+                what if what.contains("must be quoted") => {
+                    "expected quotes around this value, as in \"64MiB\"".to_owned()
+                }
+                what => what.to_owned(),
+            },
         })?;
         let mut document = Document {
             node: None,
             cluster: CLUSTER_FILE.to_owned(),
             identity: IDENTITY_FILE.to_owned(),
+            data_dir: None,
             options: NodeOptions::default(),
         };
+        if table.get_ref().is_empty() {
+            warn_once(path, "it sets nothing, so all options have their defaults");
+        }
         for (key, value) in table.get_ref() {
             let (key, at_key) = (key.get_ref().as_ref(), key.span());
             let text = as_text(value.get_ref()).ok_or_else(|| {
                 at(
                     value.span(),
-                    format!("{key}: expected a number, true, false or text"),
+                    format!("{key}: expected a whole number, true, false, or text in quotes such as \"1.5s\""),
                 )
             })?;
             match key {
@@ -299,10 +337,13 @@ impl Document {
                 }
                 "cluster" => document.cluster = text,
                 "identity" => document.identity = text,
-                "session_table" => warn_of_session_table(path),
+                "data_dir" => document.data_dir = Some(text),
+                "session_table" => {
+                    warn_once(path, &format!("session_table: {SESSION_TABLE_IS_ON}"));
+                }
                 _ => {
                     let Some(tunable) = Tunable::named(key) else {
-                        let known: Vec<&str> = ["node", "cluster", "identity"]
+                        let known: Vec<&str> = ["node", "cluster", "identity", "data_dir"]
                             .into_iter()
                             .chain(TUNABLES.iter().map(|t| t.key))
                             .collect();
@@ -327,13 +368,31 @@ fn as_text(value: &DeValue<'_>) -> Option<String> {
 }
 
 /// The log has not started yet, and a process reads its file more than once.
-fn warn_of_session_table(path: &Path) {
+fn warn_once(path: &Path, what: &str) {
     static WARNED: Once = Once::new();
     let path = path.display();
     WARNED.call_once(|| {
-        let _ = writeln!(
-            io::stderr(),
-            "WARNING: {path}: session_table: {SESSION_TABLE_IS_ON}"
-        );
+        let _ = writeln!(io::stderr(), "WARNING: {path}: {what}");
     });
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn any_file_is_read_or_refused_with_one_of_its_lines(
+            lines in prop::collection::vec((0..TUNABLES.len() + 3, r#"["'\[]?(-|[0-9]{1,21}|[.e_,:= #é]|Mi?B|ms|h|auto|true){0,4}["'\]]?"#), 0..4),
+        ) {
+            let keys = Vec::from_iter(TUNABLES.iter().map(|tunable| tunable.key).chain(["node", "data_dir", ""]));
+            let text: String = lines.iter().map(|(key, value)| format!("{} = {value}\r\n", keys[*key])).collect();
+            match Document::parse(Path::new(CONFIG_FILE), &text) {
+                Ok(document) => drop(document.options.check(&crate::configuration::Limits::default())),
+                Err(error) => prop_assert!(error.line.is_some_and(|line| line <= lines.len() + 1), "{error}"),
+            }
+        }
+    }
 }

@@ -165,7 +165,7 @@ impl ClusterFile {
         let mode = configuration.model();
         Ok(ClusterFile {
             addresses: addresses(&birth.successor)?,
-            tentative: self.tentative && mode == FaultModel::Lean,
+            tentative: self.tentative && mode != FaultModel::Crash,
             read_lease: self.read_lease && mode == FaultModel::Crash,
             configuration,
             ..self.clone()

@@ -37,10 +37,14 @@ const FILE_BYTES_MAX: u64 = 16 << 20;
 /// The text of a file.
 pub fn read(path: &Path) -> Result<String, FileError> {
     let cannot = |source: std::io::Error| {
-        let advice = match source.kind() {
-            ErrorKind::NotFound => {
+        let is_of_folder = path.ends_with("cluster.toml") || path.ends_with("config.toml");
+        let advice = match (source.kind(), fs::read_link(path)) {
+            (ErrorKind::NotFound, Ok(target)) => {
+                &format!("; it is a link to {}, which is not there", target.display())
+            }
+            (ErrorKind::NotFound, _) if is_of_folder => {
                 "; copy it from the folder that `twostep testnet` made, or from its backup. In a new cluster of several \
-                 organisations, `twostep join` puts the cluster file there"
+                 organisations, `twostep join` puts the cluster file there. A configuration apart from its folder needs `data_dir`"
             }
             _ => "",
         };
@@ -56,7 +60,30 @@ pub fn read(path: &Path) -> Result<String, FileError> {
             format!("larger than {FILE_BYTES_MAX} bytes; is this a configuration file?"),
         ));
     }
-    fs::read_to_string(path).map_err(cannot)
+    decode(&fs::read(path).map_err(cannot)?).map_err(|line| FileError {
+        path: path.to_owned(),
+        line,
+        what: "expected text; save the file as UTF-8".to_owned(),
+    })
+}
+
+/// UTF-8, or UTF-16 after its byte order mark. The error is the line, if it is known.
+fn decode(bytes: &[u8]) -> Result<String, Option<usize>> {
+    let (unit, text): (fn([u8; 2]) -> u16, _) = match bytes {
+        [0xff, 0xfe, text @ ..] => (u16::from_le_bytes, text),
+        [0xfe, 0xff, text @ ..] => (u16::from_be_bytes, text),
+        _ if bytes.contains(&0) => return Err(None),
+        [0xef, 0xbb, 0xbf, text @ ..] | text => {
+            let line = |good: usize| Some(text[..good].split(|byte| *byte == b'\n').count());
+            return str::from_utf8(text)
+                .map(str::to_owned)
+                .map_err(|error| line(error.valid_up_to()));
+        }
+    };
+    let (units, []) = text.as_chunks() else {
+        return Err(None);
+    };
+    String::from_utf16(&Vec::from_iter(units.iter().copied().map(unit))).map_err(|_| None)
 }
 
 /// Parses `text`, the content of `path`. An error names the line, and for an unknown key the
@@ -65,7 +92,11 @@ pub fn parse<T: DeserializeOwned>(path: &Path, text: &str) -> Result<T, FileErro
     toml::from_str(text).map_err(|error| FileError {
         path: path.to_owned(),
         line: error.span().map(|span| line(text, &span)),
-        what: with_nearest(error.message()),
+        what: if text.trim().is_empty() {
+            "the file is empty".to_owned()
+        } else {
+            with_nearest(error.message())
+        },
     })
 }
 
@@ -154,6 +185,19 @@ mod tests {
                 .starts_with("c.toml line 2: invalid type: string")
         );
         assert!(error("window = = 1\n").starts_with("c.toml line 1: "));
+    }
+
+    #[test]
+    fn text_is_read_as_editors_save_it() {
+        for saved in [
+            &b"\xc3\xa9"[..],
+            b"\xef\xbb\xbf\xc3\xa9",
+            b"\xff\xfe\xe9\0",
+            b"\xfe\xff\0\xe9",
+        ] {
+            assert_eq!(decode(saved).as_deref(), Ok("é"));
+        }
+        assert_eq!(decode(b"a\n\xe9"), Err(Some(2)));
     }
 
     #[test]

@@ -12,3 +12,4 @@ pub mod journal_room;
 pub mod remote_cluster;
 pub mod settings;
 pub mod tunables;
+pub mod units;

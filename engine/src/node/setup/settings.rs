@@ -86,6 +86,33 @@ plain_settings! {
 }
 
 /// Gives each variant of an enum its word.
+/// A number of lanes, or `auto`.
+pub(crate) struct Lanes(pub usize);
+
+impl Lanes {
+    pub const AUTO: usize = usize::MAX;
+}
+
+impl Setting for Lanes {
+    fn read(text: &str) -> Result<Self, String> {
+        let number = if text == "auto" {
+            Ok(Lanes::AUTO)
+        } else {
+            text.parse()
+        };
+        number
+            .map(Lanes)
+            .map_err(|_| format!("expected a whole number or `auto`, found \"{text}\""))
+    }
+
+    fn show(&self) -> String {
+        match self.0 {
+            Lanes::AUTO => "auto".to_owned(),
+            number => number.to_string(),
+        }
+    }
+}
+
 macro_rules! word_settings {
     ($($type:ident: $($word:literal = $variant:ident),*;)*) => {
         $(impl Setting for $type {

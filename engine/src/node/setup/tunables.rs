@@ -8,17 +8,38 @@ use std::time::Duration;
 use twostep_net::{Address, DriverChoice, Idle};
 
 use super::journal_room;
-use super::settings::Setting;
 pub use super::settings::{Cores, Durability, StartFaults, StateForm, StateMachineKind};
+use super::settings::{Lanes, Setting};
 use crate::configuration::{LeaderLimits, Limits, Tuning};
 use crate::journal::segment::{SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN, SEGMENT_BYTES_USUAL};
 
 /// The most lanes of a node: sets of lanes are 64 bits.
 const LANES_MAX: usize = 64;
 
-/// One line per tunable: name, type, default, unit in `--help`, help text.
+/// The most lanes that `auto` makes. The order loop bounds what more of them could gain.
+const AUTO_LANES_MAX: usize = 16;
+
+macro_rules! show {
+    ($value:expr) => {
+        $value.show()
+    };
+    ($value:expr, $form:ident) => {
+        $form($value).show()
+    };
+}
+
+macro_rules! read {
+    ($text:ident) => {
+        Setting::read($text)?
+    };
+    ($text:ident, $form:ident) => {
+        $form::read($text)?.0
+    };
+}
+
+/// One line per tunable: name, type, perhaps the type of its text, default, unit in `--help`, help text.
 macro_rules! tunables {
-    ($($name:ident: $type:ty = $default:expr, $unit:literal, $help:literal;)*) => {
+    ($($name:ident: $type:ty $([$form:ident])? = $default:expr, $unit:literal, $help:literal;)*) => {
         /// The options of a node. [`TUNABLES`] has their flags, variables and keys.
         #[derive(Clone, Debug, PartialEq)]
         pub struct NodeOptions {
@@ -37,9 +58,10 @@ macro_rules! tunables {
                 key: stringify!($name),
                 unit: $unit,
                 help: $help,
-                show: |options| options.$name.show(),
+                show: |options| show!(options.$name $(, $form)?),
                 set: |options, text| {
-                    options.$name = Setting::read(text)?;
+                    let text = &super::units::plain(text, $unit)?;
+                    options.$name = read!(text $(, $form)?);
                     Ok(())
                 },
             },)*
@@ -57,7 +79,9 @@ tunables! {
     waiting_bytes: usize = 64 << 20, "BYTES", "Bytes of bundles that may wait at the leader. Raise it for large requests";
     log_decrees: usize = 1 << 20, "DECREES", "Decrees that a learner keeps for peers that lag, beside those above its last two certified snapshots. Lower it to save memory";
     log_bytes: usize = 64 << 20, "BYTES", "Bytes of request bodies that a learner keeps in memory for peers that lag, and twice as many while a peer catches up. Lower it to save memory";
-    stream_bytes: usize = 32 << 20, "BYTES", "Bytes of the newest decrees that a learner keeps in memory for clients that follow the order. Raise it if followers fall behind";
+    stream_bytes: usize = 32 << 20, "BYTES", "Bytes of the newest decrees that a learner keeps in memory for clients that follow the order. Raise it if the node has no journal and followers fall behind";
+    order_bytes: u64 = 256 << 20, "BYTES", "Bytes of the order that a learner with a journal keeps on disk for followers and mirrors. 0 is no limit. Raise it if they may be away for long";
+    order_age_s: u64 = 0, "SECONDS", "How long a learner keeps the order on disk, within `order_bytes`. 0 is no limit. With both at 0 it keeps the order for ever";
     snapshot_bytes: usize = 1 << 30, "BYTES", "Bytes of snapshots that a learner without a journal keeps in memory. It signs and serves no larger ones. Raise it above the size of your state";
     pool_bytes: usize = 512 << 20, "BYTES", "Free buffers that the node keeps for reuse, at least the window times the largest body. Raise it with those limits";
     state_machine: StateMachineKind = StateMachineKind::KeyValue, "NAME", "Replicated state machine: `key-value`, `abci` for an application in another process, or `null`, which does nothing. Use `null` to measure ordering alone";
@@ -72,11 +96,11 @@ tunables! {
     driver: DriverChoice = DriverChoice::Auto, "NAME", "Network driver: `mio`, `uring` (falls back to mio where io_uring is refused, and logs why), or `auto`, the faster one in our measurements. Change it to compare them";
     spin_us: u64 = 0, "US", "How long a loop looks for work before it sleeps. Raise it only if every node has a core of its own";
     busy_poll: bool = false, "BOOL", "Never sleep. Use it only if every node has a core of its own";
-    lanes: usize = 1, "N", "Loops that share the node's links. With more than one, two further loops order and execute: N + 2 busy threads. Keep 1 below three cores per node";
+    lanes: usize [Lanes] = 1, "N", "Loops that share the node's links and check signatures. With more than one, two further loops order and execute. `auto` follows the cores that the process may use. Keep 1 if nodes share their cores";
     pin: Cores = Cores::default(), "CORES", "Cores to pin the loops to, such as `2` or `0,4-7`: first the lanes, then the order loop, then the execution loop. Set it if other processes share the machine";
     faults: bool = false, "BOOL", "Let the control socket inject faults (`fault` requests). For tests only";
     clock_offset_ms: i64 = 0, "MS", "How far the node's clock is wrong from the start: ahead, or behind if negative. Needs `faults`; for tests only";
-    log_filter: String = "info".to_owned(), "FILTER", "Filter of the log, in the syntax of the tracing crate. Use for example `warn,twostep_net=debug` to look into the network";
+    log_filter: String = "info".to_owned(), "FILTER", "Filter of the log, in the syntax of the tracing crate. Use for example `info,twostep_net=debug` to look into the network";
 }
 
 /// One tunable: its names, its help text, and how to set it.
@@ -116,6 +140,17 @@ impl Tunable {
 }
 
 impl NodeOptions {
+    /// The value of `lanes` that its text calls `auto`.
+    pub const LANES_AUTO: usize = Lanes::AUTO;
+
+    /// `lanes`, or what `auto` means for this thread. Its affinity and its CPU quota count.
+    pub(crate) fn lane_count(&self) -> usize {
+        if self.lanes != Self::LANES_AUTO {
+            return self.lanes;
+        }
+        lanes_for(std::thread::available_parallelism().map_or(1, usize::from))
+    }
+
     /// The options that the replica uses.
     pub fn tuning(&self) -> Tuning {
         let usual = Tuning::default();
@@ -128,6 +163,7 @@ impl NodeOptions {
             waiting_bundles_max: self.waiting_bundles,
             waiting_bytes_max: self.waiting_bytes,
             tentative: false,
+            snapshots_may_differ: false,
             read_lease: None,
             log_decrees_max: self.log_decrees,
             log_bytes_max: self.log_bytes,
@@ -165,7 +201,7 @@ impl NodeOptions {
         within("log_decrees", self.log_decrees, window, 1 << 30)?;
         within("log_bytes", self.log_bytes, body, 1 << 44)?;
         within("spin_us", self.spin_us, 0, 10_000)?;
-        within("lanes", self.lanes, 1, LANES_MAX)?;
+        within("lanes", self.lane_count(), 1, LANES_MAX)?;
         within(
             "journal_segment_bytes",
             self.journal_segment_bytes,
@@ -232,6 +268,11 @@ impl NodeOptions {
     }
 }
 
+/// From four cores on, the order loop and the execution loop have a core each.
+fn lanes_for(cores: usize) -> usize {
+    cores.saturating_sub(2).clamp(cores.min(2), AUTO_LANES_MAX)
+}
+
 fn within<T: PartialOrd + Display + Copy>(
     key: &str,
     value: T,
@@ -247,6 +288,24 @@ fn within<T: PartialOrd + Display + Copy>(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn auto_lanes_follow_the_cores() {
+        let (mut options, lanes) = (NodeOptions::default(), Tunable::named("lanes").unwrap());
+        (lanes.set)(&mut options, "auto").unwrap();
+        assert_eq!((lanes.show)(&options), "auto");
+        assert!(
+            (lanes.set)(&mut options, "many")
+                .unwrap_err()
+                .contains("`auto`")
+        );
+        let confined = std::thread::spawn(move || {
+            twostep_net::pin(rustix::thread::sched_getcpu()).unwrap();
+            options.lane_count()
+        });
+        assert_eq!(confined.join().unwrap(), 1);
+        assert_eq!([1, 2, 3, 4, 8, 96].map(lanes_for), [1, 2, 2, 2, 6, 16]);
+    }
 
     #[test]
     fn every_default_reads_back_and_passes_the_check() {

@@ -213,6 +213,17 @@ pub(super) fn execute<M: Map>(
     {
         deadlines.set(key, ttl.map(|ttl| context.time + ttl));
     }
+    if deadlines.leases.has_watches()
+        && let Ok(KeyValueReply::Done | KeyValueReply::Number(_)) = KeyValueReply::decode(reply)
+        && let Ok(
+            Operation::Put { key, .. }
+            | Operation::CompareAndSwap { key, .. }
+            | Operation::Increment { key, .. }
+            | Operation::Delete { key },
+        ) = Operation::decode(operation)
+    {
+        deadlines.leases.touch(key);
+    }
     Ok(())
 }
 

@@ -1,4 +1,4 @@
-//! The leases of a store. They are entries of one sorted map, so snapshots and savepoints share its pages.
+//! The leases and watches of a store. They are entries of one sorted map, so snapshots and savepoints share its pages.
 //!
 //! | key | value |
 //! |---|---|
@@ -6,6 +6,8 @@
 //! | `d` deadline, id | nothing |
 //! | `l` id | the [`Lease`] |
 //! | `n` | the newest id or fencing number |
+//! | `w` key | the number of the key's watch, and the number of its newest use. A write removes it |
+//! | `x` the number of that use | the key |
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -18,6 +20,13 @@ const CACHE: u8 = b'c';
 const DEADLINE: u8 = b'd';
 const LEASE: u8 = b'l';
 const NUMBER: u8 = b'n';
+const WATCH: u8 = b'w';
+const WATCH_USE: u8 = b'x';
+
+const WATCHES_MAX: usize = 1 << 15;
+const WATCH_US: u64 = 3_600_000_000;
+/// The most watches that one decree forgets for their age.
+const FORGOTTEN_MAX: usize = 1000;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct LeaseTable(pub Pages);
@@ -43,7 +52,7 @@ pub(super) enum Phase {
 }
 
 impl LeaseTable {
-    /// Whether there is no lease. The newest number stays for ever.
+    /// Whether there is no lease and no watch. The newest number stays for ever.
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.0.len() <= 1
@@ -96,6 +105,57 @@ impl LeaseTable {
             .max(now.0 / 1000);
         self.write(NUMBER, 0, &number);
         number
+    }
+
+    /// Notes that somebody waits for a change of this key. All who do share one number.
+    pub fn watch(&mut self, watched: &[u8], now: Timestamp) {
+        let used = self.next_number(now);
+        let watch = self.watch_of(watched).unwrap_or(used);
+        self.touch(watched);
+        let numbers = [watch, used].map(u64::to_be_bytes);
+        self.0
+            .put(&[&[WATCH], watched].concat(), numbers.as_flattened());
+        self.0.put(&key(WATCH_USE, used), watched);
+        if self.0.len() - self.0.count_low(|key| key < [WATCH_USE].as_slice()) > WATCHES_MAX {
+            self.forget_watch_before(u64::MAX);
+        }
+    }
+
+    pub fn watch_of(&self, watched: &[u8]) -> Option<u64> {
+        number(self.0.get(&[&[WATCH], watched].concat())?.get(..8)?)
+    }
+
+    /// The key has changed, so its watch ends.
+    #[inline]
+    pub fn touch(&mut self, watched: &[u8]) {
+        if self.has_watches() {
+            let entry = [&[WATCH], watched].concat();
+            if let Some(used) = self.0.get(&entry).and_then(|both| number(both.get(8..)?)) {
+                self.0.remove(&entry);
+                self.0.remove(&key(WATCH_USE, used));
+            }
+        }
+    }
+
+    #[inline]
+    pub fn has_watches(&self) -> bool {
+        !self.is_empty() && self.0.key_after(&[WATCH]).is_some()
+    }
+
+    pub fn forget_old_watches(&mut self, now: Timestamp) {
+        let before = (now.0 / 1000).saturating_sub(WATCH_US);
+        for _ in 0..FORGOTTEN_MAX {
+            if self.forget_watch_before(before).is_none() {
+                return;
+            }
+        }
+    }
+
+    fn forget_watch_before(&mut self, before: u64) -> Option<()> {
+        let used = number(self.keys(WATCH_USE).next()?).filter(|used| *used < before)?;
+        let watched = self.0.get(&key(WATCH_USE, used))?.to_vec();
+        self.touch(&watched);
+        Some(())
     }
 
     /// Ascending, without their first byte.

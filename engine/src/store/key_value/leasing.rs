@@ -251,6 +251,7 @@ impl<M: Map> Run<'_, M> {
             Err(KeyValueError::Cached)
         } else {
             self.map.put(key, value)?;
+            self.deadlines.leases.touch(key);
             self.deadlines.set(key, Some(Timestamp(lease.deadline_ns)));
             self.deadlines.leases.set(&lease);
             Ok(show(&self.deadlines.leases, lease.id))

@@ -12,15 +12,14 @@ use super::deadlines::{self, Deadlines, EXPIRED_MAX, REMOVED_PER_ADDED};
 use super::living::{Living, Next};
 use super::map::{self, Map};
 use super::transaction::{
-    Action, Condition, Expiry, SHORT_REPLY_BYTES, Step, StepReply, TAG, decode_all, steps_max,
+    Action, Condition, Expiry, Options, SHORT_BYTES_MAX, SHORT_REPLY_BYTES, Step, StepReply, TAG,
+    TYPED_MARK, decode_all, steps_max,
 };
 use super::undo::{self, Logged, UndoLog};
 use super::{lease, leasing};
 use crate::execution::state_machine::Context;
 use crate::types::{Digest, Timestamp};
 
-/// A question does not know the limit of its cluster, so it takes the default one. Bytes.
-const ANSWER_BYTES_MAX: usize = 64 << 10;
 const NS_PER_MS: u64 = 1_000_000;
 
 /// Executes a transaction, or any other operation.
@@ -112,6 +111,7 @@ pub(super) fn begin<M: Map>(
         leasing::expire(&mut deadlines.leases, now, EXPIRED_MAX);
         if deadlines.is_strict {
             leasing::expire_caches(&mut deadlines.leases, now);
+            deadlines.leases.forget_old_watches(now);
         }
     }
     deadlines::expire(map, (deadlines, log), now, EXPIRED_MAX)
@@ -148,13 +148,21 @@ pub(super) fn query<M: Map>(
         [lease::TAG, rest @ ..] => return leasing::query(living, rest, reply),
         _ => return map::query(|key| living.get(key), question, reply),
     };
-    let (steps, mut run) = Run::begin(transaction, Timestamp::NONE, ANSWER_BYTES_MAX, reply);
+    // A question does not know the limit of its cluster.
+    let (steps, mut run) = Run::begin(
+        transaction,
+        living.deadlines,
+        (Timestamp::NONE, SHORT_BYTES_MAX),
+        reply,
+    );
     // It stops when the answer is full: an ordered retry may have a higher limit.
-    run.is_divisible = true;
+    run.options.is_divisible = true;
     for step in &steps {
         // Only a decree knows whether a deadline has passed.
         let is_cursor = step.scans() && !step.returns_value && living.now.is_some();
-        let needs_order = step.writes() || !is_cursor && living.deadlines.of(step.key).is_some();
+        let is_timed = !is_cursor && living.deadlines.of(step.key).is_some()
+            || living.deadlines.is_strict && *step == Step::time();
+        let needs_order = step.writes() || is_timed || run.options.watches;
         if needs_order || matches!(run.step(living, step)?, Effect::Stop) {
             break;
         }
@@ -170,8 +178,16 @@ fn transact<M: Map>(
     transaction: &[u8],
     reply: &mut Vec<u8>,
 ) -> Result<(), M::Failure> {
-    let (steps, mut run) = Run::begin(transaction, context.time, context.reply_bytes_max, reply);
+    let (steps, mut run) = Run::begin(
+        transaction,
+        deadlines,
+        (context.time, context.reply_bytes_max),
+        reply,
+    );
     for step in &steps {
+        if run.options.watches && step.action == Action::Fingerprint && has_key(step) {
+            deadlines.leases.watch(step.key, context.time);
+        }
         let now = deadlines.is_strict.then_some(context.time);
         match run.step(
             &Living {
@@ -183,8 +199,10 @@ fn transact<M: Map>(
         )? {
             Effect::Nothing => {}
             Effect::Stop => break,
-            Effect::Change(_, Some(deadline)) if deadline <= context.time => {
-                map.remove(step.key)?;
+            Effect::Change(value, Some(deadline)) if deadline <= context.time => {
+                if map.remove(step.key)? || value.is_some() {
+                    deadlines.leases.touch(step.key);
+                }
                 deadlines.set(step.key, None);
             }
             Effect::Change(value, deadline) => {
@@ -192,6 +210,7 @@ fn transact<M: Map>(
                     map.put(step.key, &value)?;
                 }
                 deadlines.set(step.key, deadline);
+                deadlines.leases.touch(step.key);
             }
         }
     }
@@ -213,12 +232,14 @@ type Page = Result<Vec<Vec<u8>>, Vec<u8>>;
 struct Entry<'a> {
     value: Option<&'a [u8]>,
     deadline: Option<Timestamp>,
+    /// The number of its watch, if the step needs it.
+    watch: Option<u64>,
 }
 
 /// A transaction under way.
 struct Run<'a> {
     now: Timestamp,
-    is_divisible: bool,
+    options: Options,
     steps_left: usize,
     reply: &'a mut Vec<u8>,
     reply_bytes_max: usize,
@@ -228,8 +249,8 @@ impl<'r> Run<'r> {
     /// Begins the reply. A malformed transaction has no steps.
     fn begin<'a>(
         transaction: &'a [u8],
-        now: Timestamp,
-        reply_bytes_max: usize,
+        deadlines: &Deadlines,
+        (now, reply_bytes_max): (Timestamp, usize),
         reply: &'r mut Vec<u8>,
     ) -> (Vec<Step<'a>>, Run<'r>) {
         let is_bounded = |steps: &Vec<Step<'_>>| {
@@ -244,7 +265,10 @@ impl<'r> Run<'r> {
         let steps = steps.unwrap_or_default();
         let run = Run {
             now,
-            is_divisible: transaction.first() == Some(&1),
+            options: Options::decode(
+                transaction.first().copied().unwrap_or(0),
+                deadlines.is_strict,
+            ),
             steps_left: steps.len(),
             reply,
             reply_bytes_max,
@@ -260,10 +284,19 @@ impl<'r> Run<'r> {
     ) -> Result<Effect<'a>, M::Failure> {
         self.steps_left -= 1;
         let stored = living.at(self.now).get(step.key)?;
+        let is_watched = match step.action {
+            Action::Fingerprint => self.options.watches,
+            Action::Guard(expected) => expected.len() > size_of::<Digest>(),
+            _ => false,
+        };
         let entry = Entry {
             value: stored.as_ref().map(AsRef::as_ref),
             deadline: stored.as_ref().and_then(|_| living.deadlines.of(step.key)),
+            watch: is_watched
+                .then(|| living.deadlines.leases.watch_of(step.key))
+                .flatten(),
         };
+        let is_mistyped = self.options.is_typed && entry.is_mistyped_for(step);
         let (fingerprint, passed);
         let (mut reply, effect) = match step.action {
             Action::Count => (number(living.count()?), Effect::Nothing),
@@ -275,20 +308,24 @@ impl<'r> Run<'r> {
                 }
                 Err(_) => (StepReply::NoRoom, Effect::Nothing),
             },
-            _ if !(1..=KEY_BYTES_MAX).contains(&step.key.len()) => failed(KeyValueError::KeyLength),
+            Action::TimeToLive if step.key.is_empty() && living.deadlines.is_strict => {
+                (number(self.now.0 / 1000), Effect::Nothing)
+            }
+            _ if !has_key(step) => failed(KeyValueError::KeyLength),
+            _ if is_mistyped => (StepReply::Value(Some(TYPED_MARK)), Effect::Nothing),
             _ if !entry.meets(step.condition) => (StepReply::Skipped, Effect::Nothing),
             Action::Fingerprint => {
                 fingerprint = entry.fingerprint();
-                (StepReply::Value(Some(&fingerprint.0)), Effect::Nothing)
+                (StepReply::Value(Some(&fingerprint)), Effect::Nothing)
             }
             action => self.act(action, entry),
         };
-        if step.returns_value && !matches!(reply, StepReply::Error(_)) {
+        if step.returns_value && !is_mistyped && !matches!(reply, StepReply::Error(_)) {
             reply = StepReply::Value(entry.value);
         }
         Ok(if self.push(&reply) {
             effect
-        } else if self.is_divisible || matches!(effect, Effect::Stop) {
+        } else if self.options.is_divisible || matches!(effect, Effect::Stop) {
             Effect::Stop
         } else {
             self.push(&StepReply::NoRoom);
@@ -308,6 +345,12 @@ impl<'r> Run<'r> {
         match action {
             Action::Put(value, expiry) => put(StepReply::Done, value.into(), deadline(expiry)),
             Action::Delete => (StepReply::Done, Effect::Change(None, Some(self.now))),
+            Action::Increment(_)
+                if self.options.is_typed
+                    && matches!(old, [b'+', ..] | [b'0', _, ..] | [b'-', b'0', ..]) =>
+            {
+                failed(KeyValueError::NotANumber)
+            }
             Action::Increment(by) => match map::sum(entry.value, by) {
                 Ok(sum) => put(
                     StepReply::Number(sum),
@@ -331,7 +374,7 @@ impl<'r> Run<'r> {
             Action::Length => (number(old.len()), Effect::Nothing),
             Action::TimeToLive => (entry.time_to_live(self.now), Effect::Nothing),
             Action::Require if entry.value.is_none() => (StepReply::Skipped, Effect::Stop),
-            Action::Guard(expected) if entry.fingerprint().0 != expected => {
+            Action::Guard(expected) if entry.fingerprint() != expected => {
                 (StepReply::Skipped, Effect::Stop)
             }
             _ => (StepReply::Done, Effect::Nothing),
@@ -346,7 +389,7 @@ impl<'r> Run<'r> {
         count: u16,
     ) -> Result<Page, M::Failure> {
         let (mut keys, mut bytes, mut skipped) = (Vec::new(), 0, 0);
-        while keys.len() < count.into() && bytes < self.reply_bytes_max / 2 {
+        while keys.len() < count.into() && bytes < self.room() / 2 {
             match living.next(
                 keys.last().map_or(after, Vec::as_slice),
                 |_| true,
@@ -363,11 +406,19 @@ impl<'r> Run<'r> {
         Ok(Ok(keys))
     }
 
+    /// The longest reply. Bytes.
+    fn room(&self) -> usize {
+        match self.options.is_short {
+            true => self.reply_bytes_max.min(SHORT_BYTES_MAX),
+            false => self.reply_bytes_max,
+        }
+    }
+
     /// Appends a reply if that leaves room for short replies of all further steps.
     fn push(&mut self, reply: &StepReply<'_>) -> bool {
         let (before, end) = (
             self.reply.len(),
-            self.reply_bytes_max - self.steps_left * SHORT_REPLY_BYTES,
+            self.room() - self.steps_left * SHORT_REPLY_BYTES,
         );
         if matches!(reply, StepReply::Value(Some(value)) if before + value.len() > end) {
             return false;
@@ -391,11 +442,24 @@ impl Entry<'_> {
         }
     }
 
-    fn fingerprint(&self) -> Digest {
+    fn is_mistyped_for(&self, step: &Step<'_>) -> bool {
+        let needs_string = matches!(
+            step.action,
+            Action::Increment(_) | Action::Append(_) | Action::Length
+        );
+        (needs_string || step.returns_value)
+            && self
+                .value
+                .is_some_and(|value| value.starts_with(TYPED_MARK))
+    }
+
+    fn fingerprint(&self) -> Vec<u8> {
         let deadline = self.deadline.unwrap_or(Timestamp::NONE).0.to_le_bytes();
         let digest =
             |value| digest_unscoped(DigestContext::State, &[&deadline[..], value].concat());
-        self.value.map_or(Digest::ZERO, digest)
+        let mut fingerprint = self.value.map_or(Digest::ZERO, digest).0.to_vec();
+        fingerprint.extend(self.watch.iter().flat_map(|watch| watch.to_le_bytes()));
+        fingerprint
     }
 
     fn new_deadline(&self, expiry: Expiry, now: Timestamp) -> Option<Timestamp> {
@@ -417,6 +481,10 @@ impl Entry<'_> {
             (_, Some(deadline)) => number((deadline.0 - now.0).div_ceil(NS_PER_MS)),
         }
     }
+}
+
+fn has_key(step: &Step<'_>) -> bool {
+    (1..=KEY_BYTES_MAX).contains(&step.key.len())
 }
 
 fn number(number: impl TryInto<i64>) -> StepReply<'static> {

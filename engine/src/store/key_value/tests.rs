@@ -246,6 +246,19 @@ fn an_empty_store_has_an_image() {
     assert!(nothing.is_err(), "no bytes are not an image");
 }
 
+fn is_a_reply(reply: &[u8]) -> bool {
+    KeyValueReply::decode(reply).is_ok()
+        || super::transaction::replies(reply).is_ok()
+        || super::lease::LeaseReply::decode(reply).is_ok()
+}
+
+#[test]
+fn a_transaction_without_steps_has_a_reply() {
+    let mut reply = Vec::new();
+    KeyValue::new().execute(&CONTEXT, &super::transaction::begin(false), &mut reply);
+    assert!(is_a_reply(&reply));
+}
+
 proptest! {
     #[test]
     fn arbitrary_bytes_never_panic(
@@ -258,7 +271,7 @@ proptest! {
         let mut store = KeyValue::new();
         let mut reply = Vec::new();
         store.execute(&CONTEXT, &bytes, &mut reply);
-        prop_assert!(KeyValueReply::decode(&reply).is_ok());
+        prop_assert!(is_a_reply(&reply));
         if let Ok(operation) = Operation::decode(&bytes) {
             let mut again = Vec::new();
             operation.encode(&mut again);

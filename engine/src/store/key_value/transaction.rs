@@ -4,7 +4,7 @@
 //! only read is also a valid question.
 //!
 //! ```text
-//! transaction   7 u8 | is_divisible u8 | step …             steps and replies in postcard's format
+//! transaction   7 u8 | options u8 | step …             steps and replies in postcard's format
 //! reply         7 u8 | reply of a step …
 //! ```
 //!
@@ -29,6 +29,51 @@ pub(super) const SHORT_REPLY_BYTES: usize = 11;
 /// The most steps of one transaction, in a cluster with this `reply_bytes_max`.
 pub fn steps_max(reply_bytes_max: usize) -> usize {
     (reply_bytes_max / 16).min(4096)
+}
+
+/// A value that begins with this is no plain string: see [`Options::is_typed`].
+pub const TYPED_MARK: &[u8] = b"\xfftwostep";
+/// The longest reply of a question, and of a transaction that [is short](Options::is_short). Bytes.
+pub const SHORT_BYTES_MAX: usize = 64 << 10;
+
+/// How the store executes a transaction. All but the first need protocol version 2.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Options {
+    /// The store may stop when the reply is full.
+    pub is_divisible: bool,
+    /// The reply has at most [`SHORT_BYTES_MAX`], whatever the cluster allows.
+    pub is_short: bool,
+    /// A step that would return, measure or extend a value with [`TYPED_MARK`] changes nothing, and
+    /// replies with the mark. Numbers have no plus sign and no leading zeros.
+    pub is_typed: bool,
+    /// A guard with a fingerprint from this transaction also fails if the key has changed back. It may
+    /// fail without a change after an hour, or after 32,768 other keys were watched.
+    pub watches: bool,
+}
+
+impl Options {
+    /// A transaction without steps.
+    pub fn begin(self) -> Vec<u8> {
+        let bits = [
+            self.watches,
+            self.is_typed,
+            self.is_short,
+            self.is_divisible,
+        ];
+        let byte = bits.iter().fold(0, |byte, bit| byte << 1 | u8::from(*bit));
+        vec![TAG, byte]
+    }
+
+    pub(super) fn decode(byte: u8, is_second_version: bool) -> Options {
+        let has = |bit: u8| is_second_version && byte & bit != 0;
+        Options {
+            is_divisible: byte == 1 || has(1),
+            is_short: has(2),
+            is_typed: has(4),
+            watches: has(8),
+        }
+    }
 }
 
 /// One action on one key.
@@ -142,6 +187,12 @@ impl<'a> Step<'a> {
         Step::new(after, Action::Keys(count)).only_if(Condition::Present)
     }
 
+    /// A step that replies with the agreed time, in microseconds after 1970. It must be ordered, and
+    /// needs protocol version 2.
+    pub fn time() -> Step<'a> {
+        Step::new(b"", Action::TimeToLive)
+    }
+
     /// The same step with a condition.
     #[must_use]
     pub fn only_if(self, condition: Condition<'a>) -> Step<'a> {
@@ -180,6 +231,11 @@ impl<'a> Step<'a> {
 /// A transaction without steps. `is_divisible`: whether the store may stop when the reply is full.
 pub fn begin(is_divisible: bool) -> Vec<u8> {
     vec![TAG, is_divisible.into()]
+}
+
+/// Decodes steps that were [encoded](Step::encode) one after the other. None if the bytes are others.
+pub fn steps(encoded: &[u8]) -> Option<Vec<Step<'_>>> {
+    decode_all(encoded)
 }
 
 /// Decodes the reply to a transaction.

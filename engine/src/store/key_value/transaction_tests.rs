@@ -1,7 +1,7 @@
 //! Transactions. `tests/interop` compares their meaning with Redis.
 
 use super::tests::CONTEXT;
-use super::transaction::{Action, Condition, Expiry, Step, StepReply, begin, replies};
+use super::transaction::{Action, Condition, Expiry, Options, Step, StepReply, begin, replies};
 use super::*;
 use crate::disk::memory::MemoryFolder;
 
@@ -157,4 +157,80 @@ fn borrowed_values_equal_copied_ones_and_their_operation_is_freed() {
         assert_eq!(borrows.digest(), copies.digest());
     }
     assert_eq!(Arc::strong_count(&operation), 1);
+}
+
+fn watching(store: &mut KeyValue, keys: &[&[u8]]) -> Vec<u8> {
+    let mut operation = Options {
+        watches: true,
+        ..Options::default()
+    }
+    .begin();
+    keys.iter()
+        .for_each(|key| Step::new(key, Action::Fingerprint).encode(&mut operation));
+    let (context, mut reply) = (
+        Context {
+            reply_bytes_max: 1 << 20,
+            ..CONTEXT
+        },
+        Vec::new(),
+    );
+    store.execute(&context, &operation, &mut reply);
+    match replies(&reply).unwrap()[0] {
+        StepReply::Value(Some(fingerprint)) => fingerprint.to_vec(),
+        ref other => panic!("{other:?}"),
+    }
+}
+
+fn holds(store: &mut KeyValue, fingerprint: &[u8]) -> bool {
+    let reply = run(store, false, &[Step::new(b"a", Action::Guard(fingerprint))]);
+    replies(&reply).unwrap() == [StepReply::Done]
+}
+
+#[test]
+fn a_watch_notices_a_key_that_changed_back_from_version_2_on() {
+    for version in [1, 2] {
+        let (mut store, mut restored) = (KeyValue::new(), KeyValue::new());
+        store.enter_version(version);
+        restored.enter_version(version);
+        let fingerprint = watching(&mut store, &[b"a"]);
+        assert_eq!(watching(&mut store, &[b"a"]), fingerprint);
+        run(
+            &mut store,
+            false,
+            &[put(b"b", b""), Step::new(b"a", Action::Delete)],
+        );
+        restored
+            .restore(&mut super::tests::Chunks(super::tests::chunks_of(
+                store.snapshot(),
+            )))
+            .unwrap();
+        assert!(holds(&mut restored, &fingerprint));
+        store.savepoint();
+        run(
+            &mut store,
+            false,
+            &[put(b"a", b""), Step::new(b"a", Action::Delete)],
+        );
+        watching(&mut store, &[b"a"]);
+        assert_eq!(holds(&mut store, &fingerprint), version == 1);
+        store.roll_back();
+        assert!(holds(&mut store, &fingerprint));
+    }
+}
+
+#[test]
+fn watches_are_bounded_in_number_and_age() {
+    let mut store = KeyValue::new();
+    store.enter_version(2);
+    let oldest = watching(&mut store, &[b"a"]);
+    let others = Vec::from_iter((0..1_u32 << 15).map(u32::to_be_bytes));
+    for some in others.chunks(4096) {
+        assert!(holds(&mut store, &oldest));
+        watching(&mut store, &Vec::from_iter(some.iter().map(|key| &key[..])));
+    }
+    assert!(!holds(&mut store, &oldest));
+    for _ in 0..40 {
+        store.begin(CONTEXT.time + std::time::Duration::from_hours(2));
+    }
+    assert!(store.deadlines.leases.is_empty());
 }

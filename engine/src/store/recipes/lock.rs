@@ -3,7 +3,7 @@
 //! A ticket is the key `locks/NAME/NUMBER` on a lease. The first tickets hold the lock. A new ticket
 //! is always the last one, so a holder stays one while its ticket lives, and nobody starves.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tokio::time::sleep;
 
@@ -116,17 +116,45 @@ impl Store {
         permits: usize,
         ttl: Duration,
     ) -> Result<Lock, RecipeError> {
+        let lock = self.acquire_by(name, value, permits, ttl, None).await?;
+        Ok(lock.expect("it waits without an end"))
+    }
+
+    /// A [`semaphore`](Self::semaphore) whose holders show a value. None if others still hold all
+    /// permits at `until`. It looks at least once.
+    pub async fn acquire_by(
+        &self,
+        name: &str,
+        value: &[u8],
+        permits: usize,
+        ttl: Duration,
+        until: Option<Instant>,
+    ) -> Result<Option<Lock>, RecipeError> {
         let queue = lock_queue(name);
         let own = self.enqueue(&queue, value, ttl).await?;
+        let is_over = || until.is_some_and(|until| Instant::now() >= until);
         loop {
-            let place = self
-                .tickets(&queue)
-                .await?
+            let tickets = match self.tickets(&queue).await {
+                // The ticket keeps its place through an outage that is shorter than its lease.
+                Err(RecipeError::Read(_)) if own.lease.is_valid() && !is_over() => {
+                    sleep(10 * POLL_EVERY).await;
+                    continue;
+                }
+                tickets => tickets?,
+            };
+            let place = tickets
                 .binary_search(&own.ticket)
                 .map_err(|_| RecipeError::Lost)?;
             let Some(waiting_ahead) = place.checked_sub(permits) else {
-                return own.lease.is_valid().then_some(own).ok_or(RecipeError::Lost);
+                return own
+                    .lease
+                    .is_valid()
+                    .then_some(Some(own))
+                    .ok_or(RecipeError::Lost);
             };
+            if is_over() {
+                return own.release().await.map(|()| None);
+            }
             sleep(
                 POLL_EVERY
                     * u32::try_from(waiting_ahead)

@@ -11,6 +11,7 @@ use crate::client::facade::Client;
 use crate::client::{Committed, ReadError};
 use crate::client::{PoolError, SessionPool};
 use crate::store::key_value::lease::{KeyRange, LeaseReply, LeaseRequest};
+use crate::store::key_value::transaction::{self, Action, Condition, Step, StepReply};
 use crate::store::key_value::{BadReply, KeyValueError, KeyValueReply, Operation};
 
 /// Learners remember nothing about who waits, so recipes ask again after this time or a multiple.
@@ -81,6 +82,36 @@ impl Store {
             KeyValueReply::Error(error) => Err(error.into()),
             _ => Ok(None),
         }
+    }
+
+    /// The keys in a range, ascending. A key that is there all the time is among them.
+    pub async fn keys(&self, range: &KeyRange) -> Result<Vec<Vec<u8>>, RecipeError> {
+        Ok(self.list(range).await?.into_keys().collect())
+    }
+
+    /// Removes keys, in as many transactions as that needs. Returns how many of them had a value.
+    pub async fn delete_all(
+        &self,
+        keys: impl IntoIterator<Item = Vec<u8>>,
+    ) -> Result<usize, RecipeError> {
+        let steps_max = transaction::steps_max(
+            self.0.client().configuration().limits().reply_bytes_max as usize,
+        );
+        let (mut keys, mut removed) = (keys.into_iter().peekable(), 0);
+        while keys.peek().is_some() {
+            let mut operation = transaction::begin(false);
+            for key in keys.by_ref().take(steps_max) {
+                Step::new(&key, Action::Delete)
+                    .only_if(Condition::Present)
+                    .encode(&mut operation);
+            }
+            let reply = self.call(&operation).await?.reply;
+            removed += transaction::replies(&reply)?
+                .iter()
+                .filter(|one| **one == StepReply::Done)
+                .count();
+        }
+        Ok(removed)
     }
 
     pub(super) async fn read(&self, question: Vec<u8>) -> Result<Vec<u8>, ReadError> {

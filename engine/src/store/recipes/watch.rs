@@ -1,9 +1,14 @@
 //! Waits for changes of keys.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
+
+use futures_util::future::try_join_all;
 
 use super::store::{POLL_EVERY, RecipeError, Store};
 use crate::store::key_value::lease::{KeyRange, checksum};
+
+/// So many values are read at the same time.
+const READS_MAX: usize = 64;
 
 /// Compares a range with what it saw last, 20 times a second. So it reports the newest values and
 /// may skip short-lived ones, as a watch of Consul does. Each look costs the learners one pass over
@@ -13,6 +18,10 @@ pub struct Watch {
     store: Store,
     range: KeyRange,
     seen: BTreeMap<Vec<u8>, u128>,
+    /// The keys that the last pass found changed, and whose values are not read yet.
+    unread: VecDeque<Vec<u8>>,
+    /// What [`next`](Self::next) has collected.
+    changes: Vec<Change>,
 }
 
 /// A key and its new value. None if it was deleted or has run out.
@@ -25,6 +34,8 @@ impl Store {
             store: self.clone(),
             range,
             seen: BTreeMap::new(),
+            unread: VecDeque::new(),
+            changes: Vec::new(),
         }
     }
 }
@@ -32,25 +43,53 @@ impl Store {
 impl Watch {
     /// Waits for at least one change. An error or a dropped future loses none.
     pub async fn next(&mut self) -> Result<Vec<Change>, RecipeError> {
-        loop {
-            let mut now = self.store.list(&self.range).await?;
-            let gone = self.seen.keys().filter(|key| !now.contains_key(*key));
-            let mut changes: Vec<Change> = gone.map(|key| (key.clone(), None)).collect();
-            now.retain(|key, sum| self.seen.get(key) != Some(sum));
-            for key in now.into_keys() {
-                let value = self.store.get(&key).await?;
-                changes.push((key, value));
+        while self.changes.is_empty() || self.has_more() {
+            let changes = self.look().await?;
+            self.changes.extend(changes);
+            if self.changes.is_empty() {
+                Watch::pause().await;
             }
-            for (key, value) in &changes {
-                match value {
-                    Some(value) => self.seen.insert(key.clone(), checksum(value)),
-                    None => self.seen.remove(key),
-                };
-            }
-            if !changes.is_empty() {
-                return Ok(changes);
-            }
-            tokio::time::sleep(5 * POLL_EVERY).await;
         }
+        Ok(std::mem::take(&mut self.changes))
+    }
+
+    /// The next few changes, perhaps none. It does not wait for any, and loses none.
+    pub async fn look(&mut self) -> Result<Vec<Change>, RecipeError> {
+        if !self.has_more() {
+            let mut now = self.store.list(&self.range).await?;
+            self.unread.extend(
+                self.seen
+                    .keys()
+                    .filter(|key| !now.contains_key(*key))
+                    .cloned(),
+            );
+            now.retain(|key, sum| self.seen.get(key) != Some(sum));
+            self.unread.extend(now.into_keys());
+        }
+        let values = try_join_all(
+            self.unread
+                .iter()
+                .take(READS_MAX)
+                .map(|key| self.store.get(key)),
+        )
+        .await?;
+        let changes: Vec<Change> = self.unread.drain(..values.len()).zip(values).collect();
+        for (key, value) in &changes {
+            match value {
+                Some(value) => self.seen.insert(key.clone(), checksum(value)),
+                None => self.seen.remove(key),
+            };
+        }
+        Ok(changes)
+    }
+
+    /// Whether the last pass over the range has found more changes than [`look`](Self::look) has given.
+    pub fn has_more(&self) -> bool {
+        !self.unread.is_empty()
+    }
+
+    /// Waits as long as a watch does between two passes.
+    pub async fn pause() {
+        tokio::time::sleep(5 * POLL_EVERY).await;
     }
 }

@@ -247,8 +247,11 @@ impl ClientSendHook {
         if let Some(least_time) = view.least_time() {
             writer.begin_dated(least_time);
         }
-        for request in view.requests() {
-            assert!(writer.push(&request), "the same requests fitted before");
+        for (request, is_first) in view.marked_requests() {
+            assert!(
+                writer.push_marked(&request, is_first),
+                "the same requests fitted before"
+            );
         }
         let scope = self.configuration.scope();
         let mut bytes = writer.finish_mac(&scope, &self.keys).to_vec();

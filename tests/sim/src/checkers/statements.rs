@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 use twostep_engine::configuration::Roles;
 use twostep_engine::machine::Record;
 use twostep_engine::message::{Message, SignedCheckpoint, Snapshot};
+use twostep_engine::quorum::FaultModel;
 use twostep_engine::types::{Decree, Digest, NodeId, NodeSet, RecordSeq, Regency, Value};
 
 use super::anchor::{Electorate, Votes};
@@ -22,8 +23,10 @@ struct NodeState {
     epoch: usize,
     /// Records that are not durable yet.
     pending: VecDeque<(RecordSeq, Record)>,
-    proposals: BTreeMap<(Regency, Decree), Value>,
-    /// All its proposals, including those on disks that it lost.
+    /// The newest regencies with a durable `Lead`, and with a durable `NewRegency`.
+    led: Option<Regency>,
+    shown: Regency,
+    /// All proposals that it has sent, also before it lost its disk.
     ever_proposed: BTreeMap<(Regency, Decree), Value>,
     votes: BTreeMap<(Regency, Decree), Value>,
     /// All decrees up to this one are durably learned.
@@ -39,6 +42,8 @@ pub struct StatementChecker {
     byzantine: NodeSet,
     /// By epoch.
     electorates: Vec<Electorate>,
+    /// By epoch: whether new leaders show vouchers.
+    vouches: Vec<bool>,
     /// By epoch and node.
     roles: Vec<Vec<Roles>>,
     pub endings: EndingChecker,
@@ -68,6 +73,7 @@ impl StatementChecker {
             window,
             byzantine,
             electorates: Vec::new(),
+            vouches: Vec::new(),
             roles: Vec::new(),
             endings: EndingChecker::default(),
             votes: BTreeMap::new(),
@@ -100,6 +106,7 @@ impl StatementChecker {
             learn: Classes::of(members.model, members.f).learn,
         });
         self.roles.push(roles.clone());
+        self.vouches.push(members.model != FaultModel::Crash);
     }
 
     /// A node takes its roles in the epoch that begins after `base`.
@@ -107,6 +114,11 @@ impl StatementChecker {
         let state = &mut self.nodes[node];
         let roles = self.roles[epoch].get(usize::from(node.0));
         state.roles = roles.copied().unwrap_or_default();
+        if state.epoch != epoch {
+            (state.led, state.shown) = (None, Regency(0));
+            // A leader of the epoch before may have proposed above its end.
+            state.ever_proposed.retain(|(_, decree), _| *decree <= base);
+        }
         (state.epoch, state.low) = (epoch, base);
         // The birth proves the order up to there.
         state.learned = state.learned.max(base);
@@ -136,11 +148,8 @@ impl StatementChecker {
                 return Ok(());
             };
             match record {
-                Record::Proposal {
-                    regency,
-                    decree,
-                    batch,
-                } => self.propose(node, regency, decree, batch.value())?,
+                Record::Lead(regency) => state.led = Some(regency),
+                Record::NewRegency(shown) => state.shown = shown.regency,
                 Record::Vote {
                     regency,
                     decree,
@@ -233,13 +242,14 @@ impl StatementChecker {
                 decree,
                 value,
                 ..
-            } if sender.proposals.get(&(*regency, *decree)) != Some(value)
-                || !sender.roles.proposer =>
-            {
-                format!(
-                    "n{id} proposed {value} for decree {decree} in regency {regency} without a durable record of it"
-                )
+            } if sender.roles.proposer && self.may_propose(sender, *regency) => {
+                return self.propose(node, *regency, *decree, *value);
             }
+            Message::Propose {
+                regency, decree, ..
+            } => format!(
+                "n{id} proposed for decree {decree} in regency {regency} without a durable record that it leads"
+            ),
             Message::Accepted {
                 regency,
                 decree,
@@ -298,6 +308,11 @@ impl StatementChecker {
         found(Property::Chosen, what)
     }
 
+    /// Whether the node would know after a restart that it may have proposed in this regency.
+    fn may_propose(&self, sender: &NodeState, regency: Regency) -> bool {
+        sender.led >= Some(regency) && (sender.shown >= regency || !self.vouches[sender.epoch])
+    }
+
     fn propose(
         &mut self,
         node: NodeId,
@@ -306,11 +321,10 @@ impl StatementChecker {
         value: Value,
     ) -> Result<(), Finding> {
         let (state, place) = (&mut self.nodes[node], (regency, decree));
-        state.proposals.insert(place, value);
         let before = state.ever_proposed.insert(place, value);
-        if before.is_some_and(|before| before != value) && !self.byzantine.contains(node) {
+        if before.is_some_and(|before| before != value) {
             let what = format!(
-                "n{} logged two proposals for decree {decree} in regency {regency}",
+                "n{} sent two proposals for decree {decree} in regency {regency}",
                 node.0
             );
             return found(Property::OneValue, what);

@@ -53,7 +53,7 @@ impl Mix {
         // Mode C has 2f+1 learners anyway, but a later epoch may have another mode.
         let may_have_few = model != FaultModel::Crash || epochs == EpochChanges::All;
         let draws_few = !self.fixes_learners && may_have_few && chance("mix learners", 300);
-        let draws_tentative = model == FaultModel::Lean && chance("mix tentative", 500);
+        let draws_tentative = model != FaultModel::Crash && chance("mix tentative", 500);
         // Two faults take four times as long to run, and later epochs may raise f.
         let large = chance(
             "mix f",
@@ -81,9 +81,7 @@ impl Mix {
         let random = &mut Random::fork(seed, "mix mode");
         let (crash, lean) = (random.chance(200), random.chance(550));
         let fixed = self.fixed;
-        if fixed.tentative {
-            FaultModel::Lean
-        } else if crash && fixed.strategy.is_none() && !self.fixes_learners {
+        if crash && !fixed.tentative && fixed.strategy.is_none() && !self.fixes_learners {
             FaultModel::Crash
         } else if lean && fixed.topology != Some(Topology::Separate) {
             FaultModel::Lean
@@ -131,7 +129,7 @@ mod tests {
         };
         for seed in 0..100 {
             let scenario = mix.scenario(seed);
-            assert_eq!((scenario.model, scenario.f), (FaultModel::Lean, 2));
+            assert!(scenario.model != FaultModel::Crash && scenario.f == 2);
             assert!(scenario.tuning.tentative && scenario.archives);
             assert!(!scenario.few_learners && scenario.spares == 0);
         }

@@ -351,7 +351,7 @@ impl World<'_> {
         }
         self.order.restarted(node);
         let lacks_state = host.lacks_state;
-        let mut executor = self.factory.executor(&self.epochs.clusters[0]);
+        let mut executor = self.new_executor();
         self.replay_epochs(node, &mut executor);
         let (mut snapshots, base) = self.restart_snapshots(node, &mut executor);
         let setup = self.setup(node, self.nodes[node].epoch, disk_history);

@@ -29,7 +29,7 @@ impl World<'_> {
         let cluster = &self.epochs.clusters[epoch];
         let mut tuning = self.scenario.tuning;
         if epoch > 0 {
-            tuning.tentative &= cluster.model() == FaultModel::Lean;
+            tuning.tentative &= cluster.model() != FaultModel::Crash;
             tuning
                 .read_lease
                 .take_if(|_| cluster.model() != FaultModel::Crash);

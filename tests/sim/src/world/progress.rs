@@ -342,6 +342,9 @@ impl<'f> World<'f> {
     /// and it is the one that follows from the order.
     pub fn compare_states(&mut self) -> Result<(), Violation> {
         let top = self.decrees();
+        let mirrored = self
+            .final_mirror(top)
+            .map_err(|finding| self.violation(finding))?;
         let mut first = None;
         for node in self.live_learners().iter() {
             if self.executor(node).executed() != top || self.nodes[node].corrupt {
@@ -354,6 +357,13 @@ impl<'f> World<'f> {
                 let what = format!(
                     "n{} and n{} differ in their states at decree {top}",
                     node.0, other.0
+                );
+                return Err(self.violation((Property::Divergence, what)));
+            }
+            if mirrored.is_some() && mirrored != digest {
+                let what = format!(
+                    "a mirror and n{} differ in their states at decree {top}",
+                    node.0
                 );
                 return Err(self.violation((Property::Divergence, what)));
             }

@@ -44,6 +44,9 @@ struct Args {
     /// Spread the hosts over five regions, 31 to 128 ms apart
     #[arg(long, conflicts_with = "delay_ms")]
     regions: bool,
+    /// Put all hosts on one loopback device, without a switch
+    #[arg(long, conflicts_with_all = ["delay_ms", "regions", "jitter_ms", "mbit", "loss_per_mille", "detour_ms"])]
+    loopback: bool,
     /// How much longer a message may take. Milliseconds
     #[arg(long, value_name = "MS", default_value_t = 0.0)]
     jitter_ms: f64,
@@ -76,7 +79,7 @@ impl Args {
         if self.regions {
             return regions::delay(one, other);
         }
-        milliseconds(self.delay_ms)
+        milliseconds(if self.loopback { 0.0 } else { self.delay_ms })
     }
 }
 
@@ -156,7 +159,11 @@ fn measure(args: &Args, system: &dyn System, folder: &Path) -> Result<(Speed, St
         rate.into_iter()
             .for_each(|rate| links.limit(host, rate, Duration::from_millis(100)));
     }
-    let network = TestNetwork::start(links)?;
+    let network = if args.loopback {
+        TestNetwork::loopback()?
+    } else {
+        TestNetwork::start(links)?
+    };
     let started = (0..nodes).map(|node| start_node(system, folder, &network, node));
     let mut running = started.collect::<Result<Vec<_>>>()?;
     let sent = |host| network.sent_bytes(host);
@@ -173,6 +180,9 @@ fn measure(args: &Args, system: &dyn System, folder: &Path) -> Result<(Speed, St
     })?;
     let sent = (0..=nodes).map(|host| (sent(host) - before[host]) / measured.operations.max(1));
     let (speed, failures) = (measured.speed, &measured.failures);
+    if args.loopback {
+        return Ok((speed, format!("{speed}, {failures}")));
+    }
     let links = describe_links(speed, &sent.collect::<Vec<_>>(), rate);
     let (segments, again) = network.tcp_segments()?;
     let again = percent(again, segments);

@@ -78,6 +78,8 @@ pub struct State {
     pub acceptors: Vec<Acceptor>,
     /// What each correct leader proposed.
     pub proposed: [Option<ModelValue>; REGENCIES_MAX],
+    /// What it proposed before a crash, one bit for each value (`forgetful.rs`).
+    pub forgotten: [u8; REGENCIES_MAX],
     /// The plans that enough acceptors endorsed in each regency.
     pub endorsed: [Plans; REGENCIES_MAX],
 }
@@ -95,6 +97,14 @@ pub enum Action {
     CatchUp(usize),
     /// A correct leader proposes, once, what some voucher allows.
     Lead(u8, ModelValue, Plan),
+}
+
+impl State {
+    /// All that the correct leader of a regency has proposed, one bit for each value.
+    pub fn proposals(&self, regency: u8) -> u8 {
+        let regency = usize::from(regency);
+        self.forgotten[regency] | self.proposed[regency].map_or(0, |value| 1 << value.0)
+    }
 }
 
 impl OneDecree {
@@ -162,6 +172,7 @@ impl OneDecree {
                 correct
             ],
             proposed: [None; REGENCIES_MAX],
+            forgotten: [0; REGENCIES_MAX],
             endorsed: [Plans::default(); REGENCIES_MAX],
         }
     }
@@ -172,8 +183,8 @@ impl OneDecree {
 
     /// Whether the leader of a regency proposed this value.
     fn is_proposed(&self, state: &State, regency: u8, value: ModelValue) -> bool {
-        let regency = usize::from(regency);
-        self.leaders[regency] == Leader::Lying || state.proposed[regency] == Some(value)
+        let lies = self.leaders[usize::from(regency)] == Leader::Lying;
+        lies || state.proposals(regency) & (1 << value.0) != 0
     }
 
     /// Whether a correct node believes this report of a liar.
@@ -201,21 +212,18 @@ impl OneDecree {
             correct: state.acceptors.len(),
             lies: lies.collect(),
             lying_leaders: self.leaders.iter().map(lying).collect(),
-            genuine: (0..self.leaders.len())
+            genuine: (0..self.learners.regencies)
                 .map(|regency| self.genuine(state, regency))
                 .collect(),
         }
     }
 
     /// What a referee may find to be from the leader of a regency: one bit for each value.
-    fn genuine(&self, state: &State, regency: usize) -> Vec<usize> {
-        match self.leaders[regency] {
+    fn genuine(&self, state: &State, regency: u8) -> Vec<usize> {
+        match self.leaders[usize::from(regency)] {
             _ if !self.quorums.has_seals() => vec![0],
             Leader::Lying => (0..1 << self.learners.value_count).collect(),
-            Leader::Correct => {
-                let proposed = state.proposed[regency];
-                vec![proposed.map_or(0, |value| 1 << value.0)]
-            }
+            Leader::Correct => vec![usize::from(state.proposals(regency))],
         }
     }
 

@@ -14,7 +14,7 @@ use super::super::search::holds;
 use super::decree::{Leader, OneDecree};
 
 /// Every order of lying and correct leaders.
-fn orders(regencies: usize) -> impl Iterator<Item = Vec<Leader>> {
+pub fn orders(regencies: usize) -> impl Iterator<Item = Vec<Leader>> {
     let leader = |lies| {
         if lies { Leader::Lying } else { Leader::Correct }
     };

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use files::{Crate, File, crates};
 
 /// Files of the engine that host the protocol: they have the files, sockets, clocks and threads.
-const HOSTS: [&str; 16] = [
+const HOSTS: [&str; 22] = [
     "node",
     "discovery",
     "journal",
@@ -22,6 +22,12 @@ const HOSTS: [&str; 16] = [
     "client/service.rs",
     "client/facade.rs",
     "client/follower.rs",
+    "client/page_follower.rs",
+    "client/learners.rs",
+    "client/order_questions.rs",
+    "client/saved_state.rs",
+    "execution/recent.rs",
+    "mirror",
     "client/pool.rs",
     "store/key_value/disk",
     "store/recipes",

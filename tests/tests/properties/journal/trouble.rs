@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use twostep_engine::disk::faults::{DiskFaultHandle, DiskFaults, FaultyFolder};
 use twostep_engine::disk::folder::Folder;
 use twostep_engine::disk::memory::MemoryFolder;
-use twostep_engine::journal::writer::LAZY_MAX;
+use twostep_engine::journal::writer::QUIET;
 use twostep_engine::journal::{HUNG_AFTER, Journal, Recorder};
 use twostep_engine::machine::JournalState;
 use twostep_engine::message::record::Record;
@@ -206,8 +206,9 @@ fn groups_are_synced_together_and_a_mark_follows() {
     assert_eq!(figures.records, 200);
     let syncs = figures.syncs.len();
     assert!(syncs < 40, "{syncs} syncs for 200 records");
-    // Some time later damage to the last record is damage, although the journal was not closed.
-    std::thread::sleep(Duration::from_millis(200));
+    // The mark waits for ten writes, and half a second at most. Then damage to the last record is
+    // damage, although the journal was not closed.
+    std::thread::sleep(Duration::from_millis(700));
     let left = journal.below.copy();
     // The last one may have been made ahead, with nothing behind its header.
     let last_end = |name: &String| {
@@ -236,7 +237,7 @@ fn learned_values_wait_for_other_records_but_not_for_ever() {
     let begun = Instant::now();
     journal.store(&[learned]);
     journal.wait(1);
-    assert!(begun.elapsed() >= LAZY_MAX, "{:?}", begun.elapsed());
+    assert!(begun.elapsed() >= QUIET, "{:?}", begun.elapsed());
 }
 
 /// What frees space depends on records that are on their way when the room ends.

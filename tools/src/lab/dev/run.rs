@@ -465,7 +465,7 @@ impl<'a> DevRun<'a> {
             let state = if has_journals {
                 "its journal restores what it promised"
             } else {
-                "it abstains because it lost its disk: it learns what it can still get, and counts among f"
+                "it abstains because it lost its disk: it learns what it can still get, and counts among f until it has rejoined"
             };
             self.screen
                 .line(&format!("node {node} runs again; {state}"));

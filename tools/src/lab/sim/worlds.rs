@@ -2,13 +2,14 @@
 
 use anyhow::{Result, bail};
 use clap::{Args, ValueEnum};
+use twostep_engine::node::cluster::check_tentative;
 use twostep_engine::quorum::FaultModel;
 use twostep_sim::byzantine::clients::CLIENT_STRATEGIES;
 use twostep_sim::byzantine::{RARE_STRATEGIES, STRATEGIES};
 use twostep_sim::scenario::{EpochChanges, Faults, Mix, Scenario, SimOptions};
 use twostep_sim::topology::Topology;
 
-use crate::arguments::{LearnersFlag, Mode, TentativeFlag};
+use crate::arguments::{LearnersFlag, Mode};
 
 #[derive(Args)]
 pub struct WorldFlags {
@@ -35,8 +36,9 @@ pub struct WorldFlags {
     /// Keep almost no log in memory, so that learners that lag read from journals
     #[arg(long)]
     archives: bool,
-    #[command(flatten)]
-    tentative: TentativeFlag,
+    /// Let nodes execute requests before they are decided. Not in mode crash
+    #[arg(long)]
+    tentative: bool,
     /// Let clients come late, go and come back, with room for few sessions
     #[arg(long)]
     visits: bool,
@@ -103,6 +105,7 @@ impl WorldFlags {
             model = model.or((!mixed).then_some(widest));
             few_learners = self.learners.number(widest, f)? < widest.learners(f);
         }
+        check_tentative(self.tentative, widest).map_err(|what| anyhow::anyhow!("--{what}"))?;
         let fixed = SimOptions {
             model,
             f,
@@ -121,7 +124,7 @@ impl WorldFlags {
             } else {
                 EpochChanges::None
             },
-            tentative: self.tentative.checked(widest)?,
+            tentative: self.tentative,
         };
         let fixes_learners = self.learners.is_given();
         let mix = Mix {

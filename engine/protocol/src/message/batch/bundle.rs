@@ -2,14 +2,13 @@
 
 use std::ops::Range;
 
-use thiserror::Error;
 use twostep_crypto::{Context, Scope, Signable, Signature};
 use twostep_net::pool::Body;
 
+use super::malformed::{Malformed, Reader};
+use super::requests::{FIRST, Request, RequestKind, RequestReader};
 use crate::configuration::Limits;
-use crate::message::error::LengthError;
-use crate::message::reader;
-use crate::types::{ClientId, Digest, Seq, SessionId, Timestamp};
+use crate::types::{ClientId, Digest, Timestamp};
 
 /// The length of one tag of an authenticator.
 pub const TAG_BYTES: usize = 16;
@@ -20,37 +19,8 @@ pub const OPENS_MAX: usize = 64;
 pub(super) const BUNDLE_HEADER: usize = 4 + 1 + 2;
 /// What a least time adds to the header of the content.
 pub(super) const DATE_BYTES: usize = 2 + TIME_BYTES;
-pub(super) const REQUEST_HEADER: usize = 1 + 8 + 4 + 8 + 4;
 pub(super) const TIME_BYTES: usize = 8;
 pub(super) const BODY_HEADER: usize = TIME_BYTES + 4;
-
-pub(super) type Reader<'a> = reader::Reader<'a, Malformed>;
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum RequestKind {
-    /// Apply the operation to the state machine.
-    #[default]
-    Operation,
-    /// Open a session. `seq` is a nonce that the client never reuses. Always signed.
-    Open,
-    /// Close the session. Its client uses the number for nothing else.
-    Close,
-    /// Apply the operation to the cluster itself ([`crate::message::admin`]).
-    Admin,
-    /// Ask the state machine. The operation is the question ([`crate::protocol::reads`]).
-    Query,
-    /// Add to an operation that is larger than a request ([`crate::message::part`]).
-    Part,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Request<'a> {
-    pub kind: RequestKind,
-    /// [`SessionId::opening`] in an Open.
-    pub session: SessionId,
-    pub seq: Seq,
-    pub operation: &'a [u8],
-}
 
 /// The proof that a client made a bundle (protocol.md section 5.1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -94,48 +64,6 @@ impl Signable for BundleClaim {
     }
 }
 
-/// Why bytes are not a bundle or batch.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-pub enum Malformed {
-    #[error("the bytes end in the middle of a {0}")]
-    Truncated(&'static str),
-    #[error("{0} bytes follow the last request or bundle")]
-    Trailing(usize),
-    #[error("{found} is no kind of {what}")]
-    Kind { what: &'static str, found: u8 },
-    #[error("{what} of {found} is above the limit of {limit}")]
-    Limit {
-        what: &'static str,
-        found: usize,
-        limit: usize,
-    },
-    #[error("a bundle holds no request")]
-    Empty,
-    #[error("an Open must be signed, name a decree in place of a session and carry no operation")]
-    Open,
-    #[error("a request to close a session carries an operation")]
-    Close,
-}
-
-impl LengthError for Malformed {
-    fn truncated(what: &'static str) -> Malformed {
-        Malformed::Truncated(what)
-    }
-
-    fn trailing(bytes: usize) -> Malformed {
-        Malformed::Trailing(bytes)
-    }
-}
-
-impl Malformed {
-    pub(super) fn above(what: &'static str, found: usize, limit: usize) -> Result<(), Malformed> {
-        if found > limit {
-            return Err(Malformed::Limit { what, found, limit });
-        }
-        Ok(())
-    }
-}
-
 #[derive(Clone, Copy, Debug)]
 pub struct BundleView<'a> {
     /// The client that the bundle names. The authenticator proves it.
@@ -156,8 +84,20 @@ impl<'a> BundleView<'a> {
     }
 
     pub fn requests(&self) -> impl Iterator<Item = Request<'a>> + use<'a> {
-        let mut reader = Reader::new(self.requests);
-        (0..self.count).map_while(move |_| read_request(&mut reader).ok())
+        self.marked_requests().map(|(request, _)| request)
+    }
+
+    /// Appends the bundle without its authenticator. Its digest stays the same.
+    pub fn write_bare(&self, out: &mut Vec<u8>) {
+        out.extend_from_slice(&self.encoded[..4]);
+        out.extend_from_slice(&[0; BUNDLE_HEADER - 4]);
+        out.extend_from_slice(self.content);
+    }
+
+    /// Each request, and whether it is the first operation that its client has sent under its seq.
+    pub fn marked_requests(&self) -> impl Iterator<Item = (Request<'a>, bool)> + use<'a> {
+        let mut reader = RequestReader::new(self.requests);
+        (0..self.count).map_while(move |_| reader.read().ok())
     }
 
     /// Learners execute its requests at no earlier agreed time (protocol.md section 11).
@@ -187,11 +127,15 @@ impl<'a> BundleView<'a> {
         if view.count == 0 {
             return Err(Malformed::Empty);
         }
-        let mut requests = Reader::new(view.requests);
+        let mut requests = RequestReader::new(view.requests);
         let signed = !matches!(view.authenticator, Authenticator::Mac(_));
         let mut opens = 0;
         for _ in 0..view.count {
-            let request = read_request(&mut requests)?;
+            let (request, is_first) = requests.read()?;
+            if is_first && view.least_time.is_none() {
+                let (what, found) = ("request", FIRST);
+                return Err(Malformed::Kind { what, found });
+            }
             let (found, limit) = (request.operation.len(), limits.request_bytes_max as usize);
             Malformed::above("an operation", found, limit)?;
             let bare = request.operation.is_empty();
@@ -207,7 +151,7 @@ impl<'a> BundleView<'a> {
             }
         }
         Malformed::above("the number of Opens in a bundle", opens, OPENS_MAX)?;
-        requests.end()?;
+        requests.reader.end()?;
         Ok(view)
     }
 
@@ -266,31 +210,6 @@ impl<'a> BundleView<'a> {
             encoded,
         })
     }
-}
-
-#[inline]
-fn read_request<'a>(reader: &mut Reader<'a>) -> Result<Request<'a>, Malformed> {
-    let kind = match reader.u8("request")? {
-        0 => RequestKind::Operation,
-        1 => RequestKind::Open,
-        2 => RequestKind::Close,
-        3 => RequestKind::Admin,
-        4 => RequestKind::Query,
-        5 => RequestKind::Part,
-        found => {
-            let what = "request";
-            return Err(Malformed::Kind { what, found });
-        }
-    };
-    let session = SessionId::new(reader.u64("request")?, reader.u32("request")?);
-    let seq = Seq(reader.u64("request")?);
-    let len = reader.u32("request")? as usize;
-    Ok(Request {
-        kind,
-        session,
-        seq,
-        operation: reader.bytes(len, "request")?,
-    })
 }
 
 /// A checked bundle that owns its bytes.

@@ -5,8 +5,9 @@
 //! bundle    content_len u32 | kind u8 | auth_len u16 | content | authenticator
 //! content   client [16] | date? | count u16 | request …                the bundle's digest covers it
 //! date      0 u16 | least time u64                                     from protocol version 2 on
-//! request   kind u8 | session decree u64 | session index u32 | seq u64 | len u32 | operation
 //! ```
+//!
+//! `requests.rs` has the bytes of a request.
 //!
 //! A *bundle* holds the requests that one client connection sent together, with one digest and one
 //! authenticator. It travels unchanged from the client into the body (protocol.md section 1).
@@ -18,6 +19,8 @@
 //! A [`Bundle`] or [`Batch`] is well-formed and within the limits: parsing checks that once.
 
 mod bundle;
+mod malformed;
+mod requests;
 mod writer;
 
 use std::borrow::Borrow;
@@ -28,14 +31,16 @@ use twostep_crypto::{Context, Scope};
 use twostep_net::pool::{Body, Pool};
 
 pub use bundle::{
-    Authenticator, Bundle, BundleClaim, BundleView, Malformed, OPENS_MAX, Request, RequestKind,
-    TAG_BYTES, authenticated_content,
+    Authenticator, Bundle, BundleClaim, BundleView, OPENS_MAX, TAG_BYTES, authenticated_content,
 };
+pub use malformed::Malformed;
+pub use requests::{Request, RequestKind};
 pub use writer::{BundleWriter, request_bytes};
 
 use crate::configuration::Limits;
 use crate::types::{Digest, Timestamp, Value};
-use bundle::{BODY_HEADER, BUNDLE_HEADER, Reader, TIME_BYTES};
+use bundle::{BODY_HEADER, BUNDLE_HEADER, TIME_BYTES};
+use malformed::Reader;
 
 /// The most bundles that a leader puts into a batch. In mode L acceptors vote for no larger one: each
 /// bundle may cost them the check of a signature, and a window of decrees may wait for all of these.

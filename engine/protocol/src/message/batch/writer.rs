@@ -2,12 +2,10 @@
 
 use twostep_crypto::{Context, Identity, MacKey, Scope, SigningKey};
 
-use super::bundle::{
-    BUNDLE_HEADER, BundleClaim, DATE_BYTES, OPENS_MAX, REQUEST_HEADER, Request, RequestKind,
-    TAG_BYTES,
-};
+use super::bundle::{BUNDLE_HEADER, BundleClaim, DATE_BYTES, OPENS_MAX, TAG_BYTES};
+use super::requests::{FIRST, NEXT, NEXT_BYTES_MIN, REQUEST_HEADER, Request, RequestKind};
 use crate::quorum::FaultModel;
-use crate::types::{ClientId, Digest, Party, Timestamp};
+use crate::types::{ClientId, Digest, Party, SessionId, Timestamp};
 
 /// Encodes bundles, one after the other, in one buffer.
 #[derive(Debug)]
@@ -17,6 +15,9 @@ pub struct BundleWriter {
     /// Where the count stands.
     count_at: usize,
     opens: usize,
+    is_dated: bool,
+    /// The session and seq that would continue the run at the end.
+    next: Option<(SessionId, u64)>,
     bytes: Vec<u8>,
     digest: Digest,
 }
@@ -28,6 +29,8 @@ impl BundleWriter {
             count: 0,
             count_at: 0,
             opens: 0,
+            is_dated: false,
+            next: None,
             bytes: Vec::new(),
             digest: Digest::ZERO,
         };
@@ -38,6 +41,7 @@ impl BundleWriter {
     pub fn clear(&mut self) {
         self.count = 0;
         self.opens = 0;
+        (self.is_dated, self.next) = (false, None);
         self.bytes.clear();
         self.bytes.resize(BUNDLE_HEADER, 0);
         self.bytes.extend_from_slice(&self.client.0);
@@ -48,6 +52,7 @@ impl BundleWriter {
     /// Begins a new bundle whose requests run at no earlier agreed time. Needs protocol version 2.
     pub fn begin_dated(&mut self, least_time: Timestamp) {
         self.clear();
+        self.is_dated = true;
         self.count_at += DATE_BYTES;
         self.bytes.extend_from_slice(&least_time.0.to_le_bytes());
         self.bytes.extend_from_slice(&[0, 0]);
@@ -78,6 +83,14 @@ impl BundleWriter {
     /// Opens.
     #[must_use]
     pub fn push(&mut self, request: &Request<'_>) -> bool {
+        self.push_marked(request, false)
+    }
+
+    /// The same. `is_first`: whether the client has sent no other operation under this seq. A dated
+    /// bundle holds such operations in runs.
+    #[must_use]
+    #[inline]
+    pub fn push_marked(&mut self, request: &Request<'_>, is_first: bool) -> bool {
         let (Some(count), Ok(len)) = (
             self.count.checked_add(1),
             u32::try_from(request.operation.len()),
@@ -90,19 +103,27 @@ impl BundleWriter {
         }
         self.opens += usize::from(open);
         self.count = count;
-        self.bytes.push(match request.kind {
-            RequestKind::Operation => 0,
-            RequestKind::Open => 1,
-            RequestKind::Close => 2,
-            RequestKind::Admin => 3,
-            RequestKind::Query => 4,
-            RequestKind::Part => 5,
-        });
-        self.bytes
-            .extend_from_slice(&request.session.decree.0.to_le_bytes());
-        self.bytes
-            .extend_from_slice(&request.session.index.to_le_bytes());
-        self.bytes.extend_from_slice(&request.seq.0.to_le_bytes());
+        let Request { session, seq, .. } = *request;
+        let is_first = is_first && self.is_dated && request.kind == RequestKind::Operation;
+        let next = seq.0.checked_add(1).filter(|_| is_first);
+        let expected = std::mem::replace(&mut self.next, next.map(|next| (session, next)));
+        if is_first && expected == Some((session, seq.0)) && len as usize >= NEXT_BYTES_MIN {
+            self.bytes.push(NEXT);
+        } else {
+            self.bytes.push(match request.kind {
+                RequestKind::Operation if is_first => FIRST,
+                RequestKind::Operation => 0,
+                RequestKind::Open => 1,
+                RequestKind::Close => 2,
+                RequestKind::Admin => 3,
+                RequestKind::Query => 4,
+                RequestKind::Part => 5,
+            });
+            self.bytes
+                .extend_from_slice(&session.decree.0.to_le_bytes());
+            self.bytes.extend_from_slice(&session.index.to_le_bytes());
+            self.bytes.extend_from_slice(&seq.0.to_le_bytes());
+        }
         self.bytes.extend_from_slice(&len.to_le_bytes());
         self.bytes.extend_from_slice(request.operation);
         true
@@ -168,7 +189,7 @@ impl BundleWriter {
     }
 }
 
-/// The length of a request with an operation of `len` bytes.
+/// The most bytes of a request with an operation of `len` bytes.
 pub fn request_bytes(len: usize) -> usize {
     REQUEST_HEADER + len
 }

@@ -118,13 +118,13 @@ mod vouchers;
 
 use std::ops::Range;
 
-use twostep_net::pool::Pool;
+use twostep_net::pool::{Body, Pool};
 
 pub use crate::message::WireError;
 pub use bounds::Bounds;
 pub use prefix::{
-    carries_requests, is_newer, is_retry, short, shows_birth, shows_signatures, split_epoch,
-    write_epoch,
+    carries_requests, is_newer, is_retry, proposed_decree, short, shows_birth, shows_signatures,
+    split_epoch, write_epoch,
 };
 pub use proofs::write_report;
 pub use replies::{ReplyWriter, reply_bytes_max, write_replies};
@@ -372,28 +372,52 @@ pub fn decode<'a>(bytes: &'a [u8], pool: &Pool, bounds: &Bounds) -> Result<Messa
     Ok(message)
 }
 
-fn read_message<'a>(
+/// Decodes a `Submit` or `Propose` in `bytes`, the end of `message`. Its body shares that buffer.
+/// None for all other bytes.
+pub fn decode_shared<'a>(message: &Body, bytes: &'a [u8], bounds: &Bounds) -> Option<Message<'a>> {
+    let mut reader = Reader::new(bytes);
+    let tag = reader.u8("the tag").ok()?;
+    let share = |body: &[u8]| message.slice(message.len() - body.len()..);
+    let decoded = read_requests(tag, &mut reader, bounds, share).ok()?;
+    reader.end().ok().map(|()| decoded)
+}
+
+/// Reads a message that [carries requests](carries_requests). `keep` gives its body a buffer.
+fn read_requests<'a>(
+    tag: u8,
     reader: &mut Reader<'a>,
-    pool: &Pool,
     bounds: &Bounds,
+    keep: impl FnOnce(&[u8]) -> Body,
 ) -> Result<Message<'a>, WireError> {
-    Ok(match reader.u8("the tag")? {
+    Ok(match tag {
         SUBMIT => Message::Submit {
             retry: reader.flag("Submit")?,
             bundle: reader.sized("a bundle", bounds.bundle_bytes_max)?,
         },
-        tag @ SEALED_PROPOSE..=TENTATIVE if !bounds.lean => {
-            return Err(WireError::Tag(tag));
-        }
-        tag @ (PROPOSE | SEALED_PROPOSE) => Message::Propose {
+        SEALED_PROPOSE if !bounds.lean => return Err(WireError::Tag(tag)),
+        PROPOSE | SEALED_PROPOSE => Message::Propose {
             regency: Regency(reader.u64("Propose")?),
             decree: Decree(reader.u64("Propose")?),
             value: Value(reader.digest("Propose")?),
             seal: (tag == SEALED_PROPOSE)
                 .then(|| reader.seal("Propose"))
                 .transpose()?,
-            body: pool.copy(reader.sized("a body", bounds.body_bytes_max)?),
+            body: keep(reader.sized("a body", bounds.body_bytes_max)?),
         },
+        _ => return Err(WireError::Tag(tag)),
+    })
+}
+
+fn read_message<'a>(
+    reader: &mut Reader<'a>,
+    pool: &Pool,
+    bounds: &Bounds,
+) -> Result<Message<'a>, WireError> {
+    Ok(match reader.u8("the tag")? {
+        tag @ (SUBMIT | PROPOSE | SEALED_PROPOSE) => {
+            read_requests(tag, reader, bounds, |body| pool.copy(body))?
+        }
+        tag @ ENDORSE..TENTATIVE if !bounds.lean => return Err(WireError::Tag(tag)),
         ACCEPTED => Message::Accepted {
             regency: Regency(reader.u64("Accepted")?),
             decree: Decree(reader.u64("Accepted")?),

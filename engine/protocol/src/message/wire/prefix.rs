@@ -5,7 +5,7 @@ use super::tags::{
     HAND_OVER, JUDGED_NEW_REGENCY, NEW_REGENCY, PROMISES, PROOF, PROPOSE, REPORT, SEALED_PROPOSE,
     SNAPSHOT, SNAPSHOT_CERTIFICATE, SUBMIT, VERDICT, VOTE,
 };
-use crate::types::Epoch;
+use crate::types::{Decree, Epoch};
 
 /// Messages of later epochs begin with the number of their epoch, in two bytes. The top bit of the first one is set.
 pub fn write_epoch(epoch: Epoch, out: &mut Vec<u8>) {
@@ -45,6 +45,13 @@ pub fn shows_birth(bytes: &[u8]) -> bool {
 /// Whether these bytes carry requests to be ordered, judged by the tag.
 pub fn carries_requests(bytes: &[u8]) -> bool {
     matches!(bytes.first(), Some(&SUBMIT | &PROPOSE | &SEALED_PROPOSE))
+}
+
+/// The decree, if these bytes begin a proposal with its body.
+pub fn proposed_decree(bytes: &[u8]) -> Option<Decree> {
+    let (&tag, fields) = bytes.split_first()?;
+    let decree = fields.get(size_of::<u64>()..)?.first_chunk()?;
+    matches!(tag, PROPOSE | SEALED_PROPOSE).then(|| Decree(u64::from_le_bytes(*decree)))
 }
 
 /// Whether these bytes are a client's retry, judged by the first two.

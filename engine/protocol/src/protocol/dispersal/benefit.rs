@@ -13,7 +13,8 @@
 //! ```
 //!
 //! Shards *help* if they carry a fifth more than whole bodies did, or if they carry about as much and
-//! nothing waits.
+//! nothing waits. A burst that ends during a trial spoils it, so on long routes the leader rests only
+//! after the second failure in a row.
 //!
 //! On a LAN processors are often the limit, and their rate varies by more than a fifth. A full link
 //! carries a steady rate. So there the leader tries shards only after a steady trial.
@@ -41,6 +42,8 @@ pub struct ShardBenefit {
     /// When batches last waited for room on full links.
     full_at: Option<Time>,
     state: State,
+    /// Whether shards did not help in the last trial.
+    has_failed: bool,
     /// Whether the nodes are on one LAN.
     pub near: bool,
 }
@@ -114,9 +117,13 @@ impl ShardBenefit {
                 State::TryShards(Trial::new(links, now), whole)
             }
             State::TryShards(trial, whole) if trial.is_over(now) => {
-                match self.helps(trial, whole, links, now) {
+                let (helps, had_failed) = (self.helps(trial, whole, links, now), self.has_failed);
+                self.has_failed = helps.map_or(had_failed, |helps| !helps);
+                match helps {
                     Some(true) => State::Shards(Trial::new(links, now), whole, now),
-                    Some(false) if full => State::Rest { until: now + REST },
+                    Some(false) if full && (had_failed || self.near) => {
+                        State::Rest { until: now + REST }
+                    }
                     Some(false) => State::Whole,
                     None => State::TryShards(Trial::new(links, now), whole),
                 }
@@ -196,9 +203,9 @@ mod tests {
     const MS: u64 = 1_000_000;
     const BATCH: usize = 10_000;
 
-    /// For 100 s, batches wait for room. One is acknowledged each millisecond, or this many if they are
-    /// sent in shards. Returns for how many seconds shards were sent.
-    fn seconds_of_shards(with_shards: u64) -> u64 {
+    /// For 100 s, batches wait for room. One is acknowledged each millisecond, or `with_shards`
+    /// of the time if they are sent in shards. Returns for how many seconds shards were sent.
+    fn seconds_of_shards(with_shards: impl Fn(u64) -> u64) -> u64 {
         let mut links = CongestionWindow::new(1 << 10, Duration::from_millis(5));
         let mut benefit = ShardBenefit::default();
         let (mut sent, mut acknowledged, mut shards) = (0, 0, 0);
@@ -206,7 +213,7 @@ mod tests {
             let now = Time(ms * MS);
             let sends = benefit.choose(&mut links, now);
             shards += u64::from(sends);
-            for _ in 0..if sends { with_shards } else { 1 } {
+            for _ in 0..if sends { with_shards(ms) } else { 1 } {
                 sent += 1;
                 links.on_sent(sent, BATCH, true, now);
             }
@@ -221,7 +228,12 @@ mod tests {
 
     #[test]
     fn shards_are_sent_only_if_they_help() {
-        assert!(seconds_of_shards(4) > 95);
-        assert!(seconds_of_shards(1) < 5);
+        assert!(seconds_of_shards(|_| 4) > 95);
+        assert!(seconds_of_shards(|_| 1) < 5);
+    }
+
+    #[test]
+    fn a_lull_in_the_first_trial_costs_no_minute() {
+        assert!(seconds_of_shards(|ms| if ms < 1500 { 1 } else { 4 }) > 90);
     }
 }

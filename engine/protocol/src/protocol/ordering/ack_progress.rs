@@ -67,15 +67,21 @@ impl Ordering {
     /// What this node tells others that it has learned. They leave the epoch once enough learners have
     /// its end, so a crash must not take the end back.
     pub fn acknowledged(&self) -> Decree {
-        let decided = self.execution.next.as_ref().map(|next| next.ending.end);
-        let (learned, end) = (
-            self.learned(),
-            decided.unwrap_or(self.checkpoints.ending().end),
-        );
+        let (learned, end) = (self.learned(), self.end());
         if learned == end && self.execution.durable < end {
             return Decree(end.0 - 1);
         }
         learned
+    }
+
+    pub fn has_learned_end(&self) -> bool {
+        self.learned() >= self.end()
+    }
+
+    /// The last decree of the epoch, as far as this node knows.
+    fn end(&self) -> Decree {
+        let decided = self.execution.next.as_ref().map(|next| next.ending.end);
+        decided.unwrap_or(self.checkpoints.ending().end)
     }
 
     /// Sends the acknowledgements that are due at the end of a turn.

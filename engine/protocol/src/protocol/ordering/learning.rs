@@ -10,6 +10,7 @@ use crate::message::{
 };
 use crate::protocol::ordering::Ordering;
 use crate::protocol::ordering::checkpoint::Agreement;
+use crate::protocol::ordering::execution_pace::ExecutionPace;
 use crate::protocol::ordering::learner::{Learner, chain};
 use crate::protocol::turn::Turn;
 use crate::protocol::vote::Vote;
@@ -39,6 +40,7 @@ pub(crate) struct Execution {
     pub next: Option<NextEpoch>,
     /// Ends that were dropped before the last restart.
     dropped: Vec<DroppedEnd>,
+    pub(crate) pace: ExecutionPace,
 }
 
 impl Execution {
@@ -56,7 +58,15 @@ impl Execution {
             diverged: None,
             next: None,
             dropped: Vec::new(),
+            pace: ExecutionPace::default(),
         }
+    }
+
+    pub(crate) fn observe_pace(&mut self, turn: &Turn<'_>) {
+        // A learner without a state executes nothing.
+        let delivered = self.diverged.map_or(self.delivered, |_| Decree::NONE);
+        self.pace
+            .observe((self.executed, delivered), turn.member.t0(), turn.now);
     }
 
     /// An admin's change decides whether the epoch ends.

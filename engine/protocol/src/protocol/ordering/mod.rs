@@ -17,6 +17,7 @@ mod agreed_time;
 pub mod checkpoint;
 mod checkpointing;
 mod clocks;
+mod execution_pace;
 mod idle_laggards;
 pub mod learner;
 mod learning;
@@ -93,6 +94,8 @@ pub(crate) struct Ordering {
     pub execution: Execution,
     /// The newest vote with which this node executed a decree tentatively.
     tentative: Option<Vote>,
+    /// Whether pings have shown that the other nodes are on a LAN.
+    pub is_near: bool,
     pub acks: Acks,
     ack_progress: AckProgress,
     pub agreed_time: AgreedTime,
@@ -134,6 +137,7 @@ impl Ordering {
             restarted: false,
             execution: Execution::new(base),
             tentative: None,
+            is_near: false,
             acks: Acks::new(member.learners(), base),
             ack_progress: AckProgress::default(),
             agreed_time: AgreedTime::new(configuration),

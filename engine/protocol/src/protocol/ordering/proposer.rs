@@ -55,6 +55,8 @@ pub struct Proposer {
     resend: Earliest,
     /// How long acknowledgements take.
     pace: Pace,
+    /// While execution is slow: for how long a batch has the links to itself.
+    pub(super) alone_for: Option<Duration>,
     /// How long it waits for them before it has measured that.
     patience: Duration,
     nodes: u64,
@@ -94,6 +96,7 @@ impl Proposer {
             proposals: Window::empty(Decree::NONE, window),
             resend: Earliest::default(),
             pace: Pace::new(t0),
+            alone_for: None,
             patience: Pace::new(t0).wait(0),
             nodes: nodes as u64,
             acknowledged: Decree::NONE,
@@ -129,6 +132,10 @@ impl Proposer {
         }
         self.seen.insert(digest);
         Ok(())
+    }
+
+    pub(crate) fn has_taken(&self, retry: &Digest) -> bool {
+        self.seen.contains(retry)
     }
 
     /// Forgets that it took a retry, so that it takes it again. Returns whether it had taken it.
@@ -184,7 +191,8 @@ impl Proposer {
             }
             return None;
         };
-        let bytes = bytes_max.min(room) - Batch::HEADER_BYTES;
+        let alone = self.alone_for.map(|time| self.in_flight.room_alone(time));
+        let bytes = bytes_max.min(room.max(alone.unwrap_or(0))) - Batch::HEADER_BYTES;
         self.waiting.take(decree, now, bytes, &mut self.next);
         let since = self.next.front()?.since;
         let (pool, scope) = (&member.pool, &member.scope);
@@ -362,7 +370,7 @@ impl Proposer {
         self.in_flight.bytes().max(REPEATED_MIN)
     }
 
-    /// What it has proposed for an open decree, once that is durable.
+    /// What it has proposed for an open decree, once that was sent.
     pub fn sent(&self, decree: Decree) -> Option<&Batch> {
         let open = self.proposals.entry(decree);
         let sent = open.filter(|open| open.sent_at > Time(0));

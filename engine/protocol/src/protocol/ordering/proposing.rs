@@ -7,7 +7,6 @@ use crate::message::batch::Batch;
 use crate::protocol::member::Member;
 use crate::protocol::ordering::Ordering;
 use crate::protocol::ordering::proposer::{HEADER_BYTES, Proposer, message_bytes};
-use crate::protocol::outbox::PendingSend;
 use crate::protocol::turn::Turn;
 use crate::protocol::vote::Proposal;
 use crate::types::{Decree, NodeId, NodeSet};
@@ -28,9 +27,15 @@ impl Ordering {
             return;
         };
         let progress = self.progress(member);
-        while let Some(proposer) = &mut self.proposer
-            && let Some((decree, batch, since)) = proposer.next(now, time, progress, member)
-        {
+        while let Some(proposer) = &mut self.proposer {
+            let pace = &self.execution.pace;
+            if pace.holds(proposer.proposed(), member.t0(), now) {
+                return proposer.rest();
+            }
+            proposer.alone_for = pace.between_decrees(member.t0(), now);
+            let Some((decree, batch, since)) = proposer.next(now, time, progress, member) else {
+                return;
+            };
             self.propose(decree, batch, now.since(since), turn);
         }
     }
@@ -56,17 +61,12 @@ impl Ordering {
         wanted.then(|| proposed.next())
     }
 
-    /// Records a proposal and sends it once it is durable. So a leader never proposes two values
-    /// for one decree. `waited`: how long its first bundle did.
+    /// Sends a proposal without waiting for this node's own vote (protocol.md section 5.5). `waited`:
+    /// how long its first bundle did.
     pub fn propose(&mut self, decree: Decree, batch: Batch, waited: Duration, turn: &mut Turn<'_>) {
         let regency = self.regency;
         self.agreed_time.on_proposed(batch.time(), turn.now);
         self.record_lead(turn);
-        turn.store(&Record::Proposal {
-            regency,
-            decree,
-            batch: batch.clone(),
-        });
         turn.observe(Event::Proposed {
             decree,
             value: batch.value(),
@@ -74,27 +74,27 @@ impl Ordering {
             waited,
         });
         let proposal = turn.member.propose(regency, decree, batch);
-        turn.send_after_sync(PendingSend::Propose(proposal.clone()));
-        // The vote of this node waits for its record as well, so one sync stores both.
+        turn.outbox.push_proposal(proposal.clone(), turn.now);
         self.on_own_proposal(proposal, turn);
     }
 
-    /// Records that this node leads. Without this record it does not propose after a restart.
+    /// Records that this node leads. After a restart it then knows that it may have proposed.
     pub fn record_lead(&mut self, turn: &mut Turn<'_>) {
         if self.led != Some(self.regency) {
             self.led = Some(self.regency);
             turn.store(&Record::Lead(self.regency));
+            turn.outbox.hold_proposals();
         }
     }
 
-    /// A proposal is durable and was sent. The roles of this node take it, too.
+    /// A proposal was sent. The roles of this node take it, too.
     pub fn on_proposal_sent(&mut self, proposal: Proposal, turn: &mut Turn<'_>) {
         // The node does not retransmit proposals of a regency that is over.
         let current = proposal.regency == self.regency;
         if let Some(proposer) = self.proposer.as_mut().filter(|_| current) {
             proposer.mark_sent(proposal.decree, turn.now);
         }
-        // Already done, unless the proposal is from before a restart.
+        // Already done, unless this node lacked the plan of its regency.
         self.on_own_proposal(proposal, turn);
     }
 

@@ -224,6 +224,7 @@ impl Ordering {
         }
         self.count_own_vote(vote, turn);
         turn.agenda.learn |= turn.member.executes_tentatively();
+        self.show_vote(vote, turn);
     }
 
     /// The learner of this node counts the node's own vote like those of others.

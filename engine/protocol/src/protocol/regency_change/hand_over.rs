@@ -3,7 +3,7 @@
 //!
 //! | event | rule |
 //! |---|---|
-//! | the operator names another proposer | the leader of r signs `HandOver(r, x)`, where the other one leads x, and repeats it until r ends |
+//! | the operator names another proposer, or the leader has restarted | the leader of r signs `HandOver(r, x)`, where the other one leads x, and repeats it until r ends |
 //! | a proposer in r gets it | it passes it on to the other proposers, and votes for r + 1; in each regency below x it votes for the next one |
 //! | a regency in (r, x] begins | it gets no new time: time-outs and waiting requests go on, and k does not rise |
 //!
@@ -132,7 +132,9 @@ impl RegencyChange {
         };
         let resend = &mut self.hand_overs.resend;
         let due = resend.at().is_none() || resend.due(turn.now, member.t0());
-        if !due || !self.is_leading() || !self.may_hand_over(regency, member) {
+        // A leader that gathers has not led yet. One that has stepped back hands over, too.
+        let has_led = self.is_leading() || !self.takes_bundles() && self.suspicion.is_some();
+        if !due || !has_led || !self.may_hand_over(regency, member) {
             return;
         }
         if self.hand_overs.resend.at().is_none() {

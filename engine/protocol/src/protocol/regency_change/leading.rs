@@ -185,6 +185,7 @@ impl RegencyChange {
                 verdicts: gathering.verdicts().to_vec(),
             };
             turn.store(&Record::NewRegency(Box::new(shown.clone())));
+            turn.outbox.hold_proposals();
             turn.send_after_sync(PendingSend::NewRegency(Arc::new(shown), plan.clone()));
         }
         let noop = Batch::noop_at(ordering.agreed_time.choose(turn.now), &turn.member.scope);

@@ -37,7 +37,7 @@ pub enum Stage {
 
 #[derive(Debug)]
 pub struct Gathering {
-    /// The NOOPs that this leader proposed before a restart. A new one would have another time.
+    /// NOOPs to propose for free decrees. A decree without one gets a new NOOP.
     pub noops: BTreeMap<Decree, Batch>,
     pub regency: Regency,
     /// When to ask again for missing reports or bodies.

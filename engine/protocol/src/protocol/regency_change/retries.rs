@@ -21,6 +21,7 @@ use crate::message::batch::{Authenticator, Bundle};
 use crate::message::{Message, RequestNames};
 use crate::protocol::member::Member;
 use crate::protocol::ordering::Ordering;
+use crate::protocol::ordering::proposer::Proposer;
 use crate::protocol::regency_change::RegencyChange;
 use crate::protocol::regency_change::waiting_requests::Added;
 use crate::protocol::turn::Turn;
@@ -52,7 +53,7 @@ impl RegencyChange {
                 relay(held, turn.member.proposers(), turn);
             }
         }
-        self.order(bundle, added, ordering, turn)
+        self.order(bundle, turn.member.me, added, ordering, turn)
     }
 
     /// Another proposer holds a retry. If this one lacks it, it asks for it a little later.
@@ -155,7 +156,7 @@ impl RegencyChange {
         if added.requests && self.may_relay(&bundle, turn) {
             relay(&bundle, leader(ordering.regency, member), turn);
         }
-        self.order(bundle, added, ordering, turn)
+        self.order(bundle, from, added, ordering, turn)
     }
 
     fn may_relay(&mut self, bundle: &Bundle, turn: &Turn<'_>) -> bool {
@@ -202,6 +203,7 @@ impl RegencyChange {
     fn order(
         &mut self,
         bundle: Bundle,
+        relayer: NodeId,
         added: Added,
         ordering: &mut Ordering,
         turn: &Turn<'_>,
@@ -212,11 +214,16 @@ impl RegencyChange {
         let (Some(suspicion), Some(proposer)) = (&mut self.suspicion, proposer) else {
             return Ok(());
         };
+        let waiting = &suspicion.waiting;
+        let is_queued = |proposer: &Proposer| {
+            waiting.covers(&bundle, |kept| proposer.has_taken(&kept.digest()))
+        };
         if added.requests {
             // If it was ordered before in this regency, it is ordered again.
             proposer.forget(&bundle.digest());
             let (taken, done) = proposer.progress_of(bundle.view().client);
-            if !added.tracked && done == 0 && ordering.regency > Regency(0) {
+            if !added.tracked && done == 0 && ordering.regency > Regency(0) && !is_queued(proposer)
+            {
                 // The old leader may have ordered the tracked requests and dropped the others. The bundle
                 // would then count as settled, and its client would wait for a time-out.
                 let _: Result<_, _> =
@@ -226,7 +233,10 @@ impl RegencyChange {
                 suspicion.unordered.add(bundle, taken, looked_up);
             }
             Ok(())
-        } else if added.tracked || turn.is_in_trouble() {
+        } else if added.tracked || turn.is_in_trouble() || is_queued(proposer) {
+            Ok(())
+        } else if relayer == turn.member.me && waiting.covers(&bundle, |_| true) {
+            // A kept bundle may never be ordered, so this holds only for the client's own copy.
             Ok(())
         } else {
             proposer.submit_once(bundle, false, turn.now, &turn.member.tuning)

@@ -64,6 +64,8 @@ pub(crate) struct Suspicion {
     pub(super) unordered: UnorderedRetries,
     /// Since when the leader holds back the agreed time.
     late_since: Option<Time>,
+    /// The last turn, if a slow execution was under way in it.
+    executed_at: Option<Time>,
     /// The time-out that it reported last.
     timeout: Duration,
     /// See [`Suspicion::request_patience`].
@@ -93,6 +95,7 @@ impl Suspicion {
             lacking: LackingRetries::default(),
             unordered: UnorderedRetries::default(),
             late_since: None,
+            executed_at: None,
             timeout: member.t0(),
             request_patience_min: member.interval() * 4,
         }
@@ -203,7 +206,12 @@ impl RegencyChange {
         let wakes = ordering.agreed_time.keeps_waiting(now, member);
         let owed = ordering.keeps_waiting(turn) || auth.waits() || abstains || wakes;
         let waits = !suspicion.waiting.is_empty() || lacks || owed;
-        suspicion.pacemaker.set_waiting(now, waits);
+        // The leader waits for its own execution, which is about as slow.
+        let executes = ordering.execution.pace.is_busy(member.t0(), now);
+        if let Some(at) = std::mem::replace(&mut suspicion.executed_at, executes.then_some(now)) {
+            suspicion.waiting.postpone(now.since(at), now);
+        }
+        suspicion.pacemaker.set_waiting(now, waits && !executes);
         let timeout = suspicion.pacemaker.timeout();
         let limits = OverdueLimits {
             time: suspicion.request_patience(),

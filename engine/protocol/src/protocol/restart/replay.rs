@@ -2,8 +2,7 @@
 //!
 //! The node reads its records in the order in which it wrote them, and keeps the newest of each
 //! kind. Equal records are no contradiction, because a segment may repeat older ones. A record that
-//! this node would never have written there stops the start. Bounded: at most W votes and W
-//! proposals are kept.
+//! this node would never have written there stops the start. Bounded: at most W votes are kept.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -90,7 +89,6 @@ pub(crate) struct JournalReplay {
     /// The newest regency that this node began to lead.
     pub(super) led: Option<Regency>,
     shown: Option<Box<NewRegency>>,
-    pub(super) proposals: BTreeMap<Decree, Batch>,
     pub(super) votes: BTreeMap<Decree, Proposal>,
     /// The highest decree for which it voted, also if that vote is no longer needed.
     pub(super) highest_vote: Decree,
@@ -125,7 +123,6 @@ impl JournalReplay {
             report: None,
             led: None,
             shown: None,
-            proposals: BTreeMap::new(),
             votes: BTreeMap::new(),
             highest_vote: Decree::NONE,
             plan: None,
@@ -144,11 +141,8 @@ impl JournalReplay {
         self.any = true;
         match record {
             Record::Lead(regency) => self.lead(regency)?,
-            Record::Proposal {
-                regency,
-                decree,
-                batch,
-            } => self.propose(regency, decree, batch)?,
+            // Earlier releases stored proposals. A restarted leader does not use them.
+            Record::Proposal { regency, .. } => self.takes_part(self.leads(regency), "proposal")?,
             Record::Vote {
                 regency,
                 decree,
@@ -205,7 +199,6 @@ impl JournalReplay {
             self.regency = regency;
             self.proof = proof;
             self.report = None;
-            self.proposals.clear();
         }
         Ok(())
     }
@@ -217,7 +210,6 @@ impl JournalReplay {
         self.votes.clear();
         self.unplanned.clear();
         self.plan = None;
-        self.proposals.clear();
     }
 
     fn promise(
@@ -251,23 +243,6 @@ impl JournalReplay {
         }
         rises("voucher shown", shown.regency.0, before.0)?;
         self.shown = Some(shown);
-        Ok(())
-    }
-
-    fn propose(
-        &mut self,
-        regency: Regency,
-        decree: Decree,
-        batch: Batch,
-    ) -> Result<(), Contradiction> {
-        self.takes_part(self.leads(regency), "proposal")?;
-        self.is_current("proposal", regency)?;
-        self.is_open("proposal", decree)?;
-        let before = self.proposals.get(&decree).map(Batch::value);
-        once("proposal", decree, before, batch.value())?;
-        if decree > self.base() {
-            self.proposals.insert(decree, batch);
-        }
         Ok(())
     }
 
@@ -338,7 +313,6 @@ impl JournalReplay {
         let above = certificate.decree.next();
         self.votes = self.votes.split_off(&above);
         self.unplanned = self.unplanned.split_off(&above);
-        self.proposals = self.proposals.split_off(&above);
         self.low = Some(certificate);
         Ok(())
     }

@@ -4,13 +4,13 @@
 //! |---|---|---|
 //! | acceptor | its promise with the proof, its report, its votes with their bodies | it sends the report and all votes above low again. It lacks the plan of a regency above 0, and its `Status` asks for it |
 //! | proposer | its vote for a regency | it retransmits the vote until the regency is entered |
-//! | leader with its log of r | `Lead(r)`, the voucher, its proposals | it goes on, or begins to gather again |
-//! | leader without it | | it proposes nothing in r, and votes for r + 1 |
+//! | leader that still gathered | `Lead(r)` without a voucher | it begins to gather again |
+//! | any other leader | | it may have proposed what it forgot. So it proposes nothing in r, votes for r + 1, and hands over |
 //! | leader in mode C | | it takes a new regency |
 //! | learner | the log, which the host executes again while the node reads it | it counts its node's votes, and sends its newest checkpoint again |
 //! | all | the newest certified checkpoint | |
 //!
-//! Everything that the node sent is in the records. It cannot know which of them it did send, so it
+//! All promises that the node sent are in the records. It cannot know which of them it did send, so it
 //! sends all of that again. It verifies proofs, reports, vouchers and certificates once, because a
 //! file may be damaged.
 //!
@@ -23,7 +23,6 @@ use crate::message::{Checkpoint, Ending, NewRegency};
 use crate::protocol::member::Member;
 use crate::protocol::ordering::acceptor::Acceptor;
 use crate::protocol::ordering::rules::{Rules, Standard};
-use crate::protocol::outbox::PendingSend;
 use crate::protocol::plan::Plan;
 use crate::protocol::regency_change::Suspicion;
 use crate::protocol::regency_change::new_leader::{Gathering, Stage};
@@ -185,8 +184,9 @@ impl SubProtocols {
             };
             let bound = plan.as_ref().filter(|_| member.is_lean());
             actions.endorses = bound.map(|plan| plan.bound(self.ordering.regency));
-            self.restore_promises(&mut replay, plan.clone(), member)?;
-            self.restore_lead(replay, plan, &mut actions, member)?;
+            let has_shown = plan.is_some();
+            self.restore_promises(&mut replay, plan, member)?;
+            actions.steps_back = self.restore_lead(&replay, has_shown, member);
         }
         self.restart.actions = Some(Box::new(actions));
         Ok(())
@@ -269,71 +269,29 @@ impl SubProtocols {
         Ok(())
     }
 
-    /// If it leads its regency: whether it goes on, gathers again or steps back.
-    fn restore_lead(
-        &mut self,
-        replay: JournalReplay,
-        plan: Option<Plan>,
-        actions: &mut RestartActions,
-        member: &Member,
-    ) -> Result<(), RestoreError> {
+    /// Returns whether the node must vote for the next regency.
+    fn restore_lead(&mut self, replay: &JournalReplay, has_shown: bool, member: &Member) -> bool {
         let (ordering, change) = (&mut self.ordering, &mut self.regency_change);
         ordering.led = replay.led;
-        let (low, regency) = (ordering.checkpoints.low, ordering.regency);
+        let regency = ordering.regency;
         let first_start = !replay.any && ordering.disk_history == DiskHistory::Fresh;
-        let Some(proposer) = ordering.proposer.as_mut().filter(|_| !first_start) else {
-            return Ok(());
-        };
+        if ordering.proposer.is_none() || first_start {
+            return false;
+        }
         change.stage = Stage::Following;
         if !member.leads(regency) {
             // It stopped before it stored the vote with which a proposer rejoins.
             let voted = change.suspicion.as_ref().map(Suspicion::voted);
             let rejoined = ordering.disk_history == DiskHistory::Rejoined;
-            actions.steps_back = rejoined && !member.crash_only() && voted == Some(Regency(0));
-            return Ok(());
+            return rejoined && !member.crash_only() && voted == Some(Regency(0));
         }
-        if member.crash_only() || replay.led != Some(regency) {
-            actions.steps_back = true;
-            return Ok(());
+        // It proposes nothing before its voucher is durable.
+        let gathered = regency > Regency(0) && replay.led == Some(regency) && !has_shown;
+        if member.crash_only() || !gathered {
+            return true;
         }
-        let mut gathering = Gathering::new(regency, Resend::overdue());
-        if regency > Regency(0) && plan.is_none() {
-            change.stage = Stage::Gathering(Box::new(gathering));
-            return Ok(());
-        }
-        let plan = plan.unwrap_or_default();
-        let mut planned = (plan.base().max(low).0 + 1..=plan.top.0).map(Decree);
-        if planned.all(|decree| replay.proposals.contains_key(&decree)) {
-            let top = replay.proposals.keys().next_back().copied();
-            for (decree, batch) in replay.proposals {
-                if decree <= plan.top {
-                    proposer.propose_again(decree, batch);
-                } else {
-                    proposer.recover(decree, batch);
-                }
-            }
-            proposer.begin(top.unwrap_or_default().max(plan.top).max(low));
-            change.stage = Stage::Leading;
-            return Ok(());
-        }
-        // It stopped after it showed its voucher. It proposes the same as it would have.
-        let shown = change.shown.clone().expect("a plan comes from a voucher");
-        for report in &shown.voucher {
-            let certified = &ordering.checkpoints.certified;
-            let report = change.verifier.report(report.clone(), regency, certified);
-            gathering.take(report.map_err(unproven("voucher"))?);
-        }
-        let reports = gathering.reports().to_vec();
-        gathering.set_plan(reports, shown.verdicts.clone(), plan);
-        for (decree, batch) in replay.proposals {
-            if gathering.lacks(decree, batch.value()) {
-                gathering.keep(decree, batch);
-            } else {
-                gathering.noops.insert(decree, batch);
-            }
-        }
-        change.stage = Stage::Gathering(Box::new(gathering));
-        Ok(())
+        change.stage = Stage::Gathering(Box::new(Gathering::new(regency, Resend::overdue())));
+        false
     }
 
     /// Compares the newest checkpoint that this node signed with the one that it executed again.
@@ -381,20 +339,11 @@ impl SubProtocols {
             change.endorse(plan, ordering, turn);
         }
         if actions.steps_back {
-            change.stage = Stage::Following;
             turn.agenda.suspect = true;
-            return;
-        }
-        match &change.stage {
-            Stage::Gathering(gathering) if gathering.plan().is_some() => {
-                change.gather_bodies(ordering, turn);
+            if !turn.member.crash_only() {
+                let next = turn.member.configuration.leader(Regency(regency.0 + 1));
+                change.ask_hand_over(next, ordering, turn.member);
             }
-            Stage::Leading => {
-                for proposal in ordering.proposals(turn.member) {
-                    turn.send_after_sync(PendingSend::Propose(proposal));
-                }
-            }
-            Stage::Gathering(_) | Stage::Following => {}
         }
     }
 }

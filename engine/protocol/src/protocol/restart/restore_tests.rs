@@ -17,6 +17,7 @@ struct Sent {
     accepted: Vec<(u64, u64, Value)>,
     proposed: Vec<(u64, u64, Value)>,
     votes: Vec<u64>,
+    hand_overs: Vec<(u64, u64)>,
     reports: Vec<Signed<Report>>,
     checkpoints: Vec<u64>,
     seen: Vec<SeenVotes>,
@@ -39,6 +40,10 @@ fn note(sent: &mut Sent, effect: Effect<'_>) {
             ..
         } => sent.proposed.push((regency.0, decree.0, *value)),
         Message::RegencyVote(vote) => sent.votes.push(vote.content.regency.0),
+        Message::HandOver(signed) => {
+            sent.hand_overs
+                .push((signed.content.from.0, signed.content.to.0));
+        }
         Message::Report(report) => sent.reports.push((**report).clone()),
         Message::Checkpoint(signed) => sent.checkpoints.push(signed.checkpoint.decree.0),
         Message::SeenVotes(seen) => sent.seen.push(*seen),
@@ -263,45 +268,45 @@ fn a_restarted_learner_executes_again_and_signs_no_checkpoint_twice() {
     assert!(signed(&again), "it is on record now");
 }
 
+/// Node 0 proposes a NOOP. Its journal stores nothing.
+fn propose(node: &mut Node, decree: u64) {
+    let TestNode {
+        replica, recorder, ..
+    } = &mut node.node;
+    replica.take_turn(Time(1), recorder, |protocols, turn| {
+        let ordering = &mut protocols.ordering;
+        ordering.propose(Decree(decree), noop(), Duration::ZERO, turn);
+    });
+}
+
 #[test]
-fn a_leader_with_its_log_goes_on_and_one_without_votes_for_the_next_regency() {
+fn only_the_first_proposal_waits_for_the_journal_and_each_own_vote_does() {
+    let (mut node, noop) = (Node::new(0), noop().value());
+    propose(&mut node, 1);
+    assert_eq!(node.sent().proposed, []);
+    node.node.store();
+    propose(&mut node, 2);
+    assert_eq!(node.sent().proposed, [(0, 1, noop), (0, 2, noop)]);
+    assert_eq!(node.sent().accepted, [(0, 1, noop)]);
+}
+
+#[test]
+fn a_restarted_leader_hands_over_unless_it_cannot_have_proposed() {
     let lead = || {
         let mut node = Node::new(0);
-        let TestNode {
-            replica, recorder, ..
-        } = &mut node.node;
-        replica.take_turn(Time(1), recorder, |protocols, turn| {
-            for decree in (1..=3).map(Decree) {
-                let ordering = &mut protocols.ordering;
-                ordering.propose(decree, noop(), Duration::ZERO, turn);
-            }
-        });
+        propose(&mut node, 1);
         node.node.store();
+        assert!(matches!(node.journal()[0], Record::Lead(Regency(0))));
         node
     };
-    let node = lead();
-    let first = &node.journal()[0];
-    assert!(matches!(first, Record::Lead(Regency(0))));
-    let noop = noop().value();
-    let again = node.restart_with_all();
-    let sent = again.sent();
-    assert_eq!(
-        sent.proposed[..3],
-        [1, 2, 3].map(|decree| (0, decree, noop))
-    );
-    assert_eq!(sent.accepted[..3], sent.proposed[..3]);
-    assert!(again.is_leading());
-    assert_eq!(again.node.replica.report().proposed, Decree(3));
-
-    let mut node = lead();
-    node.node.recorder.journal.remove(0);
-    let again = node.restart_with_all();
-    assert!(!again.is_leading());
-    assert_eq!(again.sent().votes, [1]);
-    assert_eq!(again.sent().proposed, []);
-
-    let empty = lead().restart(0);
-    assert!(empty.is_leading(), "it never sent anything");
+    for records in [1, 2] {
+        let again = lead().restart(records);
+        assert!(!again.is_leading());
+        assert_eq!(again.sent().votes, [1]);
+        assert_eq!(again.sent().hand_overs.last(), Some(&(0, 1)));
+        assert_eq!(again.sent().proposed, []);
+    }
+    assert!(lead().restart(0).is_leading(), "it never sent anything");
 }
 
 #[test]

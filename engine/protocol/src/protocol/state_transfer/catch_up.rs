@@ -255,7 +255,7 @@ impl StateTransfer {
         let closed = ordering.learner.is_none() || known <= learned;
         let due = self.pull.at.is_some_and(|at| at <= now);
         if !closed && due {
-            self.snapshots.receive_instead(learned, turn);
+            self.snapshots.receive_instead(ordering, turn);
             self.pull_now(learned, known, ordering, turn);
             return;
         }

@@ -15,6 +15,10 @@ use crate::protocol::state_transfer::transfer::{Offer, STALLED_T0, Transfer};
 use crate::protocol::turn::Turn;
 use crate::types::{Decree, NodeId, NodeSet};
 
+/// An application in another process may take a snapshot only after a person has deleted its data. So
+/// its node tries pulls for this long before it takes the offer of fewer than f+1 learners. In T0.
+const EXTERNAL_PATIENCE_T0: u32 = 8;
+
 impl Snapshots {
     pub fn on_offer(
         &mut self,
@@ -55,7 +59,9 @@ impl Snapshots {
                 offer.holders.insert(from);
                 // This learner may have learned more since the first offer. Compared with that, no later pull
                 // would bring nothing.
-                offer.learned = ordering.learned();
+                if std::mem::replace(&mut offer.learned, ordering.learned()) != offer.learned {
+                    offer.idle_since = turn.now;
+                }
                 holders = offer.holders;
             }
             Some(offer) if offer.certificate.snapshot.decree > decree => return Ok(()),
@@ -64,6 +70,7 @@ impl Snapshots {
                     certificate: certificate.clone(),
                     holders,
                     learned: ordering.learned(),
+                    idle_since: turn.now,
                 });
             }
         }
@@ -87,9 +94,17 @@ impl Snapshots {
     }
 
     /// A pull is due. If the last one brought nothing, receives an offered snapshot instead.
-    pub(super) fn receive_instead(&mut self, learned: Decree, turn: &mut Turn<'_>) {
+    pub(super) fn receive_instead(&mut self, ordering: &Ordering, turn: &mut Turn<'_>) {
+        let (learned, member) = (ordering.learned(), turn.member);
+        let executes = ordering.execution.executed < ordering.execution.delivered;
         let unmoved = |offer: &mut Offer| {
-            offer.learned == learned && offer.certificate.snapshot.decree > learned
+            if executes {
+                offer.idle_since = turn.now;
+            }
+            let has_waited = turn.now.since(offer.idle_since) >= member.t0() * EXTERNAL_PATIENCE_T0;
+            (has_waited || !member.tuning.snapshots_may_differ)
+                && offer.learned == learned
+                && offer.certificate.snapshot.decree > learned
         };
         if let Some(offer) = self.offer.take_if(unmoved)
             && self.transfer.is_none()

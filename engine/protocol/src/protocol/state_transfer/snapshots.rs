@@ -29,6 +29,8 @@ use crate::types::{Decree, Digest, NodeId, NodeSet, Time, earlier};
 
 /// How many certified snapshots the host keeps, in addition to those that others receive.
 const HELD_MAX: usize = 2;
+/// If snapshots may differ: so many in a row. The journal grows meanwhile.
+const DIFFERING_MAX: u64 = 8;
 
 /// How long a learner without a state waits until it signs what others say. In T0.
 const SUPPORT_T0: u32 = 4;
@@ -331,7 +333,17 @@ impl Snapshots {
             let mut own = self.own.iter();
             own.any(|own| own.decree == certified.decree && own != certified)
         };
-        if let Some(certified) = certified.filter(differs) {
+        let (member, held) = (turn.member, self.held.back());
+        let held = held.map_or(member.configuration.base(), |held| held.snapshot.decree);
+        let tolerated = member
+            .configuration
+            .limits()
+            .snapshot_every
+            .saturating_mul(DIFFERING_MAX);
+        let is_tolerated = |certified: &Snapshot| {
+            member.tuning.snapshots_may_differ && certified.decree.since(held) <= tolerated
+        };
+        if let Some(certified) = certified.filter(|one| differs(one) && !is_tolerated(one)) {
             ordering.diverge(certified.decree, turn);
         }
     }

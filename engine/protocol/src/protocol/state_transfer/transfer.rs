@@ -31,6 +31,8 @@ pub struct Offer {
     pub holders: NodeSet,
     /// What this node had learned when the first offer came.
     pub learned: Decree,
+    /// Since when it has learned nothing more, and has had nothing to execute.
+    pub idle_since: Time,
 }
 
 #[derive(Debug)]

@@ -50,9 +50,35 @@ fn votes_that_differ_do_not_count_together() {
     }
     vote(&mut client, 2, seq, 1, 1, b"1");
     vote(&mut client, 2, seq, 0, 2, b"1");
-    vote(&mut client, 3, seq, 0, 1, b"2");
     assert_eq!(client.ended(), []);
     // The ordinary replies still end the call.
     client.executed(&[0, 1], seq, b"1");
+    assert_eq!(client.ended(), [(5, committed(b"1"))]);
+}
+
+#[test]
+fn a_decided_value_needs_f_plus_one_equal_replies() {
+    let (mut client, seq) = calling();
+    for (from, reply) in [(0, b"1"), (1, b"2"), (2, b"3")] {
+        vote(&mut client, from, seq, 0, 1, reply);
+    }
+    assert_eq!(client.ended(), []);
+    vote(&mut client, 3, seq, 0, 1, b"2");
+    assert_eq!(client.ended(), [(5, committed(b"2"))]);
+}
+
+#[test]
+fn in_mode_fab_acceptors_that_are_no_learners_add_votes_and_no_replies() {
+    let (mut client, seq) = TestClient::with_sent_call();
+    for from in [4, 5] {
+        vote(&mut client, from, seq, 0, 1, b"lie");
+    }
+    assert_eq!(client.core.wanted_links().len(), 4);
+    for from in [0, 1] {
+        vote(&mut client, from, seq, 0, 1, b"1");
+    }
+    assert_eq!(client.ended(), [], "four of five votes");
+    assert_eq!(client.core.wanted_links().len(), 6);
+    vote(&mut client, 2, seq, 0, 1, b"1");
     assert_eq!(client.ended(), [(5, committed(b"1"))]);
 }

@@ -1,9 +1,11 @@
 //! How an executor answers requests, and what it remembers of them.
 
 mod admin;
+mod appends;
 mod external;
 mod parts;
 mod replies;
+mod runs;
 mod stream;
 mod tentative;
 

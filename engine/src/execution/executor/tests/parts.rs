@@ -73,14 +73,11 @@ fn the_last_part_commits_once_also_after_a_snapshot() {
         assert_eq!((executor.operations(), executor.wake_at()), (1, None));
     }
     let mut answer = Vec::new();
-    first.recent.answer(
-        &PageQuestion {
-            from: Position::at(1),
-            until: 9,
-        },
-        1000,
-        &mut answer,
-    );
+    PageQuestion {
+        from: Position::at(1),
+        until: 9,
+    }
+    .answer(&first.stream().lock(), ALICE, 1000, &mut answer);
     let mut page = postcard::from_bytes::<Option<Page>>(&answer)
         .unwrap()
         .unwrap();

@@ -81,7 +81,7 @@ impl FolderStore {
     }
 
     /// Unlike [`Store::stored`], this removes nothing.
-    pub(super) fn newest_sealed(&self) -> io::Result<StoredSnapshot> {
+    pub(crate) fn newest_sealed(&self) -> io::Result<StoredSnapshot> {
         let names = self.folder.list()?;
         let files = names.iter().filter_map(|name| FileKind::of(name));
         let sealed = files.filter(|(_, kind)| *kind == FileKind::Chunks);
@@ -94,6 +94,26 @@ impl FolderStore {
             certificate: self.read(decree, FileKind::Certificate)?,
             sealed: true,
         })
+    }
+
+    /// At most `bytes_max` of the manifest of a sealed snapshot, or of its chunks.
+    pub(crate) fn read_sealed(
+        &self,
+        decree: Decree,
+        is_manifest: bool,
+        offset: u64,
+        bytes_max: usize,
+    ) -> io::Result<Vec<u8>> {
+        let kind = if is_manifest {
+            FileKind::Manifest
+        } else {
+            FileKind::Chunks
+        };
+        let file = self.folder.open(&kind.name(decree))?;
+        let left = usize::try_from(file.size()?.saturating_sub(offset)).unwrap_or(usize::MAX);
+        let mut bytes = vec![0; left.min(bytes_max)];
+        file.read_at(&mut bytes, offset)?;
+        Ok(bytes)
     }
 
     /// The chunk file, sealed or not. Creates it if there is none.

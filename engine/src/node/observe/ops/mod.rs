@@ -43,7 +43,7 @@ const POLICY: &str = "default-src 'none'; connect-src 'self'; img-src data:; scr
 /// Serves the node that runs from `folder` until the process ends. Returns the address.
 pub fn serve_node(address: SocketAddr, folder: PathBuf) -> Result<SocketAddr> {
     let ask = move || {
-        control::status(&folder, false, PATIENCE).map_err(|error| match error {
+        control::health(&folder, PATIENCE).map_err(|error| match error {
             ControlError::Refused(why) => format!("stuck: {why}"),
             ControlError::NotRunning(..) => "the node is starting or ending".to_owned(),
             _ => format!(
@@ -69,7 +69,9 @@ pub struct Recent<T> {
 }
 
 type Answered<T> = (Instant, Arc<T>);
-type Node = State<Arc<Recent<Result<NodeStatus, String>>>>;
+/// The status, and why the state machine waits.
+type Health = (NodeStatus, Option<String>);
+type Node = State<Arc<Recent<Result<Health, String>>>>;
 
 impl<T: Send + Sync + 'static> Recent<T> {
     /// Asks only when somebody wants the answer.
@@ -107,7 +109,7 @@ pub async fn page() -> impl IntoResponse {
 }
 
 async fn metrics(State(node): Node) -> impl IntoResponse {
-    let text = metrics::text((*node.get().await).clone().ok());
+    let text = metrics::text((*node.get().await).clone().ok().map(|(status, _)| status));
     ([(CONTENT_TYPE, prometheus_text::CONTENT_TYPE)], text)
 }
 
@@ -116,26 +118,26 @@ async fn health(node: Node) -> Response {
 }
 
 async fn readiness(node: Node) -> Response {
-    respond(node, |status| {
-        status
-            .why_not_serving()
+    respond(node, |(status, waits)| {
+        let why = waits.as_ref().map(|why| format!("stuck: {why}"));
+        why.or_else(|| status.why_not_serving())
             .map_or(Ok("ready\n"), |why| Err(unavailable(&why)))
     })
     .await
 }
 
 async fn status(node: Node) -> Response {
-    respond(node, |status| Json(status).into_response()).await
+    respond(node, |(status, _)| Json(status).into_response()).await
 }
 
 async fn node_overview(node: Node) -> Response {
-    respond(node, |status| {
+    respond(node, |(status, _)| {
         Json(Overview::of(&[status], 1)).into_response()
     })
     .await
 }
 
-async fn respond<R: IntoResponse>(State(node): Node, answer: fn(&NodeStatus) -> R) -> Response {
+async fn respond<R: IntoResponse>(State(node): Node, answer: fn(&Health) -> R) -> Response {
     (*node.get().await)
         .as_ref()
         .map(answer)

@@ -1,20 +1,20 @@
 //! etcd: its nodes and its client.
 
+use std::mem::take;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use etcd_client::Client;
+use etcd_client::{Client, Txn, TxnOp};
 use twostep_tests::test_network::TestNetwork;
 
-use super::load::{Connection, Load};
+use super::load::{Connection, Load, Put};
 use super::{create_folders, url, urls, version};
 use crate::system::{Measured, Result, System};
 
 const CLIENT_PORT: u16 = 2379;
 const PEER_PORT: u16 = 2380;
-const INSTALL: &str = "Install it, or name the program with --etcd. Debian: `apt-get install \
-     etcd-server`; conda-forge: `micromamba create -p DIR -c conda-forge etcd`";
+const INSTALL: &str = "Install a current release, or name the program with --etcd";
 /// The default of etcd.
 const HEARTBEAT_MIN: Duration = Duration::from_millis(100);
 /// What the full queues of two hosts add to a round trip.
@@ -80,12 +80,30 @@ impl System for Etcd {
 }
 
 impl Connection for Client {
+    /// The default of `--max-txn-ops`.
+    const BATCH_MAX: usize = 128;
+
     async fn open() -> Result<Client> {
-        Ok(Client::connect(urls("http", CLIENT_PORT), None).await?)
+        for url in urls("http", CLIENT_PORT) {
+            let mut client = Client::connect([url], None).await?;
+            let status = client.status().await?;
+            if status.header().map(|header| header.member_id()) == Some(status.leader()) {
+                return Ok(client);
+            }
+        }
+        Err("no node of etcd leads".into())
     }
 
-    async fn write(&mut self, key: String, value: Vec<u8>) -> Result<()> {
-        self.put(key, value, None).await?;
+    async fn write(&mut self, mut puts: Vec<Put>) -> Result<()> {
+        if let [(key, value)] = &mut puts[..] {
+            self.put(take(key), take(value), None).await?;
+            return Ok(());
+        }
+        let puts = puts
+            .into_iter()
+            .map(|(key, value)| TxnOp::put(key, value, None));
+        self.txn(Txn::new().and_then(puts.collect::<Vec<_>>()))
+            .await?;
         Ok(())
     }
 }

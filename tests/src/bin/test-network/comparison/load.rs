@@ -1,5 +1,7 @@
 //! A closed loop like that of `twostep bench`: a call begins when another one ends.
 
+use std::collections::BTreeMap;
+use std::iter::repeat_n;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -7,6 +9,7 @@ use clap::Parser;
 use tokio::runtime;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
+use twostep_bench::KeySpace;
 use twostep_tests::test_network::TestNetwork;
 
 use crate::system::{Measured, Result, Speed};
@@ -16,7 +19,7 @@ const START_MAX: Duration = Duration::from_secs(60);
 const ATTEMPT_MAX: Duration = Duration::from_secs(5);
 const REST: Duration = Duration::from_millis(100);
 
-/// The options of `twostep bench` that apply to all systems, with its defaults.
+/// The options of `twostep bench` that apply to all systems.
 #[derive(Clone, Debug, Parser)]
 #[command(name = "test-network --compare ... --", no_binary_name = true)]
 pub struct Load {
@@ -26,6 +29,8 @@ pub struct Load {
     pipeline: usize,
     #[arg(long, default_value_t = 64)]
     op_bytes: usize,
+    #[arg(long, value_parser = 1..=(1 << 30))]
+    keys: i64,
     /// Seconds, such as 8s
     #[arg(long = "for", default_value = "10s", value_parser = seconds)]
     duration: Duration,
@@ -33,12 +38,18 @@ pub struct Load {
 
 /// What a client has to a cluster. Clones share it.
 pub trait Connection: Clone + Send + 'static {
-    /// Connects, and prepares the cluster if no other client did.
+    /// The most puts that it sends as one request.
+    const BATCH_MAX: usize;
+
+    /// Connects to the leader, and prepares the cluster if no other client did.
     fn open() -> impl Future<Output = Result<Self>> + Send;
 
-    /// Returns when the cluster has acknowledged `value`.
-    fn write(&mut self, key: String, value: Vec<u8>) -> impl Future<Output = Result<()>> + Send;
+    /// Returns when the cluster has acknowledged all puts.
+    fn write(&mut self, puts: Vec<Put>) -> impl Future<Output = Result<()>> + Send;
 }
+
+/// A key and its value.
+pub type Put = (Vec<u8>, Vec<u8>);
 
 #[derive(Default)]
 struct Calls {
@@ -67,12 +78,20 @@ impl Load {
         let connections = connections.iter().chain([&first]);
 
         let began = Instant::now();
+        let space = KeySpace {
+            keys: self.keys.unsigned_abs(),
+            reads_per_cent: 0,
+        };
+        // A transaction of etcd must not put a key twice.
+        let most = C::BATCH_MAX.min(usize::try_from(self.keys)?);
+        let sizes = (0..self.pipeline).step_by(most);
+        let sizes = sizes.map(|taken| most.min(self.pipeline - taken));
         let calls: JoinSet<_> = connections
-            .flat_map(|connection| (0..self.pipeline).map(|_| connection.clone()))
+            .flat_map(|connection| sizes.clone().map(|size| (connection.clone(), size)))
             .zip(0..)
-            .map(|(connection, place)| {
-                let value = vec![0; self.op_bytes];
-                call(connection, place, value, began + self.duration)
+            .map(|((connection, size), place)| {
+                let puts = space.puts_of(place, self.op_bytes);
+                call(connection, puts, size, began + self.duration)
             })
             .collect();
         let calls = calls.join_all().await;
@@ -98,25 +117,28 @@ async fn connect<C: Connection>() -> Result<C> {
 
 async fn try_to_connect<C: Connection>() -> Result<C> {
     let mut connection = C::open().await?;
-    connection.write("first".to_owned(), Vec::new()).await?;
+    connection
+        .write(vec![(b"first".into(), Vec::new())])
+        .await?;
     Ok(connection)
 }
 
-/// One call after the other.
+/// One request after the other, each with `size` puts of different keys.
 async fn call<C: Connection>(
     mut connection: C,
-    place: usize,
-    value: Vec<u8>,
+    mut puts: impl Iterator<Item = Put>,
+    size: usize,
     until: Instant,
 ) -> Calls {
     let mut calls = Calls::default();
     while Instant::now() < until {
         let began = Instant::now();
-        match connection
-            .write(format!("load-{place}"), value.clone())
-            .await
-        {
-            Ok(()) => calls.latencies.push(began.elapsed()),
+        let mut batch = BTreeMap::new();
+        while batch.len() < size {
+            batch.extend(puts.next());
+        }
+        match connection.write(batch.into_iter().collect()).await {
+            Ok(()) => calls.latencies.extend(repeat_n(began.elapsed(), size)),
             Err(why) => {
                 calls.failures += 1;
                 calls.first_failure.get_or_insert(why.to_string());

@@ -1,27 +1,22 @@
-//! Clusters of three nodes of etcd and NATS JetStream, under the load of `twostep bench`.
+//! Clusters of three nodes of etcd and NATS JetStream, under the load of `twostep bench --keys`.
 //!
 //! ```text
-//! apt-get install etcd-server nats-server protobuf-compiler libprotobuf-dev
+//! apt-get install protobuf-compiler libprotobuf-dev      # for the crate `etcd-client`
 //! cargo run --release -p twostep-tests --features comparison --bin test-network -- \
 //!     --compare --twostep target/dist/twostep --delay-ms 10 --mbit 20 --rounds 5 -- \
-//!     --clients 64 --pipeline 64 --op-bytes 1024 --for 8s
+//!     --keys 1000 --clients 64 --pipeline 64 --op-bytes 1024 --for 8s
 //! ```
 //!
-//! The crate `etcd-client` needs the last two packages when it is compiled.
+//! All systems get the same keys and values, and all clients call the leader.
 //!
 //! | | etcd | NATS JetStream |
 //! |---|---|---|
-//! | an operation | a put | a publish to a stream with 3 replicas in files |
-//! | a client connects to | all nodes, and uses them by turns | one of the nodes |
-//! | acknowledged when two of three nodes | have synced it to disk | have written it to a file, without a sync |
+//! | an operation | a put | a publish to a stream with 3 replicas in files; the key is its subject |
+//! | the pipeline of a client | transactions of up to 128 puts | asynchronous publishes |
+//! | acknowledged when two of three nodes | have synced it to disk | have written it to a file. A second cluster syncs it, too |
 //!
-//! Each call of a pipeline has its own key or subject. A node that does not lead passes it on to the
-//! leader, which takes one more round trip. The settings are those that the makers recommend:
-//!
-//! - etcd sends heartbeats once per round trip, but at most every 100 ms. Its election time-out is ten
-//!   round trips with full queues.
-//! - NATS has its defaults. From version 2.10 on, `sync_interval: always` in its configuration would
-//!   make it sync before it acknowledges.
+//! etcd sends heartbeats once per round trip, but at most every 100 ms. Its election time-out is ten
+//! round trips with full queues.
 //!
 //! Both tolerate crashes only, as `twostep` does with `--testnet "--mode crash"`. Their sockets have
 //! the default congestion control of the kernel, and those of `twostep` have `bbr`. So set the `sysctl`
@@ -49,7 +44,7 @@ const NODES: usize = 3;
 #[derive(Args, Clone, Debug)]
 pub struct Comparison {
     /// Also measure etcd and NATS JetStream, by turns. `twostep bench` can then have only the options
-    /// `--clients`, `--pipeline`, `--op-bytes` and `--for`
+    /// `--keys`, which it needs, `--clients`, `--pipeline`, `--op-bytes` and `--for`
     #[arg(long)]
     compare: bool,
     /// The program of etcd
@@ -75,8 +70,8 @@ impl Comparison {
         let longest = pairs.map(|(one, other)| delay(one, other)).max();
         let round_trip = 2 * longest.unwrap_or_default();
         let etcd = Etcd::new(&self.etcd, round_trip, load.clone())?;
-        let nats = Nats::new(&self.nats_server, load)?;
-        Ok(vec![Box::new(etcd), Box::new(nats)])
+        let nats = |syncs| Nats::new(&self.nats_server, syncs, load.clone()).map(Box::new);
+        Ok(vec![Box::new(etcd), nats(false)?, nats(true)?])
     }
 }
 

@@ -18,12 +18,13 @@
 use std::sync::Arc;
 
 use twostep_crypto::Scope;
-use twostep_net::pool::Pool;
+use twostep_net::pool::{Body, Pool};
 
 use crate::configuration::Configuration;
 use crate::machine::Refusal;
 use crate::message::Message;
 use crate::message::batch::{Batch, Bundle};
+use crate::message::wire::{self, Bounds};
 use crate::protocol::verifier::RequestVerifier;
 use crate::protocol::vote::{CheckedBatch, ReceivedProposal, Vote};
 use crate::types::{ClientId, Decree, NodeId, Party, Regency};
@@ -35,7 +36,7 @@ pub struct Horizon {
     pub low: Decree,
 }
 
-/// A message with the outcome of these checks. Only [`Precheck`] makes one.
+/// A message with the outcome of these checks. Only this module makes one.
 #[derive(Debug)]
 pub struct Prechecked(Content);
 
@@ -55,6 +56,50 @@ pub(crate) enum Content {
 }
 
 impl Prechecked {
+    /// A bundle or proposal of this epoch that stays in the buffer of its `message`. Its
+    /// authenticators are not checked yet. None for all other bytes.
+    pub fn share(
+        configuration: &Configuration,
+        bounds: &Bounds,
+        from: Party,
+        message: &Body,
+    ) -> Option<Prechecked> {
+        let (epoch, bytes) = wire::split_epoch(message);
+        let decoded = wire::decode_shared(message, bytes, bounds);
+        let decoded = decoded.filter(|_| epoch == wire::short(configuration.epoch()))?;
+        Some(Prechecked(match (from, decoded) {
+            (Party::Client(client), Message::Submit { retry, bundle }) => {
+                let bytes = message.slice(message.len() - bundle.len()..);
+                let bundle = Bundle::parse(bytes, &configuration.scope(), configuration.limits());
+                Content::Submit {
+                    client,
+                    retry,
+                    bundle: bundle.ok()?,
+                    authentic: None,
+                }
+            }
+            (
+                Party::Node(from),
+                Message::Propose {
+                    regency,
+                    decree,
+                    value,
+                    seal,
+                    body,
+                },
+            ) => {
+                let proposal = ReceivedProposal {
+                    vote: Vote::new(regency, decree, value),
+                    seal: seal.map(Box::new),
+                    body,
+                    checked: None,
+                };
+                Content::Propose { from, proposal }
+            }
+            _ => return None,
+        }))
+    }
+
     pub(crate) fn open(self) -> Content {
         self.0
     }
@@ -159,29 +204,63 @@ impl Precheck {
                     body,
                 },
             ) => {
-                if !self.is_due(horizon, from, *regency, *decree) {
-                    return None;
-                }
-                let mut verifier = self.verifier.batch();
-                let limits = self.configuration.limits();
-                let batch = Batch::parse(body.clone(), &self.scope, limits, |bundle, digest| {
-                    if self.accepts {
-                        verifier.check(bundle, digest);
-                    }
-                    Ok::<(), Refusal>(())
-                });
-                let batch = batch.ok().filter(|batch| batch.value() == *value)?;
-                let authentic = self.accepts.then(|| verifier.finish());
-                let proposal = ReceivedProposal {
+                let mut proposal = ReceivedProposal {
                     vote: Vote::new(*regency, *decree, *value),
                     seal: seal.map(Box::new),
                     body: body.clone(),
-                    checked: Some(CheckedBatch { batch, authentic }),
+                    checked: None,
                 };
+                proposal.checked = Some(self.proposal(horizon, from, &proposal)?);
                 Some(Prechecked(Content::Propose { from, proposal }))
             }
             _ => None,
         }
+    }
+
+    /// The same for an encoded message with a buffer of its own. Its bundle or body stays there.
+    pub fn check_shared(
+        &mut self,
+        horizon: Horizon,
+        bounds: &Bounds,
+        from: Party,
+        message: &Body,
+    ) -> Option<Prechecked> {
+        Some(
+            match Prechecked::share(&self.configuration, bounds, from, message)?.0 {
+                Content::Submit {
+                    client,
+                    retry,
+                    bundle,
+                    ..
+                } => self.submit(horizon, client, retry, bundle),
+                Content::Propose { from, mut proposal } => {
+                    proposal.checked = self.proposal(horizon, from, &proposal);
+                    Prechecked(Content::Propose { from, proposal })
+                }
+            },
+        )
+    }
+
+    fn proposal(
+        &mut self,
+        horizon: Horizon,
+        from: NodeId,
+        ReceivedProposal { vote, body, .. }: &ReceivedProposal,
+    ) -> Option<CheckedBatch> {
+        if !self.is_due(horizon, from, vote.regency, vote.decree) {
+            return None;
+        }
+        let mut verifier = self.verifier.batch();
+        let limits = self.configuration.limits();
+        let batch = Batch::parse(body.clone(), &self.scope, limits, |bundle, digest| {
+            if self.accepts {
+                verifier.check(bundle, digest);
+            }
+            Ok::<(), Refusal>(())
+        });
+        let batch = batch.ok().filter(|batch| batch.value() == vote.value)?;
+        let authentic = self.accepts.then(|| verifier.finish());
+        Some(CheckedBatch { batch, authentic })
     }
 
     fn parse(&self, bytes: &[u8]) -> Option<Bundle> {

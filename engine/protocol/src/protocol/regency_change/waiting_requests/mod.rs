@@ -161,6 +161,21 @@ impl WaitingRequests {
         })
     }
 
+    /// Whether the kept bundles for which `counts` holds have all requests of this one, tracked or not. A client
+    /// bundles and dates each retry anew, so the digest does not tell that.
+    pub(crate) fn covers(&self, bundle: &Bundle, counts: impl Fn(&Bundle) -> bool) -> bool {
+        let view = bundle.view();
+        let mut lacking: BTreeSet<_> = view.requests().filter_map(|one| name(&one)).collect();
+        let has_names = lacking.len() == view.count;
+        let kept = self.clients.get(&view.client).map(|one| one.bundles.iter());
+        for kept in kept.into_iter().flatten().filter(|kept| counts(kept)) {
+            for name in kept.view().requests().filter_map(|one| name(&one)) {
+                lacking.remove(&name);
+            }
+        }
+        has_names && lacking.is_empty()
+    }
+
     pub fn bundles(&self) -> impl Iterator<Item = &Bundle> {
         self.clients.values().flat_map(|waiting| &waiting.bundles)
     }
@@ -237,6 +252,15 @@ impl WaitingRequests {
             for tracked in waiting.requests.values_mut() {
                 (tracked.since, tracked.since_decree) = (now, progress);
                 tracked.relayed_at = tracked.relayed_at.map(|_| progress);
+            }
+        }
+    }
+
+    /// This much of the time that requests have waited does not count.
+    pub(crate) fn postpone(&mut self, by: Duration, now: Time) {
+        for waiting in self.clients.values_mut() {
+            for tracked in waiting.requests.values_mut() {
+                tracked.since = now.min(tracked.since + by);
             }
         }
     }

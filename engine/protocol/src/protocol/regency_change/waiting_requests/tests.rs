@@ -262,3 +262,14 @@ fn each_relayer_is_new_once() {
     assert_eq!(track(0), (false, true), "the request is known");
     assert_eq!(track(0), (false, false));
 }
+
+#[test]
+fn a_kept_bundle_covers_its_untracked_requests_too() {
+    let (mut waiting, many) = (waiting(), 2 * TRACKED_MAX as u64);
+    assert!(!waiting.covers(&calls(ALICE, 1..=many), |_| true));
+    assert!(waiting.add(&calls(ALICE, 1..=many), 0));
+    assert!(waiting.covers(&calls(ALICE, (2..=many).rev()), |_| true));
+    assert!(!waiting.covers(&calls(ALICE, 2..=many + 1), |_| true));
+    assert!(!waiting.covers(&calls(BOB, 1..=many), |_| true));
+    assert!(!waiting.covers(&calls(ALICE, 1..=many), |_| false));
+}

@@ -1,0 +1,230 @@
+//! A block that f+1 learners have accepted, as an operation of the order.
+//!
+//! PrepareProposal and ProcessProposal run before the order, and each learner signs what its
+//! application accepts. After the order, learners check only the signatures and the height. So they
+//! all execute the same blocks, whatever these two calls answer.
+
+use std::sync::Arc;
+
+use prost::Message;
+use prost::bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use twostep_crypto::{Context, Identity, NodeId, Party, Scope, Signable, Signature, Signed};
+use twostep_engine::configuration::Configuration;
+
+/// No transaction that a person writes begins with it.
+const PREFIX: &[u8] = b"\xff\x00twostep proposal\x00\xff";
+/// The reply to a proposal that became a block.
+pub const TAKEN: &[u8] = &[1];
+
+#[derive(Clone, PartialEq, Message)]
+pub struct Proposal {
+    /// The digest of `genesis.json`. Empty without that file.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub genesis: Bytes,
+    #[prost(int64, tag = "2")]
+    pub height: i64,
+    /// Nanoseconds since 1970.
+    #[prost(uint64, tag = "3")]
+    pub time: u64,
+    #[prost(bytes = "bytes", repeated, tag = "4")]
+    pub txs: Vec<Bytes>,
+    /// One for each transaction, or none.
+    #[prost(message, repeated, tag = "5")]
+    pub origins: Vec<Origin>,
+}
+
+/// What a client sent for one transaction of a block.
+#[derive(Clone, PartialEq, Message)]
+pub struct Origin {
+    /// Tells equal transactions apart. With `genesis.json` it is 0: they are duplicates.
+    #[prost(uint64, tag = "1")]
+    pub nonce: u64,
+    /// The hash of the client's bytes, if PrepareProposal has rewritten them.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub original: Bytes,
+}
+
+/// A learner's signature of an encoded proposal.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Acceptance {
+    pub node: u16,
+    signature: Bytes,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct SignedProposal {
+    pub proposal: Bytes,
+    pub acceptances: Vec<Acceptance>,
+}
+
+#[derive(Clone, Copy)]
+struct Accepted([u8; 32]);
+
+impl Signable for Accepted {
+    const CONTEXT: Context = Context::Block;
+
+    fn write_signable(&self, out: &mut Vec<u8>) {
+        out.extend(self.0);
+    }
+}
+
+/// The learners of one epoch.
+#[derive(Debug)]
+pub struct Signers {
+    pub configuration: Configuration,
+    scope: Scope,
+}
+
+impl Signers {
+    pub fn of(configuration: &Configuration) -> Signers {
+        Signers {
+            configuration: configuration.clone(),
+            scope: configuration.scope(),
+        }
+    }
+
+    fn node_of(&self, identity: &Identity) -> Option<NodeId> {
+        let has_it = |node: &NodeId| {
+            self.configuration
+                .member(*node)
+                .is_some_and(|one| one.public == identity.public())
+        };
+        self.configuration.learners().iter().find(has_it)
+    }
+
+    /// The keys that follow these, if a learner of this epoch has them.
+    pub fn renewed(&self, identity: &Identity) -> Option<Arc<Identity>> {
+        let renewed = identity.renewed();
+        self.node_of(&renewed).map(|_| Arc::new(renewed))
+    }
+
+    pub fn sign(&self, identity: &Identity, proposal: &[u8]) -> Option<Acceptance> {
+        let (node, content) = (
+            self.node_of(identity)?,
+            Accepted(blake3::hash(proposal).into()),
+        );
+        let signed = identity
+            .signing()
+            .sign(&self.scope, Party::Node(node), content);
+        Some(Acceptance {
+            node: node.0,
+            signature: Bytes::copy_from_slice(&signed.signed().signature.0),
+        })
+    }
+
+    /// Whether this learner made the signature.
+    pub fn verifies(&self, node: NodeId, acceptance: &Acceptance, proposal: &[u8]) -> bool {
+        node.0 == acceptance.node
+            && self.is_valid(acceptance, Accepted(blake3::hash(proposal).into()))
+    }
+
+    fn is_valid(&self, acceptance: &Acceptance, content: Accepted) -> bool {
+        let node = NodeId(acceptance.node);
+        let learner = self
+            .configuration
+            .member(node)
+            .filter(|member| member.roles.learner);
+        learner
+            .zip(acceptance.signature[..].try_into().ok())
+            .is_some_and(|(learner, signature)| {
+                let signed = Signed {
+                    signer: Party::Node(node),
+                    content,
+                    signature: Signature(signature),
+                };
+                signed.check(&self.scope, &learner.public.sign).is_ok()
+            })
+    }
+
+    /// The proposal, if exactly a quorum of learners has signed it, in the order of their numbers.
+    pub fn open(&self, operation: &[u8]) -> Option<Proposal> {
+        let signed: SignedProposal = postcard::from_bytes(operation.strip_prefix(PREFIX)?).ok()?;
+        let (all, content) = (
+            &signed.acceptances,
+            Accepted(blake3::hash(&signed.proposal).into()),
+        );
+        let is_signed = all.len() == self.configuration.quorums().reply
+            && all.is_sorted_by(|one, next| one.node < next.node)
+            && all.iter().all(|one| self.is_valid(one, content));
+        Proposal::decode(signed.proposal).ok().filter(|_| is_signed)
+    }
+}
+
+impl SignedProposal {
+    pub fn into_operation(mut self) -> Vec<u8> {
+        self.acceptances.sort_by_key(|one| one.node);
+        postcard::to_extend(&self, PREFIX.to_vec()).expect("memory takes any proposal")
+    }
+}
+
+pub fn is_proposal(operation: &[u8]) -> bool {
+    operation.starts_with(PREFIX)
+}
+
+#[cfg(test)]
+mod tests {
+    use twostep_engine::configuration::{Admission, Limits, Member, Roles};
+    use twostep_engine::quorum::FaultModel;
+
+    use super::*;
+
+    #[test]
+    fn a_block_needs_two_learners_of_its_cluster_and_no_other_bytes() {
+        let nodes = [1, 2, 3, 4].map(|seed| Identity::from_seed([seed; 32]));
+        let signers = |nonce| {
+            let members = nodes.iter().map(|one| Member {
+                roles: Roles::ALL,
+                public: one.public(),
+            });
+            let (model, limits) = (FaultModel::Lean, Limits::default());
+            Signers::of(
+                &Configuration::new(
+                    model,
+                    1,
+                    members.collect(),
+                    limits,
+                    Admission::Signed,
+                    [nonce; 16],
+                )
+                .unwrap(),
+            )
+        };
+        let (own, proposal) = (
+            signers(0),
+            Proposal {
+                height: 7,
+                txs: vec!["tx".into()],
+                ..Proposal::default()
+            },
+        );
+        let operation = |by: &[usize]| {
+            let proposal = Bytes::from(proposal.encode_to_vec());
+            let acceptances = by
+                .iter()
+                .map(|node| own.sign(&nodes[*node], &proposal).unwrap())
+                .collect();
+            SignedProposal {
+                proposal,
+                acceptances,
+            }
+            .into_operation()
+        };
+        let sound = operation(&[3, 1]);
+        assert_eq!(own.open(&sound).as_ref(), Some(&proposal));
+        assert_eq!(signers(1).open(&sound), None);
+        assert!(
+            [&[][..], &[1], &[1, 1]]
+                .iter()
+                .all(|by| own.open(&operation(by)).is_none())
+        );
+        for place in 0..sound.len() {
+            let mut altered = sound.clone();
+            altered[place] ^= 1;
+            assert!(
+                own.open(&altered).is_none() && own.open(&sound[..place]).is_none(),
+                "{place}"
+            );
+        }
+    }
+}

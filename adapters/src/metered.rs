@@ -1,0 +1,208 @@
+//! Charges the budget for what the libraries of HTTP and WebSocket hold for one connection.
+//!
+//! They do not tell it, so this estimates it from the bytes that pass. A connection without room ends.
+
+use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
+use tokio::sync::OwnedSemaphorePermit;
+
+use crate::budget::{Account, USED_UP};
+
+/// What a connection buffers, and so the longest head of a request. Bytes.
+pub(crate) const BUFFER_BYTES_MAX: usize = 400 << 10;
+/// A request is there as it came, parsed, and decoded.
+const COPIES: usize = 3;
+
+pub(crate) struct Metered {
+    stream: TcpStream,
+    account: Account,
+    /// Read since the last write.
+    unanswered: usize,
+    /// Buffers keep the size of the largest request, and those of a WebSocket that of the largest write.
+    largest_request: usize,
+    largest_write: usize,
+    /// After an upgrade.
+    frames: Option<Frames>,
+    _connection: OwnedSemaphorePermit,
+}
+
+/// Follows the frames of a WebSocket. Its library reserves memory as soon as it knows a length.
+#[derive(Default)]
+struct Frames {
+    header: Vec<u8>,
+    payload_left: usize,
+    message: usize,
+}
+
+impl Frames {
+    /// Returns the longest message that these bytes announce.
+    fn follow(&mut self, mut bytes: &[u8]) -> usize {
+        let mut longest = 0;
+        loop {
+            let skipped = self.payload_left.min(bytes.len());
+            self.payload_left -= skipped;
+            let Some((byte, rest)) = bytes[skipped..].split_first() else {
+                return longest;
+            };
+            self.header.push(*byte);
+            bytes = rest;
+            let [first, second, ref more @ ..] = self.header[..] else {
+                continue;
+            };
+            let (length, mask_bytes) = (second & 0x7f, usize::from(second >> 7) * 4);
+            let length_bytes = match length {
+                126 => 2,
+                127 => 8,
+                _ => 0,
+            };
+            let Some(long) = more.get(..length_bytes) else {
+                continue;
+            };
+            let digits = long.iter().map(|byte| usize::from(*byte));
+            let long = digits.reduce(|sum, digit| sum.saturating_mul(256) | digit);
+            let length = long.unwrap_or(length.into());
+            match first & 0x0f {
+                0 => self.message = self.message.saturating_add(length),
+                1 | 2 => self.message = length,
+                _ => {}
+            }
+            longest = longest.max(self.message).max(length);
+            self.payload_left = length.saturating_add(mask_bytes);
+            self.header.clear();
+        }
+    }
+}
+
+impl Metered {
+    pub fn new(stream: TcpStream, connection: OwnedSemaphorePermit) -> Metered {
+        Metered {
+            stream,
+            account: Account::default(),
+            unanswered: 0,
+            largest_request: 0,
+            largest_write: 0,
+            frames: None,
+            _connection: connection,
+        }
+    }
+
+    fn charge(&mut self) -> io::Result<()> {
+        let held = match self.frames {
+            Some(_) => self.largest_request.saturating_mul(COPIES),
+            None => self.unanswered * COPIES + self.largest_request.min(BUFFER_BYTES_MAX),
+        };
+        let fits = self.account.hold(held.saturating_add(self.largest_write));
+        fits.then_some(()).ok_or_else(|| io::Error::other(USED_UP))
+    }
+}
+
+/// Answers with status 503, if the socket takes it at once.
+pub(crate) fn refuse(stream: &TcpStream, why: &str) {
+    let head = "HTTP/1.1 503 Service Unavailable\r\nconnection: close\r\ncontent-length";
+    let refusal = format!("{head}: {}\r\n\r\n{why}\n", why.len() + 1);
+    let _ = rustix::io::write(stream, refusal.as_bytes());
+}
+
+impl AsyncRead for Metered {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let (this, before) = (self.get_mut(), buffer.filled().len());
+        ready!(Pin::new(&mut this.stream).poll_read(cx, buffer))?;
+        let read = &buffer.filled()[before..];
+        this.unanswered += read.len();
+        let request = this
+            .frames
+            .as_mut()
+            .map_or(this.unanswered, |frames| frames.follow(read));
+        this.largest_request = this.largest_request.max(request);
+        let charged = this.charge();
+        if charged.is_err() {
+            buffer.set_filled(before);
+            match this.frames {
+                // A frame that closes with code 1013: try again later.
+                Some(_) => drop(this.stream.try_write(&[0x88, 2, 0x03, 0xf5])),
+                None => refuse(&this.stream, USED_UP),
+            }
+            // No other answer may follow.
+            let _ = rustix::net::shutdown(&this.stream, rustix::net::Shutdown::Write);
+        }
+        Poll::Ready(charged)
+    }
+}
+
+impl AsyncWrite for Metered {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        self.poll_write_vectored(cx, &[IoSlice::new(bytes)])
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let this = self.get_mut();
+        let bytes = slices.iter().map(|slice| slice.len()).sum();
+        if this.frames.is_some() {
+            this.largest_write = this.largest_write.max(bytes);
+        } else if this.unanswered > 0
+            && slices
+                .first()
+                .is_some_and(|first| first.starts_with(b"HTTP/1.1 101"))
+        {
+            this.frames = Some(Frames::default());
+        }
+        this.unanswered = 0;
+        let written = Pin::new(&mut this.stream).poll_write_vectored(cx, slices);
+        // The whole answer stays in memory until its last byte has left.
+        if !matches!(written, Poll::Ready(Ok(count)) if count == bytes) {
+            this.largest_write = this.largest_write.max(bytes);
+        } else if this.frames.is_none() {
+            this.largest_write = 0;
+        }
+        this.charge()?;
+        written
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(cx)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_frames_of_one_message_add_up_however_the_bytes_come() {
+        let text = [&[0x01, 0xfe, 1, 0][..], &[0xff; 4 + 256]].concat();
+        let (ping, rest) = (
+            [0x89, 0x80, 1, 2, 3, 4],
+            [0x80, 0xff, 0, 0, 0, 0, 0, 1, 0, 0],
+        );
+        let bytes = [&text[..], &ping, &rest].concat();
+        for size in 1..bytes.len() {
+            let mut frames = Frames::default();
+            let longest = bytes.chunks(size).map(|piece| frames.follow(piece)).max();
+            assert_eq!(longest, Some(256 + 65_536));
+        }
+    }
+}

@@ -1,0 +1,106 @@
+//! Looks through new blocks for the transactions whose senders wait.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures_util::future::select;
+use tendermint_proto::v0_38::abci::ExecTxResult;
+use tokio::sync::oneshot;
+
+use super::blocks::Demand;
+use super::chain::Chain;
+use crate::abci::block::TxKey;
+
+const AGAIN_AFTER: Duration = Duration::from_millis(100);
+
+/// The height of a transaction, and its result.
+type Executed = (i64, ExecTxResult);
+
+#[derive(Default)]
+pub struct Waiters(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    /// No block up to this one has a transaction that waits.
+    height: i64,
+    senders: HashMap<TxKey, Vec<oneshot::Sender<Executed>>>,
+}
+
+pub struct Waiter<'a> {
+    waiters: &'a Waiters,
+    key: TxKey,
+    pub executed: oneshot::Receiver<Executed>,
+}
+
+impl Waiters {
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Call it before the transaction leaves.
+    pub fn add(&self, key: TxKey, chain: &Chain) -> Waiter<'_> {
+        let (mut state, (sender, executed)) = (self.state(), oneshot::channel());
+        if state.senders.is_empty() {
+            state.height = *chain.height.borrow();
+        }
+        state.senders.entry(key).or_default().push(sender);
+        Waiter {
+            waiters: self,
+            key,
+            executed,
+        }
+    }
+
+    /// It asks for a block as soon as that is proposed, so the learners answer when they have executed it.
+    pub async fn run(self: Arc<Self>, chain: Arc<Chain>, demand: Arc<Demand>) {
+        let (mut known, mut proposed) = (chain.height.subscribe(), demand.proposed.subscribe());
+        loop {
+            let newest = i64::max(*known.borrow_and_update(), *proposed.borrow_and_update());
+            let next = Some(self.state())
+                .filter(|state| !state.senders.is_empty())
+                .map(|state| state.height + 1);
+            let Some(height) = next.filter(|next| *next <= newest) else {
+                select(Box::pin(known.changed()), Box::pin(proposed.changed())).await;
+                continue;
+            };
+            let Ok(full) = chain.block(height).await else {
+                tokio::time::sleep(AGAIN_AFTER).await;
+                continue;
+            };
+            let mut state = self.state();
+            state.height = state.height.max(height);
+            for (place, result) in full
+                .response
+                .tx_results
+                .iter()
+                .enumerate()
+                .take(full.block.txs.len())
+            {
+                for sender in state
+                    .senders
+                    .remove(&full.block.key(place))
+                    .unwrap_or_default()
+                {
+                    let _ = sender.send((height, result.clone()));
+                }
+            }
+        }
+    }
+}
+
+impl Drop for Waiter<'_> {
+    fn drop(&mut self) {
+        self.executed.close();
+        let senders = &mut self.waiters.state().senders;
+        let others = senders
+            .remove(&self.key)
+            .into_iter()
+            .flatten()
+            .filter(|one| !one.is_closed());
+        let others: Vec<_> = others.collect();
+        if !others.is_empty() {
+            senders.insert(self.key, others);
+        }
+    }
+}

@@ -1,0 +1,95 @@
+//! Back pressure from a slow state machine (protocol.md section 3, *Slow execution*).
+//!
+//! A node knows only its own execution. As leader it then proposes one decree at a time, so that
+//! this takes all that waits. As a judge of the leader it does not count the time for which it executes.
+
+use std::time::Duration;
+
+use crate::types::{Decree, Time};
+
+/// An execution is slow if it takes this part of T0: two round trips, and at least 50 ms.
+const SLOW_PART: u32 = 5;
+/// The leader stops pacing after this many fast decrees in a row. One fast decree may just be empty.
+const FAST_IN_A_ROW: u32 = 4;
+/// A state machine that takes longer may wait for a decision of admins, which must be ordered.
+const WAIT_MAX: Duration = Duration::from_secs(5);
+
+#[derive(Debug, Default)]
+pub struct ExecutionPace {
+    executed: Decree,
+    /// Since when the host executes the next decree.
+    begun: Option<Time>,
+    /// Set if a recent decree was slow.
+    slow_until: Option<Time>,
+    fast_since: u32,
+}
+
+impl ExecutionPace {
+    /// Takes the state at the end of a turn.
+    pub fn observe(&mut self, (executed, delivered): (Decree, Decree), t0: Duration, now: Time) {
+        if std::mem::replace(&mut self.executed, executed) != executed {
+            let took = self.begun.take().map(|begun| now.since(begun));
+            let was_slow = took.is_some_and(|took| took >= t0 / SLOW_PART);
+            if was_slow {
+                (self.slow_until, self.fast_since) = (Some(now + WAIT_MAX), 0);
+            } else if self.slow_until.is_some() {
+                self.fast_since += 1;
+                self.slow_until
+                    .take_if(|_| self.fast_since == FAST_IN_A_ROW);
+            }
+        }
+        self.begun = (delivered > executed).then(|| self.begun.unwrap_or(now));
+    }
+
+    /// Whether a slow execution is under way.
+    pub fn is_busy(&self, t0: Duration, now: Time) -> bool {
+        let took = self.begun.map(|begun| now.since(begun));
+        took.is_some_and(|took| took < WAIT_MAX && (took >= t0 / SLOW_PART || self.was_slow(now)))
+    }
+
+    /// Whether a leader that has proposed up to this decree waits before the next one.
+    pub fn holds(&self, proposed: Decree, t0: Duration, now: Time) -> bool {
+        let is_on_its_way = self.begun.is_none() && proposed > self.executed;
+        self.is_busy(t0, now) || is_on_its_way && self.was_slow(now)
+    }
+
+    /// While execution is slow: the least time that is expected between two decrees.
+    pub fn between_decrees(&self, t0: Duration, now: Time) -> Option<Duration> {
+        self.was_slow(now).then_some(t0 / SLOW_PART)
+    }
+
+    fn was_slow(&self, now: Time) -> bool {
+        self.slow_until.is_some_and(|until| now < until)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const T0: Duration = Duration::from_millis(250);
+
+    fn at(ms: u64) -> Time {
+        Time(ms * 1_000_000)
+    }
+
+    #[test]
+    fn a_leader_waits_for_a_slow_execution_and_not_for_a_fast_or_a_halted_one() {
+        let mut pace = ExecutionPace::default();
+        pace.observe((Decree(0), Decree(1)), T0, at(0));
+        assert!(!pace.holds(Decree(1), T0, at(49)) && pace.holds(Decree(1), T0, at(50)));
+        pace.observe((Decree(1), Decree(1)), T0, at(500));
+        assert!(!pace.holds(Decree(1), T0, at(500)) && pace.holds(Decree(2), T0, at(500)));
+        assert!(
+            !pace.is_busy(T0, at(500)),
+            "the leader must get its proposal decided"
+        );
+        pace.observe((Decree(1), Decree(2)), T0, at(501));
+        assert!(pace.is_busy(T0, at(501)) && !pace.holds(Decree(2), T0, at(5501)));
+        for decree in [2, 3, 4, 5].map(Decree) {
+            assert!(pace.holds(Decree(9), T0, at(510)));
+            pace.observe((decree, decree), T0, at(510));
+        }
+        assert!(!pace.holds(Decree(9), T0, at(510)));
+    }
+}

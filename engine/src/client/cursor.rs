@@ -1,0 +1,84 @@
+//! A cursor names an operation and its cluster.
+
+use std::fmt;
+use std::str::FromStr;
+
+use thiserror::Error;
+
+use super::facade::Client;
+use crate::types::Decree;
+
+/// The place of an operation in the order of one cluster. Its text is `CLUSTER-DECREE.INDEX`, with the
+/// first eight digits of the cluster's id.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Cursor {
+    cluster: u32,
+    /// The decree of the operation.
+    pub decree: Decree,
+    /// Its place among the requests of that decree.
+    pub index: u32,
+}
+
+/// A text that is no [`Cursor`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[error("expected a cursor such as 5f3a09c1-17.0")]
+pub struct BadCursor;
+
+impl Client {
+    /// The cursor of an operation of this client's cluster.
+    pub fn cursor(&self, decree: Decree, index: u32) -> Cursor {
+        let [a, b, c, d, ..] = self.epoch_and_leader().0.shared_scope().cluster().0;
+        Cursor {
+            cluster: u32::from_be_bytes([a, b, c, d]),
+            decree,
+            index,
+        }
+    }
+}
+
+impl fmt::Display for Cursor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:08x}-{}.{}", self.cluster, self.decree.0, self.index)
+    }
+}
+
+impl FromStr for Cursor {
+    type Err = BadCursor;
+
+    fn from_str(text: &str) -> Result<Cursor, BadCursor> {
+        let parse = || {
+            let (cluster, place) = text.split_once('-')?;
+            let (decree, index) = place.split_once('.')?;
+            Some(Cursor {
+                cluster: u32::from_str_radix(cluster, 16).ok()?,
+                decree: Decree(decree.parse().ok().filter(|decree| *decree > 0)?),
+                index: index.parse().ok()?,
+            })
+        };
+        parse()
+            .filter(|cursor| cursor.to_string() == text)
+            .ok_or(BadCursor)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cursor_has_one_text() {
+        let text = "0f3a09c1-17.0";
+        assert_eq!(text.parse::<Cursor>().unwrap().to_string(), text);
+        for bad in [
+            "",
+            "17.0",
+            "f3a09c1-17.0",
+            "0f3a09c1-0.0",
+            "0f3a09c1-17",
+            "0f3a09c1-+17.0",
+            "0f3a09c1-17.4294967296",
+        ] {
+            assert_eq!(bad.parse::<Cursor>(), Err(BadCursor), "{bad}");
+        }
+    }
+}

@@ -1,0 +1,64 @@
+//! Asks one learner a [direct question](crate::execution::responder).
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use thiserror::Error;
+
+use super::facade::Client;
+use crate::execution::responder::DIRECT_BYTES_MAX;
+use crate::order::direct::{DIRECT_PIECE_BYTES, Piece, Step};
+use crate::order::messages::Content;
+use crate::types::NodeId;
+
+static EXCHANGES: AtomicU64 = AtomicU64::new(0);
+
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+pub enum DirectError {
+    /// The question did not arrive, or its answer is lost.
+    #[error("no link")]
+    NoLink,
+    #[error("busy")]
+    Busy,
+    #[error("its state machine takes no direct questions")]
+    Unsupported,
+}
+
+impl Client {
+    /// The learner may lie, or never answer. Short questions leave in the order in which their futures
+    /// were first polled.
+    #[doc(hidden)]
+    pub async fn ask_directly(
+        &self,
+        node: NodeId,
+        question: &[u8],
+    ) -> Result<Vec<u8>, DirectError> {
+        let exchange = EXCHANGES.fetch_add(1, Ordering::Relaxed);
+        let ask = async |step, bytes| {
+            let piece = Piece {
+                exchange,
+                step,
+                bytes,
+            };
+            let answer = self.ask_about_order(node, piece.to_bytes(0)).await;
+            match answer.ok_or(DirectError::NoLink)?.content {
+                Content::Bytes(bytes) => Ok(bytes),
+                Content::Busy => Err(DirectError::Busy),
+                Content::Lacks(_) | Content::Withheld => Err(DirectError::Unsupported),
+            }
+        };
+        let (mut rest, mut steps) = (question, (Step::First, Step::Whole));
+        while rest.len() > DIRECT_PIECE_BYTES {
+            ask(steps.0, &rest[..DIRECT_PIECE_BYTES]).await?;
+            (rest, steps) = (&rest[DIRECT_PIECE_BYTES..], (Step::Middle, Step::Last));
+        }
+        let mut answer = ask(steps.1, rest).await?;
+        while answer.pop() == Some(1) {
+            if answer.len() > DIRECT_BYTES_MAX || answer.len() % DIRECT_PIECE_BYTES != 0 {
+                return Err(DirectError::Busy);
+            }
+            answer.extend(ask(Step::More, &[]).await?);
+        }
+        Ok(answer)
+    }
+}

@@ -1,0 +1,52 @@
+//! Why the order cannot be read.
+
+use thiserror::Error;
+
+use super::service::ReadError;
+use crate::order::reader::Missing;
+use crate::types::Decree;
+
+/// Why a follower cannot go on.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+pub enum FollowError {
+    /// Fewer than f+1 learners keep the decree.
+    #[error(
+        "the learners do not keep decree {0} any more; follow from a newer one, or raise their order_bytes (without journals: stream_bytes)"
+    )]
+    Gone(Decree),
+    /// The nodes do not know the stream, or not this part of it.
+    #[error(
+        "the nodes do not serve this; run the same release as they do, and switch the cluster with `twostep cluster set version=2`"
+    )]
+    Unsupported,
+    /// The client has ended, or `reply_bytes_max` has no room for a page.
+    #[error(transparent)]
+    Read(#[from] ReadError),
+    /// The order has not come so far.
+    #[error(
+        "decree {wanted} is beyond the end of the order, decree {newest}; it may be of another cluster, or of this one before it was restored"
+    )]
+    Beyond {
+        /// Where the follower was to begin.
+        wanted: Decree,
+        /// The newest decree.
+        newest: Decree,
+    },
+    /// The cursor names another cluster.
+    #[error(
+        "the cursor is of another cluster; a cluster that was restored from a backup has a new order, so begin again"
+    )]
+    OtherCluster,
+    /// Admins have withheld the order from this client.
+    #[error("this client may not read the order; admins can add it again without `--no-order`")]
+    Withheld,
+}
+
+impl FollowError {
+    pub(crate) fn of(missing: Missing, decree: u64) -> FollowError {
+        match missing {
+            Missing::Gone { .. } => FollowError::Gone(Decree(decree)),
+            Missing::Withheld => FollowError::Withheld,
+        }
+    }
+}

@@ -1,0 +1,40 @@
+//! The learners, as a client reaches them with questions about the order.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::facade::Client;
+use crate::configuration::Configuration;
+use crate::order::Learners;
+use crate::order::messages::{Answer, Question};
+use crate::order::reader::Reader;
+use crate::types::NodeId;
+
+/// The pause before a follower asks again.
+pub(super) const POLL_EVERY: Duration = Duration::from_millis(20);
+const ANSWERED_WITHIN: Duration = Duration::from_secs(3);
+
+impl Learners for Client {
+    fn view(&self) -> (Arc<Configuration>, NodeId) {
+        self.epoch_and_leader()
+    }
+
+    async fn ask(&self, node: NodeId, question: Question) -> Option<Answer> {
+        let answer = tokio::time::timeout(
+            ANSWERED_WITHIN,
+            self.ask_about_order(node, question.to_bytes(0)),
+        );
+        answer.await.ok().flatten()
+    }
+
+    async fn pause(&self) {
+        tokio::time::sleep(POLL_EVERY).await;
+    }
+}
+
+impl Client {
+    /// A reader that begins at a random learner.
+    pub(crate) fn reader(next: u64) -> Reader {
+        Reader::new(next, getrandom::u32().unwrap_or_default() as usize)
+    }
+}

@@ -1,0 +1,180 @@
+//! A state in one file: a snapshot that a client has fetched, or that a mirror has made.
+//!
+//! ```text
+//! file    frame of the head | frame of a chunk … | empty frame
+//! frame   length u32 | xxh3 u64, seeded with the number of the frame | bytes
+//! head    MAGIC | id of the first epoch [32] | epoch | decree | results [32] | limit of a session     postcard
+//! ```
+//!
+//! The chunks are an image of `execution/snapshot/`.
+
+use std::fs::{self, File};
+use std::io::{self, BufReader, Read, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use crate::configuration::Configuration;
+use crate::execution::session::SessionReader;
+use crate::execution::snapshot::ImageReader;
+use crate::execution::state_machine::{ChunkSource, StateMachine};
+use crate::types::{Decree, Digest, Timestamp};
+
+const MAGIC: &[u8] = b"twostep state 1\n";
+/// A longer frame is damage.
+const FRAME_BYTES_MAX: usize = 64 << 20;
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct Head {
+    pub cluster: [u8; 32],
+    pub epoch: u32,
+    pub decree: u64,
+    pub results: [u8; 32],
+    session_bytes_max: usize,
+}
+
+impl Head {
+    pub fn new(epoch: &Configuration, decree: Decree, results: Digest) -> Head {
+        Head {
+            cluster: epoch.shared_scope().cluster().0,
+            epoch: epoch.epoch().0,
+            decree: decree.0,
+            results: results.0,
+            session_bytes_max: SessionReader::session_bytes_max(epoch.limits()),
+        }
+    }
+}
+
+/// The state after one decree, in a file. [`Client::fetch_snapshot`](super::Client::fetch_snapshot) writes it.
+#[derive(Debug)]
+pub struct SavedState {
+    pub(crate) head: Head,
+    pub(crate) frames: Frames,
+}
+
+#[derive(Debug)]
+pub(crate) struct Frames {
+    file: BufReader<File>,
+    read: u64,
+    has_ended: bool,
+}
+
+impl SavedState {
+    /// Opens the file.
+    ///
+    /// # Errors
+    /// If it cannot be read, or is no such file.
+    pub fn open(path: &Path) -> io::Result<SavedState> {
+        let file = BufReader::new(File::open(path)?);
+        let (mut frames, mut head) = (
+            Frames {
+                file,
+                read: 0,
+                has_ended: false,
+            },
+            Vec::new(),
+        );
+        frames.next(&mut head)?;
+        let head = head
+            .strip_prefix(MAGIC)
+            .and_then(|head| postcard::from_bytes(head).ok());
+        Ok(SavedState {
+            head: head.ok_or_else(damaged)?,
+            frames,
+        })
+    }
+
+    /// The last decree that the state includes. Follow from the next one.
+    pub fn decree(&self) -> Decree {
+        Decree(self.head.decree)
+    }
+
+    /// Gives the state to [`StateMachine::restore`]. Returns the agreed time of its decree.
+    ///
+    /// # Errors
+    /// If the file is damaged, or the state machine refuses it.
+    pub fn restore(mut self, machine: &mut impl StateMachine) -> io::Result<Timestamp> {
+        ImageReader::new(&mut self.frames, self.head.session_bytes_max).restore_only(machine)
+    }
+}
+
+fn damaged() -> io::Error {
+    io::Error::new(
+        io::ErrorKind::InvalidData,
+        "the file is damaged, or holds no state",
+    )
+}
+
+impl ChunkSource for Frames {
+    fn next(&mut self, chunk: &mut Vec<u8>) -> io::Result<bool> {
+        chunk.clear();
+        if self.has_ended {
+            return Ok(false);
+        }
+        let (mut length, mut check) = ([0; 4], [0; 8]);
+        let mut read = |bytes: &mut [u8]| match self.file.read_exact(bytes) {
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Err(damaged()),
+            read => read,
+        };
+        read(&mut length)?;
+        read(&mut check)?;
+        chunk.resize(FRAME_BYTES_MAX.min(u32::from_le_bytes(length) as usize), 0);
+        read(chunk)?;
+        if xxh3_64_with_seed(chunk, self.read) != u64::from_le_bytes(check) {
+            return Err(damaged());
+        }
+        (self.read, self.has_ended) = (self.read + 1, chunk.is_empty());
+        Ok(!self.has_ended)
+    }
+}
+
+/// Replaces a file by a whole new one, or leaves it.
+#[derive(Debug)]
+pub(crate) struct StateWriter {
+    file: File,
+    paths: [PathBuf; 2],
+    written: u64,
+}
+
+impl StateWriter {
+    pub fn create(path: &Path, head: Head) -> io::Result<StateWriter> {
+        let (new, mut options) = (path.with_added_extension("new"), File::options());
+        let file = options
+            .write(true)
+            .create(true)
+            .truncate(true)
+            .mode(0o600)
+            .open(&new)?;
+        let mut writer = StateWriter {
+            file,
+            paths: [new, path.to_owned()],
+            written: 0,
+        };
+        writer.write(&postcard::to_extend(&head, MAGIC.to_vec()).map_err(io::Error::other)?)?;
+        Ok(writer)
+    }
+
+    pub fn write(&mut self, chunk: &[u8]) -> io::Result<()> {
+        let length = u32::try_from(chunk.len()).map_err(io::Error::other)?;
+        let check = xxh3_64_with_seed(chunk, self.written);
+        self.written += 1;
+        self.file
+            .write_all(&[&length.to_le_bytes()[..], &check.to_le_bytes()].concat())?;
+        self.file.write_all(chunk)
+    }
+
+    pub fn finish(mut self) -> io::Result<()> {
+        self.write(&[])?;
+        self.file.sync_all()?;
+        fs::rename(&self.paths[0], &self.paths[1])
+    }
+}
+
+impl Drop for StateWriter {
+    fn drop(&mut self) {
+        // After `finish` there is none.
+        let _ = fs::remove_file(&self.paths[0]);
+    }
+}

@@ -1,0 +1,120 @@
+//! Appends name their place, and a key is executed once.
+
+use super::*;
+use crate::execution::snapshot::Image;
+use crate::message::part::{Append, AppendFate, AppendReply};
+
+const KEY: Option<[u8; 16]> = Some([7; 16]);
+
+/// The fate, the decree, the index and the reply.
+type Place = (AppendFate, u64, u32, String);
+
+struct Chunks(Image);
+
+impl ChunkSource for Chunks {
+    fn next(&mut self, chunk: &mut Vec<u8>) -> io::Result<bool> {
+        chunk.clear();
+        self.0.next(chunk)
+    }
+}
+
+/// Each append has a session of its own, as if another process sent it. Returns the replies and the stream.
+fn append(
+    (configuration, executor): &mut (Configuration, Executor<Count>),
+    client: ClientId,
+    appends: &[Append<'_>],
+) -> (Vec<Place>, Vec<u32>) {
+    let decree = executor.executed().next();
+    let bytes: Vec<Vec<u8>> = appends.iter().map(|one| one.to_bytes()).collect();
+    let requests = bytes.iter().zip(0..).flat_map(|(bytes, place)| {
+        let part = Request {
+            kind: RequestKind::Part,
+            ..call(id(decree.0, 3 * place), 1, bytes)
+        };
+        [open(100 * decree.0 + u64::from(place)), part, part]
+    });
+    let batch = batch(configuration, &[(client, &requests.collect::<Vec<_>>())]);
+    executor.keep_stream(1 << 20);
+    let replies = executor
+        .execute(decree, &batch)
+        .replies
+        .groups()
+        .flat_map(|(_, all)| all.iter());
+    let replies = replies.filter_map(|reply| match reply.unwrap().outcome {
+        Outcome::Executed(bytes) => AppendReply::parse(bytes),
+        _ => None,
+    });
+    let words = |reply: Option<&[u8]>| String::from_utf8_lossy(reply.unwrap_or(b"-")).into_owned();
+    let replies = replies
+        .map(|one| (one.fate, one.decree.0, one.index, words(one.reply)))
+        .collect();
+    let (recent, mut indexes) = (executor.stream().lock(), Vec::new());
+    let executed = recent.since(decree.0).unwrap().next().unwrap();
+    executed.operations(|index, _, _| indexes.push(index));
+    (replies, indexes)
+}
+
+#[test]
+fn a_key_is_executed_once_also_after_a_snapshot() {
+    let start = || counting(configuration(Limits::default()).with_version(2));
+    let (mut learner, mut restored) = (start(), start());
+    let (one, other) = (
+        Append {
+            key: KEY,
+            operation: b"",
+        },
+        Append {
+            key: KEY,
+            operation: b"\x01",
+        },
+    );
+    let (replies, stream) = append(
+        &mut learner,
+        ALICE,
+        &[one, one, other, Append { key: None, ..one }],
+    );
+    let first = |fate, reply: &str| (fate, 1, 1, reply.to_owned());
+    let (repeated, plain) = (
+        first(AppendFate::Repeated, "1"),
+        (AppendFate::Appended, 1, 10, "2".to_owned()),
+    );
+    assert_eq!(
+        replies,
+        [
+            first(AppendFate::Appended, "1"),
+            repeated.clone(),
+            first(AppendFate::KeyReused, "-"),
+            plain
+        ]
+    );
+    assert_eq!(stream, [1, 10]);
+
+    let (mut image, at) = (
+        Chunks(learner.1.image_now()),
+        (Decree(1), learner.1.results()),
+    );
+    restored.1.load(at, &mut image, Count::restore).unwrap();
+    assert_eq!(
+        append(&mut restored, ALICE, &[one]),
+        (vec![repeated], vec![])
+    );
+    assert_eq!(
+        append(&mut restored, BOB, &[one]).1,
+        [1],
+        "each client has its own keys"
+    );
+}
+
+#[test]
+fn version_1_executes_no_append() {
+    let mut learner = counting(configuration(Limits::default()).with_version(1));
+    let appended = append(
+        &mut learner,
+        ALICE,
+        &[Append {
+            key: KEY,
+            operation: b"",
+        }],
+    );
+    assert_eq!((appended, learner.1.machine().0), ((vec![], vec![]), 0));
+}

@@ -1,0 +1,88 @@
+//! What execution adds to a decree. With the body, that is all that a follower needs.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use twostep_crypto::{ClusterId, Epoch, Scope};
+
+use crate::message::batch::{Batch, RequestKind};
+use crate::message::part::Append;
+use crate::types::{ClientId, Digest, Value};
+
+/// An operation that came in parts, and the place of its last part among the requests.
+pub type Assembled = (u32, Arc<Vec<u8>>);
+
+/// All correct learners have the same note of a decree.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Note {
+    pub decree: u64,
+    pub epoch: u32,
+    /// The id of the cluster in that epoch.
+    pub cluster: [u8; 32],
+    pub release: u32,
+    /// The agreed time. Nanoseconds.
+    pub time: u64,
+    pub value: [u8; 32],
+    /// The length of the body, as all learners count it.
+    pub length: usize,
+    /// The requests that were not executed, ascending.
+    pub skipped: Vec<u32>,
+    pub assembled: Vec<Assembled>,
+}
+
+impl Note {
+    pub fn scope(&self) -> Scope {
+        Scope::new(ClusterId(self.cluster), Epoch(self.epoch))
+    }
+
+    pub fn value(&self) -> Value {
+        Value(Digest(self.value))
+    }
+
+    pub fn to_bytes(&self) -> Vec<u8> {
+        let mut bytes = Vec::with_capacity(128);
+        self.write(&mut bytes);
+        bytes
+    }
+
+    pub fn write(&self, out: &mut Vec<u8>) {
+        postcard::to_io(self, out).expect("memory takes any note");
+    }
+
+    pub fn parse(bytes: &[u8]) -> Option<Note> {
+        postcard::from_bytes(bytes).ok()
+    }
+
+    pub fn assembled_bytes(&self) -> usize {
+        self.assembled.iter().map(|(_, whole)| whole.len()).sum()
+    }
+}
+
+/// A decree as a learner has executed it.
+#[derive(Clone, Debug)]
+pub struct ExecutedDecree {
+    pub note: Note,
+    pub batch: Batch,
+}
+
+impl ExecutedDecree {
+    /// Calls `each` with the index, the client and the bytes of all that the state machine got.
+    pub fn operations(&self, mut each: impl FnMut(u32, ClientId, &[u8])) {
+        let (mut assembled, mut index) = (self.note.assembled.iter().peekable(), 0_u32);
+        for bundle in self.batch.bundles() {
+            for request in bundle.requests() {
+                let own = match request.kind {
+                    _ if self.note.skipped.binary_search(&index).is_ok() => None,
+                    RequestKind::Operation => Some(request.operation),
+                    RequestKind::Part => Append::parse(request.operation).map(|one| one.operation),
+                    _ => None,
+                };
+                let whole = assembled.next_if(|(last, _)| *last == index);
+                if let Some(operation) = whole.map(|(_, whole)| &whole[..]).or(own) {
+                    each(index, bundle.client, operation);
+                }
+                index += 1;
+            }
+        }
+    }
+}

@@ -1,0 +1,289 @@
+//! A replica outside the cluster: it reads the order as a client, and executes it.
+//!
+//! | in its folder | content |
+//! |---|---|
+//! | `snapshot` | its newest snapshot. A start goes on from there, and reads the later decrees again |
+//! | `lock` | held while it runs |
+
+#![expect(
+    clippy::disallowed_types,
+    reason = "a mirror is a host, with a thread and a clock"
+)]
+
+mod error;
+mod handle;
+#[cfg(feature = "ops")]
+mod ops;
+mod saving;
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures_util::future::{Either, select};
+use tracing::{info, warn};
+
+pub use self::error::MirrorError;
+pub use self::handle::{MirrorHandle, MirrorStatus};
+use self::saving::Saving;
+use crate::client::{Client, ConnectError, FollowError, SavedState};
+use crate::configuration::{Configuration, FIRST_VERSION};
+use crate::disk::folder::DiskFolder;
+use crate::execution::executor::Executor;
+use crate::execution::notes::ExecutedDecree;
+use crate::execution::state_machine::{StateMachine, StateTrouble};
+use crate::node::ClientFolder;
+use crate::node::folder::{self, FolderLock};
+use crate::order::reader::{Missing, Reader};
+use crate::order::replay::{Replay, ReplayError};
+use crate::order::{Learners, certificate_from};
+use crate::types::{Decree, Digest};
+
+const STATE_FILE: &str = "snapshot";
+const COMPARE_EVERY: Duration = Duration::from_millis(200);
+/// How long it waits for a snapshot after which the order goes on, before it asks again.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+
+/// Runs a [`StateMachine`] from the order of a cluster. It is no member: it needs only a client's
+/// folder, and nothing waits for it.
+///
+/// ```no_run
+/// # fn example() -> Result<(), Box<dyn std::error::Error>> {
+/// use twostep_engine::store::key_value::KeyValue;
+/// use twostep_engine::{ClientFolder, Mirror};
+///
+/// let client = ClientFolder::load("net/client-0".as_ref())?;
+/// let mirror = Mirror::open(client, "mirror".as_ref(), |_| Ok(KeyValue::new()))?;
+/// let handle = mirror.handle();
+/// std::thread::spawn(move || mirror.run());
+/// println!("{:?} decrees behind", handle.status().behind);
+/// # Ok(()) }
+/// ```
+pub struct Mirror<S: StateMachine> {
+    client: ClientFolder,
+    /// From the first one on.
+    epochs: Vec<Arc<Configuration>>,
+    file: PathBuf,
+    handle: MirrorHandle<S>,
+    saving: Saving,
+    /// When it last asked for a certificate.
+    asked_at: Instant,
+    _lock: FolderLock,
+}
+
+impl<S: StateMachine> Mirror<S> {
+    /// Makes and locks `folder`, which holds its snapshots. `make` gets the folder, and returns
+    /// the state machine in its first state.
+    ///
+    /// # Errors
+    /// [`MirrorError`].
+    pub fn open(
+        client: ClientFolder,
+        folder: &Path,
+        make: impl FnOnce(&Path) -> Result<S, StateTrouble>,
+    ) -> Result<Mirror<S>, MirrorError> {
+        DiskFolder::create(folder).map_err(MirrorError::file(folder))?;
+        let lock = folder::lock(folder).map_err(MirrorError::of_lock(folder))?;
+        let epochs = client.epochs_with(&[])?;
+        let machine = make(folder).map_err(ReplayError::from)?;
+        let mut executor = Executor::new(&epochs[0], machine);
+        executor.discard_kept();
+        let file = folder.join(STATE_FILE);
+        Ok(Mirror {
+            client,
+
+            handle: MirrorHandle::new(Replay::new(&epochs[0], executor)),
+            epochs,
+            saving: Saving::new(file.clone()),
+            file,
+            asked_at: Instant::now(),
+            _lock: lock,
+        })
+    }
+
+    /// For queries, the status and the end, from any thread.
+    pub fn handle(&self) -> MirrorHandle<S> {
+        self.handle.clone()
+    }
+
+    /// Follows the order until [`MirrorHandle::stop`]. It waits while the cluster is away. Call it on
+    /// a thread without a tokio runtime.
+    ///
+    /// # Errors
+    /// [`MirrorError`]. The mirror then answers no more queries.
+    pub fn run(mut self) -> Result<(), MirrorError> {
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_time()
+            .build();
+        let handle = self.handle();
+        let ended = runtime
+            .map_err(MirrorError::file(&self.file))
+            .and_then(|runtime| {
+                runtime.block_on(async {
+                    match select(pin!(handle.stopped()), pin!(self.follow())).await {
+                        Either::Left(((), _)) => Ok(()),
+                        Either::Right((ended, _)) => ended,
+                    }
+                })
+            });
+        if ended.is_ok() {
+            self.saving
+                .save_at_end(&mut self.handle.replay(), &self.epochs);
+        }
+        self.handle.end(ended.as_ref().err());
+        ended
+    }
+
+    async fn follow(&mut self) -> Result<(), MirrorError> {
+        // The state may be of an epoch that only the nodes can tell of.
+        let mut saved = match SavedState::open(&self.file) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+            opened => Some(opened.map_err(MirrorError::file(&self.file))?),
+        };
+        let is_new = saved.is_none();
+        if let Some(saved) = &saved
+            && saved.head.cluster != self.epochs[0].cluster().0
+        {
+            return Err(MirrorError::OtherCluster(self.file.clone()));
+        }
+        if let Some(known) = saved.take_if(|saved| (saved.head.epoch as usize) < self.epochs.len())
+        {
+            self.install(known)?;
+        }
+        let client = self.connect().await?;
+        let newest = client.newest_decree().await?;
+        if client.view().0.version() == FIRST_VERSION {
+            return Err(FollowError::Unsupported.into());
+        }
+        if let Some(saved) = saved {
+            self.await_epoch(&client, saved.head.epoch).await?;
+            self.install(saved)?;
+        }
+        while is_new && !self.fetch_snapshot(&client).await? && self.client.cluster.backup.is_some()
+        {
+            self.handle.waits("the cluster began with a backup, and has no snapshot yet; run `twostep cluster snapshot`");
+            tokio::time::sleep(RETRY_AFTER).await;
+        }
+        let executed = self.handle.replay().executor.executed();
+        if executed > newest && !is_new {
+            return Err(FollowError::Beyond {
+                wanted: executed,
+                newest,
+            }
+            .into());
+        }
+        let mut reader = Client::reader(executed.0 + 1);
+        loop {
+            self.step(&client, &mut reader).await?;
+        }
+    }
+
+    async fn connect(&self) -> Result<Client, MirrorError> {
+        loop {
+            match Client::connect(self.client.options()?).await {
+                Err(error @ ConnectError::Unreachable(_)) => self.handle.waits(&error.to_string()),
+                connected => return Ok(connected?),
+            }
+        }
+    }
+
+    async fn step(&mut self, client: &Client, reader: &mut Reader) -> Result<(), MirrorError> {
+        let read = reader.read(client, true).await;
+        self.handle.on_survey(reader.reached);
+        let decrees = match read {
+            Ok(decrees) => decrees,
+            Err(Missing::Withheld) => return Err(FollowError::Withheld.into()),
+            Err(Missing::Gone { .. }) => {
+                if self.fetch_snapshot(client).await? {
+                    reader.go_to(self.handle.replay().executor.executed().0 + 1);
+                } else {
+                    let gone = FollowError::Gone(Decree(reader.next_decree()));
+                    self.handle.waits(&format!(
+                        "{gone}. A newer snapshot helps, too: `twostep cluster snapshot`"
+                    ));
+                    tokio::time::sleep(RETRY_AFTER).await;
+                }
+                return Ok(());
+            }
+        };
+        if let Some(last) = decrees.last() {
+            self.await_epoch(client, last.note.epoch).await?;
+        }
+        decrees.iter().try_for_each(|decree| self.execute(decree))?;
+        let wanted = self.handle.replay().wanted();
+        if let Some(wanted) = wanted.filter(|_| self.asked_at.elapsed() >= COMPARE_EVERY) {
+            let certificate = certificate_from(client, &self.epochs, wanted).await;
+            self.asked_at = Instant::now();
+            if let Some(certificate) = certificate {
+                self.handle.replay().compare(&certificate, &self.epochs)?;
+            }
+        }
+        self.saving
+            .save_if_due(&mut self.handle.replay(), &self.epochs);
+        self.handle.publish();
+        if decrees.is_empty() || !reader.is_behind() {
+            client.pause().await;
+        }
+        Ok(())
+    }
+
+    fn execute(&mut self, decree: &ExecutedDecree) -> Result<(), MirrorError> {
+        let mut replay = self.handle.replay();
+        replay.execute(decree, &self.epochs)?;
+        self.saving.on_decree(decree, &mut replay, &self.epochs);
+        Ok(())
+    }
+
+    async fn await_epoch(&mut self, client: &Client, epoch: u32) -> Result<(), MirrorError> {
+        if self.epochs.len() > epoch as usize {
+            return Ok(());
+        }
+        let cluster = client
+            .wait_for_cluster(|now| now.configuration.epoch().0 >= epoch)
+            .await;
+        let births = cluster.ok_or(ConnectError::Stopped)?.births;
+        self.epochs = self.client.epochs_with(&births)?;
+        if let Err(error) = self.client.follow(&births) {
+            warn!("cannot note the present nodes: {error}");
+        }
+        Ok(())
+    }
+
+    /// Returns whether it has installed a newer state.
+    async fn fetch_snapshot(&mut self, client: &Client) -> Result<bool, MirrorError> {
+        self.saving.finish();
+        let executed = self.handle.replay().executor.executed();
+        let fetched = match client.fetch_snapshot_after(executed, &self.file).await {
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {
+                warn!("{error}");
+                None
+            }
+            fetched => fetched.map_err(MirrorError::file(&self.file))?,
+        };
+        let Some(fetched) = fetched else {
+            return Ok(false);
+        };
+        self.await_epoch(client, fetched.head.epoch).await?;
+        self.install(fetched).map(|()| true)
+    }
+
+    fn install(&mut self, mut saved: SavedState) -> Result<(), MirrorError> {
+        let (decree, results) = (saved.decree(), Digest(saved.head.results));
+        let mut replay = self.handle.replay();
+        replay.enter(&self.epochs[saved.head.epoch as usize])?;
+        let loaded = replay
+            .executor
+            .load((decree, results), &mut saved.frames, S::restore);
+        if let Some(trouble) = replay.executor.trouble() {
+            return Err(MirrorError::Replay(trouble.into()));
+        }
+        loaded.map_err(MirrorError::file(&self.file))?;
+        drop(replay);
+        self.saving.on_installed(decree);
+        self.handle.publish();
+        info!("the state begins at the snapshot after decree {decree}");
+        Ok(())
+    }
+}

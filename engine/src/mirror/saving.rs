@@ -1,0 +1,137 @@
+//! When a mirror saves its state, and the thread that writes it.
+//!
+//! It saves the images that the learners make, too. Unless the state machine is in another process,
+//! it also saves one after a minute, if the decrees since the last one are worth it, and one at its end.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::thread::{Builder, JoinHandle};
+use std::time::{Duration, Instant};
+
+use tracing::warn;
+
+use crate::client::saved_state::{Head, StateWriter};
+use crate::configuration::Configuration;
+use crate::execution::notes::ExecutedDecree;
+use crate::execution::snapshot::Image;
+use crate::execution::state_machine::StateMachine;
+use crate::order::epoch_of;
+use crate::order::replay::Replay;
+use crate::types::Decree;
+
+const SAVE_EVERY: Duration = Duration::from_secs(60);
+/// An image out of turn costs at most this many times the bytes of the decrees before it.
+const WRITES_MAX: u64 = 4;
+
+pub(super) struct Saving {
+    file: PathBuf,
+    writing: Option<JoinHandle<()>>,
+    saved: (Decree, Instant),
+    /// Of the bodies since then.
+    bytes: u64,
+}
+
+impl Saving {
+    pub fn new(file: PathBuf) -> Saving {
+        Saving {
+            file,
+            writing: None,
+            saved: (Decree::NONE, Instant::now()),
+            bytes: 0,
+        }
+    }
+
+    pub fn on_installed(&mut self, decree: Decree) {
+        (self.saved, self.bytes) = ((decree, Instant::now()), 0);
+    }
+
+    pub fn on_decree<S: StateMachine>(
+        &mut self,
+        decree: &ExecutedDecree,
+        replay: &mut Replay<S>,
+        epochs: &[Arc<Configuration>],
+    ) {
+        self.bytes += decree.note.length as u64;
+        if let Some(image) = replay.executor.take_image().filter(|_| self.is_idle()) {
+            self.save(image, replay, epochs);
+        }
+    }
+
+    pub fn save_if_due<S: StateMachine>(
+        &mut self,
+        replay: &mut Replay<S>,
+        epochs: &[Arc<Configuration>],
+    ) {
+        let pays = || WRITES_MAX * self.bytes >= replay.executor.machine().snapshot_bytes();
+        if self.saved.1.elapsed() >= SAVE_EVERY && self.is_idle() && pays() {
+            self.save_now(replay, epochs);
+        }
+    }
+
+    pub fn save_at_end<S: StateMachine>(
+        &mut self,
+        replay: &mut Replay<S>,
+        epochs: &[Arc<Configuration>],
+    ) {
+        self.finish();
+        self.save_now(replay, epochs);
+        self.finish();
+    }
+
+    /// Waits for the image that is being written.
+    pub fn finish(&mut self) {
+        // If it panicked, the panic was logged.
+        let _ = self.writing.take().map(JoinHandle::join);
+    }
+
+    fn is_idle(&self) -> bool {
+        self.writing.as_ref().is_none_or(JoinHandle::is_finished)
+    }
+
+    fn save_now<S: StateMachine>(&mut self, replay: &mut Replay<S>, epochs: &[Arc<Configuration>]) {
+        if replay.executor.executed() > self.saved.0 && !replay.executor.machine().is_external() {
+            self.save(replay.executor.image_now(), replay, epochs);
+        }
+    }
+
+    /// `image` is that of the last decree.
+    fn save<S: StateMachine>(
+        &mut self,
+        image: Image,
+        replay: &Replay<S>,
+        epochs: &[Arc<Configuration>],
+    ) {
+        let (decree, file) = (image.decree(), self.file.clone());
+        let epoch = epoch_of(epochs, decree).expect("it has executed this decree");
+        let head = Head::new(epoch, decree, replay.executor.results());
+        self.on_installed(decree);
+        let work = move || {
+            if let Err(error) = write(&file, head, image) {
+                warn!(
+                    "{}: cannot save the state: {error}; a start will read more of the order",
+                    file.display()
+                );
+            }
+        };
+        let thread = Builder::new().name("snapshots".to_owned()).spawn(work);
+        self.writing = thread
+            .inspect_err(|error| warn!("cannot save the state: {error}"))
+            .ok();
+    }
+}
+
+impl Drop for Saving {
+    fn drop(&mut self) {
+        self.finish();
+    }
+}
+
+fn write(file: &Path, head: Head, mut image: Image) -> io::Result<()> {
+    let (mut writer, mut chunk) = (StateWriter::create(file, head)?, Vec::new());
+    while image.next(&mut chunk)? {
+        writer.write(&chunk)?;
+        chunk.clear();
+    }
+    writer.finish()
+}

@@ -1,0 +1,148 @@
+//! Passes the questions of one loop's links to the server or to the state machine's responder, and the
+//! answers back.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use twostep_net::{Body, LinkId, Net, WakeUp, queue};
+
+use super::exchanges::Exchanges;
+use super::shared::{Asker, Job, KeptOrder};
+use crate::execution::responder::{DIRECT_BYTES_MAX, Reply};
+use crate::order::direct::{Piece, Step};
+use crate::order::messages::{Answer, Content, PIECE_BYTES_MAX, Question, is_about_order};
+use crate::types::{ClientId, Party};
+
+/// The most questions under way, of all clients and of one. So pieces of the order take at most 128 MiB.
+const OPEN_MAX: usize = 128;
+const CLIENT_OPEN_MAX: usize = 32;
+/// A link that has more to send gets no piece.
+const QUEUED_BYTES_MAX: usize = 4 * PIECE_BYTES_MAX;
+
+pub(crate) struct OrderPort {
+    order: Arc<KeptOrder>,
+    sender: queue::Sender<(Asker, Answer)>,
+    answers: queue::Receiver<(Asker, Answer)>,
+    open: BTreeMap<ClientId, usize>,
+    exchanges: Exchanges,
+}
+
+impl OrderPort {
+    pub fn new(order: &Arc<KeptOrder>, waker: WakeUp) -> OrderPort {
+        let (sender, answers) = queue::bounded(OPEN_MAX, waker);
+        OrderPort {
+            order: Arc::clone(order),
+            sender,
+            answers,
+            open: BTreeMap::new(),
+            exchanges: Exchanges::new(),
+        }
+    }
+
+    /// Returns whether the message is a client's question about the order, or a direct one.
+    #[inline]
+    pub fn takes(&mut self, net: &mut Net, link: LinkId, from: Party, message: &[u8]) -> bool {
+        let (true, Party::Client(client)) = (is_about_order(message), from) else {
+            return false;
+        };
+        let asker = |id, exchange| Asker {
+            client,
+            link,
+            id,
+            exchange,
+        };
+        let (asker, at_once) = if let Some((id, question)) = Question::parse(message) {
+            let asker = asker(id, None);
+            (asker, self.ask(net, asker, question))
+        } else if let Some((id, piece)) = Piece::parse(message) {
+            let asker = asker(id, Some(piece.exchange));
+            (asker, self.on_piece(net, asker, piece))
+        } else {
+            return false;
+        };
+        match at_once {
+            Some(content) => send(net, asker, answer(content)),
+            None => *self.open.entry(client).or_default() += 1,
+        }
+        true
+    }
+
+    fn has_room(&self, net: &Net, asker: Asker) -> bool {
+        self.open
+            .get(&asker.client)
+            .is_none_or(|open| *open < CLIENT_OPEN_MAX)
+            && self.open.values().sum::<usize>() < OPEN_MAX
+            && net.queued_bytes(asker.link) < QUEUED_BYTES_MAX
+    }
+
+    /// None if the answer comes later.
+    fn ask(&self, net: &Net, asker: Asker, question: Question) -> Option<Content> {
+        let job = Job {
+            asker,
+            question,
+            answers: self.sender.clone(),
+        };
+        let is_taken = self.has_room(net, asker) && self.order.jobs.try_send(job).is_ok();
+        (!is_taken).then_some(Content::Busy)
+    }
+
+    /// None if the answer comes later.
+    fn on_piece(&mut self, net: &Net, asker: Asker, piece: Piece<'_>) -> Option<Content> {
+        let Some(responder) = &self.order.responder else {
+            return Some(Content::Lacks(0));
+        };
+        let name = (asker.link, piece.exchange);
+        let question = match piece.step {
+            Step::Whole | Step::First => Some(piece.bytes.to_vec()),
+            Step::Middle | Step::Last => self.exchanges.extended(&name, piece.bytes),
+            Step::More => {
+                let rest = self.exchanges.take(&name);
+                let piece = rest.map(|(answer, sent)| self.exchanges.piece(name, answer, sent));
+                return Some(piece.map_or(Content::Busy, Content::Bytes));
+            }
+        };
+        let Some(question) = question.filter(|_| self.has_room(net, asker)) else {
+            return Some(Content::Busy);
+        };
+        if matches!(piece.step, Step::First | Step::Middle) {
+            self.exchanges.keep(name, question, 0);
+            return Some(Content::Bytes(Vec::new()));
+        }
+        let clients = Arc::clone(&self.order.recent.lock().clients);
+        let may_write = !clients.is_read_only(asker.client) && !clients.has_revoked(asker.client);
+        let answers = self.sender.clone();
+        let reply = Reply::new(move |bytes| {
+            let bytes = bytes.filter(|bytes| bytes.len() <= DIRECT_BYTES_MAX);
+            // The port has room for the answers to all its questions.
+            let _ = answers.send((asker, answer(bytes.map_or(Content::Busy, Content::Bytes))));
+        });
+        responder.ask(question, may_write, reply);
+        None
+    }
+
+    pub fn send_answers(&mut self, net: &mut Net) {
+        while let Some((asker, mut answer)) = self.answers.receive() {
+            let open = self.open.remove(&asker.client).filter(|open| *open > 1);
+            self.open.extend(open.map(|open| (asker.client, open - 1)));
+            if let (Some(exchange), Content::Bytes(bytes)) = (asker.exchange, &mut answer.content) {
+                *bytes = self
+                    .exchanges
+                    .piece((asker.link, exchange), std::mem::take(bytes), 0);
+            }
+            send(net, asker, answer);
+        }
+    }
+}
+
+fn answer(content: Content) -> Answer {
+    Answer {
+        executed: 0,
+        content,
+    }
+}
+
+fn send(net: &mut Net, asker: Asker, answer: Answer) {
+    let (head, bytes) = answer.into_parts(asker.id);
+    // If the link is full or gone, the client asks again.
+    let _ = net.send_shared(asker.link, &head, &Body::from_vec(bytes), &[]);
+}

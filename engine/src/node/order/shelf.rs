@@ -1,0 +1,180 @@
+//! The files of the order. A *part* has the notes of consecutive decrees, and one segment of a
+//! journal with their bodies.
+//!
+//! | file | content |
+//! |---|---|
+//! | `D.notes` | records, from decree D on: `length u32 \| xxh3 u64 \| record`, in postcard's format |
+//! | `D.bodies` | a second name of the segment. So no body is written twice, and it outlives the journal |
+//!
+//! A damaged record ends its part. The learner then lacks the later decrees of that part, and others serve them.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::io::{self, Read, Seek, SeekFrom};
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::journal::archive::{EntryLocation, body_in};
+
+const HEADER_BYTES: usize = 4 + 8;
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum Record<'a> {
+    Decree {
+        decree: u64,
+        /// Of the body, as all learners count it.
+        length: usize,
+        note: &'a [u8],
+        #[serde(borrow)]
+        body: Place<'a>,
+    },
+    Certificate {
+        decree: u64,
+        bytes: &'a [u8],
+    },
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum Place<'a> {
+    /// An entry of the segment.
+    Entry {
+        salt: u64,
+        offset: usize,
+        bytes: usize,
+    },
+    /// The file system gives no second names.
+    Here(&'a [u8]),
+}
+
+impl Record<'_> {
+    pub fn write(&self, out: &mut Vec<u8>) {
+        let start = out.len();
+        out.extend([0; HEADER_BYTES]);
+        postcard::to_io(self, &mut *out).expect("memory takes any record");
+        let (header, record) = out[start..].split_at_mut(HEADER_BYTES);
+        let length = u32::try_from(record.len()).expect("a decree is far below 4 GiB");
+        header[..4].copy_from_slice(&length.to_le_bytes());
+        header[4..].copy_from_slice(&xxh3_64(record).to_le_bytes());
+    }
+}
+
+pub(super) fn notes_path(folder: &Path, first: u64) -> PathBuf {
+    folder.join(format!("{first:020}.notes"))
+}
+
+pub(super) fn bodies_path(folder: &Path, first: u64) -> PathBuf {
+    folder.join(format!("{first:020}.bodies"))
+}
+
+/// The first decrees of all parts. A part may lack one of its files.
+pub(super) fn list(folder: &Path) -> io::Result<BTreeSet<u64>> {
+    let first = |name: &str| {
+        name.strip_suffix(".notes")
+            .or(name.strip_suffix(".bodies"))?
+            .parse()
+            .ok()
+    };
+    let names = fs::read_dir(folder)?.flatten().map(|file| file.file_name());
+    Ok(names.filter_map(|name| first(name.to_str()?)).collect())
+}
+
+/// The notes of one part in memory.
+#[derive(Debug)]
+pub(super) struct Part {
+    pub first: u64,
+    notes: File,
+    /// The sound records so far.
+    bytes: Vec<u8>,
+    /// Where the records of the decrees begin, and those of the certificates.
+    decrees: Vec<usize>,
+    certificates: Vec<usize>,
+}
+
+impl Part {
+    pub fn open(folder: &Path, first: u64) -> io::Result<Part> {
+        let notes = File::open(notes_path(folder, first))?;
+        let mut part = Part {
+            first,
+            notes,
+            bytes: Vec::new(),
+            decrees: Vec::new(),
+            certificates: Vec::new(),
+        };
+        part.refresh()?;
+        Ok(part)
+    }
+
+    /// Reads the records that were added meanwhile.
+    pub fn refresh(&mut self) -> io::Result<()> {
+        let mut at = self.bytes.len();
+        self.notes.seek(SeekFrom::Start(at as u64))?;
+        let read = self.notes.read_to_end(&mut self.bytes);
+        while let Some((_, bytes)) = self
+            .frame(at)
+            .filter(|(check, bytes)| xxh3_64(bytes) == *check)
+        {
+            let next = at + HEADER_BYTES + bytes.len();
+            match postcard::from_bytes(bytes) {
+                Ok(Record::Decree { decree, .. }) if decree == self.end() => self.decrees.push(at),
+                Ok(Record::Certificate { .. }) => self.certificates.push(at),
+                _ => break,
+            }
+            at = next;
+        }
+        self.bytes.truncate(at);
+        read.map(drop)
+    }
+
+    /// The decree after its last one.
+    pub fn end(&self) -> u64 {
+        self.first + self.decrees.len() as u64
+    }
+
+    pub fn memory(&self) -> usize {
+        self.bytes.len()
+    }
+
+    fn frame(&self, at: usize) -> Option<(u64, &[u8])> {
+        let (length, rest) = self.bytes[at..].split_first_chunk()?;
+        let (check, rest) = rest.split_first_chunk()?;
+        Some((
+            u64::from_le_bytes(*check),
+            rest.get(..u32::from_le_bytes(*length) as usize)?,
+        ))
+    }
+
+    fn record(&self, at: usize) -> Option<Record<'_>> {
+        postcard::from_bytes(self.frame(at)?.1).ok()
+    }
+
+    pub fn decree(&self, decree: u64) -> Option<Record<'_>> {
+        let place = usize::try_from(decree.checked_sub(self.first)?).ok()?;
+        self.record(*self.decrees.get(place)?)
+    }
+
+    /// The oldest certificate from this decree on.
+    pub fn certificate(&self, from: u64) -> Option<&[u8]> {
+        self.certificates
+            .iter()
+            .find_map(|at| match self.record(*at)? {
+                Record::Certificate { decree, bytes } if decree >= from => Some(bytes),
+                _ => None,
+            })
+    }
+}
+
+/// Appends the body that an entry of a segment holds. Returns false if the entry is damaged.
+pub(super) fn read_body(
+    segment: &File,
+    place: EntryLocation,
+    scratch: &mut Vec<u8>,
+    out: &mut Vec<u8>,
+) -> bool {
+    scratch.resize(place.bytes, 0);
+    let read = segment.read_exact_at(scratch, place.offset as u64);
+    let body = body_in(scratch, place).filter(|_| read.is_ok());
+    body.map(|(_, body)| out.extend_from_slice(body)).is_some()
+}

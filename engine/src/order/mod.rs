@@ -1,0 +1,103 @@
+//! How a client reads the order from the learners, without trust in any of them (protocol.md
+//! section 14). No part of this has a clock or a socket, so the simulator runs it, too.
+//!
+//! | file | content |
+//! |---|---|
+//! | `messages` | questions and answers. They pass the replica by |
+//! | `answers` | what a learner answers |
+//! | `reader` | digests from f+1 learners, and the bytes from one of them |
+//! | `replay` | executes what was read, and compares the results with certified checkpoints |
+//!
+//! `node/order/` keeps the order on disk.
+
+pub mod answers;
+pub mod direct;
+pub mod messages;
+pub mod reader;
+pub mod replay;
+
+use std::sync::Arc;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use twostep_net::pool::Pool;
+use twostep_protocol::certificates::CertificateVerifier;
+
+use self::messages::{Answer, Content, Question, Topic};
+use crate::configuration::Configuration;
+use crate::message::wire::{self, Bounds};
+use crate::message::{Certificate, Message, SignedCheckpoint};
+use crate::types::{Decree, NodeId};
+
+/// The learners of the present epoch, as one who asks reaches them.
+pub trait Learners {
+    /// The present epoch, and its leader.
+    fn view(&self) -> (Arc<Configuration>, NodeId);
+
+    /// None if no answer comes in time.
+    fn ask(&self, node: NodeId, question: Question) -> impl Future<Output = Option<Answer>>;
+
+    /// Waits for some milliseconds.
+    fn pause(&self) -> impl Future<Output = ()>;
+}
+
+/// The oldest certificate from this decree on that some learner shows. `epochs` begins with the first.
+pub async fn certificate_from(
+    learners: &impl Learners,
+    epochs: &[Arc<Configuration>],
+    from: Decree,
+) -> Option<Certificate> {
+    let question = Question::about(Topic::Certificate, from.0);
+    let answers = ask_most(learners, question).await.into_iter();
+    let certificates = answers.filter_map(|(_, bytes)| read_certificate(epochs, &bytes));
+    let certificates = certificates.filter(|certificate| certificate.decree >= from);
+    certificates.min_by_key(|certificate| certificate.decree)
+}
+
+/// The bytes that all learners but f send.
+pub async fn ask_most(learners: &impl Learners, question: Question) -> Vec<(NodeId, Vec<u8>)> {
+    let (configuration, _) = learners.view();
+    let nodes = configuration.learners();
+    let ask = async |node| Some((node, learners.ask(node, question).await?));
+    let asked: FuturesUnordered<_> = nodes.iter().map(ask).collect();
+    let answers = asked.filter_map(std::future::ready);
+    let answers: Vec<_> = answers
+        .take(nodes.len() - configuration.f())
+        .collect()
+        .await;
+    let bytes = answers
+        .into_iter()
+        .filter_map(|(node, answer)| match answer.content {
+            Content::Bytes(bytes) => Some((node, bytes)),
+            _ => None,
+        });
+    bytes.collect()
+}
+
+pub fn write_certificate(certificate: &Certificate) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    wire::encode(&Message::Certificate(certificate.clone()), &mut bytes);
+    bytes
+}
+
+/// None unless a quorum of the epoch of its decree has signed it. In mode `crash` nobody signs.
+pub fn read_certificate(epochs: &[Arc<Configuration>], bytes: &[u8]) -> Option<Certificate> {
+    epochs.iter().find_map(|epoch| {
+        let decoded = wire::decode(bytes, &Pool::new(0), &Bounds::of(epoch));
+        let Ok(Message::Certificate(certificate)) = decoded else {
+            return None;
+        };
+        epoch_of(epochs, certificate.decree).filter(|of| of.epoch() == epoch.epoch())?;
+        let (quorum, every) = (epoch.quorums().checkpoint, epoch.limits().checkpoint_every);
+        let claims: Vec<SignedCheckpoint> = certificate.claims().collect();
+        CertificateVerifier::new(epoch, quorum, every)
+            .prove(&claims)
+            .ok()?;
+        Some(certificate)
+    })
+}
+
+/// The epoch that has ordered a decree, unless that is later than all these.
+pub fn epoch_of(epochs: &[Arc<Configuration>], decree: Decree) -> Option<&Arc<Configuration>> {
+    epochs.iter().rfind(|epoch| epoch.base() < decree)
+}

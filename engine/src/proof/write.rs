@@ -1,0 +1,225 @@
+//! Writes a proof from what the learners serve.
+
+use std::io::{self, Write};
+use std::sync::Arc;
+
+use thiserror::Error;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::frames::{
+    BEGIN, BIRTH, BODY, CERTIFICATE, CLUSTER, MAGIC, VALUE, bare_body, write_frame,
+};
+use crate::client::{Client, FollowError, ReadError, StreamStart};
+use crate::configuration::{Configuration, FIRST_VERSION};
+use crate::discovery::pages::encode_birth;
+use crate::message::{Birth, Certificate};
+use crate::node::client_folder::ClientFolderError;
+use crate::node::{ClientFolder, ClusterFile};
+use crate::order::{Learners, certificate_from, epoch_of, write_certificate};
+use crate::quorum::FaultModel;
+use crate::types::{Decree, Digest};
+
+/// How often it asks for a certificate that should exist.
+const ATTEMPTS_MAX: usize = 500;
+
+/// Why there is no proof.
+#[derive(Debug, Error)]
+#[non_exhaustive]
+#[allow(missing_docs, reason = "the names of the fields say it")]
+pub enum ProofError {
+    #[error(transparent)]
+    Follow(#[from] FollowError),
+    #[error(transparent)]
+    Folder(#[from] ClientFolderError),
+    #[error("the range from decree {0} to decree {1} is empty")]
+    Empty(Decree, Decree),
+    #[error(
+        "in mode crash the nodes sign only the end of an epoch, so no proof reaches beyond decree {0}"
+    )]
+    Unsigned(Decree),
+    #[error("the learners keep no checkpoint before decree {0}; begin later, or with `oldest`")]
+    NoBeginning(Decree),
+    #[error("the learners certify no checkpoint after decree {0}; see `twostep status`")]
+    NoEnd(Decree),
+    #[error("cannot write the proof: {0}")]
+    Io(#[from] io::Error),
+}
+
+struct Prover<'a> {
+    client: &'a Client,
+    folder: &'a ClientFolder,
+    epochs: Vec<Arc<Configuration>>,
+    births: Vec<Birth>,
+}
+
+/// Writes a proof of the decrees from `start` up to `until`, or up to the newest one. `folder` is that
+/// of `client`. If no checkpoint covers the range yet, it lets the cluster order empty requests up to one.
+///
+/// # Errors
+/// [`ProofError`]. What was written so far proves nothing.
+pub async fn write(
+    (client, folder): (&Client, &ClientFolder),
+    start: StreamStart,
+    until: Option<Decree>,
+    out: &mut impl Write,
+) -> Result<(), ProofError> {
+    let newest = client.newest_decree().await?;
+    let until = until.unwrap_or(newest);
+    if client.view().0.version() == FIRST_VERSION {
+        return Err(FollowError::Unsupported.into());
+    }
+    if until > newest {
+        return Err(FollowError::Beyond {
+            wanted: until,
+            newest,
+        }
+        .into());
+    }
+    let first = match start {
+        StreamStart::Oldest if newest > Decree::NONE => {
+            Decree(client.follow(start).await?.read().await?[0].note.decree)
+        }
+        StreamStart::At(decree) => decree.max(Decree(1)),
+        StreamStart::Oldest | StreamStart::Newest => newest.max(Decree(1)),
+    };
+    if first > newest.next() {
+        return Err(FollowError::Beyond {
+            wanted: first,
+            newest,
+        }
+        .into());
+    }
+    if first > until {
+        return Err(ProofError::Empty(first, until));
+    }
+    let mut prover = Prover {
+        client,
+        folder,
+        epochs: Vec::new(),
+        births: Vec::new(),
+    };
+    let end = prover.end(until).await?;
+    let (begin, chain) = prover
+        .beginning(first, start == StreamStart::Oldest)
+        .await?;
+    if begin >= until {
+        return Err(ProofError::NoBeginning(until));
+    }
+    let text = ClusterFile::load(&folder.cluster.path)
+        .map_err(ClientFolderError::from)?
+        .text();
+    out.write_all(MAGIC)?;
+    write_frame(
+        out,
+        CLUSTER,
+        &[&xxh3_64(text.as_bytes()).to_le_bytes(), text.as_bytes()],
+    )?;
+    for birth in prover
+        .births
+        .iter()
+        .filter(|birth| birth.certificate.decree < end.decree)
+    {
+        write_frame(out, BIRTH, &[&encode_birth(birth)])?;
+    }
+    write_frame(out, BEGIN, &[&begin.0.to_le_bytes(), &chain.0])?;
+    let mut follower = client.follow(StreamStart::At(begin.next())).await?;
+    loop {
+        for one in follower.read().await? {
+            let decree = Decree(one.note.decree);
+            if (first..=until).contains(&decree) {
+                write_frame(out, BODY, &[&bare_body(&one.batch)])?;
+            } else {
+                write_frame(out, VALUE, &[&one.note.value])?;
+            }
+            if decree == end.decree {
+                return Ok(write_frame(out, CERTIFICATE, &[&write_certificate(&end)])?);
+            }
+        }
+    }
+}
+
+impl Prover<'_> {
+    fn follow_epochs(&mut self) -> Result<(), ProofError> {
+        if self.epochs.len() <= self.client.view().0.epoch().0 as usize {
+            let (later, known) = (self.client.cluster().births, self.folder.births());
+            self.epochs = self.folder.epochs_with(&later)?;
+            let later = later
+                .iter()
+                .filter(|birth| birth.epoch.0 as usize >= known.len());
+            self.births = known.iter().chain(later).cloned().collect();
+        }
+        Ok(())
+    }
+
+    fn is_signed(&self, certificate: &Certificate) -> bool {
+        let epoch = epoch_of(&self.epochs, certificate.decree);
+        epoch.is_some_and(|epoch| epoch.model() != FaultModel::Crash)
+    }
+
+    /// A signed certificate from this decree on.
+    async fn end(&mut self, until: Decree) -> Result<Certificate, ProofError> {
+        for _ in 0..ATTEMPTS_MAX {
+            self.follow_epochs()?;
+            let shown = certificate_from(self.client, &self.epochs, until).await;
+            let births = self.births.iter().map(|birth| &birth.certificate);
+            let all = shown.iter().filter(|one| self.is_signed(one)).chain(births);
+            if let Some(found) = all
+                .filter(|one| one.decree >= until)
+                .min_by_key(|one| one.decree)
+            {
+                return Ok(found.clone());
+            }
+            let present = &self.epochs[self.epochs.len() - 1];
+            if present.model() == FaultModel::Crash {
+                return Err(ProofError::Unsigned(present.base()));
+            }
+            self.order_up_to_checkpoint(until, present.limits().checkpoint_every)
+                .await?;
+            self.client.pause().await;
+        }
+        Err(ProofError::NoEnd(until))
+    }
+
+    async fn order_up_to_checkpoint(&self, until: Decree, every: u64) -> Result<(), FollowError> {
+        let mut newest = self.client.newest_decree().await?.0;
+        while newest < until.0.next_multiple_of(every) {
+            newest = match self.client.order(Vec::new()).await {
+                Ok(answer) => answer.decree.0,
+                Err(ReadError::NoAnswer) => newest + 1,
+                Err(error) => return Err(error.into()),
+            };
+        }
+        Ok(())
+    }
+
+    /// A decree before `first` with its chain. If it `may_be_later`, the next one that is known.
+    async fn beginning(
+        &self,
+        first: Decree,
+        may_be_later: bool,
+    ) -> Result<(Decree, Digest), ProofError> {
+        let epoch = epoch_of(&self.epochs, first).unwrap_or(&self.epochs[0]);
+        let origin = (
+            epoch.base(),
+            epoch.origin().map_or(Digest::ZERO, |origin| origin.chain),
+        );
+        let (every, before) = (epoch.limits().checkpoint_every, first.0 - 1);
+        // A learner may have adopted a later certificate in place of one.
+        let candidates = [0, every, epoch.limits().window]
+            .map(|back| (before / every * every).saturating_sub(back));
+        for from in if may_be_later {
+            vec![before]
+        } else {
+            candidates.to_vec()
+        } {
+            if from <= origin.0.0 {
+                return Ok(origin);
+            }
+            let found = certificate_from(self.client, &self.epochs, Decree(from)).await;
+            if let Some(found) = found.filter(|found| may_be_later || found.decree < first) {
+                return Ok((found.decree, found.chain));
+            }
+        }
+        Err(ProofError::NoBeginning(first))
+    }
+}

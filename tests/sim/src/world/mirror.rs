@@ -1,0 +1,283 @@
+//! The simulator's mirror reads the order from the learners, and executes it. Lying learners lie to it,
+//! too. It changes nothing in the world.
+
+use std::cell::RefCell;
+use std::pin::pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+
+use twostep_engine::configuration::Configuration;
+use twostep_engine::execution::executor::Executor;
+use twostep_engine::execution::state_machine::StateMachine;
+use twostep_engine::order::Learners;
+use twostep_engine::order::answers::{Saved, answer};
+use twostep_engine::order::messages::{Answer, Content, Question};
+use twostep_engine::order::reader::{Missing, Reader};
+use twostep_engine::order::replay::Replay;
+use twostep_engine::quorum::FaultModel;
+use twostep_engine::types::{ClientId, Decree, NodeId, Regency};
+
+use super::World;
+use crate::checkers::{Finding, Property, found};
+use crate::random::Random;
+
+/// What each learner keeps for the mirror. Bytes.
+const STREAM_BYTES: usize = 16 << 20;
+const PER_MILLE: u64 = 200;
+/// The events between two of its turns.
+const EVENTS: u32 = 200;
+
+pub(super) struct SimMirror {
+    reader: Reader,
+    replay: Replay<Box<dyn StateMachine>>,
+    random: Random,
+    events: u32,
+    /// Learners have no disk for the order here, so one that restarts loses it.
+    is_gone: bool,
+    /// Other checkers name the cause, so this is reported last.
+    finding: Option<Finding>,
+}
+
+impl SimMirror {
+    pub fn draw(
+        seed: u64,
+        first: &Arc<Configuration>,
+        executor: impl FnOnce() -> Executor<Box<dyn StateMachine>>,
+    ) -> Option<SimMirror> {
+        let mut random = Random::fork(seed, "mirror");
+        random.chance(PER_MILLE).then(|| {
+            let mut executor = executor();
+            executor.keep_stream(STREAM_BYTES);
+            let reader = Reader::new(1, random.count(0, 9));
+            SimMirror {
+                reader,
+                replay: Replay::new(first, executor),
+                random,
+                events: 0,
+                is_gone: false,
+                finding: None,
+            }
+        })
+    }
+}
+
+struct Asked<'a, 'f> {
+    world: &'a World<'f>,
+    random: RefCell<&'a mut Random>,
+    lies: RefCell<u64>,
+}
+
+struct NoDisk;
+
+impl Saved for NoDisk {
+    fn note(&mut self, _: u64) -> Option<(&[u8], usize)> {
+        None
+    }
+
+    fn body(&mut self, _: u64, _: &mut Vec<u8>) -> bool {
+        false
+    }
+
+    fn next_after(&self, _: u64) -> Option<u64> {
+        None
+    }
+
+    fn expects(&self, _: u64) -> bool {
+        false
+    }
+
+    fn other(&mut self, _: Question) -> Option<Vec<u8>> {
+        None
+    }
+}
+
+impl Learners for Asked<'_, '_> {
+    fn view(&self) -> (Arc<Configuration>, NodeId) {
+        let configuration = &self.world.configuration;
+        (Arc::clone(configuration), configuration.leader(Regency(0)))
+    }
+
+    async fn ask(&self, node: NodeId, question: Question) -> Option<Answer> {
+        let (world, mut random) = (self.world, self.random.borrow_mut());
+        if world.nodes[node].machine.is_none() || random.chance(50) {
+            return None;
+        }
+        let tell = |question| {
+            answer(
+                world.executor(node).stream(),
+                &mut NoDisk,
+                ClientId([0; 16]),
+                question,
+            )
+        };
+        let configuration = &world.configuration;
+        let liars = configuration
+            .learners()
+            .iter()
+            .filter(|one| world.byzantine.contains(*one));
+        if configuration.model() == FaultModel::Crash
+            || !liars.take(configuration.f()).any(|one| one == node)
+        {
+            return Some(tell(question));
+        }
+        *self.lies.borrow_mut() += 1;
+        let mut told = tell(question);
+        match (random.below(7), &mut told.content) {
+            (0, Content::Bytes(bytes)) if !bytes.is_empty() => {
+                let place = random.count(0, bytes.len() - 1);
+                bytes[place] ^= 1;
+            }
+            (1, Content::Bytes(bytes)) => bytes.truncate(random.count(0, bytes.len())),
+            (2, content) => *content = Content::Lacks(u64::MAX),
+            (3, content) => *content = Content::Withheld,
+            // All liars tell this one alike.
+            (4 | 5, _) => {
+                told = tell(Question {
+                    decree: question.decree + 1,
+                    ..question
+                });
+            }
+            _ => told.executed = u64::MAX,
+        }
+        Some(told)
+    }
+
+    async fn pause(&self) {}
+}
+
+/// Nothing here waits, so each future ends by polls alone.
+fn complete<T>(future: impl Future<Output = T>) -> T {
+    let mut future = pin!(future);
+    loop {
+        if let Poll::Ready(done) = future
+            .as_mut()
+            .poll(&mut Context::from_waker(Waker::noop()))
+        {
+            return done;
+        }
+    }
+}
+
+impl World<'_> {
+    /// The executor of a node that starts.
+    pub(super) fn new_executor(&self) -> Executor<Box<dyn StateMachine>> {
+        let mut executor = self.factory.executor(&self.epochs.clusters[0]);
+        if self.mirror.is_some() {
+            executor.keep_stream(STREAM_BYTES);
+        }
+        executor
+    }
+
+    /// An event was handled.
+    pub(super) fn tend_mirror(&mut self) {
+        if let Some(mirror) = &mut self.mirror {
+            mirror.events += 1;
+            if mirror.events % EVENTS == 0 {
+                self.let_mirror_read();
+            }
+        }
+    }
+
+    fn let_mirror_read(&mut self) {
+        if let Some(mut mirror) = self
+            .mirror
+            .take_if(|one| !one.is_gone && one.finding.is_none())
+        {
+            mirror.finding = self.read_for(&mut mirror).err();
+            self.mirror = Some(mirror);
+        }
+    }
+
+    fn read_for(&mut self, mirror: &mut SimMirror) -> Result<(), Finding> {
+        let asked = Asked {
+            world: self,
+            random: RefCell::new(&mut mirror.random),
+            lies: RefCell::new(0),
+        };
+        let read = complete(mirror.reader.read(&asked, true));
+        let lies = asked.lies.into_inner();
+        self.reached.note_times("lie to a mirror", lies);
+        let decrees = match read {
+            Ok(decrees) => decrees,
+            Err(Missing::Withheld) => {
+                return found(
+                    Property::Conduct,
+                    "a mirror believes that it may not read".to_owned(),
+                );
+            }
+            Err(Missing::Gone { .. }) => return self.judge_gone(mirror),
+        };
+        self.reached
+            .note_times("decree at a mirror", decrees.len() as u64);
+        for one in decrees {
+            let decree = mirror.replay.executor.executed().next();
+            if one.note.decree != decree.0 {
+                return found(
+                    Property::Order,
+                    format!("a mirror got decree {} as {decree}", one.note.decree),
+                );
+            }
+            let executed = mirror.replay.execute(&one, &self.epochs.clusters);
+            let own = mirror.replay.executor.stream().lock();
+            if executed.is_err()
+                || own
+                    .since(decree.0)
+                    .and_then(|mut all| all.next())
+                    .is_none_or(|own| own.note != one.note)
+            {
+                return found(
+                    Property::Divergence,
+                    format!("a mirror executes decree {decree} otherwise than its note says"),
+                );
+            }
+        }
+        Ok(())
+    }
+
+    /// Learners that lack a decree must not outvote those that have it.
+    fn judge_gone(&mut self, mirror: &mut SimMirror) -> Result<(), Finding> {
+        let decree = mirror.reader.next_decree();
+        let has_it = |node: &NodeId| {
+            let recent = self.executor(*node).stream().lock();
+            recent
+                .since(decree)
+                .is_some_and(|mut all| all.next().is_some())
+        };
+        let holders = self.live_learners().iter().filter(has_it).count();
+        if holders >= self.configuration.quorums().reply {
+            return found(
+                Property::Conduct,
+                format!("a mirror calls decree {decree} gone, but {holders} learners have it"),
+            );
+        }
+        mirror.is_gone = true;
+        self.reached.note("decree gone for a mirror");
+        Ok(())
+    }
+
+    /// The mirror reads to the end. Returns its state, if it gets to this decree.
+    pub(super) fn final_mirror(
+        &mut self,
+        top: Decree,
+    ) -> Result<Option<twostep_engine::Digest>, Finding> {
+        for _ in 0..100 {
+            if self
+                .mirror
+                .as_ref()
+                .is_some_and(|mirror| mirror.reader.next_decree() <= top.0)
+            {
+                self.let_mirror_read();
+            }
+        }
+        let Some(mirror) = &mut self.mirror else {
+            return Ok(None);
+        };
+        mirror.finding.take().map_or(Ok(()), Err)?;
+        // At the end of an epoch the learners may be in the next one already.
+        let is_current =
+            mirror.replay.executor.executed() == top && top > self.configuration.base();
+        self.reached
+            .note_times("mirror compared at the end", is_current.into());
+        Ok(is_current.then(|| mirror.replay.executor.state_digest()))
+    }
+}

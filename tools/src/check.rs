@@ -1,0 +1,122 @@
+//! `twostep check`: verifies a proof of the order, or judges the histories of clients.
+
+use std::fs::File;
+use std::io::{self, BufReader, BufWriter, Read, Seek, Write};
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::time::Instant;
+
+use anyhow::{Context, Result, bail};
+use clap::Args;
+use serde_json::json;
+use twostep_crypto::ClusterId;
+use twostep_engine::proof::{self, ProvenRequest};
+
+use crate::numbers::grouped;
+
+#[derive(Args)]
+pub struct CheckArgs {
+    /// A proof that `client follow --proof` wrote, or the history that `bench --history` wrote. Give
+    /// several histories if clients on one machine called the same cluster at the same time
+    #[arg(required = true, value_name = "FILE")]
+    files: Vec<PathBuf>,
+    /// For a proof: the id of the cluster, from somebody whom you trust. `twostep cluster show` prints it
+    #[arg(long, value_name = "ID")]
+    id: Option<ClusterId>,
+    /// For a proof: print its operations, too, once it is verified
+    #[arg(long, requires = "id")]
+    list: bool,
+    /// Print lines of JSON
+    #[arg(long)]
+    json: bool,
+}
+
+pub fn run(args: &CheckArgs) -> Result<ExitCode> {
+    if let Some(id) = args.id {
+        for path in &args.files {
+            verify(args, path, id).with_context(|| path.display().to_string())?;
+        }
+        return Ok(ExitCode::SUCCESS);
+    }
+    if let Some(path) = args.files.iter().find(|path| is_proof(path)) {
+        bail!(
+            "{}: this is a proof; name its cluster with --id",
+            path.display()
+        );
+    }
+    #[cfg(feature = "lab")]
+    return crate::lab::check::run(&args.files, args.json);
+    #[cfg(not(feature = "lab"))]
+    bail!(
+        "this twostep checks only proofs, with --id; build it with `--features lab` for histories"
+    )
+}
+
+/// A pipe cannot be read twice, so it counts as a history.
+pub fn is_proof(path: &Path) -> bool {
+    let mut beginning = Vec::new();
+    let read = path.is_file()
+        && File::open(path)
+            .and_then(|file| file.take(64).read_to_end(&mut beginning))
+            .is_ok();
+    read && proof::is_proof(&beginning)
+}
+
+fn verify(args: &CheckArgs, path: &Path, id: ClusterId) -> Result<()> {
+    let (input, began) = (BufReader::new(File::open(path)?), Instant::now());
+    let proven = if args.list {
+        // Nothing is printed before the whole proof is verified.
+        let (mut lines, mut written) = (BufWriter::new(tempfile::tempfile()?), Ok(()));
+        let proven = proof::check(input, id, |one| {
+            if written.is_ok() {
+                written = writeln!(lines, "{}", line(&one, args.json));
+            }
+        })?;
+        let mut lines = written
+            .and_then(|()| Ok(lines.into_inner()?))
+            .context("no room for the list")?;
+        lines.rewind()?;
+        crate::printed(io::copy(&mut lines, &mut io::stdout()).map(drop));
+        proven
+    } else {
+        proof::check(input, id, |_| {})?
+    };
+    let (first, last, epochs, operations) = (
+        proven.first.0,
+        proven.last.0,
+        proven.epochs,
+        proven.operations,
+    );
+    if args.json {
+        let seconds = began.elapsed().as_secs_f64();
+        print_line!(
+            "{}",
+            json!({"first": first, "last": last, "epochs": epochs, "operations": operations, "seconds": seconds})
+        );
+    } else {
+        print_line!(
+            "verified: decrees {first} to {last}; epochs: {epochs}; operations: {}",
+            grouped(operations)
+        );
+    }
+    Ok(())
+}
+
+fn line(one: &ProvenRequest<'_>, is_json: bool) -> String {
+    let (decree, index, client, session, seq) = (
+        one.decree.0,
+        one.index,
+        one.client,
+        one.session.to_string(),
+        one.seq.0,
+    );
+    if is_json {
+        let operation = hex::encode(one.operation);
+        return json!({"decree": decree, "index": index, "client": client, "session": session, "seq": seq, "part": one.is_part, "operation": operation}).to_string();
+    }
+    let part = if one.is_part { "part  " } else { "" };
+    format!(
+        "{decree}.{index}  {client}  {session} #{seq}  {part}{}",
+        one.operation.escape_ascii()
+    )
+}

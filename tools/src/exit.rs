@@ -1,0 +1,120 @@
+//! The exit statuses by which scripts tell failures apart. Their numbers are those of `sysexits.h`.
+
+use std::fmt;
+
+use twostep_engine::client::{
+    AdminError, CallError, CallRefused, ConnectError, OpenError, PoolError, ReadError, SessionError,
+};
+use twostep_engine::passive::PassiveError;
+use twostep_engine::store::key_value::KeyValueError;
+use twostep_engine::store::recipes::RecipeError;
+
+/// Why a command has no result.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Status {
+    /// Nothing has changed, and a repeat would not help.
+    Refused = 65,
+    /// Nothing has changed. Try again.
+    Busy = 69,
+    /// It may have been executed.
+    Unknown = 74,
+    /// The lease of a guarded command has ended.
+    Lost = 75,
+    /// Anything else, in commands whose status 1 means "absent".
+    Failed = 78,
+}
+
+/// An error with its own status.
+#[derive(Debug)]
+pub struct Failure(pub Status, pub String);
+
+impl fmt::Display for Failure {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str(&self.1)
+    }
+}
+
+impl std::error::Error for Failure {}
+
+impl Status {
+    /// None if the cluster has no part in the error.
+    pub fn of(error: &anyhow::Error) -> Option<Status> {
+        error.chain().find_map(|cause| {
+            let mut kinds = [
+                cause.downcast_ref().map(|Failure(status, _)| *status),
+                cause.downcast_ref().map(Status::of_recipe),
+                cause.downcast_ref().map(of_pool),
+                cause.downcast_ref().map(of_call),
+                cause.downcast_ref().map(of_read),
+                cause.downcast_ref().map(of_session),
+                cause.downcast_ref().map(of_admin),
+                cause.downcast_ref().and_then(of_passive),
+                matches!(cause.downcast_ref(), Some(ConnectError::Unreachable(_)))
+                    .then_some(Status::Busy),
+            ]
+            .into_iter();
+            kinds.find_map(|kind| kind)
+        })
+    }
+
+    pub fn of_recipe(error: &RecipeError) -> Status {
+        match error {
+            RecipeError::Lost => Status::Lost,
+            RecipeError::Refused(KeyValueError::Cached | KeyValueError::WriterWaits) => {
+                Status::Busy
+            }
+            RecipeError::Ttl(_) | RecipeError::Refused(_) => Status::Refused,
+            RecipeError::Call(error) => of_pool(error),
+            RecipeError::Read(error) => of_read(error),
+            RecipeError::Reply(_) => Status::Failed,
+        }
+    }
+}
+
+fn of_pool(error: &PoolError) -> Status {
+    match error {
+        PoolError::Unknown => Status::Unknown,
+        PoolError::Aborted => Status::Busy,
+        PoolError::Session(error) => of_session(error),
+        PoolError::Call(error) => of_call(error),
+    }
+}
+
+fn of_call(error: &CallError) -> Status {
+    match error {
+        CallError::Busy { .. }
+        | CallError::Refused(CallRefused::TooManySessions | CallRefused::WouldBlock) => {
+            Status::Busy
+        }
+        CallError::Rejected(_) | CallError::Refused(_) => Status::Refused,
+        CallError::ReplyGone { .. } | CallError::Unknown { .. } | CallError::Stopped => {
+            Status::Unknown
+        }
+    }
+}
+
+fn of_read(error: &ReadError) -> Status {
+    match error {
+        ReadError::NoAnswer | ReadError::Refused(_) => Status::Refused,
+        ReadError::NoSession(_) | ReadError::NotOrdered(_) | ReadError::Stopped => Status::Busy,
+    }
+}
+
+fn of_session(error: &SessionError) -> Status {
+    match error {
+        SessionError::Open(OpenError::Rejected(_)) => Status::Refused,
+        _ => Status::Busy,
+    }
+}
+
+fn of_admin(error: &AdminError) -> Status {
+    match error {
+        AdminError::Refused(_) => Status::Refused,
+        AdminError::Call(error) => of_call(error),
+        AdminError::Answer(_) => Status::Unknown,
+    }
+}
+
+fn of_passive(error: &PassiveError) -> Option<Status> {
+    matches!(error, PassiveError::Store(..) | PassiveError::Outvoted(_)).then_some(Status::Unknown)
+}

@@ -1,0 +1,152 @@
+//! `twostep mirror`: a replica of the store or of an ABCI application that is no member.
+
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::thread;
+use std::time::Duration;
+
+use anyhow::{Context, Result, anyhow};
+use clap::Args;
+use http_body_util::{BodyExt, Full, Limited};
+use hyper::Request;
+use hyper::body::Bytes;
+use hyper::client::conn::http1;
+use hyper::header::HOST;
+use hyper_util::rt::TokioIo;
+use tokio::net::TcpStream;
+use twostep_engine::node::program::start_log;
+use twostep_engine::store::key_value::KeyValue;
+use twostep_engine::{ClientFolder, Decree, Mirror, StateMachine, StateTrouble};
+
+use crate::interrupt::Interrupt;
+
+const ANSWER_BYTES_MAX: usize = 256 << 20;
+
+#[derive(Args)]
+pub struct MirrorArgs {
+    /// The folder of a client, such as client-0. A read-only client is enough
+    #[arg(long, value_name = "DIR")]
+    cluster: PathBuf,
+    /// The folder for the mirror's snapshots. It is made if it does not exist
+    #[arg(long, value_name = "DIR")]
+    dir: PathBuf,
+    /// Serve /metrics, /healthz, /readyz, /status, /digest and /query at this address. It asks for no
+    /// password, so use a private one such as 127.0.0.1:27300
+    #[arg(long, value_name = "ADDR")]
+    ops: Option<SocketAddr>,
+    /// Run the ABCI application at this address in place of the store: tcp://HOST:PORT or unix:///PATH.
+    /// Put the nodes' genesis.json or app_state.json into the mirror's folder
+    #[arg(long, value_name = "URL")]
+    abci: Option<String>,
+}
+
+pub fn run(args: &MirrorArgs) -> Result<ExitCode> {
+    for (flag, folder) in [("--cluster", &args.cluster), ("--dir", &args.dir)] {
+        let is_node = folder.join("config.toml").exists();
+        anyhow::ensure!(
+            !is_node,
+            "{flag}: {} is the folder of a node; a mirror needs that of a client, and one of its own",
+            folder.display()
+        );
+    }
+    let (log, _) = start_log("info")?;
+    let ended = start(args, ClientFolder::load(&args.cluster)?);
+    log.flush();
+    ended.map(|()| ExitCode::SUCCESS)
+}
+
+fn start(args: &MirrorArgs, client: ClientFolder) -> Result<()> {
+    match &args.abci {
+        None => follow(args, client, |_| Ok(KeyValue::new()), || {}),
+        #[cfg(feature = "abci")]
+        Some(url) => {
+            use twostep_adapters::abci::{AbciMachine, AbciOptions};
+            use twostep_engine::node::{ClusterFile, Stall};
+            let first = ClusterFile::load(&client.cluster.path)?.configuration;
+            let (options, stall) = (
+                AbciOptions::of_mirror(&args.dir, url, &first)?,
+                Stall::default(),
+            );
+            let waiting = stall.clone();
+            follow(
+                args,
+                client,
+                |_| AbciMachine::open(options, waiting),
+                move || stall.interrupt(),
+            )
+        }
+        #[cfg(not(feature = "abci"))]
+        Some(_) => anyhow::bail!("--abci: build twostep with `--features abci`"),
+    }
+}
+
+/// `interrupt` ends a wait of the state machine.
+fn follow<S: StateMachine + 'static>(
+    args: &MirrorArgs,
+    client: ClientFolder,
+    make: impl FnOnce(&Path) -> Result<S, StateTrouble>,
+    interrupt: impl FnOnce() + Send + 'static,
+) -> Result<()> {
+    let mirror = Mirror::open(client, &args.dir, make)?;
+    let (handle, signal) = (mirror.handle(), Interrupt::install()?);
+    #[cfg(feature = "ops")]
+    if let Some(address) = args.ops {
+        print_line!("the operations port is at {}", handle.serve(address)?);
+    }
+    anyhow::ensure!(
+        cfg!(feature = "ops") || args.ops.is_none(),
+        "--ops: build twostep with `--features ops`"
+    );
+    thread::Builder::new().spawn(move || {
+        let mut was_ready = false;
+        while !signal.is_raised() {
+            let status = handle.status();
+            if status.not_ready.is_none() && !std::mem::replace(&mut was_ready, true) {
+                print_line!("READY at decree {}", status.executed);
+            }
+            thread::sleep(Duration::from_millis(50));
+        }
+        handle.stop();
+        interrupt();
+    })?;
+    Ok(mirror.run()?)
+}
+
+/// Asks the mirror with this operations port. Returns the decree of its state, too.
+pub fn query(
+    address: SocketAddr,
+    question: Vec<u8>,
+    patience: Duration,
+) -> Result<(Decree, Vec<u8>)> {
+    let ask = async {
+        let (mut sender, connection) =
+            http1::handshake(TokioIo::new(TcpStream::connect(address).await?)).await?;
+        tokio::spawn(connection);
+        let request = Request::post("/query").header(HOST, address.to_string());
+        let (head, body) = sender
+            .send_request(request.body(Full::new(Bytes::from(question)))?)
+            .await?
+            .into_parts();
+        let body = Limited::new(body, ANSWER_BYTES_MAX).collect().await;
+        let body = body.map_err(|why| anyhow!(why))?.to_bytes();
+        let decree = head
+            .headers
+            .get("twostep-decree")
+            .and_then(|one| one.to_str().ok()?.parse().ok());
+        let said = || {
+            let said = format!(
+                "it answers {}: {}",
+                head.status,
+                body.trim_ascii().escape_ascii()
+            );
+            said.trim_end_matches([':', ' ']).to_owned()
+        };
+        anyhow::Ok((Decree(decree.with_context(said)?), body.to_vec()))
+    };
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
+    let answer = runtime.block_on(async { tokio::time::timeout(patience, ask).await? });
+    answer.with_context(|| format!("no answer of a mirror at {address}"))
+}
