@@ -118,4 +118,9 @@ class Chain(Cluster):
             digests = [self.status(node).get("status", {}).get("digests") for node in nodes]
             return bool(digests[0]) and all(one == digests[0] for one in digests)
 
-        eventually("equal digests", are_equal)
+        try:
+            eventually("equal digests", are_equal)
+        except AssertionError as error:
+            answers = [self.status(node) for node in nodes]
+            found = [answer.get("status", {}).get("digests") or answer.get("error") for answer in answers]
+            raise AssertionError(f"{error}: {found}") from None

@@ -109,6 +109,32 @@ fn a_learner_beyond_the_logs_installs_a_snapshot_and_goes_on() {
     assert!(installed(FaultModel::Fab, false, deaf) > 0);
 }
 
+/// Runs seeds in which the laggard misses many snapshots. Returns how many it installs.
+fn installed_after_a_long_cut(log_decrees: usize, is_external: bool) -> u64 {
+    let reports = run_all(FaultModel::Fab, deaf, |scenario| {
+        let tuning = &mut scenario.tuning;
+        (tuning.log_decrees_max, tuning.log_bytes_max) = (log_decrees, 64 << 20);
+        tuning.snapshots_may_differ = is_external;
+        scenario.limits.snapshot_every = scenario.limits.checkpoint_every;
+    });
+    assert!(reports.iter().all(SeedReport::is_clean), "{reports:?}");
+    let installed = reports.iter().map(|report| report.snapshots_installed);
+    installed.sum()
+}
+
+/// On its way it signs snapshots that the others have left behind.
+#[test]
+fn a_learner_within_the_logs_installs_no_snapshot() {
+    for is_external in [false, true] {
+        assert_eq!(installed_after_a_long_cut(1 << 20, is_external), 0);
+    }
+}
+
+#[test]
+fn an_external_state_beyond_the_logs_installs_a_snapshot() {
+    assert!(installed_after_a_long_cut(1, true) > 0);
+}
+
 /// Learners agree on them although their decrees are irregular, also after restarts and transfers.
 #[test]
 fn snapshots_that_are_due_by_bytes_serve_as_well() {

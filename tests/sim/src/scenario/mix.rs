@@ -4,7 +4,7 @@
 use twostep_engine::quorum::FaultModel;
 
 use super::rare_lies::SHARD_LIAR;
-use super::{EpochChanges, Faults, Scenario, SimOptions};
+use super::{EpochChanges, Fault, FaultKind, Faults, Scenario, SimOptions};
 use crate::random::Random;
 use crate::topology::Topology;
 
@@ -37,6 +37,10 @@ impl Mix {
         }
         scenario.draw_version(&mut Random::fork(seed, "mix versions"));
         scenario.mix_clients(seed);
+        // The results of an external state cover it, so it knows no silent damage.
+        let is_damage = |fault: &Fault| matches!(fault.what, FaultKind::Corrupt { .. });
+        scenario.tuning.snapshots_may_differ = Random::fork(seed, "mix external").chance(150)
+            && !scenario.faults.iter().any(is_damage);
         scenario
     }
 

@@ -37,7 +37,9 @@ impl StateTransfer {
         if first <= learner.log.base() {
             // The log has dropped this decree. It is in a snapshot or in the journal, which begins
             // below the newest snapshot and below those that others receive.
-            if first <= self.snapshots.held() && !self.snapshots.goes_on_above(from, first) {
+            let prefers_decrees = turn.member.tuning.snapshots_may_differ
+                || self.snapshots.goes_on_above(from, first);
+            if first <= self.snapshots.held() && !prefers_decrees {
                 self.snapshots.offer(from, first, turn);
             } else {
                 turn.ask(Question::Archive(ArchiveTask::Values {

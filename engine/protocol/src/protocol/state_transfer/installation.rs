@@ -16,7 +16,7 @@ use crate::protocol::turn::Turn;
 use crate::types::{Decree, NodeId, NodeSet};
 
 /// An application in another process may take a snapshot only after a person has deleted its data. So
-/// its node tries pulls for this long before it takes the offer of fewer than f+1 learners. In T0.
+/// its node tries pulls for this long before it takes an offer. In T0.
 const EXTERNAL_PATIENCE_T0: u32 = 8;
 
 impl Snapshots {
@@ -38,7 +38,7 @@ impl Snapshots {
         }
         let decree = certificate.snapshot.decree;
         if decree < self.certification.decree() {
-            self.tell_certificate(from, turn);
+            self.tell_certificate(from, ordering, turn);
         }
         if !needs(decree, ordering) {
             return Ok(());
@@ -53,30 +53,27 @@ impl Snapshots {
             }
             return Ok(());
         }
-        let mut holders = NodeSet::one(from);
-        match &mut self.offer {
-            Some(offer) if offer.certificate.snapshot == certificate.snapshot => {
-                offer.holders.insert(from);
-                // This learner may have learned more since the first offer. Compared with that, no later pull
-                // would bring nothing.
-                if std::mem::replace(&mut offer.learned, ordering.learned()) != offer.learned {
-                    offer.idle_since = turn.now;
-                }
-                holders = offer.holders;
-            }
-            Some(offer) if offer.certificate.snapshot.decree > decree => return Ok(()),
-            offer => {
-                *offer = Some(Offer {
-                    certificate: certificate.clone(),
-                    holders,
-                    learned: ordering.learned(),
-                    idle_since: turn.now,
-                });
-            }
+        let offer = self.offer.get_or_insert_with(|| Offer {
+            certificate: certificate.clone(),
+            holders: NodeSet::EMPTY,
+            learned: ordering.learned(),
+            idle_since: turn.now,
+        });
+        if offer.certificate.snapshot.decree > decree {
+            return Ok(());
         }
-        // The logs of f+1 learners have dropped the next decree. One is correct, so no pull will
-        // bring it.
-        let gone = holders.len() >= turn.member.quorums().pull;
+        if offer.certificate.snapshot != certificate.snapshot {
+            (offer.certificate, offer.holders) = (certificate.clone(), NodeSet::EMPTY);
+        }
+        offer.holders.insert(from);
+        // This learner may have learned more since the first offer. Compared with that, no later pull
+        // would bring nothing.
+        if std::mem::replace(&mut offer.learned, ordering.learned()) != offer.learned {
+            offer.idle_since = turn.now;
+        }
+        let (holders, member) = (offer.holders, turn.member);
+        // The logs of f+1 learners have dropped the next decree, and one of them is correct.
+        let gone = holders.len() >= member.quorums().pull && !member.tuning.snapshots_may_differ;
         if gone || ordering.execution.diverged.is_some() {
             self.receive(certificate, holders, turn);
         }
@@ -313,68 +310,4 @@ fn leads_on(decree: Decree, ordering: &Ordering) -> bool {
 }
 
 #[cfg(test)]
-mod tests {
-    use std::time::Duration;
-
-    use crate::configuration::Admission;
-    use crate::machine::Input;
-    use crate::message::batch::Batch;
-    use crate::message::{Message, Snapshot, SnapshotCertificate, SnapshotSignature, Status};
-    use crate::protocol::testing::{Effect, TestNode, identity, six};
-    use crate::protocol::vote::{Proposal, Vote};
-    use crate::snapshot::Certification;
-    use crate::types::{Decree, Digest, NodeId, Regency};
-
-    /// A learner lacks decrees that only a snapshot has, and one node offers that. It first learned a
-    /// decree from votes, and then it waited for ever.
-    #[test]
-    fn a_snapshot_that_was_offered_before_some_progress_is_still_received() {
-        let configuration = six(Admission::Mac);
-        let certification = Certification::new(&configuration);
-        let decree = Decree(configuration.limits().checkpoint_every);
-        let snapshot = Snapshot {
-            decree,
-            chain: Digest([1; 32]),
-            results: Digest([2; 32]),
-            root: Digest([3; 32]),
-        };
-        let sign = |learner: u8| {
-            let identity = identity(learner);
-            let learner = NodeId(u16::from(learner));
-            SnapshotSignature::of(&certification.sign(snapshot, learner, identity.signing()))
-        };
-        let certificate = SnapshotCertificate {
-            snapshot,
-            signatures: [1, 2].map(sign).to_vec(),
-        };
-        let offer = || Message::SnapshotCertificate(certificate.clone());
-
-        let mut node = TestNode::one_of_six(3, Admission::Mac, |begun: &mut bool, effect| {
-            if let Effect::Other(other) = effect {
-                *begun |= format!("{other:?}").starts_with("TransferBegun");
-            }
-        });
-        node.receive(1, offer());
-        let noop = Batch::noop(&configuration.scope());
-        let vote = Vote::new(Regency(0), Decree(1), noop.value());
-        let proposal = Proposal::new(vote.regency, vote.decree, noop);
-        node.receive(0, proposal.message());
-        for acceptor in [0, 1, 2, 4, 5] {
-            node.receive(acceptor, vote.message());
-        }
-        for learner in [1, 2] {
-            let status = Status {
-                learned: decree,
-                ..Status::default()
-            };
-            node.receive(learner, Message::Status(status));
-        }
-        assert!(!node.take_notes().0, "a pull may bring the next decree");
-        for _ in 0..100 {
-            node.receive(1, offer());
-            node.now = node.now + Duration::from_millis(20);
-            node.step(Input::Tick);
-        }
-        assert!(node.take_notes().0);
-    }
-}
+mod tests;

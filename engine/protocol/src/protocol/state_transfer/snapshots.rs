@@ -224,7 +224,7 @@ impl Snapshots {
         let before = self.certification.decree();
         if signed.snapshot.decree <= before {
             // The learner retransmits it until it gets the certificate.
-            self.tell_certificate(signed.learner, turn);
+            self.tell_certificate(signed.learner, ordering, turn);
             return Err(Refusal::OutsideWindow);
         }
         if self.certification.claim(signed)?.is_some() {
@@ -416,11 +416,13 @@ impl Snapshots {
         }
     }
 
-    /// Sends a learner the newest certificate. It may hold the snapshot without knowing that.
-    pub(super) fn tell_certificate(&self, to: NodeId, turn: &mut Turn<'_>) {
+    /// Sends a learner the newest certificate, if it may hold the snapshot without knowing that. One
+    /// that has not learned its decree would take the certificate for an offer.
+    pub(super) fn tell_certificate(&self, to: NodeId, ordering: &Ordering, turn: &mut Turn<'_>) {
         let (now, member) = (turn.now, turn.member);
         if let Some(certificate) = self.certification.newest()
             && to != member.me
+            && ordering.acks.of(to) >= certificate.snapshot.decree
             && turn.peers.may_offer(to, now)
         {
             turn.send_to(to, &Message::SnapshotCertificate(certificate.clone()));
