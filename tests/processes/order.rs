@@ -173,6 +173,25 @@ fn the_oldest_order_goes_and_a_mirror_that_needs_it_takes_a_snapshot() {
 }
 
 #[test]
+fn the_store_refuses_the_folder_of_an_abci_application() {
+    let testnet = Testnet::new(4, "");
+    let (dir, mirror) = (testnet.dir.path(), testnet.dir.path().join("mirror"));
+    fs::create_dir(&mirror).unwrap();
+    for file in [
+        testnet.node(0).join("blocks.redb"),
+        mirror.join("genesis.json"),
+    ] {
+        fs::write(file, "").unwrap();
+    }
+    run(testnet.node_command(0, "")).refused("has the blocks of an ABCI application");
+    let (dir, mirror) = (dir.display(), mirror.display());
+    run(twostep(&format!(
+        "mirror --cluster {dir}/client-0 --dir {mirror}"
+    )))
+    .refused("name its address with --abci");
+}
+
+#[test]
 fn a_mirror_with_another_state_machine_stops() {
     let testnet = Testnet::running(4, "--window 16 --checkpoint-every 8 --lanes 2");
     (0..10).for_each(|_| drop(testnet.answer("incr counter")));

@@ -20,6 +20,7 @@ use twostep_engine::store::key_value::KeyValue;
 use twostep_engine::{ClientFolder, Decree, Mirror, StateMachine, StateTrouble};
 
 use crate::interrupt::Interrupt;
+use crate::node::BLOCKS_FILE;
 
 const ANSWER_BYTES_MAX: usize = 256 << 20;
 
@@ -48,6 +49,14 @@ pub fn run(args: &MirrorArgs) -> Result<ExitCode> {
             !is_node,
             "{flag}: {} is the folder of a node; a mirror needs that of a client, and one of its own",
             folder.display()
+        );
+    }
+    for name in [BLOCKS_FILE, "genesis.json", "app_state.json"] {
+        let file = args.dir.join(name);
+        anyhow::ensure!(
+            args.abci.is_some() || !file.exists(),
+            "{} belongs to an ABCI application; name its address with --abci",
+            file.display()
         );
     }
     let (log, _) = start_log("info")?;

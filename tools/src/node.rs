@@ -14,6 +14,8 @@ use twostep_engine::{Node, NodeBuilder};
 
 /// The state machines of this program have had only one release.
 const RELEASE: u32 = 0;
+/// In the folder of a node or mirror that has run an ABCI application.
+pub const BLOCKS_FILE: &str = "blocks.redb";
 
 #[derive(Args, Default)]
 #[group(skip)]
@@ -47,6 +49,11 @@ pub fn run(args: &NodeArgs) -> ExitCode {
 
 fn build(builder: NodeBuilder) -> Result<Node, Box<dyn Error + Send + Sync>> {
     let options = &builder.config().options;
+    let blocks = builder.config().folder.join(BLOCKS_FILE);
+    if options.state_machine != StateMachineKind::Abci && blocks.exists() {
+        let why = "has the blocks of an ABCI application; set `state_machine = \"abci\"`";
+        return Err(format!("{} {why}", blocks.display()).into());
+    }
     Ok(match (options.state_machine, options.state) {
         (StateMachineKind::KeyValue, StateForm::Memory) => builder.build(KeyValue::new()),
         (StateMachineKind::KeyValue, StateForm::Disk) => {

@@ -22,6 +22,7 @@ use twostep_engine::node::overview::Overview;
 use twostep_engine::node::status::NodeStatus;
 
 use self::nearest::nearer_leader;
+use self::source::ask_stalled;
 pub use self::source::{Source, ask_all};
 use self::switch::due_switch;
 use self::words::in_words;
@@ -63,7 +64,8 @@ impl NodesFlags {
     }
 }
 
-/// Ends with status 0 if the cluster orders, no learner diverged, and all nodes that were asked answered.
+/// Ends with status 0 if the cluster orders, no learner diverged or waits for its application,
+/// and all nodes that were asked answered.
 pub fn run(args: &StatusArgs) -> Result<ExitCode> {
     let sources = args.nodes.sources()?;
     for source in &sources {
@@ -72,7 +74,10 @@ pub fn run(args: &StatusArgs) -> Result<ExitCode> {
         }
     }
     // A node serves nobody while it reads its whole state for the digests.
-    let answers = ask_all(&sources, args.details || args.json, PATIENCE);
+    let mut answers = ask_all(&sources, args.details || args.json, PATIENCE);
+    for (source, answer) in sources.iter().zip(&mut answers).filter(|_| !args.json) {
+        ask_stalled(source, answer, PATIENCE);
+    }
     let known: Vec<&NodeStatus> = answers.iter().flatten().collect();
     let (mut asked, mut notes) = (known.len(), Vec::new());
     for (source, answer) in sources.iter().zip(&answers) {
@@ -113,8 +118,9 @@ pub fn run(args: &StatusArgs) -> Result<ExitCode> {
         print_line!("{}", printable(&notes.join("\n\n")));
     }
     let diverged = differing.is_some() || known.iter().any(|node| node.diverged.is_some());
+    let is_stalled = known.iter().any(|node| node.stall().is_some());
     Ok(exit_code(
-        known.len() == asked && overview.orders && !diverged,
+        known.len() == asked && overview.orders && !diverged && !is_stalled,
     ))
 }
 

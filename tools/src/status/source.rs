@@ -12,7 +12,7 @@ use hyper::header::HOST;
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
-use twostep_engine::node::control;
+use twostep_engine::node::control::{self, ControlError};
 use twostep_engine::node::status::NodeStatus;
 
 /// A status of 128 nodes is far shorter.
@@ -56,6 +56,16 @@ impl Source {
         };
         serde_json::from_str(&body)
             .or_else(|_| bail!("expected a status, found: {:.300}", body.trim()))
+    }
+}
+
+/// A node whose state machine waits refuses to give its status, but it has its figures.
+pub fn ask_stalled(source: &Source, answer: &mut Result<NodeStatus>, patience: Duration) {
+    if let (Source::Folder(folder), Err(error)) = (source, &answer)
+        && let Some(ControlError::Refused(_)) = error.downcast_ref()
+        && let Ok((status, _)) = control::health(folder, patience)
+    {
+        *answer = Ok(status);
     }
 }
 

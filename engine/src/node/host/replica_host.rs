@@ -517,15 +517,21 @@ impl ReplicaHost {
         }
         self.readiness.check_at = now + READINESS_EVERY;
         let ready = self.machine.replica().readiness(self.time(now)).is_ready();
-        self.readiness.logged != Some(ready)
+        self.readiness.logged != Some(ready && self.stall_reason().is_none())
+    }
+
+    /// Why the state machine waits for another process, if it does.
+    pub(super) fn stall_reason(&self) -> Option<String> {
+        self.stall.as_ref()?.reason()
     }
 
     /// Logs whether the node is ready, and otherwise which nodes do not take part and why.
     pub fn log_readiness(&mut self, now: Instant, links: impl Iterator<Item = PeerState>) {
         let now = self.time(now);
         let readiness = self.machine.replica().readiness(now);
-        self.readiness.logged = Some(readiness.is_ready());
-        if readiness.is_ready() {
+        let is_ready = readiness.is_ready() && self.stall_reason().is_none();
+        self.readiness.logged = Some(is_ready);
+        if is_ready {
             info!("READY: the cluster orders, and this node keeps up");
             return;
         }

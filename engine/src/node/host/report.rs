@@ -252,6 +252,7 @@ impl ReplicaHost {
                 .stages
                 .summaries(figures.as_ref().map(|(_, figures)| &figures.syncs)),
         }
+        .with_stall(self.stall_reason())
     }
 
     /// The other nodes, as this one sees them.

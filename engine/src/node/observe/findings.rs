@@ -42,6 +42,10 @@ const DIVERGED: Remedy = Remedy(
     "Diverged",
     "Check that all nodes run the same program and state machine.",
 );
+const HALTED: Remedy = Remedy(
+    "Halted at a block",
+    "Read the log of its application. The node goes on voting.",
+);
 const CLOCK: Remedy = Remedy(
     "Clock wrong",
     "Repair its time service. If its clock is right, run `twostep status` for all nodes.",
@@ -203,7 +207,11 @@ fn own_troubles(status: &NodeStatus, time_is_ahead: bool) -> impl Iterator<Item 
         .filter(|ms| ms.unsigned_abs() > status.clock_error_max_ms)
         .filter(|ms| *ms > 0 || !time_is_ahead);
     let clock = clock.map(|ms| CLOCK.of(format!("Node {node}: ITS CLOCK IS WRONG by {ms:+} ms.")));
-    [diverged, abstains, journal, clock].into_iter().flatten()
+    let stall = status.stall();
+    let stall = stall.map(|why| HALTED.of(format!("Node {node} executes nothing: {why}.")));
+    [diverged, stall, abstains, journal, clock]
+        .into_iter()
+        .flatten()
 }
 
 #[cfg(test)]

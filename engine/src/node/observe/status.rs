@@ -156,7 +156,27 @@ pub struct NodeStatus {
     pub stages: BTreeMap<String, StageStatus>,
 }
 
+/// Begins the reason why a node is missing in its own status.
+const WAITS: &str = "its state machine waits: ";
+
 impl NodeStatus {
+    /// A node whose state machine waits for another process is not ready, whatever its peers think.
+    pub(crate) fn with_stall(mut self, reason: Option<String>) -> NodeStatus {
+        if let Some(reason) = reason {
+            let (node, why) = (self.node, format!("{WAITS}{reason}"));
+            self.missing.retain(|missing| missing.node != node);
+            self.missing.push(MissingNode { node, why });
+            self.ready = false;
+        }
+        self
+    }
+
+    /// Why the state machine of this node waits, if it does.
+    pub fn stall(&self) -> Option<&str> {
+        let own = self.missing.iter().find(|one| one.node == self.node);
+        own?.why.strip_prefix(WAITS)
+    }
+
     /// Why the cluster does not order, or this node does not do its part. This asks more than `ready`:
     /// the node must also vote. So a rolling restart may go on if there is no reason.
     pub fn why_not_serving(&self) -> Option<String> {
