@@ -15,7 +15,9 @@ use super::{Link, State, Step};
 use crate::flow::Flow;
 use crate::fragments::Fragments;
 use crate::hello::{Local, echo_of};
-use crate::packet::{CONTROL_COUNTERS, Header, PacketKind, frames, split, wire_u32};
+use crate::packet::{
+    CONTROL_COUNTERS, FRAGMENT_BYTES_MIN, Header, PacketKind, frames, split, wire_u32,
+};
 use crate::refusal::{LinkError, read_refusal};
 use crate::retransmission::{self, MissingRange, RETRANSMIT_BYTES_MAX, SentMessages};
 
@@ -198,6 +200,9 @@ impl Link {
                 for range in missing {
                     // If there is no room now, the peer requests the rest again.
                     let room = RETRANSMIT_BYTES_MAX.saturating_sub(datagrams.control.len());
+                    if room < FRAGMENT_BYTES_MIN {
+                        break;
+                    }
                     let most = wire_u32(room).saturating_add(range.from);
                     let range = MissingRange {
                         to: range.to.min(most),

@@ -4,7 +4,8 @@ use std::time::{Duration, Instant};
 
 use super::super::test_end::{End, MTU, RECEIVE_BYTES, converse, good_pair};
 use crate::link::SendOutcome;
-use crate::packet::HEADER_BYTES;
+use crate::packet::{FRAGMENT_BYTES_MIN, HEADER_BYTES};
+use crate::retransmission::RETRANSMIT_BYTES_MAX;
 use twostep_crypto::SplitMix;
 
 #[test]
@@ -72,6 +73,11 @@ fn converse_without(a: &mut End, b: &mut End, lost: usize) {
     });
 }
 
+fn carry_only_the_first(a: &mut End, b: &mut End) {
+    let mut is_first = true;
+    converse(a, b, |_| std::mem::take(&mut is_first));
+}
+
 #[test]
 fn a_lost_fragment_loses_one_message_of_64_kib_and_not_the_next() {
     let (mut a, mut b) = good_pair();
@@ -123,11 +129,7 @@ fn lost_fragments_are_retransmitted_until_the_message_is_complete() {
 fn a_long_gap_is_retransmitted_in_parts() {
     let (mut a, mut b) = good_pair();
     a.send(&[4; 199_000]);
-    let mut count = 0;
-    converse(&mut a, &mut b, |_| {
-        count += 1;
-        count == 1
-    });
+    carry_only_the_first(&mut a, &mut b);
     let mut most = 0;
     while let Some(at) = b.link.request_missing_at() {
         b.link.request_missing(at + Duration::from_secs(1));
@@ -138,6 +140,28 @@ fn a_long_gap_is_retransmitted_in_parts() {
     }
     assert_eq!(b.received, [vec![4; 199_000]]);
     assert!((100_000..150_000).contains(&most), "{most} bytes at once");
+}
+
+/// The receiver would refuse a shorter fragment, and end the link.
+#[test]
+fn the_last_room_for_retransmissions_makes_no_short_fragment() {
+    let sizes = RETRANSMIT_BYTES_MAX - 8_000..RETRANSMIT_BYTES_MAX;
+    for size in sizes.step_by(FRAGMENT_BYTES_MIN / 2) {
+        let (mut a, mut b) = good_pair();
+        let messages = [vec![1; size], vec![2; 20_000]];
+        for message in &messages {
+            a.send(message);
+            carry_only_the_first(&mut a, &mut b);
+        }
+        let mut now = Instant::now();
+        while b.link.request_missing_at().is_some() && b.refused.is_none() {
+            now += Duration::from_secs(1);
+            b.link.request_missing(now);
+            converse(&mut a, &mut b, |_| true);
+        }
+        b.received.sort_unstable();
+        assert!(b.refused.is_none() && b.received == messages, "{size}");
+    }
 }
 
 #[test]
