@@ -40,6 +40,7 @@ class Counts(unittest.TestCase):
             operations=status["operations"],
             copied=int.from_bytes((self.cluster.path / f"copies-{node}").read_bytes(), "little"),
             written=field(process / "io", "write_bytes"),
+            carried=status["counters"]["net.bytes_in"] + status["counters"]["net.bytes_out"],
         )
         for thread in (process / "task").iterdir():
             # The thread of a status request may have ended.
@@ -55,10 +56,18 @@ class Counts(unittest.TestCase):
         self.assertGreater(json.loads(report.splitlines()[-1])["operations"], 0)
         return [self.counts(node) - was for node, was in zip((LEADER, FOLLOWER), before, strict=True)]
 
+    def with_whole_bodies(self, load):
+        """The counts for a load in which the follower got each body once. On busy processors the leader tries shards."""
+        for _ in range(8):
+            leader, follower = self.during(load)
+            if follower["carried"] < follower["operations"] * OPERATION_BYTES * 1.03:
+                return leader, follower
+        self.fail(f"the links always carried more than the bodies: {follower}")
+
     def test_a_leader_copies_a_body_twice_and_a_follower_once_and_each_writes_it_once(self):
         load = f"--op-bytes {OPERATION_BYTES} --clients 8 --pipeline 32"
         self.during(f"{load} --for 500ms")
-        for counts, most in zip(self.during(f"{load} --for 2s"), (2, 1), strict=True):
+        for counts, most in zip(self.with_whole_bodies(f"{load} --for 2s"), (2, 1), strict=True):
             body = counts["operations"] * OPERATION_BYTES
             copies, writes = counts["copied"] / body, counts["written"] / body
             print(f"{copies:.2f} copies, {writes:.2f} writes of each byte; {dict(counts)}")
