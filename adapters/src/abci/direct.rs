@@ -26,7 +26,7 @@ pub enum Topic {
     },
     /// An encoded proposal of another learner. An [`Acceptance`].
     Process(Bytes),
-    /// [`Unconfirmed`], with at most so many transactions.
+    /// The learner answers with [`Unconfirmed`]. The number limits its transactions.
     Unconfirmed(usize),
     /// `ResponseCheckTx`.
     CheckTx(Bytes),

@@ -22,7 +22,7 @@ use super::store::{BLOCKS, BlockStore, Reader, open_database};
 const TERMS: TableDefinition<'_, (u64, i64), ()> = TableDefinition::new("terms");
 /// The oldest height with terms, the newest one, and the hash of its block.
 const EXTENT: TableDefinition<'_, (), (i64, i64, &[u8])> = TableDefinition::new("extent");
-/// One write takes blocks until it has so many terms.
+/// The index adds blocks to one write until it holds this number of terms.
 const STEP_TERMS: usize = 50_000;
 const SEARCH_WITHIN: Duration = Duration::from_secs(5);
 /// These attributes need no term, and no block.

@@ -12,7 +12,7 @@ use super::consensus::tx_bytes;
 pub const TX_BYTES_MAX: usize = 1 << 20;
 const TXS_MAX: usize = 20_000;
 const BYTES_MAX: usize = 64 << 20;
-/// It knows so many committed transactions, to refuse their duplicates.
+/// The mempool remembers this number of committed transactions, and refuses their duplicates.
 pub const COMMITTED_MAX: usize = 100_000;
 /// A transaction that no block takes goes after this time.
 const WAIT_MAX: Duration = Duration::from_mins(10);

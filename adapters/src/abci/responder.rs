@@ -35,8 +35,9 @@ const QUERY_THREADS: usize = 4;
 const STORE_THREADS: usize = 4;
 /// The questions that wait in each queue.
 const QUEUED_MAX: usize = 24;
-/// A question waits this long for its floor, if that is at most so many blocks ahead.
+/// A worker waits this long for the height that a question needs.
 const FLOOR_WITHIN: Duration = Duration::from_secs(3);
+/// A worker drops a question if the node lacks more blocks than this.
 const BEHIND_MAX: i64 = 8;
 /// How often the index takes the new blocks, and how often a node looks for an application that is away.
 const TICK: Duration = Duration::from_millis(500);

@@ -97,7 +97,7 @@ impl<'a> Round<'a> {
     }
 }
 
-/// An answer whose `key` so many of them have.
+/// Finds an answer whose `key` enough answers share.
 pub fn agreed<'a, T, K: PartialEq>(
     all: &'a [T],
     quorum: usize,

@@ -32,7 +32,7 @@ pub struct OneDecree {
     pub rules: RuleSet,
     pub learners: Learners,
     reduction: Reduction,
-    /// In mode F all leaders lie, unless a test says otherwise.
+    /// Whether the leaders lie. In mode F they do, unless a test clears this.
     pub leaders_lie: bool,
     /// The liars are f in mode F, none in mode C.
     pub signers: Signers,

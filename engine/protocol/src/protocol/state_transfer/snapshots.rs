@@ -29,7 +29,8 @@ use crate::types::{Decree, Digest, NodeId, NodeSet, Time, earlier};
 
 /// How many certified snapshots the host keeps, in addition to those that others receive.
 const HELD_MAX: usize = 2;
-/// If snapshots may differ: so many in a row. The journal grows meanwhile.
+/// A learner with an external state tolerates this number of differing snapshots in a row. Its
+/// journal grows meanwhile.
 const DIFFERING_MAX: u64 = 8;
 
 /// How long a learner without a state waits until it signs what others say. In T0.
