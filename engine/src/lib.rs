@@ -108,6 +108,8 @@
 //! [`guide`] has the specification, and a glossary for readers who know PBFT or Raft. A *decree* is their slot.
 
 #[doc(hidden)]
+pub mod __private;
+#[doc(hidden)]
 pub mod client;
 #[doc(hidden)]
 pub mod discovery;

@@ -12,7 +12,7 @@ use std::thread;
 use prost::Message;
 use tendermint_proto::v0_38::abci::ResponseFinalizeBlock;
 use tracing::{info, warn};
-use twostep_engine::configuration::FIRST_VERSION;
+use twostep_engine::__private::Rule;
 use twostep_engine::types::Decree;
 
 use super::application::Application;
@@ -293,7 +293,7 @@ pub fn set_consensus(shared: &Shared, application: &Application, header: &mut He
     let last = shared.latest();
     let is_first_version = shared
         .signers()
-        .is_none_or(|one| one.configuration.version() == FIRST_VERSION);
+        .is_none_or(|one| !Rule::AbciGenesis.holds_in(one.configuration.version()));
     if !last.is_genesis() {
         header.consensus = last.consensus_after();
     } else if let Some(answer) = application.begun.as_ref().filter(|_| !is_first_version) {

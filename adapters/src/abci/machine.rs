@@ -11,7 +11,8 @@ use prost::Message;
 use prost::bytes::Bytes;
 use tendermint_proto::v0_38::abci::{RequestQuery, TxResult};
 use tracing::{debug, warn};
-use twostep_engine::configuration::{Configuration, FIRST_VERSION};
+use twostep_engine::__private::Rule;
+use twostep_engine::configuration::Configuration;
 use twostep_engine::execution::responder::Responder;
 use twostep_engine::execution::state_machine::{
     ChunkSource, Context, Invocation, SnapshotReader, StateMachine, StateTrouble, TroubleKind,
@@ -335,7 +336,7 @@ impl StateMachine for AbciMachine {
             *identity = Some(renewed);
         }
         *lock(&self.shared.signers) = Some(Arc::new(signers));
-        self.has_proposals = configuration.version() > FIRST_VERSION;
+        self.has_proposals = Rule::AbciProposals.holds_in(configuration.version());
     }
 
     fn responder(&mut self) -> Option<Arc<dyn Responder>> {

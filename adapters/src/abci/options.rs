@@ -7,7 +7,8 @@ use std::{fs, io};
 use prost::bytes::Bytes;
 use tracing::{info, warn};
 use twostep_crypto::Identity;
-use twostep_engine::configuration::{Configuration, FIRST_VERSION};
+use twostep_engine::__private::Rule;
+use twostep_engine::configuration::Configuration;
 use twostep_engine::execution::state_machine::{StateTrouble, TroubleKind};
 use twostep_engine::node::NodeConfig;
 use twostep_engine::node::tunables::Durability;
@@ -93,7 +94,7 @@ fn genesis(folder: &Path, first: &Configuration) -> Result<Genesis, OptionsError
         read(folder.join(APP_STATE_FILE))?,
     );
     match read(path.clone())? {
-        Some(_) if first.version() == FIRST_VERSION => {
+        Some(_) if !Rule::AbciGenesis.holds_in(first.version()) => {
             warn!(
                 "{}: ignored, because the cluster began in protocol version 1",
                 path.display()

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use tokio::sync::{RwLock, Semaphore};
+use twostep_engine::__private::Rule;
 use twostep_engine::client::{
     CallError, Freshness, OpenError, PoolError, SessionError, SessionPool,
 };
@@ -45,7 +46,7 @@ impl Store {
         Rules {
             value_bytes_max: reply_bytes_max - 1,
             steps_max: transaction::steps_max(reply_bytes_max),
-            is_second_version: configuration.version() >= 2,
+            is_second_version: Rule::RedisCollections.holds_in(configuration.version()),
         }
     }
 

@@ -11,8 +11,8 @@ use tendermint_proto::v0_38::abci::{
     RequestQuery, ResponseFinalizeBlock, ResponseInfo, ResponseQuery,
 };
 use tokio::sync::{Mutex, OnceCell, Semaphore, watch};
+use twostep_engine::__private::Rule;
 use twostep_engine::client::SessionPool;
-use twostep_engine::configuration::FIRST_VERSION;
 
 use super::learners::{agree, decode, unpack};
 use super::reads::Reads;
@@ -66,7 +66,7 @@ impl Chain {
 
     /// Whether the learners have no mempools, and answer no direct questions.
     pub fn is_first_version(&self) -> bool {
-        self.sessions.client().cluster().configuration.version() == FIRST_VERSION
+        !Rule::AbciProposals.holds_in(self.sessions.client().cluster().configuration.version())
     }
 
     pub fn saw(&self, height: i64) {

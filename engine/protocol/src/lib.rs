@@ -28,3 +28,9 @@ pub mod quorum;
 pub mod snapshot;
 pub mod timing;
 pub mod types;
+
+/// For the other crates of twostep only. It may change in any release.
+#[doc(hidden)]
+pub mod __private {
+    pub use crate::configuration::version::Rule;
+}

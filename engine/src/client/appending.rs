@@ -6,7 +6,7 @@ use twostep_crypto::{Context, digest_unscoped};
 use super::cursor::Cursor;
 use super::pool::{PoolError, SessionPool};
 use super::service::CallKind;
-use crate::configuration::FIRST_VERSION;
+use crate::__private::Rule;
 use crate::message::part::{Append, AppendFate, AppendReply};
 
 /// An operation that the cluster has executed.
@@ -55,7 +55,7 @@ impl SessionPool {
         operation: &[u8],
         key: Option<&[u8]>,
     ) -> Result<Appended, AppendError> {
-        if self.client().epoch_and_leader().0.version() == FIRST_VERSION {
+        if !Rule::Appends.holds_in(self.client().epoch_and_leader().0.version()) {
             return Err(AppendError::Unsupported);
         }
         if operation.len() > self.append_bytes_max() {

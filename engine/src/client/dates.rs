@@ -6,7 +6,8 @@
 
 use std::time::Duration;
 
-use crate::configuration::{Configuration, DATED_VERSION};
+use crate::__private::Rule;
+use crate::configuration::Configuration;
 use crate::types::{NodeId, NodeSet, Time, Timestamp};
 
 /// How far a clock is ahead of the client's `now`. Nanoseconds.
@@ -44,7 +45,9 @@ impl Dates {
     ) -> Dates {
         let error_max = Duration::from_micros(configuration.limits().clock_error_max_us);
         Dates {
-            error_max: (configuration.version() >= DATED_VERSION).then_some(error_max),
+            error_max: Rule::DatedBundles
+                .holds_in(configuration.version())
+                .then_some(error_max),
             classes,
             quorum: configuration.quorums().reply,
             patience,

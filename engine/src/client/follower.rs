@@ -6,7 +6,7 @@ use super::follow_error::FollowError;
 use super::learners::POLL_EVERY;
 use super::page_follower::{PageFollower, newest};
 use super::reads::Freshness;
-use crate::configuration::FIRST_VERSION;
+use crate::__private::Rule;
 use crate::execution::notes::ExecutedDecree;
 use crate::execution::stream::OrderedOperation;
 use crate::order::reader::{Missing, Reader};
@@ -74,7 +74,7 @@ impl Client {
             }
             StreamStart::At(decree) => Some(decree.0.max(1)),
         };
-        let has_pages = self.epoch_and_leader().0.version() == FIRST_VERSION;
+        let has_pages = !Rule::OrderOnDisk.holds_in(self.epoch_and_leader().0.version());
         let mut follower = Follower {
             client: self,
             pages: has_pages.then(|| PageFollower::new(self, decree, newest.0)),

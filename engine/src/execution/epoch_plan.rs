@@ -11,6 +11,7 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, PoisonError, RwLock};
 
+use crate::__private::Rule;
 use crate::clients::{ClientDirectory, ClientEntry};
 use crate::configuration::{Configuration, Member, Successor};
 use crate::message::NextEpoch;
@@ -101,7 +102,8 @@ impl EpochPlan {
             return;
         };
         // A free place keeps the keys of its last node. In version 1 they count as those of a member.
-        let counts = |member: &&Member| member.is_present() || now.version() < 2;
+        let counts =
+            |member: &&Member| member.is_present() || !Rule::FreePlaces.holds_in(now.version());
         // A node may have been given the keys of an admin by mistake.
         let known = |member: &Member| {
             let admin = now.admins().get(member.public.client_id()).is_some();

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use twostep_crypto::Scope;
 
+use crate::__private::Rule;
 use crate::clients::{Admins, CLIENT_BYTES, ClientDirectory, ClientEntry};
 use crate::configuration::{Configuration, Origin};
 use crate::execution::epoch_plan::{EpochPlan, PlannedSuccessor};
@@ -204,7 +205,7 @@ impl Registry {
         bytes_max: usize,
     ) -> Result<(AdminReply, Option<ClientId>), ChangeRefused> {
         let is_known = |request: &AdminRequest| match request {
-            _ if self.configuration.version() >= 2 => true,
+            _ if Rule::WithheldOrder.holds_in(self.configuration.version()) => true,
             AdminRequest::Change(signed) => {
                 !matches!(signed.numbered.change, Change::SetClientWithoutOrder(_))
             }
@@ -314,7 +315,8 @@ impl Registry {
             }
             // An admin repeats its command. Version 1 answers that there is no such client.
             Change::RevokeClient(client)
-                if self.clients.has_revoked(client) && self.configuration.version() >= 2 =>
+                if self.clients.has_revoked(client)
+                    && Rule::RepeatedRevocation.holds_in(self.configuration.version()) =>
             {
                 return Ok(None);
             }
@@ -352,7 +354,7 @@ impl Registry {
             return planned.ok_or(ChangeRefused::NothingToWithdraw);
         };
         // In version 1 it takes the place of the change that waits.
-        if self.plan.is_some() && self.configuration.version() >= 2 {
+        if self.plan.is_some() && Rule::OneWaitingChange.holds_in(self.configuration.version()) {
             return Err(ChangeRefused::Over);
         }
         let origin = Origin {

@@ -28,8 +28,9 @@ use tracing::{info, warn};
 pub use self::error::MirrorError;
 pub use self::handle::{MirrorHandle, MirrorStatus};
 use self::saving::Saving;
+use crate::__private::Rule;
 use crate::client::{Client, ConnectError, FollowError, SavedState};
-use crate::configuration::{Configuration, FIRST_VERSION};
+use crate::configuration::Configuration;
 use crate::disk::folder::DiskFolder;
 use crate::execution::executor::Executor;
 use crate::execution::notes::ExecutedDecree;
@@ -154,7 +155,7 @@ impl<S: StateMachine> Mirror<S> {
         }
         let client = self.connect().await?;
         let newest = client.newest_decree().await?;
-        if client.view().0.version() == FIRST_VERSION {
+        if !Rule::OrderOnDisk.holds_in(client.view().0.version()) {
             return Err(FollowError::Unsupported.into());
         }
         if let Some(saved) = saved {

@@ -9,8 +9,9 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::frames::{
     BEGIN, BIRTH, BODY, CERTIFICATE, CLUSTER, MAGIC, VALUE, bare_body, write_frame,
 };
+use crate::__private::Rule;
 use crate::client::{Client, FollowError, ReadError, StreamStart};
-use crate::configuration::{Configuration, FIRST_VERSION};
+use crate::configuration::Configuration;
 use crate::discovery::pages::encode_birth;
 use crate::message::{Birth, Certificate};
 use crate::node::client_folder::ClientFolderError;
@@ -65,7 +66,7 @@ pub async fn write(
 ) -> Result<(), ProofError> {
     let newest = client.newest_decree().await?;
     let until = until.unwrap_or(newest);
-    if client.view().0.version() == FIRST_VERSION {
+    if !Rule::OrderOnDisk.holds_in(client.view().0.version()) {
         return Err(FollowError::Unsupported.into());
     }
     if until > newest {

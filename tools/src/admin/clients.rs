@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use anyhow::{Result, ensure};
 use clap::Subcommand;
 use twostep_crypto::{ClientId, PublicIdentity};
+use twostep_engine::__private::Rule;
 use twostep_engine::client::Session;
 use twostep_engine::clients::ClientEntry;
 use twostep_engine::configuration::Configuration;
@@ -77,7 +78,7 @@ pub fn run(what: &ClientsCommand, connection: &Connection) -> Result<ExitCode> {
                 connection.follow()?;
                 let version = connection.configuration()?.version();
                 ensure!(
-                    version >= 2,
+                    Rule::WithheldOrder.holds_in(version),
                     "--no-order needs protocol version 2; switch with `twostep cluster set version=2`"
                 );
             }

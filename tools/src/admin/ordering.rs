@@ -5,6 +5,7 @@ use std::process::ExitCode;
 
 use anyhow::{Result, anyhow, bail};
 use twostep_crypto::ClientId;
+use twostep_engine::__private::Rule;
 use twostep_engine::client::{Client, Cluster, Session};
 use twostep_engine::clients::ClientEntry;
 use twostep_engine::configuration::Successor;
@@ -281,7 +282,7 @@ pub async fn withheld(
     now: &Configuration,
     after: ClientId,
 ) -> Result<Vec<ClientId>> {
-    if now.version() < 2 {
+    if !Rule::WithheldOrder.holds_in(now.version()) {
         return Ok(Vec::new());
     }
     match session

@@ -5,7 +5,7 @@ use twostep_engine::node::orders::listed;
 use twostep_engine::node::status::NodeStatus;
 
 /// Each version after the first, and the faults that it mends.
-const MENDS: [(u32, &str); 5] = [
+const MENDS: [(u32, &str); 6] = [
     (2, "a lying leader can run a request at an old time"),
     (2, "an agreed time that ran ahead cannot be set back"),
     (
@@ -17,6 +17,10 @@ const MENDS: [(u32, &str); 5] = [
         "a change of one admin silently replaces the waiting change of another",
     ),
     (2, "a lying leader can keep snapshots from being certified"),
+    (
+        3,
+        "a node only warns of a state machine that cannot read what it writes",
+    ),
 ];
 
 pub fn due_switch(known: &[&NodeStatus]) -> Option<String> {
@@ -54,7 +58,7 @@ mod tests {
         let mixed = due_switch(&[&upgraded, &old]).unwrap();
         assert!(mixed.contains("Replace the program on nodes 3."), "{mixed}");
         let due = due_switch(&[&upgraded]).unwrap();
-        assert!(due.contains("cluster set version=2") && due.contains("old time"));
+        assert!(due.contains("cluster set version=3") && due.contains("old time"));
         assert_eq!(due_switch(&[&upgraded, &switched]), None);
         assert_eq!(due_switch(&[]), None);
     }

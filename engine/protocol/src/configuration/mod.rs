@@ -12,7 +12,7 @@ mod member;
 mod renewal;
 mod successor;
 mod tuning;
-mod version;
+pub(crate) mod version;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -27,6 +27,7 @@ pub use self::member::{Member, Roles};
 pub use self::renewal::Renewal;
 pub use self::successor::{Origin, Successor};
 pub use self::tuning::{LeaderLimits, READ_LEASE, Tuning};
+use self::version::Rule;
 pub use self::version::{DATED_VERSION, FIRST_VERSION};
 pub use self::version::{Outdated, PROTOCOL_VERSION};
 use crate::clients::{Admins, ClientDirectory, ClientEntry};
@@ -221,7 +222,7 @@ impl Configuration {
         let wrong = |what: String| ConfigurationError::Successor(what);
         let digest = Successor::digest(successor);
         let time_set_back = Successor::time_set_back(successor);
-        if time_set_back.is_some() && self.version < DATED_VERSION {
+        if time_set_back.is_some() && !Rule::TimeSetBack.holds_in(self.version) {
             let what = "only protocol version 2 sets the time back; first run `twostep cluster set version=2`";
             return Err(wrong(what.to_owned()));
         }

@@ -3,12 +3,74 @@
 use thiserror::Error;
 
 /// The newest protocol version that this program speaks. It speaks all earlier ones, too.
-pub const PROTOCOL_VERSION: u32 = 2;
+pub const PROTOCOL_VERSION: u32 = 3;
 /// The version of a cluster whose definition names none.
 pub const FIRST_VERSION: u32 = 1;
 /// From this version on, a bundle may name the least time at which it runs, and admins may set the
 /// agreed time back.
-pub const DATED_VERSION: u32 = 2;
+pub const DATED_VERSION: u32 = Rule::DatedBundles.since();
+
+macro_rules! rules {
+    ($($(#[$what:meta])+ $rule:ident = $since:literal,)+) => {
+        /// What a protocol version changes. Code asks a rule, and compares no versions.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        #[non_exhaustive]
+        pub enum Rule {
+            $($(#[$what])+ $rule,)+
+        }
+
+        impl Rule {
+            /// The first version that has this rule.
+            pub const fn since(self) -> u32 {
+                match self {
+                    $(Rule::$rule => $since,)+
+                }
+            }
+
+            /// Whether an epoch of this version has the rule.
+            pub const fn holds_in(self, version: u32) -> bool {
+                version >= self.since()
+            }
+        }
+    };
+}
+
+rules! {
+    /// A bundle may name the least time at which it runs.
+    DatedBundles = 2,
+    /// Admins may set the agreed time back, and a restored cluster begins with its own clocks.
+    TimeSetBack = 2,
+    /// An expired key is gone for every operation, and `WATCH` notices each change.
+    StrictExpiry = 2,
+    /// Learners refuse a change of the nodes while another one waits.
+    OneWaitingChange = 2,
+    /// A repeated revocation of a client succeeds.
+    RepeatedRevocation = 2,
+    /// The keys that a free place keeps do not count as those of a member.
+    FreePlaces = 2,
+    /// The decrees of snapshots do not depend on the length of authenticators.
+    SnapshotsByOrder = 2,
+    /// With `snapshot_every_bytes = auto`, a large state delays snapshots.
+    SnapshotsByState = 2,
+    /// Followers, mirrors and proofs read the order from the disks of the learners.
+    OrderOnDisk = 2,
+    /// Learners execute appends, each key once.
+    Appends = 2,
+    /// Admins can withhold the order from a client.
+    WithheldOrder = 2,
+    /// A shard carries a Merkle path.
+    MerklePaths = 2,
+    /// A cluster file without the key `tentative` has the default of its mode.
+    TentativeByDefault = 2,
+    /// ABCI applications have mempools, and get PrepareProposal and ProcessProposal.
+    AbciProposals = 2,
+    /// A chain reads `genesis.json`, and takes validators and parameters from InitChain.
+    AbciGenesis = 2,
+    /// Redis clients have hashes and sorted sets.
+    RedisCollections = 2,
+    /// A node refuses to run a state machine that cannot read what it writes.
+    ReadableState = 3,
+}
 
 /// An epoch needs a newer program.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]

@@ -3,6 +3,7 @@
 //! The value of a batch does not cover authenticators, so correct learners may hold bodies of one value with
 //! different lengths. From protocol version 2 on, each authenticator counts with the usual length.
 
+use crate::__private::Rule;
 use crate::configuration::{Admission, Configuration};
 use crate::message::batch::{Batch, TAG_BYTES};
 use crate::quorum::FaultModel;
@@ -24,7 +25,9 @@ impl BodyLength {
             Admission::Signed => SIGNATURE_BYTES,
             Admission::Link => 0,
         };
-        let authenticator_bytes = (configuration.version() >= 2).then_some(usual);
+        let authenticator_bytes = Rule::SnapshotsByOrder
+            .holds_in(configuration.version())
+            .then_some(usual);
         BodyLength {
             authenticator_bytes,
         }

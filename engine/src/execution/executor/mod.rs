@@ -54,8 +54,9 @@ use self::resumption::Keeping;
 pub(crate) use self::resumption::KeptState;
 use self::schedule::Schedule;
 use self::tentative::Tentative;
+use crate::__private::Rule;
 use crate::clients::ClientDirectory;
-use crate::configuration::{Configuration, DATED_VERSION, Limits};
+use crate::configuration::{Configuration, Limits};
 use crate::execution::epoch_plan::PlannedSuccessor;
 use crate::execution::open_transactions::OpenTransactions;
 use crate::execution::recent::{RecentDecrees, SharedDecrees};
@@ -371,7 +372,7 @@ impl<S: StateMachine> Executor<S> {
     pub fn begin_with(&mut self, snapshot: SealedSnapshot) -> io::Result<()> {
         let time = snapshot.load_state(&mut self.machine)?;
         // The time of the other cluster may have run ahead.
-        if self.version < DATED_VERSION {
+        if !Rule::TimeSetBack.holds_in(self.version) {
             self.time = time;
         }
         Ok(())

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::Executor;
 use super::external::Deferred;
-use crate::configuration::FIRST_VERSION;
+use crate::__private::Rule;
 use crate::execution::session::Fingerprint;
 use crate::execution::state_machine::{Context, StateMachine};
 use crate::message::batch::Request;
@@ -24,7 +24,7 @@ impl<S: StateMachine> Executor<S> {
         deferred: &mut Deferred<'a>,
     ) {
         if let Some(append) = Append::parse(request.operation) {
-            if self.version > FIRST_VERSION {
+            if Rule::Appends.holds_in(self.version) {
                 return self.execute_append(context, (request, append), index, deferred);
             }
             self.recent.skip(index);

@@ -1,6 +1,7 @@
 //! After which decrees learners make snapshots (protocol.md section 5.4). The order alone decides.
 
-use crate::configuration::{Configuration, FIRST_VERSION, Limits};
+use crate::__private::Rule;
+use crate::configuration::{Configuration, Limits};
 use crate::types::Decree;
 
 /// A decree that is synced alone writes at least one block. Bytes.
@@ -27,7 +28,7 @@ impl Schedule {
         Schedule {
             limits,
             by_state: limits.snapshot_every_bytes >= Limits::BY_STATE
-                && configuration.version() > FIRST_VERSION,
+                && Rule::SnapshotsByState.holds_in(configuration.version()),
             extra: (base > Decree::NONE).then(|| Decree((base.0 / every + 1) * every)),
             imaged: Decree::NONE,
             bytes: 0,

@@ -37,6 +37,7 @@ use twostep_net::{Address, Carrier, Transport};
 
 use super::file::{self, FileError};
 use super::format;
+use crate::__private::Rule;
 use crate::clients::{Admins, ClientDirectory, ClientEntry};
 use crate::configuration::{Admission, Configuration, FIRST_VERSION, Limits, Member, Roles};
 use crate::quorum::FaultModel;
@@ -335,7 +336,8 @@ pub fn is_tentative_by_default(mode: FaultModel, f: usize) -> bool {
 
 /// What a file without the key `tentative` means. Clients of release 0.1.0 refuse that key in mode `fab`.
 fn is_tentative_unless_said(configuration: &Configuration) -> bool {
-    configuration.version() > 1 && is_tentative_by_default(configuration.model(), configuration.f())
+    Rule::TentativeByDefault.holds_in(configuration.version())
+        && is_tentative_by_default(configuration.model(), configuration.f())
 }
 
 /// Refuses tentative execution in a mode that does not have it.

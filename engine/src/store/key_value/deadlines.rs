@@ -23,6 +23,7 @@ use super::lease_table::LeaseTable;
 use super::map::Map;
 use super::pages::{PageEntries, Pages};
 use super::undo::{self, UndoLog};
+use crate::__private::Rule;
 use crate::execution::state_machine::Context;
 use crate::types::Timestamp;
 
@@ -49,7 +50,7 @@ pub(super) struct Deadlines {
 
 impl Deadlines {
     pub(super) fn enter_version(&mut self, version: u32) {
-        self.is_strict = version >= 2;
+        self.is_strict = Rule::StrictExpiry.holds_in(version);
     }
 
     /// No deadlines, and the same rules.

@@ -43,7 +43,8 @@ pub(crate) use self::incoming::Outline;
 pub use self::merkle::path_bytes;
 use super::vote::{Proposal, ReceivedProposal, Vote};
 use super::window::Window;
-use crate::configuration::{Configuration, FIRST_VERSION};
+use crate::__private::Rule;
+use crate::configuration::Configuration;
 use crate::machine::Refusal;
 use crate::message::Message;
 use crate::protocol::SubProtocols;
@@ -82,7 +83,7 @@ impl Dispersal {
 
 /// Whether shards come with Merkle paths. Programs of protocol version 1 know none.
 fn has_paths(configuration: &Configuration) -> bool {
-    configuration.version() > FIRST_VERSION
+    Rule::MerklePaths.holds_in(configuration.version())
 }
 
 /// Whether shards save a third of what the leader sends, or more.

@@ -20,7 +20,8 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use crate::configuration::{Configuration, DATED_VERSION};
+use crate::__private::Rule;
+use crate::configuration::Configuration;
 use crate::message::Status;
 use crate::message::batch::{Batch, BundleView};
 use crate::protocol::member::Member;
@@ -67,7 +68,7 @@ impl AgreedTime {
         let error_max = Duration::from_micros(configuration.limits().clock_error_max_us);
         AgreedTime {
             error_max,
-            dated: configuration.version() >= DATED_VERSION,
+            dated: Rule::DatedBundles.holds_in(configuration.version()),
             clocks: Clocks::new(error_max, configuration.members().len()),
             own_wake: None,
             peers: vec![Peer::default(); configuration.members().len()],

@@ -1,0 +1,3 @@
+//! For the other crates of twostep only. It may change in any release.
+
+pub use twostep_protocol::__private::Rule;
