@@ -1,3 +1,68 @@
 //! For the other crates of twostep only. It may change in any release.
 
+use std::path::Path;
+use std::time::Duration;
+
+use twostep_net::Transport;
 pub use twostep_protocol::__private::Rule;
+
+use crate::client::Cluster;
+use crate::configuration::Configuration;
+use crate::discovery::profile::Profile;
+pub use crate::execution::kind::MachineKind;
+use crate::node::backup::Backup;
+use crate::node::testnet::{self, TestnetError, TestnetPlan};
+use crate::node::{ClusterFile, NodeOptions};
+use crate::{Mirror, StateMachine};
+
+/// What f+1 learners say that they run. It blocks for at most `patience`.
+pub fn ask_machine(
+    cluster: &Cluster,
+    transport: Transport,
+    patience: Duration,
+) -> Option<MachineKind> {
+    let told = Profile::ask(&cluster.configuration, &cluster.nodes, transport, patience);
+    told.map(|profile| profile.state_machine)
+}
+
+/// Gives `options` the state machine and the retention of a backup, except those in `chosen`.
+///
+/// # Errors
+/// If they name another state machine.
+pub fn inherit(options: &mut NodeOptions, backup: Backup, chosen: &[&str]) -> Result<(), String> {
+    backup.bequeath(options, chosen)
+}
+
+/// [`testnet::create`] for a cluster that begins with this protocol version.
+///
+/// # Errors
+/// The same.
+pub fn create_at(
+    folder: &Path,
+    plan: &TestnetPlan,
+    version: u32,
+) -> Result<Configuration, TestnetError> {
+    testnet::create_at(folder, plan, version)
+}
+
+/// The file of a new cluster, with this protocol version.
+pub fn at_version(file: ClusterFile, version: u32) -> ClusterFile {
+    file.at_version(version)
+}
+
+/// Lets a mirror without a state take the state machine of its cluster, if `others` makes that.
+pub fn let_inherit<S: StateMachine>(mirror: &mut Mirror<S>, others: fn(MachineKind) -> Option<S>) {
+    mirror.others = Some(others);
+}
+
+/// [`NodeArgs::run_with`](crate::NodeArgs::run_with) for `twostep node`, which obeys the option `state_machine`.
+#[cfg(feature = "program")]
+pub fn run_command(
+    args: &crate::NodeArgs,
+    speaks_abci: bool,
+    build: impl FnOnce(
+        crate::NodeBuilder,
+    ) -> Result<crate::Node, Box<dyn std::error::Error + Send + Sync>>,
+) -> std::process::ExitCode {
+    args.run_as(crate::node::Program::Command { speaks_abci }, 0, build)
+}

@@ -142,12 +142,16 @@ class Runbook(unittest.TestCase):
 
     def test_diverged(self):
         compare, repair = steps("Diverged")
+        # A node that has a record takes its word.
+        record = self.cluster.path / "node-2/state-machine.toml"
+        record.write_text('state_machine = "null"')
         self.cluster.configure(2, "state_machine", "null")
         self.command(2, "systemctl restart twostep")
         self.load()
         self.alert("Diverged")
         self.assertIn('state_machine = "null"', self.follow(2, compare))
         self.cluster.configure(2, "state_machine", "key-value")
+        record.unlink()
         self.follow(2, repair)
         self.recovered()
 

@@ -38,7 +38,7 @@ fn lines(ended: &Ended) -> Vec<Value> {
 }
 
 /// Orders some segments of the journal. Returns the number of operations.
-fn fill(testnet: &Testnet) -> u64 {
+pub fn fill(testnet: &Testnet) -> u64 {
     let before = testnet.wait_equal(1)["operations"].as_u64().unwrap();
     let value = "v".repeat(60_000);
     (0..60).for_each(|key| drop(testnet.answer(&format!("put key{key} {value}"))));
@@ -46,10 +46,10 @@ fn fill(testnet: &Testnet) -> u64 {
 }
 
 /// A process of `twostep mirror`.
-struct Running(Option<Child>, u16);
+pub struct Running(Option<Child>, pub u16);
 
 impl Running {
-    fn start(testnet: &Testnet) -> Running {
+    pub fn start(testnet: &Testnet) -> Running {
         let (client, port, dir) = (
             testnet.client(0),
             base_port(1),
@@ -63,14 +63,14 @@ impl Running {
         Running(Some(twostep(&arguments).spawn().unwrap()), port)
     }
 
-    fn get(&self, path: &str) -> Option<Value> {
+    pub fn get(&self, path: &str) -> Option<Value> {
         request(self.1, &format!("GET {path}"), "", b"")?
             .1
             .parse()
             .ok()
     }
 
-    fn wait_equal(&self, testnet: &Testnet, node: usize) {
+    pub fn wait_equal(&self, testnet: &Testnet, node: usize) {
         let digests = &testnet.wait_equal(node)["digests"];
         let own = eventually("the mirror is current", || {
             self.get("/digest")
@@ -79,7 +79,7 @@ impl Running {
         assert_eq!(own["application"], digests["application"]);
     }
 
-    fn end(&mut self, by: Signal) -> Ended {
+    pub fn end(&mut self, by: Signal) -> Ended {
         let child = self.0.take().unwrap();
         signal(&child, by);
         end_of(child, PATIENCE)
@@ -169,7 +169,14 @@ fn the_oldest_order_goes_and_a_mirror_that_needs_it_takes_a_snapshot() {
     let mut bytes = fs::read(&state).unwrap();
     bytes[1000] ^= 1;
     fs::write(&state, bytes).unwrap();
-    end_of(Running::start(&testnet).0.take().unwrap(), PATIENCE).refused("the file is damaged");
+    let mut mirror = Running::start(&testnet);
+    mirror.wait_equal(&testnet, 1);
+    let log = mirror.end(Signal::TERM).stderr;
+    assert!(
+        log.contains("damaged, so the mirror has set it aside"),
+        "{log}"
+    );
+    assert!(!state.with_extension("damaged").exists());
 }
 
 #[test]

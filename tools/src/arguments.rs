@@ -41,6 +41,10 @@ pub struct TentativeFlag {
 }
 
 impl TentativeFlag {
+    pub fn is_given(self) -> bool {
+        self.tentative.is_some()
+    }
+
     /// Whether a new cluster executes tentatively.
     pub fn checked(self, model: FaultModel, f: usize) -> Result<bool> {
         let tentative = self

@@ -4,18 +4,19 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use clap::Args;
+use twostep_engine::__private::{Rule, create_at, inherit};
 use twostep_engine::client::{Client, Session};
 use twostep_engine::message::admin::{AdminReply, AdminRequest};
 use twostep_engine::node::NodeConfig;
 use twostep_engine::node::backup::{BACKUP_FOLDER, Backup, BackupError};
 use twostep_engine::node::config::CONFIG_FILE;
-use twostep_engine::node::testnet::{create, node_folder};
+use twostep_engine::node::testnet::{TestnetPlan, node_folder};
 use twostep_engine::node::tunables::StateMachineKind;
 use twostep_engine::types::Decree;
 
-use crate::arguments::duration;
+use crate::arguments::{TentativeFlag, duration};
 use crate::testnet::TestnetArgs;
 
 #[derive(Args)]
@@ -132,10 +133,26 @@ pub fn verify(folder: &Path) -> Result<Backup> {
     Ok(backup)
 }
 
+/// Lets a new cluster begin with a backup. Returns its protocol version: that of the old cluster, so
+/// that the same programs can use it.
+pub fn begin_with(plan: &mut TestnetPlan, backup: &Backup, tentative: TentativeFlag) -> u32 {
+    plan.begin_with(backup);
+    let version = backup.cluster().configuration.version();
+    if !Rule::TentativeByDefault.holds_in(version) && !tentative.is_given() {
+        plan.tentative &= backup.cluster().tentative;
+    }
+    version
+}
+
 pub fn restore(args: &RestoreArgs) -> Result<ExitCode> {
     let mut plan = args.cluster.plan()?;
-    plan.begin_with(&verify(&args.backup)?);
-    let configuration = create(&args.cluster.dir, &plan).context("no cluster was made")?;
+    let backup = verify(&args.backup)?;
+    let version = begin_with(&mut plan, &backup, args.cluster.tentative);
+    let chosen = Vec::from_iter(args.cluster.tunables.overrides()?.iter().map(|one| one.key));
+    inherit(&mut plan.options, backup, &chosen)
+        .map_err(|why| anyhow!("{}: {why}", args.backup.display()))?;
+    let made = create_at(&args.cluster.dir, &plan, version);
+    let configuration = made.context("no cluster was made")?;
     for node in configuration.learners().iter() {
         let copy = node_folder(&args.cluster.dir, node).join(BACKUP_FOLDER);
         telling(

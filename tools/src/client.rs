@@ -193,13 +193,13 @@ fn get(args: &GetArgs, connection: &Connection) -> Result<ExitCode> {
             let committed = store.call(&operation).await?;
             Ok((committed.decree, committed.reply))
         })?,
-        None => connection.with_client(async |client| {
+        None => connection.with_store(async |store| {
             let freshness = if args.stale {
                 Freshness::Stale
             } else {
                 Freshness::Fresh
             };
-            let answer = client.read(operation, freshness).await?;
+            let answer = store.0.client().read(operation, freshness).await?;
             Ok((answer.decree, answer.reply))
         })?,
     };

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
+use twostep_engine::__private::{MachineKind, ask_machine};
 use twostep_engine::client::{Client, ClientOptions, Session};
 use twostep_engine::configuration::Configuration;
 use twostep_engine::node::ClientFolder;
@@ -12,6 +13,9 @@ use twostep_engine::store::recipes::Store;
 use twostep_net::DriverChoice;
 
 use crate::arguments::duration;
+
+/// How long a command waits for the learners to say what they run.
+const MACHINE_WITHIN: Duration = Duration::from_secs(2);
 
 #[derive(Args)]
 pub struct Connection {
@@ -74,11 +78,18 @@ impl Connection {
     /// Connects, and lets `work` use the client. The folder remembers how the nodes have changed, so it leads to the
     /// present ones next time.
     pub fn with_client<T>(&self, work: impl AsyncFnOnce(&Client) -> Result<T>) -> Result<T> {
-        self.with_store(async |store| work(store.0.client()).await)
+        self.connect(async |store, _| work(store.0.client()).await)
     }
 
-    /// The same for the key-value store.
+    /// The same for the key-value store. It orders nothing in a cluster that runs none.
     pub fn with_store<T>(&self, work: impl AsyncFnOnce(&Store) -> Result<T>) -> Result<T> {
+        self.connect(async |store, folder| {
+            check_store(machine(store.0.client(), folder))?;
+            work(store).await
+        })
+    }
+
+    fn connect<T>(&self, work: impl AsyncFnOnce(&Store, &ClientFolder) -> Result<T>) -> Result<T> {
         let mut folder = self.folder()?;
         let options = self.options(&folder)?;
         let runtime = tokio::runtime::Builder::new_current_thread()
@@ -87,7 +98,7 @@ impl Connection {
             .context("no runtime for the client")?;
         runtime.block_on(async {
             let store = Store::new(Client::connect(options).await?, self.timeout);
-            let done = work(&store).await;
+            let done = work(&store, &folder).await;
             if let Err(error) = folder.follow(&store.0.client().cluster().births) {
                 print_notice!("twostep: cannot note the present nodes: {error}");
             }
@@ -102,5 +113,26 @@ impl Connection {
 
     pub fn configuration(&self) -> Result<Configuration> {
         Ok((*self.folder()?.cluster.configuration).clone())
+    }
+}
+
+/// What the learners of this client's cluster run. None if they do not tell.
+pub fn machine(client: &Client, folder: &ClientFolder) -> Option<MachineKind> {
+    ask_machine(
+        &client.cluster(),
+        folder.cluster.carrier.transport,
+        MACHINE_WITHIN,
+    )
+}
+
+/// A state machine that a program embeds may have the store inside.
+pub fn check_store(machine: Option<MachineKind>) -> Result<()> {
+    match machine {
+        Some(kind @ (MachineKind::Null | MachineKind::Abci)) => {
+            bail!(
+                "this needs the key-value store, but the cluster runs {kind}; nothing was ordered"
+            )
+        }
+        _ => Ok(()),
     }
 }

@@ -1,5 +1,6 @@
 //! `twostep gateway`: serves Redis and HTTP clients until a signal ends it.
 
+use std::io::Write;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -10,12 +11,13 @@ use anyhow::{Context, Result, ensure};
 use clap::{ArgGroup, Args};
 use tokio::net::{TcpListener, TcpSocket};
 use tracing::warn;
+use twostep_engine::__private::MachineKind;
 use twostep_engine::client::Client;
 use twostep_engine::client::SessionPool;
 use twostep_engine::node::program::{start_log, wait_for_end_of_input};
 use twostep_engine::node::raise_descriptor_limit;
 
-use crate::connection::Connection;
+use crate::connection::{self, Connection};
 use crate::interrupt::Interrupt;
 
 /// Connections that wait to be accepted.
@@ -112,6 +114,23 @@ async fn serve(args: &GatewayArgs) -> Result<ExitCode> {
         Client::connect(options).await?,
         args.connection.timeout,
     ));
+    let machine = connection::machine(sessions.client(), &folder);
+    if let Some(kind) = machine.filter(|kind| *kind != MachineKind::Abci) {
+        ensure!(
+            args.empty_blocks.is_none(),
+            "--empty-blocks: this needs an ABCI application, but the cluster runs {kind}"
+        );
+    }
+    let redis = match (redis, connection::check_store(machine)) {
+        (Some(_), Err(why)) if http.is_none() => return Err(why.context("--redis")),
+        (Some(listener), Err(why)) => {
+            warn!("--redis: {why}");
+            print_line!("READY for Redis clients at {}", listener.local_addr()?);
+            tokio::spawn(refuse_redis(listener, format!("-ERR {why}\r\n")));
+            None
+        }
+        (redis, _) => redis,
+    };
     let interrupt = Interrupt::install()?;
     if args.exit_with_parent {
         let interrupt = interrupt.clone();
@@ -160,6 +179,21 @@ async fn serve(args: &GatewayArgs) -> Result<ExitCode> {
         }
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Gives each Redis client this error, and hangs up.
+async fn refuse_redis(listener: TcpListener, error: String) {
+    loop {
+        match listener.accept().await {
+            // A new socket has room for one line.
+            Ok((stream, _)) => drop(
+                stream
+                    .into_std()
+                    .and_then(|mut it| it.write(error.as_bytes())),
+            ),
+            Err(_) => tokio::time::sleep(Duration::from_millis(100)).await,
+        }
+    }
 }
 
 fn listen(address: SocketAddr) -> Result<TcpListener> {

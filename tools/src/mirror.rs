@@ -1,4 +1,4 @@
-//! `twostep mirror`: a replica of the store or of an ABCI application that is no member.
+//! `twostep mirror`: a replica of the cluster's state machine that is not a member.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -12,13 +12,16 @@ use http_body_util::{BodyExt, Full, Limited};
 use hyper::Request;
 use hyper::body::Bytes;
 use hyper::client::conn::http1;
-use hyper::header::HOST;
+use hyper::header::{HOST, RETRY_AFTER};
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
+use twostep_engine::__private::{MachineKind, let_inherit};
+use twostep_engine::execution::null::Null;
 use twostep_engine::node::program::start_log;
 use twostep_engine::store::key_value::KeyValue;
-use twostep_engine::{ClientFolder, Decree, Mirror, StateMachine, StateTrouble};
+use twostep_engine::{ClientFolder, Decree, Mirror, StateMachine};
 
+use crate::exit::{Failure, Status};
 use crate::interrupt::Interrupt;
 use crate::node::BLOCKS_FILE;
 
@@ -67,7 +70,14 @@ pub fn run(args: &MirrorArgs) -> Result<ExitCode> {
 
 fn start(args: &MirrorArgs, client: ClientFolder) -> Result<()> {
     match &args.abci {
-        None => follow(args, client, |_| Ok(KeyValue::new()), || {}),
+        None => {
+            let store = |_: &Path| Ok(Box::new(KeyValue::new()) as Box<dyn StateMachine>);
+            let mut mirror = Mirror::open(client, &args.dir, store)?;
+            let_inherit(&mut mirror, |kind| {
+                (kind == MachineKind::Null).then(|| Box::new(Null) as _)
+            });
+            follow(args, mirror, || {})
+        }
         #[cfg(feature = "abci")]
         Some(url) => {
             use twostep_adapters::abci::{AbciMachine, AbciOptions};
@@ -77,13 +87,16 @@ fn start(args: &MirrorArgs, client: ClientFolder) -> Result<()> {
                 AbciOptions::of_mirror(&args.dir, url, &first)?,
                 Stall::default(),
             );
-            let waiting = stall.clone();
-            follow(
-                args,
-                client,
-                |_| AbciMachine::open(options, waiting),
-                move || stall.interrupt(),
-            )
+            let new_files = crate::node::NewAbciFiles::of(&args.dir);
+            let open = |_: &Path| AbciMachine::open(options, stall.clone());
+            let mut mirror = Mirror::open(client, &args.dir, open)?;
+            let_inherit(&mut mirror, |_| None);
+            let handle = mirror.handle();
+            let ended = follow(args, mirror, move || stall.interrupt());
+            if ended.is_err() && handle.status().executed == 0 {
+                new_files.remove();
+            }
+            ended
         }
         #[cfg(not(feature = "abci"))]
         Some(_) => anyhow::bail!("--abci: build twostep with `--features abci`"),
@@ -93,11 +106,9 @@ fn start(args: &MirrorArgs, client: ClientFolder) -> Result<()> {
 /// `interrupt` ends a wait of the state machine.
 fn follow<S: StateMachine + 'static>(
     args: &MirrorArgs,
-    client: ClientFolder,
-    make: impl FnOnce(&Path) -> Result<S, StateTrouble>,
+    mirror: Mirror<S>,
     interrupt: impl FnOnce() + Send + 'static,
 ) -> Result<()> {
-    let mirror = Mirror::open(client, &args.dir, make)?;
     let (handle, signal) = (mirror.handle(), Interrupt::install()?);
     #[cfg(feature = "ops")]
     if let Some(address) = args.ops {
@@ -151,6 +162,10 @@ pub fn query(
             );
             said.trim_end_matches([':', ' ']).to_owned()
         };
+        anyhow::ensure!(
+            !head.headers.contains_key(RETRY_AFTER),
+            Failure(Status::Busy, said())
+        );
         anyhow::Ok((Decree(decree.with_context(said)?), body.to_vec()))
     };
     let runtime = tokio::runtime::Builder::new_current_thread()

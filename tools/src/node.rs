@@ -7,13 +7,12 @@ use std::process::ExitCode;
 use clap::Args;
 #[cfg(feature = "abci")]
 use twostep_adapters::abci::{AbciMachine, AbciOptions};
+use twostep_engine::__private::run_command;
 use twostep_engine::execution::null::Null;
 use twostep_engine::node::tunables::{StateForm, StateMachineKind};
 use twostep_engine::store::key_value::{DiskKeyValue, KeyValue};
 use twostep_engine::{Node, NodeBuilder};
 
-/// The state machines of this program have had only one release.
-const RELEASE: u32 = 0;
 /// In the folder of a node or mirror that has run an ABCI application.
 pub const BLOCKS_FILE: &str = "blocks.redb";
 
@@ -40,18 +39,38 @@ impl NodeArgs {
 
 /// Runs the node until a signal or the end of its parent.
 pub fn run(args: &NodeArgs) -> ExitCode {
-    args.node.run_with(RELEASE, |builder| {
+    run_command(&args.node, cfg!(feature = "abci"), |builder| {
         #[cfg(feature = "lab")]
         let builder = args.lies.allow(builder)?;
         build(builder)
     })
 }
 
+/// The files that an ABCI application makes in a folder that has none yet. A start that is refused
+/// removes them, because they would keep the right state machine from starting.
+#[cfg(feature = "abci")]
+pub struct NewAbciFiles(Vec<PathBuf>);
+
+#[cfg(feature = "abci")]
+impl NewAbciFiles {
+    pub fn of(folder: &std::path::Path) -> NewAbciFiles {
+        let files = [BLOCKS_FILE, "index.redb", "unfinished-block"].map(|name| folder.join(name));
+        let is_new = |file: &PathBuf| matches!(file.try_exists(), Ok(false)) && !file.is_symlink();
+        NewAbciFiles(files.into_iter().filter(is_new).collect())
+    }
+
+    pub fn remove(self) {
+        for file in self.0 {
+            let _ = std::fs::remove_file(file);
+        }
+    }
+}
+
 fn build(builder: NodeBuilder) -> Result<Node, Box<dyn Error + Send + Sync>> {
     let options = &builder.config().options;
     let blocks = builder.config().folder.join(BLOCKS_FILE);
     if options.state_machine != StateMachineKind::Abci && blocks.exists() {
-        let why = "has the blocks of an ABCI application; set `state_machine = \"abci\"`";
+        let why = "has the blocks of an ABCI application; set `state_machine = \"abci\"`, or remove the file if this node has never run one";
         return Err(format!("{} {why}", blocks.display()).into());
     }
     Ok(match (options.state_machine, options.state) {
@@ -64,7 +83,12 @@ fn build(builder: NodeBuilder) -> Result<Node, Box<dyn Error + Send + Sync>> {
             let options = AbciOptions::of(builder.config())?;
             // With one lane, the order would wait for the application.
             let builder = builder.lanes_min(2);
-            builder.build_with(|place| AbciMachine::open(options, place.stall.clone()))
+            let new_files = NewAbciFiles::of(&builder.config().folder);
+            let built = builder.build_with(|place| AbciMachine::open(options, place.stall.clone()));
+            if matches!(built, Err(twostep_engine::NodeError::Address(_))) {
+                new_files.remove();
+            }
+            built
         }
         #[cfg(not(feature = "abci"))]
         (StateMachineKind::Abci, _) => {

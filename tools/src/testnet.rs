@@ -70,11 +70,11 @@ pub struct TestnetArgs {
     #[arg(long)]
     allow_misbehaviour: bool,
     #[command(flatten)]
-    tentative: TentativeFlag,
+    pub tentative: TentativeFlag,
     #[command(flatten)]
     carrier: CarrierFlags,
     #[command(flatten)]
-    tunables: Tunables,
+    pub tunables: Tunables,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -196,6 +196,9 @@ impl TestnetArgs {
         if plan.options.state_machine == StateMachineKind::KeyValue {
             print_line!(
                 "                  twostep client put hello world --cluster {dir}/client-0"
+            );
+            print_notice!(
+                "These commands run the key-value store. For a state machine of your own, start your program in place of `twostep node`."
             );
         }
     }

@@ -87,10 +87,11 @@ pub fn restore(
             Err(error) => return Ok(Err(error)),
         }
     }
-    writer.commit()?;
-    Ok(Block::decode(&last[..])
-        .map(|block| block.header)
-        .map_err(io::Error::other))
+    let last = Block::decode(&last[..]).map_err(io::Error::other);
+    if last.is_ok() {
+        writer.commit()?;
+    }
+    Ok(last.map(|block| block.header))
 }
 
 fn next_record(chunks: &mut dyn ChunkSource) -> io::Result<Option<(bool, i64, Vec<u8>)>> {

@@ -5,13 +5,15 @@
 //! makes it anew if it is missing or damaged.
 
 use std::fs;
-use std::path::Path;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use hex::encode_upper as hex;
 use redb::{Database, Error, ReadableDatabase, TableDefinition};
 use tendermint_proto::v0_38::abci::{Event, ResponseFinalizeBlock};
+use tracing::warn;
 
 use super::block::Block;
 use super::direct::{Found, Search};
@@ -32,14 +34,33 @@ const HEIGHTS: [&str; 2] = ["tx.height", "block.height"];
 pub struct Index {
     database: Database,
     writing: Mutex<()>,
+    /// An index that was set aside. It goes once this one has all blocks.
+    damaged: Mutex<Option<PathBuf>>,
+}
+
+/// The database also calls a file of a newer format corrupted.
+fn is_damage(error: &Error) -> bool {
+    match error {
+        Error::Corrupted(why) => !why.contains("format version"),
+        Error::Io(why) => matches!(
+            why.kind(),
+            ErrorKind::InvalidData | ErrorKind::UnexpectedEof
+        ),
+        _ => false,
+    }
 }
 
 impl Index {
     pub fn open(path: &Path, syncs: bool) -> Result<Index, Error> {
-        let database = open_database(path, syncs).or_else(|_| {
-            fs::remove_file(path)?;
-            open_database(path, syncs)
-        })?;
+        let damaged = path.with_added_extension("damaged");
+        let database = match open_database(path, syncs) {
+            Err(error) if is_damage(&error) => {
+                warn!("{}: {error}; the node makes it anew", path.display());
+                fs::rename(path, &damaged)?;
+                open_database(path, syncs)
+            }
+            opened => opened,
+        }?;
         let writer = database.begin_write()?;
         writer.open_table(TERMS)?;
         writer.open_table(EXTENT)?;
@@ -47,11 +68,21 @@ impl Index {
         Ok(Index {
             database,
             writing: Mutex::new(()),
+            damaged: Mutex::new(damaged.exists().then_some(damaged)),
         })
     }
 
     /// Takes some more blocks. Returns whether it has all up to this height.
     pub fn step(&self, store: &BlockStore, height: i64) -> Result<bool, Error> {
+        let is_complete = self.add_blocks(store, height)?;
+        if let Some(damaged) = lock(&self.damaged).take_if(|_| is_complete) {
+            // The next start finds a file that stays.
+            let _ = fs::remove_file(damaged);
+        }
+        Ok(is_complete)
+    }
+
+    fn add_blocks(&self, store: &BlockStore, height: i64) -> Result<bool, Error> {
         let (_writing, store) = (lock(&self.writing), store.read()?);
         let Some(first) = store.first_key(BLOCKS)? else {
             return Ok(true);

@@ -341,7 +341,17 @@ impl StateMachine for AbciMachine {
 
     fn responder(&mut self) -> Option<Arc<dyn Responder>> {
         let options = &self.shared.options;
-        let index = Index::open(&options.store.with_file_name(INDEX_FILE), options.syncs);
+        let path = options.store.with_file_name(INDEX_FILE);
+        let index = Index::open(&path, options.syncs).inspect_err(|why| {
+            self.trouble.get_or_init(|| StateTrouble {
+                kind: TroubleKind::Failing,
+                what: format!(
+                    "cannot use {} (without this file, the node makes it anew)",
+                    path.display()
+                ),
+                why: why.to_string(),
+            });
+        });
         let queues = index.and_then(|index| Ok(responder::start(&self.shared, index)?));
         Some(Arc::new(
             self.noting_trouble(queues.map_err(AbciError::Store))?,
@@ -377,10 +387,10 @@ impl StateMachine for AbciMachine {
         let (shared, mut driver) = (&self.shared, Driver::of(&self.shared));
         // The next connection checks the application against the new blocks.
         driver.disconnect();
-        self.images.take();
         let restored =
             self.noting_trouble(image::restore(&shared.store, chunks).map_err(AbciError::Store));
         let latest = restored.ok_or_else(|| io::Error::other("the block store has failed"))??;
+        self.images.take();
         if shared.options.genesis.has_file() {
             self.noting_trouble(driver.recall(latest.height).map_err(AbciError::Store));
         }

@@ -2,11 +2,11 @@
 
 use thiserror::Error;
 use twostep_crypto::{Context, digest_unscoped};
+use twostep_protocol::__private::Rule;
 
 use super::cursor::Cursor;
 use super::pool::{PoolError, SessionPool};
 use super::service::CallKind;
-use crate::__private::Rule;
 use crate::message::part::{Append, AppendFate, AppendReply};
 
 /// An operation that the cluster has executed.

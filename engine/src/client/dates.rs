@@ -5,8 +5,8 @@
 //! have, the client goes by their clocks, until these agree with its own one again.
 
 use std::time::Duration;
+use twostep_protocol::__private::Rule;
 
-use crate::__private::Rule;
 use crate::configuration::Configuration;
 use crate::types::{NodeId, NodeSet, Time, Timestamp};
 

@@ -1,12 +1,13 @@
 //! Reads the order as a stream of operations or of decrees.
 
+use twostep_protocol::__private::Rule;
+
 use super::cursor::Cursor;
 use super::facade::Client;
 use super::follow_error::FollowError;
 use super::learners::POLL_EVERY;
 use super::page_follower::{PageFollower, newest};
 use super::reads::Freshness;
-use crate::__private::Rule;
 use crate::execution::notes::ExecutedDecree;
 use crate::execution::stream::OrderedOperation;
 use crate::order::reader::{Missing, Reader};

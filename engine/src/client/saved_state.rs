@@ -67,21 +67,13 @@ impl SavedState {
     /// # Errors
     /// If it cannot be read, or is no such file.
     pub fn open(path: &Path) -> io::Result<SavedState> {
-        let file = BufReader::new(File::open(path)?);
-        let (mut frames, mut head) = (
-            Frames {
-                file,
-                read: 0,
-                has_ended: false,
-            },
-            Vec::new(),
-        );
+        let (mut frames, mut head) = (Frames::open(path)?, Vec::new());
         frames.next(&mut head)?;
         let head = head
             .strip_prefix(MAGIC)
             .and_then(|head| postcard::from_bytes(head).ok());
         Ok(SavedState {
-            head: head.ok_or_else(damaged)?,
+            head: head.ok_or_else(unknown)?,
             frames,
         })
     }
@@ -100,11 +92,47 @@ impl SavedState {
     }
 }
 
+/// Whether all checksums of the file are right.
+pub(crate) fn is_whole(path: &Path) -> io::Result<bool> {
+    let (mut frames, mut chunk) = (Frames::open(path)?, Vec::new());
+    loop {
+        match frames.next(&mut chunk) {
+            Ok(true) => {}
+            Ok(false) => return Ok(true),
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => return Ok(false),
+            Err(error) => return Err(error),
+        }
+    }
+}
+
+pub(crate) fn rename_durably(from: &Path, to: &Path) -> io::Result<()> {
+    fs::rename(from, to)?;
+    let folder = to.parent().filter(|folder| *folder != Path::new(""));
+    File::open(folder.unwrap_or(Path::new(".")))?.sync_all()
+}
+
+fn unknown() -> io::Error {
+    io::Error::new(
+        io::ErrorKind::InvalidData,
+        "the file holds no state in a format that this release reads",
+    )
+}
+
 fn damaged() -> io::Error {
     io::Error::new(
         io::ErrorKind::InvalidData,
         "the file is damaged, or holds no state",
     )
+}
+
+impl Frames {
+    fn open(path: &Path) -> io::Result<Frames> {
+        Ok(Frames {
+            file: BufReader::new(File::open(path)?),
+            read: 0,
+            has_ended: false,
+        })
+    }
 }
 
 impl ChunkSource for Frames {
@@ -168,7 +196,7 @@ impl StateWriter {
     pub fn finish(mut self) -> io::Result<()> {
         self.write(&[])?;
         self.file.sync_all()?;
-        fs::rename(&self.paths[0], &self.paths[1])
+        rename_durably(&self.paths[0], &self.paths[1])
     }
 }
 

@@ -18,6 +18,7 @@
 
 mod announcement;
 pub(crate) mod pages;
+pub(crate) mod profile;
 pub(crate) mod reachability;
 #[cfg(test)]
 mod tests;

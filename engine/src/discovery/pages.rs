@@ -10,6 +10,7 @@ use twostep_net::{Address, Transport, public_pages};
 use twostep_protocol::certificates::prove_birth;
 
 use super::announcement::{Announcement, SignedAnnouncement};
+use super::profile::{Profile, SignedProfile};
 use crate::configuration::{Configuration, Renewal};
 use crate::message::wire::{self, Bounds};
 use crate::message::{Birth, Message};
@@ -31,6 +32,8 @@ pub(crate) struct NodePage {
     pub epoch: u32,
     pub renewal: Renewal,
     pub announcements: Vec<SignedAnnouncement>,
+    /// Only learners have one, from release 0.3.0 on.
+    pub profile: Option<SignedProfile>,
 }
 
 /// What one node has proved.
@@ -44,6 +47,8 @@ pub struct News {
     pub renewal: Renewal,
     /// What members of its epoch say about themselves. Unverified: the caller verifies the new ones.
     pub(crate) announcements: Vec<SignedAnnouncement>,
+    /// What the node says that it runs.
+    pub(crate) profile: Option<Profile>,
 }
 
 impl News {
@@ -71,6 +76,7 @@ impl News {
             epoch,
             renewal,
             mut announcements,
+            profile,
         } = serde_json::from_slice(&page(NODE_PAGE)?)?;
         let (mut configuration, mut births) = (Arc::clone(known), Vec::new());
         for ended in known.epoch().0..epoch {
@@ -85,6 +91,7 @@ impl News {
         }
         announcements.truncate(configuration.nodes().len());
         Ok(News {
+            profile: profile.and_then(|signed| signed.open(&configuration, renewal.node)),
             births,
             configuration,
             renewal,

@@ -162,11 +162,9 @@ impl Folder for DiskFolder {
     fn list(&self) -> io::Result<Vec<String>> {
         let mut names = Vec::new();
         for entry in fs::read_dir(&self.path)? {
-            let entry = entry?;
-            if entry.file_type()?.is_file() {
-                // Names that are not UTF-8 are not ours.
-                names.extend(entry.file_name().into_string());
-            }
+            // Names that are not UTF-8 are not ours. A link or a folder in the place of a file is
+            // listed, so that nobody takes that file for lost.
+            names.extend(entry?.file_name().into_string());
         }
         names.sort_unstable();
         Ok(names)

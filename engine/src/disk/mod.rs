@@ -1,5 +1,6 @@
 //! The file system interface of a node: the real file system, one in memory, and one with faults.
 
+pub(crate) mod aside;
 pub(crate) mod direct;
 pub mod faults;
 pub mod folder;

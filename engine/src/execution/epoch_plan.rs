@@ -10,8 +10,8 @@
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, PoisonError, RwLock};
+use twostep_protocol::__private::Rule;
 
-use crate::__private::Rule;
 use crate::clients::{ClientDirectory, ClientEntry};
 use crate::configuration::{Configuration, Member, Successor};
 use crate::message::NextEpoch;

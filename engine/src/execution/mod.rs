@@ -3,6 +3,7 @@
 mod append_keys;
 pub(crate) mod epoch_plan;
 pub mod executor;
+pub(crate) mod kind;
 pub mod notes;
 pub mod null;
 mod open_transactions;

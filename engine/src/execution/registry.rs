@@ -9,8 +9,8 @@
 use std::sync::Arc;
 
 use twostep_crypto::Scope;
+use twostep_protocol::__private::Rule;
 
-use crate::__private::Rule;
 use crate::clients::{Admins, CLIENT_BYTES, ClientDirectory, ClientEntry};
 use crate::configuration::{Configuration, Origin};
 use crate::execution::epoch_plan::{EpochPlan, PlannedSuccessor};
@@ -160,18 +160,18 @@ impl Registry {
         bytes
     }
 
-    /// Takes the content of a snapshot. Returns whether the bytes are one.
-    pub fn install(&mut self, bytes: &[u8]) -> bool {
-        let parsed = EpochPlan::split(bytes)
-            .and_then(|(plan, clients)| Some((plan, ClientDirectory::parse(clients)?)));
-        let Some((plan, clients)) = parsed else {
-            return false;
-        };
+    /// Takes the content of a snapshot.
+    pub fn install(&mut self, (plan, clients): (Option<EpochPlan>, ClientDirectory)) {
         self.plan = plan;
         self.dropped.clear();
         self.clients = Arc::new(clients);
         self.publish();
-        true
+    }
+
+    /// Reads what [`Registry::to_bytes`] wrote.
+    pub fn parse(bytes: &[u8]) -> Option<(Option<EpochPlan>, ClientDirectory)> {
+        let (plan, clients) = EpochPlan::split(bytes)?;
+        Some((plan, ClientDirectory::parse(clients)?))
     }
 
     fn publish(&self) {

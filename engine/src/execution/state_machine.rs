@@ -175,8 +175,8 @@ pub trait StateMachine: Send {
     /// Replaces the state by that of a snapshot.
     ///
     /// # Errors
-    /// If a chunk cannot be read, or the chunks are not a state. The host executes nothing on the
-    /// state that is left.
+    /// If a chunk cannot be read, or the chunks are not a state. Leave the state as it was then. The
+    /// host keeps the snapshot, and executes nothing on the state that is left.
     fn restore(&mut self, chunks: &mut dyn ChunkSource) -> io::Result<()>;
 
     /// Why the state machine cannot continue, for instance because its disk failed. This is final.

@@ -56,6 +56,8 @@ struct Progress {
     reached: Option<u64>,
     current_at: Option<Instant>,
     waits_for: Option<String>,
+    /// Whether it has installed a snapshot, or has once had all decrees of the learners.
+    has_state: bool,
     has_ended: bool,
 }
 
@@ -79,13 +81,14 @@ impl<S: StateMachine> MirrorHandle<S> {
     /// is being executed.
     ///
     /// # Errors
-    /// `NoAnswer` if the state machine has none, and `Stopped` once the mirror has ended.
+    /// `NoAnswer` if the state machine has none or the mirror has no state yet, and `Stopped` once the mirror has ended.
     pub fn query(&self, question: &[u8]) -> Result<Answer, ReadError> {
         let replay = self.replay();
         if lock(&self.0.progress).has_ended {
             return Err(ReadError::Stopped);
         }
-        let reply = replay.executor.query(question).ok_or(ReadError::NoAnswer)?;
+        let reply = self.has_state().then(|| replay.executor.query(question));
+        let reply = reply.flatten().ok_or(ReadError::NoAnswer)?;
         Ok(Answer {
             decree: replay.executor.executed(),
             reply,
@@ -145,12 +148,21 @@ impl<S: StateMachine> MirrorHandle<S> {
             .or(reached.map(|reached| (reached, Instant::now())));
     }
 
+    pub(super) fn has_state(&self) -> bool {
+        lock(&self.0.progress).has_state
+    }
+
+    pub(super) fn on_installed(&self) {
+        lock(&self.0.progress).has_state = true;
+        self.publish();
+    }
+
     pub(super) fn publish(&self) {
         let replay = self.replay();
         let (executor, mut progress) = (&replay.executor, lock(&self.0.progress));
         let executed = executor.executed().0;
         if let Some((_, at)) = progress.goal.take_if(|(goal, _)| *goal <= executed) {
-            progress.current_at = Some(at);
+            (progress.current_at, progress.has_state) = (Some(at), true);
         }
         progress.waits_for = None;
         progress.status = MirrorStatus {

@@ -3,6 +3,9 @@
 //! | in its folder | content |
 //! |---|---|
 //! | `snapshot` | its newest snapshot. A start goes on from there, and reads the later decrees again |
+//! | `snapshot.fetched` | one of the cluster, until the state machine has read it |
+//! | `snapshot.damaged` | one that failed its checksums, until a sound one is durable |
+//! | `state-machine.toml` | what has run here |
 //! | `lock` | held while it runs |
 
 #![expect(
@@ -11,6 +14,7 @@
 )]
 
 mod error;
+mod fitting;
 mod handle;
 #[cfg(feature = "ops")]
 mod ops;
@@ -24,15 +28,16 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::{Either, select};
 use tracing::{info, warn};
+use twostep_protocol::__private::Rule;
 
 pub use self::error::MirrorError;
 pub use self::handle::{MirrorHandle, MirrorStatus};
 use self::saving::Saving;
-use crate::__private::Rule;
 use crate::client::{Client, ConnectError, FollowError, SavedState};
 use crate::configuration::Configuration;
 use crate::disk::folder::DiskFolder;
 use crate::execution::executor::Executor;
+use crate::execution::kind::MachineKind;
 use crate::execution::notes::ExecutedDecree;
 use crate::execution::state_machine::{StateMachine, StateTrouble};
 use crate::node::ClientFolder;
@@ -68,6 +73,9 @@ pub struct Mirror<S: StateMachine> {
     epochs: Vec<Arc<Configuration>>,
     file: PathBuf,
     handle: MirrorHandle<S>,
+    kind: MachineKind,
+    /// Makes the state machines that `twostep mirror` can run in place of its first one.
+    pub(crate) others: Option<fn(MachineKind) -> Option<S>>,
     saving: Saving,
     /// When it last asked for a certificate.
     asked_at: Instant,
@@ -88,13 +96,15 @@ impl<S: StateMachine> Mirror<S> {
         DiskFolder::create(folder).map_err(MirrorError::file(folder))?;
         let lock = folder::lock(folder).map_err(MirrorError::of_lock(folder))?;
         let epochs = client.epochs_with(&[])?;
-        let machine = make(folder).map_err(ReplayError::from)?;
+        let mut machine = make(folder).map_err(ReplayError::from)?;
+        let kind = MachineKind::of(&mut machine);
         let mut executor = Executor::new(&epochs[0], machine);
         executor.discard_kept();
         let file = folder.join(STATE_FILE);
         Ok(Mirror {
             client,
-
+            kind,
+            others: None,
             handle: MirrorHandle::new(Replay::new(&epochs[0], executor)),
             epochs,
             saving: Saving::new(file.clone()),
@@ -138,11 +148,9 @@ impl<S: StateMachine> Mirror<S> {
     }
 
     async fn follow(&mut self) -> Result<(), MirrorError> {
+        self.fit_folder()?;
         // The state may be of an epoch that only the nodes can tell of.
-        let mut saved = match SavedState::open(&self.file) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
-            opened => Some(opened.map_err(MirrorError::file(&self.file))?),
-        };
+        let mut saved = saving::open(&self.file).map_err(MirrorError::file(&self.file))?;
         let is_new = saved.is_none();
         if let Some(saved) = &saved
             && saved.head.cluster != self.epochs[0].cluster().0
@@ -151,16 +159,17 @@ impl<S: StateMachine> Mirror<S> {
         }
         if let Some(known) = saved.take_if(|saved| (saved.head.epoch as usize) < self.epochs.len())
         {
-            self.install(known)?;
+            self.install(known, self.file.clone())?;
         }
         let client = self.connect().await?;
         let newest = client.newest_decree().await?;
         if !Rule::OrderOnDisk.holds_in(client.view().0.version()) {
             return Err(FollowError::Unsupported.into());
         }
+        self.fit_cluster(&client, newest)?;
         if let Some(saved) = saved {
             self.await_epoch(&client, saved.head.epoch).await?;
-            self.install(saved)?;
+            self.install(saved, self.file.clone())?;
         }
         while is_new && !self.fetch_snapshot(&client).await? && self.client.cluster.backup.is_some()
         {
@@ -256,21 +265,24 @@ impl<S: StateMachine> Mirror<S> {
     async fn fetch_snapshot(&mut self, client: &Client) -> Result<bool, MirrorError> {
         self.saving.finish();
         let executed = self.handle.replay().executor.executed();
-        let fetched = match client.fetch_snapshot_after(executed, &self.file).await {
+        let file = self.file.with_added_extension("fetched");
+        let fetched = match client.fetch_snapshot_after(executed, &file).await {
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {
                 warn!("{error}");
                 None
             }
-            fetched => fetched.map_err(MirrorError::file(&self.file))?,
+            fetched => fetched.map_err(MirrorError::file(&file))?,
         };
         let Some(fetched) = fetched else {
             return Ok(false);
         };
         self.await_epoch(client, fetched.head.epoch).await?;
-        self.install(fetched).map(|()| true)
+        self.install(fetched, file.clone())?;
+        saving::replace(&file, &self.file).map_err(MirrorError::file(&self.file))?;
+        Ok(true)
     }
 
-    fn install(&mut self, mut saved: SavedState) -> Result<(), MirrorError> {
+    fn install(&mut self, mut saved: SavedState, path: PathBuf) -> Result<(), MirrorError> {
         let (decree, results) = (saved.decree(), Digest(saved.head.results));
         let mut replay = self.handle.replay();
         replay.enter(&self.epochs[saved.head.epoch as usize])?;
@@ -280,10 +292,10 @@ impl<S: StateMachine> Mirror<S> {
         if let Some(trouble) = replay.executor.trouble() {
             return Err(MirrorError::Replay(trouble.into()));
         }
-        loaded.map_err(MirrorError::file(&self.file))?;
+        loaded.map_err(|why| MirrorError::File { path, why })?;
         drop(replay);
         self.saving.on_installed(decree);
-        self.handle.publish();
+        self.handle.on_installed();
         info!("the state begins at the snapshot after decree {decree}");
         Ok(())
     }

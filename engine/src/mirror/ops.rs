@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use axum::body::Bytes;
 use axum::extract::State;
 use axum::http::StatusCode;
-use axum::http::header::CONTENT_TYPE;
+use axum::http::header::{CONTENT_TYPE, RETRY_AFTER};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
@@ -54,7 +54,14 @@ async fn status<S: StateMachine>(State(mirror): State<MirrorHandle<S>>) -> Json<
     Json(mirror.status())
 }
 
-async fn with_state(work: impl FnOnce() -> Response + Send + 'static) -> Response {
+async fn with_state(has_state: bool, work: impl FnOnce() -> Response + Send + 'static) -> Response {
+    if !has_state {
+        return (
+            [(RETRY_AFTER, "1")],
+            unavailable("the mirror has no state yet"),
+        )
+            .into_response();
+    }
     let Ok(permit) = WAITING.try_acquire() else {
         return unavailable("too many requests wait for the state machine").into_response();
     };
@@ -66,7 +73,7 @@ async fn with_state(work: impl FnOnce() -> Response + Send + 'static) -> Respons
 }
 
 async fn digest<S: StateMachine + 'static>(State(mirror): State<MirrorHandle<S>>) -> Response {
-    with_state(move || {
+    with_state(mirror.has_state(), move || {
         let (decree, digest) = mirror.digest();
         Json(serde_json::json!({"decree": decree.0, "application": digest.to_string()}))
             .into_response()
@@ -78,7 +85,7 @@ async fn query<S: StateMachine + 'static>(
     State(mirror): State<MirrorHandle<S>>,
     question: Bytes,
 ) -> Response {
-    with_state(move || match mirror.query(&question) {
+    with_state(mirror.has_state(), move || match mirror.query(&question) {
         Ok(answer) => (
             [("twostep-decree", answer.decree.0.to_string())],
             answer.reply,

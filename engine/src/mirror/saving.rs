@@ -1,18 +1,19 @@
-//! When a mirror saves its state, and the thread that writes it.
+//! When a mirror saves its state, the thread that writes it, and how a start finds it.
 //!
 //! It saves the images that the learners make, too. Unless the state machine is in another process,
 //! it also saves one after a minute, if the decrees since the last one are worth it, and one at its end.
 
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread::{Builder, JoinHandle};
 use std::time::{Duration, Instant};
+use std::{fs, io};
 
 use tracing::warn;
 
-use crate::client::saved_state::{Head, StateWriter};
+use crate::client::saved_state::{self, Head, SavedState, StateWriter};
 use crate::configuration::Configuration;
+use crate::disk::aside::aside_name;
 use crate::execution::notes::ExecutedDecree;
 use crate::execution::snapshot::Image;
 use crate::execution::state_machine::StateMachine;
@@ -133,5 +134,40 @@ fn write(file: &Path, head: Head, mut image: Image) -> io::Result<()> {
         writer.write(&chunk)?;
         chunk.clear();
     }
-    writer.finish()
+    writer.finish()?;
+    remove_damaged(file);
+    Ok(())
+}
+
+/// The saved state, checked from its first byte to its last. A damaged one is set aside.
+pub(super) fn open(file: &Path) -> io::Result<Option<SavedState>> {
+    match saved_state::is_whole(file) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound && !file.is_symlink() => Ok(None),
+        Ok(false) => {
+            fs::rename(file, aside(file))?;
+            warn!(
+                "{}: damaged, so the mirror has set it aside, and fetches a snapshot",
+                file.display()
+            );
+            Ok(None)
+        }
+        checked => checked.and_then(|_| SavedState::open(file).map(Some)),
+    }
+}
+
+/// Makes a fetched state the saved one.
+pub(super) fn replace(fetched: &Path, file: &Path) -> io::Result<()> {
+    saved_state::rename_durably(fetched, file)?;
+    remove_damaged(file);
+    Ok(())
+}
+
+fn aside(file: &Path) -> PathBuf {
+    let name = file.file_name().unwrap_or_default().to_string_lossy();
+    file.with_file_name(aside_name(&name))
+}
+
+fn remove_damaged(file: &Path) {
+    // Mostly there is none. The next save finds one that stays.
+    let _ = fs::remove_file(aside(file));
 }

@@ -21,8 +21,9 @@ use super::host::snapshots::Snapshots;
 use super::lanes::{Loops, LoopsPlan};
 use super::lifecycle::backup::load_first_state;
 use super::lifecycle::durable::{self, Durable, StatePlace};
-use super::lifecycle::epoch_removal::EpochRemoval;
+use super::lifecycle::epoch_removal::{EpochRemoval, remove_epochs};
 use super::lifecycle::kept_state;
+use super::lifecycle::machine_check::Expected;
 use super::observe::control;
 use super::observe::stall::Stall;
 use super::order::{OrderPort, OrderThreads};
@@ -33,6 +34,7 @@ use super::{Node, NodeConfig, NodeError, Stopper};
 use crate::configuration::{Configuration, READ_LEASE, Tuning};
 use crate::encoder::MessageEncoder;
 use crate::execution::executor::Executor;
+use crate::execution::kind::MachineKind;
 use crate::execution::snapshot::{MemoryStore, SnapshotManager};
 use crate::execution::state_machine::{StateMachine, StateTrouble};
 use crate::journal::Recorder;
@@ -48,6 +50,8 @@ type MakeState<'a> = dyn FnMut(&StatePlace) -> Result<Box<dyn StateMachine>, Sta
 pub struct NodeBuilder {
     config: NodeConfig,
     first_start: bool,
+    /// The kind of the state machine, if it is known before that is made.
+    pub(crate) kind: Option<MachineKind>,
     hook: Box<dyn FnOnce(Replica) -> Box<dyn Hosted>>,
 }
 
@@ -56,6 +60,7 @@ impl NodeBuilder {
         NodeBuilder {
             config,
             first_start: false,
+            kind: None,
             hook: Box::new(|replica| Box::new(replica)),
         }
     }
@@ -114,6 +119,10 @@ impl NodeBuilder {
     /// One node for all state machines: the compiler builds it once, in this crate, and not again
     /// for each type.
     fn build_boxed(self, make: &mut MakeState<'_>) -> Result<Node, NodeError> {
+        let lock = folder::lock(&self.config.folder)?;
+        self.config.epochs.check_newest()?;
+        let expected = Expected::of(&self.config)?;
+        self.kind.map_or(Ok(()), |kind| expected.check(kind))?;
         let NodeConfig {
             folder,
             node,
@@ -124,7 +133,6 @@ impl NodeBuilder {
             epochs,
             clusters,
         } = self.config;
-        let lock = folder::lock(&folder)?;
         durable::await_earlier_writes(&epochs.newest());
         if !epochs.is_first() {
             folder::unmark_never_ran(&folder)?;
@@ -157,24 +165,31 @@ impl NodeBuilder {
         let disk_faults = durable::disk_faults(&options);
         let place = StatePlace::new(&folder, disk_faults.as_ref(), &options, stall.clone());
         let mut state_machine = make(&place)?;
+        let profile = options.profile(MachineKind::of(&mut *state_machine));
+        expected.check(profile.state_machine)?;
         let release = state_machine.release();
         configuration.check_spoken(release)?;
         let tentative = cluster.tentative && can_undo(&mut *state_machine);
         let responder = state_machine.responder();
+        if let Some(trouble) = state_machine.trouble() {
+            return Err(trouble.into());
+        }
         let mut executor = Executor::new(&clusters[0].configuration, state_machine);
         executor.keep_stream(options.stream_bytes);
-        let order_threads = OrderThreads::start(&folder, executor.stream(), responder, &options);
-        let order_threads = order_threads.map_err(NodeError::Thread)?;
+        let order_threads =
+            OrderThreads::start((&folder, &clusters), executor.stream(), responder, &options)?;
         let order = Arc::clone(&order_threads.order);
         let (newest, me) = (epochs.newest(), (&*configuration, node));
         let has_journal = options.durability == Durability::Sync;
-        let mut durable = None;
+        let (mut durable, mut needless_epochs) = (None, Vec::new());
         if has_journal {
             durable =
                 kept_state::resume(&newest, me, &options, disk_faults.clone(), &mut executor)?;
         }
         if durable.is_none() {
-            executor.discard_kept();
+            if !has_journal {
+                executor.discard_kept();
+            }
             let open = || Durable::open_for(&newest, me, &options, disk_faults.clone(), None);
             durable = has_journal.then(open).transpose()?;
             if cluster.backup.is_some()
@@ -183,7 +198,8 @@ impl NodeBuilder {
                 load_first_state(&folder, &clusters[0], &mut executor)?;
             }
             if has_journal {
-                epochs.replay(&clusters, &identity, &configured, (&mut executor, &order))?;
+                needless_epochs =
+                    epochs.replay(&clusters, &identity, &configured, (&mut executor, &order))?;
             } else if !epochs.is_first() {
                 executor.enter(&configuration, None);
             }
@@ -219,7 +235,7 @@ impl NodeBuilder {
         };
         let (mut replica, manager, archive) = match &durable {
             Some(durable) => {
-                let mut manager = durable.snapshot_manager(&configuration);
+                let mut manager = durable.snapshot_manager(&configuration)?;
                 let replica = durable.restore(setup, &mut executor, &mut manager, &cluster.path)?;
                 (
                     replica,
@@ -234,6 +250,12 @@ impl NodeBuilder {
                 (replica, manager, None)
             }
         };
+        let executed = executor.executed();
+        // A node without a state counts as diverged at the beginning of its epoch.
+        let has_diverged = replica.report().diverged > Some(configuration.base());
+        let is_compared = !has_diverged && executed.0 >= configuration.limits().checkpoint_every;
+        expected.on_restored(profile, executed, (is_compared, has_diverged))?;
+        remove_epochs(needless_epochs);
         executor.inform(verifier);
         if executor.executed() < configuration.base() {
             replica.begin_without_state();
@@ -284,8 +306,14 @@ impl NodeBuilder {
         let (births, pages) = (host.epochs.since(0), Arc::clone(&directory.pages));
         let transport = identification.cluster.carrier.transport;
         let prober = Prober::new(executor.planned_successor(), transport, &pages);
-        let mut discovery =
-            NodeDiscovery::new(&clusters, births, own, &identity, pages, waker.clone());
+        let mut discovery = NodeDiscovery::new(
+            &clusters,
+            births,
+            (own, profile),
+            &identity,
+            pages,
+            waker.clone(),
+        );
         discovery.prober = Some(prober);
         let succession = EpochResources {
             discovery,

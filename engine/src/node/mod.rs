@@ -82,6 +82,8 @@ pub use host::report::cpu_seconds;
 #[cfg(feature = "ops")]
 pub(crate) use host::report::resident_bytes;
 pub use lifecycle::durable::StatePlace;
+#[cfg(feature = "program")]
+pub(crate) use lifecycle::inheritance::Program;
 pub use lifecycle::newcomer::Newcomer;
 pub use lifecycle::{backup, durable, migration, testnet};
 pub use observe::control::OPS_CONNECTIONS_MAX;
@@ -93,6 +95,7 @@ pub use observe::{control, orders, overview, status, testing};
 pub use setup::client_folder::ClientFolder;
 pub use setup::cluster::{ClusterFile, check_format, roles_in_words};
 pub use setup::config::NodeConfig;
+pub(crate) use setup::machine_record;
 pub use setup::remote_cluster::{FetchError, RemoteCluster};
 pub use setup::tunables::NodeOptions;
 pub use setup::{client_folder, cluster, config, file, folder, tunables, units};

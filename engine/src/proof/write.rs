@@ -4,12 +4,12 @@ use std::io::{self, Write};
 use std::sync::Arc;
 
 use thiserror::Error;
+use twostep_protocol::__private::Rule;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::frames::{
     BEGIN, BIRTH, BODY, CERTIFICATE, CLUSTER, MAGIC, VALUE, bare_body, write_frame,
 };
-use crate::__private::Rule;
 use crate::client::{Client, FollowError, ReadError, StreamStart};
 use crate::configuration::Configuration;
 use crate::discovery::pages::encode_birth;

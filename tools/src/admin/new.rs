@@ -19,6 +19,7 @@ use twostep_engine::quorum::FaultModel;
 
 use super::members::{NewNode, in_words};
 use crate::arguments::{CarrierFlags, LearnersFlag, Mode, TentativeFlag};
+use crate::backup::{begin_with, verify};
 
 #[derive(Args)]
 pub struct NewArgs {
@@ -112,15 +113,17 @@ pub fn run(args: &NewArgs) -> Result<ExitCode> {
         misbehaviour: false,
         backup: None,
     };
-    if let Some(backup) = &args.backup {
-        plan.begin_with(&crate::backup::verify(backup)?);
-    }
+    let version = match &args.backup {
+        Some(backup) => begin_with(&mut plan, &verify(backup)?, args.tentative),
+        None => twostep_engine::configuration::PROTOCOL_VERSION,
+    };
     if !(1..=admins).contains(&plan.admins.1) {
         bail!("--admins-needed {}: expected 1 to {admins}", plan.admins.1);
     }
     let keys: Vec<PublicIdentity> = args.members.iter().map(|member| member.node.keys).collect();
     let cluster =
         define(&plan, &keys, &args.clients, args.admins.clone()).context("no cluster was made")?;
+    let cluster = twostep_engine::__private::at_version(cluster, version);
     let out = crate::output::quoted(&args.out);
     std::fs::write(&args.out, cluster.text()).with_context(|| format!("cannot write {out}"))?;
     let configuration = &cluster.configuration;

@@ -70,6 +70,8 @@ rules! {
     RedisCollections = 2,
     /// A node refuses to run a state machine that cannot read what it writes.
     ReadableState = 3,
+    /// All learners tell what they run, so a new node waits until it knows that.
+    Profiles = 3,
 }
 
 /// An epoch needs a newer program.

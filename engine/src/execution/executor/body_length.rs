@@ -3,7 +3,8 @@
 //! The value of a batch does not cover authenticators, so correct learners may hold bodies of one value with
 //! different lengths. From protocol version 2 on, each authenticator counts with the usual length.
 
-use crate::__private::Rule;
+use twostep_protocol::__private::Rule;
+
 use crate::configuration::{Admission, Configuration};
 use crate::message::batch::{Batch, TAG_BYTES};
 use crate::quorum::FaultModel;

@@ -47,6 +47,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 
 use twostep_crypto::{Context as DigestContext, Scope};
+use twostep_protocol::__private::Rule;
 
 use self::body_length::BodyLength;
 use self::reply_budget::ReplyBudget;
@@ -54,7 +55,6 @@ use self::resumption::Keeping;
 pub(crate) use self::resumption::KeptState;
 use self::schedule::Schedule;
 use self::tentative::Tentative;
-use crate::__private::Rule;
 use crate::clients::ClientDirectory;
 use crate::configuration::{Configuration, Limits};
 use crate::execution::epoch_plan::PlannedSuccessor;
@@ -106,8 +106,8 @@ pub struct Executor<S: StateMachine> {
     machine: S,
     /// The client whose operation the state machine executes.
     caller: Option<ClientId>,
-    /// At which operation the state machine panicked. Nothing else is used after that.
-    panicked: Option<StateTrouble>,
+    /// A panic of the state machine, or a snapshot that it cannot read. Nothing else is used after that.
+    failed: Option<StateTrouble>,
     sessions: SessionTable,
     registry: Registry,
     transactions: OpenTransactions,
@@ -161,7 +161,7 @@ impl<S: StateMachine> Executor<S> {
         Executor {
             machine,
             caller: None,
-            panicked: None,
+            failed: None,
             sessions: SessionTable::new(configuration.limits()),
             registry,
             transactions: OpenTransactions::default(),
@@ -222,7 +222,7 @@ impl<S: StateMachine> Executor<S> {
             let Some(client) = self.caller else {
                 resume_unwind(panic)
             };
-            self.panicked = Some(StateTrouble::panicked(decree, client, &*panic));
+            self.failed = Some(StateTrouble::panicked(decree, client, &*panic));
         }
     }
 
@@ -326,7 +326,8 @@ impl<S: StateMachine> Executor<S> {
     }
 
     /// Loads the state and the sessions of a certified snapshot. Execution goes on after its
-    /// decree. After an error, the state is undefined until another snapshot is installed.
+    /// decree. After an error, clients and sessions are as they were. So is the state, if the state
+    /// machine has refused it and [keeps its promise](StateMachine::restore).
     pub fn install(&mut self, snapshot: &Snapshot, chunks: &mut dyn ChunkSource) -> io::Result<()> {
         self.load((snapshot.decree, snapshot.results), chunks, S::restore)
     }
@@ -354,12 +355,11 @@ impl<S: StateMachine> Executor<S> {
         while image.next_frame(&mut frame)? {
             sessions.feed(&frame).map_err(broken)?;
         }
-        self.sessions = sessions.finish().map_err(broken)?;
+        let sessions = sessions.finish().map_err(broken)?;
+        let registry = Registry::parse(&registry).ok_or_else(broken_registry)?;
         restore(&mut self.machine, &mut image)?;
-        self.transactions = image.finish()?;
-        if !self.registry.install(&registry) {
-            return Err(broken_registry());
-        }
+        (self.transactions, self.sessions) = (image.finish()?, sessions);
+        self.registry.install(registry);
         self.recent.resume(decree, self.registry.shared_clients());
         self.schedule.bytes = 0;
         self.keep_soon();
@@ -385,8 +385,12 @@ impl<S: StateMachine> Executor<S> {
     }
 
     pub fn trouble(&self) -> Option<StateTrouble> {
-        let panicked = self.panicked.clone();
-        panicked.or_else(|| self.machine.trouble())
+        self.failed.clone().or_else(|| self.machine.trouble())
+    }
+
+    /// Executes and answers nothing from now on.
+    pub(crate) fn fail(&mut self, trouble: StateTrouble) {
+        self.failed = Some(trouble);
     }
 
     /// Answers a question about the session table, if there is an answer.

@@ -1,10 +1,10 @@
 //! Executes the parts of a large operation. The state machine gets it whole, with the last part.
 
 use std::sync::Arc;
+use twostep_protocol::__private::Rule;
 
 use super::Executor;
 use super::external::Deferred;
-use crate::__private::Rule;
 use crate::execution::session::Fingerprint;
 use crate::execution::state_machine::{Context, StateMachine};
 use crate::message::batch::Request;

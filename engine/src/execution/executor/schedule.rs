@@ -1,6 +1,7 @@
 //! After which decrees learners make snapshots (protocol.md section 5.4). The order alone decides.
 
-use crate::__private::Rule;
+use twostep_protocol::__private::Rule;
+
 use crate::configuration::{Configuration, Limits};
 use crate::types::Decree;
 

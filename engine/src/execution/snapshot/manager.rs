@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::io;
 
-use tracing::info;
+use tracing::{info, warn};
 use twostep_crypto::Scope;
 use twostep_net::pool::Body;
 use twostep_protocol::certificates::CertificateVerifier;
@@ -13,14 +13,18 @@ use twostep_protocol::snapshot::certification;
 use super::image::Image;
 use super::manifest::{self, CheckedChunks, Manifest};
 use super::receiving::Receiving;
-use super::store::{Store, StoredSnapshot};
+use super::store::Store;
 use super::{apart_max, chunk_bytes, chunks_max};
 use crate::configuration::Configuration;
+use crate::disk::aside::is_damage;
 use crate::execution::state_machine::ChunkSource;
 use crate::machine::{SnapshotOutcome, SnapshotTask};
 use crate::message::wire::{self, Bounds};
 use crate::message::{SignedSnapshot, SnapshotCertificate};
+use crate::quorum::FaultModel;
 use crate::types::{Decree, Digest, NodeId};
+
+mod loading;
 
 /// The most certificates that wait for an image of this node.
 const AWAITED_MAX: usize = 2;
@@ -30,6 +34,7 @@ const AWAITED_MAX: usize = 2;
 pub struct SnapshotManager {
     scope: Scope,
     verifier: CertificateVerifier<SignedSnapshot>,
+    is_signed: bool,
     bounds: Bounds,
     chunk_bytes: usize,
     chunks_max: usize,
@@ -45,6 +50,8 @@ pub struct SnapshotManager {
     awaited: VecDeque<SnapshotCertificate>,
     receiving: Option<Receiving>,
     outcomes: VecDeque<SnapshotManagerOutcome>,
+    /// Why the store has something that is not damaged, and yet of no use to this node.
+    unreadable: Option<io::Error>,
 }
 
 /// The result of a task or of work.
@@ -78,6 +85,7 @@ impl SnapshotManager {
         let mut manager = SnapshotManager {
             scope: configuration.scope(),
             verifier: certification::verifier(configuration),
+            is_signed: configuration.model() != FaultModel::Crash,
             bounds: Bounds::of(configuration),
             chunk_bytes: chunk_bytes(limits),
             chunks_max: chunks_max(limits),
@@ -89,11 +97,16 @@ impl SnapshotManager {
             awaited: VecDeque::new(),
             receiving: None,
             outcomes: VecDeque::new(),
+            unreadable: None,
         };
-        for stored in manager.store.stored() {
-            manager.load(&stored);
-        }
+        manager.unreadable = manager.load_all().err();
         manager
+    }
+
+    /// Fails if the store has a snapshot that cannot be read, or is not of this cluster. A node must
+    /// not start then.
+    pub(crate) fn checked(mut self) -> io::Result<SnapshotManager> {
+        self.unreadable.take().map_or(Ok(self), Err)
     }
 
     /// Takes an image to be read. It replaces one that waits: snapshots are due too often for the
@@ -170,25 +183,6 @@ impl SnapshotManager {
         certified.map(|kept| kept.decree)
     }
 
-    /// The newest certified snapshot. Reads all its chunks first, and removes damaged snapshots, so
-    /// that an executor never ends up with half a state.
-    pub fn newest(&mut self) -> Option<(SnapshotCertificate, Box<dyn ChunkSource + Send>)> {
-        loop {
-            let mut kept = self.kept.iter().rev();
-            let certificate = kept.find_map(|kept| kept.certificate.clone())?;
-            let decree = certificate.snapshot.decree;
-            let sound = self.source(decree, "checking").and_then(|mut source| {
-                let mut chunk = Vec::new();
-                while source.next(&mut chunk)? {}
-                self.source(decree, "loading")
-            });
-            match sound {
-                Ok(source) => return Some((certificate, source)),
-                Err(_) => self.remove(decree),
-            }
-        }
-    }
-
     /// Stores the next chunk of an image; false at the end.
     fn read_chunk(&mut self, imaging: &mut Imaging) -> io::Result<bool> {
         let mut chunk = Vec::with_capacity(self.chunk_bytes);
@@ -235,7 +229,12 @@ impl SnapshotManager {
     /// Stores a piece. If the store is full, removes older certified snapshots.
     fn put(&mut self, decree: Decree, place: u32, piece: &Body) -> io::Result<()> {
         while let Err(failed) = self.store.put(decree, place, piece.clone()) {
-            let mut certified = self.kept.iter().filter(|kept| kept.is_certified());
+            use io::ErrorKind::{QuotaExceeded, StorageFull};
+            let is_full = matches!(failed.kind(), StorageFull | QuotaExceeded);
+            let mut certified = self
+                .kept
+                .iter()
+                .filter(|kept| is_full && kept.is_certified());
             let (Some(older), Some(_)) = (certified.next(), certified.next()) else {
                 return Err(failed);
             };
@@ -289,8 +288,14 @@ impl SnapshotManager {
             None => manifest::root(&self.scope, bytes) == kept.root,
             Some(chunk) => kept.manifest.proves(&self.scope, chunk, bytes),
         };
-        let Some(bytes) = self.store.get(decree, place).ok().filter(good) else {
-            return self.remove(decree);
+        let bytes = match self.store.get(decree, place) {
+            Ok(bytes) if good(&bytes) => bytes,
+            Err(error) if !is_damage(&error) => {
+                // The asker turns to another learner. The next start reads the files again.
+                warn!("{error}; this node serves that snapshot no more");
+                return self.forget(decree);
+            }
+            _ => return self.set_aside(decree),
         };
         self.report(SnapshotOutcome::Chunk {
             asker,
@@ -408,50 +413,6 @@ impl SnapshotManager {
         }))
     }
 
-    /// Loads a snapshot of an earlier run, or removes it if it is damaged.
-    fn load(&mut self, stored: &StoredSnapshot) {
-        let decree = stored.decree;
-        let certificate = wire::read_snapshot_certificate(&stored.certificate, &self.bounds).ok();
-        let certificate = certificate.filter(|certificate| {
-            let claims: Vec<SignedSnapshot> = certificate.claims().collect();
-            certificate.snapshot.decree == decree && self.verifier.prove(&claims).is_ok()
-        });
-        let Some(certificate) = certificate else {
-            return self.store.remove(decree);
-        };
-        let root = certificate.snapshot.root;
-        let manifest = self.store.get(decree, 0).ok();
-        let manifest = manifest.and_then(|bytes| Manifest::parse(&self.scope, root, &bytes));
-        match manifest {
-            Some(manifest) if stored.sealed => {
-                self.insert(KeptSnapshot {
-                    decree,
-                    root,
-                    manifest,
-                    certificate: Some(certificate.clone()),
-                });
-                self.report(SnapshotOutcome::Held(Box::new(certificate)));
-                self.forget_uncertified();
-            }
-            manifest if !stored.sealed && self.receiving.is_none() => {
-                let chunks = 0..manifest.as_ref().map_or(0, Manifest::len);
-                let held = chunks.map(|chunk| {
-                    let bytes = self.store.get(decree, place(chunk + 1));
-                    let manifest = manifest.as_ref();
-                    bytes.is_ok_and(|bytes| {
-                        manifest.is_some_and(|known| known.proves(&self.scope, chunk, &bytes))
-                    })
-                });
-                self.receiving = Some(Receiving {
-                    held: held.collect(),
-                    certificate,
-                    manifest,
-                });
-            }
-            _ => self.store.remove(decree),
-        }
-    }
-
     fn find(&self, decree: Decree) -> Option<&KeptSnapshot> {
         self.kept.iter().find(|kept| kept.decree == decree)
     }
@@ -463,13 +424,23 @@ impl SnapshotManager {
     }
 
     fn remove(&mut self, decree: Decree) {
+        self.forget(decree);
+        self.store.remove(decree);
+    }
+
+    fn set_aside(&mut self, decree: Decree) {
+        self.forget(decree);
+        self.store.set_aside(decree);
+    }
+
+    /// The store keeps its files.
+    fn forget(&mut self, decree: Decree) {
         if self.find(decree).is_some_and(KeptSnapshot::is_certified) {
             self.report(SnapshotOutcome::Dropped { decree });
         }
         self.kept.retain(|kept| kept.decree != decree);
         self.receiving
             .take_if(|receiving| receiving.decree() == decree);
-        self.store.remove(decree);
     }
 
     fn report_receiving(&mut self) {

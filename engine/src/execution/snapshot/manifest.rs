@@ -48,9 +48,10 @@ impl Manifest {
 
     /// Decodes the manifest with this root; none if the bytes have another root or are malformed.
     pub fn parse(scope: &Scope, root: Digest, bytes: &[u8]) -> Option<Manifest> {
-        if self::root(scope, bytes) != root {
-            return None;
-        }
+        Manifest::parse_unproved(bytes).filter(|_| self::root(scope, bytes) == root)
+    }
+
+    pub(super) fn parse_unproved(bytes: &[u8]) -> Option<Manifest> {
         let (count, rest) = bytes.split_first_chunk::<HEADER_BYTES>()?;
         let (chunks, behind) = rest.as_chunks::<DIGEST_BYTES>();
         let fits = behind.is_empty() && chunks.len() == u32::from_le_bytes(*count) as usize;

@@ -13,7 +13,7 @@
 //! |---|---|
 //! | the executor makes an image | each [`SnapshotManager::work`] reads, hashes and stores one chunk |
 //! | f+1 learners signed the snapshot | the manager keeps it until the replica discards it |
-//! | a peer asks for a chunk | the manager checks the chunk and serves it, or drops a damaged snapshot |
+//! | a peer asks for a chunk | the manager checks the chunk and serves it, or sets a damaged snapshot aside |
 //! | the replica wants a certified snapshot | the manager reports which chunks it holds, and checks each new one |
 //! | all chunks are held | the executor loads the snapshot ([`SnapshotManagerOutcome::Install`]) |
 //!

@@ -32,6 +32,18 @@ pub trait Store: fmt::Debug + Send {
 
     /// The snapshots of an earlier run.
     fn stored(&mut self) -> Vec<StoredSnapshot>;
+
+    /// The same, or why the store cannot tell. A certificate that is missing is empty.
+    #[doc(hidden)]
+    fn try_stored(&mut self) -> io::Result<Vec<StoredSnapshot>> {
+        Ok(self.stored())
+    }
+
+    /// Forgets a damaged snapshot. Its bytes may stay until one that is as new is sealed.
+    #[doc(hidden)]
+    fn set_aside(&mut self, decree: Decree) {
+        self.remove(decree);
+    }
 }
 
 #[derive(Clone, Debug)]

@@ -12,6 +12,7 @@ use crate::configuration::{Configuration, PROTOCOL_VERSION, Renewal};
 use crate::discovery::pages::{
     CLUSTER_FILE_PAGE, FIRST_BIRTH_PAGE, NODE_PAGE, NodePage, encode_birth,
 };
+use crate::discovery::profile::Profile;
 use crate::discovery::{Announcement, Discovery, SignedAnnouncement};
 use crate::message::Birth;
 use crate::node::observe::public_pages::PublicPages;
@@ -27,6 +28,7 @@ pub(crate) struct NodeDiscovery {
     configuration: Arc<Configuration>,
     identity: Arc<Identity>,
     own: Announcement,
+    profile: Profile,
     /// If this node has moved: those that do not show it yet. Clients learn from them where it is.
     uninformed: NodeSet,
     poll_at: Time,
@@ -60,7 +62,7 @@ impl NodeDiscovery {
     pub fn new(
         clusters: &[ClusterFile],
         births: &[Birth],
-        own: Announcement,
+        (own, profile): (Announcement, Profile),
         identity: &Arc<Identity>,
         pages: Arc<PublicPages>,
         waker: WakeUp,
@@ -80,6 +82,7 @@ impl NodeDiscovery {
             configuration: Arc::clone(&present.configuration),
             identity: Arc::clone(identity),
             own,
+            profile,
             uninformed: NodeSet::default(),
             poll_at: Time(0),
             prober: None,
@@ -165,6 +168,8 @@ impl NodeDiscovery {
             epoch: present.epoch().0,
             renewal: Renewal::new(&present.scope(), me, &self.identity),
             announcements: self.discovery.announcements().values().cloned().collect(),
+            profile: (present.learners().contains(me))
+                .then(|| self.profile.sign(present, me, &self.identity)),
         };
         let page = serde_json::to_vec(&page).expect("a page has a form in JSON");
         self.pages.set(NODE_PAGE, page);

@@ -23,7 +23,7 @@ use twostep_net::{Idle, Sleeper, WakeUp, queue};
 
 use crate::execution::executor::Executor;
 use crate::execution::snapshot::{Image, SnapshotManager, SnapshotManagerOutcome};
-use crate::execution::state_machine::{ChunkSource, StateMachine};
+use crate::execution::state_machine::{ChunkSource, StateMachine, StateTrouble, TroubleKind};
 use crate::journal::archive::Archive;
 use crate::machine::{ArchiveAnswer, ArchiveTask, Input, Question, SnapshotOutcome, SnapshotTask};
 use crate::message::SnapshotCertificate;
@@ -186,6 +186,19 @@ impl Snapshots {
     }
 }
 
+/// Tells an error of the chunks from one of their reader.
+struct Watched<'a> {
+    chunks: &'a mut dyn ChunkSource,
+    has_failed: bool,
+}
+
+impl ChunkSource for Watched<'_> {
+    fn next(&mut self, chunk: &mut Vec<u8>) -> std::io::Result<bool> {
+        let next = self.chunks.next(chunk);
+        next.inspect_err(|_| self.has_failed = true)
+    }
+}
+
 impl Install {
     /// Lets `executor` install the snapshot, and returns the outcome for the replica. `None` if the
     /// state machine cannot go on: that says nothing about the snapshot.
@@ -194,7 +207,26 @@ impl Install {
         executor: &mut Executor<S>,
     ) -> Option<SnapshotOutcome> {
         let snapshot = &self.certificate.snapshot;
-        let installed = executor.install(snapshot, &mut *self.source);
+        let mut chunks = Watched {
+            chunks: &mut *self.source,
+            has_failed: false,
+        };
+        let installed = executor.install(snapshot, &mut chunks);
+        if let Err(why) = &installed
+            && !chunks.has_failed
+            && executor.trouble().is_none()
+        {
+            // Every copy has these bytes, so another transfer cannot help.
+            executor.fail(StateTrouble {
+                kind: TroubleKind::Interrupted,
+                what: format!(
+                    "this program cannot read the cluster's snapshot after decree {}, in the folder `snapshots`; start the program, \
+                     and the `state_machine`, of the other nodes",
+                    snapshot.decree
+                ),
+                why: why.to_string(),
+            });
+        }
         if executor.trouble().is_some() {
             return None;
         }

@@ -260,7 +260,7 @@ impl EpochResources {
                 if let Some(order) = &host.outbox.order {
                     durable.attach(order, configuration);
                 }
-                let manager = durable.snapshot_manager(configuration);
+                let manager = durable.snapshot_manager(configuration)?;
                 let archive = durable.journal.archive(host.pool.clone());
                 let quota = options.journal_quota_bytes;
                 let recorder = Recorder::start(durable.journal, waker.clone(), quota)?;

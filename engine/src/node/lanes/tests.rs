@@ -135,7 +135,12 @@ impl Cluster {
             discovery: NodeDiscovery::new(
                 &config.clusters,
                 &[],
-                own,
+                (
+                    own,
+                    config
+                        .options
+                        .profile(crate::execution::kind::MachineKind::KeyValue),
+                ),
                 &identity,
                 Arc::default(),
                 WakeUp::new(|| {}),

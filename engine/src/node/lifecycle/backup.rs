@@ -1,7 +1,7 @@
 //! A backup: the newest certified snapshot of a node, with everything that proves it, and no keys.
 //!
 //! ```text
-//! backup/   cluster.toml   epoch-1/birth …   snapshots/
+//! backup/   cluster.toml   state-machine.toml   epoch-1/birth …   snapshots/
 //! ```
 //!
 //! The id of the cluster proves the file, the file proves the births, the last birth proves the
@@ -23,6 +23,8 @@ use super::durable::SNAPSHOTS_FOLDER;
 use super::first_state;
 use crate::disk::folder::DiskFolder;
 use crate::execution::executor::Executor;
+use crate::execution::kind::MachineKind;
+use crate::execution::null::Null;
 use crate::execution::snapshot::SealedSnapshot;
 use crate::execution::state_machine::StateMachine;
 use crate::message::Snapshot;
@@ -31,6 +33,8 @@ use crate::node::setup::config::NodeConfig;
 use crate::node::setup::epochs::Epochs;
 use crate::node::setup::file::FileError;
 use crate::node::setup::folder::{FolderError, cannot, write_atomically};
+use crate::node::setup::machine_record::MachineRecord;
+use crate::node::setup::tunables::NodeOptions;
 
 /// Where a node keeps the backup that its cluster began with, in its folder.
 pub const BACKUP_FOLDER: &str = "backup";
@@ -41,6 +45,8 @@ pub struct Backup {
     clusters: Vec<ClusterFile>,
     epochs: Epochs,
     sealed: SealedSnapshot,
+    /// None if a release before 0.3.0 made it. Nothing proves it.
+    record: Option<MachineRecord>,
 }
 
 /// Why a backup cannot be made or used.
@@ -116,6 +122,7 @@ impl Backup {
             .and_then(|files| SealedSnapshot::newest(files, present))
         {
             Ok(sealed) => Ok(Backup {
+                record: MachineRecord::load(&epochs.folder_of(0))?,
                 path,
                 clusters,
                 epochs,
@@ -131,6 +138,24 @@ impl Backup {
     /// The cluster that made the snapshot, in that epoch.
     pub fn cluster(&self) -> &ClusterFile {
         self.clusters.last().expect("there is the first epoch")
+    }
+
+    /// Gives `options` the state machine and the retention of its cluster, except those in `chosen`.
+    pub(crate) fn bequeath(self, options: &mut NodeOptions, chosen: &[&str]) -> Result<(), String> {
+        let profile = match self.record {
+            Some(record) => record.profile(),
+            // Of an old backup it is only known that one without a state is of `null`.
+            None if self.sealed.load_state(&mut Null).is_ok() => options.profile(MachineKind::Null),
+            None => return Ok(()),
+        };
+        options.inherit(profile, chosen);
+        let (ran, own) = (profile.state_machine, options.machine_kind());
+        if ran != own && ran != MachineKind::Embedded {
+            return Err(format!(
+                "this is a backup of {ran}, not of {own}; leave `state_machine` out"
+            ));
+        }
+        Ok(())
     }
 
     /// What its learners signed.
@@ -168,6 +193,9 @@ impl Backup {
         DiskFolder::create(&folder.join(SNAPSHOTS_FOLDER))
             .and_then(|files| self.sealed.copy_to(files))
             .map_err(cannot(folder, "copy the snapshot"))?;
+        if let Some(record) = self.record {
+            MachineRecord::new(record.profile(), None).save(folder)?;
+        }
         let parent = folder.join("..");
         fs::File::open(&parent)
             .and_then(|parent| parent.sync_all())
@@ -196,6 +224,7 @@ pub(crate) fn load_first_state<S: StateMachine>(
     let path = folder.join(BACKUP_FOLDER);
     let migrated = path.join(first_state::FILE);
     if migrated.exists() {
+        executor.discard_kept();
         let loaded = first_state::load(&migrated, root, executor.machine_mut());
         return loaded.map_err(|error| BackupError::Unreadable(migrated, error));
     }

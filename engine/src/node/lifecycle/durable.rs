@@ -8,8 +8,10 @@
 //! | a journal, but the node has run with `durability = "memory"` | forgot its promises of that time: a lost disk; the journal says so |
 //! | a damaged journal, or one of another node or a later version | stops, says what to do, and uses nothing of it |
 //!
-//! The snapshots are in another folder. The journal has the decrees above them.
+//! The snapshots are in another folder. The journal has the decrees above them. A damaged snapshot is
+//! set aside. One that the node cannot read, or its state machine cannot, ends the start.
 
+use std::io;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -28,12 +30,12 @@ use crate::execution::state_machine::{StateMachine, StateTrouble, TroubleKind};
 use crate::journal::record::ReadContext;
 use crate::journal::skipped::Resumption;
 use crate::journal::{Journal, JournalError, JournalLayout};
-use crate::machine::SnapshotTask;
 use crate::message::record::Record;
 use crate::message::{Checkpoint, Ending, Snapshot};
 use crate::node::NodeError;
 use crate::node::observe::stall::Stall;
 use crate::node::order::KeptOrder;
+use crate::node::setup::file::FileError;
 use crate::node::setup::journal_room;
 use crate::node::setup::tunables::{Durability, NodeOptions};
 use crate::protocol::{DiskHistory, Replica, RestoreError, Setup};
@@ -149,10 +151,11 @@ impl Durable {
     }
 
     /// The manager of the snapshots on disk.
-    pub fn snapshot_manager(&self, configuration: &Configuration) -> SnapshotManager {
-        let chunk_bytes = chunk_bytes(configuration.limits());
-        let store = FolderStore::new(Arc::clone(&self.snapshots), chunk_bytes);
-        SnapshotManager::new(configuration, Box::new(store))
+    pub fn snapshot_manager(
+        &self,
+        configuration: &Configuration,
+    ) -> Result<SnapshotManager, FileError> {
+        snapshot_manager(&self.snapshots, configuration)
     }
 
     /// Restores the replica from the journal. The executor installs the newest sound snapshot,
@@ -177,7 +180,12 @@ impl Durable {
                 ending: Ending::OPEN,
                 ..kept
             }),
-            None => install_newest(executor, manager)?,
+            None => {
+                let base = install_newest(executor, manager, &*self.snapshots)?;
+                // Not earlier: a snapshot that ends the start must leave the database as it is.
+                executor.discard_kept();
+                base
+            }
         };
         let mut learned = base.map_or(setup.configuration.base(), |base| base.decree);
         let mut left_out = 0_u64;
@@ -245,6 +253,9 @@ impl Durable {
                 why,
             },
         })?;
+        if left_out > 0 && executor.executed() == Decree::NONE {
+            replica.begin_without_state();
+        }
         replica.decide_epoch(executor.epoch_decision());
         replica.ask_witnesses();
         info!(
@@ -273,39 +284,58 @@ pub(crate) fn await_earlier_writes(folder: &Path) {
     }
 }
 
-/// Installs the newest sound snapshot, if there is one.
+fn snapshot_manager(
+    folder: &Arc<dyn Folder>,
+    configuration: &Configuration,
+) -> Result<SnapshotManager, FileError> {
+    let store = FolderStore::new(Arc::clone(folder), chunk_bytes(configuration.limits()));
+    let manager = SnapshotManager::new(configuration, Box::new(store));
+    manager.checked().map_err(unreadable(&**folder))
+}
+
+fn unreadable(snapshots: &dyn Folder) -> impl FnOnce(io::Error) -> FileError {
+    move |why| {
+        let what = format!(
+            "cannot use these snapshots: {why}. Nothing was removed: correct the cause, or move these snapshots away if other \
+             nodes have the state"
+        );
+        FileError::whole(snapshots.path(), what)
+    }
+}
+
+/// Installs the newest sound snapshot of `folder`, if there is one.
 fn install_newest<S: StateMachine>(
     executor: &mut Executor<S>,
     manager: &mut SnapshotManager,
-) -> Result<Option<Checkpoint>, StateTrouble> {
-    while let Some((certificate, mut source)) = manager.newest() {
-        let Snapshot {
-            decree,
-            chain,
-            results,
-            ..
-        } = certificate.snapshot;
-        match executor.install(&certificate.snapshot, &mut *source) {
-            Ok(()) => {
-                info!("the state begins at the snapshot after decree {decree}");
-                return Ok(Some(Checkpoint {
-                    decree,
-                    chain,
-                    ending: Ending::OPEN,
-                    results,
-                }));
-            }
-            Err(error) => {
-                // That says nothing about the snapshot, so it stays.
-                if let Some(trouble) = executor.trouble() {
-                    return Err(trouble);
-                }
-                warn!("the snapshot after decree {decree} cannot be installed: {error}");
-                manager.perform(SnapshotTask::Discard { decree });
-            }
-        }
+    folder: &dyn Folder,
+) -> Result<Option<Checkpoint>, NodeError> {
+    let Some((certificate, mut source)) = manager.try_newest().map_err(unreadable(folder))? else {
+        return Ok(None);
+    };
+    let Snapshot {
+        decree,
+        chain,
+        results,
+        ..
+    } = certificate.snapshot;
+    let installed = executor.install(&certificate.snapshot, &mut *source);
+    if let Some(trouble) = executor.trouble() {
+        return Err(trouble.into());
     }
-    Ok(None)
+    if let Err(why) = installed {
+        let what = format!(
+            "this snapshot is sound, but this program cannot read it: {why}. Nothing was removed: start the program, and the \
+             `state_machine`, that wrote it"
+        );
+        return Err(FileError::whole(&FolderStore::path_of(folder, decree), what).into());
+    }
+    info!("the state begins at the snapshot after decree {decree}");
+    Ok(Some(Checkpoint {
+        decree,
+        chain,
+        ending: Ending::OPEN,
+        results,
+    }))
 }
 
 /// A folder in the node's folder where a state machine may keep its state. No other process uses
@@ -379,15 +409,14 @@ pub fn create_journal(
     Journal::create(files, shape(configuration, node, options), born).map(drop)
 }
 
-/// Whether a node's folder has a snapshot that can be installed.
+/// Whether the folder of an epoch has a sound snapshot.
 pub(crate) fn has_snapshot(
     folder: &Path,
     configuration: &Configuration,
-) -> Result<bool, JournalError> {
+) -> Result<bool, NodeError> {
     let files = open_folder(&folder.join(SNAPSHOTS_FOLDER), None)?;
-    let store = FolderStore::new(files, chunk_bytes(configuration.limits()));
-    let mut manager = SnapshotManager::new(configuration, Box::new(store));
-    Ok(manager.newest().is_some())
+    let newest = snapshot_manager(&files, configuration)?.try_newest();
+    Ok(newest.map_err(unreadable(&*files))?.is_some())
 }
 
 /// Records in the journal that the node runs without it from now on. Returns whether the node has run
@@ -449,6 +478,32 @@ mod tests {
     }
 
     #[test]
+    fn a_state_machine_that_cannot_read_a_snapshot_leaves_it_and_its_own_state() {
+        let configuration = configuration();
+        let (snapshots, state) = with_a_snapshot(&configuration);
+        let (names, mut manager) = (
+            snapshots.list().unwrap(),
+            manager(&snapshots, &configuration),
+        );
+        let mut wrong = Executor::new(&configuration, crate::execution::null::Null);
+        let before = wrong.state_digest();
+        let error = install_newest(&mut wrong, &mut manager, &*snapshots).unwrap_err();
+        assert!(
+            error
+                .to_string()
+                .contains("4.chunks: this snapshot is sound"),
+            "{error}"
+        );
+        assert_eq!(
+            (snapshots.list().unwrap(), wrong.state_digest()),
+            (names, before)
+        );
+        let mut right = Executor::new(&configuration, crate::store::key_value::KeyValue::new());
+        install_newest(&mut right, &mut manager, &*snapshots).unwrap();
+        assert_eq!(right.state_digest(), state);
+    }
+
+    #[test]
     fn a_snapshot_survives_if_the_state_cannot_be_written() {
         let configuration = configuration();
         let (snapshots, state) = with_a_snapshot(&configuration);
@@ -464,12 +519,16 @@ mod tests {
             full: true,
             ..DiskFaults::default()
         });
-        let trouble = install_newest(&mut first, &mut manager).expect_err("there is none any more");
+        let Err(NodeError::State(trouble)) = install_newest(&mut first, &mut manager, &*snapshots)
+        else {
+            panic!("there is no room any more");
+        };
         assert_eq!(trouble.kind, TroubleKind::Full);
         drop(first);
         handle.set(DiskFaults::default());
         let mut second = executor();
-        let base = install_newest(&mut second, &mut manager).expect("there is room again");
+        let base = install_newest(&mut second, &mut manager, &*snapshots);
+        let base = base.expect("there is room again");
         assert_eq!(base.map(|base| base.decree), Some(Decree(4)));
         assert_eq!(second.state_digest(), state);
     }

@@ -8,13 +8,13 @@ use twostep_crypto::Identity;
 use twostep_net::pool::Pool;
 
 use super::durable::{self, Durable};
-use super::epoch_removal::remove_epochs;
 use crate::execution::executor::Executor;
 use crate::execution::state_machine::StateMachine;
 use crate::message::Birth;
 use crate::node::order::KeptOrder;
-use crate::node::setup::epochs::Epochs;
-use crate::node::setup::folder::{self, FolderError, cannot};
+use crate::node::setup::epochs::{BIRTH_FILE, Epochs};
+use crate::node::setup::file::FileError;
+use crate::node::setup::folder::{self, cannot};
 use crate::node::setup::tunables::{Durability, NodeOptions};
 use crate::node::{ClusterFile, NodeError};
 use crate::protocol::Setup;
@@ -22,9 +22,22 @@ use crate::protocol::client_auth::verifier::RequestVerifier;
 use crate::types::NodeId;
 
 impl Epochs {
+    /// Fails if the node has run in a later epoch than its births tell. It would enter that epoch
+    /// again, and forget its votes.
+    pub fn check_newest(&self) -> Result<(), FileError> {
+        let next = self.folder_of(self.since(0).len() + 1);
+        if next.join(durable::SNAPSHOTS_FOLDER).exists() {
+            let what =
+                "missing, though the node has run in this epoch; copy this file from another node";
+            return Err(FileError::whole(&next.join(BIRTH_FILE), what));
+        }
+        Ok(())
+    }
+
     /// Makes the folder of the next epoch, for its journal. It counts once it has a birth: without one, it is left from an
     /// attempt that a power cut ended, and removed.
-    fn prepare(&self) -> Result<PathBuf, FolderError> {
+    fn prepare(&self) -> Result<PathBuf, NodeError> {
+        self.check_newest()?;
         let folder = self.folder_of(self.since(0).len() + 1);
         let make = || {
             if folder.exists() {
@@ -85,14 +98,14 @@ impl Epochs {
     }
 
     /// Brings an executor to the beginning of the present epoch: it executes the journals of earlier ones again,
-    /// unless a snapshot includes them.
+    /// unless a snapshot includes them. Returns the folders of the epochs that it has not needed.
     pub fn replay<S: StateMachine>(
         &self,
         clusters: &[ClusterFile],
         identity: &Arc<Identity>,
         options: &NodeOptions,
         (executor, order): (&mut Executor<S>, &KeptOrder),
-    ) -> Result<(), NodeError> {
+    ) -> Result<Vec<PathBuf>, NodeError> {
         let present = self.since(0).len();
         // The keys of earlier epochs are gone. Their replicas send nothing, so any keys will do.
         let node = clusters[present].find(&identity.public())?;
@@ -105,12 +118,10 @@ impl Epochs {
             )
         };
         // The epoch with the newest snapshot. A node that joined later has no journals from before.
-        let mut first = present;
+        let (mut first, mut needless) = (present, Vec::new());
         while first > 0 {
-            let durable = open(first)?;
-            let mut manager = durable.snapshot_manager(&clusters[first].configuration);
-            if manager.newest().is_some() {
-                remove_epochs(self.folders_before(first));
+            if durable::has_snapshot(&self.folder_of(first), &clusters[first].configuration)? {
+                needless = self.folders_before(first);
                 break;
             }
             if !clusters[first].configuration.stayed().contains(node) {
@@ -126,7 +137,7 @@ impl Epochs {
             }
             let durable = open(epoch)?;
             durable.attach(order, configuration);
-            let mut manager = durable.snapshot_manager(configuration);
+            let mut manager = durable.snapshot_manager(configuration)?;
             let verifier = RequestVerifier::new(configuration, node, Arc::clone(identity));
             let setup = Setup {
                 configuration: Arc::clone(configuration),
@@ -145,6 +156,6 @@ impl Epochs {
         if present > 0 {
             executor.enter(&clusters[present].configuration, None);
         }
-        Ok(())
+        Ok(needless)
     }
 }

@@ -61,7 +61,7 @@ impl Drop for EpochRemoval {
 }
 
 /// Removes the journals and snapshots in these folders of epochs.
-pub(super) fn remove_epochs(folders: Vec<PathBuf>) {
+pub(crate) fn remove_epochs(folders: Vec<PathBuf>) {
     remove_files(folders, || true);
 }
 

@@ -34,7 +34,7 @@ pub(crate) fn resume<S: StateMachine>(
     let span = Some(checkpoint..=decree);
     let durable = Durable::open_for(folder, (configuration, node), options, faults, span)?;
     let results = durable.journal.checkpoint().map(|signed| signed.results);
-    let held = durable.snapshot_manager(configuration).newest_decree();
+    let held = durable.snapshot_manager(configuration)?.newest_decree();
     if results != Some(signed) || held.unwrap_or_default() < needed(kept, options) {
         info!(
             "the state on disk, of decree {decree}, does not fit the journal and the snapshots: the node makes it anew"

@@ -2,7 +2,8 @@
 //!
 //! ```text
 //! keys, cluster file ─► connects as a client, once an admin's change names it ─► listens at its address
-//!                    ─► members reach it there, and it reaches the other new nodes ─► says that it is ready
+//!                    ─► members reach it there, and it reaches the other new nodes ─► inherits the state machine
+//!                    ─► says that it is ready
 //!                    ─► the epoch ends ─► keeps the births, and begins as a member
 //! ```
 
@@ -10,7 +11,7 @@ use std::error::Error;
 use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::Poll;
@@ -19,6 +20,7 @@ use std::time::{Duration, Instant};
 use tracing::{info, warn};
 use twostep_net::Address;
 
+use super::inheritance::{Program, inherit};
 use super::newcomer_port::NewcomerPort;
 use crate::client::{AdminError, Client, Cluster, ConnectError};
 use crate::configuration::{Configuration, Outdated, Successor};
@@ -41,7 +43,12 @@ const AGAIN_AFTER: Duration = Duration::from_secs(2);
 const ASK_EVERY: Duration = Duration::from_millis(100);
 
 /// A node that is no member yet.
-pub struct Newcomer(NodeFiles);
+pub struct Newcomer {
+    files: NodeFiles,
+    /// Where its options come from.
+    source: (PathBuf, Vec<Override>),
+    pub(crate) program: Program,
+}
 
 impl Newcomer {
     /// Reads a node's file. None if the node is a member already.
@@ -53,17 +60,21 @@ impl Newcomer {
         let (_, clusters) = Epochs::load(&files.folder, files.cluster.clone())?;
         let present = clusters.last().expect("there is the first epoch");
         let waits = !files.has_number() && present.find_renewed(&files.identity).is_err();
-        Ok(waits.then_some(Newcomer(files)))
+        Ok(waits.then_some(Newcomer {
+            files,
+            source: (path.to_owned(), overrides.to_vec()),
+            program: Program::Unknown,
+        }))
     }
 
     /// The folder of its file.
     pub fn folder(&self) -> &Path {
-        &self.0.folder
+        &self.files.folder
     }
 
     /// From its file, the variables and the flags.
     pub fn options(&self) -> &NodeOptions {
-        &self.0.options
+        &self.files.options
     }
 
     /// Waits until an epoch begins with this node as a member. Then the node's file is good for a start.
@@ -79,7 +90,7 @@ impl Newcomer {
             identity,
             options,
             ..
-        } = &self.0;
+        } = &self.files;
         let _lock = folder::lock(folder)?;
         let files = ClientFolder::new(folder, cluster.clone(), Arc::clone(identity));
         let mut files = files.map_err(NodeError::Newcomer)?;
@@ -163,7 +174,7 @@ impl Newcomer {
     }
 
     fn is_member(&self, now: &Configuration) -> bool {
-        present_keys(now, &self.0.identity).is_some()
+        present_keys(now, &self.files.identity).is_some()
     }
 
     /// Tells the cluster that this node is ready, if it is.
@@ -173,7 +184,7 @@ impl Newcomer {
         release: u32,
         port: &mut Option<NewcomerPort>,
     ) -> Result<(), Box<dyn Error + Send + Sync>> {
-        let own = self.0.identity.public();
+        let own = self.files.identity.public();
         let session = client.session().await?;
         let next = session.administer(&AdminRequest::ShowNext).await?;
         let (now, AdminReply::Next { successor, absent }) = (client.cluster().configuration, next)
@@ -183,13 +194,21 @@ impl Newcomer {
         if self.is_member(&now) {
             return Ok(());
         }
+        let inherit = || {
+            inherit(
+                (&self.source.0, &self.source.1),
+                self.program,
+                &client.cluster(),
+            )
+        };
         if successor.is_empty() {
             now.check_spoken(release)?;
             // The change may be too long for a reply. Then only the probes name the address.
             let nodes = client.cluster().nodes;
-            let probes = Reachability::ask(&now, &nodes, self.0.cluster.carrier.transport);
+            let probes = Reachability::ask(&now, &nodes, self.files.cluster.carrier.transport);
             let address = probes.address_of(&own);
             address.map_or(Ok(()), |address| self.listen(address, port))?;
+            inherit()?;
             probes.check(&own, address.unwrap_or_default())?;
         } else {
             let next = Successor::parse(&successor).map_err(|why| {
@@ -202,6 +221,9 @@ impl Newcomer {
             let version = next.version.unwrap_or(now.version());
             Outdated::check(version, next.release.unwrap_or(now.release()), release)?;
             listens?;
+            // A node that executes nothing may run any state machine.
+            let learns = next.members[usize::from(node.0)].roles.learner;
+            inherit().or_else(|why| if learns { Err(why) } else { Ok(()) })?;
             if absent.contains(&own.client_id()) {
                 self.wait_for_links(client, &next, node).await?;
                 // Admins may have named another address meanwhile.
@@ -211,7 +233,7 @@ impl Newcomer {
                 }
             }
         }
-        folder::mark_never_ran(&self.0.folder)?;
+        folder::mark_never_ran(&self.files.folder)?;
         match session.administer(&AdminRequest::Ready).await {
             Ok(_) => info!("ready: waiting for the end of the epoch"),
             // It was ready already, or no change names it yet.
@@ -228,7 +250,7 @@ impl Newcomer {
             identity,
             options,
             ..
-        } = &self.0;
+        } = &self.files;
         let cannot = |error: &dyn Error| {
             format!(
                 "cannot listen at {address}: {error}. Stop what uses this address, or pass --listen with another one of this machine"
@@ -264,10 +286,10 @@ impl Newcomer {
     }
 
     fn check_links(&self, cluster: &Cluster, next: &Successor, node: NodeId) -> Result<(), String> {
-        let (now, transport) = (&cluster.configuration, self.0.cluster.carrier.transport);
+        let (now, transport) = (&cluster.configuration, self.files.cluster.carrier.transport);
         let address = &next.addresses[usize::from(node.0)];
         Reachability::ask(now, &cluster.nodes, transport)
-            .check(&self.0.identity.public(), address)
+            .check(&self.files.identity.public(), address)
             .map_err(|why| format!("the members do not reach this node at {address}: {why}"))?;
         // Of two nodes, the one with the lower number dials.
         let dialled = next.members.iter().zip(&next.addresses);

@@ -148,6 +148,15 @@ pub const CLIENTS_MAX: usize = 10_000;
 /// Makes the folders of a new cluster in `folder`, and `folder` itself if it does not exist.
 /// Overwrites nothing.
 pub fn create(folder: &Path, plan: &TestnetPlan) -> Result<Configuration, TestnetError> {
+    create_at(folder, plan, PROTOCOL_VERSION)
+}
+
+/// As [`create`], for a cluster that begins with this protocol version.
+pub(crate) fn create_at(
+    folder: &Path,
+    plan: &TestnetPlan,
+    version: u32,
+) -> Result<Configuration, TestnetError> {
     if plan.clients == 0 || plan.clients > CLIENTS_MAX {
         return Err(TestnetError::Number(format!(
             "{} clients: expected 1 to {CLIENTS_MAX}",
@@ -156,12 +165,27 @@ pub fn create(folder: &Path, plan: &TestnetPlan) -> Result<Configuration, Testne
     }
     let clients = identities(plan.clients)?.into_iter();
     let clients: Vec<_> = clients.map(|keys| (keys.public(), Some(keys))).collect();
-    create_for(folder, plan, &clients)
+    create_for(folder, (plan, version), &clients)
 }
 
 /// Refuses a folder that holds a cluster.
 pub(crate) fn check_unused(folder: &Path) -> Result<(), TestnetError> {
-    if node_folder(folder, NodeId(0)).exists() || client_folder(folder, 0).exists() {
+    // The others may be left after node 0 and client 0 have moved to their machines.
+    let is_party = |entry: fs::DirEntry| {
+        let name = entry.file_name();
+        let name = name.to_string_lossy();
+        let number = ["node-", "client-", "admin-"].map(|kind| name.strip_prefix(kind));
+        let is_numbered = |number: &str| number.parse::<usize>().is_ok();
+        number.into_iter().flatten().any(is_numbered) && entry.path().join(CLUSTER_FILE).exists()
+    };
+    if node_folder(folder, NodeId(0)).exists()
+        || client_folder(folder, 0).exists()
+        || fs::read_dir(folder)
+            .into_iter()
+            .flatten()
+            .flatten()
+            .any(is_party)
+    {
         return Err(TestnetError::Exists(folder.to_owned()));
     }
     Ok(())
@@ -170,7 +194,7 @@ pub(crate) fn check_unused(folder: &Path) -> Result<(), TestnetError> {
 /// As [`create`], for these clients. Those with private keys get folders.
 pub(crate) fn create_for(
     folder: &Path,
-    plan: &TestnetPlan,
+    (plan, version): (&TestnetPlan, u32),
     clients: &[(PublicIdentity, Option<Identity>)],
 ) -> Result<Configuration, TestnetError> {
     let expected = nodes_of(plan.mode, plan.f);
@@ -198,7 +222,8 @@ pub(crate) fn create_for(
         &public(&node_keys),
         &Vec::from_iter(clients.iter().map(|(public, _)| *public)),
         public(&admin_keys),
-    )?;
+    )?
+    .at_version(version);
     let configuration = Arc::clone(&cluster.configuration);
     for (node, keys) in configuration.nodes().iter().zip(&node_keys) {
         let folder = node_folder(folder, node);
@@ -281,6 +306,17 @@ pub fn define(
         misbehaviour: plan.misbehaviour,
         backup: plan.backup,
     })
+}
+
+impl ClusterFile {
+    /// The file of a new cluster, with another protocol version.
+    pub(crate) fn at_version(self, version: u32) -> ClusterFile {
+        let configuration = Arc::new((*self.configuration).clone().with_version(version));
+        ClusterFile {
+            configuration,
+            ..self
+        }
+    }
 }
 
 /// Takes a folder with new keys into the new cluster of this file. A node gets its journal, which says that it has never

@@ -10,9 +10,10 @@ use std::time::{Duration, Instant};
 
 use tracing::{info, warn};
 
+use super::opening::Found;
 use super::retention::Retention;
 use super::shared::{EpochFiles, KeptOrder};
-use super::shelf::{self, Part, Place, Record};
+use super::shelf::{self, Place, Record};
 use crate::disk::folder::DiskFolder;
 use crate::disk::lock;
 use crate::execution::notes::Note;
@@ -74,19 +75,13 @@ impl OpenPart {
 
 impl Keeper {
     /// Goes on after the last sound note.
-    pub fn open(folder: PathBuf, order: Arc<KeptOrder>, retention: Retention) -> Keeper {
-        let (mut parts, mut last) = (shelf::list(&folder).unwrap_or_default(), 0);
-        while let Some(&first) = parts.last() {
-            if let Some(part) = Part::open(&folder, first)
-                .ok()
-                .filter(|part| part.end() > first)
-            {
-                last = part.end() - 1;
-                break;
-            }
-            Retention::remove(&folder, first);
-            parts.pop_last();
-        }
+    pub fn open(
+        folder: PathBuf,
+        found: Found,
+        order: Arc<KeptOrder>,
+        retention: Retention,
+    ) -> Keeper {
+        let Found { parts, last, .. } = found;
         *lock(&order.parts) = parts;
         order.written.store(last, Ordering::Release);
         Keeper {

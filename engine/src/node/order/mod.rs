@@ -15,13 +15,13 @@
 
 mod exchanges;
 mod keeper;
+mod opening;
 mod port;
 mod retention;
 mod server;
 mod shared;
 mod shelf;
 
-use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -29,15 +29,17 @@ use std::sync::mpsc::sync_channel;
 use std::thread::{Builder, JoinHandle};
 
 use self::keeper::Keeper;
+pub(crate) use self::opening::has_requests_after;
+use self::opening::{Found, ORDER_FOLDER};
 pub(crate) use self::port::OrderPort;
 use self::retention::Retention;
 pub(crate) use self::shared::KeptOrder;
+use super::NodeError;
+use super::setup::cluster::ClusterFile;
 use super::setup::tunables::{Durability, NodeOptions};
 use crate::execution::recent::SharedDecrees;
 use crate::execution::responder::Responder;
 
-/// The folder of the order in a node's folder.
-pub const ORDER_FOLDER: &str = "order";
 /// Questions that may wait for the server.
 const QUESTIONS_MAX: usize = 256;
 
@@ -51,14 +53,16 @@ pub(crate) struct OrderThreads {
 impl OrderThreads {
     /// Must run before the executor of `recent` executes anything.
     pub fn start(
-        folder: &Path,
+        (folder, clusters): (&Path, &[ClusterFile]),
         recent: &SharedDecrees,
         responder: Option<Arc<dyn Responder>>,
         options: &NodeOptions,
-    ) -> io::Result<OrderThreads> {
+    ) -> Result<OrderThreads, NodeError> {
         let (jobs, waiting) = sync_channel(QUESTIONS_MAX);
         let has_disk = options.durability == Durability::Sync;
         let folder = has_disk.then(|| folder.join(ORDER_FOLDER));
+        let found = folder.as_ref().map(|folder| Found::open(folder, clusters));
+        let found = found.transpose()?;
         let order = Arc::new(KeptOrder::new(
             folder.clone(),
             recent.clone(),
@@ -68,16 +72,17 @@ impl OrderThreads {
         let served = Arc::downgrade(&order);
         Builder::new()
             .name("followers".to_owned())
-            .spawn(move || server::run(&served, &waiting))?;
-        let keeper = folder.map(|folder| {
+            .spawn(move || server::run(&served, &waiting))
+            .map_err(NodeError::Thread)?;
+        let keeper = folder.zip(found).map(|(folder, found)| {
             recent.lock().begin_saving();
-            let keeper = Keeper::open(folder, Arc::clone(&order), Retention::of(options));
+            let keeper = Keeper::open(folder, found, Arc::clone(&order), Retention::of(options));
             Builder::new()
                 .name("keeper".to_owned())
                 .spawn(move || keeper.run())
         });
         Ok(OrderThreads {
-            keeper: keeper.transpose()?,
+            keeper: keeper.transpose().map_err(NodeError::Thread)?,
             order,
         })
     }

@@ -12,7 +12,7 @@ use super::shared::KeptOrder;
 use super::shelf::{bodies_path, notes_path};
 use crate::disk::folder::DiskFolder;
 use crate::disk::gradual_removal::remove_later;
-use crate::disk::lock;
+use crate::disk::{aside, lock};
 use crate::execution::snapshot::folder_store::FolderStore;
 use crate::journal::retired::FREE_SEGMENTS_MIN;
 use crate::node::setup::tunables::NodeOptions;
@@ -63,6 +63,7 @@ impl Retention {
             parts.remove(&first);
             drop(parts);
             Retention::remove(folder, first);
+            Retention::remove_damaged(folder, first);
             self.sizes.pop_first();
             bytes -= size;
         }
@@ -84,7 +85,20 @@ impl Retention {
             || free.is_ok_and(|free| free < self.free_bytes_min)
     }
 
-    pub fn remove(folder: &Path, first: u64) {
+    /// Removes the parts that were set aside, up to this one.
+    fn remove_damaged(folder: &Path, removed: u64) {
+        for file in fs::read_dir(folder).into_iter().flatten().flatten() {
+            let name = file.file_name();
+            let former = name.to_str().and_then(aside::former_name);
+            let first = former.and_then(|name| name.split('.').next()?.parse::<u64>().ok());
+            if first.is_some_and(|first| first <= removed) {
+                // The next removal finds a file that stays.
+                let _ = remove_later(&file.path());
+            }
+        }
+    }
+
+    fn remove(folder: &Path, first: u64) {
         for path in [notes_path(folder, first), bodies_path(folder, first)] {
             // The next start finds a file that stays.
             let _ = remove_later(&path);

@@ -5,6 +5,7 @@
 //! |---|---|
 //! | `D.notes` | records, from decree D on: `length u32 \| xxh3 u64 \| record`, in postcard's format |
 //! | `D.bodies` | a second name of the segment. So no body is written twice, and it outlives the journal |
+//! | `D.*.damaged` | a last part without a sound note, until the retention has passed it |
 //!
 //! A damaged record ends its part. The learner then lacks the later decrees of that part, and others serve them.
 
@@ -71,14 +72,17 @@ pub(super) fn bodies_path(folder: &Path, first: u64) -> PathBuf {
 
 /// The first decrees of all parts. A part may lack one of its files.
 pub(super) fn list(folder: &Path) -> io::Result<BTreeSet<u64>> {
-    let first = |name: &str| {
+    let first = |name: &str| -> Option<u64> {
         name.strip_suffix(".notes")
             .or(name.strip_suffix(".bodies"))?
             .parse()
             .ok()
     };
-    let names = fs::read_dir(folder)?.flatten().map(|file| file.file_name());
-    Ok(names.filter_map(|name| first(name.to_str()?)).collect())
+    let mut parts = BTreeSet::new();
+    for file in fs::read_dir(folder)? {
+        parts.extend(file?.file_name().to_str().and_then(first));
+    }
+    Ok(parts)
 }
 
 /// The notes of one part in memory.
@@ -91,6 +95,8 @@ pub(super) struct Part {
     /// Where the records of the decrees begin, and those of the certificates.
     decrees: Vec<usize>,
     certificates: Vec<usize>,
+    /// Whether the next record has the right checksum, but no form that this release knows.
+    pub has_unknown_record: bool,
 }
 
 impl Part {
@@ -102,6 +108,7 @@ impl Part {
             bytes: Vec::new(),
             decrees: Vec::new(),
             certificates: Vec::new(),
+            has_unknown_record: false,
         };
         part.refresh()?;
         Ok(part)
@@ -120,7 +127,11 @@ impl Part {
             match postcard::from_bytes(bytes) {
                 Ok(Record::Decree { decree, .. }) if decree == self.end() => self.decrees.push(at),
                 Ok(Record::Certificate { .. }) => self.certificates.push(at),
-                _ => break,
+                Ok(Record::Decree { .. }) => break,
+                Err(_) => {
+                    self.has_unknown_record = true;
+                    break;
+                }
             }
             at = next;
         }

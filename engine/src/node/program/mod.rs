@@ -22,7 +22,8 @@ pub use self::flags::Tunables;
 pub use self::log::start_log;
 use self::log::{Log, LogFilter};
 use self::signals::{EarlySignals, Reload};
-use super::{Newcomer, Node, NodeBuilder, NodeConfig, NodeError, NodeOptions};
+use super::{Newcomer, Node, NodeBuilder, NodeConfig, NodeError, NodeOptions, Program};
+use crate::execution::kind::MachineKind;
 use crate::execution::state_machine::StateMachine;
 
 /// The exit status if another process has the node's address. The parent may choose another
@@ -103,9 +104,11 @@ impl NodeArgs {
     }
 
     /// As [`Node::main`], with flags that are already parsed.
-    pub fn run(&self, state_machine: impl StateMachine + 'static) -> ExitCode {
-        let release = state_machine.release();
-        self.run_with(release, |node| Ok(node.build(state_machine)?))
+    pub fn run(&self, mut state_machine: impl StateMachine + 'static) -> ExitCode {
+        let program = Program::Embeds(MachineKind::of(&mut state_machine));
+        self.run_as(program, state_machine.release(), |node| {
+            Ok(node.build(state_machine)?)
+        })
     }
 
     /// As [`run`](Self::run), for a state machine that needs the node's folder or options: `build` makes
@@ -115,15 +118,25 @@ impl NodeArgs {
         release: u32,
         build: impl FnOnce(NodeBuilder) -> Result<Node, Box<dyn Error + Send + Sync>>,
     ) -> ExitCode {
+        self.run_as(Program::Unknown, release, build)
+    }
+
+    pub(crate) fn run_as(
+        &self,
+        program: Program,
+        release: u32,
+        build: impl FnOnce(NodeBuilder) -> Result<Node, Box<dyn Error + Send + Sync>>,
+    ) -> ExitCode {
         let mut is_address_in_use = false;
-        let build = |builder| {
+        let build = |mut builder: NodeBuilder| {
+            builder.kind = program.kind(&builder.config().options);
             build(builder).map_err(|error| {
                 let of_node = error.downcast_ref::<NodeError>();
                 is_address_in_use = of_node.is_some_and(NodeError::is_address_in_use);
                 anyhow::Error::from_boxed(error)
             })
         };
-        let Err(error) = self.start(release, Box::new(build)) else {
+        let Err(error) = self.start(program, release, Box::new(build)) else {
             return ExitCode::SUCCESS;
         };
         if is_address_in_use {
@@ -136,13 +149,15 @@ impl NodeArgs {
 
     fn start(
         &self,
+        program: Program,
         release: u32,
         build: Box<dyn FnOnce(NodeBuilder) -> Result<Node> + '_>,
     ) -> Result<()> {
         let overrides = self.tunables.overrides()?;
         let signals = EarlySignals::take()?;
         let mut started = None;
-        if let Some(newcomer) = Newcomer::load(&self.config, &overrides)? {
+        if let Some(mut newcomer) = Newcomer::load(&self.config, &overrides)? {
+            newcomer.program = program;
             let (log, _) = started.insert(start_reporting(newcomer.folder(), newcomer.options())?);
             let joined = self.join(newcomer, release);
             Log::flush(log);

@@ -8,7 +8,7 @@ use thiserror::Error;
 use twostep_crypto::{Identity, KeyError, WeakKey};
 use twostep_protocol::certificates::prove_birth;
 
-use super::cluster::{CLUSTER_FILE, ClusterFile, IDENTITY_FILE};
+use super::cluster::{CLUSTER_FILE, ClusterFile, IDENTITY_FILE, JOURNAL_FOLDER};
 use super::epochs::Epochs;
 use super::file::FileError;
 use super::folder::FolderError;
@@ -82,6 +82,10 @@ impl ClientFolder {
         let path = folder.join(IDENTITY_FILE);
         if path.exists() {
             return Err(ClientFolderError::HasKeys(folder.to_owned()));
+        }
+        if folder.join(JOURNAL_FOLDER).exists() {
+            let what = "this is the folder of a node that has run; put its keys back, or choose another folder";
+            return Err(FileError::whole(folder, what).into());
         }
         fs::create_dir_all(folder).map_err(cannot_write(folder))?;
         let identity = Identity::generate()?;

@@ -34,10 +34,10 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use twostep_crypto::PublicIdentity;
 use twostep_net::{Address, Carrier, Transport};
+use twostep_protocol::__private::Rule;
 
 use super::file::{self, FileError};
 use super::format;
-use crate::__private::Rule;
 use crate::clients::{Admins, ClientDirectory, ClientEntry};
 use crate::configuration::{Admission, Configuration, FIRST_VERSION, Limits, Member, Roles};
 use crate::quorum::FaultModel;

@@ -162,6 +162,8 @@ pub(crate) struct NodeFiles {
     identity_path: PathBuf,
     pub identity: Arc<Identity>,
     pub options: NodeOptions,
+    /// The keys of the options that the file or an override has set.
+    pub chosen: Vec<&'static str>,
 }
 
 impl NodeFiles {
@@ -170,7 +172,8 @@ impl NodeFiles {
         super::format::check(path, &text)?;
         super::cluster::check_format(path.parent().unwrap_or(path))?;
         let document = Document::parse(path, &text)?;
-        let mut options = document.options;
+        let (mut options, mut chosen) = (document.options, document.chosen);
+        chosen.extend(overrides.iter().map(|change| change.key));
         for change in overrides {
             let tunable = Tunable::named(change.key).expect("overrides are made from the table");
             (tunable.set)(&mut options, &change.value).map_err(|what| ConfigError::Setting {
@@ -200,6 +203,7 @@ impl NodeFiles {
             identity_path,
             folder,
             options,
+            chosen,
         })
     }
 
@@ -288,6 +292,7 @@ struct Document {
     identity: String,
     data_dir: Option<String>,
     options: NodeOptions,
+    chosen: Vec<&'static str>,
 }
 
 impl Document {
@@ -313,6 +318,7 @@ impl Document {
             identity: IDENTITY_FILE.to_owned(),
             data_dir: None,
             options: NodeOptions::default(),
+            chosen: Vec::new(),
         };
         if table.get_ref().is_empty() {
             warn_once(path, "it sets nothing, so all options have their defaults");
@@ -349,6 +355,7 @@ impl Document {
                             .collect();
                         return Err(at(at_key, file::unknown_key(key, &known)));
                     };
+                    document.chosen.push(tunable.key);
                     (tunable.set)(&mut document.options, &text)
                         .map_err(|what| at(value.span(), format!("{key}: {what}")))?;
                 }

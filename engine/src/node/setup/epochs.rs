@@ -29,7 +29,7 @@ use crate::quorum::FaultModel;
 use crate::types::NodeId;
 
 /// The file with the birth of an epoch, in its folder.
-const BIRTH_FILE: &str = "birth";
+pub(crate) const BIRTH_FILE: &str = "birth";
 
 #[derive(Clone, Debug)]
 pub(crate) struct Epochs {

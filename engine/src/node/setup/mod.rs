@@ -9,6 +9,7 @@ pub mod fitted_options;
 pub mod folder;
 pub mod format;
 pub mod journal_room;
+pub mod machine_record;
 pub mod remote_cluster;
 pub mod settings;
 pub mod tunables;

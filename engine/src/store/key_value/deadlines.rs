@@ -16,6 +16,7 @@
 //! disk: about 150 bytes for each, and up to three times a long key.
 
 use std::io;
+use twostep_protocol::__private::Rule;
 
 use super::codec::{KeyValueReply, Operation, split_ttl};
 use super::image::{Entries, TimedEntry};
@@ -23,7 +24,6 @@ use super::lease_table::LeaseTable;
 use super::map::Map;
 use super::pages::{PageEntries, Pages};
 use super::undo::{self, UndoLog};
-use crate::__private::Rule;
 use crate::execution::state_machine::Context;
 use crate::types::Timestamp;
 

@@ -6,6 +6,7 @@
 //! | `snapshot-D.chunks` | the chunks of a sealed snapshot |
 //! | `snapshot-D.manifest` | the digests of the chunks |
 //! | `snapshot-D.certificate` | the certificate, written when a transfer begins and when it is sealed |
+//! | `snapshot-D.*.damaged` | a damaged snapshot, until one that is as new is sealed |
 //!
 //! Sealing syncs the files, renames them, and syncs the folder, so a power cut leaves a whole
 //! snapshot or none. [`crate::execution::snapshot::SnapshotManager`] checks the chunks against the
@@ -17,10 +18,13 @@
 
 use std::fmt::{self, Debug};
 use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
 
+use tracing::warn;
 use twostep_net::pool::Body;
 
+use crate::disk::aside::{self, naming};
 use crate::disk::folder::{File, Folder};
 use crate::execution::snapshot::{Store, StoredSnapshot};
 use crate::execution::state_machine::ChunkSource;
@@ -116,6 +120,28 @@ impl FolderStore {
         Ok(bytes)
     }
 
+    /// The file that names a snapshot in messages.
+    pub(crate) fn path_of(folder: &dyn Folder, decree: Decree) -> PathBuf {
+        folder.path().join(FileKind::Chunks.name(decree))
+    }
+
+    fn open_file(&self, decree: Decree, kind: FileKind) -> io::Result<Box<dyn File>> {
+        let name = kind.name(decree);
+        let path = self.folder.path().join(&name);
+        self.folder.open(&name).map_err(naming(&path))
+    }
+
+    /// Removes the damaged snapshots that this sealed one replaces.
+    fn remove_damaged(&self, sealed: Decree) {
+        for name in self.folder.list().unwrap_or_default() {
+            let damaged = aside::former_name(&name).and_then(FileKind::of);
+            if damaged.is_some_and(|(decree, _)| decree <= sealed) {
+                // The next seal finds a file that stays.
+                let _ = self.folder.remove(&name);
+            }
+        }
+    }
+
     /// The chunk file, sealed or not. Creates it if there is none.
     fn chunks(&mut self, decree: Decree) -> io::Result<&dyn File> {
         let known = self.open.take().filter(|(open, _)| *open == decree);
@@ -133,9 +159,9 @@ impl FolderStore {
     }
 
     fn open_chunks(&self, decree: Decree) -> io::Result<Box<dyn File>> {
-        match self.folder.open(&FileKind::Chunks.name(decree)) {
+        match self.open_file(decree, FileKind::Chunks) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                self.folder.open(&FileKind::Part.name(decree))
+                self.open_file(decree, FileKind::Part)
             }
             opened => opened,
         }
@@ -151,14 +177,16 @@ impl FolderStore {
     }
 
     fn read(&self, decree: Decree, kind: FileKind) -> io::Result<Vec<u8>> {
-        let file = self.folder.open(&kind.name(decree))?;
-        let size = file.size()?;
-        if size > HEAD_BYTES_MAX {
-            return Err(io::ErrorKind::InvalidData.into());
-        }
-        let mut bytes = vec![0; usize::try_from(size).map_err(io::Error::other)?];
-        file.read_at(&mut bytes, 0)?;
-        Ok(bytes)
+        let file = self.open_file(decree, kind)?;
+        let read = || {
+            let size = file.size()?;
+            if size > HEAD_BYTES_MAX {
+                return Err(io::ErrorKind::InvalidData.into());
+            }
+            let mut bytes = vec![0; usize::try_from(size).map_err(io::Error::other)?];
+            file.read_at(&mut bytes, 0).map(|()| bytes)
+        };
+        read().map_err(naming(&self.folder.path().join(kind.name(decree))))
     }
 }
 
@@ -177,7 +205,9 @@ impl Store for FolderStore {
         };
         let chunk_bytes = self.chunk_bytes;
         let file = self.chunks(decree)?;
-        let bytes = read_chunk(file, u64::from(chunk), chunk_bytes)?;
+        let bytes = read_chunk(file, u64::from(chunk), chunk_bytes);
+        let bytes =
+            bytes.map_err(|why| naming(&FolderStore::path_of(&*self.folder, decree))(why))?;
         Ok(Body::from_vec(bytes))
     }
 
@@ -188,14 +218,19 @@ impl Store for FolderStore {
 
     fn seal(&mut self, decree: Decree, certificate: &[u8]) -> io::Result<()> {
         self.chunks(decree)?.sync()?;
-        self.write(decree, FileKind::Certificate, certificate)?;
+        // A node that installs its own snapshot seals it again. A power cut must leave that one whole.
+        if self.open_file(decree, FileKind::Chunks).is_err() {
+            self.write(decree, FileKind::Certificate, certificate)?;
+        }
         let (part, chunks) = (FileKind::Part.name(decree), FileKind::Chunks.name(decree));
         // The file has its name already if the snapshot was sealed before.
         match self.folder.rename(&part, &chunks) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}
         }
-        self.folder.sync()
+        self.folder.sync()?;
+        self.remove_damaged(decree);
+        Ok(())
     }
 
     fn remove(&mut self, decree: Decree) {
@@ -208,14 +243,19 @@ impl Store for FolderStore {
 
     fn source(&mut self, decree: Decree) -> io::Result<Box<dyn ChunkSource + Send>> {
         Ok(Box::new(FileChunks {
-            file: self.folder.open(&FileKind::Chunks.name(decree))?,
+            file: self.open_file(decree, FileKind::Chunks)?,
+            path: FolderStore::path_of(&*self.folder, decree),
             chunk_bytes: self.chunk_bytes,
             next: 0,
         }))
     }
 
     fn stored(&mut self) -> Vec<StoredSnapshot> {
-        let names = self.folder.list().unwrap_or_default();
+        self.try_stored().unwrap_or_default()
+    }
+
+    fn try_stored(&mut self) -> io::Result<Vec<StoredSnapshot>> {
+        let names = self.folder.list().map_err(naming(self.folder.path()))?;
         let files: Vec<(Decree, FileKind)> =
             names.iter().filter_map(|name| FileKind::of(name)).collect();
         let mut decrees: Vec<Decree> = files.iter().map(|(decree, _)| *decree).collect();
@@ -223,23 +263,44 @@ impl Store for FolderStore {
         decrees.dedup();
         let mut stored = Vec::new();
         for decree in decrees {
-            match self.read(decree, FileKind::Certificate) {
-                Ok(certificate) => stored.push(StoredSnapshot {
-                    decree,
-                    certificate,
-                    sealed: files.contains(&(decree, FileKind::Chunks)),
-                }),
-                // The learner will make an image of a later decree.
-                Err(_) => self.remove(decree),
-            }
+            let sealed = files.contains(&(decree, FileKind::Chunks));
+            let certificate = match self.read(decree, FileKind::Certificate) {
+                Ok(certificate) => certificate,
+                Err(error) if !aside::is_damage(&error) => return Err(error),
+                Err(_) if sealed => Vec::new(),
+                // An image that nobody certified. The learner makes it again.
+                Err(_) => {
+                    self.remove(decree);
+                    continue;
+                }
+            };
+            stored.push(StoredSnapshot {
+                decree,
+                certificate,
+                sealed,
+            });
         }
-        stored
+        Ok(stored)
+    }
+
+    fn set_aside(&mut self, decree: Decree) {
+        self.open.take_if(|(open, _)| *open == decree);
+        let path = FolderStore::path_of(&*self.folder, decree);
+        let mut names = FileKind::ALL.iter().map(|(kind, _)| kind.name(decree));
+        match names.try_for_each(|name| aside::set_aside(&*self.folder, &name)) {
+            Ok(()) => warn!(
+                "{}: this snapshot is damaged. Its files end with `.damaged`, and stay until the node has a sound one that is as new",
+                path.display()
+            ),
+            Err(error) => warn!("cannot set a damaged snapshot aside: {error}"),
+        }
     }
 }
 
 /// The chunks of a sealed file in order.
 struct FileChunks {
     file: Box<dyn File>,
+    path: PathBuf,
     chunk_bytes: usize,
     next: u64,
 }
@@ -247,10 +308,11 @@ struct FileChunks {
 impl ChunkSource for FileChunks {
     fn next(&mut self, chunk: &mut Vec<u8>) -> io::Result<bool> {
         chunk.clear();
-        if self.next * self.chunk_bytes as u64 >= self.file.size()? {
+        if self.next * self.chunk_bytes as u64 >= self.file.size().map_err(naming(&self.path))? {
             return Ok(false);
         }
-        *chunk = read_chunk(&*self.file, self.next, self.chunk_bytes)?;
+        *chunk =
+            read_chunk(&*self.file, self.next, self.chunk_bytes).map_err(naming(&self.path))?;
         self.next += 1;
         Ok(true)
     }

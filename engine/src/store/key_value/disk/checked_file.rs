@@ -18,9 +18,11 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, RwLockReadGuard};
 use redb::StorageBackend;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use crate::disk::aside::{aside_name, naming, set_aside};
 use crate::disk::folder::{File, Folder};
 use crate::disk::lock;
 
+pub const DATABASE_FILE: &str = "key-value.redb";
 pub(super) const SUMS_FILE: &str = "key-value.sums";
 const NEXT_SUMS_FILE: &str = "key-value.sums.next";
 
@@ -36,7 +38,7 @@ pub(super) struct CheckedFile {
     blocks: RwLock<Blocks>,
     first: Mutex<Box<[u8]>>,
     /// The folder of a file that is kept.
-    folder: Option<Arc<dyn Folder>>,
+    pub folder: Option<Arc<dyn Folder>>,
     /// Once this is set, nothing is written any more.
     pub closed: Arc<AtomicBool>,
     /// The first error of the disk. The database tells only one of its threads which it was.
@@ -71,12 +73,13 @@ impl CheckedFile {
 
     /// The file as of its last sync.
     pub(super) fn open(file: Box<dyn File>, folder: &Arc<dyn Folder>) -> io::Result<CheckedFile> {
-        let sums = folder.open(SUMS_FILE)?;
+        let path = folder.path().join(SUMS_FILE);
+        let sums = folder.open(SUMS_FILE).map_err(naming(&path))?;
         let broken = || io::Error::new(io::ErrorKind::InvalidData, "its checksums are damaged");
         // The checksums are far shorter than their blocks. This bounds what a damaged size costs.
         let size = sums.size()?.min(file.size()? + (1 << 20));
         let mut bytes = vec![0; usize::try_from(size).map_err(|_| broken())?];
-        sums.read_at(&mut bytes, 0)?;
+        sums.read_at(&mut bytes, 0).map_err(naming(&path))?;
         let (bytes, check) = bytes.split_last_chunk().ok_or_else(broken)?;
         let (len, rest) = bytes.split_first_chunk().ok_or_else(broken)?;
         let (first, sums) = rest.split_at_checked(BLOCK_BYTES).ok_or_else(broken)?;
@@ -155,7 +158,8 @@ impl CheckedFile {
         if cut || (read.is_ok() && checksum(number, block) != sum) {
             if let Some(folder) = &self.folder {
                 // The next start must make the database anew. If this fails, it finds the damage again.
-                let _ = folder.remove_if_present(SUMS_FILE);
+                let _ = folder.remove_if_present(&aside_name(DATABASE_FILE));
+                let _ = set_aside(&**folder, SUMS_FILE);
             }
             let what =
                 format!("the {BLOCK_BYTES} bytes at byte {offset} are not those that were written");

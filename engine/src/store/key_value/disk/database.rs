@@ -5,7 +5,7 @@
 //! | `key-value` | the keys |
 //! | `kept` | by part and number, the chunks of what the last durable commit kept besides the keys |
 //!
-//! Only a commit that keeps something, or empties the database, is durable. A crash undoes all later
+//! Only a commit that keeps something, or replaces all keys, is durable. A crash undoes all later
 //! ones, so a start finds the keys that belong to `kept`.
 
 use std::io;
@@ -15,9 +15,11 @@ use std::thread::{self, JoinHandle};
 
 use redb::{Builder, Durability, ReadOnlyTable, ReadableDatabase, TableDefinition};
 
-use super::checked_file::CheckedFile;
+use super::checked_file::{CheckedFile, DATABASE_FILE, SUMS_FILE};
 use super::trouble::{Trouble, io_error};
 use super::waiting::Waiting;
+use crate::disk::aside::aside_name;
+use crate::disk::folder::Folder;
 use crate::execution::state_machine::{ChunkSource, SnapshotReader};
 
 pub(super) type Bytes = &'static [u8];
@@ -61,17 +63,22 @@ impl Database {
         trouble: Trouble,
     ) -> io::Result<Database> {
         file.failure = Arc::clone(&trouble.cause);
-        let closed = Arc::clone(&file.closed);
+        let (closed, folder) = (Arc::clone(&file.closed), file.folder.clone());
         let mut builder = Builder::new();
         builder.set_cache_size(cache_bytes);
         let tables = Arc::new(builder.create_with_backend(file).map_err(io_error)?);
-        let ((commits, waiting), (results, done)) = (mpsc::channel(), mpsc::channel());
+        let ((commits, waiting), (results, done)) = (mpsc::channel::<Commit>(), mpsc::channel());
         let own = Arc::clone(&tables);
         let thread = thread::Builder::new()
             .name("state".to_owned())
             .spawn(move || {
                 for one in waiting {
-                    match commit(&own, one) {
+                    let kept_in = folder.as_ref().filter(|_| !one.kept.is_empty());
+                    let committed = commit(&own, one);
+                    if let Some(folder) = kept_in.filter(|_| committed.is_ok()) {
+                        remove_damaged(&**folder);
+                    }
+                    match committed {
                         // The receiver outlives this thread.
                         Ok(committed) => drop(results.send(committed)),
                         Err(why) => return drop(trouble.note("commit to it", &why)),
@@ -94,13 +101,34 @@ impl Database {
 
     /// Removes everything, durably. No commit may be under way.
     pub fn empty(&self) -> io::Result<Committed> {
+        self.replace(|_| Ok(()))?
+    }
+
+    /// Replaces all keys by those that `fill` puts, durably. After an error nothing has changed. The
+    /// outer error is one of the database, the inner one that of `fill`. No commit may be under way.
+    pub fn replace(
+        &self,
+        fill: impl FnOnce(&mut dyn FnMut(&[u8], &[u8]) -> io::Result<()>) -> io::Result<()>,
+    ) -> io::Result<io::Result<Committed>> {
         let mut transaction = self.tables.begin_write().map_err(io_error)?;
         transaction.set_quick_repair(true);
         transaction.delete_table(KEYS).map_err(io_error)?;
         transaction.delete_table(KEPT).map_err(io_error)?;
-        transaction.open_table(KEYS).map_err(io_error)?;
+        let (mut keys, mut failure) = (transaction.open_table(KEYS).map_err(io_error)?, None);
+        let filled = fill(&mut |key, value| {
+            keys.insert(key, value).map(drop).map_err(|why| {
+                failure = Some(io_error(why));
+                io::ErrorKind::Other.into()
+            })
+        });
+        drop(keys);
+        failure.map_or(Ok(()), Err)?;
+        if let Err(why) = filled {
+            transaction.abort().map_err(io_error)?;
+            return Ok(Err(why));
+        }
         transaction.commit().map_err(io_error)?;
-        self.committed()
+        self.committed().map(Ok)
     }
 
     pub fn committed(&self) -> io::Result<Committed> {
@@ -122,6 +150,14 @@ impl Drop for Database {
         // A panic of the thread was logged.
         let _ = self.thread.take().map(JoinHandle::join);
         self.closed.store(true, Ordering::Release);
+    }
+}
+
+/// A sound database is durable, so one that was set aside may go.
+fn remove_damaged(folder: &dyn Folder) {
+    for name in [SUMS_FILE, DATABASE_FILE] {
+        // The next commit finds a file that stays.
+        let _ = folder.remove_if_present(&aside_name(name));
     }
 }
 

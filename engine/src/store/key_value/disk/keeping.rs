@@ -10,6 +10,7 @@ use super::checked_file::{CheckedFile, SUMS_FILE};
 use super::database::{Database, Part};
 use super::trouble::{Trouble, io_error};
 use super::{DATABASE_FILE, DiskKeyValue};
+use crate::disk::aside::{aside_name, is_damage, set_aside};
 use crate::disk::folder::Folder;
 use crate::execution::state_machine::{ChunkSource, Keeper, SnapshotReader, StateTrouble};
 use crate::store::key_value::image::{self, Image};
@@ -17,28 +18,53 @@ use crate::store::key_value::pages::Pages;
 
 impl DiskKeyValue {
     /// Opens the store of a node, for [`NodeBuilder::build_with`](crate::node::NodeBuilder::build_with).
-    /// It keeps its state across restarts. If it finds none that is sound, it begins empty.
+    /// It keeps its state across restarts. If it finds none, or a damaged one, it begins empty.
+    ///
+    /// # Errors
+    /// If it cannot read the database, or does not know its format. It changes nothing then.
     pub fn open(
         folder: &Arc<dyn Folder>,
         cache_bytes: usize,
     ) -> Result<DiskKeyValue, StateTrouble> {
-        if folder.open(SUMS_FILE).is_ok() {
-            match DiskKeyValue::reopen(folder, cache_bytes) {
+        let trouble = Trouble::of(folder.path().join(DATABASE_FILE));
+        let names = folder
+            .list()
+            .map_err(|why| trouble.note("look for it", &why))?;
+        let has = |name: &str| names.iter().any(|one| one == name);
+        // An earlier run that found a damaged block has set the checksums aside.
+        let mut is_damaged = has(&aside_name(SUMS_FILE)) && !has(&aside_name(DATABASE_FILE));
+        if has(SUMS_FILE) {
+            match DiskKeyValue::reopen(folder, cache_bytes, trouble.clone()) {
                 Ok(Some(store)) => return Ok(store),
                 Ok(None) => {}
-                Err(why) => {
+                Err(why) if trouble.cause.get().is_some_and(is_damage) => {
                     let path = folder.path().join(DATABASE_FILE);
                     warn!("{}: {why}; the node makes it anew", path.display());
+                    is_damaged = true;
                 }
+                // Whatever its kind, no checksum has failed.
+                Err(why) => return Err(trouble.note("read it", &io::Error::other(why))),
             }
+        }
+        for name in [SUMS_FILE, DATABASE_FILE].iter().filter(|_| is_damaged) {
+            set_aside(&**folder, name).map_err(|why| trouble.note("set it aside", &why))?;
         }
         DiskKeyValue::create_in(&**folder, Some(folder), cache_bytes)
     }
 
-    /// None if the earlier run kept nothing.
-    fn reopen(folder: &Arc<dyn Folder>, cache_bytes: usize) -> io::Result<Option<DiskKeyValue>> {
-        let trouble = Trouble::of(folder.path().join(DATABASE_FILE));
-        let file = CheckedFile::open(folder.open(DATABASE_FILE)?, folder)?;
+    /// None if the earlier run kept nothing. After an error, `trouble` has that of the files, if any.
+    fn reopen(
+        folder: &Arc<dyn Folder>,
+        cache_bytes: usize,
+        trouble: Trouble,
+    ) -> io::Result<Option<DiskKeyValue>> {
+        let file = folder.open(DATABASE_FILE);
+        let file = file.and_then(|file| CheckedFile::open(file, folder));
+        let file = file.inspect_err(|why| {
+            let _ = trouble
+                .cause
+                .set(io::Error::new(why.kind(), why.to_string()));
+        })?;
         let database = Database::start(file, cache_bytes, trouble.clone())?;
         let Ok(mut chunks) = database.kept(Part::Length) else {
             let cause = trouble.cause.get();

@@ -38,6 +38,7 @@ use std::sync::Arc;
 
 use redb::OwnedAccessGuard;
 
+pub use self::checked_file::DATABASE_FILE;
 use self::checked_file::{CheckedFile, SUMS_FILE};
 use self::database::{Bytes, Commit, Committed, Database, Part};
 use self::merged::{Merged, next_of};
@@ -54,8 +55,6 @@ use crate::execution::state_machine::{
     ChunkSource, Context, Keeper, SnapshotReader, StateMachine, StateTrouble, Undo, Unsupported,
 };
 use crate::types::{Digest, Timestamp};
-
-pub const DATABASE_FILE: &str = "key-value.redb";
 
 /// The store commits its changes above this size. Bytes of memory, roughly.
 const WAITING_BYTES: usize = 1 << 20;
@@ -304,14 +303,19 @@ impl StateMachine for DiskKeyValue {
         if let Some(trouble) = self.trouble.get() {
             return Err(io::Error::other(trouble));
         }
-        self.empty().map_err(|why| self.trouble.note(doing, &why))?;
-        let mut deadlines = self.deadlines.emptied();
-        let keep = |key: &[u8], value: &[u8]| {
-            let set = self.set(key, None, Some(value));
-            set.map_err(|why| self.trouble.note(doing, &why).into())
-        };
-        image::read(chunks, keep, |entry| deadlines.restore(entry))?;
-        self.deadlines = deadlines;
+        self.await_commits()
+            .map_err(|why| self.trouble.note(doing, &why))?;
+        let (mut deadlines, mut keys, mut bytes) = (self.deadlines.emptied(), 0, 0);
+        let replaced = self.database.replace(|put| {
+            let keep = |key: &[u8], value: &[u8]| {
+                (keys, bytes) = (keys + 1, bytes + entry_bytes(key, value.len()));
+                put(key, value)
+            };
+            image::read(chunks, keep, |entry| deadlines.restore(entry))
+        });
+        self.committed = replaced.map_err(|why| self.trouble.note(doing, &why))??;
+        self.waiting.clear();
+        (self.keys, self.bytes, self.deadlines) = (keys, bytes, deadlines);
         Ok(())
     }
 

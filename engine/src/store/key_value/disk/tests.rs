@@ -409,5 +409,27 @@ fn a_kept_store_with_a_damaged_file_never_answers_wrongly_and_then_begins_empty(
         drop(store);
         let store = DiskKeyValue::open(&folder, 0).unwrap();
         assert_eq!(store.digest(), KeyValue::new().digest(), "{name}");
+        let is_aside = || folder.open("key-value.redb.damaged").is_ok();
+        assert!(is_aside(), "{name}");
+        drop(store);
+        drop(kept(&folder));
+        assert!(!is_aside(), "{name}");
     }
+}
+
+#[test]
+fn a_failed_installation_leaves_the_state_and_what_was_kept() {
+    let folder: Arc<dyn Folder> = MemoryFolder::new();
+    let (mut store, kept) = kept(&folder);
+    let (before, mut other) = (store.digest(), KeyValue::new());
+    for key in 0..9_u8 {
+        let (key, value) = (&[key], &[key; 100]);
+        run(&mut other, &Operation::Put { key, value });
+    }
+    let mut cut = chunks_of(other.snapshot());
+    cut.back_mut().unwrap().pop();
+    store.restore(&mut Chunks(cut)).unwrap_err();
+    assert_eq!((store.digest(), store.trouble()), (before, None));
+    drop(store);
+    assert_eq!(DiskKeyValue::open(&folder, 0).unwrap().digest(), kept);
 }

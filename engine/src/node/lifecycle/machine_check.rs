@@ -1,0 +1,126 @@
+//! Keeps a learner from running another state machine than its folder and its cluster have.
+//!
+//! | the folder | the learner |
+//! |---|---|
+//! | records its state machine | refuses another one, before it opens anything |
+//! | records none | refuses if f+1 learners run another one, or if its files do not fit |
+//!
+//! A good start writes the record. If nothing has shown yet that the program is the right one, the
+//! record binds only once the node has executed a new request. So a start by mistake binds nobody.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use super::backup::BACKUP_FOLDER;
+use crate::discovery::profile::Profile;
+use crate::execution::kind::MachineKind;
+use crate::node::setup::file::FileError;
+use crate::node::setup::machine_record::MachineRecord;
+use crate::node::setup::tunables::Durability;
+use crate::node::{NodeConfig, NodeError, order};
+use crate::types::Decree;
+
+/// How long a start waits for the profiles of other learners.
+const PATIENCE: Duration = Duration::from_millis(500);
+
+/// What is known about the state machine of a node before it starts.
+pub(crate) struct Expected {
+    folder: PathBuf,
+    /// Whether the node has a state, and keeps it.
+    records: bool,
+    own: Option<MachineRecord>,
+    /// The state machine, and the file that has the claim. None if the cluster has it.
+    kind: Option<(MachineKind, Option<PathBuf>)>,
+}
+
+impl Expected {
+    /// It writes nothing. Call it before the node listens: other nodes that start would wait for it.
+    pub fn of(config: &NodeConfig) -> Result<Expected, FileError> {
+        let (folder, cluster) = (&config.folder, &config.cluster);
+        let learns = cluster.configuration.learners().contains(config.node);
+        let own = MachineRecord::load(folder)?;
+        let binds = |own: &MachineRecord| {
+            own.binds_after
+                .is_none_or(|decree| order::has_requests_after(folder, decree))
+        };
+        let in_file = |record: MachineRecord, folder: &Path| {
+            (record.state_machine, Some(MachineRecord::path(folder)))
+        };
+        let mut kind = own.filter(binds).map(|own| in_file(own, folder));
+        if kind.is_none() {
+            let backup = folder.join(BACKUP_FOLDER);
+            kind = MachineRecord::load(&backup)?.map(|record| in_file(record, &backup));
+        }
+        if kind.is_none() && learns {
+            let mut others = cluster.nodes();
+            others.retain(|(node, _)| *node != config.node);
+            let transport = cluster.carrier.transport;
+            let told = Profile::ask(&cluster.configuration, &others, transport, PATIENCE);
+            kind = told.map(|profile| (profile.state_machine, None));
+        }
+        Ok(Expected {
+            folder: folder.clone(),
+            records: learns && config.options.durability == Durability::Sync,
+            own,
+            kind: kind.filter(|_| learns),
+        })
+    }
+
+    /// Whether anything names the state machine.
+    pub fn is_known(&self) -> bool {
+        self.kind.is_some()
+    }
+
+    pub fn check(&self, own: MachineKind) -> Result<(), FileError> {
+        let Some((kind, file)) = self.kind.as_ref().filter(|(kind, _)| *kind != own) else {
+            return Ok(());
+        };
+        let what = misfit(*kind, own);
+        Err(match file {
+            Some(file) => FileError::whole(
+                file,
+                format!("{what}. Nothing was changed. If this file is wrong, remove it"),
+            ),
+            None => FileError::whole(&self.folder, format!("{what}. Nothing was changed")),
+        })
+    }
+
+    /// The node has read its files, and executed them up to this decree. `has_diverged`: with other
+    /// results than it had signed. `is_compared`: there were such results, or a snapshot.
+    pub fn on_restored(
+        &self,
+        profile: Profile,
+        executed: Decree,
+        (is_compared, has_diverged): (bool, bool),
+    ) -> Result<(), NodeError> {
+        let is_own = |own: &MachineRecord| own.state_machine == profile.state_machine;
+        let own = self.own.filter(is_own);
+        if has_diverged && !self.is_known() && own.is_none() {
+            let what = format!(
+                "{} gives other results than this node had: start the program, and the `state_machine`, that ran here. If this is \
+                 the right one, write `state_machine = \"{}\"` into {}",
+                profile.state_machine,
+                profile.state_machine.name(),
+                MachineRecord::path(&self.folder).display()
+            );
+            return Err(FileError::whole(&self.folder, what).into());
+        }
+        // Learners that start together may all have the wrong program, so their word proves nothing.
+        let is_proved = is_compared || matches!(self.kind, Some((_, Some(_))));
+        let record = MachineRecord::new(profile, (!is_proved).then_some(executed.0));
+        if self.records && self.own != Some(record) {
+            let saved = record.save(&self.folder);
+            // A full disk must not keep a node from serving what it has.
+            saved.unwrap_or_else(|error| tracing::warn!("{error}; the next start tries again"));
+        }
+        Ok(())
+    }
+}
+
+/// Says that a node with the state machine `own` does not fit its cluster.
+pub(crate) fn misfit(cluster: MachineKind, own: MachineKind) -> String {
+    format!(
+        "the cluster runs {cluster}, but this program would run {own}; {}",
+        cluster.advice()
+    )
+}
