@@ -42,6 +42,8 @@ pub struct Recent {
     pub executed: u64,
     /// The decree of the state with which execution began.
     resumed: u64,
+    /// Until it has executed this decree, the node has no state.
+    pub(crate) needed: u64,
     pub clients: Arc<ClientDirectory>,
     /// None unless a thread saves notes.
     unsaved: Option<VecDeque<Note>>,
@@ -67,6 +69,7 @@ impl RecentDecrees {
         self.next.cluster = configuration.cluster().0;
         self.next.epoch = configuration.epoch().0;
         self.next.release = configuration.release();
+        self.shared.lock().needed = configuration.base().0;
     }
 
     /// Execution goes on after a snapshot of this decree.
@@ -128,6 +131,10 @@ impl RecentDecrees {
 }
 
 impl Recent {
+    pub(crate) fn has_state(&self) -> bool {
+        self.executed >= self.needed
+    }
+
     pub fn keep_bytes(&mut self, bytes_max: usize) {
         self.bytes_max = bytes_max;
     }

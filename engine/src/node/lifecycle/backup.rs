@@ -83,6 +83,10 @@ impl Backup {
             mut clusters,
             ..
         } = config;
+        let record = MachineRecord::load(&epochs.folder_of(0))?;
+        if record.is_some_and(|record| record.state_machine == MachineKind::Abci) {
+            return Err(BackupError::External);
+        }
         loop {
             match Backup::prove(&epochs.newest(), epochs.clone(), clusters.clone()) {
                 // A new epoch has none yet.

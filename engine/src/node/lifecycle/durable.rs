@@ -255,6 +255,7 @@ impl Durable {
         })?;
         if left_out > 0 && executor.executed() == Decree::NONE {
             replica.begin_without_state();
+            executor.stream().lock().needed = learned.next().0;
         }
         replica.decide_epoch(executor.epoch_decision());
         replica.ask_witnesses();

@@ -91,6 +91,9 @@ impl OrderPort {
         let Some(responder) = &self.order.responder else {
             return Some(Content::Lacks(0));
         };
+        if !self.order.recent.lock().has_state() {
+            return Some(Content::Busy);
+        }
         let name = (asker.link, piece.exchange);
         let question = match piece.step {
             Step::Whole | Step::First => Some(piece.bytes.to_vec()),
