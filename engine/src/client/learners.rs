@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::facade::Client;
+use super::timer;
 use crate::configuration::Configuration;
 use crate::order::Learners;
 use crate::order::messages::{Answer, Question};
@@ -20,15 +21,12 @@ impl Learners for Client {
     }
 
     async fn ask(&self, node: NodeId, question: Question) -> Option<Answer> {
-        let answer = tokio::time::timeout(
-            ANSWERED_WITHIN,
-            self.ask_about_order(node, question.to_bytes(0)),
-        );
-        answer.await.ok().flatten()
+        let answer = self.ask_about_order(node, question.to_bytes(0));
+        timer::within(ANSWERED_WITHIN, answer).await.flatten()
     }
 
     async fn pause(&self) {
-        tokio::time::sleep(POLL_EVERY).await;
+        timer::sleep(POLL_EVERY).await;
     }
 }
 

@@ -17,6 +17,7 @@
 #![deny(missing_docs)]
 
 mod announcement;
+mod census;
 pub(crate) mod pages;
 pub(crate) mod profile;
 pub(crate) mod reachability;

@@ -46,6 +46,32 @@ struct View<'a> {
 pub fn edit(connection: &Connection, edit: &Edit, how: &How) -> Result<ExitCode> {
     connection.follow()?;
     let folder = connection.folder()?;
+    let rest;
+    let edit = match edit {
+        Edit::Set(settings, nodes) => {
+            let now = &folder.cluster.configuration;
+            let mut settings = settings.clone();
+            settings.retain(|setting| {
+                let outgrown = setting.is_outgrown(now);
+                if let Some((name, present)) = outgrown {
+                    print_notice!(
+                        "{name} stays {present}: it is higher already, and can only grow"
+                    );
+                }
+                outgrown.is_none()
+            });
+            if settings.is_empty() && nodes.is_empty() {
+                print_notice!("nothing changes");
+                return Ok(members::show(
+                    &Cluster::new(now, &folder.cluster.nodes()),
+                    None,
+                ));
+            }
+            rest = Edit::Set(settings, nodes.clone());
+            &rest
+        }
+        other => other,
+    };
     if history::is_done(&folder, edit)? {
         return Ok(show_done(&folder));
     }

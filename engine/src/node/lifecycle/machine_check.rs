@@ -8,12 +8,17 @@
 //! A good start writes the record. If nothing has shown yet that the program is the right one, the
 //! record binds only once the node has executed a new request. So a start by mistake binds nobody.
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+
+use twostep_protocol::__private::Rule;
 
 use super::backup::BACKUP_FOLDER;
 use crate::discovery::profile::Profile;
 use crate::execution::kind::MachineKind;
+use crate::execution::state_machine::StateMachine;
+use crate::node::setup::cluster::ClusterFile;
 use crate::node::setup::file::FileError;
 use crate::node::setup::machine_record::MachineRecord;
 use crate::node::setup::tunables::Durability;
@@ -115,6 +120,29 @@ impl Expected {
         }
         Ok(())
     }
+}
+
+/// Refuses an application whose types could not be read again. It only warns if the cluster may have
+/// served with them before. Returns whether the state machine has such types.
+pub(crate) fn check_types(
+    machine: &dyn StateMachine,
+    first: &ClusterFile,
+) -> Result<bool, FileError> {
+    // A program that is still being written may have no snapshots yet.
+    let checked = catch_unwind(AssertUnwindSafe(|| machine.snapshot().check_types()));
+    let Ok(Some(checked)) = checked else {
+        return Ok(false);
+    };
+    if let Err(why) = checked {
+        if Rule::ReadableState.holds_in(first.configuration.version()) && first.backup.is_none() {
+            return Err(FileError::whole(
+                &first.path,
+                format!("this program cannot serve the cluster: {why}"),
+            ));
+        }
+        tracing::warn!("{why}");
+    }
+    Ok(true)
 }
 
 /// Says that a node with the state machine `own` does not fit its cluster.

@@ -12,7 +12,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use files::{Crate, File, crates};
 
 /// Files of the engine that host the protocol: they have the files, sockets, clocks and threads.
-const HOSTS: [&str; 22] = [
+const HOSTS: [&str; 23] = [
+    "__private.rs",
     "node",
     "discovery",
     "journal",
