@@ -54,7 +54,7 @@ class Upgrade(unittest.TestCase):
             self.addCleanup(setattr, counter, "ends", True)
         return counters
 
-    def test_node_by_node_and_then_to_version_2(self):
+    def test_node_by_node_and_then_to_version_3(self):
         # Each process has an identity of its own: old nodes mix up the reads of old processes that share one.
         with Cluster("--clients 5 --snapshot-every 256", program=PROGRAMS["old"]) as cluster:
             for node in range(4):
@@ -72,7 +72,7 @@ class Upgrade(unittest.TestCase):
 
             all_go_on()
             self.assertEqual(versions(), ["0.1.0"] * 4)
-            switch = "twostep cluster set version=2 --yes --timeout 30s --cluster admin-0"
+            switch = "twostep cluster set version=3 --yes --timeout 30s --cluster admin-0"
             for node in range(4):
                 self.assertRaises(AssertionError, cluster.run, switch)
                 self.assertEqual(cluster.terminate(f"node-{node}"), 0)
@@ -81,7 +81,7 @@ class Upgrade(unittest.TestCase):
             self.assertNotIn("0.1.0", versions())
 
             cluster.run(switch)
-            self.assertIn("version = 2", cluster.run("twostep cluster show --cluster admin-0"))
+            self.assertIn("version = 3", cluster.run("twostep cluster show --cluster admin-0"))
             all_go_on()
             self.old_recipes_work(cluster)
 
@@ -97,6 +97,20 @@ class Upgrade(unittest.TestCase):
             for counter in counters:
                 self.assertEqual(cluster.run(f"{PROGRAMS['old']} client get {counter.name} --cluster client-0"), f"{counter.count}\n")
             eventually("equal digests", lambda: len({str(cluster.status(node)["status"]["digests"]) for node in range(4)}) == 1)
+
+    def test_a_leader_that_goes_back_hands_over(self):
+        with Cluster("--mode lean --t0-ms 3000", program=PROGRAMS["old"]) as cluster:
+            cluster.start_nodes()
+            increment = "twostep client incr n --timeout 30s --cluster client-0"
+            self.assertEqual([cluster.run(increment) for _ in range(3)], ["1\n", "2\n", "3\n"])
+            cluster.stop("node-0")
+            cluster.start("node-0", f"{PROGRAMS['old']} node --config config.toml")
+            cluster.wait_ready()
+            self.assertEqual(cluster.run(increment), "4\n")
+            for node in 1, 2, 3:
+                status = cluster.status(node)["status"]
+                self.assertEqual(status["counters"].get("refused.messages", 0), 0)
+                self.assertNotEqual(status["leader"], 0)
 
     def old_recipes_work(self, cluster):
         fences = [int(cluster.run(f"{program} lock job --cluster admin-0 -- printenv FENCING_NUMBER")) for program in PROGRAMS.values()]

@@ -58,6 +58,28 @@ fn each_proposer_leads_on_request_and_nobody_is_suspected() {
     }
 }
 
+/// The proposers enter the regency with different acknowledgements of the last calls.
+#[test]
+fn a_leader_that_got_the_lead_during_the_last_calls_hands_an_idle_order_over() {
+    for model in [FaultModel::Fab, FaultModel::Lean] {
+        for seed in 0..40 {
+            let mut scenario = scenario(model, 1);
+            scenario.links.delay_max_ns = 6 * UNIT_NS;
+            let mut world = World::new(scenario, seed, &Honest, false);
+            assert_eq!(world.run(T0, World::sessions_open), Ok(true));
+            world.set_clients_busy(true);
+            world.run(UNIT * 30, |_| false).expect("clean");
+            for to in [2, 1].map(NodeId) {
+                world.hand_over(to).expect("clean");
+                world.set_clients_busy(false);
+                let leads = world.run(T0 * 20, |world| world.leader() == to);
+                assert_eq!(leads, Ok(true), "{model}, seed {seed}, node {to}");
+                world.run(T0, |_| false).expect("clean");
+            }
+        }
+    }
+}
+
 /// Two liars ignore half of the clients. As soon as one of them gets the lead, it hands it to the
 /// other.
 #[test]

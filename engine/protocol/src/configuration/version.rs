@@ -68,7 +68,9 @@ rules! {
     AbciGenesis = 2,
     /// Redis clients have hashes and sorted sets.
     RedisCollections = 2,
-    /// A node refuses to run a state machine that cannot read what it writes.
+    /// No release that speaks this version continues to lead after a restart.
+    RestartEndsLead = 2,
+    /// A cluster that begins with this version refuses an application whose types postcard cannot read.
     ReadableState = 3,
     /// All learners tell what they run, so a new node waits until it knows that.
     Profiles = 3,

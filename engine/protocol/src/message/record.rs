@@ -30,7 +30,7 @@ use crate::types::{Decree, Regency};
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum Record {
-    /// The proposer leads this regency.
+    /// The proposer leads this regency. In protocol version 1 it also names its next regency, once it proposes.
     Lead(Regency),
     /// The leader proposes this batch.
     Proposal {

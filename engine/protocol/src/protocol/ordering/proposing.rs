@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::__private::Rule;
 use crate::machine::{Event, Record, Retransmission};
 use crate::message::batch::Batch;
 use crate::protocol::member::Member;
@@ -9,7 +10,7 @@ use crate::protocol::ordering::Ordering;
 use crate::protocol::ordering::proposer::{HEADER_BYTES, Proposer, message_bytes};
 use crate::protocol::turn::Turn;
 use crate::protocol::vote::Proposal;
-use crate::types::{Decree, NodeId, NodeSet};
+use crate::types::{Decree, NodeId, NodeSet, Regency};
 
 impl Ordering {
     /// What learners acknowledged makes room: in the shares of clients, and on the links.
@@ -66,7 +67,7 @@ impl Ordering {
     pub fn propose(&mut self, decree: Decree, batch: Batch, waited: Duration, turn: &mut Turn<'_>) {
         let regency = self.regency;
         self.agreed_time.on_proposed(batch.time(), turn.now);
-        self.record_lead(turn);
+        self.record_proposing(turn);
         turn.observe(Event::Proposed {
             decree,
             value: batch.value(),
@@ -80,9 +81,23 @@ impl Ordering {
 
     /// Records that this node leads. After a restart it then knows that it may have proposed.
     pub fn record_lead(&mut self, turn: &mut Turn<'_>) {
-        if self.led != Some(self.regency) {
-            self.led = Some(self.regency);
-            turn.store(&Record::Lead(self.regency));
+        self.store_lead(self.regency, turn);
+    }
+
+    /// The same before a proposal. Release 0.1.0 continues in the newest regency that its journal says
+    /// it led, and would propose second values there. A record for a later one makes it step back.
+    fn record_proposing(&mut self, turn: &mut Turn<'_>) {
+        self.record_lead(turn);
+        if !Rule::RestartEndsLead.holds_in(turn.member.configuration.version()) {
+            let turns = turn.member.proposers().len() as u64;
+            self.store_lead(Regency(self.regency.0 + turns), turn);
+        }
+    }
+
+    fn store_lead(&mut self, regency: Regency, turn: &mut Turn<'_>) {
+        if self.led < Some(regency) {
+            self.led = Some(regency);
+            turn.store(&Record::Lead(regency));
             turn.outbox.hold_proposals();
         }
     }

@@ -45,7 +45,8 @@ pub(crate) struct HandOvers {
     resend: Resend,
     /// The newest one that this node knows, and whether it votes for it.
     newest: Option<(Signed<HandOver>, bool)>,
-    /// What n_l − f learners had acknowledged when the regency began.
+    /// What n_l − f learners had acknowledged when the regency began. At its leader, the last decree
+    /// that an earlier regency may have decided.
     began_at: Decree,
     /// Since when the present leader is on probation.
     probation: Option<Time>,
@@ -77,6 +78,12 @@ impl HandOvers {
         (self.successor, self.resend, self.began_at) = (None, Resend::default(), common);
         let newest = self.newest.as_ref().filter(|_| self.began(regency));
         newest.map(|(signed, _)| signed.clone())
+    }
+
+    /// This node begins to lead, and no earlier regency has decided a decree above `top`. Other proposers
+    /// may have seen more acknowledgements than it has. They count their W decrees from there.
+    pub fn on_lead(&mut self, top: Decree) {
+        self.began_at = self.began_at.max(top);
     }
 
     /// No work waits. Ends the probation of a leader that has kept the lead for `patience`.

@@ -200,6 +200,7 @@ impl RegencyChange {
         if let Some(proposer) = &mut ordering.proposer {
             proposer.begin(plan.top.max(low));
         }
+        self.hand_overs.on_lead(plan.top.max(low));
         if let Some(suspicion) = &mut self.suspicion {
             for bundle in suspicion.waiting.bundles() {
                 suspicion.unordered.add(bundle.clone(), 0, true);
