@@ -37,6 +37,10 @@ impl Address {
     pub fn resolve(&self) -> io::Result<Vec<SocketAddr>> {
         let found: Vec<SocketAddr> = match self {
             Address::Socket(addr) => vec![*addr],
+            // No name server knows such a name, so none is asked (RFC 6761, section 6.4).
+            Address::Name { host, .. } if host.trim_end_matches('.').ends_with(".invalid") => {
+                Vec::new()
+            }
             Address::Name { host, port } => (host.as_str(), *port).to_socket_addrs()?.collect(),
         };
         if found.is_empty() {

@@ -311,8 +311,11 @@ fn unregistered_sockets_work_as_well() {
 fn closing_cancels_operations_in_flight() {
     let Some(mut driver) = driver(8) else { return };
     let addr = driver.listen(A, "127.0.0.1:0".parse().unwrap()).unwrap();
-    // Nobody answers at an address for documentation (RFC 5737), unless a router refuses it.
-    driver.connect(B, "192.0.2.1:9".parse().unwrap()).unwrap();
+    // A listener whose backlog is full ignores further attempts to connect.
+    let full = TcpListener::bind("127.0.0.1:0").unwrap();
+    socket2::SockRef::from(&full).listen(0).unwrap();
+    let _first = TcpStream::connect(full.local_addr().unwrap()).unwrap();
+    driver.connect(B, full.local_addr().unwrap()).unwrap();
     let waiting = TcpStream::connect(addr).unwrap();
     until(&mut driver, |event| event.key == A && event.readable);
     driver.close(A);

@@ -158,8 +158,7 @@ fn names_are_resolved_at_each_dial_and_one_that_fails_concerns_one_peer() {
         let address: Address = address.parse().unwrap();
         a.ask(move |net| net.dial(party, address));
     };
-    // No name server is asked for a label of more than 63 characters.
-    dial(node(3), format!("{}.test:1", "x".repeat(64)));
+    dial(node(3), "gone.invalid:1".to_owned());
     let (end, why) = a.until_down();
     assert_eq!(end, RemoteEnd::Dialled(node(3)));
     assert!(matches!(why, LinkDown::Unresolved { .. }), "{why}");
@@ -168,7 +167,7 @@ fn names_are_resolved_at_each_dial_and_one_that_fails_concerns_one_peer() {
     a.until("further attempts", |net| {
         let why = |peer: PeerState| peer.last_error.unwrap_or_default();
         let mut peers = net.peers().filter(|peer| peer.party == node(3));
-        peers.any(|peer| why(peer).starts_with("cannot resolve xxx"))
+        peers.any(|peer| why(peer).starts_with("cannot resolve gone.invalid"))
     });
     a.ask(|net| net.undial(node(3)));
     b.stop();
