@@ -91,6 +91,8 @@ fn what_lanes_cannot_do_is_named() {
     let mut datagrams = Testnet::new(6, "--transport udp");
     run(datagrams.node_command(0, "--first-start --lanes 2"))
         .refused("cannot share a port among loops; use one lane, or TCP");
-    datagrams.start(0, "--first-start --lanes 1");
-    datagrams.wait_status(0);
+    for (node, lanes) in ["1", "auto"].into_iter().enumerate() {
+        datagrams.start(node, &format!("--first-start --lanes {lanes}"));
+        datagrams.wait_status(node);
+    }
 }

@@ -85,6 +85,30 @@ fn a_running_node_removes_the_epochs_that_a_snapshot_includes() {
 }
 
 #[test]
+fn a_setting_that_can_only_grow_stays_if_a_script_asks_for_less() {
+    let testnet = Testnet::running(3, "--mode crash");
+    let before = administer(&testnet, 0, "show --json").json();
+    for name in [
+        "request_bytes_max",
+        "reply_bytes_max",
+        "body_bytes_max",
+        "version",
+    ] {
+        let ended = administer(&testnet, 0, &format!("set {name}=2 --yes"));
+        assert!(
+            ended.ok().stderr.contains(&format!("{name} stays")),
+            "{name}"
+        );
+    }
+    assert_eq!(administer(&testnet, 0, "show --json").json(), before);
+    let shown = change(&testnet, "set reply_bytes_max=262144 session_decrees=1024");
+    assert!(
+        shown.contains("session_decrees = 1024") && !shown.contains("262144"),
+        "{shown}"
+    );
+}
+
+#[test]
 fn a_refused_setting_is_explained() {
     let testnet = Testnet::running(3, "--mode crash");
     for (setting, why) in [
@@ -92,7 +116,6 @@ fn a_refused_setting_is_explained() {
         ("window=wide", "expected window=NUMBER"),
         ("window=100", "must be at least twice checkpoint_every"),
         ("sessions_max=5000000000", "choose a smaller sessions_max"),
-        ("request_bytes_max=100", "request_bytes_max can only grow"),
         ("body_bytes_max=9000000", "the links of running nodes"),
         ("session_decrees=1", "the nearest safe value is 1024"),
     ] {

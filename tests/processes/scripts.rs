@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader};
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use rustix::process::Signal;
 use serde_json::json;
@@ -43,7 +43,30 @@ fn statuses_tell_absent_refused_and_busy_apart() {
     }
     net.kill(2);
     net.kill(3);
-    ends_with(69, as_client(&net, "client get a --timeout 1s"));
+    for arguments in [
+        "client get a",
+        "lock job",
+        "lock job --wait 1h",
+        "elect job",
+        "barrier start 1",
+        "watch a",
+    ] {
+        ends_with(69, as_client(&net, &format!("{arguments} --timeout 1s")));
+    }
+}
+
+#[test]
+fn a_put_without_a_value_changes_nothing_and_an_empty_value_is_stored() {
+    let net = Testnet::running(4, "");
+    net.answer("put primary 10.0.0.7");
+    let mut put = as_client(&net, "client put primary");
+    put.stdin(Stdio::null());
+    assert!(ends_with(2, put).stderr.contains("put KEY ''"));
+    assert_eq!(net.answer("get primary"), "10.0.0.7\n");
+    let mut put = as_client(&net, "client put primary");
+    put.arg("");
+    ends_with(0, put);
+    assert_eq!(net.answer("get primary"), "\n");
 }
 
 #[test]

@@ -4,3 +4,9 @@
 
 mod commands;
 mod paths;
+
+const _: fn() = || {
+    fn is_shared<T: Send + Sync>() {}
+    is_shared::<twostep_engine::store::key_value::DiskKeyValue>();
+    is_shared::<twostep_engine::journal::Recorder>();
+};

@@ -61,7 +61,7 @@ enum Command {
 #[derive(Args)]
 struct PutArgs {
     key: OsString,
-    /// Without it, the value is the standard input
+    /// Without it, the value is the standard input, which must not be empty
     #[arg(allow_negative_numbers = true)]
     value: Option<OsString>,
     /// Remove the key after this time, unless it is set again. The cluster measures it by its agreed
@@ -144,6 +144,11 @@ fn put(args: &PutArgs, connection: &Connection) -> Result<ExitCode> {
             .take(INPUT_BYTES_MAX)
             .read_to_end(&mut input)
             .context("cannot read the value")?;
+        if input.is_empty() {
+            // An unset variable in a script looks like this.
+            let what = "the value is missing, and the standard input is empty; `put KEY ''` stores an empty value";
+            bail!(Failure(Status::Usage, what.to_owned()));
+        }
     }
     let (key, value) = (
         args.key.as_bytes(),

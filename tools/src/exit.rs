@@ -12,6 +12,8 @@ use twostep_engine::store::recipes::RecipeError;
 /// Why a command has no result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Status {
+    /// The arguments are wrong. The parser of the command line ends with this number, too.
+    Usage = 2,
     /// Nothing has changed, and a repeat would not help.
     Refused = 65,
     /// Nothing has changed. Try again.

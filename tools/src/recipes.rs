@@ -98,7 +98,9 @@ pub fn run(recipe: &Recipe) -> Result<ExitCode> {
             connection,
         } => {
             let holder = format!("{host}, process {}", std::process::id());
-            connection.with_store(async |store| hold(store, held, &holder, permits.get()).await)
+            connection.with_store(async |store| {
+                hold(store, connection, held, &holder, permits.get()).await
+            })
         }
         Recipe::Elect {
             held,
@@ -118,8 +120,9 @@ pub fn run(recipe: &Recipe) -> Result<ExitCode> {
             value,
             connection,
             ..
-        } => connection
-            .with_store(async |store| hold(store, held, value.as_ref().unwrap_or(&host), 1).await),
+        } => connection.with_store(async |store| {
+            hold(store, connection, held, value.as_ref().unwrap_or(&host), 1).await
+        }),
         Recipe::Barrier {
             name,
             parties,
@@ -127,7 +130,10 @@ pub fn run(recipe: &Recipe) -> Result<ExitCode> {
             wait,
             connection,
         } => connection.with_store(async |store| {
-            let opened = outlast(async || store.barrier(name, *parties, *ttl).await);
+            let opened = async {
+                await_first_answer(store, connection).await?;
+                outlast(async || store.barrier(name, *parties, *ttl).await).await
+            };
             let Ok(opened) = timeout(wait.unwrap_or(Duration::MAX), opened).await else {
                 sleep(RELEASE_WITHIN).await;
                 bail!(Failure(
@@ -141,8 +147,25 @@ pub fn run(recipe: &Recipe) -> Result<ExitCode> {
             prefix,
             json,
             connection,
-        } => connection.with_store(async |store| watch(store, prefix, *json).await),
+        } => connection.with_store(async |store| {
+            await_first_answer(store, connection).await?;
+            watch(store, prefix, *json).await
+        }),
     }
+}
+
+/// Fails unless the cluster answers a read within `--timeout`. Only then does a command outlast outages.
+async fn await_first_answer(store: &Store, connection: &Connection) -> Result<()> {
+    let answered = outlast(async || match store.get(b"locks/").await {
+        Ok(_) | Err(RecipeError::Refused(_)) => Ok(()),
+        Err(error) => Err(error),
+    });
+    let what =
+        "the cluster has not answered within --timeout; `twostep status` says what is missing";
+    let silent = |_| Failure(Status::Busy, what.to_owned());
+    timeout(connection.timeout, answered)
+        .await
+        .map_err(silent)?
 }
 
 /// Repeats a wait that an outage has ended.
@@ -159,7 +182,7 @@ async fn outlast<T>(mut wait: impl AsyncFnMut() -> Result<T, RecipeError>) -> Re
                 "the lease ran out during the wait. If this repeats, check this machine's clock"
             }
             Status::Busy | Status::Unknown => &why,
-            Status::Refused | Status::Failed => bail!(error),
+            Status::Usage | Status::Refused | Status::Failed => bail!(error),
         };
         if told.replace(status) != Some(status) {
             print_notice!("twostep: still waiting: {why}");
@@ -172,7 +195,13 @@ pub fn still_held(held: &Held) -> Failure {
     Failure(Status::Busy, format!("others still hold {:?}", held.name))
 }
 
-async fn hold(store: &Store, held: &Held, value: &str, permits: usize) -> Result<ExitCode> {
+async fn hold(
+    store: &Store,
+    connection: &Connection,
+    held: &Held,
+    value: &str,
+    permits: usize,
+) -> Result<ExitCode> {
     let (ending, until) = (
         Ending::install()?,
         held.wait.map(|wait| Instant::now() + wait),
@@ -185,7 +214,11 @@ async fn hold(store: &Store, held: &Held, value: &str, permits: usize) -> Result
     let patience = held
         .wait
         .map_or(Duration::MAX, |wait| wait + LAST_ANSWER_WITHIN);
-    let lock = match ending.or(timeout(patience, outlast(acquire))).await {
+    let acquired = async {
+        await_first_answer(store, connection).await?;
+        outlast(acquire).await
+    };
+    let lock = match ending.or(timeout(patience, acquired)).await {
         Some(Ok(acquired)) => acquired?.ok_or_else(|| still_held(held))?,
         ended => {
             sleep(RELEASE_WITHIN).await;

@@ -22,8 +22,6 @@ pub(super) struct RingWriter {
     in_flight: bool,
     from_thread: Receiver<Box<Writer>>,
     to_thread: Option<SyncSender<Box<Writer>>>,
-    /// When the writer has work without further records, by the loop's clock.
-    pub deadline: Option<Instant>,
 }
 
 impl RingWriter {
@@ -33,7 +31,6 @@ impl RingWriter {
             in_flight: false,
             from_thread,
             to_thread: Some(to_thread),
-            deadline: None,
         }
     }
 
@@ -51,18 +48,17 @@ impl RingWriter {
         }
     }
 
-    /// Submits the next group, if it is due and none is in flight.
-    pub fn submit(&mut self, net: &mut Net) {
-        self.deadline = None;
+    /// Submits the next group, if it is due and none is in flight. Returns when the writer has work
+    /// without further records, by the loop's clock.
+    pub fn submit(&mut self, net: &mut Net) -> Option<Instant> {
         if self.writer.is_none() {
             self.writer = self.from_thread.try_recv().ok();
         }
-        let Some(writer) = self.writer.as_mut().filter(|_| !self.in_flight) else {
-            return;
-        };
+        let writer = self.writer.as_mut().filter(|_| !self.in_flight)?;
         let now = Instant::now();
         if writer.has_chores() || writer.encode(now).is_err() {
-            return self.pass_to_thread();
+            self.pass_to_thread();
+            return None;
         }
         match writer.due(now) {
             Due::Now => match net.takes_file_write().then(|| writer.begin_write(now)) {
@@ -73,9 +69,10 @@ impl RingWriter {
                 _ => self.pass_to_thread(),
             },
             // The loop's clock may be shifted.
-            Due::At(at) => self.deadline = Some(net.now() + (at - now)),
+            Due::At(at) => return Some(net.now() + (at - now)),
             Due::Never => {}
         }
+        None
     }
 
     /// Lets the thread write the last records and end. With a write in flight it must write nothing

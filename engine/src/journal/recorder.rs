@@ -13,9 +13,9 @@
 //! [`WAITING_RECORDS_MAX`] records or [`WAITING_BYTES_MAX`] body bytes on, the host takes no input
 //! except for time.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::sync_channel;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
@@ -56,7 +56,9 @@ pub struct Recorder {
     state: JournalState,
     waker: WakeUp,
     thread: Option<JoinHandle<()>>,
-    ring: RingWriter,
+    /// The mutex only makes the recorder `Sync`.
+    ring: Mutex<RingWriter>,
+    ring_deadline: Option<Instant>,
     /// Faults that a test injects.
     faults: Option<DiskFaultHandle>,
     /// The last record that was stored.
@@ -112,7 +114,8 @@ impl Recorder {
             state: JournalState::Ok,
             waker,
             thread: Some(thread),
-            ring: RingWriter::new(from_thread, to_thread),
+            ring: Mutex::new(RingWriter::new(from_thread, to_thread)),
+            ring_deadline: None,
             faults: None,
             handed: RecordSeq(0),
         })
@@ -159,9 +162,13 @@ impl Recorder {
         }
     }
 
+    fn ring(&mut self) -> &mut RingWriter {
+        self.ring.get_mut().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Ends a write that has completed in the ring of `net`.
     pub(crate) fn collect(&mut self, net: &mut Net) {
-        self.ring.collect(net, Duration::ZERO);
+        self.ring().collect(net, Duration::ZERO);
     }
 
     /// Writes what was handed over through the ring of `net`, if it has one.
@@ -169,18 +176,18 @@ impl Recorder {
         if net.takes_file_write() {
             self.shared.has_ring.store(true, Ordering::Relaxed);
         }
-        self.ring.submit(net);
+        self.ring_deadline = self.ring().submit(net);
     }
 
     /// When [`submit`](Self::submit) has work without further records.
     pub(crate) fn deadline(&self) -> Option<Instant> {
-        self.ring.deadline
+        self.ring_deadline
     }
 
     /// Waits for the write in the ring of `net`. Otherwise a recorder that is dropped cannot write its
     /// last records.
     pub(crate) fn leave_ring(&mut self, net: &mut Net) {
-        self.ring.collect(net, ENDS_WITHIN);
+        self.ring().collect(net, ENDS_WITHIN);
     }
 
     /// The last durable record, if it has changed since the last call.
@@ -255,7 +262,7 @@ impl Drop for Recorder {
         let until = Instant::now() + ENDS_WITHIN;
         while !thread.is_finished() {
             // The thread may lend the writer once more before it sees the flag.
-            self.ring.close();
+            self.ring().close();
             if Instant::now() > until {
                 warn!(
                     "the journal's disk does not respond: the last records are lost, as in a power cut"

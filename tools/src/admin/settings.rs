@@ -17,6 +17,9 @@ use crate::arguments::{Mode, snapshot_bytes};
 /// The keys that are no limits.
 const KEYS: &[&str] = &["f", "mode", "version", "release", "time", "skip_block"];
 
+/// The limits that can only grow.
+const GROWING: &[&str] = &["request_bytes_max", "reply_bytes_max", "body_bytes_max"];
+
 /// For example `f=2`, `mode=fab` or `window=512`.
 #[derive(Clone)]
 pub enum Setting {
@@ -76,6 +79,19 @@ impl Setting {
             Setting::Limit(name, value) => by_name(now.limits()).get(name) == Some(value),
             Setting::Time | Setting::SkipBlock(_) => false,
         }
+    }
+
+    /// The name and the present value, if this asks for less than a setting that can only grow. Scripts
+    /// that raised it once do that when a later release has a higher default.
+    pub fn is_outgrown(&self, now: &Configuration) -> Option<(&str, u64)> {
+        let (name, wanted, present) = match self {
+            Setting::Version(version @ 1..) => ("version", (*version).into(), now.version().into()),
+            Setting::Limit(name, value) if GROWING.contains(&&**name) => {
+                (&**name, *value, by_name(now.limits())[name])
+            }
+            _ => return None,
+        };
+        (wanted < present).then_some((name, present))
     }
 
     pub fn apply(&self, now: &Configuration, next: &mut Successor) -> Result<()> {

@@ -10,7 +10,7 @@
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, mpsc};
+use std::sync::{Arc, Mutex, PoisonError, mpsc};
 use std::thread::{self, JoinHandle};
 
 use redb::{Builder, Durability, ReadOnlyTable, ReadableDatabase, TableDefinition};
@@ -50,8 +50,8 @@ pub(super) struct Database {
     tables: Arc<redb::Database>,
     closed: Arc<AtomicBool>,
     commits: Option<mpsc::Sender<Commit>>,
-    /// The keys after each commit, in order. The thread ends at its first failure.
-    pub done: mpsc::Receiver<Committed>,
+    /// The mutex only makes the store `Sync`.
+    done: Mutex<mpsc::Receiver<Committed>>,
     thread: Option<JoinHandle<()>>,
 }
 
@@ -89,9 +89,14 @@ impl Database {
             tables,
             closed,
             commits: Some(commits),
-            done,
+            done: Mutex::new(done),
             thread: Some(thread),
         })
+    }
+
+    /// The keys after each commit, in order. The thread ends at its first failure.
+    pub fn done(&mut self) -> &mpsc::Receiver<Committed> {
+        self.done.get_mut().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub fn begin_commit(&self, commit: Commit) {

@@ -146,7 +146,7 @@ impl DiskKeyValue {
 
     /// Takes over the commits that have ended. Returns whether no other one is under way.
     fn collect(&mut self) -> io::Result<bool> {
-        while let Ok(committed) = self.database.done.try_recv() {
+        while let Ok(committed) = self.database.done().try_recv() {
             self.committed = committed;
             self.committing.pop_front();
         }
@@ -156,7 +156,7 @@ impl DiskKeyValue {
 
     fn await_commits(&mut self) -> io::Result<()> {
         while !self.committing.is_empty() {
-            self.committed = self.database.done.recv().map_err(io::Error::other)?;
+            self.committed = self.database.done().recv().map_err(io::Error::other)?;
             self.committing.pop_front();
         }
         Ok(())
