@@ -8,6 +8,7 @@ use super::follow_error::FollowError;
 use super::learners::POLL_EVERY;
 use super::page_follower::{PageFollower, newest};
 use super::reads::Freshness;
+use super::timer;
 use crate::execution::notes::ExecutedDecree;
 use crate::execution::stream::OrderedOperation;
 use crate::order::reader::{Missing, Reader};
@@ -61,7 +62,7 @@ pub struct Follower<'a> {
 }
 
 impl Client {
-    /// Follows the order. This needs a tokio runtime with timers, and waits while too few learners answer.
+    /// Follows the order. This waits while too few learners answer.
     ///
     /// # Errors
     /// [`FollowError`].
@@ -170,7 +171,7 @@ impl Follower<'_> {
         while decrees.is_empty() {
             if self.is_current {
                 polls = polls.saturating_add(1);
-                tokio::time::sleep(POLL_EVERY * polls.div_ceil(25).min(PAUSES_MAX)).await;
+                timer::sleep(POLL_EVERY * polls.div_ceil(25).min(PAUSES_MAX)).await;
             }
             decrees = self.read_once().await?;
         }

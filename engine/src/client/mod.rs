@@ -48,6 +48,7 @@ mod silence;
 mod skipping;
 mod snapshot_fetch;
 mod tally;
+pub(crate) mod timer;
 mod transaction;
 
 use std::time::Duration;

@@ -4,6 +4,7 @@ use super::facade::Client;
 use super::follow_error::FollowError;
 use super::learners::POLL_EVERY;
 use super::reads::Freshness;
+use super::timer;
 use crate::execution::stream::{OrderedOperation, Page, PageQuestion, Position, take_operations};
 use crate::types::Decree;
 
@@ -36,7 +37,7 @@ impl<'a> PageFollower<'a> {
             while self.position.decree > self.newest {
                 self.newest = newest(self.client, Freshness::Stale).await?;
                 if self.position.decree > self.newest {
-                    tokio::time::sleep(POLL_EVERY).await;
+                    timer::sleep(POLL_EVERY).await;
                 }
             }
             let Some(page) = self.page(self.position, self.newest).await? else {
@@ -94,6 +95,6 @@ async fn ask(
             let page = postcard::from_bytes(&answer.reply).map_err(|_| FollowError::Unsupported)?;
             return Ok((answer.decree, page));
         }
-        tokio::time::sleep(POLL_EVERY).await;
+        timer::sleep(POLL_EVERY).await;
     }
 }

@@ -14,11 +14,12 @@ use tokio::sync::Semaphore;
 use super::CallRefused;
 use super::facade::{Client, Session};
 use super::service::{CallError, CallKind, Committed, SessionError};
+use super::timer;
 
 /// The most calls under way. Further ones wait.
 const SESSIONS_MAX: usize = 1024;
 
-/// Opens and replaces sessions by itself. It needs a tokio runtime with timers.
+/// Opens and replaces sessions by itself.
 #[derive(Debug)]
 pub struct SessionPool {
     /// Declared before `client`, so the sessions drop while it can still close them.
@@ -113,7 +114,7 @@ impl SessionPool {
                 }
                 Err(CallError::Busy { retry_after }) if Instant::now() < deadline => {
                     self.idle().push(session);
-                    tokio::time::sleep(retry_after).await;
+                    timer::sleep(retry_after).await;
                 }
                 // The cluster has dropped it, and the other idle sessions are older.
                 Err(CallError::Rejected(_) | CallError::Refused(CallRefused::SessionLapsed))

@@ -11,9 +11,9 @@ use std::time::{Duration, Instant, SystemTime};
 
 use tokio::runtime::Handle;
 use tokio::task::AbortHandle;
-use tokio::time::sleep;
 
 use super::store::{POLL_EVERY, RecipeError, Store};
+use crate::client::timer::sleep;
 use crate::store::key_value::BadReply;
 use crate::store::key_value::lease::{KeyRange, LeaseId, LeaseReply, LeaseRequest};
 use crate::types::Timestamp;

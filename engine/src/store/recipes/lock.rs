@@ -5,10 +5,9 @@
 
 use std::time::{Duration, Instant};
 
-use tokio::time::sleep;
-
 use super::lease::Lease;
 use super::store::{POLL_EVERY, RecipeError, Store};
+use crate::client::timer::sleep;
 use crate::store::key_value::lease::{
     KeyRange, LeaseReply, LeaseRequest, TICKET_DIGITS, ticket_key,
 };

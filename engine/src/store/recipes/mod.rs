@@ -1,6 +1,6 @@
 //! Leases, locks, elections, semaphores, barriers, watches and caches on the key-value store.
 //!
-//! They need a tokio runtime with timers. `docs/leases.md` says what each needs of the clocks.
+//! They need a tokio runtime. `docs/leases.md` says what each needs of the clocks.
 //!
 //! ```no_run
 //! # async fn example(client: twostep_engine::client::Client) -> Result<(), Box<dyn std::error::Error>> {

@@ -8,6 +8,7 @@ use thiserror::Error;
 
 use crate::client::Freshness;
 use crate::client::facade::Client;
+use crate::client::timer;
 use crate::client::{Committed, ReadError};
 use crate::client::{PoolError, SessionPool};
 use crate::store::key_value::lease::{KeyRange, LeaseReply, LeaseRequest};
@@ -61,7 +62,7 @@ impl Store {
                 Ok(KeyValueReply::Error(error)) => return Err(error.into()),
                 _ => return Ok(committed),
             }
-            tokio::time::sleep(pause).await;
+            timer::sleep(pause).await;
             pause = (pause + POLL_EVERY / 2).min(3 * POLL_EVERY);
         }
     }
@@ -153,7 +154,7 @@ impl Store {
                 return Err(BadReply.into());
             };
             if has_more && keys.is_empty() {
-                tokio::time::sleep(5 * POLL_EVERY).await;
+                timer::sleep(5 * POLL_EVERY).await;
             }
             all.extend(keys);
             if !has_more {

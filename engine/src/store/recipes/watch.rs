@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use futures_util::future::try_join_all;
 
 use super::store::{POLL_EVERY, RecipeError, Store};
+use crate::client::timer;
 use crate::store::key_value::lease::{KeyRange, checksum};
 
 /// So many values are read at the same time.
@@ -90,6 +91,6 @@ impl Watch {
 
     /// Waits as long as a watch does between two passes.
     pub async fn pause() {
-        tokio::time::sleep(5 * POLL_EVERY).await;
+        timer::sleep(5 * POLL_EVERY).await;
     }
 }
