@@ -150,6 +150,7 @@ pub use self::client::{
 };
 #[doc(inline)]
 pub use self::execution::{
+    releases::Releases,
     replicated::{Application, OtherTypes, Replicated, decode, encode},
     state_machine::{
         ChunkSource, Context, Invocation, SnapshotReader, StateMachine, StateTrouble, TroubleKind,

@@ -4,6 +4,7 @@
 //! started.
 
 mod advice;
+mod applications;
 mod backups;
 mod bench;
 mod chaos;

@@ -54,32 +54,39 @@ impl StateMachine for Upgraded {
     }
 }
 
-/// A node of the new program. It ends when it is dropped.
-struct NewProgram(Stopper, Option<JoinHandle<()>>);
+/// A node on a thread of the test. It ends when it is dropped.
+pub struct Embedded(Stopper, Option<JoinHandle<()>>);
 
-impl NewProgram {
-    fn start(testnet: &Testnet, node: usize) -> NewProgram {
+impl Embedded {
+    pub fn spawn(testnet: &Testnet, node: usize, machine: impl StateMachine + 'static) -> Embedded {
         let config = NodeConfig::load(&testnet.node(node).join("config.toml"), &[]).unwrap();
         let (started, stopper) = mpsc::channel();
         let thread = thread::spawn(move || {
-            let node = Node::builder(config)
-                .build(Upgraded(KeyValue::new()))
-                .unwrap();
+            let node = Node::builder(config).build(machine).unwrap();
             started.send(node.stopper()).unwrap();
             node.run().unwrap();
         });
-        let program = NewProgram(stopper.recv_timeout(PATIENCE).unwrap(), Some(thread));
+        Embedded(stopper.recv_timeout(PATIENCE).unwrap(), Some(thread))
+    }
+
+    pub fn wait_ready(testnet: &Testnet, node: usize) {
         testnet.wait_until(node, "is ready", |status| status["ready"] == true);
+    }
+
+    /// A node of the new program.
+    fn start(testnet: &Testnet, node: usize) -> Embedded {
+        let program = Embedded::spawn(testnet, node, Upgraded(KeyValue::new()));
+        Embedded::wait_ready(testnet, node);
         program
     }
 
-    fn replace(testnet: &mut Testnet, node: usize) -> NewProgram {
+    fn replace(testnet: &mut Testnet, node: usize) -> Embedded {
         testnet.kill(node);
-        NewProgram::start(testnet, node)
+        Embedded::start(testnet, node)
     }
 }
 
-impl Drop for NewProgram {
+impl Drop for Embedded {
     fn drop(&mut self) {
         self.0.stop();
         let ended = self.1.take().is_some_and(|thread| thread.join().is_ok());
@@ -92,7 +99,7 @@ fn nodes_restart_one_by_one_and_then_switch_to_the_new_release() {
     let mut testnet = Testnet::running(4, SHORT);
     let mut nodes = Vec::new();
     under_load(&mut testnet, |testnet| {
-        nodes.extend((0..4).rev().map(|node| NewProgram::replace(testnet, node)));
+        nodes.extend((0..4).rev().map(|node| Embedded::replace(testnet, node)));
         let before = testnet.call(&testnet.client(0), "get release");
         before.refused("the key has no value");
         let shown = change(testnet, "set version=3 release=1");
@@ -104,7 +111,7 @@ fn nodes_restart_one_by_one_and_then_switch_to_the_new_release() {
     administer(&testnet, 0, "set version=0 --yes").refused("version can only grow");
     drop(nodes.pop());
     run(testnet.node_command(0, "")).refused("start this node with a newer program");
-    nodes.push(NewProgram::start(&testnet, 0));
+    nodes.push(Embedded::start(&testnet, 0));
     testnet.wait_learners_equal();
 }
 
@@ -113,12 +120,12 @@ fn nodes_restart_one_by_one_and_then_switch_to_the_new_release() {
 fn an_old_program_neither_enters_nor_joins_a_newer_epoch() {
     let mut testnet = Testnet::running(4, SHORT);
     let mut nodes = Vec::new();
-    nodes.extend((0..3).map(|node| NewProgram::replace(&mut testnet, node)));
+    nodes.extend((0..3).map(|node| Embedded::replace(&mut testnet, node)));
     administer(&testnet, 0, "set release=1 --yes").refused("the program of node 3 knows only");
     testnet.kill(3);
     change(&testnet, "set release=1");
     run(testnet.node_command(3, "")).refused("the cluster needs release 1");
-    nodes.push(NewProgram::start(&testnet, 3));
+    nodes.push(Embedded::start(&testnet, 3));
     testnet.wait_equal(3);
 
     let (new, member) = testnet.newcomer();

@@ -9,6 +9,7 @@ pub mod null;
 mod open_transactions;
 pub mod recent;
 mod registry;
+pub(crate) mod releases;
 pub mod replicated;
 pub mod responder;
 pub mod safe_change;
@@ -16,6 +17,7 @@ pub mod session;
 pub mod snapshot;
 pub mod state_machine;
 pub(crate) mod stream;
+mod type_check;
 
 #[cfg(feature = "store")]
 pub use crate::store::key_value;

@@ -2,10 +2,11 @@
 //! encoding, its digest and its snapshots. `docs/embedding.md` has a whole program.
 //!
 //! The bytes are in postcard's format, which has no names: add new variants at the end of an enum,
-//! and change no field of a running cluster.
+//! and change the fields of a state only in a new release ([`Releases`](crate::Releases)).
 
 #![deny(missing_docs)]
 
+use std::any::type_name;
 use std::io::{self, Cursor, Read};
 
 use serde::Serialize;
@@ -14,12 +15,16 @@ use thiserror::Error;
 use twostep_crypto::{Context as DigestContext, digest_unscoped};
 
 use super::state_machine::{ChunkSource, Context, SnapshotReader, StateMachine, Undo, Unsupported};
+use super::type_check;
 use crate::types::Digest;
 
 const CHUNK_BYTES: u64 = 1 << 20;
 
 /// A state, and what clients can do with it. Equal states must serialize alike, so use `BTreeMap`,
 /// not a hash map. Operations and questions come from clients: their types must not be recursive.
+///
+/// The encoding has no names. So a new cluster refuses types with Serde's `skip_serializing_if`, `tag`,
+/// `untagged` or `flatten`.
 pub trait Application: Serialize + DeserializeOwned + Send {
     /// Changes the state.
     type Operation: Serialize + DeserializeOwned;
@@ -66,7 +71,7 @@ pub fn decode<T: Application>(reply: &[u8]) -> Result<T::Reply, OtherTypes> {
     parse::<Option<T::Reply>>(reply).flatten().ok_or(OtherTypes)
 }
 
-fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
+pub(super) fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
     let (value, rest) = postcard::take_from_bytes(bytes).ok()?;
     rest.is_empty().then_some(value)
 }
@@ -94,7 +99,11 @@ impl<T: Application> StateMachine for Replicated<T> {
     }
 
     fn snapshot(&self) -> Box<dyn SnapshotReader> {
-        Box::new(Cursor::new(encode(&self.0)))
+        Box::new(StateImage {
+            bytes: Cursor::new(encode(&self.0)),
+            read_back: Some(read_back::<T>),
+            check_types: check_types::<T>,
+        })
     }
 
     fn restore(&mut self, chunks: &mut dyn ChunkSource) -> io::Result<()> {
@@ -106,6 +115,48 @@ impl<T: Application> StateMachine for Replicated<T> {
             .ok_or_else(|| io::Error::other("the snapshot is of another type of state"))?;
         Ok(())
     }
+}
+
+type ReadBack = fn(&[u8]) -> io::Result<()>;
+
+/// An encoded state. The thread that reads it first proves that it can be decoded.
+struct StateImage {
+    bytes: Cursor<Vec<u8>>,
+    /// None after that proof.
+    read_back: Option<ReadBack>,
+    check_types: fn() -> Result<(), String>,
+}
+
+impl SnapshotReader for StateImage {
+    fn next(&mut self, chunk: &mut Vec<u8>) -> io::Result<bool> {
+        if let Some(read_back) = self.read_back {
+            read_back(self.bytes.get_ref())?;
+            self.read_back = None;
+        }
+        SnapshotReader::next(&mut self.bytes, chunk)
+    }
+
+    fn check_types(&self) -> Option<Result<(), String>> {
+        Some((self.check_types)())
+    }
+}
+
+fn read_back<T: Application>(bytes: &[u8]) -> io::Result<()> {
+    // A type that reads other fields than it wrote gives a state of another length, or none.
+    if parse::<T>(bytes).is_some_and(|state| encode(&state).len() == bytes.len()) {
+        return Ok(());
+    }
+    let state = type_name::<T>();
+    Err(io::Error::other(format!(
+        "`{state}` cannot be read back: its `Deserialize` does not accept what its `Serialize` wrote"
+    )))
+}
+
+pub(super) fn check_types<T: Application>() -> Result<(), String> {
+    type_check::check::<T>()?;
+    type_check::check::<T::Operation>()?;
+    type_check::check::<T::Question>()?;
+    type_check::check::<T::Reply>()
 }
 
 impl SnapshotReader for Cursor<Vec<u8>> {

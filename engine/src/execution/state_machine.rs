@@ -379,6 +379,13 @@ impl TroubleKind {
 pub trait SnapshotReader: Send {
     /// Writes the next chunk, at most 1 MiB, to `chunk`, which is empty; false at the end.
     fn next(&mut self, chunk: &mut Vec<u8>) -> io::Result<bool>;
+
+    /// Only the image of an application has an answer: whether its types can be read after they are
+    /// written. Such an image reads itself back before it gives its first chunk.
+    #[doc(hidden)]
+    fn check_types(&self) -> Option<Result<(), String>> {
+        None
+    }
 }
 
 /// The chunks of a snapshot that is being restored.

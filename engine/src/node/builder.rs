@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use tracing::info;
 use twostep_net::pool::Pool;
-use twostep_net::{ClockOffset, Reactor, Sleeper, queue};
+use twostep_net::{ClockOffset, Reactor, Sleeper, Transport, queue};
 
 use super::host::effects::ClientLinks;
 use super::host::epoch_resources::EpochResources;
@@ -23,7 +23,7 @@ use super::lifecycle::backup::load_first_state;
 use super::lifecycle::durable::{self, Durable, StatePlace};
 use super::lifecycle::epoch_removal::{EpochRemoval, remove_epochs};
 use super::lifecycle::kept_state;
-use super::lifecycle::machine_check::Expected;
+use super::lifecycle::machine_check::{Expected, check_types};
 use super::observe::control;
 use super::observe::stall::Stall;
 use super::order::{OrderPort, OrderThreads};
@@ -71,9 +71,11 @@ impl NodeBuilder {
     }
 
     /// Gives the node at least this many lanes. With two or more, a slow state machine does not hold the order up.
+    /// On UDP a node has one lane, and this changes nothing.
     #[must_use]
     pub fn lanes_min(mut self, lanes: usize) -> NodeBuilder {
-        if self.config.options.lane_count() < lanes {
+        let is_udp = self.config.cluster.carrier.transport == Transport::Udp;
+        if self.config.options.lane_count() < lanes && !is_udp {
             self.config.options.lanes = lanes;
         }
         self
@@ -141,7 +143,11 @@ impl NodeBuilder {
         let configuration = Arc::clone(&cluster.configuration);
         configured.log_unfit(&configuration);
         let mut options = configured.fitted(&configuration);
-        options.lanes = options.lane_count();
+        options.lanes = match (options.lanes, cluster.carrier.transport) {
+            // Loops cannot share a port of UDP.
+            (NodeOptions::LANES_AUTO, Transport::Udp) => 1,
+            _ => options.lane_count(),
+        };
         let clock = ClockOffset::default();
         clock.set_ms(options.clock_offset_ms);
         let verifier = RequestVerifier::new(&configuration, node, Arc::clone(&identity));
@@ -167,6 +173,8 @@ impl NodeBuilder {
         let mut state_machine = make(&place)?;
         let profile = options.profile(MachineKind::of(&mut *state_machine));
         expected.check(profile.state_machine)?;
+        let is_embedded = profile.state_machine == MachineKind::Embedded;
+        let is_typed = is_embedded && check_types(&*state_machine, &clusters[0])?;
         let release = state_machine.release();
         configuration.check_spoken(release)?;
         let tentative = cluster.tentative && can_undo(&mut *state_machine);
@@ -176,6 +184,9 @@ impl NodeBuilder {
         }
         let mut executor = Executor::new(&clusters[0].configuration, state_machine);
         executor.keep_stream(options.stream_bytes);
+        if is_embedded && !is_typed && options.durability == Durability::Sync {
+            executor.read_snapshots_back();
+        }
         let order_threads =
             OrderThreads::start((&folder, &clusters), executor.stream(), responder, &options)?;
         let order = Arc::clone(&order_threads.order);

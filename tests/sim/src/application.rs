@@ -4,6 +4,7 @@
 //! state machine gets an operation that the seed determines. Nodes crash, replay their journals and
 //! install snapshots. After each operation, all replicas must have the same reply and the same digest.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
@@ -16,7 +17,7 @@ use twostep_engine::execution::state_machine::{
     ChunkSource, Context, SnapshotReader, StateMachine, Unsupported,
 };
 use twostep_engine::store::key_value::KeyValue;
-use twostep_engine::types::{Digest, Seq, SessionId, Timestamp};
+use twostep_engine::types::{Decree, Digest, Seq, SessionId, Timestamp};
 
 use crate::factory::NodeFactory;
 use crate::random::Random;
@@ -25,6 +26,8 @@ use crate::scenario::{Scenario, SimOptions};
 
 /// The chunk between the store and the application in a snapshot.
 const SEPARATOR: &[u8] = b"the application follows";
+/// The chunk after that one says whether the cluster has switched its release.
+const SWITCHED: [&[u8]; 2] = [b"before the switch", b"after the switch"];
 
 /// The first seed that went wrong.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,14 +54,50 @@ pub fn simulate<S: StateMachine + 'static>(
     make: impl Fn() -> S,
     draw: fn(&mut Random) -> Vec<u8>,
 ) -> Result<(), Finding> {
+    simulate_programs(seeds, &|| (Box::new(make()), None), draw)
+}
+
+/// The same while the cluster goes from the program `old` to the program `new`. Each node changes its
+/// program at a decree of its own, through a snapshot. Then the cluster switches to the release of `new`.
+/// Let `draw` give operations of both releases.
+///
+/// # Errors
+/// The same. Before the switch, the two programs must not differ either.
+pub fn simulate_upgrade<Old: StateMachine + 'static, New: StateMachine + 'static>(
+    seeds: Range<u64>,
+    old: impl Fn() -> Old,
+    new: impl Fn() -> New,
+    draw: fn(&mut Random) -> Vec<u8>,
+) -> Result<(), Finding> {
+    simulate_programs(seeds, &|| (Box::new(old()), Some(Box::new(new()))), draw)
+}
+
+/// The first program of a node, and the one that replaces it.
+type Programs = (Box<dyn StateMachine>, Option<Box<dyn StateMachine>>);
+
+fn simulate_programs(
+    seeds: Range<u64>,
+    make: &dyn Fn() -> Programs,
+    draw: fn(&mut Random) -> Vec<u8>,
+) -> Result<(), Finding> {
+    let (first, next) = make();
+    let newest = next.as_ref().unwrap_or(&first);
+    if let Some(Err(what)) = newest.snapshot().check_types() {
+        let seed = seeds.start;
+        return Err(Finding { seed, what });
+    }
+    let releases = [&first, newest].map(|program| next.as_ref().map_or(0, |_| program.release()));
     for seed in seeds {
         let workload = Arc::new(Workload {
             seed,
             draw,
+            releases,
+            switch: Decree(8 + Random::fork(seed, "switch").below(24)),
             ledger: Mutex::default(),
         });
         let nodes = Nodes {
-            make: &make,
+            make,
+            started: Cell::new(0),
             workload: Arc::clone(&workload),
         };
         let report = run_scenario(Scenario::draw(&SimOptions::default(), seed), seed, &nodes);
@@ -78,7 +117,17 @@ pub fn simulate<S: StateMachine + 'static>(
 struct Workload {
     seed: u64,
     draw: fn(&mut Random) -> Vec<u8>,
+    /// The release of the cluster before the decree `switch`, and from there on.
+    releases: [u32; 2],
+    switch: Decree,
     ledger: Mutex<Ledger>,
+}
+
+impl Workload {
+    fn note(&self, difference: String) {
+        let mut ledger = self.ledger.lock().expect("no replica panicked");
+        ledger.difference.get_or_insert(difference);
+    }
 }
 
 #[derive(Default)]
@@ -88,29 +137,63 @@ struct Ledger {
     difference: Option<String>,
 }
 
-struct Nodes<'a, S> {
-    make: &'a dyn Fn() -> S,
+struct Nodes<'a> {
+    make: &'a dyn Fn() -> Programs,
+    started: Cell<u64>,
     workload: Arc<Workload>,
 }
 
-impl<S: StateMachine + 'static> NodeFactory for Nodes<'_, S> {
+impl NodeFactory for Nodes<'_> {
     fn executor(&self, configuration: &Configuration) -> Executor<Box<dyn StateMachine>> {
+        let (application, next) = (self.make)();
+        let start = self.started.replace(self.started.get() + 1);
+        let mut random = Random::fork(self.workload.seed, &format!("start {start}"));
         let both = Both {
             store: KeyValue::new(),
-            application: (self.make)(),
+            application,
+            next,
+            replaced_at: Decree(random.below(self.workload.switch.0)),
+            has_switched: false,
             workload: Arc::clone(&self.workload),
         };
         Executor::new(configuration, Box::new(both))
     }
 }
 
-struct Both<S> {
+struct Both {
     store: KeyValue,
-    application: S,
+    application: Box<dyn StateMachine>,
+    /// The program that this node gets at `replaced_at`.
+    next: Option<Box<dyn StateMachine>>,
+    replaced_at: Decree,
+    has_switched: bool,
     workload: Arc<Workload>,
 }
 
-impl<S: StateMachine> StateMachine for Both<S> {
+impl Both {
+    fn replace_program(&mut self) {
+        let Some(mut next) = self.next.take() else {
+            return;
+        };
+        match next.restore(&mut Chunks(self.application.snapshot())) {
+            Ok(()) => self.application = next,
+            Err(why) => self
+                .workload
+                .note(format!("the new program cannot read the old state: {why}")),
+        }
+    }
+}
+
+struct Chunks(Box<dyn SnapshotReader>);
+
+impl ChunkSource for Chunks {
+    fn next(&mut self, chunk: &mut Vec<u8>) -> io::Result<bool> {
+        chunk.clear();
+        self.0.next(chunk)
+    }
+}
+
+impl StateMachine for Both {
     fn execute(&mut self, context: &Context, operation: &[u8], reply: &mut Vec<u8>) {
         self.store.execute(context, operation, reply);
         let Context {
@@ -123,7 +206,17 @@ impl<S: StateMachine> StateMachine for Both<S> {
         if session == SessionId::NONE {
             return;
         }
-        let Workload { seed, draw, ledger } = &*self.workload;
+        if decree >= self.replaced_at {
+            self.replace_program();
+        }
+        self.has_switched = decree >= self.workload.switch;
+        let context = &Context {
+            release: self.workload.releases[usize::from(self.has_switched)],
+            ..*context
+        };
+        let Workload {
+            seed, draw, ledger, ..
+        } = &*self.workload;
         let operation = draw(&mut Random::fork(*seed, &format!("{session} {seq}")));
         let mut reply = Vec::new();
         self.application.execute(context, &operation, &mut reply);
@@ -143,7 +236,7 @@ impl<S: StateMachine> StateMachine for Both<S> {
             };
             *difference = Some(format!(
                 "two replicas have other {what} after the operation {operation:?} in decree {decree}; \
-                 look for a clock, a hash map, or a field that snapshots lack"
+                 look for a clock, a hash map, a field that snapshots lack, or a change before its release"
             ));
         }
     }
@@ -151,6 +244,9 @@ impl<S: StateMachine> StateMachine for Both<S> {
     fn enter_version(&mut self, version: u32) {
         self.store.enter_version(version);
         self.application.enter_version(version);
+        self.next
+            .iter_mut()
+            .for_each(|next| next.enter_version(version));
     }
 
     fn begin(&mut self, time: Timestamp) {
@@ -169,25 +265,40 @@ impl<S: StateMachine> StateMachine for Both<S> {
     fn snapshot(&self) -> Box<dyn SnapshotReader> {
         Box::new(BothImages {
             store: Some(self.store.snapshot()),
+            switched: Some(SWITCHED[usize::from(self.has_switched)]),
             application: self.application.snapshot(),
+            workload: Arc::clone(&self.workload),
         })
     }
 
     fn restore(&mut self, chunks: &mut dyn ChunkSource) -> io::Result<()> {
         self.store.restore(&mut UpToSeparator(chunks))?;
+        let mut switched = Vec::new();
+        chunks.next(&mut switched)?;
+        self.has_switched = switched == SWITCHED[1];
+        if self.has_switched {
+            self.replace_program();
+        }
         self.application.restore(chunks)
     }
 }
 
 struct BothImages {
     store: Option<Box<dyn SnapshotReader>>,
+    switched: Option<&'static [u8]>,
     application: Box<dyn SnapshotReader>,
+    workload: Arc<Workload>,
 }
 
 impl SnapshotReader for BothImages {
     fn next(&mut self, chunk: &mut Vec<u8>) -> io::Result<bool> {
         let Some(store) = &mut self.store else {
-            return self.application.next(chunk);
+            if let Some(switched) = self.switched.take() {
+                chunk.extend_from_slice(switched);
+                return Ok(true);
+            }
+            let read = self.application.next(chunk);
+            return read.inspect_err(|why| self.workload.note(why.to_string()));
         };
         if !store.next(chunk)? {
             self.store = None;
@@ -208,7 +319,7 @@ impl ChunkSource for UpToSeparator<'_> {
 #[cfg(test)]
 mod tests {
     use serde::{Deserialize, Serialize};
-    use twostep_engine::execution::replicated::{Application, Replicated};
+    use twostep_engine::{Application, Releases, Replicated};
 
     use super::*;
 
@@ -230,6 +341,46 @@ mod tests {
 
         fn query(&self, (): ()) -> u64 {
             self.count
+        }
+    }
+
+    /// Counts in steps of `STEP`.
+    #[derive(Default, Serialize, Deserialize)]
+    struct Counter<const STEP: u64>(u64);
+
+    impl<const STEP: u64> Application for Counter<STEP> {
+        type Operation = ();
+        type Question = ();
+        type Reply = u64;
+
+        fn execute(&mut self, _: &Context, (): ()) -> u64 {
+            self.0 += STEP;
+            self.0
+        }
+
+        fn query(&self, (): ()) -> u64 {
+            self.0
+        }
+    }
+
+    #[test]
+    fn a_change_before_its_release_and_a_migration_that_differs_are_found() {
+        use std::sync::atomic::{AtomicU64, Ordering};
+        static MIGRATIONS: AtomicU64 = AtomicU64::new(0);
+
+        let (old, draw) = (Replicated::<Counter<1>>::default, |_: &mut Random| {
+            Vec::new()
+        });
+        let first = || Releases::new(Counter::<1>(0));
+        let right = || first().then(|old| Counter::<2>(old.0));
+        assert_eq!(simulate_upgrade(0..3, old, right, draw), Ok(()));
+        let differing =
+            || first().then(|_| Counter::<2>(MIGRATIONS.fetch_add(1, Ordering::Relaxed)));
+        for found in [
+            simulate_upgrade(0..3, old, Replicated::<Counter<2>>::default, draw),
+            simulate_upgrade(0..3, old, differing, draw),
+        ] {
+            assert!(found.unwrap_err().what.contains("other replies"));
         }
     }
 

@@ -60,5 +60,5 @@ mod visit;
 pub mod workload;
 pub mod world;
 
-pub use self::application::{Finding, simulate};
+pub use self::application::{Finding, simulate, simulate_upgrade};
 pub use self::random::Random;

@@ -12,7 +12,7 @@
 //!
 //! After some decrees (`schedule.rs`), the executor takes an image of the state and the sessions for
 //! [`crate::execution::snapshot`]. [`Executor::install`] loads one. A state machine on disk also keeps
-//! its state for the next start (`resumption.rs`).
+//! its state for the next start (`resumption.rs`). `read_back.rs` proves that a state machine can read its images.
 //!
 //! Admins send requests about the cluster itself. The `registry` executes these in place of the state machine.
 //!
@@ -36,6 +36,7 @@ mod external;
 mod lookups;
 mod parts;
 mod queries;
+mod read_back;
 mod reply_budget;
 mod requests;
 mod resumption;
@@ -50,6 +51,7 @@ use twostep_crypto::{Context as DigestContext, Scope};
 use twostep_protocol::__private::Rule;
 
 use self::body_length::BodyLength;
+use self::read_back::ReadBack;
 use self::reply_budget::ReplyBudget;
 use self::resumption::Keeping;
 pub(crate) use self::resumption::KeptState;
@@ -128,6 +130,7 @@ pub struct Executor<S: StateMachine> {
     schedule: Schedule,
     /// None unless the state machine keeps its state across restarts.
     keeping: Option<Keeping>,
+    read_back: ReadBack,
     body_length: BodyLength,
     operations: u64,
     /// The newest image, until [`Executor::take_image`] takes it.
@@ -179,6 +182,7 @@ impl<S: StateMachine> Executor<S> {
             results: Digest::ZERO,
             schedule: Schedule::new(configuration),
             keeping: None,
+            read_back: ReadBack::Never,
             body_length: BodyLength::new(configuration),
             operations: 0,
             image: None,
@@ -272,7 +276,8 @@ impl<S: StateMachine> Executor<S> {
         }
         let state_bytes = || self.machine.snapshot_bytes();
         if self.schedule.is_due(decree, length as u64, state_bytes) {
-            self.image = Some(self.image_with(self.machine.snapshot()));
+            let state = self.checked_snapshot();
+            self.image = Some(self.image_with(state));
         }
         self.keep_if_due(length as u64);
     }

@@ -145,7 +145,8 @@ impl SnapshotManager {
         match self.read_chunk(&mut imaging) {
             Ok(true) => self.imaging = Some(imaging),
             Ok(false) => self.finish_image(decree, imaging.manifest),
-            Err(_) => {
+            Err(error) => {
+                warn!("no snapshot after decree {decree}, so the journal stays: {error}");
                 self.store.remove(decree);
                 self.report(SnapshotOutcome::Failed { decree });
             }

@@ -1,0 +1,74 @@
+//! Proves that a state machine on bytes can read its own snapshots, before one replaces the journal.
+//!
+//! A node has only one instance of it. So the executor lets that one restore an image of its present
+//! state, and compares the digests. It does that for the first snapshot of each start and each release.
+
+use std::io;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use super::Executor;
+use crate::execution::state_machine::{
+    ChunkSource, SnapshotReader, StateMachine, StateTrouble, TroubleKind,
+};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ReadBack {
+    Never,
+    Due,
+    /// It has worked in this release.
+    Proved(u32),
+}
+
+/// Gives the chunks of an image as a stored snapshot does: without empty ones.
+struct Replay(Box<dyn SnapshotReader>);
+
+impl ChunkSource for Replay {
+    fn next(&mut self, chunk: &mut Vec<u8>) -> io::Result<bool> {
+        chunk.clear();
+        while self.0.next(chunk)? && chunk.is_empty() {}
+        Ok(!chunk.is_empty())
+    }
+}
+
+/// An image that must not become a snapshot, and why.
+struct Unreadable(String);
+
+impl SnapshotReader for Unreadable {
+    fn next(&mut self, _: &mut Vec<u8>) -> io::Result<bool> {
+        Err(io::Error::other(self.0.clone()))
+    }
+}
+
+impl<S: StateMachine> Executor<S> {
+    pub(crate) fn read_snapshots_back(&mut self) {
+        self.read_back = ReadBack::Due;
+    }
+
+    /// An image of the state. Reading it fails if the state machine could not restore it.
+    pub(super) fn checked_snapshot(&mut self) -> Box<dyn SnapshotReader> {
+        let proved = ReadBack::Proved(self.release);
+        if self.read_back == ReadBack::Never || self.read_back == proved {
+            return self.machine.snapshot();
+        }
+        let before = self.machine.digest();
+        let mut chunks = Replay(self.machine.snapshot());
+        let restored = catch_unwind(AssertUnwindSafe(|| self.machine.restore(&mut chunks)));
+        let restored = restored.unwrap_or_else(|_| Err(io::Error::other("`restore` panicked")));
+        let is_intact = self.machine.digest() == before;
+        let why = match restored {
+            Ok(()) if is_intact => {
+                self.read_back = proved;
+                return self.machine.snapshot();
+            }
+            Ok(()) => "`restore` gives a state with another digest".to_owned(),
+            Err(error) => error.to_string(),
+        };
+        let what = "the state machine cannot read its own snapshot back".to_owned();
+        let image = Unreadable(format!("{what}: {why}"));
+        if !is_intact {
+            let kind = TroubleKind::Panicked;
+            self.failed = Some(StateTrouble { kind, what, why });
+        }
+        Box::new(image)
+    }
+}
