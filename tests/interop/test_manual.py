@@ -40,7 +40,7 @@ NOT_RUN = [
         "python3 -m venv",
         "needs a package registry; `run` installs pyabci",
     ),
-    ("docs/measuring.md", "cargo run", "builds; .ci/run tests the test network"),
+    ("docs/measuring.md", "cargo run", "builds; .ci/long tests the test network"),
     ("docs/measuring.md", "apt-get install", "needs a package registry, and builds"),
     ("docs/measuring.md", "go run", "builds; .ci/run runs Porcupine"),
     ("docs/scale.md", "cargo run", "builds, and simulates for ten minutes"),
