@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use files::{Crate, File, crates};
 
 /// Files of the engine that host the protocol: they have the files, sockets, clocks and threads.
-const HOSTS: [&str; 23] = [
+const HOSTS: [&str; 24] = [
     "__private.rs",
     "node",
     "discovery",
@@ -28,6 +28,8 @@ const HOSTS: [&str; 23] = [
     "client/order_questions.rs",
     "client/saved_state.rs",
     "execution/recent.rs",
+    // A node runs it before it starts. Serde's trait names floats, and it ignores their values.
+    "execution/type_check/omissions.rs",
     "mirror",
     "client/pool.rs",
     "store/key_value/disk",
@@ -108,7 +110,7 @@ fn every_host_needs_to_be_one() {
         let mut files = hosts.iter().filter(|file| file.below_src.starts_with(host));
         let needs_it = |file: &File| {
             let forbidden = FORBIDDEN.iter().any(|(name, _)| file.names(name));
-            forbidden || file.names("twostep_net::Net")
+            forbidden || file.names("twostep_net::Net") || file.names("twostep_net::Transport")
         };
         assert!(files.any(needs_it), "engine/src/{host} is no host");
     }
