@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use files::{Crate, File, crates};
 
 /// Files of the engine that host the protocol: they have the files, sockets, clocks and threads.
-const HOSTS: [&str; 24] = [
+const HOSTS: [&str; 25] = [
     "__private.rs",
     "node",
     "discovery",
@@ -27,6 +27,7 @@ const HOSTS: [&str; 24] = [
     "client/learners.rs",
     "client/order_questions.rs",
     "client/saved_state.rs",
+    "client/timer.rs",
     "execution/recent.rs",
     // A node runs it before it starts. Serde's trait names floats, and it ignores their values.
     "execution/type_check/omissions.rs",
@@ -41,9 +42,12 @@ const HOSTS: [&str; 24] = [
 ];
 
 /// What protocol code may not name, and what to use instead.
-const FORBIDDEN: [(&str, &str); 12] = [
+const FORBIDDEN: [(&str, &str); 15] = [
     ("Instant", "the host passes the time"),
     ("SystemTime", "the host passes the time"),
+    ("futures_timer", "the host passes the time"),
+    ("timer::sleep", "the host passes the time"),
+    ("timer::within", "the host passes the time"),
     ("std::net", "the host does I/O"),
     ("std::fs", "the host does I/O"),
     ("std::thread", "the host owns the threads"),
