@@ -71,6 +71,8 @@ class Starts(unittest.TestCase):
             eventually("a snapshot", lambda: cluster.status(3)["status"]["snapshot"])
             mirror = f"twostep mirror --cluster client-0 --dir mirror --abci tcp://127.0.0.1:{free_port()}"
             self.assertIn("the cluster runs the key-value store", refusal(cluster, mirror))
+            gateway = f"twostep gateway --cluster client-0 --http 127.0.0.1:{free_port()} --empty-blocks 1s"
+            self.assertIn("this needs an ABCI application", refusal(cluster, gateway))
             for node in range(4):
                 cluster.stop(f"node-{node}")
             (cluster.path / "node-3/state-machine.toml").unlink()

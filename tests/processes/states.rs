@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
+use std::path::PathBuf;
 
 use crate::support::{PATIENCE, SMALL, Testnet, end_of, eventually, run};
 
@@ -157,4 +158,31 @@ fn a_node_starts_from_its_database_and_serves_the_decrees_that_it_did_not_read()
     other.wait_log(1, "does not fit the journal");
     other.wait_ready();
     other.wait_equal(1);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_database_stays_if_it_is_the_only_copy_of_the_state() {
+    let small = "--window 16 --checkpoint-every 8 --journal-segment-bytes 1048576";
+    let mut testnet = Testnet::new(4, &format!("{small} --snapshot-every 64 {DISK}"));
+    testnet.restart(0..4);
+    testnet.answer("put first kept");
+    // With a quota, a node needs each snapshot that its database has passed.
+    let quota = "--journal-quota-bytes 4GiB";
+    let restart = |testnet: &mut Testnet, change: fn(PathBuf)| {
+        (0..4).for_each(|node| testnet.kill(node));
+        (0..4).for_each(|node| change(testnet.node(node).join("snapshots")));
+        (0..4).for_each(|node| testnet.start(node, quota));
+        testnet.wait_ready();
+    };
+    eventually("all nodes have kept a state", || {
+        overwrite(&testnet);
+        restart(&mut testnet, drop);
+        let has_kept = |node| testnet.log(node).contains("begins on disk");
+        (0..4).all(has_kept).then_some(())
+    });
+    restart(&mut testnet, |folder| {
+        std::fs::remove_dir_all(folder).unwrap();
+    });
+    assert_eq!(testnet.answer("get first"), "kept\n");
 }

@@ -1,5 +1,7 @@
 //! Asks the learners for their profiles, and believes f+1 of them.
 
+#![expect(clippy::disallowed_types, reason = "a part of the host, with clocks")]
+
 use std::collections::BTreeMap;
 use std::sync::{Arc, mpsc};
 use std::thread;

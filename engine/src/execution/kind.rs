@@ -6,7 +6,6 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use serde::{Deserialize, Serialize};
 
 use super::state_machine::StateMachine;
-use crate::types::Digest;
 
 /// Each image of the key-value store begins with these bytes.
 const STORE_MAGIC: &[u8] = b"kv ";
@@ -37,10 +36,10 @@ impl MachineKind {
             return MachineKind::KeyValue;
         }
         let look = || {
-            let mut chunk = Vec::new();
-            match machine.snapshot().next(&mut chunk) {
+            let (mut image, mut chunk) = (machine.snapshot(), Vec::new());
+            match image.next(&mut chunk) {
                 Ok(true) if chunk.starts_with(STORE_MAGIC) => MachineKind::KeyValue,
-                Ok(false) if machine.digest() == Digest::ZERO => MachineKind::Null,
+                Ok(false) if image.is_stateless() => MachineKind::Null,
                 _ => MachineKind::Embedded,
             }
         };
@@ -88,15 +87,43 @@ mod tests {
     use super::*;
     use crate::disk::memory::MemoryFolder;
     use crate::execution::null::Null;
+    use crate::execution::state_machine::{ChunkSource, Context, SnapshotReader};
     use crate::store::key_value::{DiskKeyValue, KeyValue};
+    use crate::types::Digest;
+
+    /// Its first state looks like none.
+    struct Empty;
+
+    impl StateMachine for Empty {
+        fn execute(&mut self, _: &Context, _: &[u8], _: &mut Vec<u8>) {}
+
+        fn digest(&self) -> Digest {
+            Digest::ZERO
+        }
+
+        fn snapshot(&self) -> Box<dyn SnapshotReader> {
+            Box::new(Empty)
+        }
+
+        fn restore(&mut self, _: &mut dyn ChunkSource) -> std::io::Result<()> {
+            Ok(())
+        }
+    }
+
+    impl SnapshotReader for Empty {
+        fn next(&mut self, _: &mut Vec<u8>) -> std::io::Result<bool> {
+            Ok(false)
+        }
+    }
 
     #[test]
     fn a_state_machine_keeps_its_kind_inside_a_box() {
         let on_disk = DiskKeyValue::create(&*MemoryFolder::new(), 0).unwrap();
-        let machines: [(Box<dyn StateMachine>, _); 3] = [
+        let machines: [(Box<dyn StateMachine>, _); 4] = [
             (Box::new(KeyValue::new()), MachineKind::KeyValue),
             (Box::new(on_disk), MachineKind::KeyValue),
             (Box::new(Null), MachineKind::Null),
+            (Box::new(Empty), MachineKind::Embedded),
         ];
         for (mut machine, kind) in machines {
             assert_eq!(MachineKind::of(&mut machine), kind);

@@ -33,4 +33,8 @@ impl SnapshotReader for Null {
     fn next(&mut self, _chunk: &mut Vec<u8>) -> io::Result<bool> {
         Ok(false)
     }
+
+    fn is_stateless(&self) -> bool {
+        true
+    }
 }

@@ -7,6 +7,7 @@
 
 use std::any::type_name;
 use std::io;
+use std::mem::replace;
 
 use super::replicated::{Application, Replicated, check_types, encode, parse};
 use super::state_machine::{ChunkSource, Context, SnapshotReader, StateMachine, Undo, Unsupported};
@@ -17,6 +18,7 @@ const MARK: &[u8] = b"release";
 
 type State = Box<dyn StateMachine>;
 type Migration = Box<dyn Fn(&[u8]) -> State + Send>;
+type Decoder = fn(&[u8]) -> Option<State>;
 type TypeCheck = fn() -> Result<(), String>;
 
 /// Makes a [`StateMachine`] of an [`Application`] and its later releases. `T` is the newest one.
@@ -33,13 +35,21 @@ pub struct Releases<T> {
     /// The release of the cluster. A restored cluster begins with 0, whatever its state is.
     wanted: u32,
     /// For each release: decodes a state, and checks the types.
-    types: Vec<(fn(&[u8]) -> Option<State>, TypeCheck)>,
+    types: Vec<(Decoder, TypeCheck)>,
     /// From each release to the next.
     migrations: Vec<Migration>,
     /// The first state after all migrations. None if it cannot be read back.
     newest: Option<T>,
     /// Whether all releases implement [`Undo`].
     can_undo: bool,
+    savepoint: Savepoint,
+}
+
+enum Savepoint {
+    None,
+    InState,
+    /// A migration has followed it. This state of this release has it.
+    Before(State, u32),
 }
 
 impl<T: Application + 'static> Releases<T> {
@@ -53,6 +63,7 @@ impl<T: Application + 'static> Releases<T> {
             wanted: 0,
             types: vec![(decode::<T>, check_types::<T>)],
             migrations: Vec::new(),
+            savepoint: Savepoint::None,
         }
     }
 
@@ -82,6 +93,7 @@ impl<T: Application + 'static> Releases<T> {
             wanted: self.wanted,
             types: self.types,
             migrations: self.migrations,
+            savepoint: self.savepoint,
         }
     }
 }
@@ -101,7 +113,11 @@ impl<T> Releases<T> {
                 bytes.append(&mut chunk);
             }
             drop(image);
-            (self.state, self.at) = (migrate(&bytes), self.at + 1);
+            let old = replace(&mut self.state, migrate(&bytes));
+            if matches!(self.savepoint, Savepoint::InState) {
+                self.savepoint = Savepoint::Before(old, self.at);
+            }
+            self.at += 1;
         }
     }
 }
@@ -134,7 +150,7 @@ impl<T: Send> StateMachine for Releases<T> {
     }
 
     fn undo(&mut self) -> Option<&mut dyn Undo> {
-        self.state.undo().filter(|_| self.can_undo)
+        self.can_undo.then_some(self)
     }
 
     fn digest(&self) -> Digest {
@@ -171,6 +187,26 @@ impl<T: Send> StateMachine for Releases<T> {
     }
 }
 
+impl<T> Undo for Releases<T> {
+    fn savepoint(&mut self) {
+        self.savepoint = Savepoint::InState;
+        self.state.undo().into_iter().for_each(Undo::savepoint);
+    }
+
+    fn roll_back(&mut self) {
+        if let Savepoint::Before(state, at) = replace(&mut self.savepoint, Savepoint::None) {
+            (self.state, self.at) = (state, at);
+        }
+        self.state.undo().into_iter().for_each(Undo::roll_back);
+    }
+
+    fn release(&mut self) {
+        if let Savepoint::InState = replace(&mut self.savepoint, Savepoint::None) {
+            self.state.undo().into_iter().for_each(Undo::release);
+        }
+    }
+}
+
 struct ReleaseImage {
     /// The chunks before the state, the first one last.
     head: Vec<Vec<u8>>,
@@ -189,5 +225,63 @@ impl SnapshotReader for ReleaseImage {
 
     fn check_types(&self) -> Option<Result<(), String>> {
         Some(self.checks.iter().try_for_each(|check| check()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde::{Deserialize, Serialize};
+
+    use super::*;
+    use crate::store::key_value::tests::CONTEXT;
+
+    #[derive(Default, Serialize, Deserialize)]
+    struct Counter(u8, #[serde(skip)] u8);
+
+    impl Application for Counter {
+        type Operation = ();
+        type Question = ();
+        type Reply = u8;
+
+        fn execute(&mut self, _: &Context, (): ()) -> u8 {
+            self.0 += 1;
+            self.0
+        }
+
+        fn query(&self, (): ()) -> u8 {
+            self.0
+        }
+
+        fn undo(&mut self) -> Option<&mut dyn Undo> {
+            Some(self)
+        }
+    }
+
+    impl Undo for Counter {
+        fn savepoint(&mut self) {
+            self.1 = self.0;
+        }
+
+        fn roll_back(&mut self) {
+            self.0 = self.1;
+        }
+
+        fn release(&mut self) {}
+    }
+
+    #[test]
+    fn a_migration_after_a_savepoint_is_undone() {
+        let mut program = Releases::new(Counter(5, 0)).then(|old| Counter(old.0 * 2, 0));
+        let context = Context {
+            release: 1,
+            ..CONTEXT
+        };
+        for _ in 0..2 {
+            let mut reply = Vec::new();
+            program.undo().unwrap().savepoint();
+            program.execute(&context, &[], &mut reply);
+            assert_eq!(reply, [11]);
+            program.undo().unwrap().roll_back();
+        }
     }
 }

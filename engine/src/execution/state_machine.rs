@@ -349,7 +349,7 @@ pub enum TroubleKind {
     Failing,
     /// It panicked at an operation.
     Panicked,
-    /// The node was told to end while the state machine waited.
+    /// The node was told to end while the state machine waited, or its program cannot read a snapshot.
     Interrupted,
 }
 
@@ -385,6 +385,12 @@ pub trait SnapshotReader: Send {
     #[doc(hidden)]
     fn check_types(&self) -> Option<Result<(), String>> {
         None
+    }
+
+    /// Whether the state machine never has a state. Others may have an empty one.
+    #[doc(hidden)]
+    fn is_stateless(&self) -> bool {
+        false
     }
 }
 

@@ -124,6 +124,12 @@ impl Journal {
         self.appender.durable() == 0
     }
 
+    /// Whether it has dropped segments, because snapshots included them.
+    pub(crate) fn is_pruned(&self) -> bool {
+        let first = self.appender.kept().next();
+        first.is_some_and(|segment| segment.number > 1)
+    }
+
     /// The write that a power cut interrupted, if there was one.
     pub fn cut(&self) -> Option<&TornTail> {
         self.cut.as_ref()

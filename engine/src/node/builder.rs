@@ -23,7 +23,7 @@ use super::lifecycle::backup::load_first_state;
 use super::lifecycle::durable::{self, Durable, StatePlace};
 use super::lifecycle::epoch_removal::{EpochRemoval, remove_epochs};
 use super::lifecycle::kept_state;
-use super::lifecycle::machine_check::{Expected, check_types};
+use super::lifecycle::machine_check::{Expected, check_types, extends_store};
 use super::observe::control;
 use super::observe::stall::Stall;
 use super::order::{OrderPort, OrderThreads};
@@ -175,6 +175,7 @@ impl NodeBuilder {
         expected.check(profile.state_machine)?;
         let is_embedded = profile.state_machine == MachineKind::Embedded;
         let is_typed = is_embedded && check_types(&*state_machine, &clusters[0])?;
+        let extends_store = extends_store(&mut *state_machine, profile.state_machine);
         let release = state_machine.release();
         configuration.check_spoken(release)?;
         let tentative = cluster.tentative && can_undo(&mut *state_machine);
@@ -184,7 +185,7 @@ impl NodeBuilder {
         }
         let mut executor = Executor::new(&clusters[0].configuration, state_machine);
         executor.keep_stream(options.stream_bytes);
-        if is_embedded && !is_typed && options.durability == Durability::Sync {
+        if (is_embedded && !is_typed || extends_store) && options.durability == Durability::Sync {
             executor.read_snapshots_back();
         }
         let order_threads =
@@ -195,7 +196,7 @@ impl NodeBuilder {
         let (mut durable, mut needless_epochs) = (None, Vec::new());
         if has_journal {
             durable =
-                kept_state::resume(&newest, me, &options, disk_faults.clone(), &mut executor)?;
+                kept_state::resume(&epochs, me, &options, disk_faults.clone(), &mut executor)?;
         }
         if durable.is_none() {
             if !has_journal {
@@ -262,11 +263,16 @@ impl NodeBuilder {
             }
         };
         let executed = executor.executed();
-        // A node without a state counts as diverged at the beginning of its epoch.
-        let has_diverged = replica.report().diverged > Some(configuration.base());
-        let is_compared = !has_diverged && executed.0 >= configuration.limits().checkpoint_every;
+        // A node also counts as diverged if it lacks a state, or lacked one at its last checkpoint.
+        let diverged = replica.report().diverged;
+        let had_results = durable.as_ref().is_some_and(|it| it.signed_results.get());
+        let has_diverged = had_results
+            && diverged.is_some_and(|decree| configuration.base() < decree && decree <= executed);
+        let is_compared =
+            diverged.is_none() && executed.0 >= configuration.limits().checkpoint_every;
         expected.on_restored(profile, executed, (is_compared, has_diverged))?;
         remove_epochs(needless_epochs);
+        order.begin_retention();
         executor.inform(verifier);
         if executor.executed() < configuration.base() {
             replica.begin_without_state();

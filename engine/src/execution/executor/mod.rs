@@ -131,6 +131,8 @@ pub struct Executor<S: StateMachine> {
     /// None unless the state machine keeps its state across restarts.
     keeping: Option<Keeping>,
     read_back: ReadBack,
+    /// The state machine may still have the state of an earlier run.
+    may_hold_kept: bool,
     body_length: BodyLength,
     operations: u64,
     /// The newest image, until [`Executor::take_image`] takes it.
@@ -183,6 +185,7 @@ impl<S: StateMachine> Executor<S> {
             schedule: Schedule::new(configuration),
             keeping: None,
             read_back: ReadBack::Never,
+            may_hold_kept: true,
             body_length: BodyLength::new(configuration),
             operations: 0,
             image: None,
@@ -363,6 +366,7 @@ impl<S: StateMachine> Executor<S> {
         let sessions = sessions.finish().map_err(broken)?;
         let registry = Registry::parse(&registry).ok_or_else(broken_registry)?;
         restore(&mut self.machine, &mut image)?;
+        self.may_hold_kept = false;
         (self.transactions, self.sessions) = (image.finish()?, sessions);
         self.registry.install(registry);
         self.recent.resume(decree, self.registry.shared_clients());
@@ -376,6 +380,7 @@ impl<S: StateMachine> Executor<S> {
     /// Begins with the state of another cluster's snapshot, before decree 1.
     pub fn begin_with(&mut self, snapshot: SealedSnapshot) -> io::Result<()> {
         let time = snapshot.load_state(&mut self.machine)?;
+        self.may_hold_kept = false;
         // The time of the other cluster may have run ahead.
         if !Rule::TimeSetBack.holds_in(self.version) {
             self.time = time;

@@ -3,6 +3,7 @@
 //! A node has only one instance of it. So the executor lets that one restore an image of its present
 //! state, and compares the digests. It does that for the first snapshot of each start and each release.
 
+use std::collections::VecDeque;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -19,14 +20,47 @@ pub(super) enum ReadBack {
     Proved(u32),
 }
 
+/// An image up to this length is read before `restore` begins, so the two share no lock. Bytes.
+const BUFFERED_BYTES_MAX: usize = 256 << 20;
+
 /// Gives the chunks of an image as a stored snapshot does: without empty ones.
-struct Replay(Box<dyn SnapshotReader>);
+struct Replay {
+    buffered: VecDeque<Vec<u8>>,
+    rest: Option<Box<dyn SnapshotReader>>,
+}
+
+impl Replay {
+    fn of(image: Box<dyn SnapshotReader>) -> io::Result<Replay> {
+        let mut replay = Replay {
+            buffered: VecDeque::new(),
+            rest: Some(image),
+        };
+        let (mut bytes, mut chunk) = (0, Vec::new());
+        while bytes < BUFFERED_BYTES_MAX && replay.read(&mut chunk)? {
+            bytes += chunk.len();
+            replay.buffered.push_back(std::mem::take(&mut chunk));
+        }
+        Ok(replay)
+    }
+
+    fn read(&mut self, chunk: &mut Vec<u8>) -> io::Result<bool> {
+        chunk.clear();
+        while let Some(image) = self.rest.as_mut().filter(|_| chunk.is_empty()) {
+            if !image.next(chunk)? {
+                self.rest = None;
+            }
+        }
+        Ok(!chunk.is_empty())
+    }
+}
 
 impl ChunkSource for Replay {
     fn next(&mut self, chunk: &mut Vec<u8>) -> io::Result<bool> {
-        chunk.clear();
-        while self.0.next(chunk)? && chunk.is_empty() {}
-        Ok(!chunk.is_empty())
+        let Some(buffered) = self.buffered.pop_front() else {
+            return self.read(chunk);
+        };
+        *chunk = buffered;
+        Ok(true)
     }
 }
 
@@ -51,8 +85,10 @@ impl<S: StateMachine> Executor<S> {
             return self.machine.snapshot();
         }
         let before = self.machine.digest();
-        let mut chunks = Replay(self.machine.snapshot());
-        let restored = catch_unwind(AssertUnwindSafe(|| self.machine.restore(&mut chunks)));
+        let image = self.machine.snapshot();
+        let restored = catch_unwind(AssertUnwindSafe(|| {
+            self.machine.restore(&mut Replay::of(image)?)
+        }));
         let restored = restored.unwrap_or_else(|_| Err(io::Error::other("`restore` panicked")));
         let is_intact = self.machine.digest() == before;
         let why = match restored {
@@ -66,7 +102,8 @@ impl<S: StateMachine> Executor<S> {
         let what = "the state machine cannot read its own snapshot back".to_owned();
         let image = Unreadable(format!("{what}: {why}"));
         if !is_intact {
-            let kind = TroubleKind::Panicked;
+            let kind = TroubleKind::Interrupted;
+            let why = format!("{why}. Correct `snapshot` or `restore`, and start that program");
             self.failed = Some(StateTrouble { kind, what, why });
         }
         Box::new(image)

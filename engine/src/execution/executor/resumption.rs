@@ -9,7 +9,9 @@ use std::io;
 
 use super::{Executor, schedule};
 use crate::execution::snapshot::Image;
-use crate::execution::state_machine::{Keeper, SnapshotReader, StateMachine};
+use crate::execution::state_machine::{
+    Keeper, SnapshotReader, StateMachine, StateTrouble, TroubleKind,
+};
 use crate::types::{Decree, Digest};
 
 /// A start executes about this many bytes of bodies again.
@@ -85,12 +87,26 @@ impl SnapshotReader for NoState {
 }
 
 impl<S: StateMachine> Executor<S> {
-    /// What the state machine has kept from an earlier run. The host must then call
-    /// [`resume`](Self::resume) or [`discard_kept`](Self::discard_kept) before anything else.
-    pub(crate) fn kept(&mut self) -> Option<KeptState> {
-        let (mut note, mut first) = (self.machine.keeper()?.note()?, Vec::new());
-        note.next(&mut first).ok()?;
-        KeptState::parse(&first)
+    /// What the state machine has kept from an earlier run. Before it executes anything, the host must
+    /// [`resume`](Self::resume), install a snapshot, or [`discard_kept`](Self::discard_kept).
+    pub(crate) fn kept(&mut self) -> Result<Option<KeptState>, StateTrouble> {
+        let Some(mut note) = self.machine.keeper().and_then(|keeper| keeper.note()) else {
+            return Ok(None);
+        };
+        let unreadable = |why| StateTrouble {
+            kind: TroubleKind::Failing,
+            what: "cannot read the note of the database in the folder `state`".to_owned(),
+            why,
+        };
+        let mut first = Vec::new();
+        if !note
+            .next(&mut first)
+            .map_err(|why| unreadable(why.to_string()))?
+        {
+            return Ok(None);
+        }
+        let kept = KeptState::parse(&first).map(Some);
+        kept.ok_or_else(|| unreadable("a newer release has written it".to_owned()))
     }
 
     /// Goes on after the decree of the kept state. The executor must be in the epoch of that decree.
@@ -108,9 +124,11 @@ impl<S: StateMachine> Executor<S> {
         Ok(())
     }
 
-    /// Empties a state machine that may have kept something.
+    /// Empties a state machine that may have kept something, unless that was replaced already.
     pub(crate) fn discard_kept(&mut self) {
-        if let Some(keeper) = self.machine.keeper() {
+        if std::mem::take(&mut self.may_hold_kept)
+            && let Some(keeper) = self.machine.keeper()
+        {
             keeper.clear();
         }
     }

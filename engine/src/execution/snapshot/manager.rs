@@ -169,7 +169,7 @@ impl SnapshotManager {
                 bytes,
             } => self.on_piece(from, decree, place, &bytes),
             SnapshotTask::Install { decree } => self.install(decree),
-            SnapshotTask::Discard { decree } => self.remove(decree),
+            SnapshotTask::Discard { decree } => self.discard(decree),
         }
     }
 
@@ -373,6 +373,7 @@ impl SnapshotManager {
             return self.report(SnapshotOutcome::NotInstalled { decree });
         };
         let certificate = receiving.certificate;
+        let was_held = self.newest_decree() == Some(decree);
         let sealed = self.store.seal(decree, &encode(&certificate));
         self.kept.retain(|kept| kept.decree != decree);
         self.insert(KeptSnapshot {
@@ -390,7 +391,11 @@ impl SnapshotManager {
                 self.forget_uncertified();
             }
             Err(_) => {
-                self.remove(decree);
+                if was_held {
+                    self.set_aside(decree);
+                } else {
+                    self.remove(decree);
+                }
                 self.report(SnapshotOutcome::NotInstalled { decree });
             }
         }
@@ -427,6 +432,15 @@ impl SnapshotManager {
     fn remove(&mut self, decree: Decree) {
         self.forget(decree);
         self.store.remove(decree);
+    }
+
+    /// The newest certified snapshot stays on the disk until a sound one replaces it.
+    fn discard(&mut self, decree: Decree) {
+        if self.newest_decree() == Some(decree) {
+            self.set_aside(decree);
+        } else {
+            self.remove(decree);
+        }
     }
 
     fn set_aside(&mut self, decree: Decree) {

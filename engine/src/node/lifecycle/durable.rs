@@ -11,6 +11,7 @@
 //! The snapshots are in another folder. The journal has the decrees above them. A damaged snapshot is
 //! set aside. One that the node cannot read, or its state machine cannot, ends the start.
 
+use std::cell::Cell;
 use std::io;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
@@ -60,6 +61,8 @@ pub(crate) struct Durable {
     pub faults: Option<DiskFaultHandle>,
     /// The decree at which the state machine waits. The node learns it again when it runs.
     pub halted_at: Option<Decree>,
+    /// Whether the last checkpoint that `restore` has read has results. One of a node without a state has none.
+    pub signed_results: Cell<bool>,
 }
 
 impl Durable {
@@ -106,6 +109,7 @@ impl Durable {
                 snapshots,
                 faults,
                 halted_at: None,
+                signed_results: Cell::new(false),
             });
         };
         if let Some(cut) = journal.cut() {
@@ -141,6 +145,7 @@ impl Durable {
             snapshots,
             faults,
             halted_at: None,
+            signed_results: Cell::new(false),
         })
     }
 
@@ -201,6 +206,10 @@ impl Durable {
                     Ok(record) => {
                         if let Record::Learned { decree, .. } = record {
                             learned = learned.max(decree);
+                        }
+                        if let Record::Checkpoint(signed) = &record {
+                            let has_results = signed.checkpoint.results != Digest::ZERO;
+                            self.signed_results.set(has_results);
                         }
                         return Some(record);
                     }
@@ -320,7 +329,11 @@ fn install_newest<S: StateMachine>(
         ..
     } = certificate.snapshot;
     let installed = executor.install(&certificate.snapshot, &mut *source);
-    if let Some(trouble) = executor.trouble() {
+    if let Some(mut trouble) = executor.trouble() {
+        if trouble.kind == TroubleKind::Full {
+            trouble.why +=
+                ". An earlier state stays until the new one is whole, unless you remove its folder";
+        }
         return Err(trouble.into());
     }
     if let Err(why) = installed {

@@ -78,6 +78,12 @@ impl Epochs {
         (0..epoch).map(|old| self.folder_of(old)).collect()
     }
 
+    /// Whether the present epoch is the first, or the node still has the journal of the one before.
+    pub fn has_earlier_journal(&self) -> bool {
+        let before = self.since(0).len().checked_sub(1);
+        before.is_none_or(|epoch| self.folder_of(epoch).join(durable::JOURNAL_FOLDER).exists())
+    }
+
     /// Whether this node begins at decree 1: it has been a learner from there on, and has no snapshot.
     pub fn executes_from_start(
         &self,

@@ -5,8 +5,7 @@
 //! | had the results of a checkpoint in this epoch's journal | reads only the newest segments, and no snapshot |
 //! | is ahead of the journal, of another epoch, or has diverged | makes it anew from a snapshot and the journal |
 //! | follows a snapshot that is needed and was not certified | the same, since it must make that snapshot again |
-
-use std::path::Path;
+//! | the same, but no snapshot is sound and the journals have a gap | goes on with it, since it is the only copy |
 
 use tracing::info;
 
@@ -16,26 +15,35 @@ use crate::disk::faults::DiskFaultHandle;
 use crate::execution::executor::{Executor, KeptState};
 use crate::execution::state_machine::{StateMachine, StateTrouble, TroubleKind};
 use crate::node::NodeError;
+use crate::node::setup::epochs::Epochs;
 use crate::node::setup::tunables::NodeOptions;
 use crate::types::{Decree, NodeId};
 
-/// Opens the journal in `folder`, and lets the executor resume. None if it has kept nothing that fits.
+/// Opens the journal of the present epoch, and lets the executor resume. None if it has kept nothing that fits.
 pub(crate) fn resume<S: StateMachine>(
-    folder: &Path,
+    epochs: &Epochs,
     (configuration, node): (&Configuration, NodeId),
     options: &NodeOptions,
     faults: Option<DiskFaultHandle>,
     executor: &mut Executor<S>,
 ) -> Result<Option<Durable>, NodeError> {
-    let Some(kept) = executor.kept() else {
+    let Some(kept) = executor.kept()? else {
         return Ok(None);
     };
     let (decree, (checkpoint, signed)) = (kept.decree, kept.checkpoint);
     let span = Some(checkpoint..=decree);
-    let durable = Durable::open_for(folder, (configuration, node), options, faults, span)?;
+    let durable = Durable::open_for(
+        &epochs.newest(),
+        (configuration, node),
+        options,
+        faults,
+        span,
+    )?;
     let results = durable.journal.checkpoint().map(|signed| signed.results);
-    let held = durable.snapshot_manager(configuration)?.newest_decree();
-    if results != Some(signed) || held.unwrap_or_default() < needed(kept, options) {
+    let mut snapshots = durable.snapshot_manager(configuration)?;
+    let lacks_snapshot = snapshots.newest_decree().unwrap_or_default() < needed(kept, options);
+    let has_gap = durable.journal.is_pruned() || !epochs.has_earlier_journal();
+    if results != Some(signed) || lacks_snapshot && (!has_gap || snapshots.newest().is_some()) {
         info!(
             "the state on disk, of decree {decree}, does not fit the journal and the snapshots: the node makes it anew"
         );

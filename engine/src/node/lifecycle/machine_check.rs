@@ -23,6 +23,7 @@ use crate::node::setup::file::FileError;
 use crate::node::setup::machine_record::MachineRecord;
 use crate::node::setup::tunables::Durability;
 use crate::node::{NodeConfig, NodeError, order};
+use crate::store::key_value::KeyValue;
 use crate::types::Decree;
 
 /// How long a start waits for the profiles of other learners.
@@ -143,6 +144,19 @@ pub(crate) fn check_types(
         tracing::warn!("{why}");
     }
     Ok(true)
+}
+
+/// Whether a program adds to the images of the key-value store in memory.
+pub(crate) fn extends_store(machine: &mut dyn StateMachine, kind: MachineKind) -> bool {
+    let chunks = |machine: &dyn StateMachine| {
+        let mut image = machine.snapshot();
+        std::iter::from_fn(move || {
+            let mut chunk = Vec::new();
+            image.next(&mut chunk).ok()?.then_some(chunk)
+        })
+    };
+    let is_in_memory = kind == MachineKind::KeyValue && machine.keeper().is_none();
+    is_in_memory && !chunks(machine).eq(chunks(&KeyValue::new()))
 }
 
 /// Says that a node with the state machine `own` does not fit its cluster.

@@ -114,7 +114,9 @@ impl Keeper {
             }
             if is_due {
                 synced_at = Instant::now();
-                self.retention.apply(&self.folder, &self.order);
+                if self.order.expires.load(Ordering::Acquire) {
+                    self.retention.apply(&self.folder, &self.order);
+                }
             }
             let is_awaited = recent.lock().is_awaited();
             recent.rest(if is_awaited {

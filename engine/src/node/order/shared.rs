@@ -37,6 +37,8 @@ pub(crate) struct KeptOrder {
     /// Ascending by decree.
     pub(super) certificates: Mutex<VecDeque<(u64, Vec<u8>)>>,
     pub(super) stopping: AtomicBool,
+    /// Whether the retention applies.
+    pub(super) expires: AtomicBool,
 }
 
 #[derive(Clone, Debug)]
@@ -80,7 +82,14 @@ impl KeptOrder {
             epochs: Mutex::default(),
             certificates: Mutex::default(),
             stopping: AtomicBool::new(false),
+            expires: AtomicBool::new(false),
         }
+    }
+
+    /// The start has succeeded. One that fails must remove nothing, whatever its options are.
+    pub fn begin_retention(&self) {
+        self.expires
+            .store(true, std::sync::atomic::Ordering::Release);
     }
 
     /// The node has opened the journal and the snapshots of an epoch. The journal before is closed.

@@ -5,7 +5,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::types::{ClientId, Decree, Seq, SessionId, Timestamp};
 
-pub(super) const CONTEXT: Context = Context {
+pub(crate) const CONTEXT: Context = Context {
     decree: Decree(1),
     time: Timestamp::NONE,
     client: ClientId([0; 16]),

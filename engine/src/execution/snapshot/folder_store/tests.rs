@@ -89,8 +89,12 @@ pub(crate) fn manager(
 
 /// A folder with one certified snapshot of several chunks, and the digest of its state.
 pub(crate) fn with_a_snapshot(configuration: &Configuration) -> (Arc<MemoryFolder>, Digest) {
+    with_keys(configuration, 200)
+}
+
+fn with_keys(configuration: &Configuration, keys: u8) -> (Arc<MemoryFolder>, Digest) {
     let mut store = KeyValue::new();
-    for key in 0..200_u8 {
+    for key in 0..keys {
         let (key, value) = (&[key], &[key; 100]);
         run(&mut store, &Operation::Put { key, value });
     }
@@ -193,6 +197,27 @@ fn a_snapshot_with_one_damaged_byte_is_not_used() {
             );
         }
     }
+}
+
+#[test]
+fn a_short_snapshot_with_a_damaged_manifest_is_not_taken_for_a_foreign_one() {
+    let configuration = configuration();
+    let (folder, _) = with_keys(&configuration, 1);
+    let names = folder.list().expect("a folder in memory");
+    let name = names.iter().find(|name| name.ends_with("manifest"));
+    folder.damage(name.expect("it is sealed"), |bytes| bytes[9] ^= 1);
+    let manager = manager(&folder, &configuration).checked();
+    assert!(manager.expect("it is damaged").newest().is_none());
+}
+
+#[test]
+fn the_newest_certified_snapshot_is_only_set_aside_if_its_installation_fails() {
+    let configuration = configuration();
+    let (folder, _) = with_a_snapshot(&configuration);
+    manager(&folder, &configuration).perform(SnapshotTask::Discard { decree: Decree(4) });
+    let names = folder.list().expect("a folder in memory");
+    let aside = names.iter().filter(|name| name.ends_with(".damaged"));
+    assert_eq!(aside.count(), 3, "{names:?}");
 }
 
 #[test]

@@ -13,7 +13,7 @@ use crate::execution::state_machine::ChunkSource;
 use crate::machine::SnapshotOutcome;
 use crate::message::wire;
 use crate::message::{SignedSnapshot, SnapshotCertificate};
-use crate::types::Decree;
+use crate::types::{Decree, Digest};
 
 type Chunks = Box<dyn ChunkSource + Send>;
 
@@ -83,7 +83,11 @@ impl SnapshotManager {
             }
             // In mode crash nobody signs, so there a certificate says nothing of whose it is.
             (Some(_), None) if stored.sealed && self.is_signed => return Ok(false),
-            _ if stored.sealed => return self.check_own(decree, listed.as_deref()).map(|()| false),
+            (certificate, _) if stored.sealed => {
+                let root = certificate.map(|certificate| certificate.snapshot.root);
+                self.check_own(decree, listed.as_deref(), root)?;
+                return Ok(false);
+            }
             (Some(certificate), manifest) if self.receiving.is_none() => {
                 let mut held = Vec::new();
                 if let Some(manifest) = &manifest {
@@ -105,19 +109,27 @@ impl SnapshotManager {
     }
 
     /// Fails if a snapshot that does not verify is whole, and so of another cluster or format: its
-    /// manifest has the right length, but none of its digests is one of this cluster.
-    fn check_own(&mut self, decree: Decree, manifest: Option<&[u8]>) -> io::Result<()> {
+    /// manifest has the right length, but neither its digests nor its `root` are of this cluster.
+    fn check_own(
+        &mut self,
+        decree: Decree,
+        manifest: Option<&[u8]>,
+        root: Option<Digest>,
+    ) -> io::Result<()> {
         let Some(manifest) = manifest.and_then(Manifest::parse_unproved) else {
             return Ok(());
         };
-        let mut is_own = manifest.is_empty();
+        let mut rebuilt = Manifest::default();
         for chunk in 0..manifest.len() {
-            if !is_own {
-                let bytes = self.piece(decree, place(chunk + 1))?;
-                is_own = bytes.is_none_or(|bytes| manifest.proves(&self.scope, chunk, &bytes));
+            match self.piece(decree, place(chunk + 1))? {
+                Some(bytes) if !manifest.proves(&self.scope, chunk, &bytes) => {
+                    rebuilt.push(&self.scope, &bytes);
+                }
+                _ => return Ok(()),
             }
         }
-        if is_own {
+        let is_root = |root| Manifest::parse(&self.scope, root, &rebuilt.to_bytes()).is_some();
+        if manifest.is_empty() || root.is_some_and(is_root) {
             return Ok(());
         }
         Err(io::Error::other(format!(

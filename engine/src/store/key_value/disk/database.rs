@@ -143,7 +143,10 @@ impl Database {
     /// The chunks of a part. Fails if nothing was kept.
     pub fn kept(&self, part: Part) -> io::Result<KeptChunks> {
         let transaction = self.tables.begin_read().map_err(io_error)?;
-        let table = transaction.open_table(KEPT).map_err(io_error)?;
+        let table = transaction.open_table(KEPT).map_err(|why| match why {
+            redb::TableError::TableDoesNotExist(_) => io::ErrorKind::NotFound.into(),
+            why => io_error(why),
+        })?;
         Ok(KeptChunks(table, (part as u8, 0)))
     }
 }

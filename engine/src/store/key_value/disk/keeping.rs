@@ -66,9 +66,11 @@ impl DiskKeyValue {
                 .set(io::Error::new(why.kind(), why.to_string()));
         })?;
         let database = Database::start(file, cache_bytes, trouble.clone())?;
-        let Ok(mut chunks) = database.kept(Part::Length) else {
-            let cause = trouble.cause.get();
-            return cause.map_or(Ok(None), |why| Err(io::Error::other(why.to_string())));
+        let mut chunks = match database.kept(Part::Length) {
+            Err(why) if why.kind() == io::ErrorKind::NotFound && trouble.cause.get().is_none() => {
+                return Ok(None);
+            }
+            chunks => chunks?,
         };
         let mut length = Vec::new();
         chunks.next(&mut length)?;
