@@ -34,14 +34,24 @@ class Block:
 
 
 def read(page: str) -> str:
+    """`COMMIT:PATH` names a page of an earlier release."""
+    if ":" in page:
+        return subprocess.check_output(["git", "show", page], cwd=ROOT, text=True)
     return (ROOT / page).read_text()
+
+
+def below(commit: str, folder: str) -> list[str]:
+    words = ["git", "ls-tree", "-r", "--name-only", commit, folder]
+    files = subprocess.check_output(words, cwd=ROOT, text=True).split()
+    return [file for file in files if file.endswith(".md")]
 
 
 def blocks(page: str, language: str | None = "sh") -> list[Block]:
     text, found = read(page), []
     for match in FENCED.finditer(text):
         heading = HEADING.findall(FENCED.sub("", text[: match.start()]))[-1]
-        found.append(Block(page, heading, match[1], textwrap.dedent(match[2])))
+        path = page.rpartition(":")[2]
+        found.append(Block(path, heading, match[1], textwrap.dedent(match[2])))
     return [block for block in found if language in (None, block.language)]
 
 

@@ -23,6 +23,11 @@ _ports = itertools.count(random.randrange(10_000, 20_000), 4)
 isolated = unittest.skipUnless(os.environ.get("ISOLATED"), "this machine permits no namespaces")
 
 
+def released(version):
+    """The program of a release, which `run` builds."""
+    return f"{os.environ['RELEASES']}/{version}/twostep"
+
+
 def listens(port):
     with socket.socket() as probe:
         return probe.connect_ex(("127.0.0.1", port)) == 0

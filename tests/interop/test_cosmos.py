@@ -11,6 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pages
 from chains import CHAIN, Chain, run
 from support import HERE, Cluster, eventually, free_port, get
+from test_stored import unpack
 
 MANY_SNAPSHOTS = "--window 16 --checkpoint-every 8 --snapshot-every 32"
 
@@ -88,6 +89,19 @@ class Sdk(unittest.TestCase):
                 chain.wait_equal(nodes)
             self.assertEqual(sequence(), "300")
             self.assertEqual([node for node in nodes if "DIVERGED" in chain.log(f"node-{node}")], [])
+
+    def test_a_chain_of_the_release_goes_on(self):
+        with Chain(True) as chain:
+            unpack(chain, "sdk")
+            before = json.loads((chain.path / "chain.json").read_text())
+            chain.begin()
+            ann = chain.address("ann")
+            self.assertEqual(chain.rpc("block", height=before["height"])["block_id"], before["block_id"])
+            self.assertEqual([chain.chaind(f"query tx {one}")["code"] for one in before["txs"]], [0, 0])
+            self.assertEqual(chain.chaind(f"query bank balances {ann}")["balances"], before["balances"])
+            sent = chain.tx(f"bank send {chain.address('validator')} {ann} 1stake", "validator")
+            self.assertGreater(int(sent["height"]), before["height"])
+            chain.wait_equal([0, 1, 2, 3])
 
     def upgrade(self, chain):
         """A vote of the stakers sets the height. The nodes and their new programs start in a mixed order."""

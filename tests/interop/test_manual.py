@@ -159,20 +159,32 @@ class Shell(contextlib.ExitStack):
         )
 
 
-class Commands(unittest.TestCase):
+class Reader(unittest.TestCase):
+    # With a commit and a colon, the manual of that release.
+    edition = ""
+    manual = MANUAL
+
+    def __init_subclass__(cls):
+        for page in cls.manual:
+            if own_blocks(cls.edition + page):
+                name = page.removeprefix("docs/").removesuffix(".md").lower()
+                name = re.sub(r"\W", "_", name)
+                setattr(cls, f"test_{name}", lambda self, page=page: self.follow(page))
+
     def follow(self, page):
         if not os.environ.get("ISOLATED") and any(map(listens, PORTS)):
             self.skipTest("another program has a port of the manual")
-        starts = {STARTS[link] for link in pages.links(page) if link in STARTS}
+        links = pages.links(self.edition + page)
+        starts = {STARTS[link] for link in links if link in STARTS}
         first = [
-            next(block for block in own_blocks(other) if block.heading == heading)
+            next(one for one in own_blocks(self.edition + other) if one.heading == heading)
             for other, heading in starts
         ]
         with Shell() as shell:
             if page == "docs/migrating.md":
                 archive = ROOT / "tests/processes/formats/687b014.tar.gz"
                 shell.type(f"tar xzf {archive} --no-same-owner fab && mv fab old\n")
-            for block in first + own_blocks(page):
+            for block in first + own_blocks(self.edition + page):
                 if block.language == "python":
                     shell.type(f"python - <<'END'\n{block.text}END\n")
                     continue
@@ -181,9 +193,15 @@ class Commands(unittest.TestCase):
         eventually("the ports are free again", lambda: not any(map(listens, PORTS)))
 
 
-for _page in filter(own_blocks, MANUAL):
-    _name = re.sub(r"\W", "_", _page.removeprefix("docs/").removesuffix(".md").lower())
-    setattr(Commands, f"test_{_name}", lambda self, page=_page: self.follow(page))
+class Commands(Reader):
+    pass
+
+
+class ReleasedCommands(Reader):
+    """The manual of 0.2.0, with today's program."""
+
+    edition = "ddb22770:"
+    manual = ["README.md", "deploy/README.md", *pages.below("ddb22770", "docs")]
 
 
 class Pages(unittest.TestCase):

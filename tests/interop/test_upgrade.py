@@ -1,15 +1,14 @@
-"""A cluster of release 0.1.0 gets this program node by node, while old and new clients write."""
+"""A cluster of each release gets this program node by node, while old and new clients write."""
 
-import os
+import json
 import subprocess
 import threading
 import time
 import unittest
+import urllib.request
 
 import redis
-from support import PATIENCE_S, Cluster, eventually, free_port, listens
-
-PROGRAMS = {"old": os.environ["RELEASED"], "new": "twostep"}
+from support import PATIENCE_S, Cluster, eventually, free_port, get, listens, released
 
 
 class Counter(threading.Thread):
@@ -37,10 +36,20 @@ class Counter(threading.Thread):
         assert not self.error, f"{self.name}: {self.error!r}"
 
 
-class Upgrade(unittest.TestCase):
+class Upgrade:
+    """What holds for each `release`."""
+
+    def setUp(self):
+        self.programs = {"old": released(self.release), "new": "twostep"}
+        self.old = self.programs["old"]
+
+    def begin_readers(self, cluster):
+        """Starts what reads the order of this release. The result checks it at the end."""
+        return lambda: None
+
     def counters(self, cluster, age, command_folder, gateway_folder):
         """One for the command of this program, and one for its gateway."""
-        program, port = PROGRAMS[age], free_port()
+        program, port = self.programs[age], free_port()
         client = f"{program} client --cluster {command_folder} --timeout 30s"
         cluster.start(f"{age}-gateway", f"{program} gateway --cluster ../{gateway_folder} --timeout 30s --redis 127.0.0.1:{port}")
         eventually("the gateway listens", lambda: listens(port))
@@ -56,12 +65,14 @@ class Upgrade(unittest.TestCase):
 
     def test_node_by_node_and_then_to_version_3(self):
         # Each process has an identity of its own: old nodes mix up the reads of old processes that share one.
-        with Cluster("--clients 5 --snapshot-every 256", program=PROGRAMS["old"]) as cluster:
+        with Cluster("--clients 7 --snapshot-every 256", program=self.old) as cluster:
             for node in range(4):
-                cluster.start(f"node-{node}", f"{PROGRAMS['old']} node --config config.toml --first-start")
+                cluster.start(f"node-{node}", f"{self.old} node --config config.toml --first-start")
             cluster.wait_ready()
             counters = self.counters(cluster, "old", "client-0", "client-1") + self.counters(cluster, "new", "client-2", "client-3")
-            cluster.start("load", f"{PROGRAMS['old']} bench --cluster ../client-4 --for 10m --rate 500 --history calls")
+            cluster.start("load", f"{self.old} bench --cluster ../client-4 --for 10m --rate 500 --history calls")
+
+            check_readers = self.begin_readers(cluster)
 
             def all_go_on():
                 for counter in counters:
@@ -71,14 +82,17 @@ class Upgrade(unittest.TestCase):
                 return [cluster.status(node)["status"]["version"] for node in range(4)]
 
             all_go_on()
-            self.assertEqual(versions(), ["0.1.0"] * 4)
+            self.assertEqual(versions(), [self.release] * 4)
             switch = "twostep cluster set version=3 --yes --timeout 30s --cluster admin-0"
             for node in range(4):
                 self.assertRaises(AssertionError, cluster.run, switch)
-                self.assertEqual(cluster.terminate(f"node-{node}"), 0)
-                cluster.start_nodes([node])
+                self.replace(cluster, node, "twostep")
                 all_go_on()
-            self.assertNotIn("0.1.0", versions())
+            self.assertNotIn(self.release, versions())
+            for program in self.old, "twostep":
+                for node in range(4):
+                    self.replace(cluster, node, program)
+                    all_go_on()
 
             cluster.run(switch)
             self.assertIn("version = 3", cluster.run("twostep cluster show --cluster admin-0"))
@@ -95,16 +109,22 @@ class Upgrade(unittest.TestCase):
                 cluster.stop(f"node-{node}")
             cluster.start_nodes()
             for counter in counters:
-                self.assertEqual(cluster.run(f"{PROGRAMS['old']} client get {counter.name} --cluster client-0"), f"{counter.count}\n")
+                self.assertEqual(cluster.run(f"{self.old} client get {counter.name} --cluster client-0"), f"{counter.count}\n")
             eventually("equal digests", lambda: len({str(cluster.status(node)["status"]["digests"]) for node in range(4)}) == 1)
+            check_readers()
+
+    def replace(self, cluster, node, program):
+        self.assertEqual(cluster.terminate(f"node-{node}"), 0)
+        cluster.start(f"node-{node}", f"{program} node --config config.toml")
+        cluster.wait_ready([node])
 
     def test_a_leader_that_goes_back_hands_over(self):
-        with Cluster("--mode lean --t0-ms 3000", program=PROGRAMS["old"]) as cluster:
+        with Cluster("--mode lean --t0-ms 3000", program=self.old) as cluster:
             cluster.start_nodes()
             increment = "twostep client incr n --timeout 30s --cluster client-0"
             self.assertEqual([cluster.run(increment) for _ in range(3)], ["1\n", "2\n", "3\n"])
             cluster.stop("node-0")
-            cluster.start("node-0", f"{PROGRAMS['old']} node --config config.toml")
+            cluster.start("node-0", f"{self.old} node --config config.toml")
             cluster.wait_ready()
             self.assertEqual(cluster.run(increment), "4\n")
             for node in 1, 2, 3:
@@ -113,8 +133,47 @@ class Upgrade(unittest.TestCase):
                 self.assertNotEqual(status["leader"], 0)
 
     def old_recipes_work(self, cluster):
-        fences = [int(cluster.run(f"{program} lock job --cluster admin-0 -- printenv FENCING_NUMBER")) for program in PROGRAMS.values()]
+        fences = [int(cluster.run(f"{program} lock job --cluster admin-0 -- printenv FENCING_NUMBER")) for program in self.programs.values()]
         self.assertLess(*fences)
-        cluster.run(f"{PROGRAMS['old']} client put brief 1 --ttl 1s --cluster admin-0")
-        read = f"{PROGRAMS['old']} client get brief --cluster admin-0".split()
+        cluster.run(f"{self.old} client put brief 1 --ttl 1s --cluster admin-0")
+        read = f"{self.old} client get brief --cluster admin-0".split()
         eventually("it runs out", lambda: b"has no value" in subprocess.run(read, cwd=cluster.path, capture_output=True).stderr)
+
+
+class FromFirstRelease(Upgrade, unittest.TestCase):
+    release = "0.1.0"
+
+
+class FromSecondRelease(Upgrade, unittest.TestCase):
+    release = "0.2.0"
+
+    def begin_readers(self, cluster):
+        port = free_port()
+        for place, (age, program) in enumerate(self.programs.items()):
+            cluster.start(f"{age}-mirror", f"{program} mirror --cluster ../client-5 --dir . --ops 127.0.0.1:{port + place}")
+        cluster.start("follower", f"{self.old} client follow --from 1 --json --cluster ../client-5")
+        cluster.start("gateway", f"{self.old} gateway --cluster ../client-6 --timeout 30s --http 127.0.0.1:{cluster.http_port}")
+        eventually("the gateway listens", lambda: listens(cluster.http_port))
+
+        def append():
+            request = urllib.request.Request(f"{cluster.url}/order", b"tea", {"Idempotency-Key": "once"})
+            with urllib.request.urlopen(request, timeout=PATIENCE_S) as response:
+                return json.load(response)
+
+        first = append()
+
+        def check():
+            self.assertEqual(append(), first | {"repeat": True})
+            cluster.run("twostep client put last 1 --cluster client-0")
+            for mirror in port, port + 1:
+                digest = cluster.status(0)["status"]["digests"]["application"]
+                eventually("the mirror has the state", lambda mirror=mirror, digest=digest: digest in get(mirror, "/digest")[1])
+            cluster.start("reader", "twostep client follow --from 1 --json --cluster ../client-0")
+
+            def lines(name):
+                eventually(f"the {name} is current", lambda: b"last".hex() in cluster.log(name)[-500:])
+                return [line for line in cluster.log(name).splitlines() if line.startswith("{")]
+
+            self.assertTrue(lines("follower") == lines("reader"), "the old follower got another order")
+
+        return check

@@ -3,24 +3,26 @@
 //! `formats/README.md` says what each archive holds. No test writes an archive.
 
 use std::fs;
+use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::mpsc;
+use std::thread;
 
 use serde_json::Value;
 use tempfile::TempDir;
 use twostep_engine::configuration::PROTOCOL_VERSION;
 
 use crate::clients::administer;
-use crate::support::{Testnet, base_port, run, twostep};
+use crate::support::{PATIENCE, Testnet, base_port, run, twostep};
 
 /// The output of `sha256sum`. If new code cannot read an archive, mend the code.
 const ARCHIVES: &str = "\
 6154be2f935d647b508b1767dc9c85a0a2bf798f0eec43ce377b852c9ce43063  0.1.0-all.tar.gz
 d57a636ac5d88f69650f60b121c786250c0825301a22b05f5e05c25fcac6b60d  0.1.0.tar.gz
+2ca73aaa05321600dbbf5a9024c45c6cc4be08935970e6525c96eaa8a9c34037  0.2.0.tar.gz
 70bf7b4cb80fbabd580ab085b2755f01de69ee740fa28c81eacb24c478c0e5fd  687b014.tar.gz
 ";
-/// The host in the folders of `0.1.0-all`.
-const HOST: &str = "127.61.0.2";
 /// The fencing number of the lock in `0.1.0-all/first`.
 const FENCE: u64 = 1_798_270_575_056_985;
 
@@ -54,12 +56,22 @@ fn change_addresses(testnet: &Testnet) {
             continue;
         };
         let mut ports = base..;
-        let change = |line: &str| match line.contains(HOST) {
+        let change = |line: &str| match line.starts_with("address = ") {
             true => format!("address = \"127.0.0.1:{}\"\n", ports.next().unwrap()),
             false => format!("{line}\n"),
         };
         fs::write(file, text.lines().map(change).collect::<String>()).unwrap();
     }
+}
+
+/// A new cluster that runs from a backup.
+fn restored(backup: &Path) -> Testnet {
+    let mut testnet = Testnet::open(TempDir::new().unwrap(), 4);
+    let (backup, port) = (backup.display(), base_port(4));
+    let restore = format!("restore {backup} --dir . --base-port {port} --t0-ms 200");
+    run_in(&testnet.dir, &restore);
+    testnet.restart(0..4);
+    testnet
 }
 
 /// Checks what the cluster had stored by the end of the step `name`.
@@ -100,8 +112,13 @@ fn a_cluster_with_a_rekeyed_node_opens() {
 /// A node alone orders nothing, so today's date changes neither leases nor open transactions.
 #[test]
 fn each_journal_replays_to_the_replies_and_the_state_of_the_release() {
-    for cluster in ["first", "later"] {
-        let mut testnet = Testnet::open(unpack("0.1.0-all", cluster), 2);
+    let clusters = [
+        ("0.1.0-all", "first"),
+        ("0.1.0-all", "later"),
+        ("0.2.0", "store"),
+    ];
+    for (archive, cluster) in clusters {
+        let mut testnet = Testnet::open(unpack(archive, cluster), 2);
         let digests = fs::read(testnet.dir.path().join("digests.json")).unwrap();
         let digests: [Value; 2] = serde_json::from_slice(&digests).unwrap();
         for (node, digests) in digests.into_iter().enumerate() {
@@ -109,6 +126,9 @@ fn each_journal_replays_to_the_replies_and_the_state_of_the_release() {
             let is_through = |status: &Value| status["digests"]["decree"] == digests["decree"];
             let status = testnet.wait_until(node, "has replayed its journal", is_through);
             assert_eq!(status["digests"], digests, "node {node} of {cluster}");
+            if (archive, node) == ("0.2.0", 1) {
+                testnet.wait_log(node, "the state begins on disk");
+            }
             testnet.kill(node);
         }
     }
@@ -136,12 +156,7 @@ fn a_cluster_of_the_release_serves_and_switches_to_the_newest_version() {
 
 #[test]
 fn a_backup_of_the_release_gives_a_new_cluster_its_state() {
-    let backup = unpack("0.1.0-all", "backup");
-    let mut testnet = Testnet::open(TempDir::new().unwrap(), 4);
-    let (backup_dir, port) = (backup.path().display(), base_port(4));
-    let restore = format!("restore {backup_dir} --dir . --base-port {port} --t0-ms 200");
-    run_in(&testnet.dir, &restore);
-    testnet.restart(0..4);
+    let testnet = restored(unpack("0.1.0-all", "backup").path());
     assert_has_keys(&testnet, "first");
     assert_has_keys(&testnet, "later");
     assert_eq!(testnet.answer("incr counter"), "42\n");
@@ -160,4 +175,38 @@ fn a_passive_log_of_the_release_goes_on() {
     assert_eq!(passive("append four --after 3"), "4\n");
     let fence = passive("lock job -- printenv FENCING_NUMBER");
     assert!(fence.trim().parse::<u64>().unwrap() > 1, "{fence}");
+}
+
+#[test]
+fn the_order_and_a_proof_of_the_second_release_read_as_they_did() {
+    let mut testnet = Testnet::open(unpack("0.2.0", "store"), 4);
+    let file = |name| fs::read_to_string(testnet.dir.path().join(name)).unwrap();
+    let (order, id, proved) = (file("order.jsonl"), file("id"), file("proof.txt"));
+    let check = format!("check proof --id {id} --list");
+    assert_eq!(run_in(&testnet.dir, &check), proved);
+
+    change_addresses(&testnet);
+    testnet.restart(0..4);
+    let switch = format!("set version={PROTOCOL_VERSION} --yes --timeout 20s");
+    administer(&testnet, 0, &switch).ok();
+    assert_eq!(testnet.answer("incr counter"), "152\n");
+    testnet.wait_learners_equal();
+
+    let mut follow = twostep("client follow --from oldest --json --cluster client-0");
+    let mut follower = follow.current_dir(testnet.dir.path()).spawn().unwrap();
+    let lines = BufReader::new(follower.stdout.take().unwrap()).lines();
+    let count = order.lines().count();
+    let (sender, read) = mpsc::channel::<Vec<_>>();
+    thread::spawn(move || sender.send(lines.map_while(Result::ok).take(count).collect()));
+    let read = read.recv_timeout(PATIENCE);
+    follower.kill().unwrap();
+    follower.wait().unwrap();
+    assert!(read.unwrap() == Vec::from_iter(order.lines()));
+}
+
+#[test]
+fn a_backup_of_the_second_release_gives_a_new_cluster_its_state() {
+    let testnet = restored(&unpack("0.2.0", "store").path().join("backup"));
+    assert_eq!(testnet.answer("get first-for-a-century"), "kept\n");
+    assert_eq!(testnet.answer("incr counter"), "151\n");
 }

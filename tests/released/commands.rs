@@ -19,14 +19,21 @@ fn tunables() -> Vec<&'static str> {
     entries().next().unwrap().1
 }
 
-/// Whether a line of the help defines this flag. Other lines may only mention it.
-fn defines(help: &str, flag: &str) -> bool {
-    let definitions = help.lines().filter(|line| !line.starts_with("       "));
-    let mut flags = definitions.flat_map(|line| {
+fn help(command: &str) -> String {
+    let mut twostep = Command::new(env!("CARGO_BIN_EXE_twostep"));
+    twostep.args(command.split(' ').skip(1)).arg("--help");
+    let output = twostep.output().unwrap();
+    assert!(output.status.success(), "`{command}` is gone");
+    String::from_utf8(output.stdout).unwrap()
+}
+
+/// The flags that lines of the help define. Other lines may only mention them.
+fn flags(help: &str) -> impl Iterator<Item = &str> {
+    let is_definition = |line: &&str| line.starts_with("  ") && !line.starts_with("       ");
+    help.lines().filter(is_definition).flat_map(|line| {
         let words = line.split([' ', ',', '[']).filter(|word| !word.is_empty());
         words.take_while(|word| word.starts_with('-'))
-    });
-    flags.any(|defined| defined == flag)
+    })
 }
 
 /// Not each help lists them. An unknown flag before `--help` is an error.
@@ -45,20 +52,29 @@ fn takes_tunables(command: &str) -> bool {
 #[test]
 fn each_command_has_its_flags_and_their_values() {
     for (command, words) in entries().skip(1) {
-        let mut twostep = Command::new(env!("CARGO_BIN_EXE_twostep"));
-        twostep.args(command.split(' ').skip(1)).arg("--help");
-        let output = twostep.output().unwrap();
-        assert!(output.status.success(), "`{command}` is gone");
-        let help = String::from_utf8(output.stdout).unwrap();
+        let help = help(command);
         for word in words {
             let is_there = match word {
                 "TUNABLES" => takes_tunables(command),
-                flag if flag.starts_with('-') => defines(&help, flag),
+                flag if flag.starts_with('-') => flags(&help).any(|one| one == flag),
                 value => help
                     .split([' ', '\n', ',', ':', ']'])
                     .any(|one| one == value),
             };
             assert!(is_there, "`{command}` has lost {word}");
+        }
+    }
+}
+
+/// A flag is promised for ever, so each new one is a decision.
+#[test]
+fn each_flag_is_in_the_list() {
+    for (command, words) in entries().skip(1) {
+        for flag in flags(&help(command)) {
+            let key = flag.trim_start_matches('-').replace('-', "_");
+            let is_tunable = words.contains(&"TUNABLES") && tunables().contains(&key.as_str());
+            let is_listed = is_tunable || words.contains(&flag) || ["-h", "--help"].contains(&flag);
+            assert!(is_listed, "commands.txt lacks {flag} of `{command}`");
         }
     }
 }

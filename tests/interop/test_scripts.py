@@ -1,0 +1,134 @@
+"""A script gets the same exit statuses and the same output from today's program as from release 0.2.0.
+
+Both programs run `SCRIPT` on a cluster of their own. Today's JSON may have more fields.
+"""
+
+import json
+import os
+import re
+import shutil
+import subprocess
+import unittest
+from pathlib import Path
+
+from support import PATIENCE_S, Cluster, eventually, get, listens, released
+
+# Each line is the status, how to compare the output, and the command. `=` compares the text, `#` the text
+# without its numbers and ids, `{` the fields of JSON with their types, and `-` nothing.
+SCRIPT = r"""
+0 = twostep client put a 1
+0 = printf blue | twostep client put app/colour
+0 = twostep client put app/empty ''
+0 = twostep client put app/colour red --if-value blue
+65 = twostep client put app/colour green --if-value blue
+0 = twostep client put app/owner ann --if-absent --ttl 1h30m
+65 = twostep client put app/owner bob --if-absent
+0 = twostep client get app/colour
+0 = twostep client get app/empty --fresh
+0 = twostep client get app/ --prefix
+0 { twostep client get app/colour --json
+0 { twostep client get app/ --prefix --json
+1 = twostep client get nothing
+0 = twostep client incr a
+65 = twostep client incr app/colour
+0 = twostep client del a
+0 = twostep client del app/ --prefix
+2 = twostep client get a --unknown
+2 = twostep client get a --timeout soon
+2 = twostep nothing
+78 = twostep client get a --cluster nowhere
+0 = twostep lock job -- echo mine
+7 = twostep lock job -- sh -c 'exit 7'
+127 = twostep lock job -- ./nothing
+69 = twostep lock job -- twostep lock job --wait 200ms -- echo second
+1 = twostep elect chief --show
+0 = twostep elect chief --value ann -- twostep elect chief --show
+0 = twostep barrier gate 1
+0 { twostep client put w 1 && { timeout 2 twostep watch w --json || true; }
+0 { timeout 2 twostep client follow --from oldest --json | head -n 1
+0 { curl -sf -H 'Idempotency-Key: k' -d tea $GATEWAY/order
+0 = curl -s -o /dev/null -w '%{http_code}' -H 'Idempotency-Key: k' -d coffee $GATEWAY/order
+0 { curl -s "$GATEWAY/order?from=what"
+0 = curl -s -o /dev/null -w '%{http_code}' "$GATEWAY/order?from=00000000-1.0"
+0 { curl -sNm 2 "$GATEWAY/order?from=oldest" | head -n 1
+0 - twostep client follow --proof proof
+0 { twostep check proof --json --id $(twostep cluster show | sed -n 's/^cluster //p')
+1 - twostep check nothing
+0 # twostep cluster show
+0 { twostep cluster show --json
+0 # twostep cluster clients list --cluster admin-0 | wc -l
+0 { twostep cluster clients list --json --cluster admin-0
+0 # twostep cluster snapshot --cluster admin-0 | tee decree
+0 # twostep backup saved --dir node-0 --decree $(cat decree) | grep -c .
+0 - twostep backup saved
+1 - twostep backup node-0
+0 - twostep restore saved --dir restored
+0 # twostep keygen new --cluster client-0/cluster.toml
+1 - twostep cluster set window=1 --yes --cluster admin-0
+0 { twostep status --json --dir .
+0 { twostep doctor --json --dir node-0 || true
+1 - twostep node --config node-0/config.toml
+0 { curl -sf $MIRROR/status
+0 # curl -sf $MIRROR/digest
+0 = for path in healthz readyz metrics nothing; do curl -s -o /dev/null -w '%{http_code} ' $MIRROR/$path; done
+0 = twostep client get w --mirror $MIRROR
+0 - twostep passive --store p --store q --store r init
+0 = twostep passive --store p --store q --store r append one
+0 { twostep passive --store p --store q --store r tail --json
+"""
+WITHOUT_NODES = r"""
+69 = twostep client put a 1 --timeout 1s
+69 = twostep client get a --timeout 1s
+1 - twostep status --dir .
+"""
+
+
+def typed_fields(value, prefix=""):
+    if isinstance(value, list):
+        return {one for item in value for one in typed_fields(item, f"{prefix}[]")}
+    if isinstance(value, dict):
+        return {one for name, item in value.items() for one in typed_fields(item, f"{prefix}.{name}")}
+    return set() if value is None else {(prefix, type(value).__name__.replace("float", "int"))}
+
+
+def shape(how, output):
+    if how == "{":
+        fields = typed_fields([json.loads(line) for line in output.splitlines()])
+        assert fields, "no JSON"
+        return fields
+    return {"=": output, "#": re.sub(r"\b[0-9a-f]*\d[0-9a-f]*\b", "N", output), "-": ""}[how]
+
+
+def transcript(program):
+    """For each line: the status that it names, the real one, and the shape of the output."""
+    with Cluster(program=released("0.2.0")) as cluster:
+        port = cluster.redis_port
+        for node in range(4):
+            cluster.start(f"node-{node}", f"{program} node --config config.toml")
+        cluster.wait_ready()
+        cluster.start("gateway", f"{program} gateway --cluster ../client-0 --http 127.0.0.1:{cluster.http_port}")
+        cluster.start("mirror", f"{program} mirror --cluster ../client-0 --dir . --ops 127.0.0.1:{port}")
+        eventually("both serve", lambda: listens(cluster.http_port) and get(port, "/readyz")[0] == 200)
+        variables = {"TWOSTEP_CLUSTER": "client-0", "GATEWAY": cluster.url, "MIRROR": f"127.0.0.1:{port}"}
+        variables["PATH"] = f"{Path(program).parent}:{os.environ['PATH']}"
+
+        def run(line):
+            status, how, command = line.split(" ", 2)
+            how_run = {"cwd": cluster.path, "env": os.environ | variables, "timeout": PATIENCE_S}
+            done = subprocess.run(["bash", "-c", command], input="", capture_output=True, text=True, **how_run)
+            return int(status), done.returncode, shape(how, done.stdout), done.stderr
+
+        results = {line: run(line) for line in SCRIPT.strip().splitlines()}
+        for node in range(4):
+            cluster.stop(f"node-{node}")
+        return results | {line: run(line) for line in WITHOUT_NODES.strip().splitlines()}
+
+
+class Scripts(unittest.TestCase):
+    def test_statuses_and_output_are_those_of_the_release(self):
+        old, new = transcript(released("0.2.0")), transcript(shutil.which("twostep"))
+        for line, (wanted, old_status, old_output, _) in old.items():
+            with self.subTest(line):
+                _, status, output, errors = new[line]
+                self.assertEqual((old_status, status), (wanted, wanted), errors)
+                self.assertEqual(output & old_output if isinstance(output, set) else output, old_output)

@@ -1,0 +1,67 @@
+"""What release 0.2.0 wrote serves today's gateways, mirrors and applications.
+
+`tests/processes/formats/README.md` says what the archive holds.
+"""
+
+import json
+import re
+import shutil
+import tarfile
+import unittest
+import urllib.request
+
+import redis
+from support import PATIENCE_S, ROOT, Cluster, eventually, free_port, get
+
+
+def unpack(cluster, folder):
+    """Puts a folder of the archive in the place of the cluster's own, with the cluster's ports."""
+    for old in filter(lambda path: path.is_dir(), list(cluster.path.iterdir())):
+        shutil.rmtree(old)
+    with tarfile.open(ROOT / "tests/processes/formats/0.2.0.tar.gz") as archive:
+        for member in archive:
+            first, _, member.name = member.name.partition("/")
+            member.linkname = member.linkname.partition("/")[2]
+            if first == folder and member.name:
+                archive.extract(member, cluster.path, filter="data")
+    for file in cluster.path.glob("*/cluster.toml"):
+        if file.parent.name != "backup":
+            ports = iter(range(cluster.base_port, cluster.base_port + 4))
+            file.write_text(re.sub(r"127\.0\.0\.1:\d+", lambda _, ports=ports: f"127.0.0.1:{next(ports)}", file.read_text()))
+    for node in range(4):
+        cluster.configure(node, "ops", f"127.0.0.1:{cluster.ops_port + node}")
+
+
+class Stored(unittest.TestCase):
+    def test_append_keys_hashes_sorted_sets_and_a_mirror(self):
+        with Cluster() as cluster:
+            unpack(cluster, "store")
+            cluster.start_nodes()
+            cluster.start_gateway()
+            for key, first in json.loads((cluster.path / "appended.json").read_text()).items():
+                request = urllib.request.Request(f"{cluster.url}/order", key.encode(), {"Idempotency-Key": key})
+                with urllib.request.urlopen(request, timeout=PATIENCE_S) as response:
+                    self.assertEqual(json.load(response), first | {"repeat": True})
+            with redis.Redis(port=cluster.redis_port, decode_responses=True) as store:
+                self.assertEqual(store.hgetall("hash"), {"first": "kept", "last": "kept"})
+                self.assertEqual(store.zrange("sorted", 0, -1, withscores=True), [("last", 4.5), ("first", 5.5)])
+                self.assertEqual(store.incr("counter"), 152)
+
+            port = free_port()
+            cluster.start("mirror", f"twostep mirror --cluster ../client-1 --dir . --ops 127.0.0.1:{port}")
+            digest = cluster.status(0)["status"]["digests"]["application"]
+            eventually("the mirror is current", lambda: digest in get(port, "/digest")[1])
+            self.assertEqual(cluster.run(f"twostep client get counter --mirror 127.0.0.1:{port}"), "152\n")
+
+    def test_an_application_and_its_backup(self):
+        def balances(cluster):
+            for node in range(4):
+                cluster.start(f"node-{node}", "bank node --config config.toml")
+            cluster.wait_ready()
+            return [int(cluster.run(f"bank client client-0 deposit {name} 1")) for name in ("ann", "bob")]
+
+        with Cluster() as cluster:
+            unpack(cluster, "bank")
+            self.assertEqual(balances(cluster), [71, 31])
+            with Cluster(make=f"restore {cluster.path}/backup") as restored:
+                self.assertEqual(balances(restored), [101, 1])
