@@ -38,6 +38,13 @@ pub fn unpack(archive: &str, folder: &str) -> TempDir {
     tar.args(["--strip-components=1", "-C"]).arg(dir.path());
     tar.arg(folder).current_dir(archives());
     assert!(tar.status().unwrap().success());
+    // Tests that share an archive must not share its operations ports.
+    for folder in dir.path().read_dir().unwrap() {
+        let file = folder.unwrap().path().join("config.toml");
+        if let Ok(text) = fs::read_to_string(&file) {
+            fs::write(file, text.replace("\nops = ", "\n# ops = ")).unwrap();
+        }
+    }
     dir
 }
 
