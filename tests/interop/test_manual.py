@@ -65,6 +65,8 @@ STARTS = {
         "The same bank in Python",
     ),
 }
+# An earlier manual prints its own number here.
+NEWEST_PROTOCOL = re.compile(r"(prints formats: protocol|prints version =) 2")
 PORTS = [6379, 26657, *range(26660, 26664), *range(27100, 27106), *range(27200, 27204)]
 
 
@@ -189,7 +191,7 @@ class Reader(unittest.TestCase):
                     shell.type(f"python - <<'END'\n{block.text}END\n")
                     continue
                 for command in block.commands():
-                    shell.type(command)
+                    shell.type(NEWEST_PROTOCOL.sub(r"\1 3", command))
         eventually("the ports are free again", lambda: not any(map(listens, PORTS)))
 
 

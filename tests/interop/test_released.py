@@ -1,4 +1,4 @@
-"""The routes, file keys, metrics and JSON fields of release 0.1.0 are still there, and its blocks open.
+"""The routes, file keys, metrics and JSON fields of all releases are still there, and the blocks of 0.1.0 open.
 
 `released.txt` has entries `PLACE: NAME NAME ...;`. They only grow. A nested field is `outer.inner`,
 and `a.b,c` stands for `a.b` and `a.c`.

@@ -61,7 +61,7 @@ SCRIPT = r"""
 0 # twostep cluster snapshot --cluster admin-0 | tee decree
 0 # twostep backup saved --dir node-0 --decree $(cat decree) | grep -c .
 0 - twostep backup saved
-1 - twostep backup node-0
+1 - twostep backup nothing
 0 - twostep restore saved --dir restored
 0 # twostep keygen new --cluster client-0/cluster.toml
 1 - twostep cluster set window=1 --yes --cluster admin-0
@@ -72,7 +72,7 @@ SCRIPT = r"""
 0 # curl -sf $MIRROR/digest
 0 = for path in healthz readyz metrics nothing; do curl -s -o /dev/null -w '%{http_code} ' $MIRROR/$path; done
 0 = twostep client get w --mirror $MIRROR
-0 - twostep passive --store p --store q --store r init
+0 - mkdir p q r && twostep passive --store p --store q --store r init
 0 = twostep passive --store p --store q --store r append one
 0 { twostep passive --store p --store q --store r tail --json
 """
@@ -93,9 +93,7 @@ def typed_fields(value, prefix=""):
 
 def shape(how, output):
     if how == "{":
-        fields = typed_fields([json.loads(line) for line in output.splitlines()])
-        assert fields, "no JSON"
-        return fields
+        return typed_fields([json.loads(line) for line in output.splitlines()])
     return {"=": output, "#": re.sub(r"\b[0-9a-f]*\d[0-9a-f]*\b", "N", output), "-": ""}[how]
 
 
@@ -131,4 +129,5 @@ class Scripts(unittest.TestCase):
             with self.subTest(line):
                 _, status, output, errors = new[line]
                 self.assertEqual((old_status, status), (wanted, wanted), errors)
+                self.assertNotEqual(old_output, set(), "no JSON")
                 self.assertEqual(output & old_output if isinstance(output, set) else output, old_output)

@@ -164,6 +164,10 @@ class FromSecondRelease(Upgrade, unittest.TestCase):
 
         def check():
             self.assertEqual(append(), first | {"repeat": True})
+            # A mirror is a replica: it follows the cluster up to the switch, and then needs the new program.
+            self.assertEqual(cluster.processes["old-mirror"].wait(PATIENCE_S), 1)
+            self.assertIn("the cluster needs protocol version 3", cluster.log("old-mirror"))
+            cluster.start("old-mirror", f"twostep mirror --cluster ../client-5 --dir . --ops 127.0.0.1:{port}")
             cluster.run("twostep client put last 1 --cluster client-0")
             for mirror in port, port + 1:
                 digest = cluster.status(0)["status"]["digests"]["application"]

@@ -1,4 +1,4 @@
-//! What release 0.1.0 offers to programs is still there (docs/upgrading.md).
+//! What releases offer to programs is still there (docs/upgrading.md).
 //!
 //! The lists only grow. `tests/interop/test_released.py` has those of routes, files and JSON.
 
