@@ -99,7 +99,8 @@ class Crates:
 
     def members(self, crate: str, item: Any, path: str) -> Iterator[str]:
         ((kind, inner),) = item["inner"].items()
-        is_closed, parts = "non_exhaustive" not in str(item["attrs"]), []
+        is_closed = "non_exhaustive" not in str(item["attrs"])
+        parts: list[str] = []
         if kind == "struct":
             parts, has_private = self.fields(crate, inner["kind"])
             is_closed &= not has_private
