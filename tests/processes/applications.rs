@@ -74,6 +74,8 @@ fn a_state_gets_a_new_type_at_the_switch_and_outlasts_restarts_before_and_after(
         Releases::new(List::<u8>::default()).then::<List<f64>>(twice)
     };
     let mut nodes = start_all(&net, old);
+    net.call(&net.client(0), "put a 1")
+        .refused("this needs the key-value store");
     assert_eq!(push(&net, 20), 20);
     nodes.truncate(2);
     nodes.extend((2..4).map(|node| Embedded::spawn(&net, node, new())));

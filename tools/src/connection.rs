@@ -6,9 +6,11 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use clap::Args;
 use twostep_engine::__private::{MachineKind, ask_machine};
+use twostep_engine::Freshness;
 use twostep_engine::client::{Client, ClientOptions, Session};
 use twostep_engine::configuration::Configuration;
 use twostep_engine::node::ClientFolder;
+use twostep_engine::store::key_value::{KeyValueReply, Operation};
 use twostep_engine::store::recipes::Store;
 use twostep_net::DriverChoice;
 
@@ -84,7 +86,8 @@ impl Connection {
     /// The same for the key-value store. It orders nothing in a cluster that runs none.
     pub fn with_store<T>(&self, work: impl AsyncFnOnce(&Store) -> Result<T>) -> Result<T> {
         self.connect(async |store, folder| {
-            check_store(machine(store.0.client(), folder))?;
+            let client = store.0.client();
+            check_store(client, machine(client, folder)).await?;
             work(store).await
         })
     }
@@ -125,14 +128,24 @@ pub fn machine(client: &Client, folder: &ClientFolder) -> Option<MachineKind> {
     )
 }
 
-/// A state machine that a program embeds may have the store inside.
-pub fn check_store(machine: Option<MachineKind>) -> Result<()> {
+/// Fails if the cluster, which runs `machine`, has no key-value store.
+pub async fn check_store(client: &Client, machine: Option<MachineKind>) -> Result<()> {
     match machine {
-        Some(kind @ (MachineKind::Null | MachineKind::Abci)) => {
+        None | Some(MachineKind::KeyValue) => Ok(()),
+        Some(MachineKind::Embedded) if may_wrap_store(client).await => Ok(()),
+        Some(kind) => {
             bail!(
                 "this needs the key-value store, but the cluster runs {kind}; nothing was ordered"
             )
         }
-        _ => Ok(()),
     }
+}
+
+/// An `Application` answers all that it cannot read with the store's bytes for "done". No store answers a read so.
+async fn may_wrap_store(client: &Client) -> bool {
+    let mut question = Vec::new();
+    Operation::Get { key: b"twostep" }.encode(&mut question);
+    let answer = client.try_read(question, Freshness::Stale).await;
+    let is_done = |reply: &[u8]| matches!(KeyValueReply::decode(reply), Ok(KeyValueReply::Done));
+    !matches!(answer, Ok(Some(answer)) if is_done(&answer.reply))
 }

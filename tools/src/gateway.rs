@@ -121,7 +121,8 @@ async fn serve(args: &GatewayArgs) -> Result<ExitCode> {
             "--empty-blocks: this needs an ABCI application, but the cluster runs {kind}"
         );
     }
-    let redis = match (redis, connection::check_store(machine)) {
+    let has_store = connection::check_store(sessions.client(), machine).await;
+    let redis = match (redis, has_store) {
         (Some(_), Err(why)) if http.is_none() => return Err(why.context("--redis")),
         (Some(listener), Err(why)) => {
             warn!("--redis: {why}");

@@ -83,7 +83,7 @@ impl<S: StateMachine> Mirror<S> {
         let advice = match kind {
             MachineKind::Abci => "name its address with --abci",
             MachineKind::Embedded => "give that state machine to `Mirror` in Rust",
-            _ => "run `twostep mirror` without --abci, in a folder of its own",
+            _ => "give `twostep mirror` an empty folder, and no --abci",
         };
         io::Error::other(format!(
             "{whose} {kind}, but this mirror would run {}; {advice}",

@@ -121,8 +121,13 @@ impl Case<'_> {
     /// Does what an error advises. False if it advises nothing.
     fn follow(&self, error: &str) -> bool {
         let folder = self.folder.path();
-        if error.contains("move the folder") {
-            remove(&folder.join(JOURNAL_FOLDER));
+        let removals = [
+            ("move the folder", JOURNAL_FOLDER),
+            ("move these snapshots away", "snapshots"),
+            ("or remove it: a good start", "state-machine.toml"),
+        ];
+        if let Some((_, name)) = removals.iter().find(|(advice, _)| error.contains(advice)) {
+            remove(&folder.join(name));
             return true;
         }
         let files = [CONFIG_FILE, CLUSTER_FILE, IDENTITY_FILE];

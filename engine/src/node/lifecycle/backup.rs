@@ -240,7 +240,10 @@ pub(crate) fn load_first_state<S: StateMachine>(
         .cluster()
         .configuration
         .check_spoken(executor.machine().release())?;
-    executor
-        .begin_with(backup.sealed)
-        .map_err(|error| BackupError::Unreadable(path, error))
+    executor.begin_with(backup.sealed).map_err(|why| {
+        let what = format!(
+            "this program cannot read the backup: {why}. Start the program, and the `state_machine`, that the old cluster ran"
+        );
+        FileError::whole(&path, what).into()
+    })
 }

@@ -65,10 +65,14 @@ impl MachineRecord {
         if matches!(path.try_exists(), Ok(false)) && !path.is_symlink() {
             return Ok(None);
         }
-        let text = file::read(&path)?;
+        let with_advice = |mut error: FileError| {
+            error.what += ". Correct this file, or remove it: a good start writes it again";
+            error
+        };
+        let text = file::read(&path).map_err(with_advice)?;
         if let Format {
             format: Some(found),
-        } = file::parse(&path, &text)?
+        } = file::parse(&path, &text).map_err(with_advice)?
             && found != FORMAT
         {
             let what = format!(
@@ -76,7 +80,7 @@ impl MachineRecord {
             );
             return Err(FileError::whole(&path, what));
         }
-        file::parse(&path, &text).map(Some)
+        file::parse(&path, &text).map(Some).map_err(with_advice)
     }
 
     pub fn save(&self, folder: &Path) -> Result<(), FolderError> {
