@@ -280,7 +280,7 @@ mod tests {
             let mut reply = Vec::new();
             program.undo().unwrap().savepoint();
             program.execute(&context, &[], &mut reply);
-            assert_eq!(reply, [11]);
+            assert_eq!(reply, [1, 11], "`Some(11)`");
             program.undo().unwrap().roll_back();
         }
     }
