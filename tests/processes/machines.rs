@@ -76,8 +76,6 @@ fn a_new_node_inherits_the_state_machine_and_the_retention_unless_it_is_told_oth
 #[test]
 fn a_restored_cluster_and_a_mirror_inherit_and_commands_of_the_store_order_nothing() {
     let testnet = Testnet::running(4, &format!("{SMALL} {ORDERING}"));
-    order_something(&testnet, 20);
-    let before = testnet.wait_equal(1)["executed"].clone();
     let redis = format!("gateway --redis 127.0.0.1:{}", base_port(1));
     for command in [
         "client put a 1",
@@ -90,7 +88,9 @@ fn a_restored_cluster_and_a_mirror_inherit_and_commands_of_the_store_order_nothi
             "this needs the key-value store, but the cluster runs the state machine `null`",
         );
     }
-    assert_eq!(testnet.wait_equal(1)["executed"], before);
+    // Before any client has worked: nobody waits for the decree that closes a session.
+    assert_eq!(testnet.wait_equal(1)["executed"], 0);
+    order_something(&testnet, 20);
     for _ in ["from the cluster", "from its folder"] {
         let mut mirror = Running::start(&testnet);
         mirror.wait_equal(&testnet, 1);
