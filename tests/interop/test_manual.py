@@ -31,7 +31,7 @@ NOT_RUN = [
     (
         "README.md",
         "cargo run",
-        "builds; .ci/run runs `dev` and the tests, and installs",
+        "builds; .ci/run runs `dev` and the tests; .ci/long installs",
     ),
     ("docs/embedding.md", "cargo build", "builds; `run` builds the same programs"),
     ("docs/embedding.md", "TWOSTEP=$PWD && cargo new", "needs a package registry"),
@@ -42,7 +42,7 @@ NOT_RUN = [
     ),
     ("docs/measuring.md", "cargo run", "builds; .ci/long tests the test network"),
     ("docs/measuring.md", "apt-get install", "needs a package registry, and builds"),
-    ("docs/measuring.md", "go run", "builds; .ci/run runs Porcupine"),
+    ("docs/measuring.md", "go run", "builds; .ci/long runs Porcupine"),
     ("docs/scale.md", "cargo run", "builds, and simulates for ten minutes"),
     ("deploy/README.md", "install target/dist", "needs a machine with systemd"),
     ("deploy/README.md", "twostep man /usr", "writes into the system's folders"),
