@@ -58,9 +58,8 @@ mod tests {
             .unwrap();
         let listening = UdpSocket::from(listening);
         let addr = listening.local_addr().unwrap();
-        // Connecting to a broadcast address is forbidden. Without any network there is no route to
-        // it.
-        let nobody = "255.255.255.255:9".parse().unwrap();
+        // Connecting to a broadcast address is forbidden. This one is the loopback network's.
+        let nobody = "127.255.255.255:9".parse().unwrap();
         let error = join(&listening, addr, nobody).unwrap_err();
         assert_ne!(error.kind(), io::ErrorKind::Interrupted);
         let error = interrupted_unless_shortage(error);
