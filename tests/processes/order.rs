@@ -71,10 +71,11 @@ impl Running {
     }
 
     pub fn wait_equal(&self, testnet: &Testnet, node: usize) {
-        let digests = &testnet.wait_equal(node)["digests"];
-        let own = eventually("the mirror is current", || {
-            self.get("/digest")
-                .filter(|own| own["decree"] == digests["decree"])
+        // Both move: nobody waits for the decree that closes the last session.
+        let (own, digests) = eventually("the mirror is current", || {
+            let digests = testnet.wait_equal(node)["digests"].take();
+            let own = self.get("/digest")?;
+            (own["decree"] == digests["decree"]).then_some((own, digests))
         });
         assert_eq!(own["application"], digests["application"]);
     }
