@@ -18,21 +18,25 @@ fn addresses(count: usize) -> Vec<SocketAddr> {
     held.iter().map(|one| one.local_addr().unwrap()).collect()
 }
 
-/// Starts the nodes in threads, which end with this process.
-fn start(mode: FaultModel, datagram_bytes: Option<usize>) -> (BaselineClient, Trace) {
+fn config(mode: FaultModel, datagram_bytes: Option<usize>) -> BaselineConfig {
     let record = |count| Trace::record(mode, 1, || Null, &[7; 64], count);
     let (trace, many) = (record(1), record(9));
     let configuration = in_memory::configuration(mode, 1);
     let t0 = Duration::from_millis(500);
-    let config = BaselineConfig {
+    BaselineConfig {
         addresses: addresses(trace.nodes),
         pattern: Pattern::new(&configuration, 4, t0, &trace, &many, 9),
-        trace: trace.clone(),
+        trace,
         driver: "auto".to_owned(),
         datagram_bytes,
         spin_us: 0,
         busy_poll: false,
-    };
+    }
+}
+
+/// Starts the nodes in threads, which end with this process.
+fn start(config: BaselineConfig) -> (BaselineClient, Trace) {
+    let trace = config.trace.clone();
     for node in 0..config.addresses.len() {
         let config = config.clone();
         thread::spawn(move || serve(&config, node).unwrap());
@@ -43,7 +47,7 @@ fn start(mode: FaultModel, datagram_bytes: Option<usize>) -> (BaselineClient, Tr
 #[test]
 fn the_baseline_replays_and_carries_load() {
     for mode in [FaultModel::Fab, FaultModel::Crash] {
-        let (mut client, trace) = start(mode, None);
+        let (mut client, trace) = start(config(mode, None));
         let by_nodes = trace.messages_count() as u64 - 1;
         let sent = |client: &BaselineClient| {
             let counters = client.counters().unwrap();
@@ -55,7 +59,7 @@ fn the_baseline_replays_and_carries_load() {
         assert!(replay.operations > 0 && replay.p50_us > 0, "{replay:?}");
         // Messages of the last operation may still be under way, and the counters are messages too.
         let least = by_nodes * (replay.operations - 1);
-        let most = by_nodes * replay.operations + 20;
+        let most = by_nodes * (replay.operations + replay.retries) + 20;
         let messages = after - before;
         assert!(
             (least..=most).contains(&messages),
@@ -79,7 +83,17 @@ fn the_baseline_replays_and_carries_load() {
 
 #[test]
 fn a_replay_over_datagrams_splits_what_is_larger_than_one() {
-    let (mut client, _) = start(FaultModel::Fab, Some(1200));
+    let (mut client, _) = start(config(FaultModel::Fab, Some(1200)));
     let replay = client.replay(Duration::from_millis(50)).unwrap();
     assert!(replay.operations > 0, "{replay:?}");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_load_without_answers_is_an_error_and_not_an_empty_report() {
+    let mut config = config(FaultModel::Crash, None);
+    config.pattern.reply = usize::MAX;
+    let (mut client, _) = start(config);
+    let error = client.load(1, Duration::from_millis(50)).unwrap_err();
+    assert_eq!(error.kind(), std::io::ErrorKind::TimedOut);
 }

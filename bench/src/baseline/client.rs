@@ -67,8 +67,11 @@ impl BaselineClient {
             measurement: Measurement::new(duration),
         };
         self.run(&mut replay)?;
+        let attempts = replay.number - self.operation;
         self.operation = replay.number;
-        replay.measurement.report()
+        let mut report = replay.measurement.report()?;
+        report.retries = attempts - report.operations;
+        Ok(report)
     }
 
     /// Keeps `in_flight` operations under way for `duration`, and waits for the last ones.
@@ -78,7 +81,6 @@ impl BaselineClient {
         let mut load = Load {
             config: &self.config,
             credits: in_flight,
-            in_flight,
             sent: VecDeque::new(),
             bundle: 0,
             answered_before: self.decree,
@@ -250,7 +252,6 @@ impl Role for Replay {
 struct Load<'a> {
     config: &'a BaselineConfig,
     credits: u32,
-    in_flight: u32,
     /// The bundles under way, oldest first: when each left, and its operations that have not ended.
     sent: VecDeque<(Instant, u32)>,
     bundle: u64,
@@ -302,18 +303,19 @@ impl Role for Load<'_> {
 
     fn on_turn(&mut self, links: &mut Links<'_>, now: Instant) {
         self.measurement.on_turn(now);
+        let mut due = 0;
         if self.retry_at().is_some_and(|at| at <= now) {
-            // No operation has ended for long: those under way were lost, and new ones replace them.
-            self.sent.clear();
-            self.credits = self.in_flight;
+            // No operation has ended for long, so those in flight count as lost. New ones replace
+            // them even after the end: otherwise a short measurement could report no operation.
+            due += self.sent.drain(..).map(|(_, open)| open).sum::<u32>();
         }
-        if self.measurement.is_over() {
-            return;
+        if !self.measurement.is_over() {
+            due += std::mem::take(&mut self.credits);
         }
         let pattern = &self.config.pattern;
-        while self.credits > 0 {
-            let operations = self.credits.min(pattern.bundle_max());
-            self.credits -= operations;
+        while due > 0 {
+            let operations = due.min(pattern.bundle_max());
+            due -= operations;
             self.bundle += 1;
             self.sent.push_back((now, operations));
             let (kind, count) = (MessageKind::Submit as u8, operations.to_le_bytes());
