@@ -13,6 +13,7 @@ pub use crate::execution::kind::MachineKind;
 use crate::node::backup::Backup;
 use crate::node::testnet::{self, TestnetError, TestnetPlan};
 use crate::node::{ClusterFile, NodeOptions};
+pub use crate::platform::{Entered, Next, Platform, Task, enter};
 use crate::{Mirror, StateMachine};
 
 /// What f+1 learners say that they run. It blocks for at most `patience`.

@@ -129,6 +129,7 @@ pub mod node;
 pub mod order;
 #[cfg(feature = "passive")]
 pub mod passive;
+mod platform;
 pub mod proof;
 #[cfg(feature = "store")]
 pub mod store;
