@@ -9,11 +9,12 @@ pub use twostep_protocol::__private::Rule;
 use crate::client::Cluster;
 use crate::configuration::Configuration;
 use crate::discovery::profile::Profile;
+pub use crate::disk::file_system::{Access, FileSystem, Metadata, Mounted, mount};
 pub use crate::execution::kind::MachineKind;
 use crate::node::backup::Backup;
 use crate::node::testnet::{self, TestnetError, TestnetPlan};
 use crate::node::{ClusterFile, NodeOptions};
-pub use crate::platform::{Entered, Next, Platform, Task, enter};
+pub use crate::platform::{Entered, Next, Platform, Task, enter, wall_clock};
 use crate::{Mirror, StateMachine};
 
 /// What f+1 learners say that they run. It blocks for at most `patience`.

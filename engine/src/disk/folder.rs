@@ -17,13 +17,14 @@
 use std::fmt::Debug;
 use std::fs;
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{FileExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock, RwLock, RwLockWriteGuard};
 
 use rustix::fs::{Advice, FallocateFlags, fadvise, fallocate, fstatvfs};
 use rustix::io::Errno;
 
+use super::file_system::{self, Access};
 use super::gradual_removal::remove_later;
 use super::uncached::{PAGE_BYTES, UncachedWriter, aligned};
 
@@ -60,6 +61,10 @@ pub trait File: Debug + Send + Sync {
     /// Makes the file `bytes` long, durably. It reads as zeros, and overwriting them needs no more space.
     /// After an error the file is useless.
     fn preallocate(&self, bytes: u64) -> io::Result<()>;
+    /// Cuts the file, or extends it with zeros. The length is durable after [`File::sync`].
+    fn set_len(&self, _bytes: u64) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
     /// Fills `bytes` from `offset` on. Fails with [`io::ErrorKind::UnexpectedEof`] at the end.
     fn read_at(&self, bytes: &mut [u8], offset: u64) -> io::Result<()>;
     /// Writes `bytes` from `offset` on. After an error, any part of them may have been written.
@@ -89,15 +94,15 @@ pub struct DiskFolder {
 
 impl DiskFolder {
     pub fn open(path: &Path) -> io::Result<Arc<dyn Folder>> {
-        DiskFolder::open_as(path, true)
+        file_system::with(|files| files.open_folder(path, true))
     }
 
     /// Opens files only to read them, so the folder may be on a read-only medium.
     pub fn open_to_read(path: &Path) -> io::Result<Arc<dyn Folder>> {
-        DiskFolder::open_as(path, false)
+        file_system::with(|files| files.open_folder(path, false))
     }
 
-    fn open_as(path: &Path, writable: bool) -> io::Result<Arc<dyn Folder>> {
+    pub(super) fn open_as(path: &Path, writable: bool) -> io::Result<Arc<dyn Folder>> {
         let handle = fs::File::open(path)?;
         if !handle.metadata()?.is_dir() {
             return Err(io::ErrorKind::NotADirectory.into());
@@ -112,21 +117,20 @@ impl DiskFolder {
     /// Creates the folder at `path` unless it exists, makes it durable in its parent, and opens it.
     /// Other users cannot read it: it holds what clients said.
     pub fn create(path: &Path) -> io::Result<Arc<dyn Folder>> {
-        match fs::DirBuilder::new().mode(0o700).create(path) {
+        match file_system::create_folder(path) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => close_to_others(path)?,
             created => created?,
         }
-        let parent = match path.parent() {
-            Some(parent) if parent != Path::new("") => parent,
-            _ => Path::new("."),
-        };
-        fs::File::open(parent)?.sync_all()?;
+        file_system::sync_folder(file_system::parent_of(path))?;
         DiskFolder::open(path)
     }
 }
 
 /// Takes all rights to a file or folder from other users, unless they have none.
 pub fn close_to_others(path: &Path) -> io::Result<()> {
+    if file_system::is_mounted() {
+        return Ok(());
+    }
     let mode = fs::metadata(path)?.permissions().mode();
     if mode & 0o077 == 0 {
         return Ok(());
@@ -136,19 +140,16 @@ pub fn close_to_others(path: &Path) -> io::Result<()> {
 
 impl Folder for DiskFolder {
     fn create(&self, name: &str) -> io::Result<Box<dyn File>> {
-        let mut options = fs::OpenOptions::new();
-        let options = options.read(true).write(true).create_new(true);
-        let options = options.mode(0o600);
-        Ok(Box::new(DiskFile::new(options.open(self.path.join(name))?)))
+        DiskFile::open(&self.path.join(name), Access::CreateNew)
     }
 
     fn open(&self, name: &str) -> io::Result<Box<dyn File>> {
-        let mut options = fs::OpenOptions::new();
-        let options = options.read(true).write(self.writable);
-        let file = options.open(self.path.join(name))?;
-        // It keeps its bytes if it is removed. A file system without locks never shrinks a file.
-        let _ = file.try_lock_shared();
-        Ok(Box::new(DiskFile::new(file)))
+        let access = if self.writable {
+            Access::Write
+        } else {
+            Access::Read
+        };
+        DiskFile::open(&self.path.join(name), access)
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
@@ -185,7 +186,7 @@ impl Folder for DiskFolder {
 }
 
 #[derive(Debug)]
-struct DiskFile {
+pub(super) struct DiskFile {
     file: fs::File,
     /// Reads and writes hold this lock, because an uncached write changes the flags of the handle.
     uncached: RwLock<UncachedWriter>,
@@ -193,12 +194,23 @@ struct DiskFile {
 }
 
 impl DiskFile {
-    fn new(file: fs::File) -> DiskFile {
-        DiskFile {
+    pub(super) fn open(path: &Path, access: Access) -> io::Result<Box<dyn File>> {
+        let file = fs::OpenOptions::new()
+            .read(true)
+            .write(access != Access::Read)
+            .create(access == Access::WriteOrCreate)
+            .create_new(access == Access::CreateNew)
+            .mode(0o600)
+            .open(path)?;
+        if access != Access::CreateNew {
+            // It keeps its bytes if it is removed. A file system without locks never shrinks a file.
+            let _ = file.try_lock_shared();
+        }
+        Ok(Box::new(DiskFile {
             file,
             uncached: RwLock::default(),
             durable: OnceLock::new(),
-        }
+        }))
     }
 
     fn lock(&self) -> RwLockWriteGuard<'_, UncachedWriter> {
@@ -229,6 +241,12 @@ impl File for DiskFile {
             offset += piece.len() as u64;
         }
         self.file.sync_all()
+    }
+
+    fn set_len(&self, bytes: u64) -> io::Result<()> {
+        let mut uncached = self.lock();
+        uncached.forget();
+        self.file.set_len(bytes)
     }
 
     fn read_at(&self, bytes: &mut [u8], offset: u64) -> io::Result<()> {

@@ -18,6 +18,8 @@ use std::{fs, io, thread};
 
 use rustix::fs::fstatvfs;
 
+use super::file_system;
+
 pub(super) const STEP_BYTES: u64 = 8 << 20;
 const STEP_EVERY: Duration = Duration::from_millis(50);
 /// Room is short below this. Bytes.
@@ -49,9 +51,10 @@ pub(crate) fn remove_now(path: &Path, hurries: impl Fn() -> bool) -> io::Result<
 
 /// Returns the file if it is large, and nobody else has it.
 pub(super) fn unlink(path: &Path) -> io::Result<Option<fs::File>> {
-    let file = fs::OpenOptions::new().write(true).open(path);
-    fs::remove_file(path)?;
-    Ok(file.ok().filter(|file| {
+    let is_real = !file_system::is_mounted();
+    let file = is_real.then(|| fs::OpenOptions::new().write(true).open(path));
+    file_system::remove_file(path)?;
+    Ok(file.and_then(Result::ok).filter(|file| {
         let is_last = |about: fs::Metadata| about.len() > STEP_BYTES && about.nlink() == 0;
         file.metadata().is_ok_and(is_last) && file.try_lock().is_ok()
     }))

@@ -3,6 +3,7 @@
 pub(crate) mod aside;
 pub(crate) mod direct;
 pub mod faults;
+pub(crate) mod file_system;
 pub mod folder;
 pub(crate) mod gradual_removal;
 pub mod memory;

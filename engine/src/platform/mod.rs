@@ -29,7 +29,7 @@ pub(crate) fn since(earlier: Instant) -> Duration {
     now().saturating_duration_since(earlier)
 }
 
-pub(crate) fn wall_clock() -> SystemTime {
+pub fn wall_clock() -> SystemTime {
     current().map_or_else(SystemTime::now, |platform| platform.wall_clock())
 }
 

@@ -35,6 +35,7 @@ pub mod client;
 pub mod describe;
 pub mod disk;
 pub mod factory;
+mod file_system;
 pub mod lesson;
 mod lies;
 pub mod membership;
