@@ -68,3 +68,48 @@ pub fn run_command(
 ) -> std::process::ExitCode {
     args.run_as(crate::node::Program::Command { speaks_abci }, 0, build)
 }
+
+/// The host of a node, for the simulator and for clusters in memory.
+pub mod host {
+    use std::path::Path;
+    use std::sync::Arc;
+
+    use twostep_crypto::Identity;
+
+    use crate::message::Birth;
+    pub use crate::node::host::execution::NodeExecutor;
+    pub use crate::node::host::hosted::Beginning;
+    pub use crate::node::host::ports::{Links, NextEpoch, Simulator};
+    pub use crate::node::host::replica_host::Host;
+    pub use crate::node::host::start::{Machines, Start, Surroundings};
+    pub use crate::node::lifecycle::restoration::Restoration;
+    use crate::node::setup::epochs::Epochs;
+    use crate::node::{ClusterFile, NodeConfig, NodeError, NodeOptions};
+    use crate::types::NodeId;
+
+    /// The configuration of a node whose cluster file, keys and options are in no file.
+    ///
+    /// # Errors
+    /// If the births in `folder` cannot be read, or the node is no member after them.
+    pub fn config(
+        folder: &Path,
+        first: ClusterFile,
+        identity: &Arc<Identity>,
+        options: NodeOptions,
+    ) -> Result<NodeConfig, NodeError> {
+        Ok(NodeConfig::of(folder, first, identity, options)?)
+    }
+
+    /// Fills the empty folder of a member. Without `options` it gets no journal.
+    ///
+    /// # Errors
+    /// Those of the disk.
+    pub fn found(
+        folder: &Path,
+        cluster: (&ClusterFile, &[Birth]),
+        node: NodeId,
+        options: Option<&NodeOptions>,
+    ) -> Result<(), NodeError> {
+        Epochs::found(folder, cluster, node, options)
+    }
+}

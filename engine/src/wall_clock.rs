@@ -6,6 +6,7 @@ use std::time::{Duration, SystemTime};
 
 use twostep_net::ClockOffset;
 
+use crate::platform;
 use crate::types::{Time, Timestamp};
 
 const READ_EVERY: Duration = Duration::from_millis(100);
@@ -46,7 +47,7 @@ impl WallClock {
             return None;
         }
         self.read_at = Some(now);
-        let clock = self.offset.apply(SystemTime::now());
+        let clock = self.offset.apply(platform::wall_clock());
         let clock = clock.duration_since(SystemTime::UNIX_EPOCH);
         let clock = Timestamp::NONE + clock.unwrap_or_default();
         let ahead = clock.0.saturating_sub(now.0);

@@ -9,7 +9,6 @@ use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::str::FromStr;
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::thread;
 
 use twostep_crypto::Party;
 
@@ -123,8 +122,7 @@ impl Lookups {
     pub fn start(&mut self, party: Party, address: Address) -> io::Result<u64> {
         let (sender, wake_up) = (self.sender.clone(), self.wake_up.clone());
         let lookup = self.started;
-        let thread = thread::Builder::new().name("name lookup".to_owned());
-        thread.spawn(move || {
+        crate::pinning::spawn_thread("name lookup", move || {
             let addresses = address.resolve();
             let found = Found {
                 party,

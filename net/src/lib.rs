@@ -50,6 +50,7 @@ pub mod mio;
 pub mod net;
 mod outbox;
 pub mod packet;
+mod pinning;
 mod poller;
 pub mod pool;
 pub mod public_pages;
@@ -81,3 +82,9 @@ pub use queue::WakeUp;
 pub use reactor::{NetError, Reactor, Service, free_address, pin, run_together};
 pub use refusal::{LinkDown, Refusal, Refused, RemoteEnd};
 pub use sleeper::Sleeper;
+
+/// For the other crates of twostep only. It may change in any release.
+#[doc(hidden)]
+pub mod __private {
+    pub use crate::pinning::spawn_thread;
+}

@@ -318,16 +318,5 @@ fn cannot_listen(addr: SocketAddr, source: io::Error) -> NetError {
 }
 
 pub fn pin(core: usize) -> Result<(), NetError> {
-    let mut cores = rustix::thread::CpuSet::new();
-    if core >= rustix::thread::CpuSet::MAX_CPU {
-        return Err(NetError::Pin {
-            core,
-            source: io::ErrorKind::InvalidInput.into(),
-        });
-    }
-    cores.set(core);
-    rustix::thread::sched_setaffinity(None, &cores).map_err(|error| NetError::Pin {
-        core,
-        source: error.into(),
-    })
+    crate::pinning::pin(core).map_err(|source| NetError::Pin { core, source })
 }

@@ -184,8 +184,7 @@ impl Discovery {
             .unwrap_or_default();
         let (known, transport) = (Arc::clone(&self.configuration), self.transport);
         let (at, answers, waker) = (address.clone(), self.answers.0.clone(), self.waker.clone());
-        let thread = thread::Builder::new().name("discovery".to_owned());
-        let started = thread.spawn(move || {
+        let started = crate::platform::spawn_thread("discovery", move || {
             let page = |page| pages::read_page(&at, transport, page, &std::mem::take(&mut note));
             let news = News::read(&known, page);
             // The loop may have ended meanwhile.

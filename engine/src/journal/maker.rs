@@ -4,17 +4,17 @@
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::mpsc::{
-    Receiver, RecvTimeoutError, SyncSender, TryRecvError, TrySendError, sync_channel,
-};
-use std::thread;
-use std::time::Duration;
+use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, sync_channel};
+use std::time::{Duration, Instant};
+
+use twostep_net::queue;
 
 use super::error::JournalError;
 use super::format::Owner;
 use super::retired::RetiredSegments;
 use super::segment::{self, RetiredSegment, Segment};
 use crate::disk::folder::Folder;
+use crate::platform::{self, Background, Next, Worker};
 
 /// The most tasks that wait for the thread.
 const TASKS_MAX: usize = 4;
@@ -22,10 +22,10 @@ const TASKS_MAX: usize = 4;
 /// refuse at once.
 const REST: Duration = Duration::from_millis(100);
 
-/// The handle of the thread. The thread ends when this is dropped.
+/// The writer's end of the queues to the thread.
 #[derive(Debug)]
 pub(super) struct Maker {
-    tasks: SyncSender<Task>,
+    tasks: queue::Sender<Task>,
     made: Receiver<io::Result<Spare>>,
     /// What [`Maker::has_made`] has found.
     found: Option<io::Result<Spare>>,
@@ -52,64 +52,32 @@ impl Maker {
         folder: Arc<dyn Folder>,
         owner: Owner,
         wake: impl Fn() + Send + 'static,
-    ) -> Result<Maker, JournalError> {
-        let (tasks, to_do) = sync_channel(TASKS_MAX);
+    ) -> Result<(Maker, Worker), JournalError> {
+        let background = Background::new("journal segments");
+        let (tasks, to_do) = queue::bounded(TASKS_MAX, background.waker());
         let (done, made) = sync_channel(TASKS_MAX);
         let retired_bytes = Arc::new(AtomicU64::new(0));
-        let mut retired = RetiredSegments::new(Arc::clone(&folder), Arc::clone(&retired_bytes));
-        let work = move || {
-            while let Ok(task) = to_do.recv() {
-                match task {
-                    Task::Make { number, length } => {
-                        let recycled = retired.recycle(owner, number, length);
-                        let is_recycled = recycled.is_some();
-                        let create = || segment::create(&*folder, owner, number, length);
-                        let segment = recycled.map_or_else(create, Ok);
-                        let segment = segment.map(|segment| Spare {
-                            segment,
-                            is_recycled,
-                        });
-                        let segment = segment.map_err(|error| match error {
-                            JournalError::Io { source, .. } => source,
-                            other => io::Error::other(other),
-                        });
-                        if segment.is_err() {
-                            thread::sleep(REST);
-                        }
-                        if done.send(segment).is_err() {
-                            return;
-                        }
-                        wake();
-                    }
-                    Task::Retire(segments) => retired.add(segments),
-                }
-            }
-        };
-        let thread = thread::Builder::new().name("journal segments".to_owned());
-        thread.spawn(work).map_err(JournalError::Thread)?;
-        Ok(Maker {
+        let worker = background.start(MakerTask {
+            retired: RetiredSegments::new(Arc::clone(&folder), Arc::clone(&retired_bytes)),
+            folder,
+            owner,
+            to_do,
+            done,
+            wake,
+            resting: None,
+        });
+        let maker = Maker {
             tasks,
             made,
             found: None,
             retired_bytes,
-        })
+        };
+        Ok((maker, worker.map_err(JournalError::Thread)?))
     }
 
     /// Requests a segment; false if too many tasks wait.
     pub fn ask(&self, number: u64, length: u64) -> bool {
-        self.tasks.try_send(Task::Make { number, length }).is_ok()
-    }
-
-    /// The next segment, or why it cannot be created, if that is known within `patience`.
-    pub fn wait(&mut self, patience: Duration) -> Option<io::Result<Spare>> {
-        if self.found.is_some() {
-            return self.found.take();
-        }
-        match self.made.recv_timeout(patience) {
-            Ok(made) => Some(made),
-            Err(RecvTimeoutError::Timeout) => None,
-            Err(RecvTimeoutError::Disconnected) => Some(Err(ended())),
-        }
+        self.tasks.send(Task::Make { number, length }).is_ok()
     }
 
     pub fn has_made(&mut self) -> bool {
@@ -133,7 +101,7 @@ impl Maker {
         let bytes = segments.iter().map(|segment| segment.length).sum();
         self.retired_bytes.fetch_add(bytes, Ordering::Relaxed);
         let task = Task::Retire(std::mem::take(segments));
-        if let Err(TrySendError::Full(Task::Retire(back))) = self.tasks.try_send(task) {
+        if let Err(queue::SendError::Full(Task::Retire(back))) = self.tasks.send(task) {
             self.retired_bytes.fetch_sub(bytes, Ordering::Relaxed);
             *segments = back;
         }
@@ -145,14 +113,68 @@ impl Maker {
     }
 }
 
+struct MakerTask<W> {
+    folder: Arc<dyn Folder>,
+    owner: Owner,
+    retired: RetiredSegments,
+    to_do: queue::Receiver<Task>,
+    done: SyncSender<io::Result<Spare>>,
+    wake: W,
+    /// When the writer hears of this failure.
+    resting: Option<(Instant, io::Error)>,
+}
+
+impl<W: Fn() + Send + 'static> platform::Task for MakerTask<W> {
+    fn turn(&mut self, now: Instant, is_stopping: bool) -> Next {
+        if is_stopping {
+            return Next::Never;
+        }
+        if let Some((_, error)) = self.resting.take_if(|(until, _)| *until <= now) {
+            self.answer(Err(error));
+        }
+        if let Some((until, _)) = self.resting {
+            return Next::At(until);
+        }
+        match self.to_do.receive() {
+            Some(Task::Make { number, length }) => match self.make(number, length) {
+                Ok(spare) => self.answer(Ok(spare)),
+                Err(error) => self.resting = Some((platform::now() + REST, error)),
+            },
+            Some(Task::Retire(segments)) => self.retired.add(segments),
+            None => return Next::WhenWoken,
+        }
+        Next::Now
+    }
+}
+
+impl<W: Fn()> MakerTask<W> {
+    fn make(&mut self, number: u64, length: u64) -> io::Result<Spare> {
+        let recycled = self.retired.recycle(self.owner, number, length);
+        let is_recycled = recycled.is_some();
+        let create = || segment::create(&*self.folder, self.owner, number, length);
+        match recycled.map_or_else(create, Ok) {
+            Ok(segment) => Ok(Spare {
+                segment,
+                is_recycled,
+            }),
+            Err(JournalError::Io { source, .. }) => Err(source),
+            Err(other) => Err(io::Error::other(other)),
+        }
+    }
+
+    fn answer(&self, made: io::Result<Spare>) {
+        // The writer asks for one segment at a time, so this fails only after its end.
+        let _ = self.done.try_send(made);
+        (self.wake)();
+    }
+}
+
 fn ended() -> io::Error {
     io::Error::other("the thread that creates segments has ended")
 }
 
 #[cfg(test)]
 mod tests {
-    use std::time::Instant;
-
     use twostep_crypto::{ClusterId, Epoch, NodeId};
 
     use super::*;
@@ -173,12 +195,14 @@ mod tests {
             epoch: Epoch(0),
             node: NodeId(0),
         };
-        let mut maker = Maker::start(folder, owner, || {}).unwrap();
+        let (wake, woken) = std::sync::mpsc::channel();
+        let (mut maker, _worker) =
+            Maker::start(folder, owner, move || wake.send(()).unwrap()).unwrap();
         let begun = Instant::now();
         for _ in 0..3 {
             assert!(maker.ask(1, 1 << 20));
-            let refused = maker.wait(Duration::from_secs(10)).expect("an answer");
-            assert!(refused.is_err());
+            woken.recv_timeout(Duration::from_secs(10)).unwrap();
+            assert!(maker.take().expect("an answer").is_err());
         }
         assert!(begun.elapsed() >= 3 * REST, "{:?}", begun.elapsed());
     }

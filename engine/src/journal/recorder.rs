@@ -16,21 +16,21 @@
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::sync_channel;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use tracing::warn;
-use twostep_net::{Idle, Net, Sleeper, WakeUp, queue};
+use twostep_net::{Net, WakeUp, queue};
 
 use super::error::JournalError;
 use super::in_ring::RingWriter;
 use super::maker::{Maker, Spare};
 use super::opened::Journal;
 use super::shared::{Chunk, JournalStats, Shared, body_bytes};
-use super::writer::{Pending, Writer};
+use super::writer::{Pending, Writer, WriterTask};
 use crate::disk::faults::DiskFaultHandle;
 use crate::machine::JournalState;
 use crate::message::record::Record;
+use crate::platform::{self, Background, Worker};
 use crate::types::{Decree, RecordSeq};
 
 /// The most chunks that wait for the writer.
@@ -54,8 +54,8 @@ pub struct Recorder {
     /// The last record that the node knows to be durable.
     told: RecordSeq,
     state: JournalState,
-    waker: WakeUp,
-    thread: Option<JoinHandle<()>>,
+    writer: Worker,
+    maker: Worker,
     /// The mutex only makes the recorder `Sync`.
     ring: Mutex<RingWriter>,
     ring_deadline: Option<Instant>,
@@ -74,15 +74,16 @@ impl Recorder {
         quota_bytes: u64,
     ) -> Result<Recorder, JournalError> {
         let shared = Arc::new(Shared::new());
-        let sleeper = Sleeper::new(Idle::default());
-        let waker = sleeper.waker();
+        let background = Background::new("journal");
+        let waker = background.waker();
         let (to_writer, chunks) =
             queue::bounded_both(CHUNKS_MAX, waker.clone(), loop_waker.clone());
         // Nobody waits for empty chunks, so nobody is woken.
         let (back, spent) = queue::bounded(CHUNKS_MAX, WakeUp::new(|| {}));
         let (folder, owner) = (journal.folder(), journal.owner());
-        let wakers = [waker.clone(), loop_waker.clone()];
-        let maker = Maker::start(folder, owner, move || wakers.iter().for_each(WakeUp::wake))?;
+        let wakers = [waker, loop_waker.clone()];
+        let (maker, making) =
+            Maker::start(folder, owner, move || wakers.iter().for_each(WakeUp::wake))?;
         let retired = journal.retired().to_vec();
         let (appender, spare) = journal.into_appender();
         let writer = Box::new(Writer {
@@ -101,10 +102,7 @@ impl Recorder {
             retired,
         });
         let ((to_loop, from_thread), (to_thread, from_loop)) = (sync_channel(1), sync_channel(1));
-        let thread = thread::Builder::new().name("journal".to_owned());
-        let thread = thread
-            .spawn(move || writer.run(sleeper, &to_loop, &from_loop))
-            .map_err(JournalError::Thread)?;
+        let writing = background.start(WriterTask::new(writer, to_loop, from_loop));
         Ok(Recorder {
             chunk: Chunk::new(),
             to_writer,
@@ -112,8 +110,8 @@ impl Recorder {
             shared,
             told: RecordSeq(0),
             state: JournalState::Ok,
-            waker,
-            thread: Some(thread),
+            writer: writing.map_err(JournalError::Thread)?,
+            maker: making,
             ring: Mutex::new(RingWriter::new(from_thread, to_thread)),
             ring_deadline: None,
             faults: None,
@@ -158,7 +156,7 @@ impl Recorder {
     /// The node waits for the records up to `seq`, so none of them may wait for later ones.
     pub fn hurry(&self, seq: RecordSeq) {
         if self.shared.awaited.fetch_max(seq.0, Ordering::Relaxed) < seq.0 {
-            self.waker.wake();
+            self.writer.wake();
         }
     }
 
@@ -220,10 +218,10 @@ impl Recorder {
     /// be shifted.
     pub fn state(&self) -> JournalState {
         // The writer ends before the recorder only if it panicked.
-        if self.thread.as_ref().is_some_and(JoinHandle::is_finished) {
+        if self.writer.has_ended() {
             return JournalState::Failed;
         }
-        self.shared.state(Instant::now())
+        self.shared.state(platform::now())
     }
 
     /// Whether the host may take input that can lead to records.
@@ -254,24 +252,19 @@ impl Recorder {
 impl Drop for Recorder {
     fn drop(&mut self) {
         self.hand_over();
-        self.shared.stopping.store(true, Ordering::Release);
-        self.waker.wake();
-        let Some(thread) = self.thread.take() else {
-            return;
+        let (begun, ring) = (platform::now(), &mut self.ring);
+        // The thread may lend the writer once more before it sees that it must stop.
+        let close = || {
+            ring.get_mut()
+                .unwrap_or_else(PoisonError::into_inner)
+                .close()
         };
-        let until = Instant::now() + ENDS_WITHIN;
-        while !thread.is_finished() {
-            // The thread may lend the writer once more before it sees the flag.
-            self.ring().close();
-            if Instant::now() > until {
-                warn!(
-                    "the journal's disk does not respond: the last records are lost, as in a power cut"
-                );
-                return;
-            }
-            thread::sleep(Duration::from_millis(1));
+        if !self.writer.stop_within(ENDS_WITHIN, close) {
+            warn!(
+                "the journal's disk does not respond: the last records are lost, as in a power cut"
+            );
         }
-        // The thread returns nothing, and a panic was reported when it happened.
-        let _ = thread.join();
+        self.maker
+            .stop_within(ENDS_WITHIN.saturating_sub(platform::since(begun)), || {});
     }
 }

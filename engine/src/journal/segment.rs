@@ -155,7 +155,9 @@ fn salt(number: u64) -> io::Result<u64> {
         // It never has the file of another one.
         return Ok(0);
     }
-    getrandom::u64().map_err(|error| io::Error::other(error.to_string()))
+    let mut salt = [0; 8];
+    crate::platform::fill_random(&mut salt).map_err(|error| io::Error::other(error.to_string()))?;
+    Ok(u64::from_le_bytes(salt))
 }
 
 /// Opens a segment of `owner`, checks its header, and reads the whole file into `bytes`.

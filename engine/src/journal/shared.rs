@@ -12,6 +12,7 @@ use super::record;
 use crate::disk::lock;
 use crate::machine::JournalState;
 use crate::message::record::Record;
+use crate::platform;
 use crate::types::{Decree, RecordSeq};
 
 /// Records on their way to the writer.
@@ -48,7 +49,6 @@ pub(super) struct Shared {
     pub waiting_bytes: AtomicUsize,
     /// Nobody needs the decrees up to this one.
     pruned: AtomicU64,
-    pub stopping: AtomicBool,
     /// Whether the loop can write through its ring.
     pub has_ring: AtomicBool,
     pub low_space: AtomicBool,
@@ -75,7 +75,7 @@ impl Shared {
     pub fn new() -> Shared {
         let syncs = Histogram::new_with_bounds(1, SYNC_NS_MAX, 2).expect("bounds of a histogram");
         Shared {
-            began: Instant::now(),
+            began: platform::now(),
             durable: AtomicU64::new(0),
             awaited: AtomicU64::new(0),
             trouble: AtomicU8::new(OK),
@@ -83,7 +83,6 @@ impl Shared {
             waiting_records: AtomicUsize::new(0),
             waiting_bytes: AtomicUsize::new(0),
             pruned: AtomicU64::new(0),
-            stopping: AtomicBool::new(false),
             has_ring: AtomicBool::new(false),
             low_space: AtomicBool::new(false),
             on_reserve: AtomicBool::new(false),
@@ -112,10 +111,6 @@ impl Shared {
 
     pub fn set_pruned(&self, decree: Decree) {
         self.pruned.fetch_max(decree.0, Ordering::Relaxed);
-    }
-
-    pub fn is_stopping(&self) -> bool {
-        self.stopping.load(Ordering::Acquire)
     }
 
     /// The writer begins to use the disk.

@@ -27,11 +27,10 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, SyncSender};
-use std::thread;
 use std::time::{Duration, Instant};
 
 use tracing::{info, warn};
-use twostep_net::{FileWrite, Sleeper, WakeUp, queue};
+use twostep_net::{FileWrite, WakeUp, queue};
 
 pub use self::space::RESERVED_SEGMENTS;
 use super::appender::{Appender, NoRoom};
@@ -39,6 +38,7 @@ use super::maker::{Maker, Spare};
 use super::record;
 use super::segment::RetiredSegment;
 use super::shared::{Chunk, Shared, body_bytes};
+use crate::platform::{self, Next, Task};
 use crate::types::RecordSeq;
 
 /// A group of this length takes no further chunk. Bytes.
@@ -88,6 +88,10 @@ pub(super) struct Pending {
     begun: Option<(Instant, usize)>,
     /// How long it took.
     took: Duration,
+    /// The next attempt, after an error.
+    retry_at: Option<Instant>,
+    /// Since when records wait for the next segment.
+    lacks_segment_since: Option<Instant>,
 }
 
 /// When the next write is due.
@@ -97,74 +101,121 @@ pub(super) enum Due {
     Never,
 }
 
-/// The node stops, and the remaining records are lost.
-struct Stopped;
+/// Why the writer cannot continue in this turn.
+enum Blocked {
+    /// The error was reported.
+    Failed,
+    /// The maker has not made the next segment yet.
+    LacksSegment,
+}
 
-impl Writer {
-    /// Works until the node stops and everything is durable, or cannot become so. Lends itself to a
-    /// loop with a ring whenever that can do the work.
-    pub fn run(
-        mut self: Box<Self>,
-        mut sleeper: Sleeper,
-        to_loop: &SyncSender<Box<Writer>>,
-        from_loop: &Receiver<Box<Writer>>,
-    ) {
-        self.report();
-        loop {
-            let now = Instant::now();
-            let Ok(due) = self.turn(now) else { return };
-            if self.shared.has_ring.load(Ordering::Relaxed)
-                && !self.shared.is_stopping()
-                && !self.has_chores()
-                && self.appender.can_write_apart()
-            {
-                let loop_waker = self.loop_waker.clone();
-                let lent = to_loop.send(self).ok().map(|()| loop_waker.wake());
-                match lent.and_then(|()| from_loop.recv().ok()) {
-                    Some(back) => self = back,
-                    None => return,
-                }
-                continue;
-            }
-            match due {
-                Due::Now => {}
-                Due::At(at) => sleeper.wait(now, false, Some(at)),
-                Due::Never => sleeper.wait(now, false, None),
-            }
+/// Works until the node stops and everything is durable, or cannot become so. Lends the writer to a
+/// loop with a ring whenever that can do the work.
+pub(super) struct WriterTask {
+    writer: Option<Box<Writer>>,
+    to_loop: SyncSender<Box<Writer>>,
+    from_loop: Receiver<Box<Writer>>,
+    /// A node that stops waits this long for a segment.
+    gives_up_at: Option<Instant>,
+}
+
+impl WriterTask {
+    pub fn new(
+        writer: Box<Writer>,
+        to_loop: SyncSender<Box<Writer>>,
+        from_loop: Receiver<Box<Writer>>,
+    ) -> WriterTask {
+        writer.report();
+        WriterTask {
+            writer: Some(writer),
+            to_loop,
+            from_loop,
+            gives_up_at: None,
         }
     }
 
-    /// One turn of the thread. Returns when the next one is due.
-    fn turn(&mut self, now: Instant) -> Result<Due, Stopped> {
-        // The flag is read before the queue, so the last turn sees all records.
-        let stopping = self.shared.is_stopping();
+    /// Blocks until the loop gives the writer back. A task that slept would be woken for each chunk.
+    fn lend(&mut self) -> Option<Box<Writer>> {
+        let writer = self.writer.take()?;
+        let loop_waker = writer.loop_waker.clone();
+        self.to_loop.send(writer).ok()?;
+        loop_waker.wake();
+        self.from_loop.recv().ok()
+    }
+}
+
+impl Task for WriterTask {
+    fn turn(&mut self, now: Instant, is_stopping: bool) -> Next {
+        let Some(writer) = &mut self.writer else {
+            return Next::Never;
+        };
+        if let Some(at) = writer
+            .pending
+            .retry_at
+            .filter(|at| now < *at && !is_stopping)
+        {
+            return Next::At(at);
+        }
+        match writer.turn(now, is_stopping) {
+            Ok(_) if !is_stopping && writer.fits_ring() => {
+                self.writer = self.lend();
+                Next::Now
+            }
+            Ok(next) => next,
+            Err(Blocked::Failed) if is_stopping => Next::Never,
+            Err(Blocked::Failed) => {
+                Next::At(*writer.pending.retry_at.insert(platform::now() + RETRY))
+            }
+            Err(Blocked::LacksSegment) if is_stopping => {
+                match *self.gives_up_at.get_or_insert(now + RETRY) {
+                    at if now < at => Next::At(at),
+                    _ => Next::Never,
+                }
+            }
+            // Nobody wakes the writer when old segments become useless.
+            Err(Blocked::LacksSegment) => Next::At(now + RETRY),
+        }
+    }
+}
+
+impl Writer {
+    fn fits_ring(&mut self) -> bool {
+        self.shared.has_ring.load(Ordering::Relaxed)
+            && !self.has_chores()
+            && self.appender.can_write_apart()
+    }
+
+    /// One turn of the task. Returns when the next one is due.
+    fn turn(&mut self, now: Instant, is_stopping: bool) -> Result<Next, Blocked> {
+        if self.pending.retry_at.take().is_some() {
+            self.commit()?;
+        }
         let mut begun_at = None;
         while self.encode(now).is_err() {
             let fitted = begun_at.replace(self.pending.seq) != Some(self.pending.seq);
             assert!(fitted, "a segment has room for the largest record");
             self.commit()?;
-            self.begin_segment()?;
+            self.begin_segment(now)?;
         }
-        if stopping {
+        if is_stopping {
             self.appender.mark();
         }
         let due = self.due(now);
-        if self.appender.buffered() > 0 && (stopping || matches!(due, Due::Now)) {
+        if self.appender.buffered() > 0 && (is_stopping || matches!(due, Due::Now)) {
             self.commit()?;
-            self.tend();
-            return Ok(Due::Now);
+            self.tend()?;
+            return Ok(Next::Now);
         }
-        self.tend();
-        match self.due(now) {
-            _ if !self.chunks.is_empty() => Ok(Due::Now),
-            Due::Never if stopping => Err(Stopped),
-            _ if stopping => Ok(Due::Now),
+        self.tend()?;
+        Ok(match self.due(now) {
+            _ if !self.chunks.is_empty() => Next::Now,
+            Due::Never if is_stopping => Next::Never,
+            Due::At(at) if !is_stopping => Next::At(at),
+            Due::Now | Due::At(_) => Next::Now,
             // Nobody wakes the writer when old segments become useless.
-            Due::Never if self.shared.on_reserve.load(Ordering::Relaxed) => {
-                Ok(Due::At(now + RETRY))
-            }
-            due => Ok(due),
-        }
+            Due::Never if self.shared.on_reserve.load(Ordering::Relaxed) => Next::At(now + RETRY),
+            Due::Never => Next::WhenWoken,
+        })
     }
 
     /// Encodes the records that wait, up to a full group.
@@ -239,18 +290,16 @@ impl Writer {
         succeeded
     }
 
-    /// Makes all encoded records durable, and retries until that succeeds.
-    fn commit(&mut self) -> Result<(), Stopped> {
-        let (begun, has_records) = (Instant::now(), self.pending.records > 0);
+    /// Makes all encoded records durable.
+    fn commit(&mut self) -> Result<(), Blocked> {
+        let (begun, has_records) = (platform::now(), self.pending.records > 0);
         if self.appender.buffered() == 0 {
             return Ok(());
         }
         self.pending.begun = Some((begun, self.appender.buffered()));
         self.shared.begin(begun);
-        while let Err(error) = self.appender.commit() {
-            self.trouble(&error, "cannot write the journal")?;
-            self.shared.begin(Instant::now());
-        }
+        let committed = self.appender.commit();
+        committed.map_err(|error| self.trouble(&error, "cannot write the journal"))?;
         self.on_durable();
         if has_records {
             self.loop_waker.wake();
@@ -263,7 +312,7 @@ impl Writer {
         self.relief();
         let (shared, pending) = (&self.shared, &mut self.pending);
         let (begun, bytes) = pending.begun.expect("a write has begun");
-        pending.took = begun.elapsed();
+        pending.took = platform::since(begun);
         let mut stats = shared.stats();
         let took = u64::try_from(pending.took.as_nanos()).unwrap_or(u64::MAX);
         stats.syncs.saturating_record(took);
@@ -280,18 +329,13 @@ impl Writer {
         (pending.urgent, pending.since) = (false, None);
     }
 
-    /// Reports an error and waits for the next attempt, unless the node stops.
-    fn trouble(&mut self, error: &io::Error, what: &str) -> Result<(), Stopped> {
+    fn trouble(&mut self, error: &io::Error, what: &str) -> Blocked {
         if self.shared.fails(error, what) {
             warn!("{what}: {error}; the node will retry until it works");
             self.loop_waker.wake();
         }
-        if self.shared.is_stopping() {
-            return Err(Stopped);
-        }
         self.shared.end();
-        thread::sleep(RETRY);
-        Ok(())
+        Blocked::Failed
     }
 
     fn relief(&mut self) {

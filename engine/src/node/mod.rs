@@ -6,10 +6,10 @@
 //!  links ◄──► event loop { replica, session table, state machine } ◄── queue ◄── control.sock
 //! ```
 //!
-//! With one lane, everything runs in one loop on one thread. With `--lanes N`, N loops share the
+//! With one lane, one loop has the links, orders and executes. With `--lanes N`, N loops share the
 //! links, one orders and one executes.
 //!
-//! The sources are in `setup/`, `observe/`, `lifecycle/`, `host/`, `lanes/` and `program/`. Each uses only those before it.
+//! The sources are in `setup/`, `observe/`, `order/`, `lifecycle/`, `links/`, `host/`, `lanes/` and `program/`. Each uses only those before it.
 //!
 //! | module | what |
 //! |---|---|
@@ -66,18 +66,18 @@ use crate::journal::{JournalError, start_without};
 use crate::protocol::RestoreError;
 
 mod builder;
-mod host;
+pub(crate) mod host;
 mod lanes;
-mod lifecycle;
-mod observe;
-mod order;
+pub(crate) mod lifecycle;
+mod links;
+pub(crate) mod observe;
+pub(crate) mod order;
 #[cfg(feature = "program")]
 pub mod program;
-mod setup;
+pub(crate) mod setup;
 
 pub use builder::NodeBuilder;
-pub use host::descriptors::raise_limit as raise_descriptor_limit;
-pub use host::replica_host::Hosted;
+pub use host::hosted::Hosted;
 pub use host::report::cpu_seconds;
 #[cfg(feature = "ops")]
 pub(crate) use host::report::resident_bytes;
@@ -86,6 +86,7 @@ pub use lifecycle::durable::StatePlace;
 pub(crate) use lifecycle::inheritance::Program;
 pub use lifecycle::newcomer::Newcomer;
 pub use lifecycle::{backup, durable, migration, testnet};
+pub use links::descriptors::raise_limit as raise_descriptor_limit;
 pub use observe::control::OPS_CONNECTIONS_MAX;
 #[cfg(feature = "ops")]
 pub use observe::ops;
@@ -150,8 +151,6 @@ pub struct Node {
     work: Box<dyn FnOnce() -> Result<(), NodeError>>,
     identification: host::replica_host::Identification,
     stopper: Stopper,
-    _order: order::OrderThreads,
-    _snapshots: host::snapshots::SnapshotsThread,
     _control: observe::control::Server,
     _lock: setup::folder::FolderLock,
 }

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
+use twostep_net::__private::spawn_thread;
 use twostep_net::{Idle, Sleeper, WakeUp};
 
 use super::simulated::{Next, Task, current};
@@ -178,12 +179,4 @@ impl Drop for Worker {
             super::wait_until(|| self.has_ended(), join);
         }
     }
-}
-
-/// Starts a thread for work that has no simulated form, because it uses sockets.
-pub(crate) fn spawn_thread<T: Send + 'static>(
-    name: &str,
-    work: impl FnOnce() -> T + Send + 'static,
-) -> io::Result<JoinHandle<T>> {
-    thread::Builder::new().name(name.to_owned()).spawn(work)
 }

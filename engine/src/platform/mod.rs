@@ -13,9 +13,13 @@
 mod background;
 mod simulated;
 
+use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant, SystemTime};
 
-pub(crate) use self::background::{Background, Worker, spawn_thread};
+/// For work that has no simulated form, because it uses sockets.
+pub(crate) use twostep_net::__private::spawn_thread;
+
+pub(crate) use self::background::{Background, Worker};
 use self::simulated::current;
 pub use self::simulated::{Entered, Next, Platform, Task, enter};
 
@@ -52,4 +56,17 @@ pub(crate) fn wait_until(mut is_ready: impl FnMut() -> bool, block: impl FnOnce(
         Some(platform) => platform.run_until(&mut is_ready),
         None => block(),
     }
+}
+
+/// Waits for the next item that background work sends. None if that has ended.
+pub(crate) fn receive<T>(receiver: &Receiver<T>) -> Option<T> {
+    let Some(platform) = current() else {
+        return receiver.recv().ok();
+    };
+    let mut item = None;
+    platform.run_until(&mut || {
+        item = item.take().or_else(|| receiver.try_recv().ok());
+        item.is_some()
+    });
+    item
 }

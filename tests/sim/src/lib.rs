@@ -2,7 +2,8 @@
 //!
 //! To test a state machine of your own, you need only [`simulate`] and [`Random`].
 //!
-//! A [`world::World`] runs the same replicas, executors and client cores as a real node. The seed
+//! A [`world::World`] runs the host of a real node, with its journal and its other files, and the
+//! cores of real clients. The seed
 //! determines its links, disks and clocks. Every message passes through the wire codec. After every
 //! step, [`checkers`] judge what nodes sent, stored and delivered, with formulas of their own
 //! (protocol.md section 7).
@@ -10,11 +11,12 @@
 //! | module | what it is |
 //! |---|---|
 //! | [`scenario`] | what a seed draws: topology, window, links, disks, faults, clients |
-//! | [`world`], [`node`], [`client`] | the event loop, a node in it, a client in it |
+//! | [`world`], [`client`] | the event loop with its nodes, a client in it |
+//! | [`node`], [`snapshot_disk`] | parts for tests that step a machine by themselves |
 //! | [`membership`] | the members of an epoch, and how a seed draws the next ones |
 //! | [`factory`] | how a world makes its nodes |
 //! | [`byzantine`] | Byzantine nodes: named strategies around real replicas |
-//! | [`network`], [`disk`], [`snapshot_disk`], [`random`] | virtual links, virtual disks, and the only source of chance |
+//! | [`network`], [`disk`], [`random`] | virtual links, the fates of disks, and the only source of chance |
 //! | [`regions`] | the delays between five regions |
 //! | [`scale`] | how fast large clusters can be: processors, narrow links, and who sends bodies |
 //! | [`checkers`] | agreement, order, validity, exactly once, chosen, durability, I3′ |
@@ -32,6 +34,7 @@ pub mod application;
 pub mod byzantine;
 pub mod checkers;
 pub mod client;
+mod computer;
 pub mod describe;
 pub mod disk;
 pub mod factory;

@@ -366,6 +366,10 @@ struct Unprotected {
 }
 
 impl Machine for Unprotected {
+    fn __replica(&self) -> Option<&dyn std::any::Any> {
+        self.inner.__replica()
+    }
+
     fn step(&mut self, now: Time, mut input: Input<'_>, fx: &mut dyn Effects) {
         if let Input::Message {
             from: Party::Client(client),

@@ -1,8 +1,5 @@
-//! A simulated node: a replica or another machine, its executor and its disks.
-//!
-//! It does what a real node does around a replica, in virtual time instead of threads: records
-//! become durable later, decrees are executed later, and a tick follows shortly after the first
-//! input of a turn.
+//! Parts for tests that step a machine by themselves. A [`World`](crate::world::World) runs the host of
+//! a real node, and uses none of them.
 
 use std::collections::VecDeque;
 use std::time::Duration;

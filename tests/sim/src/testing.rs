@@ -309,6 +309,10 @@ impl<F> Machine for SteppedBy<F>
 where
     F: FnMut(&mut Replica, Time, Input<'_>, &mut dyn Effects),
 {
+    fn __replica(&self) -> Option<&dyn std::any::Any> {
+        Some(&self.replica)
+    }
+
     fn step(&mut self, now: Time, input: Input<'_>, fx: &mut dyn Effects) {
         (self.step)(&mut self.replica, now, input, fx);
     }

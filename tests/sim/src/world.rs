@@ -2,7 +2,7 @@
 //! watch them.
 //!
 //! ```text
-//! queue ─► next event ─► machine or client core ─► effects ─► links, disks, execution ─► queue
+//! queue ─► next event ─► host, task or client core ─► messages, wake-ups ─► queue
 //!                                      └─► checkers (after every step)
 //! ```
 //!
@@ -10,32 +10,32 @@
 //! their [`World::trace_hash`] is.
 
 mod admin;
-mod archive;
 mod clients;
 mod clocks;
 mod epochs;
 mod faults;
 mod identities;
+mod lives;
 mod mirror;
+mod node;
 mod nodes;
 mod progress;
 mod queue;
 mod retried;
 mod scale;
 mod situations;
-mod snapshots;
 mod standstill;
+mod states;
+mod watching;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use twostep_engine::clients::{Admins, ClientDirectory, ClientEntry};
 use twostep_engine::configuration::Configuration;
-use twostep_engine::execution::snapshot::SnapshotManager;
-use twostep_engine::machine::{Asker, Event, Input, JournalState};
+use twostep_engine::machine::{Asker, Event};
 use twostep_engine::message::wire::Bounds;
-use twostep_engine::protocol::DiskHistory;
 use twostep_engine::types::{ClientId, Decree, Digest, NodeId, NodeSet, Regency, Time};
 use twostep_net::pool::{Body, Pool};
 
@@ -44,6 +44,7 @@ pub use self::clocks::CLOCKS_BEGIN;
 use self::clocks::Clocks;
 use self::epochs::Epochs;
 use self::mirror::SimMirror;
+use self::node::Node;
 use self::queue::{NodeEvent, Queue, ScheduledEvent};
 use self::retried::RetriedRequests;
 pub use self::standstill::{Goal, Milestones};
@@ -54,16 +55,13 @@ use crate::checkers::order::OrderChecker;
 use crate::checkers::statements::StatementChecker;
 use crate::checkers::{Finding, Violation};
 use crate::client::{ClientAction, SimClient, is_trusted};
-use crate::disk::Disk;
 use crate::factory::NodeFactory;
 use crate::membership::Membership;
 use crate::network::{End, Network};
-use crate::node::{Effect, SimNode};
 use crate::random::Random;
 use crate::reached::Reached;
 use crate::scale_model::{ClientPart, Volume};
 use crate::scenario::{Fault, Scenario};
-use crate::snapshot_disk::SnapshotDisk;
 use crate::topology::{PerNode, client_identity, configuration_of, node_id};
 use crate::trace::Trace;
 
@@ -83,7 +81,7 @@ pub struct World<'f> {
     pool: Pool,
     pub now: Time,
     queue: Queue,
-    nodes: PerNode<SimNode>,
+    nodes: PerNode<Node>,
     byzantine: NodeSet,
     clients: Vec<SimClient>,
     /// The next turn of each client.
@@ -132,7 +130,8 @@ pub struct World<'f> {
     observed: Vec<Observed>,
     keeps_observed: bool,
     // Reused from step to step.
-    effects: Vec<Effect>,
+    woken: Vec<usize>,
+    received: Vec<u8>,
     actions: Vec<ClientAction>,
     scratch: Vec<u8>,
 }
@@ -259,7 +258,8 @@ impl<'f> World<'f> {
             answered: Decree::NONE,
             observed: Vec::new(),
             keeps_observed: false,
-            effects: Vec::new(),
+            woken: Vec::new(),
+            received: Vec::new(),
             actions: Vec::new(),
             scratch: Vec::new(),
             configuration,
@@ -267,42 +267,12 @@ impl<'f> World<'f> {
             scenario,
         };
         for id in (0..nodes).map(node_id) {
-            let mut executor = world.new_executor();
-            let machine = world.configuration.member(id).map(|_| {
-                let setup = world.setup(id, 0, DiskHistory::Fresh);
-                executor.inform(Arc::clone(&setup.verifier));
-                factory.machine(setup)
-            });
-            let random = Random::fork(seed, &format!("disk {}", id.0));
-            let snapshot_disk = SnapshotDisk::default();
-            let node = SimNode {
-                machine,
-                executor: Some(executor),
-                snapshots: SnapshotManager::new(
-                    &world.configuration,
-                    Box::new(snapshot_disk.clone()),
-                ),
-                snapshot_disk,
-                held_snapshots: Vec::new(),
-                corrupt: false,
-                disk: Disk::new(world.scenario.syncs, random),
-                backlog: VecDeque::new(),
-                tick_at: None,
-                busy_until: Time(0),
-                worked: Duration::ZERO,
-                run: 0,
-                epoch: 0,
-                lacks_state: false,
-                low: Decree::NONE,
-                timeout: world.scenario.tuning.t0,
-                disk_history: DiskHistory::Fresh,
-                journal: JournalState::Ok,
-                faulty: false,
-            };
+            let node = world.new_node(id, seed);
             world.nodes.0.push(node);
         }
         for id in first.nodes().iter() {
-            world.schedule_tick(id, Time(0));
+            world.found(id, true);
+            world.start(id).expect("a new node starts");
         }
         for client in 0..world.clients.len() {
             world.schedule_turn(client, Time(0));
@@ -370,37 +340,29 @@ impl<'f> World<'f> {
                 bytes,
             } => match to {
                 _ if self.is_void(from, to, runs) => Ok(()),
-                End::Node(node) if self.epochs.waiting.contains(node) => {
-                    self.join(node);
-                    Ok(())
-                }
+                End::Node(node) if self.epochs.waiting.contains(node) => self.join(node),
                 End::Node(node) if epoch > self.nodes[node].epoch && self.knows_no_member(node) => {
                     self.bring_birth(node)
                 }
                 _ if !self.is_of_epoch(from, to, epoch, &bytes) => Ok(()),
                 End::Node(node) if self.scenario.scale.is_some() => {
-                    self.receive(from, node, volume, bytes);
+                    self.receive(from, node, volume, (epoch, bytes));
                     Ok(())
                 }
-                End::Node(node) => {
-                    if let End::Node(ahead) = from
-                        && epoch > self.nodes[node].epoch
-                    {
-                        self.step_machine(node, Input::Ahead(ahead))?;
-                    }
-                    self.arrive_at_node(from, node, &bytes)
-                }
+                End::Node(node) => self.arrive_at_node(from, node, (epoch, &bytes)),
                 End::Client(client) => self.arrive_at_client(from, client, &bytes),
             },
-            ScheduledEvent::Node { node, run, .. } if self.nodes[node].run() != run => Ok(()),
+            ScheduledEvent::Node { node, run, .. }
+                if self.nodes[node].run != run || !self.nodes[node].is_up =>
+            {
+                Ok(())
+            }
             ScheduledEvent::Node { node, event, .. } => match event {
-                NodeEvent::Received(from, bytes) => self.arrive_at_node(from, node, &bytes),
+                NodeEvent::Received(from, epoch, bytes) => {
+                    self.arrive_at_node(from, node, (epoch, &bytes))
+                }
                 NodeEvent::Tick => self.tick(node),
-                NodeEvent::Stored(seq) => self.stored(node, seq),
-                NodeEvent::Execute => self.execute(node),
-                NodeEvent::Question(question) => self.answer(node, question),
-                NodeEvent::SnapshotWork => self.work_on_snapshots(node),
-                NodeEvent::Install(certificate, source) => self.install(node, certificate, source),
+                NodeEvent::Task(task) => self.run_task(node, task),
             },
             ScheduledEvent::ClientTurn(client) => self.client_turn(client),
             ScheduledEvent::Restart(node) => self.rejoin(node),
@@ -412,13 +374,16 @@ impl<'f> World<'f> {
                 self.repair(node, slips);
                 Ok(())
             }
-            ScheduledEvent::JournalRecovers { node, run } => self.recover_journal(node, run),
+            ScheduledEvent::JournalRecovers { node, run } => {
+                self.recover_journal(node, run);
+                Ok(())
+            }
         }
     }
 
     /// Schedules an event that is void if the node stops before.
     fn schedule(&mut self, node: NodeId, at: Time, event: NodeEvent) {
-        let run = self.nodes[node].run();
+        let run = self.nodes[node].run;
         self.queue
             .push(at, ScheduledEvent::Node { node, run, event });
     }
@@ -434,7 +399,7 @@ impl<'f> World<'f> {
     /// stopped. Messages of a sender that is still down arrive.
     fn is_void(&self, from: End, to: End, runs: (u32, u32)) -> bool {
         let up = match from {
-            End::Node(node) => self.nodes[node].machine.is_some(),
+            End::Node(node) => self.nodes[node].is_up,
             End::Client(_) => true,
         };
         (up && self.run_of(from) != runs.0) || self.run_of(to) != runs.1

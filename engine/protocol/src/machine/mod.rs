@@ -193,4 +193,9 @@ pub trait Machine {
     fn step(&mut self, now: Time, input: Input<'_>, fx: &mut dyn Effects);
     /// The latest time for the next [`Input::Tick`].
     fn deadline(&self) -> Option<Time>;
+    /// The replica inside, for the host in the simulator. It is offered to nobody else.
+    #[doc(hidden)]
+    fn __replica(&self) -> Option<&dyn std::any::Any> {
+        None
+    }
 }

@@ -630,6 +630,10 @@ impl SubProtocols {
 }
 
 impl Machine for Replica {
+    fn __replica(&self) -> Option<&dyn std::any::Any> {
+        Some(self)
+    }
+
     fn step(&mut self, now: Time, input: Input<'_>, fx: &mut dyn Effects) {
         // The first turn of a restarted node signs checkpoints, which name the end.
         if let Input::Epoch(decision) = &input {

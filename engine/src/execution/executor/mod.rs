@@ -32,6 +32,7 @@
 
 mod appends;
 mod body_length;
+mod digests;
 mod external;
 mod lookups;
 mod parts;
@@ -51,6 +52,7 @@ use twostep_crypto::{Context as DigestContext, Scope};
 use twostep_protocol::__private::Rule;
 
 use self::body_length::BodyLength;
+pub(crate) use self::digests::image_digest;
 use self::read_back::ReadBack;
 use self::reply_budget::ReplyBudget;
 use self::resumption::Keeping;
@@ -541,29 +543,6 @@ impl<S: StateMachine> Executor<S> {
     /// The running digest of all replies up to [`Executor::executed`].
     pub fn results(&self) -> Digest {
         self.results
-    }
-
-    /// A digest of the session table and the state. All learners that executed the same decrees
-    /// have the same digest. This is slow, because it reads the whole table and the whole state.
-    pub fn state_digest(&mut self) -> Digest {
-        self.digests().0
-    }
-
-    /// That digest, and the one of the state machine alone.
-    pub fn digests(&mut self) -> (Digest, Digest) {
-        self.undo_tentative();
-        let mut hasher = self.scope.hasher(DigestContext::State);
-        hasher.update(&self.registry.to_bytes());
-        self.sessions.write_canonical(|bytes| {
-            hasher.update(bytes);
-        });
-        let (mut open, mut piece) = (self.transactions.image(), Vec::new());
-        while let Ok(true) = open.next(&mut piece) {
-            hasher.update(&piece);
-            piece.clear();
-        }
-        let machine = self.machine.digest();
-        (hasher.update(&machine.0).finish(), machine)
     }
 }
 

@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use tracing::warn;
 
-use super::{RETRY, Stopped, Writer};
+use super::{Blocked, Writer};
 use crate::journal::maker::Spare;
 use crate::journal::retired::FREE_SEGMENTS_MIN;
 
@@ -30,8 +30,8 @@ impl Writer {
             || self.maker.has_made()
     }
 
-    pub(super) fn begin_segment(&mut self) -> Result<(), Stopped> {
-        let next = self.next_segment()?;
+    pub(super) fn begin_segment(&mut self, now: Instant) -> Result<(), Blocked> {
+        let next = self.next_segment(now)?;
         self.appender.begin_segment(next.segment);
         if next.is_recycled {
             self.appender.mark_recycled();
@@ -40,28 +40,26 @@ impl Writer {
         Ok(())
     }
 
-    /// The next segment. Retries until there is one.
-    fn next_segment(&mut self) -> Result<Spare, Stopped> {
-        self.shared.begin(Instant::now());
-        loop {
-            // Old segments may make room for it.
-            self.tend();
-            if let Some(segment) = self.spare.take() {
-                self.shared.end();
-                self.relief();
-                return Ok(segment);
-            }
-            self.ask_for_segment()?;
-            match self.maker.wait(RETRY) {
-                Some(made) => self.made(made)?,
-                None if self.shared.is_stopping() => return Err(Stopped),
-                None => {}
-            }
+    fn next_segment(&mut self, now: Instant) -> Result<Spare, Blocked> {
+        let since = self.pending.lacks_segment_since.take().unwrap_or(now);
+        if let Some(made) = self.maker.take() {
+            self.made(made)?;
         }
+        // Old segments may make room for it.
+        self.tend()?;
+        let Some(segment) = self.spare.take() else {
+            self.ask_for_segment()?;
+            self.shared
+                .begin(*self.pending.lacks_segment_since.insert(since));
+            return Err(Blocked::LacksSegment);
+        };
+        self.shared.end();
+        self.relief();
+        Ok(segment)
     }
 
     /// Makes the next segment before it is needed, and retires old ones.
-    pub(super) fn tend(&mut self) {
+    pub(super) fn tend(&mut self) -> Result<(), Blocked> {
         if let Some(made) = self.maker.take() {
             match made {
                 Ok(segment) => self.spare(segment),
@@ -73,9 +71,7 @@ impl Writer {
             }
         }
         if self.appender.buffered() == 0 && self.appender.prune(self.shared.pruned()) {
-            if self.appender.buffered() > 0 && self.commit().is_err() {
-                return;
-            }
+            self.commit()?;
             self.retired.extend(self.appender.retire());
             self.report();
         }
@@ -85,10 +81,10 @@ impl Writer {
             let on_reserve = self.room() < (1 + RESERVED_SEGMENTS) * self.appender.next().1;
             self.note_reserve(on_reserve);
             if !on_reserve {
-                // An error will come up again when the segment is needed.
-                let _ = self.ask_for_segment();
+                self.ask_for_segment()?;
             }
         }
+        Ok(())
     }
 
     /// Tells the node whether only the reserve is left.
@@ -106,21 +102,21 @@ impl Writer {
         self.loop_waker.wake();
     }
 
-    fn ask_for_segment(&mut self) -> Result<(), Stopped> {
+    fn ask_for_segment(&mut self) -> Result<(), Blocked> {
         if self.pending.asked {
             return Ok(());
         }
         if self.quota_left() < self.appender.next().1 {
             let full = std::io::ErrorKind::QuotaExceeded.into();
             let what = "the journal has reached its quota (journal_quota_bytes)";
-            return self.trouble(&full, what);
+            return Err(self.trouble(&full, what));
         }
         let (number, length) = self.appender.next();
         self.pending.asked = self.maker.ask(number, length);
         Ok(())
     }
 
-    fn made(&mut self, made: std::io::Result<Spare>) -> Result<(), Stopped> {
+    fn made(&mut self, made: std::io::Result<Spare>) -> Result<(), Blocked> {
         match made {
             Ok(segment) => {
                 self.spare(segment);
@@ -128,7 +124,7 @@ impl Writer {
             }
             Err(error) => {
                 self.pending.asked = false;
-                self.trouble(&error, "cannot make the next segment of the journal")
+                Err(self.trouble(&error, "cannot make the next segment of the journal"))
             }
         }
     }

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tracing::{debug, error, info, warn};
-use twostep_net::{LinkId, Net, SendOutcome};
 
 use super::client_pauses::cost;
-use crate::encoder::MessageEncoder;
+use super::ports::Links;
 use crate::journal::Recorder;
 use crate::machine::{
-    Asker, Effects, EpochEnd, Event, Path, Question, Record, Refusal, Retransmission, To,
+    Asker, Effects, EpochEnd, Event, Input, Machine, Path, Question, Record, Refusal,
+    Retransmission, To,
 };
 use crate::message::Message;
 use crate::message::batch::Batch;
@@ -19,103 +19,6 @@ use crate::node::observe::stages::{Stage, Stages};
 use crate::node::observe::timeline::Timeline;
 use crate::node::order::KeptOrder;
 use crate::types::{ClientId, Decree, Party, RecordSeq, Regency, Time};
-
-/// The links of this loop, or those of the lanes.
-pub(crate) trait Links {
-    /// Sends a message. Without a link or room it is lost and counted: the protocol retransmits
-    /// what matters.
-    fn send(&mut self, to: To, message: &Message<'_>);
-
-    /// Sends a message to one link of a client, in the same way.
-    fn send_to_asker(&mut self, client: ClientId, asker: Asker, message: &Message<'_>);
-
-    /// The loop of the links, if the replica runs on it.
-    fn own_loop(&mut self) -> Option<&mut Net> {
-        None
-    }
-}
-
-/// The links of all clients that are connected to one loop.
-#[derive(Debug, Default)]
-pub(crate) struct ClientLinks(BTreeMap<ClientId, Vec<LinkId>>);
-
-impl ClientLinks {
-    pub fn add(&mut self, client: ClientId, link: LinkId) {
-        self.0.entry(client).or_default().push(link);
-    }
-
-    /// Removes a link. Returns false if there was none.
-    pub fn remove(&mut self, client: ClientId, link: LinkId) -> bool {
-        let Some(links) = self.0.get_mut(&client) else {
-            return false;
-        };
-        let before = links.len();
-        links.retain(|one| *one != link);
-        let was_up = links.len() < before;
-        if links.is_empty() {
-            self.0.remove(&client);
-        }
-        was_up
-    }
-
-    pub fn of(&self, client: ClientId) -> &[LinkId] {
-        self.0.get(&client).map_or(&[], Vec::as_slice)
-    }
-
-    /// The link of an asker at this loop, if it is still up.
-    pub fn of_asker(&self, client: ClientId, asker: Asker) -> Option<LinkId> {
-        let mut links = self.of(client).iter().copied();
-        links.find(|link| link.number() == asker.link)
-    }
-
-    /// All connected clients.
-    pub fn clients(&self) -> impl Iterator<Item = ClientId> + '_ {
-        self.0.keys().copied()
-    }
-
-    /// The number of links of all clients.
-    pub fn len(&self) -> usize {
-        self.0.values().map(Vec::len).sum()
-    }
-}
-
-/// The links of this loop.
-pub(crate) struct LoopLinks<'a> {
-    pub net: &'a mut Net,
-    pub clients: &'a ClientLinks,
-    /// Encodes each message once.
-    pub encoder: &'a mut MessageEncoder,
-}
-
-impl Links for LoopLinks<'_> {
-    fn send(&mut self, to: To, message: &Message<'_>) {
-        let encoder = self.encoder.encode(message);
-        match to {
-            To::Nodes(nodes) => {
-                for node in nodes.iter() {
-                    if let Some(link) = self.net.link_to(node) {
-                        let _: SendOutcome = encoder.send(self.net, link);
-                    }
-                }
-            }
-            To::Client(client) => {
-                for link in self.clients.of(client) {
-                    let _: SendOutcome = encoder.send(self.net, *link);
-                }
-            }
-        }
-    }
-
-    fn send_to_asker(&mut self, client: ClientId, asker: Asker, message: &Message<'_>) {
-        if let Some(link) = self.clients.of_asker(client, asker) {
-            let _: SendOutcome = self.encoder.encode(message).send(self.net, link);
-        }
-    }
-
-    fn own_loop(&mut self) -> Option<&mut Net> {
-        Some(self.net)
-    }
-}
 
 /// The effects of a step that the host has to carry out.
 pub(crate) struct Outbox {
@@ -125,8 +28,9 @@ pub(crate) struct Outbox {
     pub stored: Option<RecordSeq>,
     /// The journal, if there is one.
     pub recorder: Option<Recorder>,
-    /// None in tests without followers.
-    pub order: Option<Arc<KeptOrder>>,
+    /// The newest record.
+    pub recorded: RecordSeq,
+    pub order: Arc<KeptOrder>,
     /// Batches that wait for execution.
     pub delivered: VecDeque<(Decree, Batch)>,
     /// Questions that wait for their answer.
@@ -150,12 +54,13 @@ pub(crate) struct Outbox {
 }
 
 impl Outbox {
-    pub fn new(window: u64, timeline: Timeline) -> Outbox {
+    pub fn new(window: u64, timeline: Timeline, order: Arc<KeptOrder>) -> Outbox {
         Outbox {
             asker: Asker::default(),
             stored: None,
             recorder: None,
-            order: None,
+            recorded: RecordSeq(0),
+            order,
             delivered: VecDeque::new(),
             questions: VecDeque::new(),
             ended: None,
@@ -172,7 +77,7 @@ impl Outbox {
 
     /// Forgets what the machine of the old epoch still wanted.
     pub fn begin_epoch(&mut self) {
-        self.stored = None;
+        (self.stored, self.recorded) = (None, RecordSeq(0));
         self.delivered.clear();
         self.questions.clear();
     }
@@ -210,6 +115,17 @@ pub(crate) struct Sink<'a, L> {
     pub outbox: &'a mut Outbox,
 }
 
+impl<L: Links> Sink<'_, L> {
+    /// Every input of a machine passes here.
+    #[inline(always)]
+    pub fn feed(&mut self, machine: &mut dyn Machine, input: Input<'_>) {
+        if let Some(simulator) = self.links.simulator() {
+            simulator.on_input(&input);
+        }
+        machine.step(self.now, input, self);
+    }
+}
+
 impl<L: Links> Effects for Sink<'_, L> {
     fn send(&mut self, to: To, message: &Message<'_>) {
         if let (To::Client(client), Message::Found { entries, .. }) = (to, message) {
@@ -229,8 +145,12 @@ impl<L: Links> Effects for Sink<'_, L> {
 
     fn store(&mut self, seq: RecordSeq, record: &Record) {
         self.outbox.counts.records += 1;
-        if let (Record::Low(certificate), Some(order)) = (record, &self.outbox.order) {
-            order.on_certificate(certificate);
+        self.outbox.recorded = seq;
+        if let Some(simulator) = self.links.simulator() {
+            simulator.on_store(seq, record);
+        }
+        if let Record::Low(certificate) = record {
+            self.outbox.order.on_certificate(certificate);
         }
         match &mut self.outbox.recorder {
             Some(recorder) => recorder.store(seq, record),
@@ -239,15 +159,24 @@ impl<L: Links> Effects for Sink<'_, L> {
     }
 
     fn deliver(&mut self, decree: Decree, batch: &Batch) {
+        if let Some(simulator) = self.links.simulator() {
+            simulator.on_deliver(decree, batch);
+        }
         self.outbox.delivered.push_back((decree, batch.clone()));
     }
 
     fn ask(&mut self, question: Question) {
+        if let Some(simulator) = self.links.simulator() {
+            simulator.on_question(&question);
+        }
         self.outbox.counts.archived += u64::from(matches!(question, Question::Archive(_)));
         self.outbox.questions.push_back(question);
     }
 
     fn observe(&mut self, event: Event) {
+        if let Some(simulator) = self.links.simulator() {
+            simulator.on_event(event);
+        }
         let Outbox { counts, stages, .. } = &mut *self.outbox;
         match event {
             Event::Proposed {

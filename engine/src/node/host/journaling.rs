@@ -1,32 +1,24 @@
 //! What the host of a replica does with its journal in each turn.
 
-use std::time::Instant;
-
 use tracing::{info, warn};
-use twostep_net::Net;
 
-use super::effects::Links;
-use super::replica_host::{Execution, ReplicaHost};
+use super::ports::Links;
+use super::replica_host::Host;
 use crate::journal::Recorder;
 use crate::machine::{Input, JournalState};
+use crate::protocol::Replica;
+use crate::types::{Decree, Time};
 
-impl ReplicaHost {
-    /// Tells the replica which records are durable and how the journal is. Returns whether anything
-    /// was new.
-    pub fn poll_journal(
-        &mut self,
-        links: &mut impl Links,
-        execution: &mut impl Execution,
-        now: Instant,
-    ) -> bool {
+impl Host {
+    /// Tells the replica which records are durable and how the journal is.
+    pub(super) fn poll_journal(&mut self, links: &mut impl Links, now: Time) {
         let Some(recorder) = &mut self.outbox.recorder else {
-            return false;
+            return;
         };
         if let Some(net) = links.own_loop() {
             recorder.collect(net);
         }
         let (stored, changed) = (recorder.stored(), recorder.changed());
-        let time = self.time(now);
         if let Some(state) = changed {
             match state {
                 JournalState::Ok => info!("the journal keeps up again"),
@@ -40,30 +32,29 @@ impl ReplicaHost {
                     }
                 ),
             }
-            self.step(links, execution, time, Input::Journal(state));
+            self.step(links, now, Input::Journal(state));
         }
         if let Some(seq) = stored {
-            self.step(links, execution, time, Input::Stored(seq));
+            self.step(links, now, Input::Stored(seq));
         }
-        stored.is_some() || changed.is_some()
     }
 
     /// Passes the records of this turn to the journal.
-    pub fn flush_journal(&mut self, links: &mut impl Links) {
+    pub(super) fn flush_journal(&mut self, links: &mut impl Links) {
         if let Some(recorder) = &mut self.outbox.recorder {
             let replica = self.machine.replica();
-            recorder.prune(replica.prunable());
+            recorder.prune(replica.map_or(Decree::NONE, Replica::prunable));
             recorder.hand_over();
-            recorder.hurry(replica.awaited_record());
+            recorder.hurry(replica.map_or(self.outbox.recorded, Replica::awaited_record));
             if let Some(net) = links.own_loop() {
                 recorder.submit(net);
             }
         }
     }
 
-    /// Writes the last records, and closes the journal. `net`: the loop on which the replica runs.
-    pub fn close_journal(&mut self, net: Option<&mut Net>) {
-        if let Some((mut recorder, net)) = self.outbox.recorder.take().zip(net) {
+    /// Writes the last records, and closes the journal.
+    pub(super) fn close_journal(&mut self, links: &mut impl Links) {
+        if let Some((mut recorder, net)) = self.outbox.recorder.take().zip(links.own_loop()) {
             recorder.leave_ring(net);
         }
     }

@@ -1,19 +1,30 @@
-//! The loop that hosts a replica: its links, its effects, its way from epoch to epoch.
+//! The one host of a replica: its start, its turn, its control requests, its way from epoch to epoch.
+//!
+//! ```text
+//!  bytes ──► decode ──► step ──► effects ─┬─ send ────► Links
+//!                        ▲                ├─ store ───► journal ────► Stored, in a later turn (at once without a journal)
+//!                        │                ├─ deliver ─► Execution ──► Executed, at once or later
+//!                        └── fed back ◄───┴─ ask ─────► Execution ──► Found, at once or later
+//! ```
+//!
+//! A loop passes the host what its [`Links`](ports::Links) receive, and then ends the turn. The host gets
+//! clocks and background work from [`crate::platform`], and files from [`crate::disk`]. So a node with
+//! one lane, one with several and one in the simulator run the same code.
 
-pub mod client_pauses;
-pub mod descriptors;
-pub mod effects;
-pub mod epoch_resources;
-pub mod faults;
+mod client_pauses;
+pub mod control;
+mod effects;
+pub mod execution;
+pub mod hosted;
 mod journaling;
-pub(super) mod line_limit;
-pub mod link_change;
-pub mod links;
-pub mod node_discovery;
-pub mod prober;
+mod messages;
+mod outcome;
+pub mod ports;
 pub mod replica_host;
 pub mod report;
-pub mod single_loop;
-pub mod sleep;
-pub mod snapshots;
-pub mod succession;
+mod sleep;
+mod snapshots;
+pub mod start;
+pub mod status_collector;
+mod succession;
+mod turn;

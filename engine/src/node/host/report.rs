@@ -3,115 +3,34 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use twostep_net::{Counters, Net, PeerState};
+use twostep_net::{Counters, PeerState};
 
-use super::replica_host::ReplicaHost;
-use crate::execution::executor::Executor;
-use crate::execution::state_machine::StateMachine;
+use super::execution::ExecutionReport;
+use super::hosted::HostedMachine;
+use super::replica_host::Host;
 use crate::message::Status;
+use crate::node::links::report::LinksReport;
 use crate::node::observe::status::{
     AbstainsUntil, Digests, JournalStatus, NodeStatus, PeerStatus, QuorumStatus, missing, trouble,
 };
 use crate::node::roles_in_words;
-use crate::types::{Decree, Digest, NodeId, Party, Time, Timestamp};
+use crate::types::{Digest, NodeId, Party, Time};
 
 /// A node, and its last `Status` with the time of arrival.
 type HeardStatus = (NodeId, Option<(Status, Time)>);
 
-/// The links and counters of one loop, or of all lanes together.
-#[derive(Clone, Debug)]
-pub(crate) struct LinksReport {
-    pub counters: Counters,
-    /// The driver, and why the node uses it.
-    pub driver: String,
-    pub peers: Vec<PeerState>,
-    /// Links to clients.
-    pub client_links: usize,
-    /// Counters that only a node with lanes has, by name.
-    pub lanes: Vec<(String, u64)>,
-}
-
-impl LinksReport {
-    pub fn of(net: &Net, client_links: usize) -> LinksReport {
-        LinksReport {
-            counters: net.counters(),
-            driver: format!("{} ({})", net.driver_name(), net.driver_why()),
-            peers: net.peers().collect(),
-            client_links,
-            lanes: Vec::new(),
-        }
-    }
-
-    /// Adds the report of another lane.
-    pub fn add(&mut self, other: LinksReport) {
-        self.counters.add(&other.counters);
-        self.client_links += other.client_links;
-        self.lanes.extend(other.lanes);
-        for peer in other.peers {
-            let Some(known) = self.peers.iter_mut().find(|one| one.party == peer.party) else {
-                self.peers.push(peer);
-                continue;
-            };
-            let lost = known.links_lost + peer.links_lost;
-            let dropped = known.messages_dropped + peer.messages_dropped;
-            // The lane with the link knows most, then the lane that dials.
-            if known.link.is_none() && (peer.link.is_some() || known.dialled.is_none()) {
-                *known = peer;
-            }
-            (known.links_lost, known.messages_dropped) = (lost, dropped);
-        }
-    }
-}
-
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct ExecutionReport {
-    pub executed: Decree,
-    /// The digest of all replies up to `executed`.
-    pub results: Digest,
-    /// [`Executor::digests`], if the request asked for them and the state can be read.
-    pub state: Option<(Digest, Digest)>,
-    pub operations: u64,
-    pub time: Timestamp,
-}
-
-impl Default for ExecutionReport {
-    fn default() -> ExecutionReport {
-        ExecutionReport {
-            executed: Decree::NONE,
-            results: Digest::ZERO,
-            state: None,
-            operations: 0,
-            time: Timestamp::NONE,
-        }
-    }
-}
-
-impl ExecutionReport {
-    /// With `digests` it reads the whole state.
-    pub fn of<S: StateMachine>(executor: &mut Executor<S>, digests: bool) -> ExecutionReport {
-        let state = digests.then(|| executor.digests());
-        ExecutionReport {
-            executed: executor.executed(),
-            results: executor.results(),
-            operations: executor.operations(),
-            time: executor.time(),
-            state: state.filter(|_| executor.trouble().is_none()),
-        }
-    }
-}
-
-impl ReplicaHost {
-    pub fn status(
+impl Host {
+    pub(super) fn status(
         &self,
         now: Instant,
         links: LinksReport,
         execution: &ExecutionReport,
-    ) -> NodeStatus {
+    ) -> Result<NodeStatus, String> {
         let uptime = now.saturating_duration_since(self.started);
         let recorder = self.outbox.recorder.as_ref();
         let figures = recorder.map(|recorder| (recorder, recorder.stats()));
         let now = self.time(now);
-        let (replica, who) = (self.machine.replica(), &self.identification);
+        let (replica, who) = (self.replica()?, &self.identification);
         let report = replica.report();
         let readiness = replica.readiness(now);
         let configuration = &who.cluster.configuration;
@@ -119,9 +38,10 @@ impl ReplicaHost {
             .member(who.node)
             .map(|member| member.roles)
             .unwrap_or_default();
-        let ExecutionReport {
-            executed, results, ..
-        } = *execution;
+        let (executed, results) = (
+            execution.executed,
+            execution.results.unwrap_or(Digest::ZERO),
+        );
         let state = execution.state.filter(|_| roles.learner);
         let digests = state.map(|(state, application)| Digests {
             decree: executed.0,
@@ -153,15 +73,10 @@ impl ReplicaHost {
         // A node that entered this epoch without the state waits for a snapshot, as one whose state diverged.
         let diverged = report.diverged;
         let lacks_state = diverged == Some(configuration.base());
-        NodeStatus {
+        Ok(NodeStatus {
             node: who.node.0,
             cluster: configuration.cluster().to_string(),
-            clients_digest: self
-                .machine
-                .replica()
-                .clients()
-                .digest(&configuration.scope())
-                .to_string(),
+            clients_digest: replica.clients().digest(&configuration.scope()).to_string(),
             epoch: configuration.epoch().0,
             mode: configuration.model().to_string(),
             f: configuration.f(),
@@ -175,7 +90,10 @@ impl ReplicaHost {
             uptime_s: uptime.as_secs_f64(),
             cpu_s: cpu_seconds(),
             resident_bytes: resident_bytes(),
-            misbehaviour: self.machine.misbehaviour(),
+            misbehaviour: match &self.machine {
+                HostedMachine::Real(machine) => machine.misbehaviour(),
+                HostedMachine::Simulated(_) => None,
+            },
             signatures_made: report.made,
             signatures_checked: report.checked,
             orders: readiness.orders(),
@@ -201,7 +119,7 @@ impl ReplicaHost {
             results: (roles.learner && diverged.is_none())
                 .then(|| (executed.0, results.to_string())),
             snapshot: report.snapshot.0,
-            oldest_decree: self.outbox.order.as_ref().and_then(|order| order.oldest()),
+            oldest_decree: self.outbox.order.oldest(),
             regencies: self.outbox.timeline.regencies.clone().into(),
             lies_seen: self.outbox.timeline.lies.values().cloned().collect(),
             encryption: who.cluster.carrier.encryption,
@@ -213,8 +131,8 @@ impl ReplicaHost {
             clock_offset_ms: report
                 .clock_offset
                 .map(|ns| i64::try_from(ns / 1_000_000).unwrap_or(i64::MAX)),
-            clock_s: (self.wall_clock.as_ref())
-                .and_then(|clock| Some(Duration::from_nanos(clock.shows(now)?.0).as_secs_f64())),
+            clock_s: (self.wall_clock.shows(now))
+                .map(|shown| Duration::from_nanos(shown.0).as_secs_f64()),
             clock_error_max_ms: configuration.limits().clock_error_max_us / 1000,
             t0_ms: in_ms(report.t0),
             quorum_ms: report.to_quorum.map(in_ms),
@@ -252,11 +170,11 @@ impl ReplicaHost {
                 .stages
                 .summaries(figures.as_ref().map(|(_, figures)| &figures.syncs)),
         }
-        .with_stall(self.stall_reason())
+        .with_stall(self.stall_reason()))
     }
 
     /// The other nodes, as this one sees them.
-    pub fn peers(
+    pub(super) fn peers(
         &self,
         links: impl Iterator<Item = PeerState>,
         now: Time,

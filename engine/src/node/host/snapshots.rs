@@ -14,20 +14,20 @@
 use std::collections::VecDeque;
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::thread::{self, JoinHandle};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
 use tracing::error;
-use twostep_net::{Idle, Sleeper, WakeUp, queue};
+use twostep_net::{WakeUp, queue};
 
 use crate::execution::executor::Executor;
 use crate::execution::snapshot::{Image, SnapshotManager, SnapshotManagerOutcome};
 use crate::execution::state_machine::{ChunkSource, StateMachine, StateTrouble, TroubleKind};
 use crate::journal::archive::Archive;
-use crate::machine::{ArchiveAnswer, ArchiveTask, Input, Question, SnapshotOutcome, SnapshotTask};
+use crate::machine::{ArchiveAnswer, ArchiveTask, Input, SnapshotOutcome, SnapshotTask};
 use crate::message::SnapshotCertificate;
 use crate::node::NodeError;
+use crate::platform::{Background, Next, Task, Worker};
 
 /// Tasks that may wait, and outcomes that may wait.
 const WORK_MAX: usize = 256;
@@ -68,13 +68,7 @@ pub(crate) struct Snapshots {
     waiting: VecDeque<SnapshotWork>,
     /// Bytes of archived bodies that wait for the replica.
     archived: Arc<AtomicUsize>,
-}
-
-/// Ends the thread when it is dropped.
-pub(crate) struct SnapshotsThread {
-    stopping: Arc<AtomicBool>,
-    waker: WakeUp,
-    running: Option<JoinHandle<()>>,
+    worker: Worker,
 }
 
 impl Snapshots {
@@ -83,63 +77,44 @@ impl Snapshots {
         manager: SnapshotManager,
         archive: Option<Archive>,
         waker: WakeUp,
-    ) -> Result<(Snapshots, SnapshotsThread), NodeError> {
-        let sleeper = Sleeper::new(Idle::default());
-        let thread_waker = sleeper.waker();
-        let (work, tasks) = queue::bounded(WORK_MAX, thread_waker.clone());
-        let (sender, outcomes) = queue::bounded_both(WORK_MAX, waker, thread_waker.clone());
-        let stopping = Arc::new(AtomicBool::new(false));
+    ) -> Result<Snapshots, NodeError> {
+        let background = Background::new("snapshots").nice(NICENESS);
+        let (work, tasks) = queue::bounded(WORK_MAX, background.waker());
+        let (sender, outcomes) = queue::bounded_both(WORK_MAX, waker, background.waker());
         let archived = Arc::new(AtomicUsize::new(0));
-        let worker = Worker {
+        let worker = background.start(SnapshotsTask {
             manager,
             archive,
             archived: Arc::clone(&archived),
             tasks,
             outcomes: sender,
             unsent: None,
-            sleeper,
-            stopping: Arc::clone(&stopping),
-        };
-        let thread = thread::Builder::new().name("snapshots".to_owned());
-        let running = thread.spawn(move || worker.run());
-        let snapshots = Snapshots {
+        });
+        Ok(Snapshots {
             work,
             outcomes,
             waiting: VecDeque::new(),
             archived,
-        };
-        let thread = SnapshotsThread {
-            stopping,
-            waker: thread_waker,
-            running: Some(running.map_err(NodeError::Thread)?),
-        };
-        Ok((snapshots, thread))
+            worker: worker.map_err(NodeError::Thread)?,
+        })
     }
 
-    /// The queue for images, for an execution loop of its own.
+    /// Ends the thread, and does not wait for it.
+    pub fn stop(&self) {
+        self.worker.stop();
+    }
+
+    /// The queue for the images of the execution.
     pub fn images(&self) -> queue::Sender<SnapshotWork> {
         self.work.clone()
     }
 
-    /// Hands an image over. If there is no room, this learner signs no snapshot of it.
-    pub fn image(&self, image: Image) {
-        let _ = self.work.send(SnapshotWork::Image(image));
+    pub fn read_archive(&mut self, task: ArchiveTask) {
+        // If there is no room the task is dropped: the learner that asked asks again.
+        let _ = self.work.send(SnapshotWork::Archive(task));
     }
 
-    /// Takes a question that is for the thread. Returns any other question.
-    pub fn take_question(&mut self, question: Question) -> Option<Question> {
-        match question {
-            Question::Snapshot(task) => self.task(task),
-            Question::Archive(task) => {
-                // If there is no room the task is dropped: the learner that asked asks again.
-                let _ = self.work.send(SnapshotWork::Archive(task));
-            }
-            other => return Some(other),
-        }
-        None
-    }
-
-    fn task(&mut self, task: SnapshotTask) {
+    pub fn perform(&mut self, task: SnapshotTask) {
         let for_others = matches!(task, SnapshotTask::Serve { .. });
         let work = SnapshotWork::Task(task);
         if !self.waiting.is_empty() && !for_others {
@@ -154,7 +129,7 @@ impl Snapshots {
     /// The oldest outcome. First hands over the tasks that found no room before.
     pub fn receive(&mut self) -> Option<FromSnapshots> {
         // Most turns end here, and move no large value.
-        if self.waiting.is_empty() && !self.has_outcome() {
+        if self.waiting.is_empty() && self.outcomes.is_empty() {
             return None;
         }
         while let Some(work) = self.waiting.pop_front() {
@@ -179,10 +154,6 @@ impl Snapshots {
                 FromSnapshots::Input(Input::Archive(answer))
             }
         })
-    }
-
-    pub fn has_outcome(&self) -> bool {
-        !self.outcomes.is_empty()
     }
 }
 
@@ -254,19 +225,8 @@ fn body_bytes(answer: &ArchiveAnswer) -> usize {
     }
 }
 
-impl Drop for SnapshotsThread {
-    fn drop(&mut self) {
-        self.stopping.store(true, Ordering::Release);
-        self.waker.wake();
-        if let Some(running) = self.running.take() {
-            // If the thread panicked, the panic was logged.
-            let _ = running.join();
-        }
-    }
-}
-
 /// The thread's own state.
-struct Worker {
+struct SnapshotsTask {
     manager: SnapshotManager,
     archive: Option<Archive>,
     archived: Arc<AtomicUsize>,
@@ -274,37 +234,30 @@ struct Worker {
     outcomes: queue::Sender<WorkOutcome>,
     /// The outcome that found no room.
     unsent: Option<WorkOutcome>,
-    sleeper: Sleeper,
-    stopping: Arc<AtomicBool>,
 }
 
-impl Worker {
-    fn run(mut self) {
-        // On Linux this changes the calling thread alone. Without it, snapshots only disturb more.
-        let _ = rustix::process::nice(NICENESS);
-        while !self.stopping.load(Ordering::Acquire) && !self.outcomes.is_closed() {
-            let now = Instant::now();
-            let mut worked = false;
-            // The thread starts nothing new while an outcome waits for room.
-            if self.send_outcomes() {
-                if let Some(work) = self.tasks.receive() {
-                    worked = true;
-                    match work {
-                        SnapshotWork::Image(image) => self.manager.image(image),
-                        SnapshotWork::Task(task) => self.manager.perform(task),
-                        SnapshotWork::Archive(task) => self.read_archive(task),
-                    }
-                } else if self.manager.has_work() {
-                    worked = true;
-                    self.manager.work();
-                }
-            }
-            if !worked {
-                self.sleeper.wait(now, false, None);
-            }
+impl Task for SnapshotsTask {
+    fn turn(&mut self, _: Instant, is_stopping: bool) -> Next {
+        if is_stopping {
+            return Next::Never;
         }
+        // The thread starts nothing new while an outcome waits for room.
+        if !self.send_outcomes() {
+            return Next::WhenWoken;
+        }
+        match self.tasks.receive() {
+            Some(SnapshotWork::Image(image)) => self.manager.image(image),
+            Some(SnapshotWork::Task(task)) => self.manager.perform(task),
+            Some(SnapshotWork::Archive(task)) => self.read_archive(task),
+            None if self.manager.has_work() => self.manager.work(),
+            None => return Next::WhenWoken,
+        }
+        self.send_outcomes();
+        Next::Now
     }
+}
 
+impl SnapshotsTask {
     fn read_archive(&mut self, task: ArchiveTask) {
         if self.archived.load(Ordering::Relaxed) >= ARCHIVED_BYTES_MAX {
             return;

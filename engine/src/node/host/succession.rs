@@ -2,114 +2,46 @@
 //!
 //! The loops, the links and the state machine stay. The replica, its journal and its snapshots
 //! begin anew, at the last decree of the old epoch. So clients see a pause of some message delays.
-//!
-//! The loop that runs the replica does the work. It reaches the links and the state machine through
-//! [`EpochLinks`] and [`EpochExecution`], because a node with lanes has them on other threads.
 
 use std::sync::Arc;
 
 use tracing::{info, warn};
-use twostep_crypto::{Identity, WeakKey};
-use twostep_net::Address;
+use twostep_crypto::Identity;
 use twostep_net::pool::Pool;
 
-use super::effects::Links;
-use super::epoch_resources::EpochResources;
-use super::link_change::LinkChange;
-use super::replica_host::{Execution, Identification, ReplicaHost};
-use super::snapshots::Snapshots;
-use crate::configuration::{Configuration, READ_LEASE, Tuning};
-use crate::execution::snapshot::{MemoryStore, SnapshotManager};
-use crate::journal::Recorder;
+use super::hosted::{Beginning, HostedMachine};
+use super::ports::{Links, NextEpoch};
+use super::replica_host::Host;
+use super::start::open_stores;
 use crate::machine::{EpochEnd, Input, To};
 use crate::message::wire::Bounds;
 use crate::message::{Birth, Message};
 use crate::node::lifecycle::durable::Durable;
+use crate::node::lifecycle::replica_setup::{self, Abilities};
+use crate::node::links::link_change::LinkChange;
 use crate::node::setup::epochs::destroy_old_keys;
 use crate::node::setup::file::FileError;
 use crate::node::setup::tunables::Durability;
 use crate::node::{ClusterFile, NodeError};
-use crate::protocol::client_auth::verifier::RequestVerifier;
-use crate::protocol::{DiskHistory, Replica, Setup};
-use crate::types::{ClientId, NodeId, NodeSet, Party, Time};
+use crate::protocol::{DiskHistory, Replica};
+use crate::types::{NodeId, NodeSet, Party, Time};
 
-/// Links that go on in the next epoch.
-pub(crate) trait EpochLinks: Links {
-    /// The clients that have a link.
-    fn clients(&self) -> Vec<ClientId>;
-
-    /// Changes the links. All further messages belong to the epoch that `host` has just begun.
-    fn enter(&mut self, change: LinkChange, host: &ReplicaHost);
-
-    /// Dials the nodes at these addresses from now on.
-    fn redial(&mut self, addresses: &[(NodeId, Address)]);
-}
-
-/// A state machine that goes on in the next epoch.
-pub(crate) trait EpochExecution: Execution {
-    /// All further tasks belong to this epoch. The outcomes of earlier ones are dropped.
-    fn enter(
-        &mut self,
-        configuration: &Arc<Configuration>,
-        verifier: Arc<RequestVerifier>,
-        snapshots: Snapshots,
-    );
-}
-
-impl ReplicaHost {
-    /// Tells all clients of a new leader. Otherwise they would wait for their time-outs.
-    pub fn announce_leader(
-        &mut self,
-        links: &mut impl EpochLinks,
-        execution: &mut impl Execution,
-        now: Time,
-    ) {
-        if std::mem::take(&mut self.outbox.leader_changed) {
-            for client in links.clients() {
-                self.step(links, execution, now, Input::Link(Party::Client(client)));
-            }
-        }
-    }
-}
-
-impl EpochResources {
-    /// Begins the next epoch, if the present one is over. Sets `ended` if the node cannot go on.
-    pub fn succeed(
-        &mut self,
-        host: &mut ReplicaHost,
-        links: &mut impl EpochLinks,
-        execution: &mut impl EpochExecution,
-        now: Time,
-    ) {
-        self.discover(host, links, execution, now);
-        let Some(ended) = host.outbox.ended.take() else {
-            return;
-        };
-        if let Err(error) = self.enter(host, links, execution, *ended, now) {
-            self.ended = Some(Err(error));
-        }
-        if self.ended.is_none() {
-            host.end_turn(links, execution, now);
-            host.flush_journal(links);
-        }
-    }
-
+impl Host {
     /// Acts on what the nodes without a link say.
-    fn discover(
-        &mut self,
-        host: &mut ReplicaHost,
-        links: &mut impl EpochLinks,
-        execution: &mut impl Execution,
-        now: Time,
-    ) {
-        let is_missing = || !host.machine.replica().readiness(now).missing.is_empty();
-        let Some(found) = self.discovery.poll(now, is_missing) else {
+    pub(super) fn discover(&mut self, links: &mut impl Links, now: Time) {
+        let misses = |replica: &Replica| !replica.readiness(now).missing.is_empty();
+        let is_missing = || self.machine.replica().is_some_and(misses);
+        let Some(found) = self
+            .discovery
+            .as_mut()
+            .and_then(|it| it.poll(now, is_missing))
+        else {
             return;
         };
         if let Some(addresses) = found.addresses {
             links.redial(&addresses);
             for (node, address) in addresses {
-                let known = &mut host.identification.cluster.addresses[usize::from(node.0)];
+                let known = &mut self.identification.cluster.addresses[usize::from(node.0)];
                 if std::mem::replace(known, address) != *known {
                     info!("node {node} is at {known} now");
                 }
@@ -117,85 +49,94 @@ impl EpochResources {
         }
         for (node, birth) in found.ahead {
             // A birth proves itself. The node that showed it may have no number in this epoch.
-            let from = Party::Node(host.identification.node);
+            let from = Party::Node(self.identification.node);
             let message = Message::Birth(Box::new(birth));
-            for input in [
-                Input::Ahead(node),
-                Input::Message { from, message },
-                Input::Tick,
-            ] {
-                host.step(links, execution, now, input);
-            }
-            host.flush_journal(links);
+            self.step(links, now, Input::Ahead(node));
+            self.step(links, now, Input::Message { from, message });
+            self.tick(links, now);
         }
     }
 
-    fn enter(
+    /// Makes the next turn begin the epoch after this birth, without a state.
+    pub fn follow(&mut self, birth: Birth) {
+        let has_state = false;
+        self.outbox.ended = Some(Box::new(EpochEnd { birth, has_state }));
+    }
+
+    /// Begins the next epoch. Returns whether this node is a member of it.
+    pub(super) fn succeed(
         &mut self,
-        host: &mut ReplicaHost,
-        links: &mut impl EpochLinks,
-        execution: &mut impl EpochExecution,
+        links: &mut impl Links,
         ended: EpochEnd,
         now: Time,
-    ) -> Result<(), NodeError> {
+    ) -> Result<bool, NodeError> {
         let EpochEnd { birth, has_state } = ended;
         let (before, me) = (
-            host.identification.cluster.clone(),
-            host.identification.node,
+            self.identification.cluster.clone(),
+            self.identification.node,
         );
-        let cluster = before.succeed(&birth, self.directory.clients());
+        let cluster = before.succeed(&birth, self.resources.verifier.directory());
         let cluster = cluster.map_err(|why| FileError::whole(&before.path, why))?;
-        send_birth(links, &host.identification, &birth);
+        self.send_birth(links, &birth);
         let configuration = Arc::clone(&cluster.configuration);
         let epoch = configuration.epoch();
-        let Ok((node, identity)) = cluster.find_renewed(&self.identity) else {
+        let Ok((node, identity)) = cluster.find_renewed(&self.resources.identity) else {
             // The keys go first: with the birth in its folder, the node never starts again.
-            destroy_old_keys(&self.identity_path, &Identity::generate()?);
-            host.epochs.add(birth)?;
+            destroy_old_keys(
+                self.resources.identity_path.as_deref(),
+                &Identity::generate()?,
+            );
+            self.epochs.add(birth)?;
             info!("epoch {epoch} begins without node {me}: it is no member any more, and ends");
-            self.ended = Some(Ok(()));
-            return Ok(());
+            return Ok(false);
         };
         // The folder stays in the old epoch: only a program that speaks the new one writes its files.
-        configuration.check_spoken(self.release)?;
-        if configuration.limits() != before.configuration.limits() {
-            self.options.log_unfit(&configuration);
-            host.pool = Pool::new(self.options.fitted(&configuration).pool_bytes);
-        }
-        self.identity = identity;
-        let weak = |source| NodeError::Client {
-            cluster: cluster.path.clone(),
-            source,
-        };
-        let setup = self.next_setup(host, &cluster, node).map_err(weak)?;
-        let mut replica = Replica::new(setup.clone()).map_err(weak)?;
-        let verifier = Arc::clone(&setup.verifier);
-        if !has_state {
-            if configuration.learners().contains(node) {
-                warn!("this node enters epoch {epoch} without its state, and installs a snapshot");
+        configuration.check_spoken(self.resources.release)?;
+        let beginning = self.next_beginning(&cluster, (node, &identity), has_state)?;
+        let setup = beginning.setup.clone();
+        let machine = match (links.simulator(), self.machine.real()) {
+            (Some(simulator), _) => HostedMachine::Simulated(simulator.begin(beginning)),
+            (None, real) => {
+                let replica = beginning.replica().map_err(replica_setup::weak(&cluster))?;
+                let real = real.expect("only a simulator makes other machines");
+                HostedMachine::Real(real.succeed(replica, &setup))
             }
-            replica.begin_without_state();
-        }
-        if host.machine.replica().awaits_witnesses() {
-            // It may have started from an old copy, and have voted in the next epoch before.
-            replica.ask_witnesses();
-        }
-        host.close_journal(links.own_loop());
-        let snapshots = self.renew_disk(host, node, &cluster, birth)?;
+        };
+        self.close_journal(links);
+        self.renew_disk(
+            node,
+            &cluster,
+            birth,
+            setup.disk_history == DiskHistory::Fresh,
+        )?;
         // Only now is the birth durable. Before, a restart would need the old keys.
-        destroy_old_keys(&self.identity_path, &self.identity);
-        let births = host.epochs.since(before.configuration.epoch().0);
-        self.discovery.enter(&cluster, births, &self.identity);
-        execution.enter(&configuration, Arc::clone(&verifier), snapshots);
-        host.outbox.begin_epoch();
-        host.outbox.timeline.on_epoch(&configuration, now);
-        host.bounds = Bounds::of(&configuration);
-        let machine = host.machine.succeed(replica, &setup);
-        host.replace_machine(machine);
-        self.directory.enter(&configuration, verifier);
-        let change = LinkChange::new(node, &self.identity, &before, &cluster);
-        (host.identification.cluster, host.identification.node) = (cluster, node);
-        links.enter(change, host);
+        destroy_old_keys(self.resources.identity_path.as_deref(), &identity);
+        if let Some(discovery) = &mut self.discovery {
+            let births = self.epochs.since(before.configuration.epoch().0);
+            discovery.enter(&cluster, births, &identity);
+            discovery
+                .directory
+                .enter(&configuration, Arc::clone(&setup.verifier));
+        }
+        self.execution.enter(
+            &configuration,
+            Arc::clone(&setup.verifier),
+            self.snapshots.images(),
+        );
+        self.outbox.begin_epoch();
+        self.outbox.timeline.on_epoch(&configuration, now);
+        // The new machine knows nothing of the wall clock and the state machine yet.
+        (self.machine, self.wake_at, self.bounds) = (machine, None, Bounds::of(&configuration));
+        self.wall_clock.begin();
+        links.enter(NextEpoch {
+            epoch,
+            change: LinkChange::new(node, &identity, &before, &cluster),
+            bounds: self.bounds,
+            pool: &self.pool,
+            replica: self.machine.replica(),
+        });
+        (self.resources.identity, self.resources.verifier) = (identity, setup.verifier);
+        (self.identification.cluster, self.identification.node) = (cluster, node);
         info!(
             "epoch {epoch} begins after decree {}: mode {}, f = {}, {} nodes; this is node {node}",
             configuration.base(),
@@ -203,89 +144,89 @@ impl EpochResources {
             configuration.f(),
             configuration.members().len()
         );
-        Ok(())
+        Ok(true)
     }
 
-    fn next_setup(
-        &self,
-        host: &ReplicaHost,
+    fn next_beginning(
+        &mut self,
         cluster: &ClusterFile,
-        node: NodeId,
-    ) -> Result<Setup, WeakKey> {
-        let (configuration, identity) = (&cluster.configuration, &self.identity);
-        let verifier = Arc::new(RequestVerifier::new(
-            configuration,
-            node,
-            Arc::clone(identity),
-        )?);
-        let disk_history = match host.machine.replica().disk_history() {
-            DiskHistory::LostDisk => DiskHistory::LostDisk,
-            DiskHistory::Fresh | DiskHistory::Rejoined => DiskHistory::Fresh,
+        me: (NodeId, &Arc<Identity>),
+        has_state: bool,
+    ) -> Result<Beginning, NodeError> {
+        let (configuration, resources) = (&cluster.configuration, &self.resources);
+        let options = resources.options.fitted(configuration);
+        if configuration.limits() != self.identification.cluster.configuration.limits() {
+            resources.options.log_unfit(configuration);
+            self.pool = Pool::new(options.pool_bytes);
+        }
+        let abilities = Abilities {
+            can_undo: resources.can_undo,
+            is_external: self.stall.is_some(),
         };
-        Ok(Setup {
-            configuration: Arc::clone(configuration),
-            me: node,
-            identity: Arc::clone(identity),
-            verifier,
-            tuning: Tuning {
-                tentative: cluster.tentative && self.can_undo,
-                snapshots_may_differ: host.stall.is_some(),
-                read_lease: cluster.read_lease.then_some(READ_LEASE),
-                ..self.options.fitted(configuration).tuning()
-            },
-            pool: host.pool.clone(),
-            disk_history,
+        let mut setup = replica_setup::of(cluster, me, &options, &self.pool)?;
+        abilities.apply(cluster, &mut setup);
+        let replica = self.machine.replica();
+        if replica.map_or(resources.disk_history, Replica::disk_history) == DiskHistory::LostDisk {
+            setup.disk_history = DiskHistory::LostDisk;
+        }
+        if !has_state && configuration.learners().contains(me.0) {
+            let epoch = configuration.epoch();
+            warn!("this node enters epoch {epoch} without its state, and installs a snapshot");
+        }
+        Ok(Beginning {
+            setup,
+            lacks_state: !has_state,
+            asks_witnesses: replica.is_some_and(Replica::awaits_witnesses),
         })
     }
 
-    /// Begins another journal and other snapshots.
+    /// Begins another journal and other snapshots. `born`: the node has promised nothing that they lack.
     fn renew_disk(
         &mut self,
-        host: &mut ReplicaHost,
         node: NodeId,
         after: &ClusterFile,
         birth: Birth,
-    ) -> Result<Snapshots, NodeError> {
-        let (options, waker) = (&self.options.fitted(&after.configuration), &self.waker);
-        let (configuration, epochs) = (&after.configuration, &mut host.epochs);
-        let (before, old) = (&host.identification.cluster, epochs.newest());
-        let born = host.machine.replica().disk_history() != DiskHistory::LostDisk;
-        let folder = epochs.begin(birth, after, node, options, born)?;
-        let (manager, archive, recorder) = match options.durability {
-            Durability::Sync => {
-                let older = epochs.folders_before(before.configuration.epoch().0 as usize);
-                self.removal
-                    .begin(older, old, Arc::clone(&before.configuration));
-                let durable = Durable::open(&folder, configuration, node, options)?;
-                if let Some(order) = &host.outbox.order {
-                    durable.attach(order, configuration);
-                }
-                let manager = durable.snapshot_manager(configuration)?;
-                let archive = durable.journal.archive(host.pool.clone());
-                let quota = options.journal_quota_bytes;
-                let recorder = Recorder::start(durable.journal, waker.clone(), quota)?;
-                let recorder = recorder.with_faults(durable.faults);
-                (manager, Some(archive), Some(recorder))
-            }
-            Durability::Memory => {
-                let store = MemoryStore::new(options.snapshot_bytes);
-                let manager = SnapshotManager::new(configuration, Box::new(store));
-                (manager, None, None)
-            }
-        };
-        let (snapshots, thread) = Snapshots::start(manager, archive, waker.clone())?;
-        host.outbox.recorder = recorder;
-        self.snapshots = [Some(thread), self.snapshots[0].take()];
-        Ok(snapshots)
+        born: bool,
+    ) -> Result<(), NodeError> {
+        let (configuration, resources) = (&after.configuration, &mut self.resources);
+        let options = &resources.options.fitted(configuration);
+        let (before, old) = (
+            &self.identification.cluster.configuration,
+            self.epochs.newest(),
+        );
+        let folder = self.epochs.begin(birth, after, node, options, born)?;
+        let mut durable = None;
+        if options.durability == Durability::Sync {
+            let older = self.epochs.folders_before(before.epoch().0 as usize);
+            resources.removal.begin(older, old, Arc::clone(before));
+            let faults = self.control.disk_faults.clone();
+            let opened = Durable::open_for(&folder, (configuration, node), options, faults, None)?;
+            opened.attach(&self.outbox.order, configuration);
+            let manager = opened.snapshot_manager(configuration)?;
+            durable = Some((opened, manager));
+        }
+        let (snapshots, recorder) = open_stores(
+            durable,
+            (configuration, options),
+            &self.pool,
+            &resources.waker,
+        )?;
+        self.snapshots.stop();
+        resources.old_snapshots = Some(std::mem::replace(&mut self.snapshots, snapshots));
+        self.outbox.recorder = recorder;
+        Ok(())
     }
-}
 
-/// Shows the birth to everybody with a link, in the old epoch.
-fn send_birth(links: &mut impl EpochLinks, me: &Identification, birth: &Birth) {
-    let message = Message::Birth(Box::new(birth.clone()));
-    let nodes = me.cluster.configuration.nodes();
-    links.send(To::Nodes(nodes.minus(NodeSet::one(me.node))), &message);
-    for client in links.clients() {
-        links.send(To::Client(client), &message);
+    /// Shows the birth to everybody with a link, in the old epoch.
+    fn send_birth(&self, links: &mut impl Links, birth: &Birth) {
+        let message = Message::Birth(Box::new(birth.clone()));
+        let (nodes, me) = (
+            self.identification.cluster.configuration.nodes(),
+            self.identification.node,
+        );
+        links.send(To::Nodes(nodes.minus(NodeSet::one(me))), &message);
+        for client in links.clients() {
+            links.send(To::Client(client), &message);
+        }
     }
 }

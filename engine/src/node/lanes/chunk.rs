@@ -8,7 +8,7 @@ use std::vec::Drain;
 
 use twostep_net::LinkId;
 
-use crate::node::host::report::LinksReport;
+use crate::node::links::report::LinksReport;
 use crate::protocol::client_auth::prechecked::Prechecked;
 use crate::types::Party;
 

@@ -16,11 +16,11 @@ use super::chunk::Chunk;
 use super::output::{Output, Route};
 use crate::machine::To;
 use crate::message::wire::{self, Bounds};
-use crate::node::host::effects::ClientLinks;
-use crate::node::host::faults::set_fault;
-use crate::node::host::line_limit::LineLimit;
-use crate::node::host::link_change::{LinkChange, redial};
-use crate::node::host::report::LinksReport;
+use crate::node::links::client_links::ClientLinks;
+use crate::node::links::faults::set_fault;
+use crate::node::links::line_limit::LineLimit;
+use crate::node::links::link_change::{LinkChange, redial};
+use crate::node::links::report::LinksReport;
 use crate::node::observe::control::Fault;
 use crate::node::observe::refused_time::thread_time;
 use crate::node::order::OrderPort;
@@ -103,7 +103,7 @@ pub(super) struct Lane {
     pub waker: WakeUp,
     pub stopping: Arc<AtomicBool>,
     pub refusal_lines: LineLimit,
-    pub followers: Option<OrderPort>,
+    pub followers: OrderPort,
     pub state: LaneState,
 }
 
@@ -275,17 +275,13 @@ impl Lane {
 
 impl Service for Lane {
     fn message(&mut self, net: &mut Net, link: LinkId, from: Party, bytes: &[u8]) {
-        let port = self.followers.as_mut();
-        if !port.is_some_and(|port| port.takes(net, link, from, bytes)) {
+        if !self.followers.takes(net, link, from, bytes) {
             self.take(link, from, bytes);
         }
     }
 
     fn large_message(&mut self, net: &mut Net, link: LinkId, from: Party, message: &Body) {
-        let port = self.followers.as_mut();
-        if !port.is_some_and(|port| port.takes(net, link, from, message))
-            && !self.pass_on(from, message)
-        {
+        if !self.followers.takes(net, link, from, message) && !self.pass_on(from, message) {
             self.take_large(link, from, message);
         }
     }
@@ -325,9 +321,7 @@ impl Service for Lane {
     fn turn(&mut self, net: &mut Net, _now: Instant) {
         self.hand_over();
         self.check_passed();
-        if let Some(port) = &mut self.followers {
-            port.send_answers(net);
-        }
+        self.followers.send_answers(net);
         while let Some(command) = self.from_order.receive() {
             match command {
                 LaneCommand::Output(output) => self.send(net, &output),

@@ -1,4 +1,4 @@
-//! A node with several lanes: `--lanes N`.
+//! Which thread does what. With one lane, [`single`] does all. This is a node with `--lanes N`:
 //!
 //! ```text
 //!      lanes 0 to N−1: links of their own            order loop                     execution loop
@@ -25,12 +25,11 @@
 //!
 //! *Queues* are bounded. If the order loop has no room for a lane's chunk, the lane stops reading,
 //! and the peers slow down. If a lane has no room for messages, they are lost, as on a slow link,
-//! and the protocol retransmits them; [`lane_sender`] keeps everything else. The execution loop has
-//! room for all tasks that can be open. A loop wakes another one only if that one sleeps
+//! and the protocol retransmits them; [`lane_sender`] keeps everything else. A loop wakes another one only if that one sleeps
 //! ([`twostep_net::queue`]).
 //!
 //! *Epochs.* The order loop begins the next epoch, and tells the other loops through their queues.
-//! It waits for none of them; see [`epoch_links`].
+//! It waits for none of them; see [`lane_links`].
 //!
 //! *Results do not depend on N.* A lane adds nothing to a message but the outcome of checks that
 //! are functions of the message ([`crate::protocol::client_auth::prechecked`]). So the order loop
@@ -43,42 +42,32 @@
 //! node is faster if it has cores of its own.
 
 mod chunk;
-mod epoch_links;
-mod execution;
 mod lane;
+mod lane_links;
 mod lane_sender;
 mod order;
-mod outcome;
 mod output;
-mod status_collector;
+pub mod single;
 #[cfg(test)]
 mod tests;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::{self, JoinHandle};
+use std::thread::JoinHandle;
 
 use twostep_net::{Reactor, Sleeper, WakeUp, pin, queue};
 
-use self::epoch_links::{LaneHandle, LaneLag};
-use self::execution::{ExecutionLoop, execution_loop};
 use self::lane::{Lane, LaneState, SharedHorizon};
+use self::lane_links::{LaneHandle, LaneLag, LaneLinks};
 use self::lane_sender::LaneSender;
 use self::order::OrderLoop;
-use self::output::{LinkTable, Outputs};
-use self::status_collector::StatusCollector;
-use super::host::epoch_resources::EpochResources;
-use super::host::faults::ControlPort;
-use super::host::line_limit::LineLimit;
-use super::host::replica_host::ReplicaHost;
-use super::host::snapshots::Snapshots;
+use super::host::replica_host::Host;
+use super::links::line_limit::LineLimit;
 use super::order::OrderPort;
 use super::setup::tunables::Cores;
-use crate::execution::executor::Executor;
-use crate::execution::state_machine::StateMachine;
 use crate::message::wire;
 use crate::node::NodeError;
-use crate::protocol::client_auth::prechecked::Precheck;
+use crate::platform::spawn_thread;
 
 /// Chunks of a lane that may wait for the order loop.
 const CHUNKS_MAX: usize = 16;
@@ -88,37 +77,23 @@ const COMMANDS_MAX: usize = 256;
 /// Proposals of other lanes that may wait for a lane: enough to keep it busy.
 const PASSED_MAX: usize = 2;
 
-/// The parts of a node with lanes.
-pub(super) struct LoopsPlan<S: StateMachine> {
-    pub host: ReplicaHost,
-    pub executor: Executor<S>,
-    /// `None` in tests that make no snapshots.
-    pub snapshots: Option<Snapshots>,
-    pub precheck: Precheck,
-    pub control: ControlPort,
-    pub succession: EpochResources,
-    pub lanes: Vec<WakeUp>,
-    pub sleeper: Sleeper,
-}
-
 /// The loops of a node with lanes, not yet running.
-pub(super) struct Loops<S: StateMachine> {
+pub(super) struct Loops {
     lanes: Vec<Lane>,
     order: OrderLoop,
-    execution: ExecutionLoop<S>,
     wakers: Vec<WakeUp>,
 }
 
-impl<S: StateMachine + 'static> Loops<S> {
-    pub fn new(plan: LoopsPlan<S>) -> Loops<S> {
-        let (order_waker, horizon) = (plan.sleeper.waker(), Arc::new(SharedHorizon::default()));
-        let (host, control) = (plan.host, plan.control);
-        let mut wakers = plan.lanes.clone();
+impl Loops {
+    /// `sleeper` is that of the order loop, and `wakers` are those of the lanes.
+    pub fn new(host: Host, mut wakers: Vec<WakeUp>, sleeper: Sleeper) -> Loops {
+        let (order_waker, horizon) = (sleeper.waker(), Arc::new(SharedHorizon::default()));
+        let precheck = host.machine.replica().expect("a real machine").precheck();
         let (mut lanes, mut handles) = (Vec::new(), Vec::new());
-        let passing = plan.lanes.iter();
+        let passing = wakers.iter();
         let passing = passing.map(|waker| queue::bounded(PASSED_MAX, waker.clone()));
         let (to_lanes, passed): (Vec<_>, Vec<_>) = passing.unzip();
-        for (index, (waker, passed)) in plan.lanes.into_iter().zip(passed).enumerate() {
+        for (index, (waker, passed)) in wakers.iter().cloned().zip(passed).enumerate() {
             let mut others = to_lanes.clone();
             others.remove(index);
             let room = waker.clone();
@@ -131,7 +106,7 @@ impl<S: StateMachine + 'static> Loops<S> {
             lanes.push(Lane {
                 index,
                 epoch: wire::short(host.epoch()),
-                precheck: plan.precheck.clone(),
+                precheck: precheck.clone(),
                 bounds: host.bounds,
                 pool: host.pool.clone(),
                 horizon: Arc::clone(&horizon),
@@ -140,13 +115,9 @@ impl<S: StateMachine + 'static> Loops<S> {
                 from_order,
                 passed,
                 others,
-                followers: host
-                    .outbox
-                    .order
-                    .as_ref()
-                    .map(|order| OrderPort::new(order, waker.clone())),
+                followers: OrderPort::new(&host.outbox.order, waker.clone()),
                 waker,
-                stopping: Arc::clone(&control.stopping),
+                stopping: Arc::clone(&host.control.stopping),
                 refusal_lines: LineLimit::new(host.started),
                 state: LaneState::default(),
             });
@@ -157,37 +128,16 @@ impl<S: StateMachine + 'static> Loops<S> {
                 lag: LaneLag::default(),
             });
         }
-        let window = host.identification.cluster.configuration.limits().window;
-        let execution_sleeper = Sleeper::new(plan.succession.options.idle());
-        wakers.extend([order_waker.clone(), execution_sleeper.waker()]);
-        let (execution, remote) = execution_loop(
-            plan.executor,
-            plan.snapshots,
-            window,
-            execution_sleeper,
-            order_waker,
-            Arc::clone(&control.stopping),
-        );
-        let mut outputs = Outputs::default();
-        outputs.epoch = host.epoch();
+        wakers.push(order_waker);
         let order = OrderLoop {
+            links: LaneLinks::new(handles, host.epoch()),
             host,
-            succession: plan.succession,
-            execution: remote,
-            table: LinkTable::new(handles.len()),
-            lanes: handles,
-            outputs,
             horizon,
-            control,
-            sleeper: plan.sleeper,
-            collector: StatusCollector::default(),
-            turns: 0,
-            dropped: 0,
+            sleeper,
         };
         Loops {
             lanes,
             order,
-            execution,
             wakers,
         }
     }
@@ -198,25 +148,20 @@ impl<S: StateMachine + 'static> Loops<S> {
         let Loops {
             lanes,
             order,
-            execution,
             wakers,
         } = self;
         let end = Ending {
-            stopping: Arc::clone(&order.control.stopping),
+            stopping: Arc::clone(&order.host.control.stopping),
             wakers,
         };
         let mut running = Vec::new();
         // Lanes are pinned by their reactors.
-        let (order_core, execution_core) = (cores.of(lanes.len()), cores.of(lanes.len() + 1));
+        let order_core = cores.of(lanes.len());
         let started = (|| {
             for (mut lane, mut reactor) in lanes.into_iter().zip(reactors) {
                 let name = format!("lane {}", lane.index);
-                running.push(end.spawn(name, move || Ok(reactor.run(&mut lane)?))?);
+                running.push(end.spawn(&name, move || Ok(reactor.run(&mut lane)?))?);
             }
-            running.push(end.spawn("execution".to_owned(), move || {
-                execution_core.map_or(Ok(()), pin)?;
-                execution.run()
-            })?);
             order_core.map_or(Ok(()), pin)?;
             Ok(())
         })();
@@ -242,11 +187,11 @@ struct Ending {
 impl Ending {
     fn spawn(
         &self,
-        name: String,
+        name: &str,
         work: impl FnOnce() -> Result<(), NodeError> + Send + 'static,
     ) -> Result<JoinHandle<Result<(), NodeError>>, NodeError> {
         let end = self.clone();
-        let thread = thread::Builder::new().name(name).spawn(move || {
+        let thread = spawn_thread(name, move || {
             let _end = end;
             work()
         });

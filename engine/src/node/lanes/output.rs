@@ -10,7 +10,6 @@ use twostep_net::pool::Body;
 use crate::encoder::EncodedMessage;
 use crate::machine::{Asker, To};
 use crate::message::{Message, wire};
-use crate::node::host::effects::Links;
 use crate::types::{ClientId, Epoch, NodeId, NodeSet, Party};
 
 /// Outputs that the order loop keeps for reuse.
@@ -158,7 +157,7 @@ impl LinkTable {
     }
 
     /// The lanes that have links for this message, one bit each.
-    fn lanes(&self, to: To) -> u64 {
+    pub fn lanes(&self, to: To) -> u64 {
         let bit = |lane: usize| 1 << lane;
         match to {
             To::Nodes(wanted) => {
@@ -187,11 +186,13 @@ pub(super) struct Outputs {
 }
 
 impl Outputs {
-    /// The links of the lanes, as `table` has them.
-    pub fn router<'a>(&'a mut self, table: &'a LinkTable) -> Router<'a> {
-        Router {
-            outputs: self,
-            table,
+    /// Adds a message for these lanes, one bit each.
+    pub fn push(&mut self, lanes: u64, to: Route, message: &Message<'_>) {
+        if lanes != 0 {
+            self.lanes |= lanes;
+            let output =
+                Arc::get_mut(&mut self.current).expect("no lane has the current output yet");
+            output.push(self.epoch, to, message);
         }
     }
 
@@ -221,31 +222,5 @@ impl Outputs {
         let mut output = self.kept.swap_remove(free);
         Arc::get_mut(&mut output).expect("no lane holds it").clear();
         output
-    }
-}
-
-pub(super) struct Router<'a> {
-    outputs: &'a mut Outputs,
-    table: &'a LinkTable,
-}
-
-impl Router<'_> {
-    fn push(&mut self, lanes: u64, to: Route, message: &Message<'_>) {
-        if lanes != 0 {
-            self.outputs.lanes |= lanes;
-            Arc::get_mut(&mut self.outputs.current)
-                .expect("no lane has the current output yet")
-                .push(self.outputs.epoch, to, message);
-        }
-    }
-}
-
-impl Links for Router<'_> {
-    fn send(&mut self, to: To, message: &Message<'_>) {
-        self.push(self.table.lanes(to), Route::All(to), message);
-    }
-
-    fn send_to_asker(&mut self, client: ClientId, asker: Asker, message: &Message<'_>) {
-        self.push(1 << asker.lane, Route::Asker(client, asker), message);
     }
 }

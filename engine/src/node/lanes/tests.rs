@@ -4,46 +4,39 @@
 //! inputs of one node, turn by turn, and replays the log through real lanes, an order loop and an
 //! execution loop on one thread.
 
+use std::cell::RefCell;
 use std::collections::VecDeque;
+use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
-use std::sync::mpsc::{Receiver, TryRecvError, sync_channel};
-use std::time::{Duration, Instant};
+use std::sync::mpsc::{Receiver, TryRecvError};
+use std::time::{Duration, Instant, SystemTime};
 
 use twostep_crypto::{Identity, MacKey, authenticator_key};
-use twostep_net::pool::Pool;
-use twostep_net::{Address, ClockOffset, Counters, Idle, LinkId, Sleeper, WakeUp, queue};
+use twostep_net::{Address, Idle, LinkId, Sleeper, WakeUp};
 
 use super::chunk::Chunk;
 use super::lane::{Lane, LaneCommand};
 use super::order::OrderLoop;
-use super::status_collector::ROUND_TIME_MAX;
-use super::{COMMANDS_MAX, Loops, LoopsPlan};
+use super::{COMMANDS_MAX, Loops};
 use crate::configuration::Limits;
 use crate::execution::executor::Executor;
-use crate::machine::{Asker, Input, To};
+use crate::machine::{Asker, To};
 use crate::message::Message;
 use crate::message::batch::{BundleWriter, Request, RequestKind};
 use crate::message::wire::encode;
-use crate::node::host::effects::Links;
-use crate::node::host::epoch_resources::EpochResources;
-use crate::node::host::faults::ControlPort;
-use crate::node::host::links::LinkDirectory;
-use crate::node::host::node_discovery::{NodeDiscovery, announcement};
-use crate::node::host::replica_host::{Identification, ReplicaHost};
-use crate::node::host::report::LinksReport;
-use crate::node::host::single_loop::LocalExecution;
-use crate::node::lifecycle::epoch_removal::EpochRemoval;
+use crate::node::host::ports::Links;
+use crate::node::host::replica_host::Host;
+use crate::node::host::start::{Machines, Start, Surroundings};
+use crate::node::host::status_collector::ROUND_TIME_MAX;
 use crate::node::lifecycle::testnet::{TestnetPlan, client_folder, create, node_folder};
-use crate::node::observe::control::{self, Answer, Fault, PendingRequest, REQUESTS_MAX};
-use crate::node::setup::epochs::Epochs;
+use crate::node::links::report::LinksReport;
+use crate::node::observe::control::{self, Answer, Fault, REQUESTS_MAX};
+use crate::node::setup::tunables::Durability;
 use crate::node::{ClientFolder, NodeConfig, NodeOptions};
-use crate::protocol::client_auth::prechecked::Precheck;
-use crate::protocol::client_auth::verifier::RequestVerifier;
-use crate::protocol::{DiskHistory, Replica, Setup};
+use crate::platform::{self, Entered, Next, Platform};
 use crate::quorum::FaultModel;
 use crate::store::key_value::{KeyValue, Operation};
-use crate::types::{ClientId, Decree, Digest, NodeId, NodeSet, Party, Seq, SessionId};
+use crate::types::{ClientId, Decree, Digest, NodeId, NodeSet, Party, Seq, SessionId, Time};
 
 const NODES: u16 = 6;
 const ROUNDS: u64 = 60;
@@ -51,9 +44,47 @@ const ROUNDS: u64 = 60;
 const CLIENTS: usize = 2;
 const TURN: Duration = Duration::from_micros(100);
 
+/// Its clocks stand still, and its tasks run when the test says so.
+struct Manual(Instant, RefCell<Vec<Box<dyn FnMut() -> Next>>>);
+
+impl Platform for Manual {
+    fn now(&self) -> Instant {
+        self.0
+    }
+
+    fn wall_clock(&self) -> SystemTime {
+        SystemTime::UNIX_EPOCH + Duration::from_hours(1)
+    }
+
+    fn fill_random(&self, _: &mut [u8]) {}
+
+    fn reserve(&self, _: &'static str) -> (usize, WakeUp) {
+        (0, WakeUp::new(|| {}))
+    }
+
+    fn start(&self, _: usize, turn: Box<dyn FnMut() -> Next>) {
+        self.1.borrow_mut().push(turn);
+    }
+
+    fn run_until(&self, _: &mut dyn FnMut() -> bool) {
+        for mut turn in self.1.take() {
+            if std::iter::repeat_with(&mut turn).find(|next| *next != Next::Now)
+                != Some(Next::Never)
+            {
+                self.start(0, turn);
+            }
+        }
+    }
+}
+
+fn run_tasks() {
+    platform::wait_until(|| false, || unreachable!("no test has threads"));
+}
+
 struct Cluster {
     folder: tempfile::TempDir,
     start: Instant,
+    _platform: Entered,
 }
 
 impl Cluster {
@@ -82,80 +113,45 @@ impl Cluster {
             backup: None,
         };
         create(folder.path(), &plan).unwrap();
+        let start = Instant::now();
         Cluster {
             folder,
-            start: Instant::now(),
+            start,
+            _platform: platform::enter(Rc::new(Manual(start, RefCell::default()))),
         }
     }
 
-    fn host(&self, node: u16) -> (ReplicaHost, LocalExecution<KeyValue>, Precheck) {
+    /// A node that has never run, and allows faults.
+    fn host(&self, node: u16, lanes: usize) -> Host {
         let file = node_folder(self.folder.path(), NodeId(node)).join("config.toml");
         let NodeConfig {
             cluster, identity, ..
         } = NodeConfig::load(&file, &[]).unwrap();
+        let options = NodeOptions {
+            durability: Durability::Memory,
+            faults: true,
+            lanes,
+            ..NodeOptions::default()
+        };
+        let (folder, mut store) = (tempfile::tempdir().unwrap(), KeyValue::new());
         let configuration = Arc::clone(&cluster.configuration);
-        let pool = Pool::default();
-        let verifier = RequestVerifier::new(&configuration, NodeId(node), Arc::clone(&identity));
-        let replica = Replica::new(Setup {
-            configuration: Arc::clone(&configuration),
-            me: NodeId(node),
-            identity,
-            verifier: Arc::new(verifier.unwrap()),
-            tuning: NodeOptions::default().tuning(),
-            pool: pool.clone(),
-            disk_history: DiskHistory::Fresh,
-        });
-        let replica = replica.unwrap();
-        let precheck = replica.precheck();
-        let who = Identification {
-            node: NodeId(node),
-            cluster,
-            listen: "127.0.0.1:1".parse().unwrap(),
-            state: NodeOptions::default().state,
-        };
-        let folder = node_folder(self.folder.path(), NodeId(node));
-        let (epochs, _) = Epochs::load(&folder, who.cluster.clone()).unwrap();
-        let host = ReplicaHost::new(who, epochs, Box::new(replica), pool, self.start);
-        let executor = Executor::new(&configuration, KeyValue::new());
-        let local = LocalExecution {
-            executor,
-            snapshots: None,
-        };
-        (host, local, precheck)
-    }
-
-    fn succession(&self, node: u16) -> EpochResources {
-        let file = node_folder(self.folder.path(), NodeId(node)).join("config.toml");
-        let config = NodeConfig::load(&file, &[]).unwrap();
-        let (configuration, identity) = (&config.cluster.configuration, config.identity);
-        let verifier = RequestVerifier::new(configuration, NodeId(node), Arc::clone(&identity));
-        let directory = LinkDirectory::new(configuration, Arc::new(verifier.unwrap()));
-        let own = announcement(NodeId(node), None, 0);
-        EpochResources {
-            discovery: NodeDiscovery::new(
-                &config.clusters,
-                &[],
-                (
-                    own,
-                    config
-                        .options
-                        .profile(crate::execution::kind::MachineKind::KeyValue),
-                ),
-                &identity,
-                Arc::default(),
-                WakeUp::new(|| {}),
-            ),
-            identity_path: config.identity_path,
-            identity,
-            options: config.options,
-            directory: Arc::new(directory),
+        let config = NodeConfig::of(folder.path(), cluster, &identity, options).unwrap();
+        let start = Start::new(config, None, |_| None).unwrap();
+        let checked = start.check(&mut store).unwrap();
+        let around = Surroundings {
             waker: WakeUp::new(|| {}),
-            can_undo: false,
-            release: 0,
-            snapshots: [None, None],
-            removal: EpochRemoval::default(),
-            ended: None,
-        }
+            listen: "127.0.0.1:1".parse().unwrap(),
+            started: None,
+            first_start: true,
+            machines: Machines::Real(Box::new(|replica| Box::new(replica))),
+        };
+        start
+            .host(
+                Executor::new(&configuration, Box::new(store)),
+                &checked,
+                around,
+            )
+            .unwrap()
     }
 
     fn client(&self, client: usize) -> TestClient {
@@ -244,6 +240,10 @@ impl Links for Sent {
     fn send_to_asker(&mut self, client: ClientId, _asker: Asker, message: &Message<'_>) {
         self.send(To::Client(client), message);
     }
+
+    fn clients(&self) -> Vec<ClientId> {
+        Vec::new()
+    }
 }
 
 /// The messages that a node received in one turn.
@@ -259,20 +259,20 @@ struct Digests {
     state: Digest,
 }
 
-fn digests(host: &ReplicaHost, executor: &mut Executor<KeyValue>) -> Digests {
-    let report = host.machine.replica().report();
-    Digests {
+fn digests(host: &Host) -> Digests {
+    let report = host.machine.replica().unwrap().report();
+    host.with_executor(|executor| Digests {
         learned: report.learned,
         executed: executor.executed(),
         chain: report.chain,
         results: executor.results(),
         state: executor.state_digest(),
-    }
+    })
 }
 
 /// Runs the cluster. Returns the log and the results of `watched`.
 fn record(cluster: &Cluster, watched: u16) -> (Vec<Turn>, Digests) {
-    let mut nodes: Vec<_> = (0..NODES).map(|node| cluster.host(node)).collect();
+    let mut nodes: Vec<_> = (0..NODES).map(|node| cluster.host(node, 1)).collect();
     let mut clients: Vec<_> = (0..CLIENTS).map(|client| cluster.client(client)).collect();
     let mut inboxes: Vec<VecDeque<(Party, Vec<u8>)>> = vec![VecDeque::new(); usize::from(NODES)];
     let mut log = Vec::new();
@@ -295,14 +295,14 @@ fn record(cluster: &Cluster, watched: u16) -> (Vec<Turn>, Digests) {
         }
         now += TURN;
         for node in 0..NODES {
-            let (host, local, _) = &mut nodes[usize::from(node)];
+            let host = &mut nodes[usize::from(node)];
             let turn: Turn = inboxes[usize::from(node)].drain(..).collect();
             let mut sent = Sent::default();
             let time = host.time(now);
             for (from, bytes) in &turn {
-                host.on_message(&mut sent, local, time, *from, bytes);
+                host.on_message(&mut sent, time, (*from, Asker::default()), bytes);
             }
-            host.step(&mut sent, local, time, Input::Tick);
+            host.turn(&mut sent, now);
             if node == watched {
                 log.push(turn);
             }
@@ -316,46 +316,25 @@ fn record(cluster: &Cluster, watched: u16) -> (Vec<Turn>, Digests) {
             }
         }
     }
-    let (host, local, _) = &mut nodes[usize::from(watched)];
-    (log, digests(host, &mut local.executor))
+    (log, digests(&nodes[usize::from(watched)]))
 }
 
-/// The loops of a node that allows faults, and the queue of its requests.
-fn loops(
-    cluster: &Cluster,
-    node: u16,
-    lanes: usize,
-) -> (Loops<KeyValue>, queue::Sender<PendingRequest>) {
-    let (host, local, precheck) = cluster.host(node);
-    let (asking, requests) = queue::bounded(REQUESTS_MAX, WakeUp::new(|| {}));
-    let loops = Loops::new(LoopsPlan {
-        host,
-        executor: local.executor,
-        snapshots: None,
-        precheck,
-        control: ControlPort {
-            requests,
-            stopping: Arc::new(AtomicBool::new(false)),
-            faults_allowed: true,
-            disk_faults: None,
-            clock: ClockOffset::default(),
-        },
-        succession: cluster.succession(node),
-        lanes: (0..lanes).map(|_| WakeUp::new(|| {})).collect(),
-        sleeper: Sleeper::new(Idle::default()),
-    });
-    (loops, asking)
+fn loops(cluster: &Cluster, node: u16, lanes: usize) -> Loops {
+    let wakers = (0..lanes).map(|_| WakeUp::new(|| {})).collect();
+    Loops::new(
+        cluster.host(node, lanes.max(2)),
+        wakers,
+        Sleeper::new(Idle::default()),
+    )
 }
 
 /// Replays a log through `lanes` lanes.
 fn replay(cluster: &Cluster, node: u16, log: &[Turn], lanes: usize) -> (Digests, u64) {
-    let (loops, _asking) = loops(cluster, node, lanes);
     let Loops {
         lanes: mut all,
         mut order,
-        mut execution,
         ..
-    } = loops;
+    } = loops(cluster, node, lanes);
     let mut now = cluster.start;
     for turn in log {
         now += TURN;
@@ -372,21 +351,20 @@ fn replay(cluster: &Cluster, node: u16, log: &[Turn], lanes: usize) -> (Digests,
                 continue;
             }
             all[lane].hand_over();
-            while let Some(mut chunk) = order.lanes[lane].chunks.receive() {
+            while let Some(mut chunk) = order.links.lanes[lane].chunks.receive() {
                 order.take(lane, &mut chunk, time);
                 assert!(chunk.is_empty());
                 // If there is no room, the lane makes a new chunk.
-                let _ = order.lanes[lane].spent.send(chunk);
+                let _ = order.links.lanes[lane].spent.send(chunk);
             }
         }
-        execution.turn();
-        order.take_outcomes(time);
-        order.end_turn(now);
+        run_tasks();
+        order.turn(now);
     }
-    execution.turn();
-    order.take_outcomes(order.host.time(now));
+    run_tasks();
+    order.turn(now);
     let prechecked = all.iter().map(|lane| lane.state.prechecked()).sum();
-    (digests(&order.host, execution.executor()), prechecked)
+    (digests(&order.host), prechecked)
 }
 
 fn lane_of(from: Party, lanes: usize) -> usize {
@@ -433,10 +411,8 @@ fn chunks_keep_the_order_of_arrival() {
     assert!(chunk.is_empty() && chunk.drain().next().is_none());
 }
 
-fn ask(asking: &queue::Sender<PendingRequest>, request: control::Request) -> Receiver<Answer> {
-    let (answer, answered) = sync_channel(1);
-    asking.send(PendingRequest { request, answer }).unwrap();
-    answered
+fn ask(order: &mut OrderLoop, request: control::Request) -> Receiver<Answer> {
+    order.host.ask(&mut order.links, Time(0), request)
 }
 
 /// Takes all commands of a lane except outputs.
@@ -457,17 +433,14 @@ fn round(lane: &Lane) -> u64 {
 
 fn links_report(client_links: usize) -> LinksReport {
     LinksReport {
-        counters: Counters::default(),
-        driver: "none".to_owned(),
-        peers: Vec::new(),
         client_links,
-        lanes: Vec::new(),
+        ..LinksReport::default()
     }
 }
 
 /// Fills the queue of a lane with outputs.
 fn fill(order: &mut OrderLoop, lane: usize) {
-    let sender = &order.lanes[lane].sender;
+    let sender = &order.links.lanes[lane].sender;
     for _ in 0..COMMANDS_MAX {
         let _ = sender.output(&Arc::default());
     }
@@ -487,10 +460,10 @@ const STATUS: control::Request = control::Request::Status { digests: false };
 #[test]
 fn a_lane_that_had_no_room_gets_all_commands_except_outputs_later() {
     let cluster = Cluster::new();
-    let (mut loops, asking) = loops(&cluster, 0, 2);
+    let mut loops = loops(&cluster, 0, 2);
     let now = cluster.start;
     fill(&mut loops.order, 0);
-    let status = ask(&asking, STATUS);
+    let status = ask(&mut loops.order, STATUS);
     let cut = |peer| Fault {
         peer: Some(peer),
         cut: true,
@@ -501,7 +474,7 @@ fn a_lane_that_had_no_room_gets_all_commands_except_outputs_later() {
         control::Request::Heal {},
         control::Request::Fault(cut(2)),
     ] {
-        let _ = ask(&asking, request);
+        let _ = ask(&mut loops.order, request);
     }
     // A node connects at the full lane and then at the other one.
     let (link, party) = (LinkId::NONE, Party::Node(NodeId(1)));
@@ -530,7 +503,7 @@ fn a_lane_that_had_no_room_gets_all_commands_except_outputs_later() {
     assert_eq!((*closed, fault, *asked), (link, &cut(2), 1));
     loops.lanes[0].send_report(1, links_report(1));
     loops.lanes[1].send_report(1, links_report(2));
-    loops.execution.turn();
+    run_tasks();
     loops.order.turn(now);
     assert_eq!(client_links(&status), 3);
 }
@@ -538,12 +511,12 @@ fn a_lane_that_had_no_room_gets_all_commands_except_outputs_later() {
 #[test]
 fn the_node_refuses_faults_beyond_the_bound_of_a_lane() {
     let cluster = Cluster::new();
-    let (loops, asking) = loops(&cluster, 0, 2);
+    let loops = loops(&cluster, 0, 2);
     let mut order = loops.order;
     fill(&mut order, 0);
     let mut refused = 0;
     for _ in 0..200 {
-        let answer = ask(&asking, control::Request::Fault(Fault::default()));
+        let answer = ask(&mut order, control::Request::Fault(Fault::default()));
         order.turn(cluster.start);
         match answer.try_recv().unwrap() {
             Answer::Error(why) => {
@@ -559,11 +532,14 @@ fn the_node_refuses_faults_beyond_the_bound_of_a_lane() {
 #[test]
 fn a_loop_that_does_not_report_fails_only_one_round() {
     let cluster = Cluster::new();
-    let (mut loops, asking) = loops(&cluster, 0, 2);
+    let mut loops = loops(&cluster, 0, 2);
     let mut now = cluster.start;
-    let first = ask(&asking, STATUS);
+    let first = ask(&mut loops.order, STATUS);
     loops.order.turn(now);
-    assert_eq!(loops.order.collector.deadline(), Some(now + ROUND_TIME_MAX));
+    assert_eq!(
+        loops.order.host.collector.deadline(),
+        Some(now + ROUND_TIME_MAX)
+    );
     let hung = round(&loops.lanes[0]);
     let asked = round(&loops.lanes[1]);
     loops.lanes[1].send_report(asked, links_report(10));
@@ -575,21 +551,21 @@ fn a_loop_that_does_not_report_fails_only_one_round() {
         panic!("the round has ended");
     };
     assert!(why.contains("from: lane 0, the execution loop;"), "{why}");
-    assert_eq!(loops.order.collector.deadline(), None);
+    assert_eq!(loops.order.host.collector.deadline(), None);
 
     // Requests wait while the execution loop works on the older report, up to a bound.
     let mut asked = Vec::new();
     // The readiness log waits, too.
     for _ in 1..REQUESTS_MAX {
-        asked.push(ask(&asking, STATUS));
+        asked.push(ask(&mut loops.order, STATUS));
     }
     loops.order.turn(now);
-    let beyond = ask(&asking, STATUS);
+    let beyond = ask(&mut loops.order, STATUS);
     loops.order.turn(now);
     assert!(matches!(beyond.try_recv(), Ok(Answer::Error(why)) if why.contains("too many")));
-    loops.execution.turn();
+    run_tasks();
     loops.order.turn(now);
-    loops.execution.turn();
+    run_tasks();
     let (newer, same) = (round(&loops.lanes[0]), round(&loops.lanes[1]));
     assert!(newer == same && newer != hung);
     // The late report of the failed round comes first, and does not count.
@@ -607,9 +583,9 @@ fn a_loop_that_does_not_report_fails_only_one_round() {
 #[test]
 fn a_replaced_node_is_not_heard_until_its_lane_has_closed_the_link() {
     let cluster = Cluster::new();
-    let (Loops { mut order, .. }, _asking) = loops(&cluster, 0, 2);
+    let Loops { mut order, .. } = loops(&cluster, 0, 2);
     let time = order.host.time(cluster.start);
-    order.lanes[1].lag.on_epoch(NodeSet::one(NodeId(2)));
+    order.links.lanes[1].lag.on_epoch(NodeSet::one(NodeId(2)));
     // The host counts each of these empty messages that it gets.
     let mut chunk = Chunk::default();
     chunk.push_bytes(LinkId::NONE, Party::Node(NodeId(2)), &[]);

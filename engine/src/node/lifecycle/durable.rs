@@ -16,11 +16,12 @@ use std::io;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tracing::{info, warn};
 use twostep_net::pool::Pool;
 
+use super::restoration::Restoration;
 use crate::configuration::Configuration;
 use crate::disk::faults::{DiskFaultHandle, FaultyFolder};
 use crate::disk::folder::{DiskFolder, Folder};
@@ -31,6 +32,7 @@ use crate::execution::state_machine::{StateMachine, StateTrouble, TroubleKind};
 use crate::journal::record::ReadContext;
 use crate::journal::skipped::Resumption;
 use crate::journal::{Journal, JournalError, JournalLayout};
+use crate::message::batch::Batch;
 use crate::message::record::Record;
 use crate::message::{Checkpoint, Ending, Snapshot};
 use crate::node::NodeError;
@@ -39,7 +41,8 @@ use crate::node::order::KeptOrder;
 use crate::node::setup::file::FileError;
 use crate::node::setup::journal_room;
 use crate::node::setup::tunables::{Durability, NodeOptions};
-use crate::protocol::{DiskHistory, Replica, RestoreError, Setup};
+use crate::platform;
+use crate::protocol::{DiskHistory, RestoreError, Setup};
 use crate::types::{Decree, Digest, NodeId};
 
 pub use crate::node::setup::cluster::JOURNAL_FOLDER;
@@ -169,14 +172,14 @@ impl Durable {
     ///
     /// If snapshots are damaged or missing, there may be a gap. The node then skips the decrees
     /// above the gap, and learns them again from others.
-    pub fn restore<S: StateMachine>(
+    pub fn restore<S: StateMachine, M>(
         &self,
         setup: Setup,
-        executor: &mut Executor<S>,
-        manager: &mut SnapshotManager,
+        (executor, manager): (&mut Executor<S>, &mut SnapshotManager),
         cluster: &Path,
-    ) -> Result<Replica, NodeError> {
-        let begun = Instant::now();
+        make: impl FnOnce(Restoration<'_>) -> Result<M, RestoreError>,
+    ) -> Result<M, NodeError> {
+        let begun = platform::now();
         let reading = ReadContext::new(&setup.configuration, setup.pool.clone());
         let mut records = self.journal.records(reading);
         let mut wrong = None;
@@ -195,16 +198,21 @@ impl Durable {
         let mut learned = base.map_or(setup.configuration.base(), |base| base.decree);
         let mut left_out = 0_u64;
         let halted_at = self.halted_at.filter(|decree| *decree > learned);
-        let sound = std::iter::from_fn(|| {
+        let lacks_state = Cell::new(executor.executed() < setup.configuration.base());
+        let is_empty = executor.executed() == Decree::NONE;
+        let sound = &mut std::iter::from_fn(|| {
             loop {
                 match records.next()? {
                     Ok(Record::Learned { decree, .. })
                         if halted_at.is_some_and(|at| decree >= at) => {}
                     Ok(Record::Learned { decree, .. }) if decree > learned.next() => {
                         left_out += 1;
+                        // Decree 1 may follow in the journal, if the node has learned it again.
+                        lacks_state.set(lacks_state.get() || is_empty && learned == Decree::NONE);
                     }
                     Ok(record) => {
                         if let Record::Learned { decree, .. } = record {
+                            lacks_state.set(lacks_state.get() && learned > Decree::NONE);
                             learned = learned.max(decree);
                         }
                         if let Record::Checkpoint(signed) = &record {
@@ -220,14 +228,14 @@ impl Durable {
                 }
             }
         });
-        let mut told_at = Instant::now();
-        let restored = Replica::restore(setup, base.as_ref(), sound, &mut |decree, batch| {
+        let mut told_at = platform::now();
+        let execute = &mut |decree: Decree, batch: &Batch| {
             // The node entered the epoch without a state, or its kept state includes the decree.
             if decree != executor.executed().next() {
                 return (Digest::ZERO, false);
             }
-            if told_at.elapsed() >= TELL_EVERY {
-                told_at = Instant::now();
+            if platform::since(told_at) >= TELL_EVERY {
+                told_at = platform::now();
                 info!("executing the journal again: at decree {decree}");
             }
             // If the state machine is in trouble, the digest means nothing, and this function fails
@@ -240,6 +248,13 @@ impl Durable {
                 manager.image(image);
             }
             results
+        };
+        let restored = make(Restoration {
+            setup,
+            base,
+            records: sound,
+            execute,
+            lacks_state: &lacks_state,
         });
         if let Some(trouble) = executor.trouble() {
             return Err(trouble.into());
@@ -252,7 +267,7 @@ impl Durable {
         if let Some(error) = wrong {
             return Err(error.into());
         }
-        let mut replica = restored.map_err(|why| match why {
+        let machine = restored.map_err(|why| match why {
             RestoreError::Key(source) => NodeError::Client {
                 cluster: cluster.to_owned(),
                 source,
@@ -263,19 +278,15 @@ impl Durable {
             },
         })?;
         if left_out > 0 && executor.executed() == Decree::NONE {
-            replica.begin_without_state();
             executor.stream().lock().needed = learned.next().0;
         }
-        replica.decide_epoch(executor.epoch_decision());
-        replica.ask_witnesses();
         info!(
-            "read the journal of {} bytes in {} ms: {} records, learned up to decree {}",
+            "read the journal of {} bytes in {} ms: {} records, learned up to decree {learned}",
             self.journal.entry_bytes(),
-            begun.elapsed().as_millis(),
+            platform::since(begun).as_millis(),
             records.read_so_far(),
-            replica.report().learned
         );
-        Ok(replica)
+        Ok(machine)
     }
 }
 

@@ -1,13 +1,15 @@
 //! The journals and snapshots of a node's epochs: it makes, replays and removes them.
 
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use twostep_crypto::Identity;
 use twostep_net::pool::Pool;
 
 use super::durable::{self, Durable};
+use super::replica_setup;
+use crate::disk::folder::DiskFolder;
 use crate::execution::executor::Executor;
 use crate::execution::state_machine::StateMachine;
 use crate::message::Birth;
@@ -17,8 +19,6 @@ use crate::node::setup::file::FileError;
 use crate::node::setup::folder::{self, cannot};
 use crate::node::setup::tunables::{Durability, NodeOptions};
 use crate::node::{ClusterFile, NodeError};
-use crate::protocol::Setup;
-use crate::protocol::client_auth::verifier::RequestVerifier;
 use crate::types::NodeId;
 
 impl Epochs {
@@ -71,6 +71,27 @@ impl Epochs {
         }
         self.add(birth)?;
         Ok(folder)
+    }
+
+    /// Fills the empty folder of a node that is a member after these births. Without `options` it gets no
+    /// journal, as after a lost disk.
+    pub fn found(
+        folder: &Path,
+        (first, births): (&ClusterFile, &[Birth]),
+        node: NodeId,
+        options: Option<&NodeOptions>,
+    ) -> Result<(), NodeError> {
+        DiskFolder::create(folder).map_err(cannot(folder, "make"))?;
+        let (mut epochs, _) = Epochs::load(folder, first.clone())?;
+        births
+            .iter()
+            .try_for_each(|birth| epochs.add(birth.clone()))?;
+        if let Some(options) = options {
+            let (_, clusters) = Epochs::load(folder, first.clone())?;
+            let present = &clusters[births.len()].configuration;
+            durable::create_journal(&epochs.newest(), present, node, options, true)?;
+        }
+        Ok(())
     }
 
     /// The folders of the epochs before this one.
@@ -144,20 +165,12 @@ impl Epochs {
             let durable = open(epoch)?;
             durable.attach(order, configuration);
             let mut manager = durable.snapshot_manager(configuration)?;
-            let verifier = RequestVerifier::new(configuration, node, Arc::clone(identity));
-            let setup = Setup {
-                configuration: Arc::clone(configuration),
-                me: node,
-                identity: Arc::clone(identity),
-                verifier: Arc::new(verifier.map_err(|source| NodeError::Client {
-                    cluster: cluster.path.clone(),
-                    source,
-                })?),
-                tuning: options.fitted(configuration).tuning(),
-                pool: Pool::new(options.pool_bytes),
-                disk_history: durable.disk_history,
-            };
-            durable.restore(setup, executor, &mut manager, &cluster.path)?;
+            let (fitted, pool) = (options.fitted(configuration), Pool::new(options.pool_bytes));
+            let mut setup = replica_setup::of(cluster, (node, identity), &fitted, &pool)?;
+            setup.disk_history = durable.disk_history;
+            durable.restore(setup, (executor, &mut manager), &cluster.path, |from| {
+                from.replica()
+            })?;
         }
         if present > 0 {
             executor.enter(&clusters[present].configuration, None);

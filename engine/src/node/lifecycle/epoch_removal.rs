@@ -6,7 +6,8 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::{self, JoinHandle};
+use std::sync::mpsc::{Sender, channel};
+use std::time::Instant;
 use std::{fs, io};
 
 use tracing::warn;
@@ -14,6 +15,7 @@ use tracing::warn;
 use super::durable::{self, JOURNAL_FOLDER, SNAPSHOTS_FOLDER};
 use crate::configuration::Configuration;
 use crate::disk::gradual_removal::remove_now;
+use crate::platform::{Background, Next, Worker};
 
 /// The thread gives way to the node's loops.
 const NICENESS: i32 = 10;
@@ -21,42 +23,73 @@ const NICENESS: i32 = 10;
 /// The removals that were begun. They run one after the other, and a drop waits for the last one.
 #[derive(Debug, Default)]
 pub(crate) struct EpochRemoval {
-    thread: Option<JoinHandle<()>>,
+    /// None before the first removal.
+    queue: Option<(Sender<Removal>, Worker)>,
     /// Set when the node ends. Until then, the files shrink slowly.
     hurries: Arc<AtomicBool>,
+}
+
+struct Removal {
+    older: Vec<PathBuf>,
+    ended: PathBuf,
+    of: Arc<Configuration>,
 }
 
 impl EpochRemoval {
     /// Removes the journals and snapshots in `older`, if the folder of the `ended` epoch has a snapshot.
     pub fn begin(&mut self, older: Vec<PathBuf>, ended: PathBuf, of: Arc<Configuration>) {
-        let (before, hurries) = (self.thread.take(), Arc::clone(&self.hurries));
-        let remove = move || {
-            // If a thread panicked, the panic was logged.
-            let _ = before.map(JoinHandle::join);
-            let _ = rustix::process::nice(NICENESS);
-            if !older.iter().any(|old| old.join(JOURNAL_FOLDER).exists()) {
-                return;
-            }
-            match durable::has_snapshot(&ended, &of) {
-                Ok(true) => remove_files(older, || hurries.load(Ordering::Relaxed)),
-                Ok(false) => {}
-                Err(error) => warn!("the files of older epochs stay: {error}"),
-            }
-        };
-        match thread::Builder::new()
-            .name("removal".to_owned())
-            .spawn(remove)
-        {
-            Ok(thread) => self.thread = Some(thread),
-            Err(error) => warn!("the files of older epochs stay: cannot start a thread: {error}"),
+        if self.queue.is_none() {
+            let started = self.start();
+            self.queue = started
+                .inspect_err(|error| {
+                    warn!("the files of older epochs stay: cannot start a thread: {error}")
+                })
+                .ok();
         }
+        if let Some((queue, worker)) = &self.queue {
+            // If the thread panicked, the panic was logged.
+            let _ = queue.send(Removal { older, ended, of });
+            worker.wake();
+        }
+    }
+
+    fn start(&self) -> io::Result<(Sender<Removal>, Worker)> {
+        let ((queue, waiting), hurries) = (channel::<Removal>(), Arc::clone(&self.hurries));
+        let work = move |_: Instant, is_stopping: bool| match waiting.try_recv() {
+            Ok(removal) => {
+                removal.perform(|| hurries.load(Ordering::Relaxed));
+                Next::Now
+            }
+            Err(_) if is_stopping => Next::Never,
+            Err(_) => Next::WhenWoken,
+        };
+        Ok((
+            queue,
+            Background::new("removal").nice(NICENESS).start(work)?,
+        ))
     }
 }
 
 impl Drop for EpochRemoval {
     fn drop(&mut self) {
         self.hurries.store(true, Ordering::Relaxed);
-        let _ = self.thread.take().map(JoinHandle::join);
+    }
+}
+
+impl Removal {
+    fn perform(self, hurries: impl Fn() -> bool) {
+        if !self
+            .older
+            .iter()
+            .any(|old| old.join(JOURNAL_FOLDER).exists())
+        {
+            return;
+        }
+        match durable::has_snapshot(&self.ended, &self.of) {
+            Ok(true) => remove_files(self.older, hurries),
+            Ok(false) => {}
+            Err(error) => warn!("the files of older epochs stay: {error}"),
+        }
     }
 }
 

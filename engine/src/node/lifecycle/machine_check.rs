@@ -16,6 +16,7 @@ use twostep_protocol::__private::Rule;
 
 use super::backup::BACKUP_FOLDER;
 use crate::discovery::profile::Profile;
+use crate::execution::executor::image_digest;
 use crate::execution::kind::MachineKind;
 use crate::execution::state_machine::StateMachine;
 use crate::node::setup::cluster::ClusterFile;
@@ -41,7 +42,10 @@ pub(crate) struct Expected {
 
 impl Expected {
     /// It writes nothing. Call it before the node listens: other nodes that start would wait for it.
-    pub fn of(config: &NodeConfig) -> Result<Expected, FileError> {
+    pub fn asking(
+        config: &NodeConfig,
+        ask_cluster: impl FnOnce(&NodeConfig) -> Option<MachineKind>,
+    ) -> Result<Expected, FileError> {
         let (folder, cluster) = (&config.folder, &config.cluster);
         let learns = cluster.configuration.learners().contains(config.node);
         let own = MachineRecord::load(folder)?;
@@ -58,11 +62,7 @@ impl Expected {
             kind = MachineRecord::load(&backup)?.map(|record| in_file(record, &backup));
         }
         if kind.is_none() && learns {
-            let mut others = cluster.nodes();
-            others.retain(|(node, _)| *node != config.node);
-            let transport = cluster.carrier.transport;
-            let told = Profile::ask(&cluster.configuration, &others, transport, PATIENCE);
-            kind = told.map(|profile| (profile.state_machine, None));
+            kind = ask_cluster(config).map(|kind| (kind, None));
         }
         Ok(Expected {
             folder: folder.clone(),
@@ -123,6 +123,19 @@ impl Expected {
     }
 }
 
+/// The state machine that f+1 other learners run.
+pub(crate) fn ask_cluster(config: &NodeConfig) -> Option<MachineKind> {
+    let (cluster, mut others) = (&config.cluster, config.cluster.nodes());
+    others.retain(|(node, _)| *node != config.node);
+    let told = Profile::ask(
+        &cluster.configuration,
+        &others,
+        cluster.carrier.transport,
+        PATIENCE,
+    );
+    told.map(|profile| profile.state_machine)
+}
+
 /// Refuses an application whose types could not be read again. It only warns if the cluster may have
 /// served with them before. Returns whether the state machine has such types.
 pub(crate) fn check_types(
@@ -157,6 +170,13 @@ pub(crate) fn extends_store(machine: &mut dyn StateMachine, kind: MachineKind) -
     };
     let is_in_memory = kind == MachineKind::KeyValue && machine.keeper().is_none();
     is_in_memory && !chunks(machine).eq(chunks(&KeyValue::new()))
+}
+
+/// Whether this key-value store has the digest of its image. A program that extends it may have another.
+pub(crate) fn digests_image(machine: &mut dyn StateMachine) -> bool {
+    // A database is ours, and may be large already.
+    machine.keeper().is_some()
+        || image_digest(&mut *machine.snapshot()).is_ok_and(|digest| digest == machine.digest())
 }
 
 /// Says that a node with the state machine `own` does not fit its cluster.

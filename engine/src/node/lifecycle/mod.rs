@@ -12,4 +12,6 @@ pub(crate) mod machine_check;
 pub mod migration;
 pub mod newcomer;
 pub mod newcomer_port;
+pub(crate) mod replica_setup;
+pub(crate) mod restoration;
 pub mod testnet;

@@ -40,7 +40,8 @@ pub struct NodeConfig {
     pub cluster: ClusterFile,
     pub identity: Arc<Identity>,
     pub options: NodeOptions,
-    pub(crate) identity_path: PathBuf,
+    /// None if the keys are in no file.
+    pub(crate) identity_path: Option<PathBuf>,
     pub(crate) epochs: Epochs,
     /// By epoch. The last one is the present one.
     pub(crate) clusters: Vec<ClusterFile>,
@@ -122,6 +123,28 @@ impl NodeConfig {
         &self.clusters[0]
     }
 
+    /// For a node whose cluster file, keys and options are in no file. It reads the births in `folder`.
+    pub(crate) fn of(
+        folder: &Path,
+        first: ClusterFile,
+        identity: &Arc<Identity>,
+        options: NodeOptions,
+    ) -> Result<NodeConfig, FileError> {
+        let (epochs, clusters) = Epochs::load(folder, first)?;
+        let cluster = clusters.last().expect("there is the first epoch").clone();
+        let (node, identity) = cluster.find_renewed(identity)?;
+        Ok(NodeConfig {
+            folder: folder.to_owned(),
+            node,
+            cluster,
+            identity,
+            identity_path: None,
+            options,
+            epochs,
+            clusters,
+        })
+    }
+
     /// Reads a node's file and applies the overrides in their order: first the environment, then
     /// the flags.
     pub fn load(path: &Path, overrides: &[Override]) -> Result<NodeConfig, ConfigError> {
@@ -146,7 +169,7 @@ impl NodeConfig {
             node,
             cluster,
             identity,
-            identity_path: files.identity_path,
+            identity_path: Some(files.identity_path),
             options: files.options,
             epochs,
             clusters,

@@ -121,7 +121,8 @@ pub(crate) fn present_keys(now: &Configuration, identity: &Arc<Identity>) -> Opt
 
 /// Puts the present keys in the place of those of an epoch that is over. With enough old keys, a
 /// thief could show another history to a client that was away.
-pub(crate) fn destroy_old_keys(path: &Path, present: &Identity) {
+pub(crate) fn destroy_old_keys(path: Option<&Path>, present: &Identity) {
+    let Some(path) = path else { return };
     let is_present = Identity::load(path).is_ok_and(|kept| kept.public() == present.public());
     if !is_present && let Err(error) = present.replace(path) {
         warn!(

@@ -8,11 +8,8 @@
 
 use std::io;
 
-use twostep_crypto::{ClusterId, Context as DigestContext, Epoch, Scope};
-
 use super::codec::KEY_BYTES_MAX;
 use crate::execution::state_machine::{ChunkSource, SnapshotReader};
-use crate::types::Digest;
 
 /// The length of all chunks but the last. Bytes.
 pub(super) const CHUNK_BYTES: usize = 1 << 20;
@@ -75,19 +72,6 @@ impl<E: Entries> SnapshotReader for Image<E> {
         }
         Ok(!chunk.is_empty())
     }
-}
-
-/// The digest of a store: that of its image.
-pub(super) fn digest(counts: [u64; 3], mut entries: impl Entries) -> io::Result<Digest> {
-    // The executor binds this digest to the cluster.
-    let scope = Scope::new(ClusterId([0; 32]), Epoch(0));
-    let mut hasher = scope.hasher(DigestContext::State);
-    hasher.update(&header(counts));
-    let mut sink = |bytes: &[u8]| {
-        hasher.update(bytes);
-    };
-    while entries.next(|key, value| write_entry(key, value, &mut sink))? {}
-    Ok(hasher.finish())
 }
 
 /// Decodes an image and passes every entry to `keep`, or to `keep_timed`. It holds one chunk and one

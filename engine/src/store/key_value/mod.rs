@@ -47,6 +47,7 @@ use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
 
+use crate::execution::executor::image_digest;
 use crate::execution::state_machine::{
     ChunkSource, Context, SnapshotReader, StateMachine, Undo, Unsupported,
 };
@@ -56,7 +57,7 @@ pub use codec::{BadReply, KEY_BYTES_MAX, KeyValueError, KeyValueReply, Operation
 pub use disk::{DATABASE_FILE, DiskKeyValue};
 
 use deadlines::Deadlines;
-use image::{Image, digest};
+use image::Image;
 use living::Living;
 use map::Map;
 use pages::Pages;
@@ -148,8 +149,7 @@ impl StateMachine for KeyValue {
     }
 
     fn digest(&self) -> Digest {
-        let (counts, entries) = self.deadlines.behind(self.pages.entries());
-        digest(counts, entries).expect("memory can be read")
+        image_digest(&mut *self.snapshot()).expect("memory can be read")
     }
 
     fn snapshot(&self) -> Box<dyn SnapshotReader> {

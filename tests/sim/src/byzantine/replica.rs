@@ -347,6 +347,10 @@ impl ByzantineReplica {
 }
 
 impl Machine for ByzantineReplica {
+    fn __replica(&self) -> Option<&dyn std::any::Any> {
+        Some(&self.inner)
+    }
+
     fn step(&mut self, now: Time, input: Input<'_>, fx: &mut dyn Effects) {
         if self.strategies.is_empty() {
             return self.inner.step(now, input, fx);

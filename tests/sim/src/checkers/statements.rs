@@ -173,6 +173,48 @@ impl StatementChecker {
         Ok(())
     }
 
+    /// A node restarts after `base` with these records. Fails if its disk has lost what was durable.
+    pub(crate) fn restarted(
+        &mut self,
+        node: NodeId,
+        base: Decree,
+        records: &[Record],
+    ) -> Result<(), Finding> {
+        let has_vote = |place: (Regency, Decree)| {
+            let is_it = |record: &Record| matches!(record, Record::Vote { regency, decree, .. } if (*regency, *decree) == place);
+            records.iter().any(is_it)
+        };
+        let learned = records.iter().filter_map(|record| match record {
+            Record::Learned { decree, .. } => Some(*decree),
+            _ => None,
+        });
+        let learned = learned.fold(base, Decree::max);
+        // The node had not heard of these, and the disk may have kept them.
+        self.nodes[node].pending.retain(|(_, record)| match record {
+            Record::Vote {
+                regency, decree, ..
+            } => has_vote((*regency, *decree)),
+            Record::Learned { decree, .. } => *decree <= learned,
+            record => records.contains(record),
+        });
+        self.crashed(node, RecordSeq(u64::MAX))?;
+        self.restarted_from(node, base);
+        let (state, id) = (&self.nodes[node], node.0);
+        let mut open = state.votes.keys().filter(|(_, decree)| *decree > state.low);
+        let what = match open.find(|place| !has_vote(**place)) {
+            _ if self.byzantine.contains(node) => return Ok(()),
+            Some((regency, decree)) => {
+                format!("n{id} has lost its vote for decree {decree} in regency {regency}")
+            }
+            None if learned < state.learned => format!(
+                "n{id} had durably learned up to decree {}, and restarts with {learned}",
+                state.learned
+            ),
+            None => return Ok(()),
+        };
+        found(Property::Durability, what)
+    }
+
     /// A node restarts without its disk. Its earlier votes and proposals still count.
     pub fn lost_disk(&mut self, node: NodeId) {
         let state = &mut self.nodes[node];

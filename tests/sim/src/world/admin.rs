@@ -96,7 +96,6 @@ impl World<'_> {
 
     /// A correct learner is the first to deliver a decree.
     pub(super) fn on_ordered(&mut self, decree: Decree, batch: &Batch) -> Result<(), Finding> {
-        self.epochs.log.push(batch.clone());
         self.retried.ordered(batch);
         let (endings, cluster) = (&mut self.statements.endings, &self.configuration);
         self.history
@@ -198,12 +197,7 @@ impl World<'_> {
     }
 
     pub(super) fn send_change(&mut self, change: Change) {
-        let executors = self
-            .nodes
-            .0
-            .iter()
-            .filter_map(|host| host.executor.as_ref());
-        let changes = executors.map(|executor| executor.clients().changes());
+        let changes = self.nodes.0.iter().map(|host| host.changes);
         let number = changes.fold(self.statements.endings.number, u64::max) + 1;
         let numbered = NumberedChange { number, change };
         let signature = numbered.sign(&self.configuration.shared_scope(), &client_identity(0));

@@ -69,7 +69,7 @@ impl World<'_> {
         self.trace
             .event_of(TraceEvent::ClientTurn, client as u64, &[]);
         let nodes = self.epochs.members.iter();
-        let up = nodes.filter(|node| self.nodes[*node].machine.is_some());
+        let up = nodes.filter(|node| self.nodes[*node].is_up);
         self.clients[client].turn(self.now, up.collect());
         self.apply_actions(client)
     }

@@ -2,8 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use twostep_engine::execution::executor::Executor;
-use twostep_engine::machine::Input;
 use twostep_engine::types::{Decree, NodeId, Time, Timestamp};
 
 use super::World;
@@ -31,10 +29,6 @@ struct WallClock {
     ahead: u64,
     /// The furthest that it was ever ahead: what it showed before it was set back may still be on its way.
     ahead_max: u64,
-    /// Whether the node knows.
-    told: bool,
-    /// When the state machine wants a decree, as the node knows it.
-    wake: Option<Timestamp>,
 }
 
 impl Clocks {
@@ -46,8 +40,6 @@ impl Clocks {
             WallClock {
                 ahead,
                 ahead_max: ahead,
-                told: false,
-                wake: None,
             }
         };
         Clocks {
@@ -57,12 +49,6 @@ impl Clocks {
             set_back: false,
             slip: false,
         }
-    }
-
-    /// A node restarts and reads its clock anew.
-    pub fn restart(&mut self, node: NodeId) {
-        let clock = &mut self.clocks[node];
-        (clock.told, clock.wake) = (false, None);
     }
 
     /// The agreed time of the newest decree.
@@ -96,7 +82,10 @@ impl World<'_> {
     /// The same for a clock that is wrong for a while, and for its repair.
     pub fn shift_clock(&mut self, node: NodeId, by_ns: i64) {
         let clock = &mut self.clocks.clocks[node];
-        (clock.ahead, clock.told) = (clock.ahead.saturating_add_signed(by_ns), false);
+        clock.ahead = clock.ahead.saturating_add_signed(by_ns);
+        if let Some(host) = &mut self.nodes[node].host {
+            host.on_clock_set();
+        }
         self.trace
             .line(|| format!("the clock of n{} is set by {by_ns} ns", node.0));
         self.schedule_tick(node, self.now);
@@ -123,22 +112,6 @@ impl World<'_> {
             let next = ScheduledEvent::Slip(Slips { count, ..slips });
             self.queue.push(self.now + slips.pause, next);
         }
-    }
-
-    /// Before the turn of a node ends, its host says what is new.
-    pub(super) fn tell_time(&mut self, node: NodeId) -> Result<(), Finding> {
-        let shown = self.wall_clock(node);
-        let clock = &mut self.clocks.clocks[node];
-        if !std::mem::replace(&mut clock.told, true) {
-            self.step_machine(node, Input::Clock(shown))?;
-        }
-        let executor = self.nodes[node].executor.as_ref();
-        let wake = executor.and_then(Executor::wake_at);
-        let told = &mut self.clocks.clocks[node].wake;
-        if std::mem::replace(told, wake) != wake {
-            self.step_machine(node, Input::Wake(wake))?;
-        }
-        Ok(())
     }
 
     /// A call that a client made at `called` was executed in this decree. From protocol version 2 on, that

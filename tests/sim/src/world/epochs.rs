@@ -7,23 +7,20 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use twostep_engine::configuration::Configuration;
-use twostep_engine::execution::executor::Executor;
-use twostep_engine::execution::snapshot::SnapshotManager;
-use twostep_engine::execution::state_machine::StateMachine;
-use twostep_engine::machine::{EpochEnd, JournalState};
-use twostep_engine::message::batch::Batch;
+use twostep_engine::machine::JournalState;
 use twostep_engine::message::wire::Bounds;
 use twostep_engine::message::{Birth, Message, wire};
+use twostep_engine::node::ClusterFile;
 use twostep_engine::protocol::DiskHistory;
-use twostep_engine::types::{Decree, NodeId, NodeSet};
+use twostep_engine::types::{Decree, NodeId, NodeSet, RecordSeq};
 use twostep_net::pool::{Body, Pool};
+use twostep_net::{Address, Carrier};
 
 use super::World;
 use crate::checkers::{Finding, Property, found};
 use crate::membership::Membership;
 use crate::network::End;
 use crate::scale_model::ClientPart;
-use crate::snapshot_disk::SnapshotDisk;
 use crate::trace::TraceEvent;
 
 /// What a world remembers of its epochs.
@@ -31,13 +28,13 @@ pub(super) struct Epochs {
     /// By epoch.
     pub clusters: Vec<Arc<Configuration>>,
     /// By epoch: how it ended.
-    births: Vec<(Birth, Body)>,
+    pub births: Vec<(Birth, Body)>,
     /// The members of all epochs so far.
     pub members: NodeSet,
     /// New members that have not heard of their epoch yet.
     pub waiting: NodeSet,
-    /// The order from decree 1 on, for nodes that restart in a later epoch.
-    pub log: Vec<Batch>,
+    /// The cluster file of all nodes.
+    pub first: ClusterFile,
 }
 
 impl Epochs {
@@ -47,7 +44,16 @@ impl Epochs {
             births: Vec::new(),
             members: first.nodes(),
             waiting: NodeSet::EMPTY,
-            log: Vec::new(),
+            first: ClusterFile {
+                path: "cluster.toml".into(),
+                configuration: Arc::clone(first),
+                addresses: vec![Address::Socket(([127, 0, 0, 1], 1).into()); first.members().len()],
+                carrier: Carrier::default(),
+                tentative: false,
+                read_lease: false,
+                misbehaviour: false,
+                backup: None,
+            },
         }
     }
 
@@ -95,9 +101,7 @@ impl World<'_> {
     /// The epoch of a node, and the number of records in its journal there. None if it is down.
     pub fn journal_of(&self, node: NodeId) -> Option<(usize, usize)> {
         let host = &self.nodes[node];
-        host.machine
-            .as_ref()
-            .map(|_| (host.epoch, host.disk.records.len()))
+        host.is_up.then_some((host.epoch, host.records))
     }
 
     pub(super) fn cluster_of(&self, node: NodeId) -> &Arc<Configuration> {
@@ -168,93 +172,63 @@ impl World<'_> {
             self.epoch_of(End::Node(other)) > self.nodes[node].epoch
                 && !self.cluster_of(other).nodes().contains(other)
         };
-        self.nodes[node].machine.is_some() && known.iter().all(has_left)
+        self.nodes[node].is_up && known.iter().all(has_left)
     }
 
     /// Its operator brings it the next birth, as `twostep join --from` does.
     pub(super) fn bring_birth(&mut self, node: NodeId) -> Result<(), Finding> {
         let birth = self.epochs.births[self.nodes[node].epoch].0.clone();
-        self.succeed(
-            node,
-            EpochEnd {
-                birth,
-                has_state: false,
-            },
-        )
+        self.call_before_turn(node, |host, _| host.follow(birth))
     }
 
-    /// A node has reached the end of its epoch, and begins the next one.
-    pub(super) fn succeed(&mut self, node: NodeId, ended: EpochEnd) -> Result<(), Finding> {
-        let EpochEnd { birth, has_state } = ended;
-        let (before, next) = (self.nodes[node].epoch, self.nodes[node].epoch + 1);
-        self.trace.event(TraceEvent::Question, node, b"birth");
-        self.trace.line(|| {
-            let end = birth.certificate.decree;
-            format!("n{} begins epoch {next} after d{end}", node.0)
-        });
-        match self.epochs.births.get(before) {
-            Some((first, _))
-                if (first.origin(), &first.successor) != (birth.origin(), &birth.successor) =>
-            {
-                let what = format!("n{} ends epoch {before} in another way than others", node.0);
-                return found(Property::Agreement, what);
-            }
-            Some(_) => {}
-            None => self.add_epoch(birth)?,
-        }
-        let bytes = self.epochs.births[before].1.clone();
-        for other in self
-            .cluster_of(node)
-            .nodes()
-            .minus(NodeSet::one(node))
-            .iter()
-        {
-            self.send(End::Node(node), End::Node(other), &bytes, ClientPart::None);
-        }
-        for client in 0..self.clients.len() {
-            self.send(
-                End::Node(node),
-                End::Client(client),
-                &bytes,
-                ClientPart::None,
-            );
-        }
-        self.nodes[node].epoch = next;
-        let (cluster, now) = (Arc::clone(self.cluster_of(node)), self.now);
-        let durable = self.nodes[node].disk.durable(now);
-        let history = match self.nodes[node].disk_history {
-            DiskHistory::LostDisk if self.nodes[node].faulty => DiskHistory::LostDisk,
-            _ => DiskHistory::Fresh,
+    /// The machine of a node has reached the end of its epoch.
+    pub(super) fn on_birth(&mut self, node: NodeId, birth: &Birth) -> Result<(), Finding> {
+        let before = self.nodes[node].epoch;
+        let Some((first, _)) = self.epochs.births.get(before) else {
+            return self.add_epoch(birth.clone());
         };
-        let learns = cluster.learners().contains(node);
-        let lacks_state = learns && !has_state;
-        self.statements.entered(
-            node,
-            durable,
-            cluster.base(),
-            learns && has_state,
-            history == DiskHistory::LostDisk,
-        )?;
-        if cluster.nodes().contains(node) {
-            self.begin_epoch(node, history, lacks_state);
-        } else {
-            self.trace
-                .line(|| format!("n{} is no member any more", node.0));
-            self.nodes[node].machine = None;
+        if (first.origin(), &first.successor) != (birth.origin(), &birth.successor) {
+            let what = format!("n{} ends epoch {before} in another way than others", node.0);
+            return found(Property::Agreement, what);
         }
         Ok(())
     }
 
+    /// A node has stored the birth of its next epoch, and has a new machine and a new journal.
+    pub(super) fn on_entered(
+        &mut self,
+        node: NodeId,
+        history: DiskHistory,
+        lacks_state: bool,
+    ) -> Result<(), Finding> {
+        let next = self.nodes[node].epoch + 1;
+        let (cluster, host) = (&self.epochs.clusters[next], &mut self.nodes[node]);
+        let (base, learns) = (cluster.base(), cluster.learners().contains(node));
+        self.trace.event(TraceEvent::Question, node, b"birth");
+        self.trace
+            .line(|| format!("n{} begins epoch {next} after d{base}", node.0));
+        (host.epoch, host.records, host.low) = (next, 0, base);
+        (host.disk_history, host.lacks_state) = (history, learns && lacks_state);
+        host.journal = JournalState::Ok;
+        host.backlog.clear();
+        self.retried.forget(node);
+        // Only what its machine has heard of counts as durable.
+        let (has_state, lost_disk) = (learns && !lacks_state, history == DiskHistory::LostDisk);
+        self.statements
+            .entered(node, RecordSeq(0), base, has_state, lost_disk)
+    }
+
     /// A new node hears that its epoch has begun.
-    pub(super) fn join(&mut self, node: NodeId) {
+    pub(super) fn join(&mut self, node: NodeId) -> Result<(), Finding> {
         let epoch = self.epochs.first_of(node);
         self.trace
             .line(|| format!("n{} joins epoch {epoch}", node.0));
         self.epochs.waiting.remove(node);
-        self.nodes[node].epoch = epoch;
-        let cluster = &self.epochs.clusters[epoch];
-        self.statements.joined(node, epoch, cluster.base());
-        self.begin_epoch(node, DiskHistory::Fresh, cluster.learners().contains(node));
+        let base = self.epochs.clusters[epoch].base();
+        (self.nodes[node].epoch, self.nodes[node].low) = (epoch, base);
+        self.statements.joined(node, epoch, base);
+        self.found(node, true);
+        self.start(node)
     }
 
     fn add_epoch(&mut self, birth: Birth) -> Result<(), Finding> {
@@ -274,51 +248,5 @@ impl World<'_> {
         epochs.clusters.push(Arc::clone(&next));
         (self.bounds, self.configuration) = (Bounds::of(&next), next);
         Ok(())
-    }
-
-    /// Gives a node a new machine, a new journal and room for new snapshots.
-    fn begin_epoch(&mut self, node: NodeId, history: DiskHistory, lacks_state: bool) {
-        let cluster = Arc::clone(self.cluster_of(node));
-        self.clocks.restart(node);
-        self.retried.forget(node);
-        let setup = self.setup(node, self.nodes[node].epoch, history);
-        let mut executor = self.take_executor(node);
-        executor.enter(&cluster, Some(Arc::clone(&setup.verifier)));
-        let machine = if lacks_state {
-            self.factory.without_state(setup)
-        } else {
-            self.factory.machine(setup)
-        };
-        let host = &mut self.nodes[node];
-        (host.machine, host.executor) = (Some(machine), Some(executor));
-        (host.disk_history, host.lacks_state) = (history, lacks_state);
-        host.disk.begin_anew();
-        host.journal = JournalState::Ok;
-        host.snapshot_disk = SnapshotDisk::default();
-        host.snapshots = SnapshotManager::new(&cluster, Box::new(host.snapshot_disk.clone()));
-        host.held_snapshots.clear();
-        host.backlog.clear();
-        (host.tick_at, host.low) = (None, cluster.base());
-        self.schedule_tick(node, self.now);
-    }
-
-    /// Brings the executor of a node that restarts to the beginning of its epoch, if it had a state then.
-    pub(super) fn replay_epochs(
-        &mut self,
-        node: NodeId,
-        executor: &mut Executor<Box<dyn StateMachine>>,
-    ) {
-        let (epoch, lacks_state) = (self.nodes[node].epoch, self.nodes[node].lacks_state);
-        for cluster in &self.epochs.clusters[1..=epoch] {
-            let decrees = executor.executed().next().0..=cluster.base().0;
-            for decree in decrees.filter(|_| !lacks_state).map(Decree) {
-                let place = usize::try_from(decree.0 - 1).expect("a run has few decrees");
-                executor.execute(decree, &self.epochs.log[place]);
-            }
-            executor.take_image();
-            executor.enter(cluster, None);
-        }
-        self.order
-            .installed(node, self.epochs.clusters[epoch].base());
     }
 }

@@ -1,23 +1,20 @@
 //! Faults in a world: nodes that stop and restart, cut links, and messages that are lost, doubled
 //! or forged.
 
-use std::sync::Arc;
+use std::io::ErrorKind;
 use std::time::Duration;
 
 use twostep_engine::machine::{Input, JournalState};
-use twostep_engine::message::batch::{Batch, Bundle};
-use twostep_engine::message::record::Record;
+use twostep_engine::message::batch::Bundle;
 use twostep_engine::message::{Message, wire};
-use twostep_engine::protocol::DiskHistory;
-use twostep_engine::types::{Decree, Digest, NodeId, NodeSet, Party, Time};
+use twostep_engine::types::{NodeId, NodeSet, Time};
 use twostep_net::pool::Body;
 
-use super::queue::{NodeEvent, ScheduledEvent};
+use super::queue::ScheduledEvent;
 use super::{Intercept, World};
-use crate::checkers::{Finding, Property, Violation};
+use crate::checkers::{Finding, Violation};
 use crate::describe;
 use crate::disk::DiskFate;
-use crate::factory::Restart;
 use crate::membership::Membership;
 use crate::network::{Cut, End, Slow};
 use crate::scale_model::ClientPart;
@@ -34,8 +31,8 @@ impl World<'_> {
             .line(|| "the links and the disks heal".to_owned());
         self.network.heal();
         let settled = self.nodes.0.iter_mut().map(|node| {
-            node.disk.heal();
-            node.disk.settled_at(self.now)
+            node.syncs.hang_per_mille = 0;
+            node.settled_at.max(self.now)
         });
         settled.max().unwrap_or(self.now)
     }
@@ -66,8 +63,8 @@ impl World<'_> {
 
     /// Stops a node for good.
     pub fn stop(&mut self, node: NodeId) -> Result<(), Violation> {
-        self.crash(node, DiskFate::TailLost)
-            .map_err(|finding| self.violation(finding))
+        self.crash(node, DiskFate::TailLost);
+        Ok(())
     }
 
     /// Stops a node, which restarts after a while.
@@ -77,8 +74,8 @@ impl World<'_> {
         fate: DiskFate,
         after: Duration,
     ) -> Result<(), Violation> {
-        self.crash_and_restart(node, fate, Some(after))
-            .map_err(|finding| self.violation(finding))
+        self.crash_and_restart(node, fate, Some(after));
+        Ok(())
     }
 
     /// Tells the checkers that a client made this bundle, although it did not send it in this
@@ -131,23 +128,23 @@ impl World<'_> {
                     fate,
                     rejoin_after,
                 } => {
-                    self.crash_and_restart(node, fate, rejoin_after)?;
+                    self.crash_and_restart(node, fate, rejoin_after);
                 }
                 FaultKind::Journal {
                     node,
                     state,
                     lasting,
                 } => {
-                    self.stick_journal(node, state, lasting)?;
+                    self.stick_journal(node, state, lasting);
                 }
                 FaultKind::Loss { node, after } => {
                     if self.tolerates_one_more(node) {
-                        self.crash_and_restart(node, DiskFate::AllLost, Some(after))?;
+                        self.crash_and_restart(node, DiskFate::AllLost, Some(after));
                     }
                 }
                 FaultKind::Blackout { fate, after } => {
                     for node in self.epochs.members.minus(self.byzantine).iter() {
-                        self.crash_and_restart(node, fate, Some(after))?;
+                        self.crash_and_restart(node, fate, Some(after));
                     }
                 }
                 FaultKind::Corrupt { node } => {
@@ -217,55 +214,38 @@ impl World<'_> {
     }
 
     /// The journal of a node stores nothing for a while.
-    fn stick_journal(
-        &mut self,
-        node: NodeId,
-        state: JournalState,
-        lasting: Duration,
-    ) -> Result<(), Finding> {
+    fn stick_journal(&mut self, node: NodeId, state: JournalState, lasting: Duration) {
         let host = &mut self.nodes[node];
-        if host.machine.is_none() || host.journal != JournalState::Ok {
-            return Ok(());
+        if !host.is_up || std::mem::replace(&mut host.has_disk_fault, true) {
+            return;
         }
-        host.disk.stuck = true;
-        host.journal = state;
+        match state {
+            // A slow journal hangs and reports nothing.
+            JournalState::Ok | JournalState::Slow => host.computer.is_stuck.set(true),
+            JournalState::Full => host.computer.disk.set_failing(Some(ErrorKind::StorageFull)),
+            JournalState::Failed => host.computer.disk.set_failing(Some(ErrorKind::Other)),
+        }
         self.stuck_journals += 1;
-        let run = host.run();
+        let run = host.run;
         let recovery = ScheduledEvent::JournalRecovers { node, run };
         self.queue.push(self.now + lasting, recovery);
         self.trace.event(TraceEvent::Fault, node, b"journal");
         self.trace
             .line(|| format!("the journal of n{} is {state:?}", node.0));
-        match state {
-            // A slow journal hangs and reports nothing.
-            JournalState::Ok | JournalState::Slow => Ok(()),
-            JournalState::Full | JournalState::Failed => {
-                self.step_machine(node, Input::Journal(state))
-            }
-        }
     }
 
-    pub(super) fn recover_journal(
-        &mut self,
-        node: NodeId,
-        run: (u32, usize),
-    ) -> Result<(), Finding> {
+    pub(super) fn recover_journal(&mut self, node: NodeId, run: u32) {
         self.stuck_journals -= 1;
         let host = &mut self.nodes[node];
-        if host.run() != run {
-            return Ok(());
+        if host.run != run {
+            return;
         }
-        let reported = matches!(host.journal, JournalState::Full | JournalState::Failed);
-        host.journal = JournalState::Ok;
-        let seq = host.disk.release(self.now);
-        let at = host.disk.settled_at(self.now);
-        self.schedule(node, at, NodeEvent::Stored(seq));
+        host.has_disk_fault = false;
+        host.computer.disk.set_failing(None);
+        host.computer.release();
+        self.schedule_woken(node);
         self.trace
             .line(|| format!("the journal of n{} stores records again", node.0));
-        if reported {
-            return self.step_machine(node, Input::Journal(JournalState::Ok));
-        }
-        Ok(())
     }
 
     /// Whether fewer than f other nodes are faulty now. During a change that must hold for both
@@ -285,139 +265,5 @@ impl World<'_> {
             }
             _ => bears(&Membership::of(&self.configuration)),
         }
-    }
-
-    /// Stops a node, unless it is down already.
-    fn crash_and_restart(
-        &mut self,
-        node: NodeId,
-        fate: DiskFate,
-        restart_after: Option<Duration>,
-    ) -> Result<(), Finding> {
-        if self.nodes[node].machine.is_none() {
-            return Ok(());
-        }
-        self.trace.event(TraceEvent::Fault, node, b"crash");
-        self.trace.line(|| format!("n{} stops ({fate:?})", node.0));
-        self.crash(node, fate)?;
-        if let Some(after) = restart_after {
-            self.restarting += 1;
-            self.queue
-                .push(self.now + after, ScheduledEvent::Restart(node));
-        }
-        Ok(())
-    }
-
-    fn crash(&mut self, node: NodeId, fate: DiskFate) -> Result<(), Finding> {
-        self.retried.forget(node);
-        let host = &mut self.nodes[node];
-        host.journal = JournalState::Ok;
-        let left = host.disk.crash(self.now, fate);
-        if fate == DiskFate::AllLost {
-            host.disk_history = DiskHistory::LostDisk;
-            // It finds the cluster file with which it began, and nothing of later epochs.
-            host.epoch = self.epochs.first_of(node);
-            let learns = self.epochs.clusters[host.epoch].learners().contains(node);
-            host.lacks_state = learns && host.epoch > 0;
-        }
-        host.machine = None;
-        host.backlog.clear();
-        host.tick_at = None;
-        host.run += 1;
-        host.faulty = true;
-        host.snapshot_disk.crash(fate);
-        self.statements.crashed(node, left)
-    }
-
-    /// Restarts a node with the records on its disk. It executes again what it had learned.
-    pub(super) fn rejoin(&mut self, node: NodeId) -> Result<(), Finding> {
-        self.restarting -= 1;
-        self.trace.event(TraceEvent::Fault, node, b"rejoin");
-        let host = &self.nodes[node];
-        let (disk_history, records) = (host.disk_history, host.disk.records.clone());
-        let sound = !host.corrupt && !self.byzantine.contains(node);
-        self.trace.line(|| {
-            let count = records.len();
-            format!(
-                "n{} restarts with {count} records, {disk_history:?}",
-                node.0
-            )
-        });
-        let first = self.epochs.first_of(node);
-        if disk_history == DiskHistory::LostDisk && records.is_empty() && host.epoch == first {
-            self.statements.lost_disk(node);
-            self.statements
-                .joined(node, first, self.epochs.clusters[first].base());
-        }
-        self.order.restarted(node);
-        let lacks_state = host.lacks_state;
-        let mut executor = self.new_executor();
-        self.replay_epochs(node, &mut executor);
-        let (mut snapshots, base) = self.restart_snapshots(node, &mut executor);
-        let setup = self.setup(node, self.nodes[node].epoch, disk_history);
-        let verifier = Arc::clone(&setup.verifier);
-        let rejoined = |record: &Record| matches!(record, Record::Rejoined { .. });
-        let faulty = disk_history == DiskHistory::LostDisk && !records.iter().any(rejoined);
-        let (factory, mut finding) = (self.factory, None);
-        let execute = &mut |decree: Decree, batch: &Batch| {
-            if decree != executor.executed().next() {
-                // The node entered the epoch without a state.
-                return (Digest::ZERO, false);
-            }
-            let executed = executor.execute(decree, batch);
-            let (results, imaged) = (executed.results, executed.imaged);
-            if let Some(image) = executor.take_image() {
-                snapshots.image(image);
-                while snapshots.has_work() {
-                    snapshots.work();
-                }
-                // This node is the first with that state if all stopped before they executed the
-                // decree.
-                let digest = executor.state_digest();
-                if sound && *self.states.entry(decree).or_insert(digest) != digest {
-                    let what = format!("n{} has another state at {decree} than before", node.0);
-                    finding.get_or_insert((Property::Divergence, what));
-                }
-            }
-            let delivered = self.order.deliver(node, decree, batch).and_then(|first| {
-                // The same holds if all stopped between storing the decree and delivering it.
-                if first {
-                    self.on_ordered(decree, batch)?;
-                }
-                self.history.executed(node, decree, results)
-            });
-            finding = finding.take().or(delivered.err());
-            (results, imaged)
-        };
-        let restored = factory.restored(Restart {
-            setup,
-            base,
-            records,
-            execute,
-            lacks_state: lacks_state && base.is_none(),
-        });
-        if let Some(finding) = finding {
-            return Err(finding);
-        }
-        let machine = restored.map_err(|error| {
-            let what = format!("n{} cannot restart: {error}", node.0);
-            (Property::Durability, what)
-        })?;
-        executor.inform(verifier);
-        let epoch = executor.epoch_decision();
-        let host = &mut self.nodes[node];
-        host.machine = Some(machine);
-        host.executor = Some(executor);
-        host.faulty = faulty || host.corrupt;
-        host.snapshots = snapshots;
-        host.low = Decree::NONE;
-        self.clocks.restart(node);
-        self.step_machine(node, Input::Epoch(epoch))?;
-        self.schedule_tick(node, self.now);
-        for client in 0..self.clients.len() {
-            let client = self.clients[client].id();
-            self.step_machine(node, Input::Link(Party::Client(client)))?;
-        }
-        self.take_snapshot_outcomes(node)
     }
 }

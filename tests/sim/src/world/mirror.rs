@@ -8,6 +8,7 @@ use std::task::{Context, Poll, Waker};
 
 use twostep_engine::configuration::Configuration;
 use twostep_engine::execution::executor::Executor;
+use twostep_engine::execution::recent::SharedDecrees;
 use twostep_engine::execution::state_machine::StateMachine;
 use twostep_engine::order::Learners;
 use twostep_engine::order::answers::{Saved, answer};
@@ -99,17 +100,10 @@ impl Learners for Asked<'_, '_> {
 
     async fn ask(&self, node: NodeId, question: Question) -> Option<Answer> {
         let (world, mut random) = (self.world, self.random.borrow_mut());
-        if world.nodes[node].machine.is_none() || random.chance(50) {
+        if !world.nodes[node].is_up || random.chance(50) {
             return None;
         }
-        let tell = |question| {
-            answer(
-                world.executor(node).stream(),
-                &mut NoDisk,
-                ClientId([0; 16]),
-                question,
-            )
-        };
+        let tell = |question| answer(world.stream(node), &mut NoDisk, ClientId([0; 16]), question);
         let configuration = &world.configuration;
         let liars = configuration
             .learners()
@@ -159,13 +153,13 @@ fn complete<T>(future: impl Future<Output = T>) -> T {
 }
 
 impl World<'_> {
-    /// The executor of a node that starts.
-    pub(super) fn new_executor(&self) -> Executor<Box<dyn StateMachine>> {
-        let mut executor = self.factory.executor(&self.epochs.clusters[0]);
-        if self.mirror.is_some() {
-            executor.keep_stream(STREAM_BYTES);
-        }
-        executor
+    /// What each node keeps of the order in memory.
+    pub(super) fn stream_bytes(&self) -> usize {
+        self.mirror.as_ref().map_or(0, |_| STREAM_BYTES)
+    }
+
+    fn stream(&self, node: NodeId) -> &SharedDecrees {
+        self.nodes[node].stream.as_ref().expect("the node has run")
     }
 
     /// An event was handled.
@@ -238,7 +232,7 @@ impl World<'_> {
     fn judge_gone(&mut self, mirror: &mut SimMirror) -> Result<(), Finding> {
         let decree = mirror.reader.next_decree();
         let has_it = |node: &NodeId| {
-            let recent = self.executor(*node).stream().lock();
+            let recent = self.stream(*node).lock();
             recent
                 .since(decree)
                 .is_some_and(|mut all| all.next().is_some())

@@ -1,50 +1,24 @@
-//! Nodes in a world: the inputs of their machines, and what the world does with the effects.
+//! Runs the hosts of a world: their messages, their turns, and the turns of their background tasks.
 
-use std::sync::Arc;
-
-use twostep_engine::execution::executor::Executor;
-use twostep_engine::execution::state_machine::StateMachine;
-use twostep_engine::machine::{Event, Input, JournalState, Question, Refusal, To};
-use twostep_engine::message::batch::{Batch, Bundle};
-use twostep_engine::message::record::Record;
+use twostep_engine::__private::Next;
+use twostep_engine::__private::host::{Host, NodeExecutor};
+use twostep_engine::machine::Input;
+use twostep_engine::message::batch::Bundle;
 use twostep_engine::message::wire::Bounds;
 use twostep_engine::message::{Message, wire};
-use twostep_engine::protocol::{DiskHistory, Setup};
-use twostep_engine::quorum::FaultModel;
-use twostep_engine::types::{Decree, NodeId, Party, RecordSeq, Time};
+use twostep_engine::types::{NodeId, Party, Time};
 use twostep_net::pool::{Body, Pool};
 
 use super::queue::NodeEvent;
-use super::{Observation, Observed, TICKS_AT_ONCE_MAX, World};
+use super::watching::Watcher;
+use super::{TICKS_AT_ONCE_MAX, World};
 use crate::checkers::{Finding, Property, found};
+use crate::computer::{LOOP, Work, instant, time_of};
 use crate::describe;
 use crate::network::End;
-use crate::node::{Effect, EffectCollector};
-use crate::scale_model::ClientPart;
-use crate::topology::{node_identity, verifier};
 use crate::trace::TraceEvent;
 
-impl World<'_> {
-    pub(super) fn setup(&self, node: NodeId, epoch: usize, disk_history: DiskHistory) -> Setup {
-        let cluster = &self.epochs.clusters[epoch];
-        let mut tuning = self.scenario.tuning;
-        if epoch > 0 {
-            tuning.tentative &= cluster.model() != FaultModel::Crash;
-            tuning
-                .read_lease
-                .take_if(|_| cluster.model() != FaultModel::Crash);
-        }
-        Setup {
-            configuration: Arc::clone(cluster),
-            me: node,
-            identity: node_identity(usize::from(node.0)),
-            verifier: verifier(cluster, node),
-            tuning,
-            pool: self.pool.clone(),
-            disk_history,
-        }
-    }
-
+impl<'f> World<'f> {
     pub(super) fn schedule_tick(&mut self, node: NodeId, at: Time) {
         let tick_at = &mut self.nodes[node].tick_at;
         if tick_at.is_none_or(|tick_at| at < tick_at) {
@@ -79,9 +53,9 @@ impl World<'_> {
         &mut self,
         from: End,
         node: NodeId,
-        bytes: &Body,
+        (epoch, bytes): (usize, &Body),
     ) -> Result<(), Finding> {
-        if self.nodes[node].machine.is_none() {
+        if !self.nodes[node].is_up {
             return Ok(());
         }
         self.trace.event(TraceEvent::Arrived, node, bytes);
@@ -120,285 +94,172 @@ impl World<'_> {
         self.trace
             .line(|| format!("{from} → n{}: {}", node.0, describe::message(&message)));
         self.note_asker(from);
-        let from = party;
         self.retried.is_early = false;
-        self.step_machine(node, Input::Message { from, message })?;
+        self.receive_bytes(node, party, (epoch, bytes))?;
         if let Some(bundle) = retry.filter(|_| !self.retried.is_early) {
             self.retried.received(node, &bundle.view());
         }
         Ok(())
     }
 
-    pub(super) fn stored(&mut self, node: NodeId, seq: RecordSeq) -> Result<(), Finding> {
-        let durable = self.nodes[node].disk.durable(self.now);
-        self.trace
-            .event(TraceEvent::Stored, node, &seq.0.to_le_bytes());
-        self.trace
-            .line(|| format!("n{} has #{} on its disk", node.0, seq.0));
-        self.statements.durable(node, durable)?;
-        self.step_machine(node, Input::Stored(seq))
+    /// Gives a host a message of this epoch as a link does, with the epoch in front of it.
+    pub(super) fn receive_bytes(
+        &mut self,
+        node: NodeId,
+        from: Party,
+        (epoch, bytes): (usize, &[u8]),
+    ) -> Result<(), Finding> {
+        let (mut message, sender, now) = (
+            std::mem::take(&mut self.received),
+            (from, self.asker),
+            self.now,
+        );
+        message.clear();
+        wire::write_epoch(self.epochs.clusters[epoch].epoch(), &mut message);
+        message.extend_from_slice(bytes);
+        self.call_before_turn(node, |host, links| {
+            host.on_message(links, now, sender, &message)
+        })?;
+        self.received = message;
+        Ok(())
     }
 
     pub(super) fn tick(&mut self, node: NodeId) -> Result<(), Finding> {
         // An earlier tick replaces a later one, which is then void.
-        if self.nodes[node].tick_at != Some(self.now) {
+        if self.nodes[node]
+            .tick_at
+            .take_if(|at| *at == self.now)
+            .is_none()
+        {
             return Ok(());
         }
-        self.nodes[node].tick_at = None;
         self.ticks_at_once += 1;
         if self.ticks_at_once > TICKS_AT_ONCE_MAX * self.nodes.0.len() {
             return found(Property::Conduct, format!("n{} never rests", node.0));
         }
-        self.tell_time(node)?;
         self.trace.event(TraceEvent::Tick, node, &[]);
-        self.step_machine(node, Input::Tick)
-    }
-
-    /// Gives a machine one input, applies the effects, and schedules the next tick.
-    pub(super) fn step_machine(&mut self, node: NodeId, input: Input<'_>) -> Result<(), Finding> {
-        let Some(machine) = self.nodes[node].machine.as_mut() else {
-            return Ok(());
-        };
-        let needs_tick = !matches!(input, Input::Tick);
-        let mut finding = None;
-        let mut lines = self.trace.keeps_lines().then(Vec::new);
-        let mut effects = std::mem::take(&mut self.effects);
-        let collector = &mut EffectCollector {
-            node,
-            asker: self.asker,
-            effects: &mut effects,
-            statements: &mut self.statements,
-            finding: &mut finding,
-            pool: &self.pool,
-            scratch: &mut self.scratch,
-            lines: lines.as_mut(),
-        };
-        machine.step(self.now, input, collector);
-        let deadline = machine.deadline();
-        for line in lines.into_iter().flatten() {
-            self.trace.line(|| line);
-        }
-        if let Some(finding) = finding {
-            return Err(finding);
-        }
-        for effect in effects.drain(..) {
-            self.apply(node, effect)?;
-        }
-        self.effects = effects;
-        if needs_tick {
+        let (now, waker) = (instant(self.now), self.nodes[node].waker.clone());
+        waker.woke();
+        self.call(node, |host, links| host.turn(links, now))?;
+        if !waker.may_sleep() {
             self.schedule_tick(node, self.turn_ends(node));
         }
-        if let Some(deadline) = deadline {
-            self.schedule_tick(node, deadline.max(self.now));
-        }
-        Ok(())
+        self.end_if_due(node)
     }
 
-    fn apply(&mut self, node: NodeId, effect: Effect) -> Result<(), Finding> {
-        match effect {
-            Effect::Send { to, bytes, part } => self.send_from(node, to, &bytes, part),
-            Effect::Answer {
-                client,
-                asker,
-                bytes,
-            } => {
-                self.send_to_asker(node, client, asker, &bytes);
-                Ok(())
-            }
-            Effect::Store(seq, group) => self.store(node, seq, group),
-            Effect::Deliver(decree, batch) => self.deliver(node, decree, batch),
-            Effect::Ask(question) => {
-                self.schedule(node, self.now, NodeEvent::Question(question));
-                Ok(())
-            }
-            Effect::Observe(_) if self.byzantine.contains(node) => Ok(()),
-            Effect::Observe(event) => self.observe(node, event),
-        }
+    /// Gives the machine of a node one input.
+    pub(super) fn step_machine(&mut self, node: NodeId, input: Input<'_>) -> Result<(), Finding> {
+        let now = self.now;
+        self.call_before_turn(node, |host, links| host.step(links, now, input))
     }
 
-    fn send_from(
+    /// Calls a host. The turn in which that happens ends shortly afterwards.
+    pub(super) fn call_before_turn(
         &mut self,
         node: NodeId,
-        to: To,
-        bytes: &Body,
-        part: ClientPart,
+        call: impl FnOnce(&mut Host, &mut Watcher<'_, 'f>),
     ) -> Result<(), Finding> {
-        match to {
-            To::Nodes(nodes) if nodes.contains(node) => {
-                let what = format!("n{} sends to itself over a link", node.0);
-                return found(Property::Conduct, what);
-            }
-            To::Nodes(nodes) => {
-                for to in nodes.iter() {
-                    self.send(End::Node(node), End::Node(to), bytes, part);
-                }
-            }
-            To::Client(client) => self.send_to_processes(node, client, bytes, part),
+        self.call(node, call)?;
+        if self.nodes[node].is_up {
+            self.schedule_tick(node, self.turn_ends(node));
         }
         Ok(())
     }
 
-    fn store(&mut self, node: NodeId, seq: RecordSeq, group: Vec<Record>) -> Result<(), Finding> {
-        // A full journal still has room for the vote of a leader that steps back.
-        let full = !matches!(
-            self.nodes[node].journal,
-            JournalState::Ok | JournalState::Slow
-        );
-        let vote = |record: &Record| matches!(record, Record::RegencyVote(_));
-        if full && !group.iter().all(vote) && !self.byzantine.contains(node) {
-            let what = format!("n{} stores {group:?} in a full journal", node.0);
-            return found(Property::Conduct, what);
+    /// Calls a host that is up, on its machine, and schedules what follows from that.
+    pub(super) fn call(
+        &mut self,
+        node: NodeId,
+        call: impl FnOnce(&mut Host, &mut Watcher<'_, 'f>),
+    ) -> Result<(), Finding> {
+        let _entered = self.enter(node);
+        let Some(mut host) = self.nodes[node].host.take() else {
+            return Ok(());
+        };
+        let mut watcher = Watcher::new(self, node);
+        call(&mut host, &mut watcher);
+        let (finding, deadline) = (watcher.finding, host.deadline());
+        self.nodes[node].host = Some(host);
+        self.schedule_woken(node);
+        if let Some(deadline) = deadline {
+            self.schedule_tick(node, time_of(deadline).max(self.now));
         }
-        if let Some(at) = self.nodes[node].disk.write(self.now, seq, group) {
-            self.schedule(node, at, NodeEvent::Stored(seq));
-        }
-        if self.scenario.scale.is_some() {
-            // No node restarts, and large clusters fill the memory.
-            self.nodes[node].disk.records.clear();
-        }
-        Ok(())
+        finding.map_or(Ok(()), Err)
     }
 
-    fn deliver(&mut self, node: NodeId, decree: Decree, batch: Batch) -> Result<(), Finding> {
-        if !self.byzantine.contains(node) {
-            self.statements.delivered(node, decree, batch.value())?;
-            if self.order.deliver(node, decree, &batch)? {
-                self.on_ordered(decree, &batch)?;
+    /// Code of this node runs until the result is dropped.
+    pub(super) fn enter(&self, node: NodeId) -> impl Sized + use<> {
+        let computer = &self.nodes[node].computer;
+        computer.now.set(self.now);
+        computer
+            .clock_ahead
+            .set(self.wall_clock(node).0 - self.now.0);
+        computer.enter()
+    }
+
+    /// Looks at the executor of a node that is up.
+    pub(super) fn with_executor<T>(
+        &self,
+        node: NodeId,
+        look: impl FnOnce(&mut NodeExecutor) -> T,
+    ) -> Option<T> {
+        let _entered = self.enter(node);
+        Some(self.nodes[node].host.as_ref()?.with_executor(look))
+    }
+
+    pub(super) fn schedule_woken(&mut self, node: NodeId) {
+        let mut woken = std::mem::take(&mut self.woken);
+        self.nodes[node].computer.take_woken(&mut woken);
+        for number in woken.drain(..) {
+            match number {
+                LOOP => self.schedule_tick(node, self.turn_ends(node)),
+                task => self.schedule_task(node, task, self.now),
             }
         }
-        let backlog = &mut self.nodes[node].backlog;
-        let idle = backlog.is_empty();
-        backlog.push_back((decree, batch));
-        if idle {
-            self.schedule_execution(node);
+        self.woken = woken;
+    }
+
+    /// The task begins a turn at `from`. The world runs that turn when it would end.
+    fn schedule_task(&mut self, node: NodeId, task: usize, from: Time) {
+        let delay_max = self.scenario.execution_max_ns;
+        let at = match self.nodes[node].computer.work_of(task) {
+            Work::Journal => self.nodes[node].synced_at(from),
+            // Questions take no time.
+            Work::Execution if self.nodes[node].backlog.is_empty() => from,
+            Work::Execution => {
+                Time(self.executed_at(node).0 + self.execution_random.below(delay_max + 1))
+            }
+            Work::Other => Time(from.0 + self.snapshot_random.below(delay_max + 1)),
+        };
+        if self.nodes[node].computer.plan(task, at) {
+            self.schedule(node, at, NodeEvent::Task(task));
         }
-        Ok(())
     }
 
-    fn observe(&mut self, node: NodeId, event: Event) -> Result<(), Finding> {
-        let host = &mut self.nodes[node];
-        match event {
-            Event::Regency { regency } => {
-                self.regencies.insert(regency);
-            }
-            Event::Timeout { timeout } => host.timeout = timeout,
-            Event::Rejoined { .. } => host.faulty = false,
-            Event::Refused {
-                why: Refusal::EarlyTime,
-                ..
-            } => self.retried.is_early = true,
-            Event::Low { decree } => {
-                self.certified = self.certified.max(decree);
-                host.low = host.low.max(decree);
-            }
-            Event::Learned { decree, .. } if !self.byzantine.contains(node) => {
-                self.learned = self.learned.max(decree);
-            }
-            Event::SnapshotCertified { decree } => self.snapshot = self.snapshot.max(decree),
-            Event::Lied { node: liar, lie }
-                if !self.byzantine.contains(node)
-                    && !self.byzantine.contains(liar)
-                    && !self.forged.contains(liar) =>
-            {
-                return found(
-                    Property::Conduct,
-                    format!("n{} says of the correct n{}: {lie}", node.0, liar.0),
-                );
-            }
-            Event::Diverged { .. } if self.corrupted.contains(node) => {
-                // After a restart it may find its signature of the corrupt state among its records.
-                (host.corrupt, host.faulty) = (true, true);
-                self.statements.corrupted(node);
-            }
-            Event::Diverged { decree } => {
-                let what = format!("n{} reports that it diverged at {decree}", node.0);
-                return found(Property::Divergence, what);
-            }
-            _ => {}
+    pub(super) fn run_task(&mut self, node: NodeId, task: usize) -> Result<(), Finding> {
+        let computer = std::rc::Rc::clone(&self.nodes[node].computer);
+        if !computer.take_due(task, self.now) {
+            return Ok(());
         }
-        if self.keeps_observed {
-            self.observed.push(Observed {
-                at: self.now,
-                what: Observation::Event(node, event),
-            });
-        }
-        Ok(())
-    }
-
-    pub(super) fn executor(&self, node: NodeId) -> &Executor<Box<dyn StateMachine>> {
-        let executor = self.nodes[node].executor.as_ref();
-        executor.expect("an executor is back after each execution")
-    }
-
-    /// Takes the executor out for one execution: its replies borrow it while the machine handles
-    /// them.
-    pub(super) fn take_executor(&mut self, node: NodeId) -> Executor<Box<dyn StateMachine>> {
-        let executor = self.nodes[node].executor.take();
-        executor.expect("an executor is back after each execution")
-    }
-
-    fn schedule_execution(&mut self, node: NodeId) {
-        let delay = self
-            .execution_random
-            .below(self.scenario.execution_max_ns + 1);
-        let executed_at = self.executed_at(node);
-        self.schedule(node, Time(executed_at.0 + delay), NodeEvent::Execute);
-    }
-
-    pub(super) fn execute(&mut self, node: NodeId) -> Result<(), Finding> {
-        let next = self.nodes[node].backlog.pop_front();
-        let (decree, batch) = next.expect("an execution is scheduled only for a delivered decree");
-        let more = !self.nodes[node].backlog.is_empty();
         self.trace
-            .event(TraceEvent::Executed, node, &decree.0.to_le_bytes());
-        self.trace
-            .line(|| format!("n{} executes d{decree}", node.0));
-        let mut executor = self.take_executor(node);
-        let executed = executor.execute(decree, &batch);
-        let sound = !self.byzantine.contains(node) && !self.nodes[node].corrupt;
-        if sound {
-            self.history.executed(node, decree, executed.results)?;
+            .event(TraceEvent::Question, node, &task.to_le_bytes());
+        let next = {
+            let _entered = self.enter(node);
+            computer.turn(task)
+        };
+        if computer.work_of(task) == Work::Execution {
+            // The checkers see each state before the next task changes it.
+            let now = self.now;
+            self.call(node, |host, links| {
+                host.take_outcomes(links, now);
+            })?;
         }
-        let mut inputs = Vec::new();
-        executed.feed(decree, |input| inputs.push(input));
-        for input in inputs {
-            self.step_machine(node, input)?;
+        match next {
+            Next::Now => self.schedule_task(node, task, self.now),
+            Next::At(at) => self.schedule_task(node, task, time_of(at).max(self.now)),
+            Next::WhenWoken | Next::Never => {}
         }
-        if sound {
-            self.check_agreed_time(node, decree, executor.time())?;
-        }
-        self.take_image(node, decree, &mut executor)?;
-        self.nodes[node].executor = Some(executor);
-        if more {
-            self.schedule_execution(node);
-        }
-        Ok(())
-    }
-
-    pub(super) fn answer(&mut self, node: NodeId, question: Question) -> Result<(), Finding> {
-        self.trace.event(TraceEvent::Question, node, &[]);
-        match question {
-            Question::Snapshot(task) => return self.perform_snapshot_task(node, task),
-            Question::Archive(task) => return self.ask_archive(node, task),
-            Question::Succeed(ended) => return self.succeed(node, *ended),
-            Question::Tentative { .. } => self.reached.note("tentative execution"),
-            Question::Retried(_)
-            | Question::OldestSnapshot(_)
-            | Question::Settled { .. }
-            | Question::Query { .. } => {}
-        }
-        let mut executor = self.take_executor(node);
-        if let Some(answer) = executor.answer(&question) {
-            if let Input::Settled { names, .. } = &answer
-                && !self.byzantine.contains(node)
-            {
-                let waited = self.retried.settled(names);
-                self.reached
-                    .note_times("retry settled without an order", waited);
-            }
-            self.step_machine(node, answer)?;
-        }
-        self.nodes[node].executor = Some(executor);
+        self.schedule_woken(node);
         Ok(())
     }
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use twostep_engine::client::call_history;
 use twostep_engine::configuration::Configuration;
 use twostep_engine::execution::executor::Executor;
+use twostep_engine::machine::JournalState;
 use twostep_engine::protocol::DiskHistory;
 use twostep_engine::protocol::state_transfer::pull::REST_MAX;
 use twostep_engine::quorum::FaultModel;
@@ -37,7 +38,7 @@ impl<'f> World<'f> {
     }
 
     pub fn executed_by(&self, node: NodeId) -> Decree {
-        self.executor(node).executed()
+        self.nodes[node].executed
     }
 
     /// For each node its newest certified checkpoint, and how far it delivered and executed; none
@@ -48,7 +49,7 @@ impl<'f> World<'f> {
         self.configuration.nodes().iter().map(|id| {
             let node = &self.nodes[id];
             let far = (node.low, self.delivered_by(id), self.executed_by(id));
-            (id, node.machine.as_ref().map(|_| far))
+            (id, node.is_up.then_some(far))
         })
     }
 
@@ -58,6 +59,11 @@ impl<'f> World<'f> {
             || self.changes()
             || self.restarting > 0
             || self.stuck_journals > 0
+            || self
+                .nodes
+                .0
+                .iter()
+                .any(|node| node.is_up && node.journal != JournalState::Ok)
             || self.clocks.slip
             || self.network.is_faulty(self.now)
     }
@@ -83,7 +89,7 @@ impl<'f> World<'f> {
             let node = &self.nodes[*id];
             // A node whose state was corrupted before there was a snapshot waits for the first one.
             let lost = node.corrupt && self.snapshot == Decree::NONE;
-            node.machine.is_some() && !lost && !self.byzantine.contains(*id)
+            node.is_up && !lost && !self.byzantine.contains(*id)
         };
         self.configuration.learners().iter().filter(live).collect()
     }
@@ -138,7 +144,7 @@ impl<'f> World<'f> {
         let mut nodes = self.nodes.0.iter();
         let waits = self.configuration.model() == FaultModel::Crash
             && nodes.any(|node| node.faulty && node.disk_history == DiskHistory::LostDisk)
-            && asked.any(|node| self.nodes[node].machine.is_none());
+            && asked.any(|node| !self.nodes[node].is_up);
         waits || !self.scenario.byzantine_nodes.is_empty()
     }
 
@@ -347,11 +353,10 @@ impl<'f> World<'f> {
             .map_err(|finding| self.violation(finding))?;
         let mut first = None;
         for node in self.live_learners().iter() {
-            if self.executor(node).executed() != top || self.nodes[node].corrupt {
+            if self.executed_by(node) != top || self.nodes[node].corrupt {
                 continue;
             }
-            let executor = self.nodes[node].executor.as_mut();
-            let digest = executor.map(Executor::state_digest);
+            let digest = self.with_executor(node, Executor::state_digest);
             let (other, expected) = *first.get_or_insert((node, digest));
             if digest != expected {
                 let what = format!(
@@ -368,7 +373,9 @@ impl<'f> World<'f> {
                 return Err(self.violation((Property::Divergence, what)));
             }
             for (counter, expected) in self.history.counters() {
-                let value = workload::counter_in(self.executor(node).machine(), counter);
+                let read =
+                    |executor: &mut Executor<_>| workload::counter_in(executor.machine(), counter);
+                let value = self.with_executor(node, read).flatten();
                 if value != Some(expected) {
                     let what = format!(
                         "counter {counter} is {value:?} at n{}, but {expected} increments were ordered",

@@ -4,10 +4,7 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-use twostep_engine::execution::state_machine::ChunkSource;
-use twostep_engine::machine::Question;
-use twostep_engine::message::SnapshotCertificate;
-use twostep_engine::types::{NodeId, RecordSeq, Time};
+use twostep_engine::types::{NodeId, Time};
 use twostep_net::pool::Body;
 
 use crate::network::End;
@@ -69,10 +66,10 @@ pub(super) enum ScheduledEvent {
         volume: Volume,
         bytes: Body,
     },
-    /// Void if the node has stopped since `run`, or is in another epoch.
+    /// Void if the node has stopped since `run`.
     Node {
         node: NodeId,
-        run: (u32, usize),
+        run: u32,
         event: NodeEvent,
     },
     ClientTurn(usize),
@@ -84,18 +81,14 @@ pub(super) enum ScheduledEvent {
     /// A stuck journal of this run stores records again.
     JournalRecovers {
         node: NodeId,
-        run: (u32, usize),
+        run: u32,
     },
 }
 
 pub(super) enum NodeEvent {
-    /// The node's core has read a message.
-    Received(End, Body),
+    /// The node's core has read a message of this epoch.
+    Received(End, usize, Body),
     Tick,
-    /// The records up to this one are durable.
-    Stored(RecordSeq),
-    Execute,
-    Question(Question),
-    SnapshotWork,
-    Install(Box<SnapshotCertificate>, Box<dyn ChunkSource + Send>),
+    /// A turn of the background task with this number.
+    Task(usize),
 }

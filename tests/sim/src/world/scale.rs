@@ -30,9 +30,15 @@ impl World<'_> {
     }
 
     /// A message has arrived, and waits for the core.
-    pub(super) fn receive(&mut self, from: End, node: NodeId, volume: Volume, bytes: Body) {
+    pub(super) fn receive(
+        &mut self,
+        from: End,
+        node: NodeId,
+        volume: Volume,
+        (epoch, bytes): (usize, Body),
+    ) {
         let done = self.work(node, |scale| scale.costs.of(volume));
-        self.schedule(node, done, NodeEvent::Received(from, bytes));
+        self.schedule(node, done, NodeEvent::Received(from, epoch, bytes));
     }
 
     /// When a turn ends that begins now. It takes everything that waits for the core, and the
@@ -48,7 +54,7 @@ impl World<'_> {
     /// When the core has executed the next decree.
     pub(super) fn executed_at(&mut self, node: NodeId) -> Time {
         let next = self.nodes[node].backlog.front();
-        let requests = next.map_or(0, |(_, batch)| u64::from(batch.len()));
+        let requests = next.map_or(0, |requests| u64::from(*requests));
         self.work(node, |scale| {
             requests * scale.weight as u64 * scale.costs.request
         })

@@ -39,12 +39,13 @@ impl Checkpointing {
         }
     }
 
-    /// Signs a checkpoint, unless it is certified or this node signed it before.
+    /// Signs a checkpoint, unless this node signed it before. Nobody else needs one below `low`, but a
+    /// start compares the state that the node has kept with it.
     pub fn sign(&mut self, checkpoint: Checkpoint, turn: &mut Turn<'_>) {
         let decree = checkpoint.decree;
         if !turn.outbox.is_writable() {
             self.postponed.push(checkpoint);
-        } else if decree >= self.certified.low() && decree > self.signed {
+        } else if decree > self.signed {
             self.signed = decree;
             let member = turn.member;
             let signs = u64::from(!member.crash_only());
@@ -53,7 +54,9 @@ impl Checkpointing {
                 .certified
                 .sign(checkpoint, member.me, member.signing_key());
             turn.store(&Record::Checkpoint(signed));
-            turn.send_after_sync(PendingSend::Checkpoint(signed));
+            if decree >= self.certified.low() {
+                turn.send_after_sync(PendingSend::Checkpoint(signed));
+            }
         }
     }
 

@@ -11,7 +11,7 @@
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, mpsc};
-use std::thread::{self, JoinHandle};
+use std::time::Instant;
 
 use redb::{Builder, Durability, ReadOnlyTable, ReadableDatabase, TableDefinition};
 
@@ -21,6 +21,7 @@ use super::waiting::Waiting;
 use crate::disk::aside::aside_name;
 use crate::disk::folder::Folder;
 use crate::execution::state_machine::{ChunkSource, SnapshotReader};
+use crate::platform::{self, Background, Next, Worker};
 
 pub(super) type Bytes = &'static [u8];
 /// The keys after one commit.
@@ -49,10 +50,10 @@ pub(super) struct Commit {
 pub(super) struct Database {
     tables: Arc<redb::Database>,
     closed: Arc<AtomicBool>,
-    commits: Option<mpsc::Sender<Commit>>,
+    commits: mpsc::Sender<Commit>,
     /// The mutex only makes the store `Sync`.
     done: Mutex<mpsc::Receiver<Committed>>,
-    thread: Option<JoinHandle<()>>,
+    worker: Option<Worker>,
 }
 
 impl Database {
@@ -69,28 +70,36 @@ impl Database {
         let tables = Arc::new(builder.create_with_backend(file).map_err(io_error)?);
         let ((commits, waiting), (results, done)) = (mpsc::channel::<Commit>(), mpsc::channel());
         let own = Arc::clone(&tables);
-        let thread = thread::Builder::new()
-            .name("state".to_owned())
-            .spawn(move || {
-                for one in waiting {
-                    let kept_in = folder.as_ref().filter(|_| !one.kept.is_empty());
-                    let committed = commit(&own, one);
-                    if let Some(folder) = kept_in.filter(|_| committed.is_ok()) {
-                        remove_damaged(&**folder);
-                    }
-                    match committed {
-                        // The receiver outlives this thread.
-                        Ok(committed) => drop(results.send(committed)),
-                        Err(why) => return drop(trouble.note("commit to it", &why)),
-                    }
+        let work = move |_: Instant, is_stopping: bool| {
+            let Ok(one) = waiting.try_recv() else {
+                return if is_stopping {
+                    Next::Never
+                } else {
+                    Next::WhenWoken
+                };
+            };
+            let kept_in = folder.as_ref().filter(|_| !one.kept.is_empty());
+            match commit(&own, one) {
+                Ok(committed) => {
+                    kept_in
+                        .into_iter()
+                        .for_each(|folder| remove_damaged(&**folder));
+                    // The receiver outlives this thread.
+                    drop(results.send(committed));
+                    Next::Now
                 }
-            })?;
+                Err(why) => {
+                    trouble.note("commit to it", &why);
+                    Next::Never
+                }
+            }
+        };
         Ok(Database {
             tables,
             closed,
-            commits: Some(commits),
+            commits,
             done: Mutex::new(done),
-            thread: Some(thread),
+            worker: Some(Background::new("state").start(work)?),
         })
     }
 
@@ -99,9 +108,15 @@ impl Database {
         self.done.get_mut().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Waits for the end of the oldest commit.
+    pub fn await_commit(&mut self) -> io::Result<Committed> {
+        platform::receive(self.done()).ok_or_else(|| io::Error::other("its thread has ended"))
+    }
+
     pub fn begin_commit(&self, commit: Commit) {
         // If the thread has ended, the store knows its trouble.
-        let _ = self.commits.as_ref().map(|commits| commits.send(commit));
+        let _ = self.commits.send(commit);
+        self.worker.iter().for_each(Worker::wake);
     }
 
     /// Removes everything, durably. No commit may be under way.
@@ -154,9 +169,7 @@ impl Database {
 /// The database would make its last commits durable when it closes. They belong to no note.
 impl Drop for Database {
     fn drop(&mut self) {
-        self.commits = None;
-        // A panic of the thread was logged.
-        let _ = self.thread.take().map(JoinHandle::join);
+        self.worker = None;
         self.closed.store(true, Ordering::Release);
     }
 }

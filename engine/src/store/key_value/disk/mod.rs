@@ -51,6 +51,7 @@ use super::map::Map;
 use super::steps;
 use super::undo::UndoLog;
 use crate::disk::folder::Folder;
+use crate::execution::executor::image_digest;
 use crate::execution::state_machine::{
     ChunkSource, Context, Keeper, SnapshotReader, StateMachine, StateTrouble, Undo, Unsupported,
 };
@@ -156,7 +157,7 @@ impl DiskKeyValue {
 
     fn await_commits(&mut self) -> io::Result<()> {
         while !self.committing.is_empty() {
-            self.committed = self.database.done().recv().map_err(io::Error::other)?;
+            self.committed = self.database.await_commit()?;
             self.committing.pop_front();
         }
         Ok(())
@@ -281,12 +282,8 @@ impl StateMachine for DiskKeyValue {
     }
 
     fn digest(&self) -> Digest {
-        let digest = self.entries();
-        let digest = digest.and_then(|(counts, entries)| super::digest(counts, entries));
-        digest.unwrap_or_else(|why| {
-            self.trouble.note("read all of it", &why);
-            Digest::ZERO
-        })
+        // The image notes a failure.
+        image_digest(&mut *self.snapshot()).unwrap_or(Digest::ZERO)
     }
 
     fn snapshot(&self) -> Box<dyn SnapshotReader> {

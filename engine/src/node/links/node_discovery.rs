@@ -7,6 +7,7 @@ use std::time::{Duration, SystemTime};
 use twostep_crypto::Identity;
 use twostep_net::{Address, WakeUp};
 
+use super::listening::LinkDirectory;
 use super::prober::Prober;
 use crate::configuration::{Configuration, PROTOCOL_VERSION, Renewal};
 use crate::discovery::pages::{
@@ -14,8 +15,8 @@ use crate::discovery::pages::{
 };
 use crate::discovery::profile::Profile;
 use crate::discovery::{Announcement, Discovery, SignedAnnouncement};
+use crate::execution::epoch_plan::PlannedSuccessor;
 use crate::message::Birth;
-use crate::node::observe::public_pages::PublicPages;
 use crate::node::setup::cluster::ClusterFile;
 use crate::types::{NodeId, NodeSet, Time};
 
@@ -24,7 +25,7 @@ const POLL_EVERY: Duration = Duration::from_millis(100);
 
 pub(crate) struct NodeDiscovery {
     discovery: Discovery,
-    pages: Arc<PublicPages>,
+    pub directory: Arc<LinkDirectory>,
     configuration: Arc<Configuration>,
     identity: Arc<Identity>,
     own: Announcement,
@@ -32,8 +33,7 @@ pub(crate) struct NodeDiscovery {
     /// If this node has moved: those that do not show it yet. Clients learn from them where it is.
     uninformed: NodeSet,
     poll_at: Time,
-    /// None in tests without an executor.
-    pub prober: Option<Prober>,
+    prober: Prober,
 }
 
 /// What the host has to act on.
@@ -64,11 +64,13 @@ impl NodeDiscovery {
         births: &[Birth],
         (own, profile): (Announcement, Profile),
         identity: &Arc<Identity>,
-        pages: Arc<PublicPages>,
+        (directory, planned): (Arc<LinkDirectory>, PlannedSuccessor),
         waker: WakeUp,
     ) -> NodeDiscovery {
         let present = clusters.last().expect("there is the first epoch");
-        pages.set(CLUSTER_FILE_PAGE, clusters[0].text().into_bytes());
+        directory
+            .pages
+            .set(CLUSTER_FILE_PAGE, clusters[0].text().into_bytes());
         let (me, transport) = (Some(own.node), present.carrier.transport);
         let mut made = NodeDiscovery {
             discovery: Discovery::new(
@@ -78,14 +80,14 @@ impl NodeDiscovery {
                 transport,
                 waker,
             ),
-            pages,
+            prober: Prober::new(planned, transport, &directory.pages),
+            directory,
             configuration: Arc::clone(&present.configuration),
             identity: Arc::clone(identity),
             own,
             profile,
             uninformed: NodeSet::default(),
             poll_at: Time(0),
-            prober: None,
         };
         made.enter(present, births, identity);
         made
@@ -94,7 +96,8 @@ impl NodeDiscovery {
     /// These births have begun the epoch `present`.
     pub fn enter(&mut self, present: &ClusterFile, births: &[Birth], identity: &Arc<Identity>) {
         for birth in births {
-            self.pages
+            self.directory
+                .pages
                 .set(FIRST_BIRTH_PAGE + birth.epoch.0, encode_birth(birth));
         }
         self.configuration = Arc::clone(&present.configuration);
@@ -114,12 +117,10 @@ impl NodeDiscovery {
             return None;
         }
         self.poll_at = now + POLL_EVERY;
-        if let Some(prober) = &mut self.prober {
-            prober.poll(&self.configuration, &self.pages);
-        }
+        self.prober.poll(&self.configuration, &self.directory.pages);
         self.discovery
             .on_turn(now, !self.uninformed.is_empty() || is_missing());
-        let notes = self.pages.take_notes().into_iter();
+        let notes = self.directory.pages.take_notes().into_iter();
         let mut heard: Vec<SignedAnnouncement> = notes
             .filter_map(|note| serde_json::from_slice(&note).ok())
             .collect();
@@ -172,6 +173,6 @@ impl NodeDiscovery {
                 .then(|| self.profile.sign(present, me, &self.identity)),
         };
         let page = serde_json::to_vec(&page).expect("a page has a form in JSON");
-        self.pages.set(NODE_PAGE, page);
+        self.directory.pages.set(NODE_PAGE, page);
     }
 }

@@ -7,15 +7,18 @@
 
 use std::time::{Duration, Instant};
 
-use crate::node::host::report::{ExecutionReport, LinksReport};
-use crate::node::observe::control::{ANSWER_TIME_MAX, PendingRequest, REQUESTS_MAX};
+use tracing::warn;
+
+use super::execution::ExecutionReport;
+use crate::node::links::report::LinksReport;
+use crate::node::observe::control::{ANSWER_TIME_MAX, Answer, PendingRequest, REQUESTS_MAX};
 
 /// How long a round may take. It ends a second before the requester gives up, who then learns which
 /// loops did not report.
-pub(super) const ROUND_TIME_MAX: Duration = ANSWER_TIME_MAX.saturating_sub(Duration::from_secs(1));
+pub(crate) const ROUND_TIME_MAX: Duration = ANSWER_TIME_MAX.saturating_sub(Duration::from_secs(1));
 
 /// Why reports are collected.
-pub(super) enum Purpose {
+pub(crate) enum Purpose {
     /// To answer a status request, with digests or without.
     Status {
         pending: PendingRequest,
@@ -26,7 +29,7 @@ pub(super) enum Purpose {
 }
 
 #[derive(Default)]
-pub(super) struct StatusCollector {
+pub(crate) struct StatusCollector {
     /// The purposes of the present round; empty between rounds.
     purposes: Vec<Purpose>,
     /// The purposes of the next round.
@@ -37,33 +40,27 @@ pub(super) struct StatusCollector {
     /// The lanes that have not reported.
     missing: Vec<usize>,
     links: Option<LinksReport>,
-    execution: Option<(ExecutionReport, u64)>,
-    last_execution: (ExecutionReport, u64),
+    execution: Option<ExecutionReport>,
+    last_execution: ExecutionReport,
 }
 
 /// The outcome of a round.
-pub(super) struct CollectedReports {
+pub(crate) struct CollectedReports {
     pub purposes: Vec<Purpose>,
     /// The sum of the lanes' reports.
-    pub links: Option<LinksReport>,
-    /// The report of the execution loop, with its CPU time in microseconds.
-    pub execution: Option<(ExecutionReport, u64)>,
-    /// The lanes that did not report.
-    pub missing: Vec<usize>,
+    pub links: LinksReport,
+    /// The error names the loops that did not report in time.
+    pub execution: Result<ExecutionReport, String>,
 }
 
 impl StatusCollector {
-    /// Adds a status request. Returns it if too many wait.
-    pub fn ask_status(
-        &mut self,
-        pending: PendingRequest,
-        digests: bool,
-    ) -> Result<(), PendingRequest> {
+    /// Adds a status request, or refuses it if too many wait.
+    pub fn ask_status(&mut self, pending: PendingRequest, digests: bool) {
         if self.waiting.len() >= REQUESTS_MAX {
-            return Err(pending);
+            let why = "too many requests wait for reports; try again".to_owned();
+            return pending.respond(Answer::Error(why));
         }
         self.waiting.push(Purpose::Status { pending, digests });
-        Ok(())
     }
 
     /// Collects for the readiness log, unless it waits for reports already.
@@ -80,13 +77,12 @@ impl StatusCollector {
     }
 
     /// Begins a round. Returns its number and whether it needs digests.
-    pub fn begin(&mut self, now: Instant, lanes: usize) -> (u64, bool) {
+    pub fn begin(&mut self, now: Instant) -> (u64, bool) {
         assert!(self.may_begin(), "one round at a time, for a purpose");
         *self = StatusCollector {
             purposes: std::mem::take(&mut self.waiting),
             round: self.round + 1,
             until: Some(now + ROUND_TIME_MAX),
-            missing: (0..lanes).collect(),
             last_execution: self.last_execution,
             ..StatusCollector::default()
         };
@@ -106,7 +102,16 @@ impl StatusCollector {
         if round != self.round {
             return;
         }
-        self.missing.swap_remove(at);
+        self.missing.remove(at);
+        self.add(report);
+    }
+
+    /// The round waits for the reports of this many lanes.
+    pub fn await_lanes(&mut self, lanes: usize) {
+        self.missing = (0..lanes).collect();
+    }
+
+    pub fn add(&mut self, report: LinksReport) {
         match &mut self.links {
             Some(links) => links.add(report),
             None => self.links = Some(report),
@@ -114,18 +119,15 @@ impl StatusCollector {
     }
 
     /// Needs no round: the execution loop is asked again only after it has reported.
-    pub fn on_execution(&mut self, report: ExecutionReport, cpu_us: u64) {
-        self.execution = Some((report, cpu_us));
-        self.last_execution = (
-            ExecutionReport {
-                state: None,
-                ..report
-            },
-            cpu_us,
-        );
+    pub fn on_execution(&mut self, report: ExecutionReport) {
+        self.execution = Some(report);
+        self.last_execution = ExecutionReport {
+            state: None,
+            ..report
+        };
     }
 
-    /// The state machine waits, so the round does with the report before.
+    /// The state machine is blocked, so reuse its last report.
     pub fn take_last_execution(&mut self) {
         self.execution.get_or_insert(self.last_execution);
     }
@@ -143,13 +145,27 @@ impl StatusCollector {
         }
         // `None` between rounds.
         self.until.take()?;
-        let mut missing = std::mem::take(&mut self.missing);
-        missing.sort_unstable();
+        let execution = match self.execution.take() {
+            Some(execution) if complete => Ok(execution),
+            execution => Err(late(&self.missing, execution.is_none())),
+        };
+        self.missing.clear();
         Some(CollectedReports {
             purposes: std::mem::take(&mut self.purposes),
-            links: self.links.take(),
-            execution: self.execution.take(),
-            missing,
+            links: self.links.take().unwrap_or_default(),
+            execution: execution.inspect_err(|late| warn!("{late}")),
         })
     }
+}
+
+fn late(lanes: &[usize], execution: bool) -> String {
+    let lanes = lanes.iter().map(|lane| format!("lane {lane}"));
+    let loops: Vec<String> = lanes
+        .chain(execution.then(|| "the execution loop".to_owned()))
+        .collect();
+    format!(
+        "no report within {} s from: {}; is the machine overloaded?",
+        ROUND_TIME_MAX.as_secs(),
+        loops.join(", ")
+    )
 }

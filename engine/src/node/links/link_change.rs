@@ -12,7 +12,7 @@ use crate::node::ClusterFile;
 use crate::types::{NodeId, NodeSet};
 
 #[derive(Clone, Debug)]
-pub(crate) struct LinkChange {
+pub struct LinkChange {
     me: NodeId,
     identity: Arc<Identity>,
     before: Arc<Configuration>,

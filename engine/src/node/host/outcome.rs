@@ -1,10 +1,9 @@
-//! What the execution loop reports to the order loop.
+//! What the execution thread reports to the loop.
 
 use std::time::Duration;
 
 use crate::machine::{Input, Replies, SnapshotOutcome};
 use crate::message::{EpochDecision, RequestNames};
-use crate::node::host::report::ExecutionReport;
 use crate::types::{ClientId, Decree, Digest, NodeId};
 
 #[derive(Debug)]
@@ -39,11 +38,11 @@ pub(super) enum ExecutionOutcome {
         decree: Decree,
         reply: Option<Vec<u8>>,
     },
-    /// A question without an answer, or an installation that the state machine ended.
-    Nothing,
+    /// A question without an answer.
+    Unanswered,
+    /// A task that has nothing for the replica.
+    Done,
     Snapshot(SnapshotOutcome, Option<EpochDecision>),
-    /// The report, and the loop's CPU time in microseconds.
-    Report(ExecutionReport, u64),
 }
 
 impl ExecutionOutcome {
@@ -71,8 +70,17 @@ impl ExecutionOutcome {
                 decree,
                 reply: reply.map(<[u8]>::to_vec),
             },
-            _ => ExecutionOutcome::Nothing,
+            _ => ExecutionOutcome::Unanswered,
         }
+    }
+
+    /// Whether its task counted among the open questions.
+    pub fn answers_question(&self) -> bool {
+        use ExecutionOutcome::{Found, Settled, Tentative, Unanswered};
+        matches!(
+            self,
+            Found(_) | Tentative { .. } | Settled { .. } | Unanswered
+        )
     }
 
     /// Whether the epoch ends, if this decided it. The replica gets it first.
@@ -85,7 +93,7 @@ impl ExecutionOutcome {
         }
     }
 
-    /// The input for the replica, if there is one. Reports are for the order loop itself.
+    /// The input for the replica, if there is one.
     pub fn input(&self) -> Option<Input<'_>> {
         match self {
             ExecutionOutcome::Executed {
@@ -125,7 +133,7 @@ impl ExecutionOutcome {
                 reply: reply.as_deref(),
             }),
             ExecutionOutcome::Snapshot(outcome, _) => Some(Input::Snapshot(outcome.clone())),
-            ExecutionOutcome::Nothing | ExecutionOutcome::Report(..) => None,
+            ExecutionOutcome::Unanswered | ExecutionOutcome::Done => None,
         }
     }
 }

@@ -15,6 +15,7 @@ use crate::configuration::{Configuration, Successor};
 use crate::discovery::reachability::{PROBES_PAGE, Probe};
 use crate::execution::epoch_plan::PlannedSuccessor;
 use crate::node::observe::public_pages::PublicPages;
+use crate::platform::spawn_thread;
 
 /// The pause between two probes of a node grows by this much, up to the longest one.
 const PAUSE_STEP: Duration = Duration::from_millis(25);
@@ -68,10 +69,8 @@ impl Prober {
         new.all(|(place, (member, address))| {
             let (probes, transport) = (Arc::downgrade(&self.probes), self.transport);
             let (keys, address) = (member.public, address.clone());
-            let thread = thread::Builder::new().name("prober".to_owned());
-            thread
-                .spawn(move || probe(&probes, place, keys, &address, transport))
-                .is_ok()
+            let probe = move || probe(&probes, place, keys, &address, transport);
+            spawn_thread("prober", probe).is_ok()
         })
     }
 

@@ -5,17 +5,16 @@ use std::sync::{Arc, PoisonError, RwLock};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use twostep_crypto::{Identity, PublicIdentity};
+use twostep_crypto::PublicIdentity;
 use twostep_net::{ClockOffset, Directory, NetError, Reactor, dials, free_address};
 
 use super::descriptors::{self, LinkPlaces};
 use crate::client::host::{LoopTuning, reactor_config};
-use crate::clients::ClientDirectory;
 use crate::configuration::Configuration;
 use crate::node::observe::public_pages::PublicPages;
-use crate::node::{ClusterFile, NodeError, NodeOptions};
+use crate::node::{NodeConfig, NodeError, NodeOptions};
 use crate::protocol::client_auth::verifier::RequestVerifier;
-use crate::types::{NodeId, Party};
+use crate::types::Party;
 
 /// How long a node waits for its address. The kernel frees the sockets of a killed process a moment
 /// after the process has ended.
@@ -23,13 +22,12 @@ const ADDRESS_FREE_WITHIN: Duration = Duration::from_secs(1);
 
 /// Makes the event loops, listens, and dials the peers that this node has to dial.
 pub(crate) fn open(
-    node: NodeId,
-    cluster: &ClusterFile,
-    identity: &Arc<Identity>,
+    config: &NodeConfig,
     directory: &Arc<LinkDirectory>,
     options: &NodeOptions,
     clock: &ClockOffset,
 ) -> Result<(Vec<Reactor>, SocketAddr), NodeError> {
+    let (node, cluster, identity) = (config.node, &config.cluster, &config.identity);
     let wanted = match options.listen {
         Some(listen) => listen,
         None => cluster.listen_address(node)?,
@@ -109,12 +107,6 @@ impl LinkDirectory {
     pub fn enter(&self, configuration: &Arc<Configuration>, verifier: Arc<RequestVerifier>) {
         let mut present = self.present.write().unwrap_or_else(PoisonError::into_inner);
         *present = (Arc::clone(configuration), verifier);
-    }
-
-    /// The newest list of clients that this node knows, even if it executes nothing.
-    pub fn clients(&self) -> Arc<ClientDirectory> {
-        let present = self.present.read().unwrap_or_else(PoisonError::into_inner);
-        present.1.directory()
     }
 
     fn public(&self, party: Party) -> Option<PublicIdentity> {

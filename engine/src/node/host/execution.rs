@@ -1,0 +1,400 @@
+//! The state machine with its session table, and the thread that does its long work.
+//!
+//! | work | where |
+//! |---|---|
+//! | decrees and questions | on the loop; on the thread with several lanes, a database or an application in another process |
+//! | an installation | on the thread. Decrees and questions follow it there, until the thread has caught up |
+//! | digests for the status | on the thread; those of the key-value store from a copy, on a thread of their own |
+//!
+//! One queue carries all tasks, so an answer covers every decree that was delivered before the question.
+//!
+//! *Bounds.* The replica delivers at most a window of decrees ahead of execution, installs one snapshot
+//! at a time, and asks a bounded number of queries. The host keeps at most [`QUESTIONS_MAX`] other
+//! questions open, and one report.
+
+use std::any::Any;
+use std::collections::VecDeque;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Instant;
+
+use twostep_net::{Idle, WakeUp, pin, queue};
+
+use super::outcome::ExecutionOutcome;
+use super::snapshots::{Install, SnapshotWork};
+use crate::configuration::Configuration;
+use crate::disk::lock;
+use crate::execution::executor::Executor;
+use crate::execution::state_machine::StateMachine;
+use crate::machine::{Question, Replies};
+use crate::message::batch::Batch;
+use crate::node::NodeError;
+use crate::node::observe::refused_time::thread_time;
+use crate::platform::{self, Background, Next, Worker};
+use crate::protocol::client_auth::verifier::RequestVerifier;
+use crate::types::{Decree, Digest, Timestamp};
+
+/// Questions that may be open. The host drops further ones, and their askers ask again.
+const QUESTIONS_MAX: usize = 1024;
+const DIGEST_NICENESS: i32 = 5;
+
+/// One type for all state machines: the compiler builds the node once, in this crate.
+pub type NodeExecutor = Executor<Box<dyn StateMachine>>;
+
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ExecutionReport {
+    pub executed: Decree,
+    /// The digest of all replies up to `executed`.
+    pub results: Option<Digest>,
+    /// [`Executor::digests`], if the request asked for them and the state can be read.
+    pub state: Option<(Digest, Digest)>,
+    pub operations: u64,
+    pub time: Timestamp,
+    /// The CPU time of the thread that executes. Microseconds.
+    pub cpu_us: u64,
+    pub questions_dropped: u64,
+}
+
+/// The loop's end of the execution.
+pub(crate) struct Execution {
+    /// None after the end.
+    worker: Option<Worker>,
+    shared: Arc<Shared>,
+    /// Whether the thread does all the work.
+    is_apart: bool,
+    /// Tasks whose outcomes the loop has not taken, and how many of them are of earlier epochs.
+    open: usize,
+    stale: usize,
+    questions: usize,
+    questions_dropped: u64,
+    is_reporting: bool,
+}
+
+/// Whoever executes holds this. The loop takes it only while the thread has no task, so it never waits.
+pub(crate) struct State {
+    pub executor: NodeExecutor,
+    images: queue::Sender<SnapshotWork>,
+    /// Whether the digest of the state machine is that of its image.
+    digests_image: bool,
+    digester: Option<Worker>,
+}
+
+struct Shared {
+    state: Mutex<State>,
+    queues: Mutex<Queues>,
+    report: Arc<Mutex<Option<ExecutionReport>>>,
+    /// When the state machine wants a decree. 0 if it does not.
+    wake_at: AtomicU64,
+    has_failed: AtomicBool,
+    loop_waker: WakeUp,
+}
+
+#[derive(Default)]
+struct Queues {
+    tasks: VecDeque<Task>,
+    /// One for each task.
+    outcomes: VecDeque<ExecutionOutcome>,
+    /// Replies that were sent, for reuse.
+    spent: Vec<Replies>,
+    /// How the thread has ended, unless the state machine names the cause.
+    failure: Option<Result<NodeError, Box<dyn Any + Send>>>,
+}
+
+enum Task {
+    Execute(Decree, Batch),
+    Answer(Question),
+    Install(Install),
+    Report {
+        digests: bool,
+    },
+    Enter(
+        Arc<Configuration>,
+        Arc<RequestVerifier>,
+        queue::Sender<SnapshotWork>,
+    ),
+}
+
+/// How the thread waits, and its core, if it does all the work.
+pub(super) type Apart = Option<(Idle, Option<usize>)>;
+
+impl Execution {
+    pub(super) fn start(
+        executor: NodeExecutor,
+        images: queue::Sender<SnapshotWork>,
+        (apart, digests_image): (Apart, bool),
+        loop_waker: WakeUp,
+    ) -> Result<Execution, NodeError> {
+        let shared = Arc::new(Shared {
+            wake_at: AtomicU64::new(executor.wake_at().unwrap_or_default().0),
+            state: Mutex::new(State {
+                executor,
+                images,
+                digests_image,
+                digester: None,
+            }),
+            queues: Mutex::default(),
+            report: Arc::default(),
+            has_failed: AtomicBool::new(false),
+            loop_waker,
+        });
+        let ((idle, mut core), own) = (apart.unwrap_or_default(), Arc::clone(&shared));
+        let work = move |_: Instant, is_stopping: bool| {
+            if let Some(Err(error)) = core.take().map(pin) {
+                return own.fail(Some(Ok(error.into())));
+            }
+            if is_stopping {
+                return Next::Never;
+            }
+            catch_unwind(AssertUnwindSafe(|| own.turn()))
+                .unwrap_or_else(|panic| own.fail(Some(Err(panic))))
+        };
+        let worker = Background::idling("execution", idle).start(work);
+        Ok(Execution {
+            worker: Some(worker.map_err(NodeError::Thread)?),
+            shared,
+            is_apart: apart.is_some(),
+            open: 0,
+            stale: 0,
+            questions: 0,
+            questions_dropped: 0,
+            is_reporting: false,
+        })
+    }
+
+    /// The state, if the loop executes by itself now.
+    #[inline]
+    pub(super) fn in_place(&self) -> Option<MutexGuard<'_, State>> {
+        (!self.is_apart && self.open == 0).then(|| self.lock())
+    }
+
+    /// It waits for the task in progress.
+    pub fn lock(&self) -> MutexGuard<'_, State> {
+        lock(&self.shared.state)
+    }
+
+    pub(super) fn execute_later(&mut self, decree: Decree, batch: Batch) {
+        self.put(Task::Execute(decree, batch));
+    }
+
+    pub(super) fn answer_later(&mut self, question: Question) {
+        if !matches!(question, Question::Query { .. }) {
+            if self.questions == QUESTIONS_MAX {
+                self.questions_dropped += 1;
+                return;
+            }
+            self.questions += 1;
+        }
+        self.put(Task::Answer(question));
+    }
+
+    pub(super) fn install(&mut self, install: Install) {
+        self.put(Task::Install(install));
+    }
+
+    /// All further tasks belong to this epoch. The outcomes of earlier ones are dropped.
+    pub(super) fn enter(
+        &mut self,
+        configuration: &Arc<Configuration>,
+        verifier: Arc<RequestVerifier>,
+        images: queue::Sender<SnapshotWork>,
+    ) {
+        (self.stale, self.questions) = (self.open, 0);
+        self.perform(Task::Enter(Arc::clone(configuration), verifier, images));
+    }
+
+    /// Whether a report is in progress: there is no room for a second one.
+    pub(super) fn is_reporting(&self) -> bool {
+        self.is_reporting
+    }
+
+    pub(super) fn ask_report(&mut self, digests: bool) {
+        assert!(!self.is_reporting, "one report at a time");
+        self.is_reporting = true;
+        if digests {
+            self.put(Task::Report { digests });
+        } else {
+            self.perform(Task::Report { digests });
+        }
+    }
+
+    pub(super) fn take_report(&mut self) -> Option<ExecutionReport> {
+        let mut report = lock(&self.shared.report).take()?;
+        (report.questions_dropped, self.is_reporting) = (self.questions_dropped, false);
+        Some(report)
+    }
+
+    /// The oldest outcome of this epoch.
+    #[inline]
+    pub(super) fn outcome(&mut self) -> Option<ExecutionOutcome> {
+        while self.open > 0 {
+            let outcome = lock(&self.shared.queues).outcomes.pop_front()?;
+            self.open -= 1;
+            if self.stale > 0 {
+                self.stale -= 1;
+                continue;
+            }
+            self.questions -= usize::from(outcome.answers_question());
+            return Some(outcome);
+        }
+        None
+    }
+
+    /// Gives the memory of replies back, after they were sent.
+    pub(super) fn give_back(&mut self, replies: Replies) {
+        lock(&self.shared.queues).spent.push(replies);
+    }
+
+    /// When the state machine wants a decree.
+    pub(super) fn wake_at(&self) -> Option<Timestamp> {
+        let published = || {
+            Some(Timestamp(self.shared.wake_at.load(Ordering::Relaxed)))
+                .filter(|at| *at != Timestamp::NONE)
+        };
+        let Some(state) = self.in_place() else {
+            return published();
+        };
+        let wake_at = state.executor.wake_at();
+        self.shared
+            .wake_at
+            .store(wake_at.unwrap_or_default().0, Ordering::Relaxed);
+        wake_at
+    }
+
+    pub(super) fn has_failed(&self) -> bool {
+        // Reading an image can find trouble in the state machine, too.
+        let has_trouble = |state: MutexGuard<'_, State>| state.executor.trouble().is_some();
+        self.shared.has_failed.load(Ordering::Acquire) || self.in_place().is_some_and(has_trouble)
+    }
+
+    /// Ends the thread after its present task, and passes on its panic.
+    pub(super) fn finish(&mut self) -> Result<(), NodeError> {
+        self.worker = None;
+        let failure = lock(&self.shared.queues).failure.take();
+        if let Some(failure) = failure {
+            return Err(failure.unwrap_or_else(|panic| resume_unwind(panic)));
+        }
+        let trouble = self.lock().executor.trouble();
+        trouble.map_or(Ok(()), |trouble| Err(trouble.into()))
+    }
+
+    /// Does a short task that has nothing for the replica, in its place among the others.
+    fn perform(&mut self, task: Task) {
+        let Some(mut state) = self.in_place() else {
+            return self.put(task);
+        };
+        self.shared.perform(&mut state, task);
+    }
+
+    fn put(&mut self, task: Task) {
+        self.open += 1;
+        lock(&self.shared.queues).tasks.push_back(task);
+        self.worker.iter().for_each(Worker::wake);
+    }
+}
+
+impl State {
+    pub(super) fn hand_over_image(&mut self) {
+        if let Some(image) = self.executor.take_image() {
+            // If there is no room, this learner signs no snapshot of this state.
+            let _ = self.images.send(SnapshotWork::Image(image));
+        }
+    }
+}
+
+impl Shared {
+    /// Does the oldest task.
+    fn turn(&self) -> Next {
+        let Some(task) = lock(&self.queues).tasks.pop_front() else {
+            return Next::WhenWoken;
+        };
+        let mut state = lock(&self.state);
+        let outcome = self.perform(&mut state, task);
+        if state.executor.trouble().is_some() {
+            // Its last results are not reported.
+            return self.fail(None);
+        }
+        let wake_at = state.executor.wake_at().unwrap_or_default();
+        self.wake_at.store(wake_at.0, Ordering::Relaxed);
+        drop(state);
+        lock(&self.queues).outcomes.push_back(outcome);
+        self.loop_waker.wake();
+        Next::Now
+    }
+
+    fn fail(&self, failure: Option<Result<NodeError, Box<dyn Any + Send>>>) -> Next {
+        lock(&self.queues).failure = failure;
+        self.has_failed.store(true, Ordering::Release);
+        self.loop_waker.wake();
+        Next::Never
+    }
+
+    fn perform(&self, state: &mut State, task: Task) -> ExecutionOutcome {
+        let executor = &mut state.executor;
+        match task {
+            Task::Execute(decree, batch) => {
+                let begun = platform::now();
+                if let Ok(executed) = executor.try_execute(decree, &batch) {
+                    let (results, imaged, epoch) =
+                        (executed.results, executed.imaged, executed.epoch);
+                    let spare = lock(&self.queues).spent.pop().unwrap_or_default();
+                    let replies = executor.take_replies(spare);
+                    state.hand_over_image();
+                    return ExecutionOutcome::Executed {
+                        decree,
+                        replies,
+                        results,
+                        imaged,
+                        epoch,
+                        took: platform::since(begun),
+                    };
+                }
+            }
+            Task::Answer(question) => {
+                return ExecutionOutcome::of(executor.answer(&question).as_ref());
+            }
+            Task::Install(install) => {
+                if let Some(outcome) = install.install(executor) {
+                    return ExecutionOutcome::Snapshot(outcome, Some(executor.epoch_decision()));
+                }
+            }
+            Task::Report { digests } => self.report(state, digests),
+            Task::Enter(configuration, verifier, images) => {
+                executor.enter(&configuration, Some(verifier));
+                state.images = images;
+            }
+        }
+        ExecutionOutcome::Done
+    }
+
+    fn report(&self, state: &mut State, digests: bool) {
+        let executor = &mut state.executor;
+        let mut pending = (digests && state.digests_image).then(|| executor.digests_later());
+        let report = ExecutionReport {
+            state: (digests && !state.digests_image).then(|| executor.digests()),
+            executed: executor.executed(),
+            results: Some(executor.results()),
+            operations: executor.operations(),
+            time: executor.time(),
+            cpu_us: u64::try_from(thread_time().as_micros()).unwrap_or(u64::MAX),
+            ..ExecutionReport::default()
+        };
+        if pending.is_some() {
+            let (place, loop_waker) = (Arc::clone(&self.report), self.loop_waker.clone());
+            let work = move |_: Instant, _: bool| {
+                let state = pending.take().and_then(|pending| pending.finish().ok());
+                *lock(&place) = Some(ExecutionReport { state, ..report });
+                loop_waker.wake();
+                Next::Never
+            };
+            state.digester = Background::new("digests")
+                .nice(DIGEST_NICENESS)
+                .start(work)
+                .ok();
+            if state.digester.is_some() {
+                return;
+            }
+        }
+        *lock(&self.report) = Some(report);
+    }
+}

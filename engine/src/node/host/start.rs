@@ -1,0 +1,410 @@
+//! Makes a host from a node's folder: it checks the state machine, restores state and replica, and
+//! starts the background work.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Instant;
+
+use tracing::info;
+use twostep_net::pool::Pool;
+use twostep_net::{ClockOffset, Idle, Transport, WakeUp, queue};
+
+use super::client_pauses::ClientPauses;
+use super::control::READINESS_EVERY;
+use super::effects::Outbox;
+use super::execution::{Execution, NodeExecutor};
+use super::hosted::{Beginning, Hosted, HostedMachine};
+use super::ports::Simulator;
+use super::replica_host::{ControlPort, EpochResources, Host, Identification};
+use super::sleep::SleepWatch;
+use super::snapshots::Snapshots;
+use super::status_collector::StatusCollector;
+use crate::configuration::Configuration;
+use crate::discovery::profile::Profile;
+use crate::disk::faults::DiskFaultHandle;
+use crate::execution::kind::MachineKind;
+use crate::execution::snapshot::{MemoryStore, SnapshotManager};
+use crate::execution::state_machine::{StateMachine, StateTrouble};
+use crate::journal::Recorder;
+use crate::message::wire::Bounds;
+use crate::node::lifecycle::backup::load_first_state;
+use crate::node::lifecycle::durable::{self, Durable, StatePlace};
+use crate::node::lifecycle::epoch_removal::{EpochRemoval, remove_epochs};
+use crate::node::lifecycle::kept_state;
+use crate::node::lifecycle::machine_check::{Expected, check_types, digests_image, extends_store};
+use crate::node::lifecycle::replica_setup::{self, Abilities};
+use crate::node::lifecycle::restoration::Restoration;
+use crate::node::observe::control::PendingRequest;
+use crate::node::observe::refused_time::RefusedTime;
+use crate::node::observe::stall::Stall;
+use crate::node::observe::timeline::Timeline;
+use crate::node::order::{KeptOrder, OrderThreads};
+use crate::node::setup::epochs::{Epochs, destroy_old_keys};
+use crate::node::setup::folder;
+use crate::node::setup::tunables::{Durability, NodeOptions};
+use crate::node::{NodeConfig, NodeError};
+use crate::platform;
+use crate::protocol::{DiskHistory, Replica, Setup};
+use crate::types::{NodeId, Regency};
+use crate::wall_clock::WallClock;
+
+/// A node that has checked its folder. Its owner may listen now, and then makes the host.
+pub struct Start {
+    pub(crate) config: NodeConfig,
+    /// Fitted to the present epoch.
+    pub(crate) options: NodeOptions,
+    pub(crate) setup: Setup,
+    pub(crate) clock: ClockOffset,
+    pub(crate) stall: Stall,
+    /// Those of the control socket, if the node has one.
+    pub(crate) requests: Option<queue::Receiver<PendingRequest>>,
+    expected: Expected,
+    disk_faults: Option<DiskFaultHandle>,
+}
+
+/// What the loop of a host gives it.
+pub struct Surroundings<'a> {
+    pub waker: WakeUp,
+    pub listen: SocketAddr,
+    /// The zero of the replica's time. By default that is the end of the start.
+    pub started: Option<Instant>,
+    /// See [`NodeBuilder::first_start`](crate::NodeBuilder::first_start).
+    pub first_start: bool,
+    pub machines: Machines<'a>,
+}
+
+/// Who makes the machine of a host.
+pub enum Machines<'a> {
+    /// The host makes a replica, and this wraps it.
+    Real(Box<dyn FnOnce(Replica) -> Box<dyn Hosted>>),
+    Simulated(&'a mut dyn Simulator),
+}
+
+/// A state machine that may serve the node.
+pub struct CheckedMachine {
+    pub(crate) profile: Profile,
+    reads_back: bool,
+    digests_image: bool,
+}
+
+impl Start {
+    /// `kind`: that of the state machine, if it is known before that is made. `ask_cluster` says what f+1
+    /// learners run. The caller holds the lock of the folder.
+    pub fn new(
+        config: NodeConfig,
+        kind: Option<MachineKind>,
+        ask_cluster: impl FnOnce(&NodeConfig) -> Option<MachineKind>,
+    ) -> Result<Start, NodeError> {
+        config.epochs.check_newest()?;
+        let expected = Expected::asking(&config, ask_cluster)?;
+        kind.map_or(Ok(()), |kind| expected.check(kind))?;
+        durable::await_earlier_writes(&config.epochs.newest());
+        if !config.epochs.is_first() {
+            folder::unmark_never_ran(&config.folder)?;
+            destroy_old_keys(config.identity_path.as_deref(), &config.identity);
+        }
+        let cluster = &config.cluster;
+        config.options.log_unfit(&cluster.configuration);
+        let mut options = config.options.fitted(&cluster.configuration);
+        options.lanes = match (options.lanes, cluster.carrier.transport) {
+            // Loops cannot share a port of UDP.
+            (NodeOptions::LANES_AUTO, Transport::Udp) => 1,
+            _ => options.lane_count(),
+        };
+        let clock = ClockOffset::default();
+        clock.set_ms(options.clock_offset_ms);
+        let (me, pool) = (
+            (config.node, &config.identity),
+            Pool::new(options.pool_bytes),
+        );
+        Ok(Start {
+            setup: replica_setup::of(cluster, me, &options, &pool)?,
+            disk_faults: durable::disk_faults(&options),
+            stall: Stall::default(),
+            requests: None,
+            config,
+            options,
+            clock,
+            expected,
+        })
+    }
+
+    pub fn state_place(&self) -> StatePlace {
+        let (folder, faults) = (&self.config.folder, self.disk_faults.as_ref());
+        StatePlace::new(folder, faults, &self.options, self.stall.clone())
+    }
+
+    /// Refuses a state machine that does not fit the folder or the cluster.
+    pub fn check(&self, machine: &mut dyn StateMachine) -> Result<CheckedMachine, NodeError> {
+        let kind = MachineKind::of(machine);
+        self.expected.check(kind)?;
+        let is_embedded = kind == MachineKind::Embedded;
+        let is_typed = is_embedded && check_types(machine, self.config.first_epoch())?;
+        let reads_back = is_embedded && !is_typed || extends_store(machine, kind);
+        self.setup.configuration.check_spoken(machine.release())?;
+        machine.trouble().map_or(Ok(()), Err::<(), StateTrouble>)?;
+        Ok(CheckedMachine {
+            profile: self.options.profile(kind),
+            reads_back: reads_back && self.options.durability == Durability::Sync,
+            digests_image: kind == MachineKind::KeyValue && digests_image(machine),
+        })
+    }
+
+    /// `executor` is new, in the first epoch, and has the `checked` state machine.
+    pub fn host(
+        mut self,
+        mut executor: NodeExecutor,
+        checked: &CheckedMachine,
+        around: Surroundings<'_>,
+    ) -> Result<Host, NodeError> {
+        let abilities = self.abilities(&mut executor);
+        abilities.apply(&self.config.cluster, &mut self.setup);
+        executor.keep_stream(self.options.stream_bytes);
+        if checked.reads_back {
+            executor.read_snapshots_back();
+        }
+        let responder = executor.machine_mut().responder();
+        let files = (&*self.config.folder, &self.config.clusters[..]);
+        let order = OrderThreads::start(files, executor.stream(), responder, &self.options)?;
+        let (durable, needless_epochs) = self.open_state(&mut executor, &order.order)?;
+        let (config, options, configuration) =
+            (&self.config, &self.options, &self.setup.configuration);
+        self.setup.disk_history = match &durable {
+            Some(durable) => durable.disk_history,
+            // The node writes its first start down last: nothing after this can fail for its options.
+            None => standing_in_memory(
+                &config.epochs,
+                configuration,
+                config.node,
+                options,
+                around.first_start,
+            )?,
+        };
+        let (machine, durable) = self.restore(durable, &mut executor, around.machines)?;
+        let report = machine.replica().map(Replica::report);
+        let executed = executor.executed();
+        // A node also counts as diverged if it lacks a state, or lacked one at its last checkpoint.
+        let diverged = report.as_ref().and_then(|report| report.diverged);
+        let had_results = durable.as_ref().is_some_and(|it| it.0.signed_results.get());
+        let has_diverged = had_results
+            && diverged.is_some_and(|decree| configuration.base() < decree && decree <= executed);
+        let is_compared =
+            diverged.is_none() && executed.0 >= configuration.limits().checkpoint_every;
+        self.expected
+            .on_restored(checked.profile, executed, (is_compared, has_diverged))?;
+        remove_epochs(needless_epochs);
+        order.order.begin_retention();
+        executor.inform(Arc::clone(&self.setup.verifier));
+
+        let (waker, pool) = (around.waker, self.setup.pool.clone());
+        let (snapshots, recorder) = open_stores(durable, (configuration, options), &pool, &waker)?;
+        let timeline = Timeline::new(
+            configuration,
+            report.map_or(Regency(0), |report| report.regency),
+        );
+        let mut outbox = Outbox::new(
+            configuration.limits().window,
+            timeline,
+            Arc::clone(&order.order),
+        );
+        outbox.recorder = recorder;
+        let release = executor.machine().release();
+        let may_block = abilities.is_external || executor.machine_mut().keeper().is_some();
+        let apart = match options.lanes {
+            1 => may_block.then(|| (Idle::default(), None)),
+            // The lanes and the order loop have the cores before it.
+            lanes => Some((options.idle(), options.pin.of(lanes + 1))),
+        };
+        let now = platform::now();
+        Ok(Host {
+            execution: Execution::start(
+                executor,
+                snapshots.images(),
+                (apart, checked.digests_image),
+                waker.clone(),
+            )?,
+            outbox,
+            snapshots,
+            _order: order,
+            machine,
+            bounds: Bounds::of(configuration),
+            pool,
+            collector: StatusCollector::default(),
+            discovery: None,
+            started: around.started.unwrap_or(now),
+            told: BTreeMap::new(),
+            // Peers need a moment to connect.
+            readiness: (None, now + 4 * READINESS_EVERY),
+            refused: RefusedTime::default(),
+            pauses: ClientPauses::default(),
+            wall_clock: WallClock::new(self.clock.clone()),
+            wake_at: None,
+            sleep: SleepWatch::new(config.cluster.read_lease),
+            ended: None,
+            control: ControlPort {
+                requests: self.requests,
+                stopping: Arc::clone(&self.stall.stopping),
+                disk_faults: self.disk_faults,
+                clock: self.clock,
+            },
+            stall: abilities.is_external.then_some(self.stall),
+            identification: Identification {
+                node: config.node,
+                listen: around.listen,
+                state: options.state,
+                cluster: self.config.cluster,
+            },
+            epochs: self.config.epochs,
+            resources: EpochResources {
+                identity: self.config.identity,
+                identity_path: self.config.identity_path,
+                verifier: self.setup.verifier,
+                options: self.config.options,
+                waker,
+                disk_history: self.setup.disk_history,
+                can_undo: abilities.can_undo,
+                release,
+                old_snapshots: None,
+                removal: EpochRemoval::default(),
+            },
+        })
+    }
+
+    fn abilities(&self, executor: &mut NodeExecutor) -> Abilities {
+        let can_undo = executor.can_undo();
+        if self.config.cluster.tentative && !can_undo {
+            info!(
+                "tentative execution is off at this node: its state machine does not support undo. Clients get its replies \
+                 after four message delays"
+            );
+        }
+        Abilities {
+            can_undo,
+            is_external: executor.machine().is_external(),
+        }
+    }
+
+    /// Opens the journal of the present epoch, and brings the executor to where that begins, or to its
+    /// kept state. Also returns the folders of the epochs that it has not needed.
+    fn open_state(
+        &self,
+        executor: &mut NodeExecutor,
+        order: &KeptOrder,
+    ) -> Result<(Option<Durable>, Vec<PathBuf>), NodeError> {
+        let NodeConfig {
+            epochs,
+            clusters,
+            node,
+            ..
+        } = &self.config;
+        let (options, me) = (&self.options, (&*self.setup.configuration, *node));
+        let begin_with_backup = |executor: &mut NodeExecutor| {
+            if clusters[0].backup.is_some()
+                && epochs.executes_from_start(clusters, *node, options.durability)?
+            {
+                load_first_state(&self.config.folder, &clusters[0], executor)?;
+            }
+            Ok::<(), NodeError>(())
+        };
+        if options.durability == Durability::Memory {
+            executor.discard_kept();
+            begin_with_backup(executor)?;
+            if !epochs.is_first() {
+                executor.enter(me.0, None);
+            }
+            return Ok((None, Vec::new()));
+        }
+        let (mut durable, needless) =
+            match kept_state::resume(epochs, me, options, self.disk_faults.clone(), executor)? {
+                Some(durable) => (durable, Vec::new()),
+                None => {
+                    let durable = Durable::open_for(
+                        &epochs.newest(),
+                        me,
+                        options,
+                        self.disk_faults.clone(),
+                        None,
+                    )?;
+                    begin_with_backup(executor)?;
+                    let (identity, configured) = (&self.config.identity, &self.config.options);
+                    (
+                        durable,
+                        epochs.replay(clusters, identity, configured, (executor, order))?,
+                    )
+                }
+            };
+        durable.halted_at = self.stall.halt();
+        durable.attach(order, me.0);
+        executor.begin_keeping();
+        Ok((Some(durable), needless))
+    }
+
+    /// Makes the machine, from the journal if there is one.
+    fn restore(
+        &self,
+        durable: Option<Durable>,
+        executor: &mut NodeExecutor,
+        machines: Machines<'_>,
+    ) -> Result<(HostedMachine, Option<(Durable, SnapshotManager)>), NodeError> {
+        let (setup, cluster) = (self.setup.clone(), &self.config.cluster);
+        let Some(durable) = durable else {
+            let beginning = Beginning {
+                lacks_state: executor.executed() < setup.configuration.base(),
+                asks_witnesses: false,
+                setup,
+            };
+            let machine = match machines {
+                Machines::Real(wrap) => HostedMachine::Real(wrap(
+                    beginning.replica().map_err(replica_setup::weak(cluster))?,
+                )),
+                Machines::Simulated(simulator) => {
+                    HostedMachine::Simulated(simulator.begin(beginning))
+                }
+            };
+            return Ok((machine, None));
+        };
+        let mut manager = durable.snapshot_manager(&setup.configuration)?;
+        let make = |from: Restoration<'_>| match machines {
+            Machines::Real(wrap) => from.replica().map(wrap).map(HostedMachine::Real),
+            Machines::Simulated(simulator) => simulator.restore(from).map(HostedMachine::Simulated),
+        };
+        let machine = durable.restore(setup, (executor, &mut manager), &cluster.path, make)?;
+        Ok((machine, Some((durable, manager))))
+    }
+}
+
+/// Starts the snapshots of an epoch, and its journal if it has one.
+pub(super) fn open_stores(
+    durable: Option<(Durable, SnapshotManager)>,
+    (configuration, options): (&Configuration, &NodeOptions),
+    pool: &Pool,
+    waker: &WakeUp,
+) -> Result<(Snapshots, Option<Recorder>), NodeError> {
+    let Some((durable, manager)) = durable else {
+        let store = MemoryStore::new(options.snapshot_bytes);
+        let manager = SnapshotManager::new(configuration, Box::new(store));
+        return Ok((Snapshots::start(manager, None, waker.clone())?, None));
+    };
+    let archive = durable.journal.archive(pool.clone());
+    let snapshots = Snapshots::start(manager, Some(archive), waker.clone())?;
+    let recorder = Recorder::start(durable.journal, waker.clone(), options.journal_quota_bytes)?;
+    Ok((snapshots, Some(recorder.with_faults(durable.faults))))
+}
+
+/// What a node that keeps nothing on disk knows of its promises.
+fn standing_in_memory(
+    epochs: &Epochs,
+    configuration: &Configuration,
+    node: NodeId,
+    options: &NodeOptions,
+    first_start: bool,
+) -> Result<DiskHistory, NodeError> {
+    let folder = &epochs.newest();
+    // An unused journal proves that the node has never run.
+    let has_run = durable::leave_journal(folder, configuration, node, options)?;
+    let first = has_run.map_or(first_start, |has_run| !has_run);
+    let words = format!("node {node} of cluster {} has run", configuration.cluster());
+    Ok(folder::disk_history(folder, first, &words)?)
+}

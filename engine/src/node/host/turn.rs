@@ -1,0 +1,148 @@
+//! The turn of a host: what it does after the messages that arrived together, and how it ends.
+
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use super::execution::NodeExecutor;
+use super::outcome::ExecutionOutcome;
+use super::ports::Links;
+use super::replica_host::Host;
+use super::snapshots::FromSnapshots;
+use crate::journal::Recorder;
+use crate::machine::{Input, SnapshotOutcome};
+use crate::node::NodeError;
+use crate::node::observe::stages::Stage;
+use crate::platform;
+use crate::types::{Party, Time};
+
+impl Host {
+    /// Tells the machine what the restored state says about the end of the epoch. A loop calls this first.
+    pub fn begin(&mut self, links: &mut impl Links, now: Instant) {
+        let decision = self.execution.lock().executor.epoch_decision();
+        self.step(links, self.time(now), Input::Epoch(decision));
+    }
+
+    /// Ends the turn that began at `now`. A loop calls this after each batch of messages, when it is woken,
+    /// and at the [`deadline`](Self::deadline).
+    pub fn turn(&mut self, links: &mut impl Links, now: Instant) {
+        let time = self.time(now);
+        self.outbox.stages.turn(|| platform::since(now));
+        self.poll_journal(links, time);
+        if self.sleep.has_slept() {
+            self.step(links, time, Input::Slept);
+        }
+        self.take_outcomes(links, time);
+        self.tick(links, time);
+        if std::mem::take(&mut self.outbox.leader_changed) {
+            // Otherwise clients would wait for their time-outs.
+            for client in links.clients() {
+                self.step(links, time, Input::Link(Party::Client(client)));
+            }
+        }
+        self.discover(links, time);
+        if let Some(ended) = self.outbox.ended.take() {
+            // The others wait for the last messages of an epoch, and a new journal takes several syncs.
+            links.flush();
+            match self.succeed(links, *ended, time) {
+                Ok(true) => self.tick(links, time),
+                over => self.ended = Some(over.map(drop)),
+            }
+        }
+        self.serve_control(links, now);
+        links.flush();
+    }
+
+    /// Ends the machine's turn. Before that, tells it what is new of the wall clock and the state machine.
+    pub(super) fn tick(&mut self, links: &mut impl Links, now: Time) {
+        if let Some(clock) = self.wall_clock.read(now) {
+            self.step(links, now, Input::Clock(clock));
+        }
+        let wake_at = self.execution.wake_at();
+        if std::mem::replace(&mut self.wake_at, wake_at) != wake_at {
+            self.step(links, now, Input::Wake(wake_at));
+        }
+        self.step(links, now, Input::Tick);
+        self.flush_journal(links);
+    }
+
+    /// Hands the outcomes of the execution and of the snapshots to the replica. Returns whether there
+    /// were any.
+    pub fn take_outcomes(&mut self, links: &mut impl Links, now: Time) -> bool {
+        let mut worked = false;
+        while let Some(outcome) = self.execution.outcome() {
+            worked = true;
+            self.on_outcome(links, now, outcome);
+        }
+        while let Some(outcome) = self.snapshots.receive() {
+            worked = true;
+            match outcome {
+                FromSnapshots::Input(input) => self.step(links, now, input),
+                FromSnapshots::Install(install) => self.execution.install(install),
+            }
+        }
+        self.pause_clients(links, now);
+        worked
+    }
+
+    fn on_outcome(&mut self, links: &mut impl Links, now: Time, mut outcome: ExecutionOutcome) {
+        if let Some(decision) = outcome.epoch() {
+            self.step(links, now, Input::Epoch(decision));
+        }
+        let begun = platform::now();
+        if let Some(input) = outcome.input() {
+            self.step(links, now, input);
+        }
+        match outcome {
+            ExecutionOutcome::Executed { replies, took, .. } => {
+                self.outbox.stages.record(Stage::Execute, took);
+                self.outbox
+                    .stages
+                    .record(Stage::Reply, platform::since(begun));
+                self.execution.give_back(replies);
+            }
+            ExecutionOutcome::Snapshot(SnapshotOutcome::Installed(_), _) => {}
+            _ => return,
+        }
+        if let Some(simulator) = links.simulator() {
+            simulator.on_state(&mut self.execution.lock().executor);
+        }
+    }
+
+    /// The latest time of the next turn.
+    pub fn deadline(&self) -> Option<Instant> {
+        let at = |deadline: Time| self.started.checked_add(Duration::from_nanos(deadline.0));
+        let machine = self.machine.deadline().and_then(at);
+        let journal = self.outbox.recorder.as_ref().and_then(Recorder::deadline);
+        let deadlines = [machine, journal, self.collector.deadline()];
+        deadlines.into_iter().flatten().min()
+    }
+
+    /// Whether the loop must call [`finish`](Self::finish) in place of another turn.
+    pub fn is_ending(&self) -> bool {
+        self.control.stopping.load(Ordering::Acquire)
+            || self.ended.is_some()
+            || self.execution.has_failed()
+    }
+
+    /// Writes the last records, and ends the background work.
+    ///
+    /// # Errors
+    /// Why the node could not continue.
+    pub fn finish(mut self, links: &mut impl Links) -> Result<(), NodeError> {
+        // A state machine that waits for another process looks at this flag.
+        self.control.stopping.store(true, Ordering::Release);
+        self.close_journal(links);
+        let executed = self.execution.finish();
+        self.ended.take().unwrap_or(executed)
+    }
+
+    /// Lets the simulator look at the state, or damage it.
+    pub fn with_executor<T>(&self, look: impl FnOnce(&mut NodeExecutor) -> T) -> T {
+        look(&mut self.execution.lock().executor)
+    }
+
+    /// The wall clock was set, so the next turn reads it.
+    pub fn on_clock_set(&mut self) {
+        self.wall_clock.begin();
+    }
+}

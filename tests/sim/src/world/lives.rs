@@ -1,0 +1,331 @@
+//! How the nodes of a world start and end. A start reads the node's folder, as a real one does.
+
+use std::path::Path;
+use std::time::Duration;
+
+use twostep_engine::__private::host::{
+    self, Machines, NodeExecutor, Restoration, Start, Surroundings,
+};
+use twostep_engine::execution::null::Null;
+use twostep_engine::machine::{Machine, Record};
+use twostep_engine::message::Birth;
+use twostep_engine::message::batch::Batch;
+use twostep_engine::node::tunables::Durability;
+use twostep_engine::node::{NodeError, NodeOptions};
+use twostep_engine::protocol::{DiskHistory, RestoreError, Setup};
+use twostep_engine::quorum::FaultModel;
+use twostep_engine::types::{Decree, Digest, NodeId, Party, Time};
+
+use super::World;
+use super::node::Node;
+use super::queue::ScheduledEvent;
+use super::watching::Watcher;
+use crate::checkers::{Finding, Property, found};
+use crate::computer::{Computer, LOOP, instant};
+use crate::disk::DiskFate;
+use crate::factory::Restart;
+use crate::file_system::SimFileSystem;
+use crate::random::Random;
+use crate::topology::node_identity;
+use crate::trace::TraceEvent;
+
+/// The folder of each node on its own disk.
+const FOLDER: &str = "/node";
+/// A machine that dies in a turn of a task does so within this many calls of its disk.
+const LAST_CALLS_MAX: u64 = 6;
+
+impl World<'_> {
+    pub(super) fn new_node(&self, id: NodeId, seed: u64) -> Node {
+        let (scenario, fork) = (&self.scenario, |what| {
+            Random::fork(seed, &format!("{what} {}", id.0))
+        });
+        let is_scaled = scenario.scale.is_some();
+        let options = NodeOptions {
+            // With several lanes the execution has a thread, and so takes time.
+            lanes: if scenario.execution_max_ns > 0 || is_scaled {
+                2
+            } else {
+                1
+            },
+            // No node restarts there, and large clusters fill the memory.
+            durability: if is_scaled {
+                Durability::Memory
+            } else {
+                Durability::Sync
+            },
+            stream_bytes: self.stream_bytes(),
+            ..NodeOptions::default()
+        };
+        let computer = Computer::new(SimFileSystem::new(fork("files")), fork("platform"));
+        Node::new(
+            computer,
+            options,
+            (scenario.syncs, fork("disk")),
+            scenario.tuning.t0,
+        )
+    }
+
+    /// Makes the folder of a member, as it is when its first epoch begins. A lost disk lacks the journal.
+    pub(super) fn found(&mut self, node: NodeId, has_journal: bool) {
+        let births = self.epochs.births[..self.epochs.first_of(node)].iter();
+        let births: Vec<Birth> = births.map(|(birth, _)| birth.clone()).collect();
+        let (_entered, options) = (self.enter(node), &self.nodes[node].options);
+        let options = Some(options).filter(|it| has_journal && it.durability == Durability::Sync);
+        let made = host::found(
+            Path::new(FOLDER),
+            (&self.epochs.first, &births),
+            node,
+            options,
+        );
+        made.expect("the disk of a node that is down works");
+    }
+
+    /// Starts a node from its folder.
+    pub(super) fn start(&mut self, node: NodeId) -> Result<(), Finding> {
+        let mut finding = None;
+        let started = self.make_host(node, &mut finding);
+        if let Some(finding) = finding {
+            return Err(finding);
+        }
+        if let Err(why) = started {
+            return found(
+                Property::Durability,
+                format!("n{} cannot restart: {why}", node.0),
+            );
+        }
+        let (now, is_new) = (self.now, std::mem::take(&mut self.nodes[node].is_new));
+        let clients: Vec<Party> = self
+            .client_places
+            .keys()
+            .copied()
+            .map(Party::Client)
+            .collect();
+        self.call(node, |host, links| {
+            host.begin(links, instant(now));
+            for client in clients.into_iter().filter(|_| !is_new) {
+                host.on_link_up(links, now, client);
+            }
+        })?;
+        self.schedule_tick(node, now);
+        Ok(())
+    }
+
+    fn make_host(&mut self, node: NodeId, finding: &mut Option<Finding>) -> Result<(), NodeError> {
+        let _entered = self.enter(node);
+        let (identity, own) = (node_identity(usize::from(node.0)), &mut self.nodes[node]);
+        own.waker = own.computer.waker(LOOP);
+        let (waker, first_start) = (own.waker.clone(), own.is_new);
+        let config = host::config(
+            Path::new(FOLDER),
+            self.epochs.first.clone(),
+            &identity,
+            own.options.clone(),
+        )?;
+        let start = Start::new(config, None, |_| None)?;
+        let mut executor: NodeExecutor = self.factory.executor(&self.epochs.clusters[0]);
+        // The start looks at a state machine alone.
+        let mut machine = std::mem::replace(executor.machine_mut(), Box::new(Null));
+        let checked = start.check(&mut *machine)?;
+        *executor.machine_mut() = machine;
+        self.nodes[node].stream = Some(executor.stream().clone());
+        let mut watcher = Watcher::new(self, node);
+        let around = Surroundings {
+            waker,
+            listen: ([127, 0, 0, 1], 1).into(),
+            started: Some(instant(Time(0))),
+            first_start,
+            machines: Machines::Simulated(&mut watcher),
+        };
+        let host = start.host(executor, &checked, around);
+        *finding = watcher.finding;
+        let host = Box::new(host?);
+        host.with_executor(|executor| self.note_state(node, executor));
+        (self.nodes[node].host, self.nodes[node].is_up) = (Some(host), true);
+        Ok(())
+    }
+
+    /// The scenario has the options of the replicas, in finer units than a node's file.
+    fn tuned(&self, mut setup: Setup) -> Setup {
+        let (mut tuning, cluster) = (self.scenario.tuning, &setup.configuration);
+        if cluster.origin().is_some() {
+            tuning.tentative &= cluster.model() != FaultModel::Crash;
+            tuning
+                .read_lease
+                .take_if(|_| cluster.model() != FaultModel::Crash);
+        }
+        tuning.snapshots_may_differ |= setup.tuning.snapshots_may_differ;
+        setup.tuning = tuning;
+        setup
+    }
+
+    pub(super) fn new_machine(&self, setup: Setup, lacks_state: bool) -> Box<dyn Machine> {
+        if lacks_state {
+            self.factory.without_state(self.tuned(setup))
+        } else {
+            self.factory.machine(self.tuned(setup))
+        }
+    }
+
+    /// The machine of a node with a journal. It executes again what it had learned.
+    pub(super) fn restored_machine(
+        &mut self,
+        node: NodeId,
+        from: Restoration<'_>,
+        finding: &mut Option<Finding>,
+    ) -> Result<Box<dyn Machine>, RestoreError> {
+        let records: Vec<Record> = from.records.collect();
+        let (cluster, history) = (&from.setup.configuration, from.setup.disk_history);
+        let lacks_state = from.lacks_state.get() && cluster.learners().contains(node);
+        let begins_at = from.base.map_or(cluster.base(), |base| base.decree);
+        if self.nodes[node].is_new {
+            self.nodes[node].lacks_state = lacks_state;
+            return Ok(self.new_machine(from.setup, lacks_state));
+        }
+        self.trace.line(|| {
+            format!(
+                "n{} restarts after d{begins_at} with {} records, {history:?}",
+                node.0,
+                records.len()
+            )
+        });
+        if cluster.epoch().0 as usize > self.nodes[node].epoch {
+            // It ended after it had stored the birth.
+            *finding = self.on_entered(node, history, true).err();
+        }
+        let kept = self.statements.restarted(node, begins_at, &records);
+        *finding = finding.take().or(kept.err());
+        self.order.restarted(node);
+        self.order.installed(node, begins_at);
+        let has_rejoined = records
+            .iter()
+            .any(|record| matches!(record, Record::Rejoined { .. }));
+        let own = &mut self.nodes[node];
+        own.faulty = history == DiskHistory::LostDisk && !has_rejoined || own.corrupt;
+        (own.low, own.lacks_state) = (Decree::NONE, lacks_state);
+        let (factory, setup) = (self.factory, self.tuned(from.setup));
+        let execute = &mut |decree: Decree, batch: &Batch| {
+            let (results, imaged) = (from.execute)(decree, batch);
+            if finding.is_none() && !lacks_state {
+                *finding = self.on_replayed(node, (decree, batch), results).err();
+            }
+            (results, imaged)
+        };
+        factory.restored(Restart {
+            setup,
+            base: from.base,
+            records,
+            execute,
+            lacks_state,
+        })
+    }
+
+    fn on_replayed(
+        &mut self,
+        node: NodeId,
+        (decree, batch): (Decree, &Batch),
+        results: Digest,
+    ) -> Result<(), Finding> {
+        // This node is the first if all stopped between storing the decree and delivering it.
+        if self.order.deliver(node, decree, batch)? {
+            self.on_ordered(decree, batch)?;
+        }
+        // A database that the node has kept may include the decree.
+        if results == Digest::ZERO {
+            return Ok(());
+        }
+        self.history.executed(node, decree, results)
+    }
+
+    /// Ends a node that has left the cluster or cannot continue.
+    pub(super) fn end_if_due(&mut self, node: NodeId) -> Result<(), Finding> {
+        let _entered = self.enter(node);
+        let Some(host) = self.nodes[node].host.take_if(|host| host.is_ending()) else {
+            return Ok(());
+        };
+        match host.finish(&mut Watcher::new(self, node)) {
+            Ok(()) => {
+                self.trace
+                    .line(|| format!("n{} is no member any more", node.0));
+                self.nodes[node].computer.kill(());
+                // Its last messages are still on their way.
+                self.nodes[node].is_up = false;
+                self.on_entered(node, DiskHistory::Fresh, true)
+            }
+            // Its supervisor starts it again.
+            Err(why) if self.nodes[node].has_disk_fault => {
+                self.trace.line(|| format!("n{} ends: {why}", node.0));
+                self.reached.note("node ended for its disk");
+                self.crash_and_restart(node, DiskFate::Kept, Some(self.scenario.tuning.t0));
+                Ok(())
+            }
+            Err(why) => found(Property::Conduct, format!("n{} ends: {why}", node.0)),
+        }
+    }
+
+    /// Stops a node, unless it is down already.
+    pub(super) fn crash_and_restart(
+        &mut self,
+        node: NodeId,
+        fate: DiskFate,
+        restart_after: Option<Duration>,
+    ) {
+        if !self.nodes[node].is_up {
+            return;
+        }
+        self.trace.event(TraceEvent::Fault, node, b"crash");
+        self.trace.line(|| format!("n{} stops ({fate:?})", node.0));
+        self.crash(node, fate);
+        if let Some(after) = restart_after {
+            self.restarting += 1;
+            self.queue
+                .push(self.now + after, ScheduledEvent::Restart(node));
+        }
+    }
+
+    pub(super) fn crash(&mut self, node: NodeId, fate: DiskFate) {
+        self.retried.forget(node);
+        if matches!(fate, DiskFate::Kept | DiskFate::Torn) {
+            self.interrupt_tasks(node);
+        }
+        let own = &mut self.nodes[node];
+        own.kill();
+        own.faulty = true;
+        own.computer.disk.crash(fate);
+        own.computer.disk.set_failing(None);
+        if fate == DiskFate::AllLost {
+            // It finds the cluster file with which it began, and nothing of later epochs.
+            let first = self.epochs.first_of(node);
+            let cluster = &self.epochs.clusters[first];
+            (own.epoch, own.records, own.disk_history) = (first, 0, DiskHistory::LostDisk);
+            own.lacks_state = cluster.learners().contains(node) && first > 0;
+            self.statements.lost_disk(node);
+            self.statements.joined(node, first, cluster.base());
+            self.found(node, false);
+        }
+    }
+
+    /// The tasks of a node get as far as their disk lets them, which dies meanwhile.
+    fn interrupt_tasks(&mut self, node: NodeId) {
+        let _entered = self.enter(node);
+        let own = &mut self.nodes[node];
+        let calls = own.random.below(LAST_CALLS_MAX + 1);
+        own.computer
+            .disk
+            .fail_after(u32::try_from(calls).expect("few calls"));
+        let mut tasks = own.computer.planned();
+        let count = tasks.len();
+        for task in own.random.draw(&mut tasks, count) {
+            own.computer.turn(task);
+        }
+        self.reached.note_times(
+            "crash within a write",
+            own.computer.disk.has_failed().into(),
+        );
+    }
+
+    pub(super) fn rejoin(&mut self, node: NodeId) -> Result<(), Finding> {
+        self.restarting -= 1;
+        self.trace.event(TraceEvent::Fault, node, b"rejoin");
+        self.start(node)
+    }
+}

@@ -1,0 +1,129 @@
+//! What a world knows of one node.
+
+use std::collections::VecDeque;
+use std::rc::Rc;
+use std::time::Duration;
+
+use twostep_engine::__private::host::Host;
+use twostep_engine::execution::recent::SharedDecrees;
+use twostep_engine::machine::JournalState;
+use twostep_engine::node::NodeOptions;
+use twostep_engine::protocol::DiskHistory;
+use twostep_engine::types::{Decree, Time};
+use twostep_net::WakeUp;
+
+use crate::computer::{Computer, LOOP};
+use crate::disk::SyncProfile;
+use crate::random::Random;
+
+pub(super) struct Node {
+    /// None while the node is down, and during a call of the host.
+    pub host: Option<Box<Host>>,
+    pub is_up: bool,
+    /// Whether its next start is the first one.
+    pub is_new: bool,
+    pub computer: Rc<Computer>,
+    pub options: NodeOptions,
+    /// Wakes the loop of this run.
+    pub waker: WakeUp,
+    pub random: Random,
+    pub syncs: SyncProfile,
+    /// When the last sync ends that hangs.
+    pub settled_at: Time,
+    /// Whether its disk fails or hangs for a while.
+    pub has_disk_fault: bool,
+    /// The records that it has stored in this epoch.
+    pub records: usize,
+    /// The decree of its state, and the changes of the clients up to there.
+    pub executed: Decree,
+    pub changes: u64,
+    pub stream: Option<SharedDecrees>,
+    /// Whether its state was corrupted, and it has not installed a snapshot since.
+    pub corrupt: bool,
+    /// The requests of each delivered decree that is not executed yet.
+    pub backlog: VecDeque<u32>,
+    pub tick_at: Option<Time>,
+    /// When its core has done what waits for it.
+    pub busy_until: Time,
+    /// How long its core has worked.
+    pub worked: Duration,
+    /// Counts restarts. Events for an earlier run are void.
+    pub run: u32,
+    pub epoch: usize,
+    /// Whether it entered its epoch without a state, and has installed none since.
+    pub lacks_state: bool,
+    /// The newest certified checkpoint that the node knows.
+    pub low: Decree,
+    /// How long the node waits for its leader, if it is a proposer.
+    pub timeout: Duration,
+    /// What its journal reports.
+    pub journal: JournalState,
+    /// Whether it lost its disk in this epoch.
+    pub disk_history: DiskHistory,
+    /// Whether it counts among the f: it is down, corrupt, or lost its disk and has not rejoined.
+    pub faulty: bool,
+}
+
+impl Node {
+    pub fn new(
+        computer: Rc<Computer>,
+        options: NodeOptions,
+        (syncs, random): (SyncProfile, Random),
+        timeout: Duration,
+    ) -> Node {
+        Node {
+            host: None,
+            is_up: false,
+            is_new: true,
+            waker: computer.waker(LOOP),
+            computer,
+            options,
+            random,
+            syncs,
+            settled_at: Time(0),
+            has_disk_fault: false,
+            records: 0,
+            executed: Decree::NONE,
+            changes: 0,
+            stream: None,
+            corrupt: false,
+            backlog: VecDeque::new(),
+            tick_at: None,
+            busy_until: Time(0),
+            worked: Duration::ZERO,
+            run: 0,
+            epoch: 0,
+            lacks_state: false,
+            low: Decree::NONE,
+            timeout,
+            journal: JournalState::Ok,
+            disk_history: DiskHistory::Fresh,
+            faulty: false,
+        }
+    }
+
+    /// When a sync ends that begins now.
+    pub fn synced_at(&mut self, now: Time) -> Time {
+        let syncs = self.syncs;
+        if self.random.chance(syncs.hang_per_mille) {
+            self.settled_at = Time(now.0 + syncs.delay_max_ns * 20);
+            return self.settled_at;
+        }
+        Time(now.0 + self.random.between(syncs.delay_min_ns, syncs.delay_max_ns))
+    }
+
+    /// Ends its process at once. Events for it are void from now on.
+    pub fn kill(&mut self) {
+        self.computer.kill(self.host.take());
+        self.backlog.clear();
+        (self.is_up, self.has_disk_fault) = (false, false);
+        (self.tick_at, self.journal) = (None, JournalState::Ok);
+        self.run += 1;
+    }
+}
+
+impl Drop for Node {
+    fn drop(&mut self) {
+        self.kill();
+    }
+}
