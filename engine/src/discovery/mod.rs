@@ -25,10 +25,10 @@ pub(crate) mod reachability;
 mod tests;
 
 use std::collections::BTreeMap;
+use std::io;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
-use std::{io, thread};
 
 use twostep_net::{Address, Transport, WakeUp};
 

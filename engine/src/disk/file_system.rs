@@ -32,7 +32,7 @@ pub trait FileSystem: Send + Sync {
     fn remove_folder_all(&self, path: &Path) -> io::Result<()>;
 }
 
-/// How a file is opened. Other users cannot read a new file.
+/// How a file is opened. Other users cannot read a new file, unless it is shared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Access {
     Read,
@@ -41,6 +41,8 @@ pub enum Access {
     WriteOrCreate,
     /// Fails with [`io::ErrorKind::AlreadyExists`] if the name is taken.
     CreateNew,
+    /// The same with the usual rights.
+    CreateShared,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -173,9 +175,24 @@ pub(crate) fn remove_folder_all(path: &Path) -> io::Result<()> {
 /// After a power cut the file is the old one or the new one, in full. The new one is durable when
 /// this returns.
 pub(crate) fn replace(folder: &dyn Folder, name: &str, bytes: &[u8]) -> io::Result<()> {
+    replace_with(folder, name, bytes, |unfinished| folder.create(unfinished))
+}
+
+/// The same for a file that holds nothing secret.
+pub(crate) fn replace_shared(folder: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
+    let create = |unfinished: &str| open(&folder.join(unfinished), Access::CreateShared);
+    replace_with(&*DiskFolder::open(folder)?, name, bytes, create)
+}
+
+fn replace_with(
+    folder: &dyn Folder,
+    name: &str,
+    bytes: &[u8],
+    create: impl FnOnce(&str) -> io::Result<Box<dyn File>>,
+) -> io::Result<()> {
     let unfinished = format!("{name}.new");
     folder.remove_if_present(&unfinished)?;
-    let file = folder.create(&unfinished)?;
+    let file = create(&unfinished)?;
     file.write_at(bytes, 0)?;
     file.sync()?;
     folder.rename(&unfinished, name)?;

@@ -195,14 +195,19 @@ pub(super) struct DiskFile {
 
 impl DiskFile {
     pub(super) fn open(path: &Path, access: Access) -> io::Result<Box<dyn File>> {
+        let is_new = matches!(access, Access::CreateNew | Access::CreateShared);
         let file = fs::OpenOptions::new()
             .read(true)
             .write(access != Access::Read)
             .create(access == Access::WriteOrCreate)
-            .create_new(access == Access::CreateNew)
-            .mode(0o600)
+            .create_new(is_new)
+            .mode(if access == Access::CreateShared {
+                0o666
+            } else {
+                0o600
+            })
             .open(path)?;
-        if access != Access::CreateNew {
+        if !is_new {
             // It keeps its bytes if it is removed. A file system without locks never shrinks a file.
             let _ = file.try_lock_shared();
         }

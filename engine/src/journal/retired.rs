@@ -10,7 +10,6 @@
 //! it was before they were retired.
 
 use std::collections::VecDeque;
-use std::os::unix::fs::MetadataExt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -18,6 +17,7 @@ use tracing::warn;
 
 use super::format::Owner;
 use super::segment::{self, RetiredSegment, Segment, file_name};
+use crate::disk::file_system;
 use crate::disk::folder::Folder;
 
 /// The most bytes of retired segments: twice what one snapshot retires with the default limits.
@@ -60,7 +60,7 @@ impl RetiredSegments {
     pub fn recycle(&mut self, owner: Owner, number: u64, length: u64) -> Option<Segment> {
         while let Some(oldest) = self.segments.front() {
             let path = self.folder.path().join(file_name(oldest.number));
-            let is_shared = path.metadata().is_ok_and(|about| about.nlink() > 1);
+            let is_shared = file_system::metadata(&path).is_ok_and(|about| about.links > 1);
             if oldest.length == length && !is_shared {
                 match segment::recycle(&*self.folder, owner, *oldest, number) {
                     Ok(segment) => {

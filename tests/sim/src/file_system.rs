@@ -157,10 +157,11 @@ impl FileSystem for SimFileSystem {
     }
 
     fn open_file(&self, path: &Path, access: Access) -> io::Result<Box<dyn File>> {
-        if matches!(access, Access::CreateNew | Access::WriteOrCreate) {
+        if !matches!(access, Access::Read | Access::Write) {
             match self.create(path, Tree::new_file) {
                 Err(error)
-                    if error.kind() == ErrorKind::AlreadyExists && access != Access::CreateNew => {}
+                    if error.kind() == ErrorKind::AlreadyExists
+                        && access == Access::WriteOrCreate => {}
                 created => created?,
             }
         }

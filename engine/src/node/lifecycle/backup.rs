@@ -11,9 +11,7 @@
 //! A new cluster can begin with the state of a backup. Its file names the snapshot, and its id
 //! covers that name. So no node can begin with another state.
 
-use std::fs;
 use std::io;
-use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use thiserror::Error;
@@ -21,6 +19,7 @@ use twostep_protocol::certificates::prove_birth;
 
 use super::durable::SNAPSHOTS_FOLDER;
 use super::first_state;
+use crate::disk::file_system;
 use crate::disk::folder::DiskFolder;
 use crate::execution::executor::Executor;
 use crate::execution::kind::MachineKind;
@@ -183,10 +182,10 @@ impl Backup {
 
     /// Makes a checked and durable copy in a new folder. After an error there is no such folder.
     pub fn write(self, folder: &Path) -> Result<(), BackupError> {
-        let made = fs::DirBuilder::new().mode(0o700).create(folder);
+        let made = file_system::create_folder(folder);
         made.map_err(cannot(folder, "make this new folder"))?;
         self.fill(folder)
-            .inspect_err(|_| drop(fs::remove_dir_all(folder)))
+            .inspect_err(|_| drop(file_system::remove_folder_all(folder)))
     }
 
     fn fill(self, folder: &Path) -> Result<(), BackupError> {
@@ -200,10 +199,8 @@ impl Backup {
         if let Some(record) = self.record {
             MachineRecord::new(record.profile(), None).save(folder)?;
         }
-        let parent = folder.join("..");
-        fs::File::open(&parent)
-            .and_then(|parent| parent.sync_all())
-            .map_err(cannot(&parent, "sync"))?;
+        let parent = file_system::parent_of(folder);
+        file_system::sync_folder(parent).map_err(cannot(parent, "sync"))?;
         // This comes last, so an interrupted copy is no backup.
         Ok(write_atomically(
             folder,
@@ -227,12 +224,14 @@ pub(crate) fn load_first_state<S: StateMachine>(
     }
     let path = folder.join(BACKUP_FOLDER);
     let migrated = path.join(first_state::FILE);
-    if migrated.exists() {
+    if file_system::exists(&migrated) {
         executor.discard_kept();
         let loaded = first_state::load(&migrated, root, executor.machine_mut());
         return loaded.map_err(|error| BackupError::Unreadable(migrated, error));
     }
-    let backup = path.exists().then(|| Backup::open(&path)).transpose()?;
+    let backup = file_system::exists(&path)
+        .then(|| Backup::open(&path))
+        .transpose()?;
     let Some(backup) = backup.filter(|backup| backup.snapshot().root == root) else {
         return Err(BackupError::Missing(path));
     };

@@ -24,6 +24,7 @@ use twostep_net::pool::Pool;
 use super::restoration::Restoration;
 use crate::configuration::Configuration;
 use crate::disk::faults::{DiskFaultHandle, FaultyFolder};
+use crate::disk::file_system;
 use crate::disk::folder::{DiskFolder, Folder};
 use crate::execution::executor::Executor;
 use crate::execution::snapshot::folder_store::FolderStore;
@@ -453,7 +454,7 @@ pub(crate) fn leave_journal(
     options: &NodeOptions,
 ) -> Result<Option<bool>, JournalError> {
     let path: PathBuf = folder.join(JOURNAL_FOLDER);
-    if !path.exists() {
+    if !file_system::exists(&path) {
         return Ok(None);
     }
     let files = DiskFolder::open(&path).map_err(|source| JournalError::Io {

@@ -1,6 +1,5 @@
 //! The journals and snapshots of a node's epochs: it makes, replays and removes them.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -9,6 +8,7 @@ use twostep_net::pool::Pool;
 
 use super::durable::{self, Durable};
 use super::replica_setup;
+use crate::disk::file_system;
 use crate::disk::folder::DiskFolder;
 use crate::execution::executor::Executor;
 use crate::execution::state_machine::StateMachine;
@@ -26,7 +26,7 @@ impl Epochs {
     /// again, and forget its votes.
     pub fn check_newest(&self) -> Result<(), FileError> {
         let next = self.folder_of(self.since(0).len() + 1);
-        if next.join(durable::SNAPSHOTS_FOLDER).exists() {
+        if file_system::exists(&next.join(durable::SNAPSHOTS_FOLDER)) {
             let what =
                 "missing, though the node has run in this epoch; copy this file from another node";
             return Err(FileError::whole(&next.join(BIRTH_FILE), what));
@@ -40,10 +40,10 @@ impl Epochs {
         self.check_newest()?;
         let folder = self.folder_of(self.since(0).len() + 1);
         let make = || {
-            if folder.exists() {
-                fs::remove_dir_all(&folder)?;
+            if file_system::exists(&folder) {
+                file_system::remove_folder_all(&folder)?;
             }
-            fs::create_dir_all(&folder)
+            file_system::create_folder_all(&folder)
         };
         make().map_err(cannot(&folder, "make"))?;
         Ok(folder)
@@ -102,7 +102,9 @@ impl Epochs {
     /// Whether the present epoch is the first, or the node still has the journal of the one before.
     pub fn has_earlier_journal(&self) -> bool {
         let before = self.since(0).len().checked_sub(1);
-        before.is_none_or(|epoch| self.folder_of(epoch).join(durable::JOURNAL_FOLDER).exists())
+        before.is_none_or(|epoch| {
+            file_system::exists(&self.folder_of(epoch).join(durable::JOURNAL_FOLDER))
+        })
     }
 
     /// Whether this node begins at decree 1: it has been a learner from there on, and has no snapshot.

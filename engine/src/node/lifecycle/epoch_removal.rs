@@ -3,17 +3,18 @@
 //! They may go once a later snapshot is known to be sound, and that check reads the whole state. So a
 //! thread does it, and the loop goes on. If the node is killed first, its next start removes them.
 
+use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Sender, channel};
 use std::time::Instant;
-use std::{fs, io};
 
 use tracing::warn;
 
 use super::durable::{self, JOURNAL_FOLDER, SNAPSHOTS_FOLDER};
 use crate::configuration::Configuration;
+use crate::disk::file_system;
 use crate::disk::gradual_removal::remove_now;
 use crate::platform::{Background, Next, Worker};
 
@@ -81,7 +82,7 @@ impl Removal {
         if !self
             .older
             .iter()
-            .any(|old| old.join(JOURNAL_FOLDER).exists())
+            .any(|old| file_system::exists(&old.join(JOURNAL_FOLDER)))
         {
             return;
         }
@@ -102,11 +103,11 @@ fn remove_files(folders: Vec<PathBuf>, hurries: impl Fn() -> bool) {
     for old in folders {
         // The journal goes last: a later removal looks for it.
         for folder in [SNAPSHOTS_FOLDER, JOURNAL_FOLDER].map(|part| old.join(part)) {
-            for file in fs::read_dir(&folder).into_iter().flatten().flatten() {
+            for name in file_system::list(&folder).into_iter().flatten() {
                 // What stays is removed with its folder, or named in the warning.
-                let _ = remove_now(&file.path(), &hurries);
+                let _ = remove_now(&folder.join(name), &hurries);
             }
-            if let Err(error) = fs::remove_dir_all(&folder)
+            if let Err(error) = file_system::remove_folder_all(&folder)
                 && error.kind() != io::ErrorKind::NotFound
             {
                 warn!("{}: cannot remove it: {error}", folder.display());

@@ -9,7 +9,6 @@
 //! A birth proves the end of one epoch and defines the next. The cluster file stays that of the first epoch: with the
 //! births it gives the present cluster. A party that missed a birth gets it from any node that has it.
 
-use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -24,6 +23,7 @@ use crate::client::epochs::addresses;
 use crate::clients::ClientDirectory;
 use crate::configuration::Configuration;
 use crate::discovery::pages::{decode_birth, encode_birth};
+use crate::disk::file_system;
 use crate::message::Birth;
 use crate::quorum::FaultModel;
 use crate::types::NodeId;
@@ -51,7 +51,7 @@ impl Epochs {
         let mut clusters = vec![first];
         loop {
             let path = epochs.folder_of(epochs.births.len() + 1).join(BIRTH_FILE);
-            let bytes = match fs::read(&path) {
+            let bytes = match file_system::read(&path) {
                 Ok(bytes) => bytes,
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {
                     return Ok((epochs, clusters));
@@ -87,7 +87,8 @@ impl Epochs {
     /// Keeps the end of the present epoch. It is on disk when this returns.
     pub fn add(&mut self, birth: Birth) -> Result<(), FolderError> {
         let folder = self.folder_of(self.births.len() + 1);
-        let made = fs::create_dir_all(&folder).and_then(|()| File::open(&self.folder)?.sync_all());
+        let made = file_system::create_folder_all(&folder)
+            .and_then(|()| file_system::sync_folder(&self.folder));
         made.map_err(cannot(&folder, "make"))?;
         folder::write_atomically(&folder, BIRTH_FILE, &encode_birth(&birth))?;
         self.births.push(birth);

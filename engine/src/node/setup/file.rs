@@ -8,6 +8,8 @@ use std::path::{Path, PathBuf};
 use serde::de::DeserializeOwned;
 use thiserror::Error;
 
+use crate::disk::file_system;
+
 /// Why a configuration file is refused.
 #[derive(Debug, Error)]
 #[error("{path}{}: {what}", line.map_or(String::new(), |line| format!(" line {line}")), path = path.display())]
@@ -50,17 +52,17 @@ pub fn read(path: &Path) -> Result<String, FileError> {
         };
         FileError::whole(path, format!("cannot read: {source}{advice}"))
     };
-    let metadata = fs::metadata(path).map_err(cannot)?;
-    if !metadata.is_file() {
+    let metadata = file_system::metadata(path).map_err(cannot)?;
+    if !metadata.is_file {
         return Err(FileError::whole(path, "expected a file"));
     }
-    if metadata.len() > FILE_BYTES_MAX {
+    if metadata.bytes > FILE_BYTES_MAX {
         return Err(FileError::whole(
             path,
             format!("larger than {FILE_BYTES_MAX} bytes; is this a configuration file?"),
         ));
     }
-    decode(&fs::read(path).map_err(cannot)?).map_err(|line| FileError {
+    decode(&file_system::read(path).map_err(cannot)?).map_err(|line| FileError {
         path: path.to_owned(),
         line,
         what: "expected text; save the file as UTF-8".to_owned(),

@@ -5,13 +5,14 @@
 //! that file before its first vote. An emptied folder looks like a new one, so the launcher must
 //! say that this is the first start.
 
-use std::fs::{self, File, TryLockError};
+use std::fs::{File, TryLockError};
 use std::io;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use thiserror::Error;
 
+use crate::disk::file_system;
 use crate::disk::folder::close_to_others;
 use crate::protocol::DiskHistory;
 
@@ -70,7 +71,7 @@ pub fn disk_history(
     words: &str,
 ) -> Result<DiskHistory, FolderError> {
     let path = folder.join(STARTED_FILE);
-    if !first_start || fs::exists(&path).map_err(cannot(&path, "look for"))? {
+    if !first_start || file_system::try_exists(&path).map_err(cannot(&path, "look for"))? {
         return Ok(DiskHistory::LostDisk);
     }
     write_atomically(folder, STARTED_FILE, format!("{words}\n").as_bytes())?;
@@ -82,7 +83,7 @@ pub fn disk_history(
 const NEVER_RAN_FILE: &str = "never-ran";
 
 pub(crate) fn never_ran(folder: &Path) -> bool {
-    folder.join(NEVER_RAN_FILE).exists()
+    file_system::exists(&folder.join(NEVER_RAN_FILE))
 }
 
 pub(crate) fn mark_never_ran(folder: &Path) -> Result<(), FolderError> {
@@ -95,20 +96,13 @@ pub(crate) fn unmark_never_ran(folder: &Path) -> Result<(), FolderError> {
         return Ok(());
     }
     let path = folder.join(NEVER_RAN_FILE);
-    let removed = fs::remove_file(&path).and_then(|()| File::open(folder)?.sync_all());
+    let removed = file_system::remove_file(&path).and_then(|()| file_system::sync_folder(folder));
     removed.map_err(cannot(&path, "remove"))
 }
 
 /// After a power cut the file is there in full, or not at all. It is on disk when this returns.
 pub(crate) fn write_atomically(folder: &Path, name: &str, bytes: &[u8]) -> Result<(), FolderError> {
-    let (path, unfinished) = (folder.join(name), folder.join(format!("{name}.new")));
-    let write = || {
-        fs::write(&unfinished, bytes)?;
-        File::open(&unfinished)?.sync_all()?;
-        fs::rename(&unfinished, &path)?;
-        File::open(folder)?.sync_all()
-    };
-    write().map_err(cannot(&path, "write"))
+    file_system::replace_shared(folder, name, bytes).map_err(cannot(&folder.join(name), "write"))
 }
 
 pub(crate) fn cannot(path: &Path, doing: &'static str) -> impl FnOnce(io::Error) -> FolderError {
@@ -122,6 +116,7 @@ pub(crate) fn cannot(path: &Path, doing: &'static str) -> impl FnOnce(io::Error)
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
     use std::os::unix::fs::PermissionsExt;
 
     use super::*;

@@ -19,6 +19,7 @@ use super::folder::{FolderError, write_atomically};
 use super::settings::StateMachineKind;
 use super::tunables::NodeOptions;
 use crate::discovery::profile::Profile;
+use crate::disk::file_system;
 use crate::execution::kind::MachineKind;
 
 pub(crate) const MACHINE_FILE: &str = "state-machine.toml";
@@ -62,7 +63,7 @@ impl MachineRecord {
     /// None only if there is no such file.
     pub fn load(folder: &Path) -> Result<Option<MachineRecord>, FileError> {
         let path = MachineRecord::path(folder);
-        if matches!(path.try_exists(), Ok(false)) && !path.is_symlink() {
+        if matches!(file_system::try_exists(&path), Ok(false)) && !path.is_symlink() {
             return Ok(None);
         }
         let with_advice = |mut error: FileError| {
