@@ -225,7 +225,12 @@ impl DiskFile {
 
 impl File for DiskFile {
     fn size(&self) -> io::Result<u64> {
-        Ok(self.file.metadata()?.len())
+        let about = self.file.metadata()?;
+        // A folder opens for reading, and must not pass for an empty file.
+        if about.is_dir() {
+            return Err(Errno::ISDIR.into());
+        }
+        Ok(about.len())
     }
 
     fn preallocate(&self, bytes: u64) -> io::Result<()> {

@@ -4,14 +4,18 @@
 
 use std::collections::VecDeque;
 use std::io;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::time::Duration;
+
+use twostep_net::WakeUp;
 
 use super::notes::{Assembled, ExecutedDecree, Note};
 use super::state_machine::SnapshotReader;
 use crate::clients::ClientDirectory;
 use crate::configuration::Configuration;
+use crate::disk::lock;
 use crate::message::batch::Batch;
+use crate::platform::wait_until;
 use crate::types::{Decree, Timestamp};
 
 /// What a decree costs beside its body, with the unused part of a small buffer. Bytes.
@@ -31,7 +35,15 @@ pub struct RecentDecrees {
 
 /// The end of the other threads.
 #[derive(Clone, Debug, Default)]
-pub struct SharedDecrees(Arc<(Mutex<Recent>, Condvar)>);
+pub struct SharedDecrees(Arc<Watched>);
+
+#[derive(Debug, Default)]
+struct Watched {
+    recent: Mutex<Recent>,
+    changed: Condvar,
+    /// Of the task that saves notes.
+    saver: Mutex<Option<WakeUp>>,
+}
 
 #[derive(Debug, Default)]
 pub struct Recent {
@@ -198,22 +210,29 @@ impl Recent {
 
 impl SharedDecrees {
     pub fn lock(&self) -> MutexGuard<'_, Recent> {
-        self.0.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0.recent)
+    }
+
+    /// From now on the notes wait for the task that `saver` wakes.
+    pub(crate) fn begin_saving_in(&self, saver: WakeUp) {
+        *lock(&self.0.saver) = Some(saver);
+        self.lock().begin_saving();
     }
 
     /// Waits for a snapshot that needs notes, at most this long.
     pub fn rest(&self, time: Duration) {
-        drop(self.0.1.wait_timeout(self.lock(), time));
+        drop(self.0.changed.wait_timeout(self.lock(), time));
     }
 
     pub fn wake(&self) {
-        self.0.1.notify_all();
+        self.0.changed.notify_all();
+        lock(&self.0.saver).iter().for_each(WakeUp::wake);
     }
 
     /// The notes up to this decree are synced, or given up.
     pub fn on_saved(&self, decree: u64) {
         self.lock().saved = decree;
-        self.wake();
+        self.0.changed.notify_all();
     }
 }
 
@@ -225,11 +244,12 @@ struct AfterNotes {
 impl SnapshotReader for AfterNotes {
     fn next(&mut self, chunk: &mut Vec<u8>) -> io::Result<bool> {
         if let Some((shared, decree)) = self.awaited.take() {
-            let mut recent = shared.lock();
-            recent.awaited = decree;
+            shared.lock().awaited = decree;
             shared.wake();
             let waits = |recent: &mut Recent| recent.saved < decree;
-            drop(shared.0.1.wait_timeout_while(recent, SAVED_WITHIN, waits));
+            let changed = &shared.0.changed;
+            let block = || drop(changed.wait_timeout_while(shared.lock(), SAVED_WITHIN, waits));
+            wait_until(|| !waits(&mut shared.lock()), block);
             shared.lock().awaited = 0;
         }
         self.state.next(chunk)

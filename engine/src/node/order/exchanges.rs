@@ -2,8 +2,6 @@
 
 use std::collections::VecDeque;
 
-use twostep_net::LinkId;
-
 use crate::execution::responder::DIRECT_BYTES_MAX;
 use crate::order::direct::DIRECT_PIECE_BYTES;
 
@@ -14,7 +12,7 @@ const BYTES_MAX: usize = 4 * DIRECT_BYTES_MAX;
 pub(super) type Name<L> = (L, u64);
 
 #[derive(Debug)]
-pub(super) struct Exchanges<L = LinkId> {
+pub(super) struct Exchanges<L> {
     /// A question so far, or an answer and how much of it was sent.
     open: VecDeque<(Name<L>, Vec<u8>, usize)>,
 }

@@ -1,8 +1,6 @@
 //! Saves the notes of executed decrees, once their records are durable in the journal.
 
-use std::fs::{self, File};
-use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -14,11 +12,13 @@ use super::opening::Found;
 use super::retention::Retention;
 use super::shared::{EpochFiles, KeptOrder};
 use super::shelf::{self, Place, Record};
-use crate::disk::folder::DiskFolder;
+use crate::disk::file_system::{self, Access};
+use crate::disk::folder::{DiskFolder, File};
 use crate::disk::lock;
 use crate::execution::notes::Note;
 use crate::journal::archive::EntryLocation;
 use crate::journal::segment::file_name;
+use crate::platform::{self, Next, Task};
 use crate::types::Decree;
 
 const SAVE_EVERY: Duration = Duration::from_millis(200);
@@ -40,13 +40,14 @@ pub(super) struct Keeper {
     /// The newest note that it has taken. After a restart the executor repeats notes.
     taken: u64,
     part: Option<OpenPart>,
+    synced_at: Instant,
     is_failing: bool,
     /// The bytes of one note.
     scratch: Vec<u8>,
 }
 
 struct OpenPart {
-    file: File,
+    file: Box<dyn File>,
     /// The salt of its segment. None if it has no second name of one.
     salt: Option<u64>,
     next: u64,
@@ -63,13 +64,45 @@ impl OpenPart {
     }
 
     fn write(&mut self, syncs: bool) -> io::Result<()> {
-        self.is_synced &= self.unwritten.is_empty();
-        self.file.write_all(&self.unwritten)?;
-        self.unwritten.clear();
+        if !self.unwritten.is_empty() {
+            self.is_synced = false;
+            let offset = self.bytes - self.unwritten.len();
+            self.file.write_at(&self.unwritten, offset as u64)?;
+            self.unwritten.clear();
+        }
         if syncs && !std::mem::replace(&mut self.is_synced, true) {
-            self.file.sync_data()?;
+            self.file.sync()?;
         }
         Ok(())
+    }
+}
+
+impl Task for Keeper {
+    fn turn(&mut self, now: Instant, is_stopping: bool) -> Next {
+        let is_due = now >= self.synced_at + SYNC_EVERY;
+        let syncs = is_stopping || is_due || self.order.recent.lock().is_awaited();
+        let saved = self.save(syncs);
+        self.note_outcome(saved);
+        self.order.written.store(self.last, Ordering::Release);
+        if syncs {
+            self.order.recent.on_saved(self.taken);
+        }
+        if is_stopping {
+            return Next::Never;
+        }
+        if is_due {
+            self.synced_at = platform::now();
+            if self.order.expires.load(Ordering::Acquire) {
+                self.retention.apply(&self.folder, &self.order);
+            }
+        }
+        let is_awaited = self.order.recent.lock().is_awaited();
+        let pause = if is_awaited {
+            HURRIED_EVERY
+        } else {
+            SAVE_EVERY
+        };
+        Next::At(platform::now() + pause)
     }
 }
 
@@ -92,38 +125,9 @@ impl Keeper {
             certified: 0,
             taken: 0,
             part: None,
+            synced_at: platform::now(),
             is_failing: false,
             scratch: Vec::new(),
-        }
-    }
-
-    pub fn run(mut self) {
-        let (recent, mut synced_at) = (self.order.recent.clone(), Instant::now());
-        loop {
-            let is_last = self.order.stopping.load(Ordering::Acquire);
-            let is_due = synced_at.elapsed() >= SYNC_EVERY;
-            let syncs = is_last || is_due || recent.lock().is_awaited();
-            let saved = self.save(syncs);
-            self.note_outcome(saved);
-            self.order.written.store(self.last, Ordering::Release);
-            if syncs {
-                recent.on_saved(self.taken);
-            }
-            if is_last {
-                return;
-            }
-            if is_due {
-                synced_at = Instant::now();
-                if self.order.expires.load(Ordering::Acquire) {
-                    self.retention.apply(&self.folder, &self.order);
-                }
-            }
-            let is_awaited = recent.lock().is_awaited();
-            recent.rest(if is_awaited {
-                HURRIED_EVERY
-            } else {
-                SAVE_EVERY
-            });
         }
     }
 
@@ -202,11 +206,10 @@ impl Keeper {
                 .take()
                 .map_or(Ok(()), |mut full| full.write(true))?;
             let folder = DiskFolder::create(&self.folder)?;
-            let mut options = File::options();
-            let options = options.write(true).create_new(true).mode(0o600);
-            let file = options.open(shelf::notes_path(&self.folder, decree))?;
+            let notes = shelf::notes_path(&self.folder, decree);
+            let file = file_system::open(&notes, Access::CreateNew)?;
             lock(&self.order.parts).insert(decree);
-            let linked = fs::hard_link(segment(), shelf::bodies_path(&self.folder, decree));
+            let linked = file_system::link(&segment(), &shelf::bodies_path(&self.folder, decree));
             folder.sync()?;
             let salt = linked.ok().map(|()| place.salt);
             self.part = Some(OpenPart {
@@ -227,7 +230,7 @@ impl Keeper {
                 bytes: place.bytes,
             },
             None if shelf::read_body(
-                &File::open(segment())?,
+                &*file_system::open(&segment(), Access::Read)?,
                 place,
                 &mut Vec::new(),
                 &mut copy,

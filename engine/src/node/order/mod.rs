@@ -10,7 +10,7 @@
 
 #![expect(
     clippy::disallowed_types,
-    reason = "this is a part of the host, with threads and clocks"
+    reason = "this is a part of the host, with tasks and clocks"
 )]
 
 mod exchanges;
@@ -24,30 +24,34 @@ mod shelf;
 
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
-use std::sync::mpsc::sync_channel;
-use std::thread::{Builder, JoinHandle};
+
+use twostep_net::queue;
 
 use self::keeper::Keeper;
 pub(crate) use self::opening::has_requests_after;
 use self::opening::{Found, ORDER_FOLDER};
-pub(crate) use self::port::OrderPort;
+pub(crate) use self::port::{ClientLinks, OrderPort};
 use self::retention::Retention;
+use self::server::Server;
 pub(crate) use self::shared::KeptOrder;
 use super::NodeError;
 use super::setup::cluster::ClusterFile;
 use super::setup::tunables::{Durability, NodeOptions};
 use crate::execution::recent::SharedDecrees;
 use crate::execution::responder::Responder;
+use crate::platform::{Background, Worker};
 
 /// Questions that may wait for the server.
 const QUESTIONS_MAX: usize = 256;
+/// The server gives way to the node's loops.
+const SERVER_NICENESS: i32 = 5;
 
 /// Dropping it saves the last notes.
 #[derive(Debug)]
 pub(crate) struct OrderThreads {
     pub order: Arc<KeptOrder>,
-    keeper: Option<JoinHandle<()>>,
+    _keeper: Option<Worker>,
+    _server: Worker,
 }
 
 impl OrderThreads {
@@ -58,41 +62,34 @@ impl OrderThreads {
         responder: Option<Arc<dyn Responder>>,
         options: &NodeOptions,
     ) -> Result<OrderThreads, NodeError> {
-        let (jobs, waiting) = sync_channel(QUESTIONS_MAX);
         let has_disk = options.durability == Durability::Sync;
         let folder = has_disk.then(|| folder.join(ORDER_FOLDER));
         let found = folder.as_ref().map(|folder| Found::open(folder, clusters));
         let found = found.transpose()?;
+        let serving = Background::new("followers").nice(SERVER_NICENESS);
+        let (jobs, waiting) = queue::bounded(QUESTIONS_MAX, serving.waker());
         let order = Arc::new(KeptOrder::new(
             folder.clone(),
             recent.clone(),
             responder,
             jobs,
         ));
-        let served = Arc::downgrade(&order);
-        Builder::new()
-            .name("followers".to_owned())
-            .spawn(move || server::run(&served, &waiting))
-            .map_err(NodeError::Thread)?;
+        let server = serving.start(Server::new(Arc::clone(&order), waiting));
+        let server = server.map_err(NodeError::Thread)?;
         let keeper = folder.zip(found).map(|(folder, found)| {
-            recent.lock().begin_saving();
-            let keeper = Keeper::open(folder, found, Arc::clone(&order), Retention::of(options));
-            Builder::new()
-                .name("keeper".to_owned())
-                .spawn(move || keeper.run())
+            let keeping = Background::new("keeper");
+            recent.begin_saving_in(keeping.waker());
+            keeping.start(Keeper::open(
+                folder,
+                found,
+                Arc::clone(&order),
+                Retention::of(options),
+            ))
         });
         Ok(OrderThreads {
-            keeper: keeper.transpose().map_err(NodeError::Thread)?,
+            _keeper: keeper.transpose().map_err(NodeError::Thread)?,
+            _server: server,
             order,
         })
-    }
-}
-
-impl Drop for OrderThreads {
-    fn drop(&mut self) {
-        self.order.stopping.store(true, Ordering::Release);
-        self.order.recent.wake();
-        // If it panicked, the panic was logged.
-        let _ = self.keeper.take().map(JoinHandle::join);
     }
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use twostep_net::{Body, LinkId, Net, WakeUp, queue};
 
 use super::exchanges::Exchanges;
-use super::shared::{Asker, Job, KeptOrder};
+use super::shared::{Job, KeptOrder};
 use crate::execution::responder::{DIRECT_BYTES_MAX, Reply};
 use crate::order::direct::{Piece, Step};
 use crate::order::messages::{Answer, Content, PIECE_BYTES_MAX, Question, is_about_order};
@@ -19,16 +19,44 @@ const CLIENT_OPEN_MAX: usize = 32;
 /// A link that has more to send gets no piece.
 const QUEUED_BYTES_MAX: usize = 4 * PIECE_BYTES_MAX;
 
-pub(crate) struct OrderPort {
-    order: Arc<KeptOrder>,
-    sender: queue::Sender<(Asker, Answer)>,
-    answers: queue::Receiver<(Asker, Answer)>,
-    open: BTreeMap<ClientId, usize>,
-    exchanges: Exchanges,
+/// The links of a loop to its clients.
+pub(crate) trait ClientLinks<L> {
+    fn queued_bytes(&self, link: L) -> usize;
+    /// Sends `head` and `rest` as one message, unless the link is full or gone.
+    fn send_answer(&mut self, link: L, head: &[u8], rest: Vec<u8>);
 }
 
-impl OrderPort {
-    pub fn new(order: &Arc<KeptOrder>, waker: WakeUp) -> OrderPort {
+impl ClientLinks<LinkId> for Net {
+    fn queued_bytes(&self, link: LinkId) -> usize {
+        Net::queued_bytes(self, link)
+    }
+
+    fn send_answer(&mut self, link: LinkId, head: &[u8], rest: Vec<u8>) {
+        // After a loss the client asks again.
+        let _ = self.send_shared(link, head, &Body::from_vec(rest), &[]);
+    }
+}
+
+/// `L` names a link.
+pub(crate) struct OrderPort<L = LinkId> {
+    order: Arc<KeptOrder>,
+    sender: queue::Sender<(Asker<L>, Answer)>,
+    answers: queue::Receiver<(Asker<L>, Answer)>,
+    open: BTreeMap<ClientId, usize>,
+    exchanges: Exchanges<L>,
+}
+
+#[derive(Clone, Copy)]
+struct Asker<L> {
+    client: ClientId,
+    link: L,
+    id: u64,
+    /// Of a direct question.
+    exchange: Option<u64>,
+}
+
+impl<L: Copy + PartialEq + Send + 'static> OrderPort<L> {
+    pub fn new(order: &Arc<KeptOrder>, waker: WakeUp) -> OrderPort<L> {
         let (sender, answers) = queue::bounded(OPEN_MAX, waker);
         OrderPort {
             order: Arc::clone(order),
@@ -41,7 +69,13 @@ impl OrderPort {
 
     /// Returns whether the message is a client's question about the order, or a direct one.
     #[inline]
-    pub fn takes(&mut self, net: &mut Net, link: LinkId, from: Party, message: &[u8]) -> bool {
+    pub fn takes(
+        &mut self,
+        net: &mut impl ClientLinks<L>,
+        link: L,
+        from: Party,
+        message: &[u8],
+    ) -> bool {
         let (true, Party::Client(client)) = (is_about_order(message), from) else {
             return false;
         };
@@ -67,7 +101,7 @@ impl OrderPort {
         true
     }
 
-    fn has_room(&self, net: &Net, asker: Asker) -> bool {
+    fn has_room(&self, net: &impl ClientLinks<L>, asker: Asker<L>) -> bool {
         self.open
             .get(&asker.client)
             .is_none_or(|open| *open < CLIENT_OPEN_MAX)
@@ -75,19 +109,35 @@ impl OrderPort {
             && net.queued_bytes(asker.link) < QUEUED_BYTES_MAX
     }
 
+    fn reply_to(&self, asker: Asker<L>) -> impl FnOnce(Answer) + Send + use<L> {
+        let answers = self.sender.clone();
+        // The port has room for the answers to all its questions.
+        move |answer| drop(answers.send((asker, answer)))
+    }
+
     /// None if the answer comes later.
-    fn ask(&self, net: &Net, asker: Asker, question: Question) -> Option<Content> {
+    fn ask(
+        &self,
+        net: &impl ClientLinks<L>,
+        asker: Asker<L>,
+        question: Question,
+    ) -> Option<Content> {
         let job = Job {
-            asker,
+            client: asker.client,
             question,
-            answers: self.sender.clone(),
+            reply: Box::new(self.reply_to(asker)),
         };
-        let is_taken = self.has_room(net, asker) && self.order.jobs.try_send(job).is_ok();
+        let is_taken = self.has_room(net, asker) && self.order.jobs.send(job).is_ok();
         (!is_taken).then_some(Content::Busy)
     }
 
     /// None if the answer comes later.
-    fn on_piece(&mut self, net: &Net, asker: Asker, piece: Piece<'_>) -> Option<Content> {
+    fn on_piece(
+        &mut self,
+        net: &impl ClientLinks<L>,
+        asker: Asker<L>,
+        piece: Piece<'_>,
+    ) -> Option<Content> {
         let Some(responder) = &self.order.responder else {
             return Some(Content::Lacks(0));
         };
@@ -113,17 +163,16 @@ impl OrderPort {
         }
         let clients = Arc::clone(&self.order.recent.lock().clients);
         let may_write = !clients.is_read_only(asker.client) && !clients.has_revoked(asker.client);
-        let answers = self.sender.clone();
+        let pass_on = self.reply_to(asker);
         let reply = Reply::new(move |bytes| {
             let bytes = bytes.filter(|bytes| bytes.len() <= DIRECT_BYTES_MAX);
-            // The port has room for the answers to all its questions.
-            let _ = answers.send((asker, answer(bytes.map_or(Content::Busy, Content::Bytes))));
+            pass_on(answer(bytes.map_or(Content::Busy, Content::Bytes)));
         });
         responder.ask(question, may_write, reply);
         None
     }
 
-    pub fn send_answers(&mut self, net: &mut Net) {
+    pub fn send_answers(&mut self, net: &mut impl ClientLinks<L>) {
         while let Some((asker, mut answer)) = self.answers.receive() {
             let open = self.open.remove(&asker.client).filter(|open| *open > 1);
             self.open.extend(open.map(|open| (asker.client, open - 1)));
@@ -144,8 +193,7 @@ fn answer(content: Content) -> Answer {
     }
 }
 
-fn send(net: &mut Net, asker: Asker, answer: Answer) {
+fn send<L>(net: &mut impl ClientLinks<L>, asker: Asker<L>, answer: Answer) {
     let (head, bytes) = answer.into_parts(asker.id);
-    // If the link is full or gone, the client asks again.
-    let _ = net.send_shared(asker.link, &head, &Body::from_vec(bytes), &[]);
+    net.send_answer(asker.link, &head, bytes);
 }

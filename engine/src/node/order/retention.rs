@@ -3,8 +3,6 @@
 //! journal holds their bodies anyway.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::Duration;
 
@@ -12,10 +10,11 @@ use super::shared::KeptOrder;
 use super::shelf::{bodies_path, notes_path};
 use crate::disk::folder::DiskFolder;
 use crate::disk::gradual_removal::remove_later;
-use crate::disk::{aside, lock};
+use crate::disk::{aside, file_system, lock};
 use crate::execution::snapshot::folder_store::FolderStore;
 use crate::journal::retired::FREE_SEGMENTS_MIN;
 use crate::node::setup::tunables::NodeOptions;
+use crate::platform::wall_clock;
 
 pub(super) struct Retention {
     bytes_max: Option<u64>,
@@ -78,8 +77,8 @@ impl Retention {
     }
 
     fn is_unwanted(&self, folder: &Path, first: u64) -> bool {
-        let written = fs::metadata(notes_path(folder, first)).and_then(|about| about.modified());
-        let age = written.ok().and_then(|written| written.elapsed().ok());
+        let notes = file_system::metadata(&notes_path(folder, first)).ok();
+        let age = notes.and_then(|notes| wall_clock().duration_since(notes.modified).ok());
         let free = DiskFolder::open_to_read(folder).and_then(|folder| folder.free_bytes());
         self.age_max.zip(age).is_some_and(|(most, age)| age > most)
             || free.is_ok_and(|free| free < self.free_bytes_min)
@@ -87,13 +86,12 @@ impl Retention {
 
     /// Removes the parts that were set aside, up to this one.
     fn remove_damaged(folder: &Path, removed: u64) {
-        for file in fs::read_dir(folder).into_iter().flatten().flatten() {
-            let name = file.file_name();
-            let former = name.to_str().and_then(aside::former_name);
+        for name in file_system::list(folder).unwrap_or_default() {
+            let former = aside::former_name(&name);
             let first = former.and_then(|name| name.split('.').next()?.parse::<u64>().ok());
             if first.is_some_and(|first| first <= removed) {
                 // The next removal finds a file that stays.
-                let _ = remove_later(&file.path());
+                let _ = remove_later(&folder.join(name));
             }
         }
     }
@@ -107,8 +105,9 @@ impl Retention {
 }
 
 fn size(folder: &Path, first: u64, next: u64) -> u64 {
-    let [own, next] = [first, next].map(|part| fs::metadata(bodies_path(folder, part)).ok());
-    let own = own.filter(|own| next.is_none_or(|next| next.ino() != own.ino()));
-    let notes = fs::metadata(notes_path(folder, first)).ok();
-    own.iter().chain(&notes).map(fs::Metadata::len).sum()
+    let [own, next] =
+        [first, next].map(|part| file_system::metadata(&bodies_path(folder, part)).ok());
+    let own = own.filter(|own| next.is_none_or(|next| next.inode != own.inode));
+    let notes = file_system::metadata(&notes_path(folder, first)).ok();
+    own.iter().chain(&notes).map(|file| file.bytes).sum()
 }

@@ -1,27 +1,35 @@
-//! Answers the questions of followers, on a thread that gives way to the node's loops.
+//! Answers the questions of followers, one in each turn.
 
 use std::collections::VecDeque;
-use std::fs::File;
-use std::sync::Weak;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::mpsc::Receiver;
+use std::time::Instant;
+
+use twostep_net::queue::Receiver;
 
 use super::shared::{Job, KeptOrder};
 use super::shelf::{self, Part, Place, Record};
-use crate::disk::folder::DiskFolder;
+use crate::disk::file_system::{self, Access};
+use crate::disk::folder::{DiskFolder, File};
 use crate::disk::lock;
 use crate::execution::snapshot::folder_store::FolderStore;
 use crate::journal::archive::EntryLocation;
 use crate::order::answers::{Saved, answer};
 use crate::order::messages::{Question, Topic};
+use crate::platform::{Next, Task};
 use crate::types::Decree;
 
-const NICENESS: i32 = 5;
 /// The parts in memory, and their bytes besides those of the newest one.
 const PARTS_MAX: usize = 4;
 const PART_BYTES_MAX: usize = 16 << 20;
 /// A certificate stands in the part of its decree, or soon after it.
 const PARTS_SEARCHED: usize = 4;
+
+pub(super) struct Server {
+    order: Arc<KeptOrder>,
+    jobs: Receiver<Job>,
+    cache: Cache,
+}
 
 #[derive(Default)]
 struct Cache {
@@ -35,24 +43,36 @@ struct Files<'a> {
     order: &'a KeptOrder,
     cache: &'a mut Cache,
     /// The segment of a part. It is closed after the answer, so that its space can return.
-    bodies: Option<(u64, File)>,
+    bodies: Option<(u64, Box<dyn File>)>,
 }
 
-/// Runs until the node has ended.
-pub(super) fn run(order: &Weak<KeptOrder>, jobs: &Receiver<Job>) {
-    let _ = rustix::process::nice(NICENESS);
-    let mut cache = Cache::default();
-    while let Ok(job) = jobs.recv()
-        && let Some(order) = order.upgrade()
-    {
+impl Server {
+    pub fn new(order: Arc<KeptOrder>, jobs: Receiver<Job>) -> Server {
+        let cache = Cache::default();
+        Server { order, jobs, cache }
+    }
+}
+
+impl Task for Server {
+    fn turn(&mut self, _: Instant, is_stopping: bool) -> Next {
+        if is_stopping {
+            return Next::Never;
+        }
+        let Some(job) = self.jobs.receive() else {
+            return Next::WhenWoken;
+        };
         let mut files = Files {
-            order: &order,
-            cache: &mut cache,
+            order: &self.order,
+            cache: &mut self.cache,
             bodies: None,
         };
-        let answer = answer(&order.recent, &mut files, job.asker.client, job.question);
-        // The port has room for the answers to all its questions.
-        let _ = job.answers.send((job.asker, answer));
+        (job.reply)(answer(
+            &self.order.recent,
+            &mut files,
+            job.client,
+            job.question,
+        ));
+        Next::Now
     }
 }
 
@@ -150,10 +170,8 @@ impl Saved for Files<'_> {
             _ => return false,
         };
         let open = || {
-            Some((
-                first,
-                File::open(shelf::bodies_path(self.order.folder.as_ref()?, first)).ok()?,
-            ))
+            let path = shelf::bodies_path(self.order.folder.as_ref()?, first);
+            Some((first, file_system::open(&path, Access::Read).ok()?))
         };
         self.bodies = self
             .bodies
@@ -162,7 +180,7 @@ impl Saved for Files<'_> {
             .or_else(open);
         let segment = self.bodies.as_ref();
         segment.is_some_and(|(_, segment)| {
-            shelf::read_body(segment, place, &mut self.cache.scratch, out)
+            shelf::read_body(&**segment, place, &mut self.cache.scratch, out)
         })
     }
 

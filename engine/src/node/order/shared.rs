@@ -1,12 +1,12 @@
 //! What the loops, the keeper and the server of the order share.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::fmt;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::mpsc::SyncSender;
 use std::sync::{Arc, Mutex};
 
-use twostep_net::{LinkId, queue};
+use twostep_net::queue;
 
 use crate::configuration::Configuration;
 use crate::disk::lock;
@@ -21,13 +21,12 @@ use crate::types::ClientId;
 /// The newest certificates in memory.
 const CERTIFICATES_MAX: usize = 256;
 
-#[derive(Debug)]
 pub(crate) struct KeptOrder {
     /// None without a disk.
     pub(super) folder: Option<PathBuf>,
     pub(super) recent: SharedDecrees,
     pub(super) responder: Option<Arc<dyn Responder>>,
-    pub(super) jobs: SyncSender<Job>,
+    pub(super) jobs: queue::Sender<Job>,
     /// The first decrees of the parts.
     pub(super) parts: Mutex<BTreeSet<u64>>,
     /// The keeper has written, or given up, the decrees up to this one.
@@ -36,7 +35,6 @@ pub(crate) struct KeptOrder {
     pub(super) epochs: Mutex<Arc<BTreeMap<u32, EpochFiles>>>,
     /// Ascending by decree.
     pub(super) certificates: Mutex<VecDeque<(u64, Vec<u8>)>>,
-    pub(super) stopping: AtomicBool,
     /// Whether the retention applies.
     pub(super) expires: AtomicBool,
 }
@@ -48,21 +46,17 @@ pub(super) struct EpochFiles {
     pub index: Arc<Index>,
 }
 
-/// Who has asked a question.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Asker {
+/// A question of a follower.
+pub(super) struct Job {
     pub client: ClientId,
-    pub link: LinkId,
-    pub id: u64,
-    /// Of a direct question.
-    pub exchange: Option<u64>,
+    pub question: Question,
+    pub reply: Box<dyn FnOnce(Answer) + Send>,
 }
 
-#[derive(Debug)]
-pub(super) struct Job {
-    pub asker: Asker,
-    pub question: Question,
-    pub answers: queue::Sender<(Asker, Answer)>,
+impl fmt::Debug for KeptOrder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("KeptOrder").field(&self.folder).finish()
+    }
 }
 
 impl KeptOrder {
@@ -70,7 +64,7 @@ impl KeptOrder {
         folder: Option<PathBuf>,
         recent: SharedDecrees,
         responder: Option<Arc<dyn Responder>>,
-        jobs: SyncSender<Job>,
+        jobs: queue::Sender<Job>,
     ) -> KeptOrder {
         KeptOrder {
             folder,
@@ -81,7 +75,6 @@ impl KeptOrder {
             written: AtomicU64::new(0),
             epochs: Mutex::default(),
             certificates: Mutex::default(),
-            stopping: AtomicBool::new(false),
             expires: AtomicBool::new(false),
         }
     }

@@ -10,14 +10,14 @@
 //! A damaged record ends its part. The learner then lacks the later decrees of that part, and others serve them.
 
 use std::collections::BTreeSet;
-use std::fs::{self, File};
-use std::io::{self, Read, Seek, SeekFrom};
-use std::os::unix::fs::FileExt;
+use std::io;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::disk::file_system::{self, Access};
+use crate::disk::folder::File;
 use crate::journal::archive::{EntryLocation, body_in};
 
 const HEADER_BYTES: usize = 4 + 8;
@@ -78,18 +78,17 @@ pub(super) fn list(folder: &Path) -> io::Result<BTreeSet<u64>> {
             .parse()
             .ok()
     };
-    let mut parts = BTreeSet::new();
-    for file in fs::read_dir(folder)? {
-        parts.extend(file?.file_name().to_str().and_then(first));
-    }
-    Ok(parts)
+    Ok(file_system::list(folder)?
+        .iter()
+        .filter_map(|name| first(name))
+        .collect())
 }
 
 /// The notes of one part in memory.
 #[derive(Debug)]
 pub(super) struct Part {
     pub first: u64,
-    notes: File,
+    notes: Box<dyn File>,
     /// The sound records so far.
     bytes: Vec<u8>,
     /// Where the records of the decrees begin, and those of the certificates.
@@ -101,7 +100,7 @@ pub(super) struct Part {
 
 impl Part {
     pub fn open(folder: &Path, first: u64) -> io::Result<Part> {
-        let notes = File::open(notes_path(folder, first))?;
+        let notes = file_system::open(&notes_path(folder, first), Access::Read)?;
         let mut part = Part {
             first,
             notes,
@@ -117,8 +116,7 @@ impl Part {
     /// Reads the records that were added meanwhile.
     pub fn refresh(&mut self) -> io::Result<()> {
         let mut at = self.bytes.len();
-        self.notes.seek(SeekFrom::Start(at as u64))?;
-        let read = self.notes.read_to_end(&mut self.bytes);
+        file_system::read_rest(&*self.notes, &mut self.bytes)?;
         while let Some((_, bytes)) = self
             .frame(at)
             .filter(|(check, bytes)| xxh3_64(bytes) == *check)
@@ -136,7 +134,7 @@ impl Part {
             at = next;
         }
         self.bytes.truncate(at);
-        read.map(drop)
+        Ok(())
     }
 
     /// The decree after its last one.
@@ -179,13 +177,13 @@ impl Part {
 
 /// Appends the body that an entry of a segment holds. Returns false if the entry is damaged.
 pub(super) fn read_body(
-    segment: &File,
+    segment: &dyn File,
     place: EntryLocation,
     scratch: &mut Vec<u8>,
     out: &mut Vec<u8>,
 ) -> bool {
     scratch.resize(place.bytes, 0);
-    let read = segment.read_exact_at(scratch, place.offset as u64);
+    let read = segment.read_at(scratch, place.offset as u64);
     let body = body_in(scratch, place).filter(|_| read.is_ok());
     body.map(|(_, body)| out.extend_from_slice(body)).is_some()
 }
