@@ -4,7 +4,6 @@
 //! search reads those blocks and applies the query. The file follows the block store, and a node
 //! makes it anew if it is missing or damaged.
 
-use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
@@ -14,6 +13,7 @@ use hex::encode_upper as hex;
 use redb::{Database, Error, ReadableDatabase, TableDefinition};
 use tendermint_proto::v0_38::abci::{Event, ResponseFinalizeBlock};
 use tracing::warn;
+use twostep_engine::__private::{metadata, remove_file, rename};
 
 use super::block::Block;
 use super::direct::{Found, Search};
@@ -56,7 +56,7 @@ impl Index {
         let database = match open_database(path, syncs) {
             Err(error) if is_damage(&error) => {
                 warn!("{}: {error}; the node makes it anew", path.display());
-                fs::rename(path, &damaged)?;
+                rename(path, &damaged)?;
                 open_database(path, syncs)
             }
             opened => opened,
@@ -68,7 +68,7 @@ impl Index {
         Ok(Index {
             database,
             writing: Mutex::new(()),
-            damaged: Mutex::new(damaged.exists().then_some(damaged)),
+            damaged: Mutex::new(metadata(&damaged).is_ok().then_some(damaged)),
         })
     }
 
@@ -77,7 +77,7 @@ impl Index {
         let is_complete = self.add_blocks(store, height)?;
         if let Some(damaged) = lock(&self.damaged).take_if(|_| is_complete) {
             // The next start finds a file that stays.
-            let _ = fs::remove_file(damaged);
+            let _ = remove_file(&damaged);
         }
         Ok(is_complete)
     }

@@ -2,16 +2,17 @@
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::VecDeque;
+use std::io;
 use std::sync::atomic::AtomicI64;
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::{Duration, Instant};
-use std::{fs, io};
 
 use prost::Message;
 use prost::bytes::Bytes;
 use tendermint_proto::v0_38::abci::{RequestQuery, TxResult};
 use tracing::{debug, warn};
 use twostep_engine::__private::Rule;
+use twostep_engine::__private::metadata;
 use twostep_engine::configuration::Configuration;
 use twostep_engine::execution::responder::Responder;
 use twostep_engine::execution::state_machine::{
@@ -252,7 +253,7 @@ impl AbciMachine {
         if earliest == first && height > first {
             let (count, bytes) = (
                 height - first + 1,
-                fs::metadata(&options.store).map_or(0, |file| file.len()),
+                metadata(&options.store).map_or(0, |file| file.bytes),
             );
             warn!(
                 "the application offers no snapshot, so this node keeps all {count} blocks in {bytes} bytes. Each snapshot \

@@ -1,8 +1,6 @@
 //! The blocks of one learner and the newest snapshot of its application, in a database.
 
-use std::fs::File;
 use std::io;
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 
 use prost::Message;
@@ -11,6 +9,8 @@ use redb::{
     StorageBackend, TableDefinition, WriteTransaction,
 };
 use tendermint_proto::v0_38::abci::{ResponseFinalizeBlock, Snapshot};
+use twostep_engine::__private::{Access, open_file};
+use twostep_engine::disk::folder::File;
 
 use super::block::Block;
 
@@ -35,14 +35,7 @@ pub struct BlockStore(Database, i64);
 
 /// Without `syncs` a database survives the end of the process, but no power cut.
 pub fn open_database(path: &Path, syncs: bool) -> Result<Database, Error> {
-    let mut options = File::options();
-    let file = options
-        .read(true)
-        .write(true)
-        .create(true)
-        .truncate(false)
-        .mode(0o600)
-        .open(path)?;
+    let file = open_file(path, Access::WriteOrCreate)?;
     Ok(Builder::new()
         .set_cache_size(CACHE_BYTES)
         .create_with_backend(Backend { file, syncs })?)
@@ -185,17 +178,17 @@ impl Writer {
 
 #[derive(Debug)]
 struct Backend {
-    file: File,
+    file: Box<dyn File>,
     syncs: bool,
 }
 
 impl StorageBackend for Backend {
     fn len(&self) -> io::Result<u64> {
-        Ok(self.file.metadata()?.len())
+        self.file.size()
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        self.file.read_exact_at(out, offset)
+        self.file.read_at(out, offset)
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
@@ -203,14 +196,10 @@ impl StorageBackend for Backend {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        if self.syncs {
-            self.file.sync_data()
-        } else {
-            Ok(())
-        }
+        if self.syncs { self.file.sync() } else { Ok(()) }
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.file.write_all_at(data, offset)
+        self.file.write_at(data, offset)
     }
 }

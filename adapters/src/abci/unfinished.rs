@@ -1,31 +1,25 @@
 //! Remembers across a crash of the node which process got FinalizeBlock last. Without Commit that
 //! process still holds the block, and would execute it again on top of the first time.
 
-use std::fs::{self, File};
-use std::io;
-use std::os::unix::fs::FileExt;
 use std::path::Path;
+use std::{fs, io};
+
+use twostep_engine::__private::{Access, open_file};
+use twostep_engine::disk::folder::File;
 
 const RECORD_BYTES: usize = 128;
 
 #[derive(Debug)]
-pub struct UnfinishedBlock(File);
+pub struct UnfinishedBlock(Box<dyn File>);
 
 impl UnfinishedBlock {
     pub fn open(path: &Path) -> io::Result<UnfinishedBlock> {
-        let mut options = File::options();
-        options
-            .read(true)
-            .write(true)
-            .create(true)
-            .truncate(false)
-            .open(path)
-            .map(UnfinishedBlock)
+        open_file(path, Access::WriteOrCreate).map(UnfinishedBlock)
     }
 
     /// It needs no sync: a power cut ends an application on this machine, too.
     pub fn note(&self, height: i64, process: &str) -> io::Result<()> {
-        self.0.write_all_at(record(height, process).as_bytes(), 0)
+        self.0.write_at(record(height, process).as_bytes(), 0)
     }
 
     pub fn clear(&self) -> io::Result<()> {
@@ -34,7 +28,7 @@ impl UnfinishedBlock {
 
     pub fn is_held(&self, height: i64, process: &str) -> bool {
         let mut noted = [0; RECORD_BYTES];
-        self.0.read_exact_at(&mut noted, 0).is_ok() && noted == record(height, process).as_bytes()
+        self.0.read_at(&mut noted, 0).is_ok() && noted == record(height, process).as_bytes()
     }
 }
 

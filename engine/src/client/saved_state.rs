@@ -8,23 +8,22 @@
 //!
 //! The chunks are an image of `execution/snapshot/`.
 
-use std::fs::{self, File};
-use std::io::{self, BufReader, Read, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::io;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
-use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::configuration::Configuration;
+use crate::disk::file_system::{self, Access, Stream};
+use crate::disk::folder::File;
+use crate::disk::frame::FrameCodec;
 use crate::execution::session::SessionReader;
 use crate::execution::snapshot::ImageReader;
 use crate::execution::state_machine::{ChunkSource, StateMachine};
 use crate::types::{Decree, Digest, Timestamp};
 
 const MAGIC: &[u8] = b"twostep state 1\n";
-/// A longer frame is damage.
-const FRAME_BYTES_MAX: usize = 64 << 20;
+const FRAMES: FrameCodec = FrameCodec::plain(64 << 20);
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Head {
@@ -56,7 +55,7 @@ pub struct SavedState {
 
 #[derive(Debug)]
 pub(crate) struct Frames {
-    file: BufReader<File>,
+    file: Box<dyn Stream>,
     read: u64,
     has_ended: bool,
 }
@@ -105,12 +104,6 @@ pub(crate) fn is_whole(path: &Path) -> io::Result<bool> {
     }
 }
 
-pub(crate) fn rename_durably(from: &Path, to: &Path) -> io::Result<()> {
-    fs::rename(from, to)?;
-    let folder = to.parent().filter(|folder| *folder != Path::new(""));
-    File::open(folder.unwrap_or(Path::new(".")))?.sync_all()
-}
-
 fn unknown() -> io::Error {
     io::Error::new(
         io::ErrorKind::InvalidData,
@@ -128,7 +121,7 @@ fn damaged() -> io::Error {
 impl Frames {
     fn open(path: &Path) -> io::Result<Frames> {
         Ok(Frames {
-            file: BufReader::new(File::open(path)?),
+            file: file_system::open_stream(path)?,
             read: 0,
             has_ended: false,
         })
@@ -141,18 +134,10 @@ impl ChunkSource for Frames {
         if self.has_ended {
             return Ok(false);
         }
-        let (mut length, mut check) = ([0; 4], [0; 8]);
-        let mut read = |bytes: &mut [u8]| match self.file.read_exact(bytes) {
-            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Err(damaged()),
-            read => read,
+        match FRAMES.with_checksum(self.read).read(&mut self.file, chunk) {
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Err(damaged()),
+            read => read?.ok_or_else(damaged)?,
         };
-        read(&mut length)?;
-        read(&mut check)?;
-        chunk.resize(FRAME_BYTES_MAX.min(u32::from_le_bytes(length) as usize), 0);
-        read(chunk)?;
-        if xxh3_64_with_seed(chunk, self.read) != u64::from_le_bytes(check) {
-            return Err(damaged());
-        }
         (self.read, self.has_ended) = (self.read + 1, chunk.is_empty());
         Ok(!self.has_ended)
     }
@@ -161,48 +146,47 @@ impl ChunkSource for Frames {
 /// Replaces a file by a whole new one, or leaves it.
 #[derive(Debug)]
 pub(crate) struct StateWriter {
-    file: File,
+    file: Box<dyn File>,
     paths: [PathBuf; 2],
-    written: u64,
+    frames: u64,
+    bytes: u64,
 }
 
 impl StateWriter {
     pub fn create(path: &Path, head: Head) -> io::Result<StateWriter> {
-        let (new, mut options) = (path.with_added_extension("new"), File::options());
-        let file = options
-            .write(true)
-            .create(true)
-            .truncate(true)
-            .mode(0o600)
-            .open(&new)?;
+        let new = path.with_added_extension("new");
+        let file = file_system::open(&new, Access::WriteOrCreate)?;
+        file.set_len(0)?;
         let mut writer = StateWriter {
             file,
             paths: [new, path.to_owned()],
-            written: 0,
+            frames: 0,
+            bytes: 0,
         };
         writer.write(&postcard::to_extend(&head, MAGIC.to_vec()).map_err(io::Error::other)?)?;
         Ok(writer)
     }
 
     pub fn write(&mut self, chunk: &[u8]) -> io::Result<()> {
-        let length = u32::try_from(chunk.len()).map_err(io::Error::other)?;
-        let check = xxh3_64_with_seed(chunk, self.written);
-        self.written += 1;
-        self.file
-            .write_all(&[&length.to_le_bytes()[..], &check.to_le_bytes()].concat())?;
-        self.file.write_all(chunk)
+        let header = FRAMES.with_checksum(self.frames).header(0, chunk)?;
+        for piece in [&header, chunk] {
+            self.file.write_at(piece, self.bytes)?;
+            self.bytes += piece.len() as u64;
+        }
+        self.frames += 1;
+        Ok(())
     }
 
     pub fn finish(mut self) -> io::Result<()> {
         self.write(&[])?;
-        self.file.sync_all()?;
-        rename_durably(&self.paths[0], &self.paths[1])
+        self.file.sync()?;
+        file_system::rename_durably(&self.paths[0], &self.paths[1])
     }
 }
 
 impl Drop for StateWriter {
     fn drop(&mut self) {
         // After `finish` there is none.
-        let _ = fs::remove_file(&self.paths[0]);
+        let _ = file_system::remove_file(&self.paths[0]);
     }
 }

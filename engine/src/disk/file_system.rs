@@ -9,7 +9,9 @@
 )]
 
 use std::cell::RefCell;
+use std::fmt::Debug;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -91,11 +93,13 @@ pub(super) fn with<T>(call: impl FnOnce(&dyn FileSystem) -> T) -> T {
     call(mounted().as_deref().unwrap_or(&RealDisk))
 }
 
-pub(crate) fn open(path: &Path, access: Access) -> io::Result<Box<dyn File>> {
+/// Opens a file.
+pub fn open(path: &Path, access: Access) -> io::Result<Box<dyn File>> {
     with(|files| files.open_file(path, access))
 }
 
-pub(crate) fn metadata(path: &Path) -> io::Result<Metadata> {
+/// Follows symbolic links.
+pub fn metadata(path: &Path) -> io::Result<Metadata> {
     with(|files| files.metadata(path))
 }
 
@@ -130,6 +134,23 @@ pub(crate) fn read_rest(file: &dyn File, bytes: &mut Vec<u8>) -> io::Result<()> 
     read.inspect_err(|_| bytes.truncate(known))
 }
 
+/// Reads from the first byte to the last. Public types that hold one keep their marker traits.
+pub(crate) trait Stream:
+    io::Read + Debug + Send + Sync + UnwindSafe + RefUnwindSafe
+{
+}
+
+impl Stream for io::BufReader<fs::File> {}
+impl Stream for io::Cursor<Vec<u8>> {}
+
+/// Opens a file or a pipe.
+pub(crate) fn open_stream(path: &Path) -> io::Result<Box<dyn Stream>> {
+    if is_mounted() {
+        return Ok(Box::new(io::Cursor::new(read(path)?)));
+    }
+    Ok(Box::new(io::BufReader::new(fs::File::open(path)?)))
+}
+
 /// The names in a folder, ascending.
 pub(crate) fn list(folder: &Path) -> io::Result<Vec<String>> {
     DiskFolder::open_to_read(folder)?.list()
@@ -156,15 +177,23 @@ pub(crate) fn sync_folder(path: &Path) -> io::Result<()> {
     DiskFolder::open(path)?.sync()
 }
 
-pub(crate) fn rename(from: &Path, to: &Path) -> io::Result<()> {
+/// Renames a file or a folder.
+pub fn rename(from: &Path, to: &Path) -> io::Result<()> {
     with(|files| files.rename(from, to))
+}
+
+/// The new name is durable when this returns.
+pub(crate) fn rename_durably(from: &Path, to: &Path) -> io::Result<()> {
+    rename(from, to)?;
+    sync_folder(parent_of(to))
 }
 
 pub(crate) fn link(from: &Path, to: &Path) -> io::Result<()> {
     with(|files| files.link(from, to))
 }
 
-pub(crate) fn remove_file(path: &Path) -> io::Result<()> {
+/// Removes one name of a file.
+pub fn remove_file(path: &Path) -> io::Result<()> {
     with(|files| files.remove_file(path))
 }
 

@@ -5,6 +5,7 @@ pub(crate) mod direct;
 pub mod faults;
 pub(crate) mod file_system;
 pub mod folder;
+pub(crate) mod frame;
 pub(crate) mod gradual_removal;
 pub mod memory;
 pub(crate) mod uncached;

@@ -1,24 +1,25 @@
-//! When a mirror saves its state, the thread that writes it, and how a start finds it.
+//! When a mirror saves its state, the task that writes it, and how a start finds it.
 //!
 //! It saves the images that the learners make, too. Unless the state machine is in another process,
 //! it also saves one after a minute, if the decrees since the last one are worth it, and one at its end.
 
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::thread::{Builder, JoinHandle};
 use std::time::{Duration, Instant};
-use std::{fs, io};
 
 use tracing::warn;
 
 use crate::client::saved_state::{self, Head, SavedState, StateWriter};
 use crate::configuration::Configuration;
 use crate::disk::aside::aside_name;
+use crate::disk::file_system;
 use crate::execution::notes::ExecutedDecree;
 use crate::execution::snapshot::Image;
 use crate::execution::state_machine::StateMachine;
 use crate::order::epoch_of;
 use crate::order::replay::Replay;
+use crate::platform::{self, Background, Next, Worker};
 use crate::types::Decree;
 
 const SAVE_EVERY: Duration = Duration::from_secs(60);
@@ -27,7 +28,8 @@ const WRITES_MAX: u64 = 4;
 
 pub(super) struct Saving {
     file: PathBuf,
-    writing: Option<JoinHandle<()>>,
+    /// Dropping it waits for the image.
+    writing: Option<Worker>,
     saved: (Decree, Instant),
     /// Of the bodies since then.
     bytes: u64,
@@ -38,13 +40,13 @@ impl Saving {
         Saving {
             file,
             writing: None,
-            saved: (Decree::NONE, Instant::now()),
+            saved: (Decree::NONE, platform::now()),
             bytes: 0,
         }
     }
 
     pub fn on_installed(&mut self, decree: Decree) {
-        (self.saved, self.bytes) = ((decree, Instant::now()), 0);
+        (self.saved, self.bytes) = ((decree, platform::now()), 0);
     }
 
     pub fn on_decree<S: StateMachine>(
@@ -65,7 +67,7 @@ impl Saving {
         epochs: &[Arc<Configuration>],
     ) {
         let pays = || WRITES_MAX * self.bytes >= replay.executor.machine().snapshot_bytes();
-        if self.saved.1.elapsed() >= SAVE_EVERY && self.is_idle() && pays() {
+        if platform::since(self.saved.1) >= SAVE_EVERY && self.is_idle() && pays() {
             self.save_now(replay, epochs);
         }
     }
@@ -82,12 +84,11 @@ impl Saving {
 
     /// Waits for the image that is being written.
     pub fn finish(&mut self) {
-        // If it panicked, the panic was logged.
-        let _ = self.writing.take().map(JoinHandle::join);
+        self.writing = None;
     }
 
     fn is_idle(&self) -> bool {
-        self.writing.as_ref().is_none_or(JoinHandle::is_finished)
+        self.writing.as_ref().is_none_or(Worker::has_ended)
     }
 
     fn save_now<S: StateMachine>(&mut self, replay: &mut Replay<S>, epochs: &[Arc<Configuration>]) {
@@ -99,7 +100,7 @@ impl Saving {
     /// `image` is that of the last decree.
     fn save<S: StateMachine>(
         &mut self,
-        image: Image,
+        mut image: Image,
         replay: &Replay<S>,
         epochs: &[Arc<Configuration>],
     ) {
@@ -107,28 +108,23 @@ impl Saving {
         let epoch = epoch_of(epochs, decree).expect("it has executed this decree");
         let head = Head::new(epoch, decree, replay.executor.results());
         self.on_installed(decree);
-        let work = move || {
-            if let Err(error) = write(&file, head, image) {
+        let work = move |_: Instant, _: bool| {
+            if let Err(error) = write(&file, head, &mut image) {
                 warn!(
                     "{}: cannot save the state: {error}; a start will read more of the order",
                     file.display()
                 );
             }
+            Next::Never
         };
-        let thread = Builder::new().name("snapshots".to_owned()).spawn(work);
-        self.writing = thread
+        self.writing = Background::new("snapshots")
+            .start(work)
             .inspect_err(|error| warn!("cannot save the state: {error}"))
             .ok();
     }
 }
 
-impl Drop for Saving {
-    fn drop(&mut self) {
-        self.finish();
-    }
-}
-
-fn write(file: &Path, head: Head, mut image: Image) -> io::Result<()> {
+fn write(file: &Path, head: Head, image: &mut Image) -> io::Result<()> {
     let (mut writer, mut chunk) = (StateWriter::create(file, head)?, Vec::new());
     while image.next(&mut chunk)? {
         writer.write(&chunk)?;
@@ -144,7 +140,7 @@ pub(super) fn open(file: &Path) -> io::Result<Option<SavedState>> {
     match saved_state::is_whole(file) {
         Err(error) if error.kind() == io::ErrorKind::NotFound && !file.is_symlink() => Ok(None),
         Ok(false) => {
-            fs::rename(file, aside(file))?;
+            file_system::rename(file, &aside(file))?;
             warn!(
                 "{}: damaged, so the mirror has set it aside, and fetches a snapshot",
                 file.display()
@@ -157,7 +153,7 @@ pub(super) fn open(file: &Path) -> io::Result<Option<SavedState>> {
 
 /// Makes a fetched state the saved one.
 pub(super) fn replace(fetched: &Path, file: &Path) -> io::Result<()> {
-    saved_state::rename_durably(fetched, file)?;
+    file_system::rename_durably(fetched, file)?;
     remove_damaged(file);
     Ok(())
 }
@@ -169,5 +165,5 @@ fn aside(file: &Path) -> PathBuf {
 
 fn remove_damaged(file: &Path) {
     // Mostly there is none. The next save finds one that stays.
-    let _ = fs::remove_file(aside(file));
+    let _ = file_system::remove_file(&aside(file));
 }

@@ -2,6 +2,7 @@
 
 use std::io::{self, Read, Write};
 
+use crate::disk::frame::FrameCodec;
 use crate::message::batch::Batch;
 
 pub(super) const MAGIC: &[u8; 16] = b"twostep proof 1\n";
@@ -13,29 +14,18 @@ pub(super) const VALUE: u8 = 4;
 pub(super) const BODY: u8 = 5;
 pub(super) const CERTIFICATE: u8 = 6;
 /// No body or cluster file is longer.
-const FRAME_BYTES_MAX: u32 = 64 << 20;
+const FRAMES: FrameCodec = FrameCodec::plain(64 << 20).with_kind();
 
-pub(super) fn write_frame(out: &mut impl Write, kind: u8, parts: &[&[u8]]) -> io::Result<()> {
-    let length = u32::try_from(parts.iter().map(|part| part.len()).sum::<usize>());
-    out.write_all(&[kind])?;
-    out.write_all(&length.map_err(io::Error::other)?.to_le_bytes())?;
-    parts.iter().try_for_each(|part| out.write_all(part))
+pub(super) fn write_frame(out: &mut impl Write, kind: u8, bytes: &[u8]) -> io::Result<()> {
+    out.write_all(&FRAMES.header(kind, bytes)?)?;
+    out.write_all(bytes)
 }
 
-/// The kind and the bytes. It allocates no more than the input has.
+/// The kind and the bytes.
 pub(super) fn read_frame(input: &mut impl Read) -> io::Result<(u8, Vec<u8>)> {
-    let mut header = [0; 5];
-    input.read_exact(&mut header)?;
-    let [kind, length @ ..] = header;
-    let length = u32::from_le_bytes(length);
-    let mut bytes = Vec::with_capacity(length.min(1 << 20) as usize);
-    input
-        .take(length.min(FRAME_BYTES_MAX).into())
-        .read_to_end(&mut bytes)?;
-    if bytes.len() < length as usize {
-        return Err(io::ErrorKind::UnexpectedEof.into());
-    }
-    Ok((kind, bytes))
+    let mut bytes = Vec::new();
+    let kind = FRAMES.read(input, &mut bytes)?;
+    Ok((kind.ok_or(io::ErrorKind::UnexpectedEof)?, bytes))
 }
 
 /// The value does not cover authenticators, so a proof has none.

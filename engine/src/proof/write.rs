@@ -113,27 +113,27 @@ pub async fn write(
     write_frame(
         out,
         CLUSTER,
-        &[&xxh3_64(text.as_bytes()).to_le_bytes(), text.as_bytes()],
+        &[&xxh3_64(text.as_bytes()).to_le_bytes(), text.as_bytes()].concat(),
     )?;
     for birth in prover
         .births
         .iter()
         .filter(|birth| birth.certificate.decree < end.decree)
     {
-        write_frame(out, BIRTH, &[&encode_birth(birth)])?;
+        write_frame(out, BIRTH, &encode_birth(birth))?;
     }
-    write_frame(out, BEGIN, &[&begin.0.to_le_bytes(), &chain.0])?;
+    write_frame(out, BEGIN, &[&begin.0.to_le_bytes(), &chain.0[..]].concat())?;
     let mut follower = client.follow(StreamStart::At(begin.next())).await?;
     loop {
         for one in follower.read().await? {
             let decree = Decree(one.note.decree);
             if (first..=until).contains(&decree) {
-                write_frame(out, BODY, &[&bare_body(&one.batch)])?;
+                write_frame(out, BODY, &bare_body(&one.batch))?;
             } else {
-                write_frame(out, VALUE, &[&one.note.value])?;
+                write_frame(out, VALUE, &one.note.value)?;
             }
             if decree == end.decree {
-                return Ok(write_frame(out, CERTIFICATE, &[&write_certificate(&end)])?);
+                return Ok(write_frame(out, CERTIFICATE, &write_certificate(&end))?);
             }
         }
     }

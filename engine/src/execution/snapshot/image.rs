@@ -4,6 +4,7 @@ use std::fmt;
 use std::io;
 
 use super::CHUNK_BYTES_MAX;
+use crate::disk::frame::FrameCodec;
 use crate::execution::open_transactions::{OpenTransactions, TransactionImage};
 use crate::execution::session::SessionImage;
 use crate::execution::state_machine::{ChunkSource, SnapshotReader, StateMachine};
@@ -127,9 +128,9 @@ impl Image {
                 }
             }
         }
-        let len = u32::try_from(self.chunk.len()).expect("a frame has a few megabytes at most");
+        let header = FrameCodec::plain(usize::MAX).header(0, &self.chunk)?;
         self.frame.clear();
-        self.frame.extend_from_slice(&len.to_le_bytes());
+        self.frame.extend_from_slice(&header);
         self.frame.extend_from_slice(&self.chunk);
         self.cut = 0;
         Ok(true)
@@ -186,15 +187,10 @@ impl ImageReader<'_> {
     }
 
     fn read_frame(&mut self, frame: &mut Vec<u8>) -> io::Result<()> {
-        frame.clear();
-        self.read_to(frame, 4)?;
-        let len = frame.as_slice().try_into().map(u32::from_le_bytes);
-        let len = len.expect("four bytes were read") as usize;
-        if len > self.frame_bytes_max {
-            return Err(broken("a frame is longer than any can be"));
-        }
-        frame.clear();
-        self.read_to(frame, len)
+        let codec = FrameCodec::plain(self.frame_bytes_max);
+        let read = codec.read_with(frame, |out, len| self.read_to(out, len))?;
+        read.map(drop)
+            .ok_or_else(|| broken("a frame is longer than any can be"))
     }
 
     /// Gives the state to `machine`, without clients and sessions. Returns its agreed time.

@@ -11,16 +11,18 @@
 
 use std::collections::BTreeSet;
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
-use xxhash_rust::xxh3::xxh3_64;
 
 use crate::disk::file_system::{self, Access};
 use crate::disk::folder::File;
+use crate::disk::frame::FrameCodec;
 use crate::journal::archive::{EntryLocation, body_in};
 
-const HEADER_BYTES: usize = 4 + 8;
+const FRAMES: FrameCodec = FrameCodec::plain(usize::MAX).with_checksum(0);
+const HEADER_BYTES: usize = FRAMES.header_bytes();
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Record<'a> {
@@ -56,9 +58,11 @@ impl Record<'_> {
         out.extend([0; HEADER_BYTES]);
         postcard::to_io(self, &mut *out).expect("memory takes any record");
         let (header, record) = out[start..].split_at_mut(HEADER_BYTES);
-        let length = u32::try_from(record.len()).expect("a decree is far below 4 GiB");
-        header[..4].copy_from_slice(&length.to_le_bytes());
-        header[4..].copy_from_slice(&xxh3_64(record).to_le_bytes());
+        header.copy_from_slice(
+            &FRAMES
+                .header(0, record)
+                .expect("a decree is far below 4 GiB"),
+        );
     }
 }
 
@@ -91,9 +95,9 @@ pub(super) struct Part {
     notes: Box<dyn File>,
     /// The sound records so far.
     bytes: Vec<u8>,
-    /// Where the records of the decrees begin, and those of the certificates.
-    decrees: Vec<usize>,
-    certificates: Vec<usize>,
+    /// Where the records of the decrees are, and those of the certificates.
+    decrees: Vec<Range<usize>>,
+    certificates: Vec<Range<usize>>,
     /// Whether the next record has the right checksum, but no form that this release knows.
     pub has_unknown_record: bool,
 }
@@ -117,14 +121,15 @@ impl Part {
     pub fn refresh(&mut self) -> io::Result<()> {
         let mut at = self.bytes.len();
         file_system::read_rest(&*self.notes, &mut self.bytes)?;
-        while let Some((_, bytes)) = self
-            .frame(at)
-            .filter(|(check, bytes)| xxh3_64(bytes) == *check)
-        {
+        let mut bytes = Vec::new();
+        while let Ok(Some(_)) = FRAMES.read(&mut &self.bytes[at..], &mut bytes) {
             let next = at + HEADER_BYTES + bytes.len();
-            match postcard::from_bytes(bytes) {
-                Ok(Record::Decree { decree, .. }) if decree == self.end() => self.decrees.push(at),
-                Ok(Record::Certificate { .. }) => self.certificates.push(at),
+            let place = at + HEADER_BYTES..next;
+            match postcard::from_bytes(&bytes) {
+                Ok(Record::Decree { decree, .. }) if decree == self.end() => {
+                    self.decrees.push(place)
+                }
+                Ok(Record::Certificate { .. }) => self.certificates.push(place),
                 Ok(Record::Decree { .. }) => break,
                 Err(_) => {
                     self.has_unknown_record = true;
@@ -146,29 +151,20 @@ impl Part {
         self.bytes.len()
     }
 
-    fn frame(&self, at: usize) -> Option<(u64, &[u8])> {
-        let (length, rest) = self.bytes[at..].split_first_chunk()?;
-        let (check, rest) = rest.split_first_chunk()?;
-        Some((
-            u64::from_le_bytes(*check),
-            rest.get(..u32::from_le_bytes(*length) as usize)?,
-        ))
-    }
-
-    fn record(&self, at: usize) -> Option<Record<'_>> {
-        postcard::from_bytes(self.frame(at)?.1).ok()
+    fn record(&self, place: &Range<usize>) -> Option<Record<'_>> {
+        postcard::from_bytes(&self.bytes[place.clone()]).ok()
     }
 
     pub fn decree(&self, decree: u64) -> Option<Record<'_>> {
         let place = usize::try_from(decree.checked_sub(self.first)?).ok()?;
-        self.record(*self.decrees.get(place)?)
+        self.record(self.decrees.get(place)?)
     }
 
     /// The oldest certificate from this decree on.
     pub fn certificate(&self, from: u64) -> Option<&[u8]> {
         self.certificates
             .iter()
-            .find_map(|at| match self.record(*at)? {
+            .find_map(|place| match self.record(place)? {
                 Record::Certificate { decree, bytes } if decree >= from => Some(bytes),
                 _ => None,
             })

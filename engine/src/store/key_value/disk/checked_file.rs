@@ -19,12 +19,12 @@ use redb::StorageBackend;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::disk::aside::{aside_name, naming, set_aside};
+use crate::disk::file_system::replace;
 use crate::disk::folder::{File, Folder};
 use crate::disk::lock;
 
 pub const DATABASE_FILE: &str = "key-value.redb";
 pub(super) const SUMS_FILE: &str = "key-value.sums";
-const NEXT_SUMS_FILE: &str = "key-value.sums.next";
 
 /// The length of a block. Database pages are one or more whole blocks. Bytes.
 const BLOCK_BYTES: usize = 4096;
@@ -113,11 +113,7 @@ impl CheckedFile {
     fn sync_in(&self, folder: &dyn Folder) -> io::Result<()> {
         let bytes = self.encode_sums()?;
         self.file.sync()?;
-        folder.remove_if_present(NEXT_SUMS_FILE)?;
-        let next = folder.create(NEXT_SUMS_FILE)?;
-        next.write_at(&bytes, 0).and_then(|()| next.sync())?;
-        folder.rename(NEXT_SUMS_FILE, SUMS_FILE)?;
-        folder.sync()
+        replace(folder, SUMS_FILE, &bytes)
     }
 
     fn encode_sums(&self) -> io::Result<Vec<u8>> {
