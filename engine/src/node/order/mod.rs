@@ -30,7 +30,7 @@ use twostep_net::queue;
 use self::keeper::Keeper;
 pub(crate) use self::opening::has_requests_after;
 use self::opening::{Found, ORDER_FOLDER};
-pub(crate) use self::port::{ClientLinks, OrderPort};
+pub(crate) use self::port::OrderPort;
 use self::retention::Retention;
 use self::server::Server;
 pub(crate) use self::shared::KeptOrder;

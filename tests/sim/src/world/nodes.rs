@@ -20,9 +20,9 @@ use crate::trace::TraceEvent;
 
 impl<'f> World<'f> {
     pub(super) fn schedule_tick(&mut self, node: NodeId, at: Time) {
-        let tick_at = &mut self.nodes[node].tick_at;
-        if tick_at.is_none_or(|tick_at| at < tick_at) {
-            *tick_at = Some(at);
+        let own = &mut self.nodes[node];
+        if own.is_up && own.tick_at.is_none_or(|tick_at| at < tick_at) {
+            own.tick_at = Some(at);
             self.schedule(node, at, NodeEvent::Tick);
         }
     }
@@ -160,9 +160,7 @@ impl<'f> World<'f> {
         call: impl FnOnce(&mut Host, &mut Watcher<'_, 'f>),
     ) -> Result<(), Finding> {
         self.call(node, call)?;
-        if self.nodes[node].is_up {
-            self.schedule_tick(node, self.turn_ends(node));
-        }
+        self.schedule_tick(node, self.turn_ends(node));
         Ok(())
     }
 
