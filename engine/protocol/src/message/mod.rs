@@ -32,7 +32,7 @@
 //! | `NewRegency` | leader(r) | acceptors | the signatures inside | until the `Status` of the acceptor shows the plan |
 //! | `Endorse` | acceptor, in mode L | acceptors | signature | until the `Status` of an acceptor shows the plan |
 //! | `Endorsed` | acceptor, in mode L | acceptor that lacks the plan | the signatures inside | for each `Status` without the plan |
-//! | `AskProposal` | acceptor that lacks a bound proposal, in mode L | leader | link MAC | after T0/4 in which none came |
+//! | `AskProposal` | acceptor that lacks a bound proposal, in mode L; proposer that knows of an open vote | leader | link MAC | after T0/4 in which none came; at each interval |
 //! | `Dispute` | leader(r), in mode L | the acceptor that can settle it | the signatures inside | while the verdict is missing, every T0 |
 //! | `Verdict` | acceptor, in mode L | leader(r) | signature | for each `Dispute` |
 //! | `Denied` | acceptor | proposer | the proof inside | for every outdated message, at most four times per interval |
@@ -257,7 +257,8 @@ pub enum Message<'a> {
     Endorse(Signed<Endorsement>),
     /// What f+1 acceptors endorsed.
     Endorsed(Box<EndorsedPlan>),
-    /// An acceptor lacks the proposal for a decree that the plan of its regency binds.
+    /// An acceptor lacks the proposal for a decree that the plan of its regency binds. Or a proposer
+    /// knows of an open vote for the decree.
     AskProposal {
         decree: Decree,
         holds_body: bool,

@@ -217,6 +217,7 @@ impl SubProtocols {
             Message::Endorse(signed) => change.on_endorse(from, signed, ordering, turn),
             Message::Endorsed(plan) => change.on_endorsed(*plan, ordering, turn),
             Message::AskProposal { decree, holds_body } => {
+                change.on_wanted(decree, ordering, turn.member);
                 ordering.on_ask_proposal(from, decree, holds_body, turn);
                 Ok(())
             }
@@ -510,7 +511,6 @@ fn may_send(node: NodeId, message: &Message<'_>, member: &Member) -> bool {
         | Message::Lease { .. }
         | Message::Endorse(_)
         | Message::Endorsed(_)
-        | Message::AskProposal { .. }
         | Message::Verdict(_) => member.acceptors().contains(node),
         Message::Ack { .. }
         | Message::AskSnapshot { .. }
@@ -520,6 +520,7 @@ fn may_send(node: NodeId, message: &Message<'_>, member: &Member) -> bool {
         | Message::SeenVotes(_)
         | Message::Settled { .. }
         | Message::SnapshotCertificate(_) => member.learners().contains(node),
+        Message::AskProposal { .. } => member.acceptors().union(member.proposers()).contains(node),
         Message::NewRegency(shown) => may_show(node, shown.regency, member),
         _ => true,
     }

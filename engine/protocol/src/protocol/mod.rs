@@ -534,7 +534,8 @@ impl SubProtocols {
         let lagging = self.ordering.fill_for_laggards(turn);
         let goal = self.ordering.goal(turn.member);
         let dated = self.ordering.fill_for_time(turn);
-        let wanted = [rejoining, handing, lagging, goal, dated];
+        let open = self.regency_change.fill_for_open_votes();
+        let wanted = [rejoining, handing, lagging, goal, dated, open];
         if let Some(up_to) = wanted.into_iter().flatten().max() {
             self.ordering.fill(up_to, turn);
         }
@@ -559,6 +560,8 @@ impl SubProtocols {
         self.transfer.snapshots.drop_old(ordering, turn);
         turn.send(turn.member.others(), &Message::Status(status));
         ordering.repeat_for_laggards(turn);
+        self.regency_change.watch_open_votes(ordering, turn);
+        turn.agenda.propose = true;
         let number = self.round_trips.ping(turn.now);
         turn.send(turn.member.others(), &Message::Ping { number });
         if turn.outbox.is_writable()

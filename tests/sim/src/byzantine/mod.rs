@@ -38,6 +38,8 @@
 //! | `false-endorser` | acceptor | endorses invented plans, also in the names of others | f+1 verified endorsements (lean.md) |
 //! | `verdict-forger` | acceptor | causes disputes, and makes or changes their verdicts | only the referee's signature counts (lean.md) |
 //! | `birth-forger` | any | shows nodes and clients epochs that no admin asked for | the certificate names the successor (9) |
+//! | `gap-leaver`, `lone-gap-leaver` | proposer | keeps a NOOP at the end of the window, at all acceptors or at one | open votes are work that waits (4) |
+//! | `vote-claimer` | acceptor | names a vote that it never cast to all but the leader | proposers ask the leader for the decree (4) |
 //! | `promise-liar` | any | tells a node without its disk too little or too much of the past | proofs; f+1 answers (5.5) |
 
 pub mod bad_signature;
@@ -46,6 +48,7 @@ pub mod collusion;
 pub mod electing;
 pub mod endorsing;
 pub mod favouring;
+mod gaps;
 pub mod greedy;
 pub mod keeping;
 pub mod leading;
@@ -72,6 +75,7 @@ use self::electing::{
 };
 use self::endorsing::{FalseEndorser, VerdictForger};
 use self::favouring::Favourer;
+use self::gaps::{GapLeaver, VoteClaimer};
 use self::keeping::LeadKeeper;
 use self::leading::{Backdater, Censor, Equivocator, Poisoner, Slow, Stale, TagSpoiler};
 use self::learning::{BackdatingLearner, LyingLearner, SnapshotLiar};
@@ -149,6 +153,13 @@ pub const RARE_STRATEGIES: [Entry; 6] = [
     entry("promise-liar", any, make::<PromiseLiar>),
 ];
 
+/// Liars that stay within what the others check. Only the simulator plays them, each one alone.
+pub(crate) const CUNNING: &[Entry] = &[
+    entry("gap-leaver", proposer, make::<GapLeaver<false>>),
+    entry("lone-gap-leaver", proposer, make::<GapLeaver<true>>),
+    entry("vote-claimer", acceptor, make::<VoteClaimer>),
+];
+
 /// No seed draws this one: only [`crate::mutants`] have a replica that can receive what it sends.
 const REPEATED_SIGNER: Entry = entry("repeated-signer", proposer, make::<RepeatedSigner>);
 /// Nor this one: only there do clients believe it.
@@ -197,6 +208,7 @@ pub fn by_name(name: &str) -> Option<&'static Entry> {
         .iter()
         .chain(&SCHEMES)
         .chain(&RARE_STRATEGIES)
+        .chain(CUNNING)
         .chain([&REPEATED_SIGNER, &BACKDATER]);
     entries.find(|entry| entry.name == name)
 }

@@ -8,7 +8,7 @@ use twostep_crypto::{Digest, Identity, Scope, Signable, Signed};
 use twostep_engine::configuration::Configuration;
 use twostep_engine::machine::{Asker, Effects, Event, Input, Machine, To};
 use twostep_engine::message::batch::{Authenticator, Batch, Bundle, Malformed, TAG_BYTES};
-use twostep_engine::message::{Message, Seal, wire};
+use twostep_engine::message::{Message, Seal, Status, wire};
 use twostep_engine::protocol::ordering::vote::Vote;
 use twostep_engine::protocol::seals::SealKeys;
 use twostep_engine::protocol::{Replica, Setup};
@@ -203,6 +203,18 @@ impl LocalNode {
     }
 }
 
+/// A message that a strategy gives its replica later, or in place of another one.
+pub(super) enum Delayed {
+    Submit { retry: bool, bundle: Vec<u8> },
+    Status(Status),
+}
+
+/// Ascending by the time of delivery.
+type Inbox = VecDeque<(Time, Party, Delayed)>;
+
+/// The most delayed messages. Further ones are lost.
+const INBOX_MAX: usize = 4096;
+
 /// What a strategy can do while its node handles an input.
 pub struct Context<'a> {
     pub now: Time,
@@ -210,10 +222,19 @@ pub struct Context<'a> {
     pub random: &'a mut Random,
     pub collusion: &'a mut Collusion,
     strategy: &'static str,
+    inbox: &'a mut Inbox,
     fx: &'a mut dyn Effects,
 }
 
 impl Context<'_> {
+    /// The replica gets this message at its first tick from `at` on. No strategy sees it.
+    pub(super) fn deliver_at(&mut self, at: Time, from: Party, message: Delayed) {
+        if self.inbox.len() < INBOX_MAX {
+            let place = self.inbox.partition_point(|(due, ..)| *due <= at);
+            self.inbox.insert(place, (at, from, message));
+        }
+    }
+
     /// Sends a message that a correct node could send as well.
     pub fn send(&mut self, to: NodeSet, message: &Message<'_>) {
         let to = to.minus(NodeSet::one(self.node.me));
@@ -287,6 +308,7 @@ pub struct ByzantineReplica {
     pub(super) node: LocalNode,
     random: Random,
     strategies: Strategies,
+    inbox: Inbox,
     pub(super) collusion: Arc<Mutex<Collusion>>,
 }
 
@@ -330,6 +352,7 @@ impl ByzantineReplica {
             node,
             random,
             strategies: Strategies::new(),
+            inbox: Inbox::new(),
             collusion,
         }
     }
@@ -339,6 +362,7 @@ impl ByzantineReplica {
         let report = self.inner.report();
         (self.node.regency, self.node.low) = (report.regency, report.low);
         self.strategies = strategies;
+        self.inbox.clear();
     }
 
     pub fn plays(&self) -> Vec<&'static str> {
@@ -364,6 +388,7 @@ impl Machine for ByzantineReplica {
                 .lock()
                 .unwrap_or_else(PoisonError::into_inner),
             strategies: &mut self.strategies,
+            inbox: &mut self.inbox,
             outer: fx,
         };
         let mut passes = true;
@@ -380,6 +405,17 @@ impl Machine for ByzantineReplica {
                     strategy.tick(ctx);
                     false
                 });
+                while let Some((_, from, due)) = hooks.inbox.pop_front_if(|(at, ..)| *at <= now) {
+                    let message = match &due {
+                        Delayed::Submit { retry, bundle } => Message::Submit {
+                            retry: *retry,
+                            bundle,
+                        },
+                        Delayed::Status(status) => Message::Status(*status),
+                    };
+                    let input = Input::Message { from, message };
+                    self.inner.step(now, input, hooks);
+                }
             }
             _ => {}
         }
@@ -392,6 +428,7 @@ impl Machine for ByzantineReplica {
         let strategies = self.strategies.iter();
         strategies
             .map(|(_, strategy)| strategy.deadline())
+            .chain([self.inbox.front().map(|(at, ..)| *at)])
             .fold(self.inner.deadline(), earlier)
     }
 }
@@ -403,6 +440,7 @@ struct Hooks<'a> {
     random: &'a mut Random,
     collusion: &'a mut Collusion,
     strategies: &'a mut Strategies,
+    inbox: &'a mut Inbox,
     outer: &'a mut dyn Effects,
 }
 
@@ -416,6 +454,7 @@ impl Hooks<'_> {
                 random: self.random,
                 collusion: self.collusion,
                 strategy: name,
+                inbox: self.inbox,
                 fx: self.outer,
             };
             hook(&mut **strategy, ctx)

@@ -10,7 +10,7 @@ use super::{
 };
 use crate::byzantine::clients::{ByzantineClient, CLIENT_STRATEGIES, client_by_name};
 use crate::byzantine::nodes::ByzantineNode;
-use crate::byzantine::{STRATEGIES, by_name};
+use crate::byzantine::{CUNNING, STRATEGIES, by_name};
 use crate::random::Random;
 use crate::topology::{Topology, node_id};
 
@@ -59,7 +59,25 @@ pub(super) fn draw(
     scenario.byzantine_nodes =
         byzantine_nodes(random, constraints, scenario.topology, crashed, strategy);
     scenario.byzantine_clients = byzantine_clients(seed, scenario.clients.count, strategy);
+    if strategy.is_none() {
+        make_cunning(&mut scenario, &mut Random::fork(seed, "cunning"));
+    }
     scenario
+}
+
+/// In some seeds each liar plays one cunning strategy alone. Any other lie would cost it the lead.
+fn make_cunning(scenario: &mut Scenario, random: &mut Random) {
+    if !random.chance(150) {
+        return;
+    }
+    let roles = scenario.roles();
+    for liar in &mut scenario.byzantine_nodes {
+        let roles = &roles[usize::from(liar.node.0)];
+        let fitting: Vec<_> = CUNNING.iter().filter(|entry| (entry.fits)(roles)).collect();
+        if !fitting.is_empty() {
+            liar.strategies = vec![random.pick(&fitting).name];
+        }
+    }
 }
 
 /// In half of the seeds one or two leaders in a row are cut off or slow, long enough to be

@@ -42,6 +42,8 @@ pub struct Acceptor {
     votes: Window<Option<OpenVote>>,
     /// The highest decree for which it ever voted.
     highest: Decree,
+    /// The highest regency in which it holds a vote, and its highest decree there.
+    newest: (Regency, Decree),
     /// When the first vote is due for retransmission.
     resend: Earliest,
 }
@@ -83,6 +85,7 @@ impl Acceptor {
             endorsed: None,
             votes: Window::empty(low, window),
             highest: low,
+            newest: (Regency(0), Decree::NONE),
             resend: Earliest::default(),
         };
         for proposal in votes {
@@ -134,6 +137,7 @@ impl Acceptor {
     /// Casts a vote that [`Acceptor::judge`] allowed. The caller stores it, then sends it.
     pub fn vote(&mut self, proposal: Proposal) {
         self.has_voted(proposal.decree);
+        self.newest = self.newest.max((proposal.regency, proposal.decree));
         let slot = self.votes.get_mut(proposal.decree);
         *slot.expect("judged before: the decree is open") = Some(OpenVote {
             proposal,
@@ -150,6 +154,11 @@ impl Acceptor {
     /// The highest decree for which it ever voted.
     pub fn highest(&self) -> Decree {
         self.highest
+    }
+
+    /// The highest decree for which it voted in this regency, unless it has voted in a later one.
+    pub(crate) fn highest_in(&self, regency: Regency) -> Option<Decree> {
+        (self.newest.0 == regency).then_some(self.newest.1)
     }
 
     /// Notes that the node sent the vote for the first time. Does nothing if a newer vote has

@@ -182,6 +182,13 @@ impl Ordering {
         }
     }
 
+    /// The present leader has proposed this decree, and this node has voted for it.
+    pub fn highest_vote_in_regency(&self) -> Decree {
+        let acceptor = self.acceptor.as_ref();
+        let highest = acceptor.and_then(|acceptor| acceptor.highest_in(self.regency));
+        highest.unwrap_or_default()
+    }
+
     pub fn learned(&self) -> Decree {
         self.learner.as_ref().map_or(Decree::NONE, Learner::learned)
     }

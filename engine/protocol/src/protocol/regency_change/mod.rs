@@ -14,6 +14,7 @@
 //! | file | what |
 //! |---|---|
 //! | [`pacemaker`], `suspicion` | when a proposer suspects its leader, and how votes become a proof |
+//! | `open_votes` | the votes that a leader must not leave undecided |
 //! | `hand_over` | a leader lets another proposer lead |
 //! | [`waiting_requests`], `retries` | the requests that a leader must not ignore |
 //! | this one | how a node enters a regency: its promise and its report |
@@ -29,6 +30,7 @@ mod lacking_retries;
 mod leading;
 pub mod lease;
 pub mod new_leader;
+mod open_votes;
 pub mod pacemaker;
 mod relay_counts;
 mod retries;

@@ -5,7 +5,7 @@
 //! | the timer fires with work waiting | suspect |
 //! | a waiting request is overdue | suspect |
 //! | the leader has held back the agreed time for T (`agreed_time`) | suspect |
-//! | the leader says that it lost its disk | the timer runs as if work were waiting |
+//! | the leader says that it lost its disk, or a vote stays open (`open_votes`) | the timer runs as if work were waiting |
 //! | a client does not sign a bundle that f+1 acceptors cannot verify ([`auth_failures`](crate::protocol::client_auth::auth_failures)) | the leader suspects itself |
 //! | the leader proposes two values for one decree | suspect at once |
 //! | suspect | make a signed vote, store it, then send it, and retransmit it until the regency is entered |
@@ -29,6 +29,7 @@ use crate::protocol::ordering::Ordering;
 use crate::protocol::outbox::PendingSend;
 use crate::protocol::regency_change::RegencyChange;
 use crate::protocol::regency_change::lacking_retries::LackingRetries;
+use crate::protocol::regency_change::open_votes::OpenVotes;
 use crate::protocol::regency_change::pacemaker::{Pacemaker, RegencyVotes};
 use crate::protocol::regency_change::relay_counts::RelayCounts;
 use crate::protocol::regency_change::unordered_retries::UnorderedRetries;
@@ -62,6 +63,7 @@ pub(crate) struct Suspicion {
     pub(super) relay_counts: RelayCounts,
     pub(super) lacking: LackingRetries,
     pub(super) unordered: UnorderedRetries,
+    pub(super) open_votes: OpenVotes,
     /// Since when the leader holds back the agreed time.
     late_since: Option<Time>,
     /// The last turn, if a slow execution was under way in it.
@@ -94,6 +96,7 @@ impl Suspicion {
             relay_counts: RelayCounts::default(),
             lacking: LackingRetries::default(),
             unordered: UnorderedRetries::default(),
+            open_votes: OpenVotes::default(),
             late_since: None,
             executed_at: None,
             timeout: member.t0(),
@@ -118,7 +121,7 @@ impl Suspicion {
 
     /// How long a request may wait at a leader that serves nobody. Not less if the nodes are near each
     /// other: on full links a request waits for those before it, not for messages.
-    fn request_patience(&self) -> Duration {
+    pub(super) fn request_patience(&self) -> Duration {
         (self.pacemaker.timeout() * 4).max(self.request_patience_min)
     }
 
@@ -144,6 +147,7 @@ impl Suspicion {
         }
         self.inherited = self.progress;
         self.unordered.clear();
+        self.open_votes = OpenVotes::default();
     }
 
     pub(super) fn deadline(&self, current: Regency) -> Option<Time> {
@@ -204,7 +208,8 @@ impl RegencyChange {
         // without its disk: it recovers only if another leader fills the idle order.
         let lacks = common < progress;
         let wakes = ordering.agreed_time.keeps_waiting(now, member);
-        let owed = ordering.keeps_waiting(turn) || auth.waits() || abstains || wakes;
+        let open = suspicion.open_votes.keep_waiting(common);
+        let owed = ordering.keeps_waiting(turn) || auth.waits() || abstains || wakes || open;
         let waits = !suspicion.waiting.is_empty() || lacks || owed;
         // The leader waits for its own execution, which is about as slow.
         let executes = ordering.execution.pace.is_busy(member.t0(), now);
