@@ -8,6 +8,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context, Result};
 use clap::Args;
+use twostep_engine::node::program::start_log;
 use twostep_engine::{Client, Cursor, Decree, OrderedOperation, StreamStart, proof};
 
 use crate::connection::Connection;
@@ -49,11 +50,13 @@ fn start(text: &str) -> Result<Start, &'static str> {
 
 /// Runs until a signal, or until the reader has ended.
 pub fn run(args: &FollowArgs, connection: &Connection) -> Result<ExitCode> {
-    connection.with_client(async |client| match &args.proof {
+    let (log, _) = start_log("warn")?;
+    let ended = connection.with_client(async |client| match &args.proof {
         Some(path) => prove(args, (client, connection), path).await,
         None => print(args, client).await,
-    })?;
-    Ok(ExitCode::SUCCESS)
+    });
+    log.flush();
+    ended.map(|()| ExitCode::SUCCESS)
 }
 
 async fn print(args: &FollowArgs, client: &Client) -> Result<()> {

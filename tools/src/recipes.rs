@@ -1,7 +1,9 @@
 //! `twostep lock`, `elect`, `barrier` and `watch`.
 
+use std::cell::Cell;
 use std::ffi::OsString;
 use std::num::NonZeroUsize;
+use std::pin::pin;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
@@ -17,10 +19,12 @@ use crate::guarded::Ending;
 use crate::output::{json_of, print_while_read};
 
 const RETRY_EVERY: Duration = Duration::from_millis(500);
-/// A dropped ticket is released in the background.
+/// A dropped ticket is released in the background, in this time and one round trip for a session.
 const RELEASE_WITHIN: Duration = Duration::from_millis(300);
 /// After `--wait`, the cluster has this long for its last answer.
 const LAST_ANSWER_WITHIN: Duration = Duration::from_secs(2);
+/// It also has this many round trips: for a session, a lease, a ticket, a look, and the release.
+const LOCK_ROUND_TRIPS: u32 = 5;
 
 #[derive(Subcommand)]
 pub enum Recipe {
@@ -130,12 +134,13 @@ pub fn run(recipe: &Recipe) -> Result<ExitCode> {
             wait,
             connection,
         } => connection.with_store(async |store| {
+            let round_trip = Cell::new(Duration::ZERO);
             let opened = async {
-                await_first_answer(store, connection).await?;
+                round_trip.set(await_first_answer(store, connection).await?);
                 outlast(async || store.barrier(name, *parties, *ttl).await).await
             };
             let Ok(opened) = timeout(wait.unwrap_or(Duration::MAX), opened).await else {
-                sleep(RELEASE_WITHIN).await;
+                sleep(RELEASE_WITHIN + round_trip.get()).await;
                 bail!(Failure(
                     Status::Busy,
                     format!("fewer than {parties} have come")
@@ -155,10 +160,15 @@ pub fn run(recipe: &Recipe) -> Result<ExitCode> {
 }
 
 /// Fails unless the cluster answers a read within `--timeout`. Only then does a command outlast outages.
-async fn await_first_answer(store: &Store, connection: &Connection) -> Result<()> {
-    let answered = outlast(async || match store.get(b"locks/").await {
-        Ok(_) | Err(RecipeError::Refused(_)) => Ok(()),
-        Err(error) => Err(error),
+/// Returns the round trip of that read.
+async fn await_first_answer(store: &Store, connection: &Connection) -> Result<Duration> {
+    let answered = outlast(async || {
+        let asked = Instant::now();
+        match store.get(b"locks/").await {
+            // A read that takes longer has waited for an outage to end.
+            Ok(_) | Err(RecipeError::Refused(_)) => Ok(asked.elapsed().min(LAST_ANSWER_WITHIN)),
+            Err(error) => Err(error),
+        }
     });
     let what =
         "the cluster has not answered within --timeout; `twostep status` says what is missing";
@@ -214,14 +224,21 @@ async fn hold(
     let patience = held
         .wait
         .map_or(Duration::MAX, |wait| wait + LAST_ANSWER_WITHIN);
+    let round_trip = Cell::new(Duration::ZERO);
     let acquired = async {
-        await_first_answer(store, connection).await?;
-        outlast(acquire).await
+        let mut acquired = pin!(async {
+            round_trip.set(await_first_answer(store, connection).await?);
+            outlast(acquire).await
+        });
+        match timeout(patience, &mut acquired).await {
+            Err(_) => timeout(round_trip.get() * LOCK_ROUND_TRIPS, acquired).await,
+            in_time => in_time,
+        }
     };
-    let lock = match ending.or(timeout(patience, acquired)).await {
+    let lock = match ending.or(acquired).await {
         Some(Ok(acquired)) => acquired?.ok_or_else(|| still_held(held))?,
         ended => {
-            sleep(RELEASE_WITHIN).await;
+            sleep(RELEASE_WITHIN + round_trip.get()).await;
             ensure!(
                 ended.is_none(),
                 Failure(

@@ -24,6 +24,7 @@ use twostep_net::queue;
 
 use super::epochs::Cluster;
 use super::order_questions::OrderQuestion;
+use super::order_timeout::OrderTimeout;
 use super::service::{
     AdminError, Answer, Call, CallError, CallKind, ClientOptions, Command, Committed, ConnectError,
     Read, ReadError, SessionError, serve,
@@ -42,6 +43,7 @@ pub struct Client {
     thread: Option<JoinHandle<()>>,
     /// The session for questions that the cluster has to order.
     reader: Mutex<Option<Arc<Session>>>,
+    pub(super) order_timeout: OrderTimeout,
 }
 
 /// An open session. The cluster executes each of its calls exactly once, in the order in which
@@ -81,6 +83,7 @@ impl Client {
             clusters,
             thread: Some(thread),
             reader: Mutex::new(None),
+            order_timeout: OrderTimeout::new(),
         })
     }
 

@@ -6,6 +6,7 @@ use super::cursor::Cursor;
 use super::facade::Client;
 use super::follow_error::FollowError;
 use super::learners::POLL_EVERY;
+use super::long_wait::LongWait;
 use super::page_follower::{PageFollower, newest};
 use super::reads::Freshness;
 use super::timer;
@@ -59,10 +60,11 @@ pub struct Follower<'a> {
     first: Vec<ExecutedDecree>,
     /// Whether it should pause before it asks again.
     is_current: bool,
+    wait: LongWait,
 }
 
 impl Client {
-    /// Follows the order. This waits while too few learners answer.
+    /// Follows the order. This waits while too few learners answer, and logs a warning after 5 s.
     ///
     /// # Errors
     /// [`FollowError`].
@@ -85,6 +87,7 @@ impl Client {
             after: None,
             first: Vec::new(),
             is_current: false,
+            wait: LongWait::default(),
         };
         if !has_pages {
             follower.first = follower.read_once().await?;
@@ -182,6 +185,7 @@ impl Follower<'_> {
         loop {
             match self.reader.read(self.client, !self.seeks_oldest).await {
                 Ok(decrees) => {
+                    self.wait.on_read(&self.reader, !decrees.is_empty());
                     self.seeks_oldest &= decrees.is_empty();
                     self.is_current = decrees.is_empty() || !self.reader.is_behind();
                     return Ok(decrees);

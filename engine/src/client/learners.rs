@@ -7,13 +7,12 @@ use super::facade::Client;
 use super::timer;
 use crate::configuration::Configuration;
 use crate::order::Learners;
-use crate::order::messages::{Answer, Question};
+use crate::order::messages::{Answer, Question, Topic};
 use crate::order::reader::Reader;
 use crate::types::NodeId;
 
 /// The pause before a follower asks again.
 pub(super) const POLL_EVERY: Duration = Duration::from_millis(20);
-const ANSWERED_WITHIN: Duration = Duration::from_secs(3);
 
 impl Learners for Client {
     fn view(&self) -> (Arc<Configuration>, NodeId) {
@@ -22,7 +21,12 @@ impl Learners for Client {
 
     async fn ask(&self, node: NodeId, question: Question) -> Option<Answer> {
         let answer = self.ask_about_order(node, question.to_bytes(0));
-        timer::within(ANSWERED_WITHIN, answer).await.flatten()
+        // These go to all learners, and nobody waits for the slowest. So a liar cannot stretch the time-out.
+        let is_measured = matches!(
+            question.topic,
+            Topic::Digests | Topic::Certificate | Topic::Snapshot
+        );
+        self.order_timeout.wait_for(answer, is_measured).await
     }
 
     async fn pause(&self) {

@@ -3,6 +3,7 @@
 use super::facade::Client;
 use super::follow_error::FollowError;
 use super::learners::POLL_EVERY;
+use super::long_wait::LongWait;
 use super::reads::Freshness;
 use super::timer;
 use crate::execution::stream::{OrderedOperation, Page, PageQuestion, Position, take_operations};
@@ -90,11 +91,14 @@ async fn ask(
     question: &PageQuestion,
     freshness: Freshness,
 ) -> Result<(Decree, Option<Page>), FollowError> {
+    let mut wait = LongWait::default();
     loop {
         if let Some(answer) = client.try_read(question.to_bytes(), freshness).await? {
+            wait.on_success();
             let page = postcard::from_bytes(&answer.reply).map_err(|_| FollowError::Unsupported)?;
             return Ok((answer.decree, page));
         }
+        wait.on_failure(format_args!("the newest state of the order"));
         timer::sleep(POLL_EVERY).await;
     }
 }

@@ -12,6 +12,8 @@
 //! | the *highest* of them is the next floor | nobody knows which of the replies is from a correct learner, and so from which state. No later read shows an older one |
 //! | a read of the newest state has the `frontier`-th smallest frontier of all acceptors as its floor, at least | this many frontiers never hide a decided decree ([`Quorums::frontier`](crate::quorum::Quorums)) |
 
+use std::ops::Range;
+
 use crate::types::{Decree, NodeId, NodeSet, Time};
 
 /// How new the state must be that answers a read.
@@ -52,11 +54,14 @@ pub(super) struct Read {
     pub(super) fresh: bool,
     /// The client has seen this decree.
     pub(super) floor: Decree,
+    pub(super) begun: Time,
     /// When the client waits no longer.
     pub(super) due: Time,
     /// The learners that got the question, and those that got it a second time.
     pub(super) asked: NodeSet,
-    asked_again: NodeSet,
+    pub(super) asked_again: NodeSet,
+    /// The acceptors that got `AskFrontier`.
+    pub(super) asked_for_frontier: NodeSet,
     /// At most one of each learner.
     answers: Vec<Answer>,
     /// Ascending, one of each acceptor.
@@ -72,15 +77,23 @@ struct Answer {
 }
 
 impl Read {
-    pub(super) fn new(token: u64, question: &[u8], fresh: bool, floor: Decree, due: Time) -> Read {
+    pub(super) fn new(
+        token: u64,
+        question: &[u8],
+        fresh: bool,
+        floor: Decree,
+        wait: Range<Time>,
+    ) -> Read {
         Read {
             token,
             question: question.to_vec(),
             fresh,
             floor,
-            due,
+            begun: wait.start,
+            due: wait.end,
             asked: NodeSet::EMPTY,
             asked_again: NodeSet::EMPTY,
+            asked_for_frontier: NodeSet::EMPTY,
             answers: Vec::new(),
             frontiers: Vec::new(),
             told_frontier: NodeSet::EMPTY,
@@ -155,7 +168,7 @@ mod tests {
 
     /// A read whose answers are from learners 0, 1, …
     fn read(fresh: bool, answers: &[(u64, &[u8])]) -> Read {
-        let mut read = Read::new(0, b"?", fresh, Decree(4), Time(0));
+        let mut read = Read::new(0, b"?", fresh, Decree(4), Time(0)..Time(1));
         for (from, (decree, reply)) in (0..).map(NodeId).zip(answers) {
             read.on_answer(from, Decree(*decree), Some(reply));
         }

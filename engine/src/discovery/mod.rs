@@ -26,6 +26,7 @@ mod tests;
 
 use std::collections::BTreeMap;
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
@@ -36,12 +37,18 @@ pub use self::announcement::{Announcement, SignedAnnouncement};
 pub use self::pages::News;
 pub use self::reachability::Reachability;
 use crate::configuration::Configuration;
+use crate::platform;
+use crate::timing::round_trip::RetryTime;
 use crate::types::{NodeId, Time};
 
 const PAUSE_MIN: Duration = Duration::from_millis(250);
 const PAUSE_MAX: Duration = Duration::from_secs(4);
 
-type Answer = (Address, io::Result<News>);
+/// The longest wait for a page. A node closes the connection of a reader before that.
+const PATIENCE_MAX: Duration = Duration::from_secs(6);
+
+/// Who was asked, the time from question to answer, and the answer.
+type Answer = (Address, Range<Time>, io::Result<News>);
 
 /// Where the nodes of the present epoch are, and the search for those that are missing.
 pub(crate) struct Discovery {
@@ -60,6 +67,7 @@ pub(crate) struct Discovery {
     /// When to ask next. None while nobody is missing.
     due: Option<Time>,
     pause: Duration,
+    page_timeout: RetryTime,
 }
 
 impl Discovery {
@@ -82,6 +90,7 @@ impl Discovery {
             answers: channel(),
             due: None,
             pause: PAUSE_MIN,
+            page_timeout: RetryTime::new(pages::PATIENCE, pages::PATIENCE, PATIENCE_MAX),
         }
     }
 
@@ -138,7 +147,9 @@ impl Discovery {
                 .map(|(_, address)| address)
                 .chain(self.last_birth_source.clone())
                 .collect();
-            addresses.into_iter().for_each(|address| self.ask(address));
+            addresses
+                .into_iter()
+                .for_each(|address| self.ask(address, now));
         }
     }
 
@@ -157,10 +168,11 @@ impl Discovery {
     /// The next answer. Its births begin with the end of the present epoch.
     pub fn next_news(&mut self) -> Option<News> {
         while !self.asked.is_empty() {
-            let (address, answer) = self.answers.1.try_recv().ok()?;
+            let (address, took, answer) = self.answers.1.try_recv().ok()?;
             self.asked.retain(|asked| *asked != address);
             match answer {
                 Ok(mut news) => {
+                    self.page_timeout.answered(took.end.since(took.start));
                     news.births
                         .retain(|birth| birth.epoch >= self.configuration.epoch());
                     if !news.births.is_empty() {
@@ -168,13 +180,23 @@ impl Discovery {
                     }
                     return Some(news);
                 }
+                Err(error) if error.kind() == io::ErrorKind::TimedOut => {
+                    let before = self.page_timeout.timeouts();
+                    self.page_timeout.timed_out(took.start, took.end);
+                    if (before, self.page_timeout.timeouts()) == (1, 2) {
+                        tracing::warn!(
+                            "no node shows its pages in time; still looking for the cluster"
+                        );
+                    }
+                    tracing::debug!("no news from {address}: {error}");
+                }
                 Err(error) => tracing::debug!("no news from {address}: {error}"),
             }
         }
         None
     }
 
-    fn ask(&mut self, address: Address) {
+    fn ask(&mut self, address: Address, now: Time) {
         if self.asked.contains(&address) {
             return;
         }
@@ -184,11 +206,15 @@ impl Discovery {
             .unwrap_or_default();
         let (known, transport) = (Arc::clone(&self.configuration), self.transport);
         let (at, answers, waker) = (address.clone(), self.answers.0.clone(), self.waker.clone());
-        let started = crate::platform::spawn_thread("discovery", move || {
-            let page = |page| pages::read_page(&at, transport, page, &std::mem::take(&mut note));
+        let patience = self.page_timeout.wait();
+        let started = platform::spawn_thread("discovery", move || {
+            let asked = platform::now();
+            let page = |page| {
+                pages::read_page_within(&at, transport, page, &std::mem::take(&mut note), patience)
+            };
             let news = News::read(&known, page);
             // The loop may have ended meanwhile.
-            let _ = answers.send((at, news));
+            let _ = answers.send((at, now..now + platform::since(asked), news));
             waker.wake();
         });
         // Without a thread, the next round tries again.

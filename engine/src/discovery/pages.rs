@@ -23,8 +23,8 @@ pub(crate) const NODE_PAGE: u32 = 1;
 /// The `Birth` that ends the first epoch. Those of later epochs follow.
 pub(crate) const FIRST_BIRTH_PAGE: u32 = 2;
 
-/// How long a node may take for one page.
-const PATIENCE: Duration = Duration::from_secs(3);
+/// How long a node may take for one page, at first.
+pub(super) const PATIENCE: Duration = Duration::from_secs(3);
 
 /// What a node knows in its present epoch.
 #[derive(Serialize, Deserialize)]
@@ -118,9 +118,19 @@ pub(crate) fn read_page(
     page: u32,
     note: &[u8],
 ) -> io::Result<Vec<u8>> {
+    read_page_within(address, transport, page, note, PATIENCE)
+}
+
+pub(super) fn read_page_within(
+    address: &Address,
+    transport: Transport,
+    page: u32,
+    note: &[u8],
+    patience: Duration,
+) -> io::Result<Vec<u8>> {
     let mut read = Err(io::ErrorKind::NotFound.into());
     for address in address.resolve()? {
-        read = read.or_else(|_| public_pages::read(address, transport, page, note, PATIENCE));
+        read = read.or_else(|_| public_pages::read(address, transport, page, note, patience));
     }
     read
 }

@@ -33,6 +33,7 @@ use twostep_protocol::__private::Rule;
 pub use self::error::MirrorError;
 pub use self::handle::{MirrorHandle, MirrorStatus};
 use self::saving::Saving;
+use crate::client::long_wait::LongWait;
 use crate::client::{Client, ConnectError, FollowError, SavedState};
 use crate::configuration::Configuration;
 use crate::disk::folder::DiskFolder;
@@ -184,9 +185,9 @@ impl<S: StateMachine> Mirror<S> {
             }
             .into());
         }
-        let mut reader = Client::reader(executed.0 + 1);
+        let (mut reader, mut wait) = (Client::reader(executed.0 + 1), LongWait::default());
         loop {
-            self.step(&client, &mut reader).await?;
+            self.step(&client, &mut reader, &mut wait).await?;
         }
     }
 
@@ -199,7 +200,12 @@ impl<S: StateMachine> Mirror<S> {
         }
     }
 
-    async fn step(&mut self, client: &Client, reader: &mut Reader) -> Result<(), MirrorError> {
+    async fn step(
+        &mut self,
+        client: &Client,
+        reader: &mut Reader,
+        wait: &mut LongWait,
+    ) -> Result<(), MirrorError> {
         let read = reader.read(client, true).await;
         self.handle.on_survey(reader.reached);
         let decrees = match read {
@@ -218,6 +224,7 @@ impl<S: StateMachine> Mirror<S> {
                 return Ok(());
             }
         };
+        wait.on_read(reader, !decrees.is_empty());
         if let Some(last) = decrees.last() {
             self.await_epoch(client, last.note.epoch).await?;
         }

@@ -100,6 +100,8 @@ pub struct Network {
     profile: LinkProfile,
     pub cuts: Vec<Cut>,
     pub slows: Vec<Slow>,
+    /// The place of a client, and how much longer its messages take in each direction.
+    pub(crate) distant: Option<(usize, Duration)>,
     uplinks: BTreeMap<End, Uplink>,
     random: Random,
 }
@@ -110,6 +112,7 @@ impl Network {
             profile,
             cuts: Vec::new(),
             slows: Vec::new(),
+            distant: None,
             uplinks: BTreeMap::new(),
             random,
         }
@@ -129,7 +132,7 @@ impl Network {
         let cut = full || self.is_cut(now, from, to);
         let lost = cut || self.random.chance(self.profile.loss_per_mille);
         let slow_ns = self.slow_ns(now, from);
-        let now = now + self.region_delay(from, to);
+        let now = now + self.region_delay(from, to) + self.distance(from, to);
         let first = (!lost).then(|| self.arrival(now));
         let doubled = !lost && self.random.chance(self.profile.double_per_mille);
         let second = doubled.then(|| self.arrival(now));
@@ -207,6 +210,13 @@ impl Network {
             regions::delay(from.place(), to.place())
         } else {
             Duration::ZERO
+        }
+    }
+
+    fn distance(&self, from: End, to: End) -> Duration {
+        match self.distant {
+            Some((place, distance)) if [from, to].contains(&End::Client(place)) => distance,
+            _ => Duration::ZERO,
         }
     }
 

@@ -146,6 +146,7 @@ pub fn run_byzantine(scenario: Scenario, seed: u64) -> SeedReport {
 
 pub fn run_scenario(scenario: Scenario, seed: u64, nodes: &dyn NodeFactory) -> SeedReport {
     let mut world = World::new(scenario, seed, nodes, false);
+    world.draw_distance(seed);
     let result = run_guarded(&mut world, &mut |_| Ok(()));
     report(&world, seed, result)
 }
@@ -174,6 +175,7 @@ pub fn trace_scenario(
 ) -> io::Result<SeedReport> {
     writeln!(out, "seed {seed}: {scenario:#?}")?;
     let mut world = World::new(scenario, seed, nodes, true);
+    world.draw_distance(seed);
     let mut write_lines = |world: &mut World<'_>| {
         let mut lines = world.take_lines().into_iter();
         lines.try_for_each(|line| writeln!(out, "{line}"))
@@ -445,6 +447,9 @@ fn run_phases(world: &mut World<'_>, on_step: OnStep<'_>) -> Result<Recovery, Fa
     world.compare_states()?;
     world.judge_calls()?;
     world.judge_store()?;
+    if !world.distant_follower_begins()? {
+        return Err(Failure::Stall("a distant follower never begins".to_owned()));
+    }
     Ok(recovery)
 }
 

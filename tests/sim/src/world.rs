@@ -12,6 +12,7 @@
 mod admin;
 mod clients;
 mod clocks;
+mod distant;
 mod epochs;
 mod faults;
 mod identities;

@@ -222,7 +222,7 @@ impl ClientCore {
             ),
             tentative: TentativeAnswers::new(&configuration),
             counts_votes: false,
-            reads: Reads::new(mix(seed)),
+            reads: Reads::new(mix(seed), &tuning),
             retry_time: RetryTime::new(tuning.retry, tuning.retry, tuning.retry_max),
             counters: ClientCounters::default(),
             sender: Sender::new(configuration, identity, keys, client, &tuning),

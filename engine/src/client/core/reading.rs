@@ -3,23 +3,30 @@
 //! | event | the client |
 //! |---|---|
 //! | flush | sends a new question to all learners, or to one if a single answer is enough. For the newest state, it also asks the acceptors for their frontiers |
-//! | an answer from a state that turns out too old | asks that learner again, and names the decree |
+//! | a link comes up | asks that node, too |
+//! | an answer from a state that turns out too old | asks that learner again, and names the decree. The read gets one more round trip |
 //! | enough equal answers | ends the read |
-//! | all learners have answered, and too few equally; or the time of a first retry has passed | ends it as unanswered. The host lets the cluster order the question |
+//! | all learners have answered, and too few equally; or its time-out has passed | ends it as unanswered. The host lets the cluster order the question |
 //!
 //! A node of release 0.1 answers on all links of an identity. So each run of a client has its own
 //! range of numbers for its reads, and ignores the answers to other processes.
 //!
-//! protocol.md gives a read T0/4. A client does not know T0, so it waits as long as for a call.
+//! Reads have their own [`RetryTime`], because a follower makes no call that could measure the round
+//! trip. A read waits at least as long as a call, because a busy learner delays both.
 
 use std::collections::BTreeMap;
 
 use super::ClientCore;
 use crate::client::reads::{Freshness, Read, ReadOutcome};
-use crate::client::{CallRefused, ClientEffects};
+use crate::client::{CallRefused, ClientEffects, ClientTuning};
 use crate::message::Message;
 use crate::protocol::reads::QUERIES_MAX;
+use crate::timing::round_trip::RetryTime;
 use crate::types::{Decree, NodeId, NodeSet, Time};
+
+/// Before the first answer, a read waits this many times `retry`. The default then covers any two
+/// places on earth, also for a program that reads only once.
+const FIRST_WAIT_RETRIES: u32 = 4;
 
 #[derive(Debug)]
 pub(super) struct Reads {
@@ -30,17 +37,20 @@ pub(super) struct Reads {
     floor: Decree,
     /// Which learner to ask if one is enough.
     preferred: usize,
+    timeout: RetryTime,
 }
 
 impl Reads {
     /// The numbers begin at one of 2^62 places, which `random` chooses. All are above those of
     /// release 0.1, whose clients count from 1, and 2^62 reads fit above each.
-    pub(super) fn new(random: u64) -> Reads {
+    pub(super) fn new(random: u64, tuning: &ClientTuning) -> Reads {
+        let first = tuning.retry.saturating_mul(FIRST_WAIT_RETRIES);
         Reads {
             under_way: BTreeMap::new(),
             last: 1 << 63 | random >> 2,
             floor: Decree::NONE,
             preferred: 0,
+            timeout: RetryTime::new(first, tuning.retry, tuning.retry_max),
         }
     }
 
@@ -74,10 +84,11 @@ impl Reads {
                 question,
                 fresh,
                 floor,
+                begun,
                 due,
                 ..
             } = read;
-            *read = Read::new(*token, question, *fresh, *floor, *due);
+            *read = Read::new(*token, question, *fresh, *floor, *begun..*due);
         }
     }
 
@@ -108,14 +119,15 @@ impl ClientCore {
         if self.reads.len() == QUERIES_MAX {
             return Err(CallRefused::WouldBlock);
         }
-        let (floor, due) = (self.reads.floor, now + self.retry_time.wait());
+        let floor = self.reads.floor;
+        let wait = self.retry_time.wait().max(self.reads.timeout.wait());
         let (fresh, floor) = match freshness {
             Freshness::Stale => (false, floor),
             Freshness::After(decree) => (false, floor.max(decree)),
             Freshness::Fresh => (true, floor),
         };
         self.reads.last += 1;
-        let read = Read::new(token, question, fresh, floor, due);
+        let read = Read::new(token, question, fresh, floor, now..now + wait);
         self.reads.under_way.insert(self.reads.last, read);
         Ok(())
     }
@@ -132,12 +144,14 @@ impl ClientCore {
         let Reads {
             under_way,
             preferred,
+            timeout,
             ..
         } = &mut self.reads;
         let late = under_way.extract_if(.., |_, read| read.due <= now);
         for (_, read) in late {
             // The learner may hang.
             *preferred += 1;
+            timeout.timed_out(read.begun, now);
             fx.answered(read.token, ReadOutcome::Unanswered);
         }
         if self.reply_quorum == 1 && !learners.is_empty() {
@@ -147,21 +161,24 @@ impl ClientCore {
         let leader = NodeSet::one(self.sender.configuration.leader(self.belief.get()));
         let leader = Some(leader)
             .filter(|leader| self.tuning.read_lease && leader.minus(self.links).is_empty());
-        for (number, read) in under_way {
-            if read.asked.is_empty() && !learners.is_empty() {
-                let asked = leader.filter(|_| read.fresh).unwrap_or(learners);
-                read.asked = asked;
-                fx.send(asked, &query(*number, read, read.floor, read.fresh));
-                let others = acceptors.minus(asked);
-                if read.fresh && !others.is_empty() {
-                    fx.send(others, &Message::AskFrontier { number: *number });
-                }
+        for (number, read) in under_way.iter_mut().filter(|_| !learners.is_empty()) {
+            let wanted = leader.filter(|_| read.fresh).unwrap_or(learners);
+            let new = wanted.minus(read.asked);
+            if !new.is_empty() && (read.asked.is_empty() || self.reply_quorum > 1) {
+                read.asked = read.asked.union(new);
+                fx.send(new, &query(*number, read, read.floor, read.fresh));
+            }
+            let others = acceptors.minus(read.asked).minus(read.asked_for_frontier);
+            if read.fresh && !others.is_empty() {
+                read.asked_for_frontier = read.asked_for_frontier.union(others);
+                fx.send(others, &Message::AskFrontier { number: *number });
             }
         }
     }
 
     pub(super) fn on_answer(
         &mut self,
+        now: Time,
         from: NodeId,
         (number, decree): (u64, Decree),
         newest: bool,
@@ -178,7 +195,7 @@ impl ClientCore {
                 // The leader holds its lease, and it does not lie.
                 read.fresh &= !(newest && self.reply_quorum == 1);
                 read.on_answer(from, decree, reply);
-                self.end_if_agreed(number, fx);
+                self.end_if_agreed(now, number, fx);
             }
             _ => self.counters.late += 1,
         }
@@ -186,6 +203,7 @@ impl ClientCore {
 
     pub(super) fn on_frontier(
         &mut self,
+        now: Time,
         from: NodeId,
         number: u64,
         decree: Decree,
@@ -195,11 +213,11 @@ impl ClientCore {
             self.counters.refused += 1;
         } else if let Some(read) = self.reads.under_way.get_mut(&number) {
             read.on_frontier(from, decree);
-            self.end_if_agreed(number, fx);
+            self.end_if_agreed(now, number, fx);
         }
     }
 
-    fn end_if_agreed(&mut self, number: u64, fx: &mut dyn ClientEffects) {
+    fn end_if_agreed(&mut self, now: Time, number: u64, fx: &mut dyn ClientEffects) {
         let read = self.reads.under_way.get_mut(&number);
         let read = read.expect("the caller found it");
         let frontier = self.sender.configuration.quorums().frontier;
@@ -209,12 +227,18 @@ impl ClientCore {
         let newest = self.newest.get();
         if let Some((decree, reply)) = read.agreed(needed, newest, self.reply_quorum) {
             fx.answered(read.token, ReadOutcome::Answered { decree, reply });
+            self.reads.timeout.answered(now.since(read.begun));
             self.reads.under_way.remove(&number);
             self.reads.saw(decree);
             return;
         }
+        let is_first_round = read.asked_again.is_empty();
         let outdated = read.take_outdated(needed);
         if !outdated.is_empty() {
+            if is_first_round {
+                // Most reads take one round trip, and the time-out follows those.
+                read.due = read.due + self.reads.timeout.usual();
+            }
             fx.send(outdated, &query(number, read, needed, false));
         } else if read.is_complete() {
             fx.answered(read.token, ReadOutcome::Unanswered);

@@ -182,7 +182,8 @@ impl Shared {
     /// Writers wait for a cache. So a cache looks for a revocation more often, and acknowledges it at once.
     async fn keep_alive(self: Arc<Self>, renew_every: Duration, is_cache: bool) {
         let look_every = renew_every.min(POLL_EVERY * if is_cache { 1 } else { 20 });
-        let mut renewed = Instant::now();
+        // A renewal lasts from its request, so the round trip must not delay the next one.
+        let mut renewed = self.asked;
         loop {
             sleep(look_every).await;
             let is_due = renewed.elapsed() >= renew_every;
@@ -195,7 +196,7 @@ impl Shared {
             match self.store.request(request(self.id)).await {
                 Ok(LeaseReply::Lasts { deadline_ns, .. }) if is_due => {
                     self.extend(deadline_ns, asked);
-                    renewed = Instant::now();
+                    renewed = asked;
                 }
                 Ok(LeaseReply::Lasts { .. }) | Err(_) => {}
                 Ok(_) => break,

@@ -5,7 +5,7 @@ use std::time::Duration;
 use twostep_engine::message::batch::request_bytes;
 use twostep_engine::types::Time;
 
-use super::{ClientLoad, FaultKind, Scenario};
+use super::{ClientLoad, ClientMix, FaultKind, Scenario};
 use crate::network::LinkProfile;
 use crate::random::Random;
 use crate::workload::{self, VALUE_BYTES_MAX};
@@ -13,6 +13,10 @@ use crate::workload::{self, VALUE_BYTES_MAX};
 const BYTES_IN_T0_MIN: u64 = 256 << 10;
 /// Messages that would wait longer for their link are lost. In T0.
 const QUEUE_T0_MAX: u32 = 8;
+/// How far a client may be from the nodes, one way.
+const DISTANCE_MAX: Duration = Duration::from_millis(300);
+/// The same in T0, because the time-outs of clients follow T0: a round trip fits into `retry_max`.
+const DISTANCE_T0_MAX: u64 = 5;
 
 pub(super) fn draw(random: &mut Random) -> LinkProfile {
     let delay_min_ns = random.between(20_000, 1_000_000);
@@ -34,6 +38,18 @@ impl Scenario {
         if random.chance(333) {
             self.set_rate(bytes_in_t0);
         }
+    }
+
+    /// A fifth of the worlds with a [`ClientMix`] have a correct client that is far from all nodes.
+    /// Returns its place and its distance. The admin, client 0, stays near.
+    pub(crate) fn draw_distant_client(&self, random: &mut Random) -> Option<(usize, Duration)> {
+        if self.clients.mix == ClientMix::default() || !random.chance(200) {
+            return None;
+        }
+        let place = random.count(0, self.clients.count - 1);
+        let distance = random.times(self.tuning.t0, 1, DISTANCE_T0_MAX);
+        let is_fit = place > 0 && self.strategy_of(place).is_none();
+        is_fit.then_some((place, distance.min(DISTANCE_MAX)))
     }
 
     /// The narrowest links and many long calls, so that leaders often send shards.

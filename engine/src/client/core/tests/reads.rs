@@ -178,3 +178,78 @@ fn a_leader_with_its_lease_answers_alone() {
     client.receive(1, &answer(true));
     assert_eq!(client.ended(), answered(9, b"a"));
 }
+
+/// Reads as a new follower does, from learners that answer after `round_trip`. Returns how many
+/// reads it took. They begin with the n-th.
+fn reads_until_answered(client: &mut TestClient, first: u64, round_trip: Duration) -> u64 {
+    for nth in first..first + 10 {
+        read(client, Freshness::Fresh);
+        let arrival = client.now + round_trip;
+        if client.core.deadline().is_some_and(|due| due < arrival) {
+            client.pass();
+            assert_eq!(client.ended(), UNANSWERED);
+            continue;
+        }
+        client.now = arrival;
+        (0..3).for_each(|from| frontier(client, from, nth, 5));
+        (0..2).for_each(|from| answer(client, from, nth, 5, b"a"));
+        assert_eq!(client.ended(), answered(5, b"a"));
+        return nth - first + 1;
+    }
+    panic!("no read waits for {round_trip:?}");
+}
+
+fn with_defaults() -> TestClient {
+    TestClient::with(FaultModel::Fab, Admission::Mac, |tuning| {
+        *tuning = ClientTuning::default();
+    })
+}
+
+#[test]
+fn a_distant_client_that_only_reads_gets_answers() {
+    for (one_way_ms, reads) in [(1, 1), (120, 1), (300, 1), (700, 2), (950, 3)] {
+        let (mut client, round_trip) = (with_defaults(), Duration::from_millis(2 * one_way_ms));
+        assert_eq!(reads_until_answered(&mut client, 1, round_trip), reads);
+        let next = reads_until_answered(&mut client, reads + 1, round_trip);
+        assert_eq!(next, 1, "it has measured {round_trip:?}");
+    }
+}
+
+#[test]
+fn the_timeout_of_reads_follows_the_round_trip_up_and_down() {
+    let (mut client, ms) = (with_defaults(), Duration::from_millis(1));
+    assert_eq!(reads_until_answered(&mut client, 1, ms), 1);
+    assert_eq!(reads_until_answered(&mut client, 2, 600 * ms), 3);
+    for nth in 5..25 {
+        assert_eq!(reads_until_answered(&mut client, nth, ms), 1);
+    }
+    read(&mut client, Freshness::Fresh);
+    assert_eq!(client.core.deadline(), Some(client.now + 200 * ms));
+}
+
+#[test]
+fn a_read_that_asks_again_gets_one_more_round_trip() {
+    let (mut client, round_trip) = (with_defaults(), Duration::from_millis(600));
+    reads_until_answered(&mut client, 1, round_trip);
+    read(&mut client, Freshness::Fresh);
+    let due = client.core.deadline().unwrap();
+    (0..3).for_each(|from| frontier(&mut client, from, 2, 6));
+    (0..4).for_each(|from| answer(&mut client, from, 2, 5, b"old"));
+    assert_eq!(client.core.deadline(), Some(due + round_trip));
+}
+
+#[test]
+fn a_read_also_asks_the_nodes_whose_links_come_up_later() {
+    let mut client = TestClient::new();
+    (2..6).for_each(|node| client.core.link_down(NodeId(node), client.now));
+    let sent = read(&mut client, Freshness::Fresh);
+    assert_eq!(sent, [(vec![0, 1], Some((0, true)))]);
+    [2, 4]
+        .map(NodeId)
+        .into_iter()
+        .for_each(|node| client.core.link_up(node));
+    client.flush();
+    client.flush();
+    let expected = [(vec![2], Some((0, true))), (vec![4], None)];
+    assert_eq!(client.sink.queries, expected);
+}
