@@ -28,6 +28,15 @@ pub fn ask_machine(
     told.map(|profile| profile.state_machine)
 }
 
+/// The learners for which a change has to wait, if only `ready` are up and have the state.
+pub fn awaited_learners(
+    now: &Configuration,
+    next: &crate::configuration::Successor,
+    ready: crate::types::NodeSet,
+) -> crate::types::NodeSet {
+    crate::execution::safe_change::awaited_learners(now, next, ready)
+}
+
 /// Gives `options` the state machine and the retention of a backup, except those in `chosen`.
 ///
 /// # Errors

@@ -7,8 +7,10 @@ use std::ops::RangeInclusive;
 
 use thiserror::Error;
 
-use crate::configuration::{Configuration, Limits};
+use crate::configuration::{Configuration, Limits, Successor};
 use crate::message::wire::Bounds;
+use crate::quorum::FaultModel;
+use crate::types::NodeSet;
 
 /// The longest message that every link carries, whichever limits its process started with. Two
 /// bytes are left for the number of the epoch. Bytes.
@@ -52,6 +54,22 @@ pub fn check(now: &Configuration, next: &Configuration) -> Result<(), UnsafeChan
         return Err(UnsafeChange::Message { needed, limit });
     }
     Ok(())
+}
+
+/// The learners for which a change has to wait, if only `ready` are up and have the state. Empty if
+/// it may begin. Learners cannot apply this rule, because the order does not say who is up.
+pub(crate) fn awaited_learners(now: &Configuration, next: &Successor, ready: NodeSet) -> NodeSet {
+    let (stay, mut needed) = next.staying_learners(now);
+    if now.model() != FaultModel::Crash && next.model != FaultModel::Crash {
+        // A learner that misses the end needs the first snapshot, which liars need not sign.
+        needed = needed.max(next.holders(now).min(stay.len()));
+    }
+    let lacking = stay.minus(ready);
+    if stay.len() - lacking.len() < needed {
+        lacking
+    } else {
+        NodeSet::EMPTY
+    }
 }
 
 fn check_limits(now: &Limits, next: &Limits) -> Result<(), UnsafeChange> {
@@ -109,6 +127,40 @@ fn within(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::configuration::Admission;
+    use crate::configuration::testing::{cluster, identity};
+    use crate::types::{Decree, Digest, NodeId};
+
+    fn unchanged(now: &Configuration) -> Successor {
+        let addresses = vec!["127.0.0.1:1".to_owned(); now.members().len()];
+        Successor::of(now, addresses, NodeId(0))
+    }
+
+    #[test]
+    fn a_change_waits_for_an_absent_learner_if_a_liar_could_keep_the_state_from_it() {
+        let absent = NodeSet::one(NodeId(1));
+        let waits = |now: &Configuration, next: &Successor| {
+            awaited_learners(now, next, now.nodes().minus(absent)) == absent
+        };
+        let four = cluster(FaultModel::Fab, 1, Admission::Mac, Limits::default());
+        let mut next = unchanged(&four);
+        assert!(!waits(&four, &next));
+        next.members[3].roles.learner = false;
+        assert!(waits(&four, &next));
+
+        let (decree, chain) = (Decree(256), Digest::ZERO);
+        let origin = crate::configuration::Origin { decree, chain };
+        let three = four.succeed(&next.to_bytes(), origin, four.clients().clone());
+        let three = three.unwrap();
+        let mut next = unchanged(&three);
+        assert!(waits(&three, &next));
+        assert!(awaited_learners(&three, &next, three.nodes()).is_empty());
+        next.replace(NodeId(1), identity(9).public(), "127.0.0.1:1".to_owned());
+        assert!(!waits(&three, &next), "the absent one can be replaced");
+
+        let crash = cluster(FaultModel::Crash, 1, Admission::Link, Limits::default());
+        assert!(!waits(&crash, &unchanged(&crash)), "nobody lies");
+    }
 
     #[test]
     fn links_take_what_these_rules_allow() {

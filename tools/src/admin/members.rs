@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail};
 use twostep_crypto::{ClientId, PublicIdentity};
+use twostep_engine::__private::awaited_learners;
 use twostep_engine::client::Cluster;
 use twostep_engine::clients::Admins;
 use twostep_engine::configuration::{Configuration, Origin, Successor};
@@ -112,10 +113,11 @@ pub fn wait_for_state(
     let mut told = false;
     loop {
         let lacking = connection.with_client(async |client| {
-            let (stay, needed) =
-                next(&client.cluster())?.staying_learners(&client.cluster().configuration);
-            let lacking = |cluster: &Cluster| stay.minus(cluster.with_state);
-            let enough = |cluster: &Cluster| stay.len() - lacking(cluster).len() >= needed;
+            let now = client.cluster();
+            let next = next(&now)?;
+            let lacking =
+                |cluster: &Cluster| awaited_learners(&now.configuration, &next, cluster.with_state);
+            let enough = |cluster: &Cluster| lacking(cluster).is_empty();
             let known = tokio::time::timeout(ANSWER_WITHIN, client.wait_for_cluster(enough)).await;
             Ok(known.is_err().then(|| lacking(&client.cluster())))
         })?;

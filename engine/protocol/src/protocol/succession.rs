@@ -19,8 +19,8 @@
 //!
 //! That snapshot needs f′+1 correct learners with the state. If fewer of those that stay may have it, because one
 //! is dead while a healthy one is replaced, the nodes wait up to 16 T0 for the late ones. Only if messages take even
-//! longer, and one node lies as well, nobody can certify the state: then the journals still have it. A node that comes
-//! back after all others have left waits for nobody.
+//! longer, and one node lies as well, nobody can certify the state: then the journals still have it. So the admins' tool
+//! begins no change while such a learner is down. A node that comes back after all others have left waits for nobody.
 //!
 //! *No time-out* ends an epoch while the next one could not work: fewer than f′+1 of the learners that
 //! stay have the end (into mode C: none), and no node has begun it.

@@ -7,7 +7,8 @@
 
 use std::sync::Arc;
 
-use twostep_engine::configuration::PROTOCOL_VERSION;
+use twostep_engine::__private::awaited_learners;
+use twostep_engine::configuration::{PROTOCOL_VERSION, Successor};
 use twostep_engine::message::admin::{AdminRequest, Change, NumberedChange, SignedChange};
 use twostep_engine::message::batch::Batch;
 use twostep_engine::protocol::DiskHistory;
@@ -25,6 +26,8 @@ pub(super) struct Admin {
     random: Random,
     /// Nodes that no change has named yet.
     spares: NodeSet,
+    /// The change that waits for a learner, as the admins' tool does.
+    held: Option<Change>,
     /// The request that is not ordered yet.
     sent: Option<Vec<u8>>,
     /// What it sends this many decrees after that one.
@@ -41,6 +44,7 @@ impl Admin {
         Admin {
             random: Random::fork(seed, "admin"),
             spares: spares.map(node_id).collect(),
+            held: None,
             sent: None,
             second: None,
             invited: NodeSet::EMPTY,
@@ -49,12 +53,12 @@ impl Admin {
     }
 
     pub fn is_busy(&self) -> bool {
-        self.sent.is_some() || self.second.is_some()
+        self.held.is_some() || self.sent.is_some() || self.second.is_some()
     }
 
     /// Whether it counts decrees until it sends its second request.
     pub fn waits(&self) -> bool {
-        self.sent.is_none() && self.second.is_some()
+        self.held.is_none() && self.sent.is_none() && self.second.is_some()
     }
 }
 
@@ -109,7 +113,9 @@ impl World<'_> {
         if !requests.is_empty() {
             self.follow_plan(&requests);
         }
-        if self.admin.sent.is_none() {
+        if let Some(change) = self.admin.held.take() {
+            self.send_change(change);
+        } else if self.admin.sent.is_none() {
             match self.admin.second.take() {
                 // From version 2 on, a change cannot take the place of one that waits.
                 Some((0, change @ Change::NextEpoch(_)))
@@ -196,7 +202,27 @@ impl World<'_> {
         Change::NextEpoch(next.to_bytes())
     }
 
+    /// Whether the admins' tool would wait. This admin heeds it only beside a lying learner, and only
+    /// while a node restarts. So worlds also have the changes of admins who do without the tool.
+    fn is_premature(&self, change: &Change) -> bool {
+        let Change::NextEpoch(next) = change else {
+            return false;
+        };
+        let learners = self.configuration.learners();
+        if self.restarting == 0 || learners.minus(self.byzantine) == learners {
+            return false;
+        }
+        let next = Successor::parse(next).expect("the admin has encoded it");
+        let ready = self.live_learners().union(self.byzantine);
+        !awaited_learners(&self.configuration, &next, ready).is_empty()
+    }
+
     pub(super) fn send_change(&mut self, change: Change) {
+        if self.is_premature(&change) {
+            self.reached.note("change waited for a learner");
+            self.admin.held = Some(change);
+            return;
+        }
         let changes = self.nodes.0.iter().map(|host| host.changes);
         let number = changes.fold(self.statements.endings.number, u64::max) + 1;
         let numbered = NumberedChange { number, change };

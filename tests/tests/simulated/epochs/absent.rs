@@ -2,8 +2,11 @@
 
 use twostep_engine::quorum::FaultModel::{Crash, Fab, Lean};
 use twostep_engine::types::{NodeId, NodeSet};
+use twostep_sim::byzantine::nodes::{ByzantineNode, ByzantineNodes};
 use twostep_sim::disk::DiskFate;
 use twostep_sim::factory::Honest;
+use twostep_sim::membership::Membership;
+use twostep_sim::world::World;
 
 use crate::epochs::{T0, changing, finish, members, replaced, run_until, scenario};
 
@@ -36,6 +39,23 @@ fn the_epoch_waits_for_a_learner_that_the_next_one_cannot_do_without() {
     let mut world = changing(scenario(Crash), &replaced(Lean), &Honest);
     world.restart(NodeId(1), DiskFate::Kept, T0 * 60).unwrap();
     finish(&mut world).unwrap();
+}
+
+/// Of three learners, node 0 signs checkpoints but no snapshot. If node 1 missed the end, nobody
+/// could certify a state for it.
+#[test]
+fn a_change_waits_for_the_third_of_three_learners() {
+    let mut scenario = scenario(Lean);
+    scenario.few_learners = true;
+    scenario.byzantine_nodes = vec![ByzantineNode::new(0, &["tag-padder"])];
+    let nodes = ByzantineNodes::new(scenario.byzantine_nodes.clone(), 1);
+    let mut world = World::new(scenario, 1, &nodes, false);
+    run_until(&mut world, |world| world.committed > 0);
+    world.restart(NodeId(1), DiskFate::Kept, T0 * 24).unwrap();
+    world.reconfigure(&Membership::of(world.configuration()));
+    finish(&mut world).unwrap();
+    assert_eq!(world.configuration().epoch().0, 1);
+    assert!(world.reached.times("change waited for a learner") > 0);
 }
 
 /// Node 2 misses the end, and node 1 dies before the first snapshot.
