@@ -18,8 +18,8 @@
 //! nor keys of the old one.
 //!
 //! That snapshot needs f′+1 correct learners with the state. If fewer of those that stay may have it, because one
-//! is dead while a healthy one is replaced, the nodes wait up to 16 T0 for the late ones. Only if messages take even
-//! longer, and one node lies as well, nobody can certify the state: then the journals still have it. So the admins' tool
+//! is dead while a healthy one is replaced, the nodes wait until the late ones have made no progress for 16 T0,
+//! and 128 T0 at most. Only if they need even longer, and one node lies as well, nobody can certify the state: then the journals still have it. So the admins' tool
 //! begins no change while such a learner is down. A node that comes back after all others have left waits for nobody.
 //!
 //! *No time-out* ends an epoch while the next one could not work: fewer than f′+1 of the learners that
@@ -41,6 +41,8 @@ use crate::types::{Decree, Epoch, NodeId, NodeSet, Time};
 
 /// How long nodes wait if too few of those that stay have the state. In T0.
 const PATIENCE: u32 = 16;
+/// That time begins anew while a late learner catches up. A liar can pretend to, so this bounds the sum.
+const PATIENCE_MAX: u32 = 128;
 
 /// The end is certified.
 #[derive(Debug)]
@@ -56,6 +58,8 @@ struct Ended {
     members: NodeSet,
     /// The f of the next epoch.
     next_f: usize,
+    /// The sum of what the learners that stay have learned, and when it last grew.
+    progress: (u64, Time),
 }
 
 impl Ended {
@@ -77,6 +81,22 @@ impl Ended {
             holders_min: next.as_ref().map_or(0, |next| next.model.liars(next.f) + 1),
             members: nodes.filter(|node| roles(node).is_some()).collect(),
             next_f,
+            progress: (0, now),
+        }
+    }
+
+    fn note_progress(&mut self, end: Decree, ordering: &Ordering, turn: &Turn<'_>) {
+        let learned = |node| match ordering.acks.of(node) {
+            _ if node == turn.member.me => ordering.learned(),
+            acknowledged => acknowledged,
+        };
+        let sum = self
+            .stay
+            .iter()
+            .map(|node| learned(node).min(end).0)
+            .fold(0, u64::saturating_add);
+        if sum > self.progress.0 {
+            self.progress = (sum, turn.now);
         }
     }
 
@@ -86,7 +106,7 @@ impl Ended {
         if late == 0 && !lacks_state {
             Duration::ZERO
         } else if self.stay.len() - late < self.holders {
-            t0 * PATIENCE
+            (self.progress.1.since(self.since) + t0 * PATIENCE).min(t0 * PATIENCE_MAX)
         } else if lacks_state {
             t0 * 2
         } else {
@@ -179,7 +199,9 @@ impl Succession {
             turn.send(turn.member.others(), &Message::Birth(birth.clone()));
         }
         let first = || Ended::new(now, &birth.successor, turn.member);
-        let ended_at = self.ended.get_or_insert_with(first).since;
+        let ended = self.ended.get_or_insert_with(first);
+        ended.note_progress(end, ordering, turn);
+        let ended_at = ended.since;
         let (execution, learned) = (&ordering.execution, ordering.learned());
         let learns = ordering.learner.is_some();
         if learned >= end && self.learned_at.is_none() {
