@@ -139,7 +139,8 @@ impl ClientCore {
 
     /// Ends the reads that are due, and sends the new ones.
     pub(super) fn flush_reads(&mut self, now: Time, fx: &mut dyn ClientEffects) {
-        let mut learners = self.linked(self.learners);
+        let linked = self.linked(self.learners);
+        let mut learners = linked;
         let acceptors = self.linked(self.sender.configuration.acceptors());
         let Reads {
             under_way,
@@ -159,8 +160,9 @@ impl ClientCore {
             learners = learners.iter().skip(place).take(1).collect();
         }
         let leader = NodeSet::one(self.sender.configuration.leader(self.belief.get()));
-        let leader = Some(leader)
-            .filter(|leader| self.tuning.read_lease && leader.minus(self.links).is_empty());
+        // A leader that does not learn has no state, whatever lease it holds.
+        let answers = |leader: &NodeSet| leader.minus(linked).is_empty();
+        let leader = Some(leader).filter(|leader| self.tuning.read_lease && answers(leader));
         for (number, read) in under_way.iter_mut().filter(|_| !learners.is_empty()) {
             let wanted = leader.filter(|_| read.fresh).unwrap_or(learners);
             let new = wanted.minus(read.asked);
