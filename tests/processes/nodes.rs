@@ -216,6 +216,11 @@ fn an_operator_lets_another_node_lead() {
         status["quorum_ms"].is_number() && status["clients_ms"].is_number()
     });
     assert_eq!(status["leader"], 1);
+    // One vote is not enough, and the second one needs no word of the leader.
+    testnet.control([3], r#"{"request":"lead","node":0}"#);
+    let forced = run(twostep(&format!("lead 0 --dir {dir}/node-2 --force")));
+    assert_eq!(forced.ok().stdout, "node 0 leads, in regency 8\n");
+    assert_eq!(testnet.answer("get a"), "1\n");
 }
 
 #[test]

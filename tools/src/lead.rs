@@ -7,12 +7,14 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow, bail};
 use clap::Args;
-use twostep_engine::node::control::{self, Request};
+use twostep_engine::node::control::{self, ControlError, Request};
 use twostep_engine::node::status::NodeStatus;
 
 use crate::status::{Source, ask_all, node_folders};
 
 const PATIENCE: Duration = Duration::from_secs(10);
+/// The leader has this long to hand over, before the others vote against it.
+const CONSENT_WITHIN: Duration = Duration::from_secs(5);
 const ASK_AGAIN_AFTER: Duration = Duration::from_millis(50);
 
 #[derive(Args)]
@@ -22,48 +24,102 @@ pub struct LeadArgs {
     /// The folder of the present leader, or the folder with all folders node-K that `testnet` made
     #[arg(long, value_name = "DIR")]
     dir: PathBuf,
+    /// Do not ask the leader: the other nodes in --dir vote against it. If it is slow or refuses, run
+    /// this on the machines of f+1 other nodes; in mode crash, on that of the new leader
+    #[arg(long)]
+    force: bool,
 }
 
-/// Asks the leader to hand its place over, and waits until the other node leads.
+/// The nodes that answer and are in the newest regency, each with its folder.
+type Known = Vec<(PathBuf, NodeStatus)>;
+
+/// Asks the leader to hand over, and otherwise the others to replace it.
 pub fn run(args: &LeadArgs) -> Result<ExitCode> {
-    let folders = node_folders(&args.dir)?;
-    let sources: Vec<_> = folders.iter().cloned().map(Source::Folder).collect();
-    let newest = || {
-        let answers = folders.iter().zip(ask_all(&sources, false, PATIENCE / 2));
-        let known = answers.filter_map(|(folder, status)| Some((folder, status.ok()?)));
-        let known: Vec<_> = known.collect();
-        let newest = known.iter().map(|(_, status)| status.regency).max();
-        known
-            .into_iter()
-            .filter(move |(_, status)| Some(status.regency) == newest)
-            .collect::<Vec<_>>()
-    };
-    let known = newest();
+    let known = newest(node_folders(&args.dir)?);
     let (_, first) = known
         .first()
         .ok_or_else(|| anyhow!("--dir {}: no node answers", args.dir.display()))?;
-    if first.leader == args.node {
-        print_line!("node {} leads already", args.node);
+    let (node, leader) = (args.node, first.leader);
+    if leader == node {
+        print_line!("node {node} leads already");
         return Ok(ExitCode::SUCCESS);
     }
-    let Some((folder, _)) = known.iter().find(|(_, one)| one.node == one.leader) else {
-        bail!("{}", elsewhere(first));
+    let needed = if first.mode == "crash" {
+        1
+    } else {
+        first.f + 1
     };
-    let node = args.node;
-    control::ask(folder, &Request::Lead { node }, PATIENCE)?;
-    let until = Instant::now() + PATIENCE;
+    let voters = known.iter().filter(|(_, one)| has_vote(one, node));
+    let voters: Vec<&PathBuf> = voters.map(|(folder, _)| folder).collect();
+    let may_vote = voters.len() >= needed || args.force && !voters.is_empty();
+    let request = Request::Lead { node };
+    let of_leader = known.iter().find(|(_, one)| one.node == leader);
+    match of_leader.filter(|_| !args.force) {
+        Some((folder, _)) => match control::ask(folder, &request, PATIENCE) {
+            Err(error) if !may_vote || matches!(error, ControlError::Refused(_)) => bail!(error),
+            _ if await_lead(
+                &known,
+                node,
+                if may_vote { CONSENT_WITHIN } else { PATIENCE },
+            ) =>
+            {
+                return Ok(ExitCode::SUCCESS);
+            }
+            _ if may_vote => {}
+            _ => bail!(still_leads(leader)),
+        },
+        None if may_vote => {}
+        None if args.force => bail!("--force: no node in --dir can vote against node {leader}"),
+        None => bail!(elsewhere(first)),
+    }
+    for folder in &voters {
+        control::ask(folder, &request, PATIENCE)?;
+    }
+    if await_lead(&known, node, PATIENCE) {
+        Ok(ExitCode::SUCCESS)
+    } else if voters.len() < needed {
+        bail!("node {leader} still leads; this vote stays, and {needed} nodes must cast one")
+    } else {
+        bail!(still_leads(leader))
+    }
+}
+
+/// In mode `crash` nobody votes, and the successor takes the lead.
+fn has_vote(status: &NodeStatus, successor: u16) -> bool {
+    let decides = status.mode != "crash" || status.node == successor;
+    decides && status.node != status.leader && status.roles.contains("proposer")
+}
+
+fn newest(folders: Vec<PathBuf>) -> Known {
+    let sources: Vec<_> = folders.iter().cloned().map(Source::Folder).collect();
+    let answers = folders
+        .into_iter()
+        .zip(ask_all(&sources, false, PATIENCE / 2));
+    let mut known: Known = answers
+        .filter_map(|(folder, status)| Some((folder, status.ok()?)))
+        .collect();
+    let newest = known.iter().map(|(_, status)| status.regency).max();
+    known.retain(|(_, status)| Some(status.regency) == newest);
+    known
+}
+
+/// Returns whether the node leads in time, and prints that.
+fn await_lead(known: &Known, node: u16, patience: Duration) -> bool {
+    let until = Instant::now() + patience;
     while Instant::now() < until {
-        if let Some((_, status)) = newest().iter().find(|(_, one)| one.leader == node) {
+        let now = newest(known.iter().map(|(folder, _)| folder.clone()).collect());
+        if let Some((_, status)) = now.iter().find(|(_, one)| one.leader == node) {
             print_line!("node {node} leads, in regency {}", status.regency);
-            return Ok(ExitCode::SUCCESS);
+            return true;
         }
         thread::sleep(ASK_AGAIN_AFTER);
     }
-    bail!(
-        "node {} still leads after {} s; `twostep status` says what is missing",
-        first.leader,
-        PATIENCE.as_secs()
-    )
+    false
+}
+
+fn still_leads(leader: u16) -> String {
+    let seconds = PATIENCE.as_secs();
+    format!("node {leader} still leads after {seconds} s; `twostep status` says what is missing")
 }
 
 /// What to do if the leader runs on another machine.
@@ -72,6 +128,6 @@ fn elsewhere(status: &NodeStatus) -> String {
     let peer = status.peers.iter().find(|peer| peer.node == leader);
     let address = peer.map_or_else(String::new, |peer| format!(" at {}", peer.address));
     format!(
-        "node {leader} leads{address}, and its folder is not in --dir or on another machine; run this command there"
+        "node {leader} leads{address}, and its folder is not in --dir or on another machine; run this command there, or with --force here"
     )
 }

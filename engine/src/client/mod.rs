@@ -32,6 +32,7 @@ pub mod facade;
 mod follow_error;
 mod follower;
 pub mod host;
+mod hurry;
 mod learners;
 pub(crate) mod long_wait;
 mod matching;

@@ -30,7 +30,11 @@ pub(super) struct Call {
     pub(super) seq: Seq,
     /// The host's name for it.
     pub(super) token: u64,
+    /// When it was made, and when it was sent.
+    pub(super) begun: Time,
     pub(super) since: Time,
+    /// Whether its first retry does not wait for the measured time-out.
+    pub(super) is_hurried: bool,
     /// When the call ends without an answer.
     pub(super) deadline: Time,
     /// When the client sends it to all nodes.

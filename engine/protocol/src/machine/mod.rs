@@ -86,7 +86,7 @@ pub enum Input<'a> {
     Ahead(NodeId),
     /// The machine slept since the last turn. The host's clock may have stood still meanwhile.
     Slept,
-    /// The operator wants this leader to let another proposer lead.
+    /// The operator wants this proposer to lead. A leader hands over, and others vote against theirs.
     HandOver(NodeId),
     /// The operator has changed these options.
     Limits(LeaderLimits),

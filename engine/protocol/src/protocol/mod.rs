@@ -480,7 +480,13 @@ impl SubProtocols {
         }
         self.end_inquiry(turn);
         let (ordering, change) = (&mut self.ordering, &mut self.regency_change);
-        change.watch_leader(ordering, &mut self.auth, turn);
+        let leader = turn.member.configuration.leader(ordering.regency);
+        change.watch_leader(
+            ordering,
+            &mut self.auth,
+            self.round_trips.recent(leader),
+            turn,
+        );
         change.renew_lease(ordering.regency, turn);
         turn.agenda.adopt_plan |= change.endorsements.deadline().is_some();
         // What follows is for the regency that the node is in after a suspicion.
@@ -595,7 +601,8 @@ impl SubProtocols {
             // The decree was delivered before the divergence was known. Its results are wrong.
             return;
         }
-        self.regency_change.on_replies(replies);
+        self.regency_change
+            .on_executed(decree, replies, &self.ordering, turn.now);
         if let Some((client, _)) = replies.groups().next()
             && let Some(number) = self.round_trips.ping_client(turn.now)
         {

@@ -64,6 +64,8 @@ pub(crate) struct Outbox {
     journal: JournalState,
     /// Since when records wait to be stored.
     waits_since: Option<Time>,
+    /// How long the last syncs took that something waited for. An older one counts half.
+    sync_took: Duration,
     /// Whether the journal was in trouble at the end of the last turn.
     was_in_trouble: bool,
     /// Whether the node must promise nothing yet, although its journal works.
@@ -80,6 +82,7 @@ impl Default for Outbox {
             proposals: VecDeque::new(),
             journal: JournalState::Ok,
             waits_since: None,
+            sync_took: Duration::ZERO,
             was_in_trouble: false,
             held: false,
         }
@@ -117,7 +120,16 @@ impl Outbox {
             "the journal stored a record that was never written"
         );
         self.stored = self.stored.max(seq);
+        if let Some(since) = self.waits_since {
+            self.sync_took = now.since(since).max(self.sync_took / 2);
+        }
         self.waits_since = (self.stored < self.awaited()).then_some(now);
+    }
+
+    /// How long a sync takes at present.
+    pub fn sync_time(&self, now: Time) -> Duration {
+        let waited = self.waits_since.map(|since| now.since(since));
+        self.sync_took.max(waited.unwrap_or_default())
     }
 
     /// The newest record that something waits for.

@@ -19,7 +19,7 @@ use crate::protocol::member::Member;
 use crate::types::{NodeId, NodeSet, Time};
 
 /// T0 in round trips.
-const ROUND_TRIPS: u32 = 10;
+pub(super) const ROUND_TRIPS: u32 = 10;
 /// A round trip counts for one to two periods of this many pings.
 const PERIOD: u32 = 32;
 /// The newest pings that may still be answered.
@@ -49,6 +49,9 @@ pub(crate) struct RoundTrips {
     sent: u32,
     /// Of each node, the shortest round trip of this period and of the one before.
     shortest: Vec<[Option<Duration>; 2]>,
+    /// Of each node, the newest ping that it has answered, and how long that took.
+    newest: Vec<Option<(Time, Duration)>>,
+    newest_to_quorum: Option<Duration>,
     clients: Clients,
     /// Until when the nodes count as near, as on a LAN.
     near_until: Time,
@@ -57,6 +60,13 @@ pub(crate) struct RoundTrips {
     /// The same two for one region.
     in_region_until: Time,
     spread: bool,
+}
+
+/// The newest round trips. They include queues and slow turns.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct RecentRoundTrips {
+    pub leader: Option<Duration>,
+    pub quorum: Option<Duration>,
 }
 
 /// A sample of the clients that this learner answers. It only informs the operator.
@@ -80,6 +90,8 @@ impl RoundTrips {
             pings: [Time(0); PINGS_MAX],
             sent: 0,
             shortest: vec![[None; 2]; member.configuration.members().len()],
+            newest: vec![None; member.configuration.members().len()],
+            newest_to_quorum: None,
             clients: Clients::default(),
             near_until: Time(0),
             distant: false,
@@ -109,6 +121,11 @@ impl RoundTrips {
         self.pings[self.sent as usize % PINGS_MAX] = now;
         self.sent = self.sent.wrapping_add(1);
         self.t0 = self.measured_t0().unwrap_or(self.t0);
+        let oldest = self.pings[self.sent as usize % PINGS_MAX];
+        for newest in &mut self.newest {
+            newest.take_if(|(ping, _)| *ping < oldest);
+        }
+        self.newest_to_quorum = self.nearest_quorum(|node| self.newest_of(node));
         self.clients.sent = 0;
         now.0
     }
@@ -146,6 +163,10 @@ impl RoundTrips {
         if let Some([shortest, _]) = shortest.filter(|_| known) {
             let took = now.since(Time(number));
             *shortest = Some(shortest.map_or(took, |one| one.min(took)));
+            let newest = &mut self.newest[usize::from(node.0)];
+            if newest.is_none_or(|(ping, _)| ping < Time(number)) {
+                *newest = Some((Time(number), took));
+            }
             if let Some(took) = self.to_quorum() {
                 if took < DISTANT {
                     self.near_until = now + NEAR_FOR;
@@ -166,10 +187,25 @@ impl RoundTrips {
 
     /// The round trip to the nearest n − f acceptors, this node among them if it is one.
     pub fn to_quorum(&self) -> Option<Duration> {
+        self.nearest_quorum(|node| self.of(node))
+    }
+
+    pub fn recent(&self, leader: NodeId) -> RecentRoundTrips {
+        RecentRoundTrips {
+            leader: self.newest_of(leader),
+            quorum: self.newest_to_quorum,
+        }
+    }
+
+    fn newest_of(&self, node: NodeId) -> Option<Duration> {
+        self.newest[usize::from(node.0)].map(|(_, took)| took)
+    }
+
+    fn nearest_quorum(&self, of: impl Fn(NodeId) -> Option<Duration>) -> Option<Duration> {
         let own = |node| (node == self.me).then_some(Duration::ZERO);
         let acceptors = self.acceptors.iter();
         let mut known: Vec<Duration> = acceptors
-            .filter_map(|node| own(node).or_else(|| self.of(node)))
+            .filter_map(|node| own(node).or_else(|| of(node)))
             .collect();
         known.sort_unstable();
         known.get(self.quorum - 1).copied()

@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use super::{CallPlace, ClientCore};
+use crate::client::hurry::Hurry;
 use crate::client::session::State;
 use crate::client::{CallOutcome, ClientEffects, OpenError, Rejection};
 use crate::message::{Message, Outcome, Reply, ReplyEntries, TOO_EARLY};
@@ -132,6 +133,7 @@ impl ClientCore {
         // The new leader has none of the old one's bundles, and the old one's wishes are void.
         self.hold_until = Time(0);
         self.retry_time.forget();
+        self.hurry = Hurry::new(self.tuning.retry);
         self.bundling.forget();
         self.in_flight.limit(None);
         self.served_at = None;
@@ -279,6 +281,8 @@ impl ClientCore {
         self.reads.saw(decree);
         self.answered_at = Some(now);
         let call = &self.sessions[at.session as usize].calls[at.place];
+        self.hurry
+            .on_answer(now.since(call.begun), call.is_hurried, now);
         // The other calls of a bundle would measure the same again.
         if call.sent == 1 && self.measured != (call.bundle, decree) {
             self.measured = (call.bundle, decree);

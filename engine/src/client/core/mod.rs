@@ -14,6 +14,7 @@
 //! | `Grant` of the leader | has at most this much in flight |
 //! | `WantSignature` for a bundle sent with tags | sends the signature. If the leader asks, it signs all bundles until the leader changes, and retransmits what it had sent with tags |
 //! | time-out of a call | retransmits it, *signed*, to all proposers and learners, at growing intervals |
+//! | a slow answer | retries some of the next calls early, so that the nodes judge the leader (`hurry.rs`) |
 //! | a call waits too long for room on the links | ends it as `Busy`. It was never sent |
 //! | the link to the leader ends | retransmits all calls at once |
 //! | deadline of a call | ends it as `Unknown`, or as `Busy` if it was never sent |
@@ -43,6 +44,7 @@ use self::tentative::TentativeAnswers;
 use super::belief::Belief;
 use super::bundling::Bundling;
 use super::dates::Dates;
+use super::hurry::Hurry;
 use super::matching::Matching;
 use super::sender::Sender;
 use super::session::{Session, State};
@@ -157,6 +159,7 @@ pub struct ClientCore {
     counts_votes: bool,
     reads: Reads,
     retry_time: RetryTime,
+    hurry: Hurry,
     counters: ClientCounters,
 }
 
@@ -224,6 +227,7 @@ impl ClientCore {
             counts_votes: false,
             reads: Reads::new(mix(seed), &tuning),
             retry_time: RetryTime::new(tuning.retry, tuning.retry, tuning.retry_max),
+            hurry: Hurry::new(tuning.retry),
             counters: ClientCounters::default(),
             sender: Sender::new(configuration, identity, keys, client, &tuning),
         }
@@ -501,11 +505,17 @@ impl ClientCore {
 
     /// Starts the timers of a call, and lists it for the next flush.
     fn begin_call(&mut self, index: u32, place: usize, token: u64, now: Time) {
-        let (due, deadline) = (now + self.retry_time.wait(), now + self.tuning.deadline);
+        let is_hurried = self.hurry.take();
+        let wait = if is_hurried {
+            self.tuning.retry
+        } else {
+            self.retry_time.wait()
+        };
+        let (due, deadline) = (now + wait, now + self.tuning.deadline);
         let session = &mut self.sessions[index as usize];
         let call = &mut session.calls[place];
         (call.token, call.since, call.due, call.deadline) = (token, now, due, deadline);
-        call.looked_up = false;
+        (call.begun, call.is_hurried, call.looked_up) = (now, is_hurried, false);
         self.list(index);
         self.unresolved += 1;
         self.sweep_at = earlier(self.sweep_at, Some(due.min(deadline)));

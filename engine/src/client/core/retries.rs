@@ -55,7 +55,7 @@ impl ClientCore {
                     self.sweep_at = earlier(self.sweep_at, Some(call.deadline));
                     continue;
                 } else {
-                    if call.sent == 1 && !call.looked_up {
+                    if call.sent == 1 && !call.looked_up && !call.is_hurried {
                         self.retry_time.timed_out(call.since, now);
                     }
                     call.due = now + self.retry_time.wait_after(call.sent);
@@ -131,6 +131,9 @@ impl ClientCore {
         if call.sent == 0 && serves {
             // The calls in flight show whether the leader serves.
             return due.max(now + retry);
+        }
+        if call.is_hurried && call.sent <= 1 {
+            return call.due;
         }
         if call.sent == 1
             && !call.looked_up

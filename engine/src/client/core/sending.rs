@@ -64,7 +64,8 @@ impl ClientCore {
                 let proof = self.sender.proof(request.0.kind);
                 self.counters.bundles += self.sender.add(&request, proof, false, leader, fx);
                 let call = &mut session.calls[place];
-                (call.bundle, call.since, call.due) = (self.bundling.filling(), now, due);
+                (call.bundle, call.since) = (self.bundling.filling(), now);
+                call.due = if call.is_hurried { call.due } else { due };
             }
             session.listed = false;
             self.fresh.pop_front();

@@ -16,6 +16,7 @@ use crate::node::NodeOptions;
 use crate::node::observe::control::{Answer, PendingRequest, Request};
 use crate::node::observe::status::missing;
 use crate::protocol::Replica;
+use crate::quorum::FaultModel;
 use crate::types::{NodeId, Time};
 
 /// How often the node checks whether it is ready, to log a change.
@@ -127,7 +128,7 @@ impl Host {
         self.machine.replica().ok_or_else(hidden)
     }
 
-    /// Lets another proposer lead, if this node leads now.
+    /// Lets another proposer lead, or votes for that.
     fn hand_over(
         &mut self,
         links: &mut impl Links,
@@ -137,8 +138,13 @@ impl Host {
         let replica = self.replica()?;
         let (leader, readiness) = (replica.report().leader, replica.readiness(now));
         let me = self.identification.node;
-        let proposers = self.identification.cluster.configuration.proposers();
-        if leader != me {
+        let configuration = &self.identification.cluster.configuration;
+        let proposers = configuration.proposers();
+        let has_vote = match configuration.model() {
+            FaultModel::Crash => me == successor,
+            _ => proposers.contains(&me),
+        };
+        if leader != me && !has_vote {
             return Err(format!("node {leader} leads, so ask that one"));
         }
         if !proposers.contains(&successor) {

@@ -76,7 +76,8 @@ pub enum Request {
         #[serde(default)]
         digests: bool,
     },
-    /// Let another proposer lead. Only the leader takes this. The others follow within a moment.
+    /// Let this proposer lead. The leader hands over. Any other proposer votes against the leader, and f+1
+    /// such votes replace it.
     Lead {
         /// The next leader.
         node: u16,

@@ -22,6 +22,8 @@ pub struct ExecutionPace {
     /// Set if a recent decree was slow.
     slow_until: Option<Time>,
     fast_since: u32,
+    /// How long the last slow decrees took. An older one counts half.
+    slow_took: Duration,
 }
 
 impl ExecutionPace {
@@ -31,6 +33,7 @@ impl ExecutionPace {
             let took = self.begun.take().map(|begun| now.since(begun));
             let was_slow = took.is_some_and(|took| took >= t0 / SLOW_PART);
             if was_slow {
+                self.slow_took = took.unwrap_or_default().max(self.slow_took / 2);
                 (self.slow_until, self.fast_since) = (Some(now + WAIT_MAX), 0);
             } else if self.slow_until.is_some() {
                 self.fast_since += 1;
@@ -56,6 +59,15 @@ impl ExecutionPace {
     /// While execution is slow: the least time that is expected between two decrees.
     pub fn between_decrees(&self, t0: Duration, now: Time) -> Option<Duration> {
         self.was_slow(now).then_some(t0 / SLOW_PART)
+    }
+
+    /// How long a decree takes while execution is slow. Zero otherwise.
+    pub(crate) fn slow_time(&self, now: Time) -> Duration {
+        if self.was_slow(now) {
+            self.slow_took
+        } else {
+            Duration::ZERO
+        }
     }
 
     fn was_slow(&self, now: Time) -> bool {

@@ -5,6 +5,7 @@
 //! |---|---|
 //! | the operator names another proposer, or the leader has restarted | the leader of r signs `HandOver(r, x)`, where the other one leads x, and repeats it until r ends |
 //! | a proposer in r gets it | it passes it on to the other proposers, and votes for r + 1; in each regency below x it votes for the next one |
+//! | the operator tells another proposer than the leader | it votes for the next regency, in each one below x. f+1 such proposers need no consent of the leader |
 //! | a regency in (r, x] begins | it gets no new time: time-outs and waiting requests go on, and k does not rise |
 //!
 //! The proposers vote for one regency after the other, although x is known. So a vote for a regency
@@ -42,6 +43,8 @@ use crate::types::{Decree, NodeId, Party, Regency, Time};
 pub(crate) struct HandOvers {
     /// As leader: the node that shall lead next.
     successor: Option<NodeId>,
+    /// Otherwise: the regency that the operator demands.
+    demanded: Regency,
     resend: Resend,
     /// The newest one that this node knows, and whether it votes for it.
     newest: Option<(Signed<HandOver>, bool)>,
@@ -104,11 +107,16 @@ impl HandOvers {
 }
 
 impl RegencyChange {
-    /// The operator asks this leader to let another proposer lead. Others ignore that.
+    /// The operator wants this proposer to lead.
     pub fn ask_hand_over(&mut self, successor: NodeId, ordering: &Ordering, member: &Member) {
-        let may_lead = successor != member.me && member.proposers().contains(successor);
-        if may_lead && member.leads(ordering.regency) {
+        let leader = member.configuration.leader(ordering.regency);
+        if successor == leader || !member.proposers().contains(successor) {
+            return;
+        }
+        if leader == member.me {
             self.hand_overs.successor = Some(successor);
+        } else if !member.crash_only() || successor == member.me {
+            self.hand_overs.demanded = next_regency_of(successor, ordering.regency, member);
         }
     }
 
@@ -134,6 +142,14 @@ impl RegencyChange {
     /// As leader: tells the others who shall lead, again and again until they follow.
     pub fn hand_over(&mut self, ordering: &mut Ordering, turn: &mut Turn<'_>) {
         let (regency, member) = (ordering.regency, turn.member);
+        if regency < self.hand_overs.demanded && turn.outbox.is_writable() {
+            if member.crash_only() {
+                self.suspect(ordering, turn);
+            } else {
+                self.vote_for(Regency(regency.0 + 1), turn);
+            }
+            return;
+        }
         let Some(successor) = self.hand_overs.successor else {
             return;
         };
@@ -147,11 +163,9 @@ impl RegencyChange {
         if self.hand_overs.resend.at().is_none() {
             self.hand_overs.resend = Resend::said(turn.now, member.t0());
         }
-        let mut later = (regency.0 + 1..).map(Regency);
-        let to = later.find(|later| member.configuration.leader(*later) == successor);
         let content = HandOver {
             from: regency,
-            to: to.expect("each proposer leads in its turn"),
+            to: next_regency_of(successor, regency, member),
         };
         let signed = if member.crash_only() {
             Signed {
@@ -219,4 +233,10 @@ impl RegencyChange {
             self.vote_for(Regency(current.0 + 1), turn);
         }
     }
+}
+
+fn next_regency_of(proposer: NodeId, current: Regency, member: &Member) -> Regency {
+    let mut later = (current.0 + 1..).map(Regency);
+    let next = later.find(|later| member.configuration.leader(*later) == proposer);
+    next.expect("each proposer leads in its turn")
 }

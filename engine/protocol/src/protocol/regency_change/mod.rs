@@ -15,6 +15,7 @@
 //! |---|---|
 //! | [`pacemaker`], `suspicion` | when a proposer suspects its leader, and how votes become a proof |
 //! | `open_votes` | the votes that a leader must not leave undecided |
+//! | `turn_around` | whether a leader that makes progress is too slow |
 //! | `hand_over` | a leader lets another proposer lead |
 //! | [`waiting_requests`], `retries` | the requests that a leader must not ignore |
 //! | this one | how a node enters a regency: its promise and its report |
@@ -35,6 +36,7 @@ pub mod pacemaker;
 mod relay_counts;
 mod retries;
 mod suspicion;
+mod turn_around;
 mod unordered_retries;
 mod verdicts;
 pub mod voucher;

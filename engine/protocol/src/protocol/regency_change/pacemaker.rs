@@ -31,6 +31,8 @@ pub struct Pacemaker {
     window: u64,
     /// The time-out is `t0 << k`.
     k: u32,
+    /// What the timer adds for slow disks and queues.
+    allowance: Duration,
     /// When the timer started. None while no work waits.
     armed_at: Option<Time>,
     /// Since when, and from which decree on, the leader has served well.
@@ -45,6 +47,7 @@ impl Pacemaker {
             t0,
             window,
             k: 0,
+            allowance: Duration::ZERO,
             fruitless: 0,
             armed_at: None,
             good_since: (Time(0), Decree::NONE),
@@ -56,12 +59,21 @@ impl Pacemaker {
         self.t0 = t0;
     }
 
+    pub(super) fn set_allowance(&mut self, allowance: Duration) {
+        self.allowance = allowance;
+    }
+
+    /// The time-out with the allowance.
+    pub(super) fn patience(&self) -> Duration {
+        self.timeout() + self.allowance
+    }
+
     pub fn timeout(&self) -> Duration {
         self.t0 * (1 << self.k)
     }
 
     pub fn deadline(&self) -> Option<Time> {
-        self.armed_at.map(|at| at + self.timeout())
+        self.armed_at.map(|at| at + self.patience())
     }
 
     /// For how long the timer has run.

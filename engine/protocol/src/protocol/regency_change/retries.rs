@@ -25,7 +25,7 @@ use crate::protocol::ordering::proposer::Proposer;
 use crate::protocol::regency_change::RegencyChange;
 use crate::protocol::regency_change::waiting_requests::Added;
 use crate::protocol::turn::Turn;
-use crate::types::{ClientId, Digest, NodeId, NodeSet, Regency};
+use crate::types::{ClientId, Decree, Digest, NodeId, NodeSet, Regency, Time};
 
 /// A proposer that lacks a retry asks for it after this part of T0.
 const PATIENCE: u32 = 16;
@@ -334,6 +334,27 @@ impl RegencyChange {
         let latest = ordering.agreed_time.latest_due(leads, turn.now);
         if let Some((suspicion, latest)) = self.suspicion.as_mut().zip(latest) {
             suspicion.waiting.forget_later_than(latest);
+        }
+    }
+
+    /// This node has executed a decree.
+    pub fn on_executed(
+        &mut self,
+        decree: Decree,
+        replies: &Replies,
+        ordering: &Ordering,
+        now: Time,
+    ) {
+        let suspicion = self.suspicion.as_mut();
+        if let Some(suspicion) = suspicion.filter(|suspicion| !suspicion.waiting.is_empty()) {
+            let batch = ordering
+                .learner
+                .as_ref()
+                .and_then(|learner| learner.log.get(decree));
+            suspicion
+                .turn_around
+                .on_executed(decree, batch, replies, now);
+            self.on_replies(replies);
         }
     }
 

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | the timer fires with work waiting | suspect |
 //! | a waiting request is overdue | suspect |
+//! | the leader is slow ([`turn_around`](super::turn_around)) | suspect |
 //! | the leader has held back the agreed time for T (`agreed_time`) | suspect |
 //! | the leader says that it lost its disk, or a vote stays open (`open_votes`) | the timer runs as if work were waiting |
 //! | a client does not sign a bundle that f+1 acceptors cannot verify ([`auth_failures`](crate::protocol::client_auth::auth_failures)) | the leader suspects itself |
@@ -32,8 +33,10 @@ use crate::protocol::regency_change::lacking_retries::LackingRetries;
 use crate::protocol::regency_change::open_votes::OpenVotes;
 use crate::protocol::regency_change::pacemaker::{Pacemaker, RegencyVotes};
 use crate::protocol::regency_change::relay_counts::RelayCounts;
+use crate::protocol::regency_change::turn_around::{TurnAround, allowance};
 use crate::protocol::regency_change::unordered_retries::UnorderedRetries;
 use crate::protocol::regency_change::waiting_requests::{OverdueLimits, WaitingRequests};
+use crate::protocol::round_trips::RecentRoundTrips;
 use crate::protocol::turn::Turn;
 use crate::timing::retransmission::Resend;
 use crate::types::{Decree, Regency, Time, earlier};
@@ -64,6 +67,7 @@ pub(crate) struct Suspicion {
     pub(super) lacking: LackingRetries,
     pub(super) unordered: UnorderedRetries,
     pub(super) open_votes: OpenVotes,
+    pub(super) turn_around: TurnAround,
     /// Since when the leader holds back the agreed time.
     late_since: Option<Time>,
     /// The last turn, if a slow execution was under way in it.
@@ -97,6 +101,7 @@ impl Suspicion {
             lacking: LackingRetries::default(),
             unordered: UnorderedRetries::default(),
             open_votes: OpenVotes::default(),
+            turn_around: TurnAround::default(),
             late_since: None,
             executed_at: None,
             timeout: member.t0(),
@@ -123,6 +128,46 @@ impl Suspicion {
     /// other: on full links a request waits for those before it, not for messages.
     pub(super) fn request_patience(&self) -> Duration {
         (self.pacemaker.timeout() * 4).max(self.request_patience_min)
+            + (self.pacemaker.patience() - self.pacemaker.timeout())
+    }
+
+    /// Whether the leader is too slow, although it may make progress. A leader hurries instead.
+    fn is_slow(&mut self, ordering: &Ordering, trips: RecentRoundTrips, turn: &Turn<'_>) -> bool {
+        let (now, member) = (turn.now, turn.member);
+        self.turn_around.due = None;
+        // Nobody lies in mode `crash`, and one proposer with a slow link could depose leader after leader.
+        if member.crash_only() {
+            return false;
+        }
+        let leads = member.leads(ordering.regency);
+        let patience = if leads {
+            member.t0() / 4
+        } else {
+            self.pacemaker.patience()
+        };
+        let busy_at = self.turn_around.busy_at;
+        let oldest = if self.waiting.is_empty() {
+            None
+        } else if now < busy_at + patience {
+            // A busy cluster may have thousands of retries, and none of them can be late yet.
+            Some(busy_at)
+        } else if leads {
+            self.waiting.since()
+        } else {
+            self.waiting.relayed_since()
+        };
+        // Only a node that has executed all that others have can tell what the leader has left out.
+        let sees = ordering.answers_questions() && ordering.execution.executed >= self.progress;
+        let due = oldest.map(|oldest| oldest.max(busy_at) + patience);
+        let is_late = due.is_some_and(|due| due <= now) && (sees || leads);
+        self.turn_around.due = due.filter(|due| *due > now);
+        if leads && is_late && ordering.answers_questions() {
+            self.unordered.hurry();
+        }
+        let limits = (self.pacemaker.timeout(), member.interval());
+        let is_distant = self.turn_around.is_distant(trips, limits, now);
+        // A late request stays late, and one vote is enough.
+        !leads && self.voted <= ordering.regency && (is_late || is_distant)
     }
 
     /// Whether work waits that the leader must do before it may hand its place over.
@@ -148,6 +193,7 @@ impl Suspicion {
         self.inherited = self.progress;
         self.unordered.clear();
         self.open_votes = OpenVotes::default();
+        self.turn_around.on_regency();
     }
 
     pub(super) fn deadline(&self, current: Regency) -> Option<Time> {
@@ -164,6 +210,7 @@ impl Suspicion {
             overdue,
             resend,
             ask_at,
+            self.turn_around.due,
             self.relay_at,
             self.lacking.deadline(),
         ]
@@ -178,6 +225,7 @@ impl RegencyChange {
         &mut self,
         ordering: &Ordering,
         auth: &mut ClientAuth,
+        trips: RecentRoundTrips,
         turn: &mut Turn<'_>,
     ) {
         let (now, member) = (turn.now, turn.member);
@@ -185,6 +233,11 @@ impl RegencyChange {
             return;
         };
         suspicion.pacemaker.set_t0(member.t0());
+        let step = turn.outbox.sync_time(now)
+            + trips.quorum.unwrap_or_default()
+            + ordering.execution.pace.slow_time(now);
+        let allowance = allowance(step, member.t0(), member.interval());
+        suspicion.pacemaker.set_allowance(allowance);
         let progress = ordering.progress(member);
         let common = if member.crash_only() {
             progress
@@ -221,7 +274,7 @@ impl RegencyChange {
         let limits = OverdueLimits {
             time: suspicion.request_patience(),
             decrees: member.window(),
-            least: member.t0() / 2,
+            least: member.t0() / 2 + allowance,
         };
         let fired = suspicion.pacemaker.fires(now);
         // Such a leader may serve all requests, so progress does not excuse it.
@@ -237,8 +290,9 @@ impl RegencyChange {
         }
         let overdue = suspicion.waiting.is_overdue(now, progress, limits);
         let unsigned = auth.gives_up(now, timeout / 2);
+        let slow = suspicion.is_slow(ordering, trips, turn);
         turn.agenda.suspect |=
-            (fired || overdue || unsigned || held_back) && turn.outbox.is_writable();
+            (fired || overdue || slow || unsigned || held_back) && turn.outbox.is_writable();
     }
 
     /// What n_l − f learners acknowledged, as far as this proposer knows.

@@ -8,6 +8,8 @@
 //!
 //! After [`DECREES_MAX`] decrees it is ordered in any case: the other proposers judge the leader by
 //! it, a client may always have more bundles waiting, and a busy session table may not answer.
+//! A leader that is not busy waits for T0/4 at most, because the others then give it little time
+//! ([`super::turn_around`]).
 
 use crate::message::batch::Bundle;
 use crate::types::{ClientId, Decree};
@@ -50,6 +52,18 @@ impl UnorderedRetries {
         let retries = self.retries.iter_mut();
         for retry in retries.filter(|retry| retry.bundle.view().client == client) {
             retry.looked_up = true;
+            self.tried_at = None;
+        }
+    }
+
+    /// Makes all retries ready.
+    pub(super) fn hurry(&mut self) {
+        for retry in self
+            .retries
+            .iter_mut()
+            .filter(|retry| retry.after > 0 || !retry.looked_up)
+        {
+            (retry.after, retry.looked_up) = (0, true);
             self.tried_at = None;
         }
     }

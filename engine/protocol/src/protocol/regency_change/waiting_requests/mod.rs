@@ -60,6 +60,8 @@ struct TrackedRequest {
     relayers: NodeSet,
     /// What f+1 learners had acknowledged when f+1 proposers had relayed it.
     relayed_at: Option<Decree>,
+    /// When that was.
+    relayed_since: Time,
     settled_by: NodeSet,
 }
 
@@ -120,14 +122,15 @@ impl WaitingRequests {
                     since_decree: progress,
                     relayers: NodeSet::EMPTY,
                     relayed_at: None,
+                    relayed_since: now,
                     settled_by: NodeSet::EMPTY,
                 });
             }
             if let Some(tracked) = waiting.requests.get_mut(&name) {
                 tracked_requests += 1;
                 added.relayer |= tracked.relayers.insert(relayer);
-                if tracked.relayers.len() >= self.relay_quorum {
-                    tracked.relayed_at.get_or_insert(progress);
+                if tracked.relayers.len() >= self.relay_quorum && tracked.relayed_at.is_none() {
+                    (tracked.relayed_at, tracked.relayed_since) = (Some(progress), now);
                 }
             }
         }
@@ -271,6 +274,22 @@ impl WaitingRequests {
         let requests = self.requests();
         let deadlines = requests.map(|tracked| tracked.since + tracked.patience(progress, time));
         deadlines.min()
+    }
+
+    /// Since when the oldest request waits that f+1 proposers have relayed. A correct one among them has
+    /// told the leader.
+    pub(crate) fn relayed_since(&self) -> Option<Time> {
+        let relayed = self
+            .requests()
+            .filter(|tracked| tracked.relayed_at.is_some());
+        relayed
+            .map(|tracked| tracked.since.max(tracked.relayed_since))
+            .min()
+    }
+
+    /// Since when the oldest request waits.
+    pub(crate) fn since(&self) -> Option<Time> {
+        self.requests().map(|tracked| tracked.since).min()
     }
 
     fn requests(&self) -> impl Iterator<Item = &TrackedRequest> {
