@@ -9,8 +9,8 @@ pub use twostep_protocol::__private::Rule;
 use crate::client::Cluster;
 use crate::configuration::Configuration;
 use crate::discovery::profile::Profile;
-pub use crate::disk::file_system::{Access, FileSystem, Metadata, Mounted, mount};
 pub use crate::disk::file_system::{metadata, open as open_file, remove_file, rename};
+pub use crate::disk::mounted::{Access, FileSystem, Metadata, Mounted, mount};
 pub use crate::execution::kind::MachineKind;
 use crate::node::backup::Backup;
 use crate::node::testnet::{self, TestnetError, TestnetPlan};
@@ -93,6 +93,7 @@ pub mod host {
     pub use crate::node::host::replica_host::Host;
     pub use crate::node::host::start::{Machines, Start, Surroundings};
     pub use crate::node::lifecycle::restoration::Restoration;
+    pub use crate::node::order::FollowerLink;
     use crate::node::setup::epochs::Epochs;
     use crate::node::{ClusterFile, NodeConfig, NodeError, NodeOptions};
     use crate::types::NodeId;

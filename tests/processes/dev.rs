@@ -199,11 +199,11 @@ fn a_tour_of_the_keys_ends_clean() {
     let rest = press(&[
         ("quit", ""),
         ("ops/s", "k"),
-        ("regency 1", "h"),
+        ("regency 1", "e"),
+        // Node 0 is down, so no other one may lie. Once it runs again, it may rejoin at any moment.
+        ("at most f = 1 nodes may be faulty", "h"),
         ("runs again", ""),
-        ("nodes 4/4", "e"),
-        // Node 0 has lost its disk, so no other one may lie.
-        ("at most f = 1 nodes may be faulty", "p"),
+        ("nodes 4/4", "p"),
         ("PARTITION", "h"),
         ("all links are up again", "r"),
         ("epoch 1 has begun", ""),

@@ -36,7 +36,7 @@ pub(super) fn reopen(_: &File) -> Option<File> {
 
 /// Waits until no earlier process writes to this file. Returns false if somebody still has it open.
 pub(crate) fn await_writes(path: &Path) -> bool {
-    if super::file_system::is_mounted() {
+    if super::mounted::is_mounted() {
         return true;
     }
     let (Ok(file), until) = (File::open(path), Instant::now() + PATIENCE) else {

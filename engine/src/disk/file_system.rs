@@ -1,97 +1,15 @@
-//! Files and folders by their paths: those of the machine, or simulated ones.
+//! Files and folders by their paths: those of the machine, or [simulated ones](super::mounted).
 //!
-//! The simulator [mounts](mount) its own file system before it calls a node. No other thread is
-//! affected. A changed name is durable after [`sync_folder`], unless its function says otherwise.
+//! A changed name is durable after [`sync_folder`], unless its function says otherwise.
 
-#![expect(
-    clippy::disallowed_types,
-    reason = "a file has the time of its last write"
-)]
-
-use std::cell::RefCell;
 use std::fmt::Debug;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::path::Path;
-use std::sync::Arc;
-use std::time::SystemTime;
 use std::{fs, io};
 
-use super::folder::{DiskFile, DiskFolder, File, Folder};
-
-/// A tree of folders.
-pub trait FileSystem: Send + Sync {
-    fn open_folder(&self, path: &Path, is_writable: bool) -> io::Result<Arc<dyn Folder>>;
-    fn open_file(&self, path: &Path, access: Access) -> io::Result<Box<dyn File>>;
-    fn metadata(&self, path: &Path) -> io::Result<Metadata>;
-    /// Fails with [`io::ErrorKind::AlreadyExists`] if the name is taken.
-    fn create_folder(&self, path: &Path, is_private: bool) -> io::Result<()>;
-    /// Renames a file or a folder.
-    fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
-    /// Gives a file a second name.
-    fn link(&self, from: &Path, to: &Path) -> io::Result<()>;
-    fn remove_file(&self, path: &Path) -> io::Result<()>;
-    fn remove_folder_all(&self, path: &Path) -> io::Result<()>;
-}
-
-/// How a file is opened. Other users cannot read a new file, unless it is shared.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Access {
-    Read,
-    Write,
-    /// Creates the file if there is none.
-    WriteOrCreate,
-    /// Fails with [`io::ErrorKind::AlreadyExists`] if the name is taken.
-    CreateNew,
-    /// The same with the usual rights.
-    CreateShared,
-}
-
-#[derive(Clone, Copy, Debug)]
-pub struct Metadata {
-    pub is_folder: bool,
-    /// A device or a pipe is neither a file nor a folder.
-    pub is_file: bool,
-    pub bytes: u64,
-    /// The same for all names of a file.
-    pub inode: u64,
-    /// How many names the file has.
-    pub links: u64,
-    pub modified: SystemTime,
-}
-
-thread_local! {
-    static MOUNTED: RefCell<Option<Arc<dyn FileSystem>>> = const { RefCell::new(None) };
-}
-
-/// Restores the file system from before when it is dropped.
-#[must_use]
-pub struct Mounted(Option<Arc<dyn FileSystem>>);
-
-/// Nodes find their paths in this file system while they run on the calling thread.
-pub fn mount(file_system: Arc<dyn FileSystem>) -> Mounted {
-    Mounted(MOUNTED.replace(Some(file_system)))
-}
-
-impl Drop for Mounted {
-    fn drop(&mut self) {
-        MOUNTED.set(self.0.take());
-    }
-}
-
-fn mounted() -> Option<Arc<dyn FileSystem>> {
-    let mounted = MOUNTED.try_with(|mounted| mounted.borrow().clone());
-    mounted.ok().flatten()
-}
-
-/// A simulated file system has no locks, no rights and no other processes.
-pub(crate) fn is_mounted() -> bool {
-    mounted().is_some()
-}
-
-pub(super) fn with<T>(call: impl FnOnce(&dyn FileSystem) -> T) -> T {
-    call(mounted().as_deref().unwrap_or(&RealDisk))
-}
+pub(crate) use super::folder::parent_of;
+use super::folder::{DiskFolder, File, Folder, with};
+pub(crate) use super::mounted::{Access, Metadata, is_mounted};
 
 /// Opens a file.
 pub fn open(path: &Path, access: Access) -> io::Result<Box<dyn File>> {
@@ -226,55 +144,4 @@ fn replace_with(
     file.sync()?;
     folder.rename(&unfinished, name)?;
     folder.sync()
-}
-
-/// The folder that holds the name of `path`.
-pub(crate) fn parent_of(path: &Path) -> &Path {
-    let parent = path.parent().filter(|parent| *parent != Path::new(""));
-    parent.unwrap_or(Path::new("."))
-}
-
-struct RealDisk;
-
-impl FileSystem for RealDisk {
-    fn open_folder(&self, path: &Path, is_writable: bool) -> io::Result<Arc<dyn Folder>> {
-        DiskFolder::open_as(path, is_writable)
-    }
-
-    fn open_file(&self, path: &Path, access: Access) -> io::Result<Box<dyn File>> {
-        DiskFile::open(path, access)
-    }
-
-    fn metadata(&self, path: &Path) -> io::Result<Metadata> {
-        let found = fs::metadata(path)?;
-        Ok(Metadata {
-            is_folder: found.is_dir(),
-            is_file: found.is_file(),
-            bytes: found.len(),
-            inode: found.ino(),
-            links: found.nlink(),
-            modified: found.modified()?,
-        })
-    }
-
-    fn create_folder(&self, path: &Path, is_private: bool) -> io::Result<()> {
-        let mode = if is_private { 0o700 } else { 0o777 };
-        fs::DirBuilder::new().mode(mode).create(path)
-    }
-
-    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        fs::rename(from, to)
-    }
-
-    fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
-        fs::hard_link(from, to)
-    }
-
-    fn remove_file(&self, path: &Path) -> io::Result<()> {
-        fs::remove_file(path)
-    }
-
-    fn remove_folder_all(&self, path: &Path) -> io::Result<()> {
-        fs::remove_dir_all(path)
-    }
 }

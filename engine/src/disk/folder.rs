@@ -14,76 +14,22 @@
 //! *Cost.* Overwriting bytes and syncing them is one write to the disk. The first write to a place
 //! costs two, because the file's metadata must become durable, too.
 
-use std::fmt::Debug;
 use std::fs;
 use std::io;
-use std::os::unix::fs::{FileExt, OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock, RwLock, RwLockWriteGuard};
 
 use rustix::fs::{Advice, FallocateFlags, fadvise, fallocate, fstatvfs};
 use rustix::io::Errno;
 
-use super::file_system::{self, Access};
 use super::gradual_removal::remove_later;
+pub use super::handles::{File, Folder};
+use super::mounted::{Access, FileSystem, Metadata, is_mounted, mounted};
 use super::uncached::{PAGE_BYTES, UncachedWriter, aligned};
 
 /// Zeros are written in pieces of this size. Other files wait for the sync of one piece at most.
 const ZEROED_BYTES: usize = 1 << 20;
-
-/// A flat folder of files. Any thread may use its handles.
-pub trait Folder: Debug + Send + Sync {
-    /// Creates an empty file. Fails with [`io::ErrorKind::AlreadyExists`] if the name is taken.
-    fn create(&self, name: &str) -> io::Result<Box<dyn File>>;
-    fn open(&self, name: &str) -> io::Result<Box<dyn File>>;
-    /// Renames a file, and replaces the one that has the new name.
-    fn rename(&self, from: &str, to: &str) -> io::Result<()>;
-    fn remove(&self, name: &str) -> io::Result<()>;
-    /// The names of all files, ascending.
-    fn list(&self) -> io::Result<Vec<String>>;
-    /// Makes the names durable. After an error, nobody knows which names are.
-    fn sync(&self) -> io::Result<()>;
-    /// The free space of the disk.
-    fn free_bytes(&self) -> io::Result<u64>;
-    /// The path of the folder, for messages.
-    fn path(&self) -> &Path;
-
-    fn remove_if_present(&self, name: &str) -> io::Result<()> {
-        match self.remove(name) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            removed => removed,
-        }
-    }
-}
-
-pub trait File: Debug + Send + Sync {
-    fn size(&self) -> io::Result<u64>;
-    /// Makes the file `bytes` long, durably. It reads as zeros, and overwriting them needs no more space.
-    /// After an error the file is useless.
-    fn preallocate(&self, bytes: u64) -> io::Result<()>;
-    /// Cuts the file, or extends it with zeros. The length is durable after [`File::sync`].
-    fn set_len(&self, _bytes: u64) -> io::Result<()> {
-        Err(io::ErrorKind::Unsupported.into())
-    }
-    /// Fills `bytes` from `offset` on. Fails with [`io::ErrorKind::UnexpectedEof`] at the end.
-    fn read_at(&self, bytes: &mut [u8], offset: u64) -> io::Result<()>;
-    /// Writes `bytes` from `offset` on. After an error, any part of them may have been written.
-    fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
-    /// The same for bytes that are seldom read. It is cheaper if they end at a multiple of 4 KiB.
-    fn write_uncached(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
-        self.write_at(bytes, offset)
-    }
-    /// A handle for whole pages from aligned memory. Each write is durable when it completes. None
-    /// if the file has no such handle at present.
-    fn durable_handle(&self) -> Option<Arc<fs::File>> {
-        None
-    }
-    /// Makes all written bytes and the length durable. After an error nobody knows which bytes are
-    /// durable, and a second call may succeed without syncing them: write them again first.
-    fn sync(&self) -> io::Result<()>;
-    /// Tells the system that it may drop its cached pages of the file.
-    fn drop_cache(&self);
-}
 
 #[derive(Debug)]
 pub struct DiskFolder {
@@ -94,15 +40,15 @@ pub struct DiskFolder {
 
 impl DiskFolder {
     pub fn open(path: &Path) -> io::Result<Arc<dyn Folder>> {
-        file_system::with(|files| files.open_folder(path, true))
+        with(|files| files.open_folder(path, true))
     }
 
     /// Opens files only to read them, so the folder may be on a read-only medium.
     pub fn open_to_read(path: &Path) -> io::Result<Arc<dyn Folder>> {
-        file_system::with(|files| files.open_folder(path, false))
+        with(|files| files.open_folder(path, false))
     }
 
-    pub(super) fn open_as(path: &Path, writable: bool) -> io::Result<Arc<dyn Folder>> {
+    fn open_as(path: &Path, writable: bool) -> io::Result<Arc<dyn Folder>> {
         let handle = fs::File::open(path)?;
         if !handle.metadata()?.is_dir() {
             return Err(io::ErrorKind::NotADirectory.into());
@@ -117,18 +63,18 @@ impl DiskFolder {
     /// Creates the folder at `path` unless it exists, makes it durable in its parent, and opens it.
     /// Other users cannot read it: it holds what clients said.
     pub fn create(path: &Path) -> io::Result<Arc<dyn Folder>> {
-        match file_system::create_folder(path) {
+        match with(|files| files.create_folder(path, true)) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => close_to_others(path)?,
             created => created?,
         }
-        file_system::sync_folder(file_system::parent_of(path))?;
+        DiskFolder::open(parent_of(path))?.sync()?;
         DiskFolder::open(path)
     }
 }
 
 /// Takes all rights to a file or folder from other users, unless they have none.
 pub fn close_to_others(path: &Path) -> io::Result<()> {
-    if file_system::is_mounted() {
+    if is_mounted() {
         return Ok(());
     }
     let mode = fs::metadata(path)?.permissions().mode();
@@ -186,7 +132,7 @@ impl Folder for DiskFolder {
 }
 
 #[derive(Debug)]
-pub(super) struct DiskFile {
+struct DiskFile {
     file: fs::File,
     /// Reads and writes hold this lock, because an uncached write changes the flags of the handle.
     uncached: RwLock<UncachedWriter>,
@@ -194,7 +140,7 @@ pub(super) struct DiskFile {
 }
 
 impl DiskFile {
-    pub(super) fn open(path: &Path, access: Access) -> io::Result<Box<dyn File>> {
+    fn open(path: &Path, access: Access) -> io::Result<Box<dyn File>> {
         let is_new = matches!(access, Access::CreateNew | Access::CreateShared);
         let file = fs::OpenOptions::new()
             .read(true)
@@ -286,6 +232,62 @@ impl File for DiskFile {
     fn drop_cache(&self) {
         // A system that ignores the hint loses nothing.
         let _ = fadvise(&self.file, 0, None, Advice::DontNeed);
+    }
+}
+
+/// Calls the mounted file system, or that of the machine.
+pub(super) fn with<T>(call: impl FnOnce(&dyn FileSystem) -> T) -> T {
+    call(mounted().as_deref().unwrap_or(&RealDisk))
+}
+
+/// The folder that holds the name of `path`.
+pub(crate) fn parent_of(path: &Path) -> &Path {
+    let parent = path.parent().filter(|parent| *parent != Path::new(""));
+    parent.unwrap_or(Path::new("."))
+}
+
+struct RealDisk;
+
+impl FileSystem for RealDisk {
+    fn open_folder(&self, path: &Path, is_writable: bool) -> io::Result<Arc<dyn Folder>> {
+        DiskFolder::open_as(path, is_writable)
+    }
+
+    fn open_file(&self, path: &Path, access: Access) -> io::Result<Box<dyn File>> {
+        DiskFile::open(path, access)
+    }
+
+    fn metadata(&self, path: &Path) -> io::Result<Metadata> {
+        let found = fs::metadata(path)?;
+        Ok(Metadata {
+            is_folder: found.is_dir(),
+            is_file: found.is_file(),
+            bytes: found.len(),
+            inode: found.ino(),
+            links: found.nlink(),
+            modified: found.modified()?,
+        })
+    }
+
+    fn create_folder(&self, path: &Path, is_private: bool) -> io::Result<()> {
+        let mode = if is_private { 0o700 } else { 0o777 };
+        fs::DirBuilder::new().mode(mode).create(path)
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        fs::rename(from, to)
+    }
+
+    fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
+        fs::hard_link(from, to)
+    }
+
+    fn remove_file(&self, path: &Path) -> io::Result<()> {
+        fs::remove_file(path)
+    }
+
+    fn remove_folder_all(&self, path: &Path) -> io::Result<()> {
+        fs::remove_dir_all(path)
     }
 }
 

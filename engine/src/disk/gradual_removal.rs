@@ -18,7 +18,7 @@ use std::{fs, io, thread};
 
 use rustix::fs::fstatvfs;
 
-use super::file_system;
+use super::mounted::mounted;
 
 pub(super) const STEP_BYTES: u64 = 8 << 20;
 const STEP_EVERY: Duration = Duration::from_millis(50);
@@ -33,9 +33,7 @@ pub(crate) fn remove_later(path: &Path) -> io::Result<()> {
         let (waiting, files) = sync_channel(WAITING_MAX);
         let work = move || files.iter().for_each(|file| shrink(&file, || false));
         // Without the thread, each file is closed at once.
-        let _ = thread::Builder::new()
-            .name("removal".to_owned())
-            .spawn(work);
+        let _ = crate::platform::spawn_thread("removal", work);
         waiting
     });
     if let Some(file) = unlink(path)? {
@@ -51,10 +49,12 @@ pub(crate) fn remove_now(path: &Path, hurries: impl Fn() -> bool) -> io::Result<
 
 /// Returns the file if it is large, and nobody else has it.
 pub(super) fn unlink(path: &Path) -> io::Result<Option<fs::File>> {
-    let is_real = !file_system::is_mounted();
-    let file = is_real.then(|| fs::OpenOptions::new().write(true).open(path));
-    file_system::remove_file(path)?;
-    Ok(file.and_then(Result::ok).filter(|file| {
+    if let Some(simulated) = mounted() {
+        return simulated.remove_file(path).map(|()| None);
+    }
+    let file = fs::OpenOptions::new().write(true).open(path);
+    fs::remove_file(path)?;
+    Ok(file.ok().filter(|file| {
         let is_last = |about: fs::Metadata| about.len() > STEP_BYTES && about.nlink() == 0;
         file.metadata().is_ok_and(is_last) && file.try_lock().is_ok()
     }))

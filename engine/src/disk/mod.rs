@@ -7,7 +7,9 @@ pub(crate) mod file_system;
 pub mod folder;
 pub(crate) mod frame;
 pub(crate) mod gradual_removal;
+mod handles;
 pub mod memory;
+pub(crate) mod mounted;
 pub(crate) mod uncached;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};

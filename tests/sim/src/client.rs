@@ -6,6 +6,7 @@
 
 mod collector;
 mod gullible;
+mod last_reads;
 mod numbers;
 mod reading;
 mod storing;
@@ -27,6 +28,7 @@ use twostep_net::pool::Pool;
 
 use self::collector::{Collector, End};
 use self::gullible::ToldAnswer;
+use self::last_reads::LastReads;
 use self::numbers::OldNumbers;
 use self::reading::Read;
 use self::storing::{Parts, StoreUser};
@@ -61,6 +63,7 @@ pub struct SimClient {
     calls: BTreeMap<u64, Call>,
     /// The reads that nobody orders.
     reads: BTreeMap<u64, Read>,
+    last_reads: LastReads,
     /// The answers to reads, for gullible clients.
     told: Vec<ToldAnswer>,
     /// Decides about reads, so that calls do not depend on them.
@@ -208,6 +211,7 @@ impl SimClient {
             sessions: BTreeMap::new(),
             calls: BTreeMap::new(),
             reads: BTreeMap::new(),
+            last_reads: LastReads::new(),
             told: Vec::new(),
             reader: Random::fork(seed, &format!("reads of client {place}")),
             answered: [0; 2],
@@ -472,7 +476,11 @@ impl SimClient {
 
     fn handle_ends(&mut self, now: Time) {
         for (token, answer) in std::mem::take(&mut self.fx.answers) {
-            self.handle_answer(token, answer, now);
+            if self.last_reads.is_empty() {
+                self.handle_answer(token, answer, now);
+            } else {
+                self.on_last_answer(token, answer, now);
+            }
         }
         for (session, end) in std::mem::take(&mut self.fx.ends) {
             match end {

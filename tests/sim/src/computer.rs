@@ -35,6 +35,7 @@ pub(crate) fn time_of(instant: Instant) -> Time {
 pub(crate) enum Work {
     Journal,
     Execution,
+    Followers,
     Other,
 }
 
@@ -153,6 +154,14 @@ impl Computer {
         }
     }
 
+    /// Answers the questions of followers, which takes no time.
+    pub fn serve_followers(&self) {
+        let count = self.tasks.borrow().len();
+        for number in (0..count).filter(|number| self.work_of(*number) == Work::Followers) {
+            while self.turn(number) == Next::Now {}
+        }
+    }
+
     /// The journal's tasks continue.
     pub fn release(&self) {
         self.is_stuck.set(false);
@@ -228,6 +237,7 @@ impl Platform for Computer {
             work: match name {
                 "journal" | "journal segments" => Work::Journal,
                 "execution" => Work::Execution,
+                "followers" => Work::Followers,
                 _ => Work::Other,
             },
             waker: waker.clone(),

@@ -1,6 +1,6 @@
 //! Runs one seed, or a range of seeds on all cores.
 //!
-//! A seed has four phases:
+//! A seed has these phases. Only mixed seeds have the fourth and the last one.
 //!
 //! 1. **faults**: the drawn links, disks and faults, until enough is committed and certified and
 //!    all faults are over;
@@ -8,8 +8,11 @@
 //!    proposer knows of work, every correct learner must learn a decree above all earlier ones
 //!    within [`World::progress_bound`] and [`World::catch_up_bound`], else the seed stalls;
 //! 3. **service**: on links with a rate, clients get answers about as fast as the links carry them;
-//! 4. **rest**: clients make no more calls. Every call must end, every live learner must execute
-//!    everything, and all states must be equal.
+//! 4. **years**: an operator restarts, replaces and backs up nodes, and makes mistakes;
+//! 5. **rest**: clients make no more calls. Every call must end, every live learner must execute
+//!    everything, and all states must be equal;
+//! 6. **endings**: a lying leader must serve lone calls in time, and a distant follower must begin. Then all
+//!    writers die, and the leader too. A fresh read and a new follower must get all that was acknowledged.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -27,8 +30,8 @@ use crate::checkers::{Property, Violation};
 use crate::factory::NodeFactory;
 use crate::lies::Lies;
 use crate::reached::{Frequency, Reached};
-use crate::scenario::{CHECKPOINTS_MIN, OPERATIONS_MIN, Scenario, SimOptions};
-use crate::world::{Goal, World};
+use crate::scenario::{CHECKPOINTS_MIN, ClientMix, OPERATIONS_MIN, Scenario, SimOptions};
+use crate::world::{Goal, Unread, World};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct SeedReport {
@@ -141,13 +144,19 @@ pub fn run_seed(options: &SimOptions, seed: u64) -> SeedReport {
 /// Runs a scenario with its Byzantine nodes.
 pub fn run_byzantine(scenario: Scenario, seed: u64) -> SeedReport {
     let nodes = ByzantineNodes::new(scenario.byzantine_nodes.clone(), seed);
-    run_scenario(scenario, seed, &nodes)
+    let is_mixed = scenario.clients.mix != ClientMix::default();
+    run_world(
+        World::with_operator(scenario, seed, &nodes, (false, is_mixed)),
+        seed,
+    )
 }
 
 pub fn run_scenario(scenario: Scenario, seed: u64, nodes: &dyn NodeFactory) -> SeedReport {
-    let mut world = World::new(scenario, seed, nodes, false);
-    world.draw_distance(seed);
-    let result = run_guarded(&mut world, &mut |_| Ok(()));
+    run_world(World::new(scenario, seed, nodes, false), seed)
+}
+
+fn run_world(mut world: World<'_>, seed: u64) -> SeedReport {
+    let result = run_guarded(&mut world, seed, &mut |_| Ok(()));
     report(&world, seed, result)
 }
 
@@ -163,7 +172,12 @@ pub fn trace_byzantine(
     out: &mut dyn Write,
 ) -> io::Result<SeedReport> {
     let nodes = ByzantineNodes::new(scenario.byzantine_nodes.clone(), seed);
-    trace_scenario(scenario, seed, &nodes, out)
+    let is_mixed = scenario.clients.mix != ClientMix::default();
+    trace_world(
+        World::with_operator(scenario, seed, &nodes, (true, is_mixed)),
+        seed,
+        out,
+    )
 }
 
 /// Runs one scenario and writes each event as a line.
@@ -173,14 +187,16 @@ pub fn trace_scenario(
     nodes: &dyn NodeFactory,
     out: &mut dyn Write,
 ) -> io::Result<SeedReport> {
-    writeln!(out, "seed {seed}: {scenario:#?}")?;
-    let mut world = World::new(scenario, seed, nodes, true);
-    world.draw_distance(seed);
+    trace_world(World::new(scenario, seed, nodes, true), seed, out)
+}
+
+fn trace_world(mut world: World<'_>, seed: u64, out: &mut dyn Write) -> io::Result<SeedReport> {
+    writeln!(out, "seed {seed}: {:#?}", world.scenario)?;
     let mut write_lines = |world: &mut World<'_>| {
         let mut lines = world.take_lines().into_iter();
         lines.try_for_each(|line| writeln!(out, "{line}"))
     };
-    let result = match run_guarded(&mut world, &mut write_lines) {
+    let result = match run_guarded(&mut world, seed, &mut write_lines) {
         Err(Failure::Output(error)) => return Err(error),
         result => result,
     };
@@ -330,14 +346,17 @@ const EVENTS_PER_PAIR_MAX: u64 = 400_000;
 /// The calls that clients make on narrow links after healing.
 const SERVED: usize = 100;
 
+/// The calls between two steps of the operator.
+const CALLS_PER_STEP: u64 = 20;
+
 /// The time until progress after healing, in 1000 of its bound.
 type Recovery = u64;
 
 type OnStep<'a> = &'a mut dyn FnMut(&mut World<'_>) -> io::Result<()>;
 
 /// A failed assertion of the engine is a violation of its seed, and the other seeds go on.
-fn run_guarded(world: &mut World<'_>, on_step: OnStep<'_>) -> Result<Recovery, Failure> {
-    catch_unwind(AssertUnwindSafe(|| run_phases(world, on_step))).unwrap_or_else(|panic| {
+fn run_guarded(world: &mut World<'_>, seed: u64, on_step: OnStep<'_>) -> Result<Recovery, Failure> {
+    catch_unwind(AssertUnwindSafe(|| run_phases(world, seed, on_step))).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().map(String::as_str);
         let text = text.or_else(|| panic.downcast_ref::<&str>().copied());
         Err(Failure::Violation(Violation {
@@ -348,7 +367,7 @@ fn run_guarded(world: &mut World<'_>, on_step: OnStep<'_>) -> Result<Recovery, F
     })
 }
 
-fn run_phases(world: &mut World<'_>, on_step: OnStep<'_>) -> Result<Recovery, Failure> {
+fn run_phases(world: &mut World<'_>, seed: u64, on_step: OnStep<'_>) -> Result<Recovery, Failure> {
     let checkpoints = CHECKPOINTS_MIN * world.scenario.limits.checkpoint_every;
     let enough = |world: &World<'_>| {
         world.committed >= OPERATIONS_MIN && world.certified.0 >= checkpoints && !world.has_faults()
@@ -415,6 +434,21 @@ fn run_phases(world: &mut World<'_>, on_step: OnStep<'_>) -> Result<Recovery, Fa
         })?;
     }
 
+    while world.operate()? {
+        let committed = world.committed + CALLS_PER_STEP;
+        let goal = Goal {
+            committed,
+            decree: world.decrees().plus(world.scenario.limits.window),
+        };
+        let serves = |world: &World<'_>| world.committed >= committed && !world.has_faults();
+        run_until(world, (limit, goal), on_step, serves, |world| {
+            let (missing, behind) = (committed.saturating_sub(world.committed), world.behind());
+            format!(
+                "{missing} calls after a step of the operator have no answer; behind: {behind:?}"
+            )
+        })?;
+    }
+
     world.set_clients_busy(false);
     let bound = world.rest_bound();
     let at_rest = |world: &World<'_>| {
@@ -440,17 +474,30 @@ fn run_phases(world: &mut World<'_>, on_step: OnStep<'_>) -> Result<Recovery, Fa
         );
         format!("{calls} calls have not ended; of {decrees} decrees executed: {behind}")
     })?;
-    let certified = |world: &World<'_>| world.snapshot >= world.images.newest;
+    let certified = |world: &World<'_>| world.snapshot.max(world.unwritten) >= world.images.newest;
     run_until(world, (bound, goal), on_step, certified, |world| {
         format!("the snapshot of {} is not certified", world.images.newest)
     })?;
     world.compare_states()?;
     world.judge_calls()?;
     world.judge_store()?;
+    if world.has_operator() {
+        run_endings(world, seed)?;
+    }
+    Ok(recovery)
+}
+
+fn run_endings(world: &mut World<'_>, seed: u64) -> Result<(), Failure> {
     if !world.distant_follower_begins()? {
         return Err(Failure::Stall("a distant follower never begins".to_owned()));
     }
-    Ok(recovery)
+    if let Some(what) = world.find_slow_call()? {
+        return Err(Failure::Stall(what));
+    }
+    world.outlive_writers(seed).map_err(|unread| match unread {
+        Unread::Violation(violation) => Failure::Violation(violation),
+        Unread::Stall(what) => Failure::Stall(what),
+    })
 }
 
 /// Lists the nodes that have not reached a decree, each with its own.

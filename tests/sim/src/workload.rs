@@ -49,7 +49,12 @@ pub fn number(reply: &[u8]) -> Option<i64> {
 pub fn counter_in(store: &impl StateMachine, counter: Counter) -> Option<i64> {
     let mut reply = Vec::new();
     store.query(&get(counter), &mut reply).ok()?;
-    let Ok(KeyValueReply::Value(value)) = KeyValueReply::decode(&reply) else {
+    value(&reply)
+}
+
+/// The value of a counter in the reply to a read.
+pub(crate) fn value(reply: &[u8]) -> Option<i64> {
+    let Ok(KeyValueReply::Value(value)) = KeyValueReply::decode(reply) else {
         return None;
     };
     std::str::from_utf8(value).ok()?.parse().ok()

@@ -10,17 +10,21 @@
 //! their [`World::trace_hash`] is.
 
 mod admin;
+mod archive;
 mod clients;
 mod clocks;
 mod distant;
 mod epochs;
 mod faults;
 mod identities;
+mod last_reader;
 mod lives;
 mod mirror;
 mod node;
 mod nodes;
+mod operator;
 mod progress;
+mod promptness;
 mod queue;
 mod retried;
 mod scale;
@@ -28,6 +32,7 @@ mod situations;
 mod standstill;
 mod states;
 mod watching;
+mod wrong_program;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -44,8 +49,10 @@ use self::admin::Admin;
 pub use self::clocks::CLOCKS_BEGIN;
 use self::clocks::Clocks;
 use self::epochs::Epochs;
+pub(crate) use self::last_reader::Unread;
 use self::mirror::SimMirror;
 use self::node::Node;
+use self::operator::Operator;
 use self::queue::{NodeEvent, Queue, ScheduledEvent};
 use self::retried::RetriedRequests;
 pub use self::standstill::{Goal, Milestones};
@@ -77,6 +84,8 @@ pub struct World<'f> {
     configuration: Arc<Configuration>,
     epochs: Epochs,
     admin: Admin,
+    /// Only the worlds of mixed seeds have one.
+    operator: Option<Operator>,
     mirror: Option<SimMirror>,
     bounds: Bounds,
     pool: Pool,
@@ -118,6 +127,8 @@ pub struct World<'f> {
     pub archived: u64,
     /// The newest snapshot that any node knows to be certified.
     pub snapshot: Decree,
+    /// A disk may have refused the snapshots up to here. No node writes one a second time.
+    pub(crate) unwritten: Decree,
     regencies: BTreeSet<Regency>,
     retried: RetriedRequests,
     /// The newest checkpoint that any node knows to be certified.
@@ -174,6 +185,16 @@ impl<'f> World<'f> {
         factory: &'f dyn NodeFactory,
         keep_lines: bool,
     ) -> World<'f> {
+        World::with_operator(scenario, seed, factory, (keep_lines, false))
+    }
+
+    /// With an operator, the seed also draws the options of the nodes, a distant client, and an ending.
+    pub(crate) fn with_operator(
+        scenario: Scenario,
+        seed: u64,
+        factory: &'f dyn NodeFactory,
+        (keep_lines, has_operator): (bool, bool),
+    ) -> World<'f> {
         let (model, f, roles) = (scenario.model, scenario.f, scenario.roles());
         let configuration = configuration_of(model, f, roles.clone(), scenario.limits);
         let configuration = configuration.map(|one| one.with_version(scenario.version));
@@ -219,6 +240,7 @@ impl<'f> World<'f> {
             factory,
             epochs: Epochs::new(&configuration),
             admin: Admin::new(&scenario, seed),
+            operator: has_operator.then(|| Operator::draw(seed)),
             mirror: SimMirror::draw(seed, &configuration, || factory.executor(&configuration))
                 .filter(|_| scenario.scale.is_none()),
             bounds: Bounds::of(&configuration),
@@ -251,6 +273,7 @@ impl<'f> World<'f> {
             snapshots_installed: 0,
             archived: 0,
             snapshot: Decree::NONE,
+            unwritten: Decree::NONE,
             regencies: BTreeSet::new(),
             retried: RetriedRequests::default(),
             certified: Decree::NONE,
@@ -267,13 +290,17 @@ impl<'f> World<'f> {
             pool,
             scenario,
         };
+        if has_operator {
+            world.draw_distance(seed);
+        }
         for id in (0..nodes).map(node_id) {
             let node = world.new_node(id, seed);
             world.nodes.0.push(node);
         }
         for id in first.nodes().iter() {
             world.found(id, true);
-            world.start(id).expect("a new node starts");
+            world.load(id).expect("a new node starts");
+            world.schedule(id, Time(0), NodeEvent::Begin);
         }
         for client in 0..world.clients.len() {
             world.schedule_turn(client, Time(0));
@@ -362,6 +389,7 @@ impl<'f> World<'f> {
                 NodeEvent::Received(from, epoch, bytes) => {
                     self.arrive_at_node(from, node, (epoch, &bytes))
                 }
+                NodeEvent::Begin => self.begin(node, true),
                 NodeEvent::Tick => self.tick(node),
                 NodeEvent::Task(task) => self.run_task(node, task),
             },

@@ -240,3 +240,27 @@ fn retries_of_a_lapsed_session_start_no_bound_on_progress() {
         |report| report.reached.times("retry settled without an order") > 0,
     );
 }
+
+/// The third of three learners was still catching up when the others left the epoch without it.
+#[test]
+fn an_epoch_waits_for_a_needed_learner_that_catches_up() {
+    let seed = 950_000_223;
+    let report = run_byzantine(Mix::default().scenario(seed), seed);
+    assert!(
+        report.is_clean() && report.reached.times("epoch began") > 0,
+        "{report:?}"
+    );
+}
+
+/// The client asked only the leader, which had a lease but no state.
+#[test]
+fn a_fresh_read_needs_no_leader_that_learns() {
+    let seed = 44_000_369;
+    let scenario = Mix::default().scenario(seed);
+    assert!(scenario.clients.read_lease && scenario.topology == Topology::Separate);
+    let report = run_byzantine(scenario, seed);
+    assert!(
+        report.is_clean() && report.reached.times("decree at the last follower") > 0,
+        "{report:?}"
+    );
+}

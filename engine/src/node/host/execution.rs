@@ -203,6 +203,13 @@ impl Execution {
         self.perform(Task::Enter(Arc::clone(configuration), verifier, images));
     }
 
+    pub(super) fn is_decree_next(&self) -> bool {
+        matches!(
+            lock(&self.shared.queues).tasks.front(),
+            Some(Task::Execute(..))
+        )
+    }
+
     /// Whether a report is in progress: there is no room for a second one.
     pub(super) fn is_reporting(&self) -> bool {
         self.is_reporting

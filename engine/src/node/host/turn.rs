@@ -12,6 +12,7 @@ use crate::journal::Recorder;
 use crate::machine::{Input, SnapshotOutcome};
 use crate::node::NodeError;
 use crate::node::observe::stages::Stage;
+use crate::node::order::FollowerLink;
 use crate::platform;
 use crate::types::{Party, Time};
 
@@ -139,6 +140,16 @@ impl Host {
     /// Lets the simulator look at the state, or damage it.
     pub fn with_executor<T>(&self, look: impl FnOnce(&mut NodeExecutor) -> T) -> T {
         look(&mut self.execution.lock().executor)
+    }
+
+    /// Whether the next turn of the execution's thread executes a decree. The simulator lets that take time.
+    pub fn is_decree_next(&self) -> bool {
+        self.execution.is_decree_next()
+    }
+
+    /// A link on which followers ask about the order.
+    pub fn follower_link(&self) -> FollowerLink {
+        FollowerLink::new(&self.outbox.order)
     }
 
     /// The wall clock was set, so the next turn reads it.

@@ -492,9 +492,9 @@ fn a_lane_that_had_no_room_gets_all_commands_except_outputs_later() {
     loops.order.turn(now);
     let later = commands(&loops.lanes[0]);
     let [
-        LaneCommand::Close(closed),
         LaneCommand::Heal,
         LaneCommand::Fault(fault),
+        LaneCommand::Close(closed),
         LaneCommand::Report(asked),
     ] = &later[..]
     else {

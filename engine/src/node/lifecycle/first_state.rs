@@ -17,6 +17,7 @@ use std::path::Path;
 use twostep_crypto::{ClusterId, Context as DigestContext, Epoch, Scope};
 
 use super::format2_requests::{Bytes, Request};
+use crate::disk::frame::FrameCodec;
 use crate::execution::state_machine::{ChunkSource, Context, StateMachine};
 use crate::types::{ClientId, Decree, Digest, Seq, Timestamp};
 
@@ -26,7 +27,7 @@ pub const FILE: &str = "migrated";
 const FORMAT: &[u8; 20] = b"twostep migration 1\n";
 /// The digest of the file does not change with the wire.
 const DIGEST_VERSION: u16 = 2;
-const FRAME_BYTES_MAX: u32 = 1 << 30;
+const FRAMES: FrameCodec = FrameCodec::plain(1 << 30);
 
 pub struct FirstStateWriter(BufWriter<File>);
 
@@ -50,8 +51,7 @@ impl FirstStateWriter {
     }
 
     pub fn chunk(&mut self, chunk: &[u8]) -> io::Result<()> {
-        let len = u32::try_from(chunk.len()).map_err(io::Error::other)?;
-        self.0.write_all(&len.to_le_bytes())?;
+        self.0.write_all(&FRAMES.header(0, chunk)?)?;
         self.0.write_all(chunk)
     }
 
@@ -116,14 +116,10 @@ pub fn load(path: &Path, root: Digest, machine: &mut dyn StateMachine) -> io::Re
 
 /// Replaces `frame` by the next one. False if that is empty.
 pub fn read_frame(from: &mut impl Read, frame: &mut Vec<u8>) -> io::Result<bool> {
-    let mut len = [0; 4];
-    from.read_exact(&mut len)?;
-    let len = u32::from_le_bytes(len);
-    if len > FRAME_BYTES_MAX {
-        return Err(io::ErrorKind::InvalidData.into());
-    }
-    frame.resize(len as usize, 0);
-    from.read_exact(frame).map(|()| len > 0)
+    FRAMES
+        .read(from, frame)?
+        .ok_or(io::ErrorKind::InvalidData)?;
+    Ok(!frame.is_empty())
 }
 
 fn operation(frame: &[u8]) -> Option<(Context, &[u8])> {

@@ -14,6 +14,7 @@
 )]
 
 mod exchanges;
+mod in_memory;
 mod keeper;
 mod opening;
 mod port;
@@ -27,6 +28,7 @@ use std::sync::Arc;
 
 use twostep_net::queue;
 
+pub use self::in_memory::FollowerLink;
 use self::keeper::Keeper;
 pub(crate) use self::opening::has_requests_after;
 use self::opening::{Found, ORDER_FOLDER};

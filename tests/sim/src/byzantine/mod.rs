@@ -40,6 +40,8 @@
 //! | `birth-forger` | any | shows nodes and clients epochs that no admin asked for | the certificate names the successor (9) |
 //! | `gap-leaver`, `lone-gap-leaver` | proposer | keeps a NOOP at the end of the window, at all acceptors or at one | open votes are work that waits (4) |
 //! | `vote-claimer` | acceptor | names a vote that it never cast to all but the leader | proposers ask the leader for the decree (4) |
+//! | `call-holder`, `call-hoarder` | proposer | holds each retry for 0.9·T, or for 15·T, and repeats an old bundle meanwhile | the turn-around (4) |
+//! | `pace-liar` | any | sends clients false `Grant` and `Busy` | clients obey only the leader, and hurry slow calls (5.2) |
 //! | `promise-liar` | any | tells a node without its disk too little or too much of the past | proofs; f+1 answers (5.5) |
 
 pub mod bad_signature;
@@ -50,11 +52,13 @@ pub mod endorsing;
 pub mod favouring;
 mod gaps;
 pub mod greedy;
+mod holding;
 pub mod keeping;
 pub mod leading;
 pub mod learning;
 pub mod live;
 pub mod nodes;
+mod pacing;
 pub mod padding;
 pub mod rejoining;
 pub mod replica;
@@ -76,9 +80,11 @@ use self::electing::{
 use self::endorsing::{FalseEndorser, VerdictForger};
 use self::favouring::Favourer;
 use self::gaps::{GapLeaver, VoteClaimer};
+use self::holding::CallHolder;
 use self::keeping::LeadKeeper;
 use self::leading::{Backdater, Censor, Equivocator, Poisoner, Slow, Stale, TagSpoiler};
 use self::learning::{BackdatingLearner, LyingLearner, SnapshotLiar};
+use self::pacing::PaceLiar;
 use self::padding::TagPadder;
 use self::rejoining::{BirthForger, PromiseLiar};
 use self::replica::Context;
@@ -158,6 +164,9 @@ pub(crate) const CUNNING: &[Entry] = &[
     entry("gap-leaver", proposer, make::<GapLeaver<false>>),
     entry("lone-gap-leaver", proposer, make::<GapLeaver<true>>),
     entry("vote-claimer", acceptor, make::<VoteClaimer>),
+    entry("call-holder", proposer, make::<CallHolder<90>>),
+    entry("call-hoarder", proposer, make::<CallHolder<1500>>),
+    entry("pace-liar", any, make::<PaceLiar>),
 ];
 
 /// No seed draws this one: only [`crate::mutants`] have a replica that can receive what it sends.

@@ -46,6 +46,16 @@ impl OrderChecker {
         self.delivered[node] = decree;
     }
 
+    /// Whether the decree was decided with this value.
+    pub(crate) fn has(&self, decree: Decree, value: Value) -> bool {
+        let decision = usize::try_from(decree.0 - 1)
+            .ok()
+            .and_then(|place| self.log.get(place));
+        decision
+            .and_then(Consensus::decided)
+            .is_some_and(|(decided, _)| *decided == value)
+    }
+
     pub fn top(&self) -> Decree {
         Decree(self.log.len() as u64)
     }

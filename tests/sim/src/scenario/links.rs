@@ -5,7 +5,7 @@ use std::time::Duration;
 use twostep_engine::message::batch::request_bytes;
 use twostep_engine::types::Time;
 
-use super::{ClientLoad, ClientMix, FaultKind, Scenario};
+use super::{ClientLoad, FaultKind, Scenario};
 use crate::network::LinkProfile;
 use crate::random::Random;
 use crate::workload::{self, VALUE_BYTES_MAX};
@@ -40,10 +40,10 @@ impl Scenario {
         }
     }
 
-    /// A fifth of the worlds with a [`ClientMix`] have a correct client that is far from all nodes.
+    /// A fifth of the mixed worlds have a correct client that is far from all nodes.
     /// Returns its place and its distance. The admin, client 0, stays near.
     pub(crate) fn draw_distant_client(&self, random: &mut Random) -> Option<(usize, Duration)> {
-        if self.clients.mix == ClientMix::default() || !random.chance(200) {
+        if !random.chance(200) {
             return None;
         }
         let place = random.count(0, self.clients.count - 1);

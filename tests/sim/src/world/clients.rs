@@ -62,10 +62,12 @@ impl World<'_> {
 
     pub(super) fn client_turn(&mut self, client: usize) -> Result<(), Finding> {
         // An earlier turn replaces a later one, which is then void.
-        if self.turns_at[client] != Some(self.now) || self.clients[client].gone {
+        let is_due = self.turns_at[client]
+            .take_if(|at| *at == self.now)
+            .is_some();
+        if !is_due || self.clients[client].gone {
             return Ok(());
         }
-        self.turns_at[client] = None;
         self.trace
             .event_of(TraceEvent::ClientTurn, client as u64, &[]);
         let nodes = self.epochs.members.iter();

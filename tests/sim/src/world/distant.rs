@@ -33,7 +33,7 @@ struct Follower {
 }
 
 impl World<'_> {
-    pub(crate) fn draw_distance(&mut self, seed: u64) {
+    pub(super) fn draw_distance(&mut self, seed: u64) {
         let random = &mut Random::fork(seed, "distance");
         self.network.distant = self.scenario.draw_distant_client(random);
     }

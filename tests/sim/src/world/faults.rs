@@ -241,6 +241,7 @@ impl World<'_> {
             return;
         }
         host.has_disk_fault = false;
+        self.unwritten = self.unwritten.max(host.executed);
         host.computer.disk.set_failing(None);
         host.computer.release();
         self.schedule_woken(node);

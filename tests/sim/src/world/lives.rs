@@ -6,18 +6,22 @@ use std::time::Duration;
 use twostep_engine::__private::host::{
     self, Machines, NodeExecutor, Restoration, Start, Surroundings,
 };
+use twostep_engine::execution::executor::Executor;
 use twostep_engine::execution::null::Null;
 use twostep_engine::machine::{Machine, Record};
 use twostep_engine::message::Birth;
 use twostep_engine::message::batch::Batch;
-use twostep_engine::node::tunables::Durability;
-use twostep_engine::node::{NodeError, NodeOptions};
+use twostep_engine::node::tunables::{Durability, StateForm};
+use twostep_engine::node::{NodeConfig, NodeError, NodeOptions};
 use twostep_engine::protocol::{DiskHistory, RestoreError, Setup};
 use twostep_engine::quorum::FaultModel;
+use twostep_engine::store::key_value::DiskKeyValue;
 use twostep_engine::types::{Decree, Digest, NodeId, Party, Time};
 
 use super::World;
+use super::archive::WithoutArchive;
 use super::node::Node;
+use super::operator::draw_options;
 use super::queue::ScheduledEvent;
 use super::watching::Watcher;
 use crate::checkers::{Finding, Property, found};
@@ -30,7 +34,7 @@ use crate::topology::node_identity;
 use crate::trace::TraceEvent;
 
 /// The folder of each node on its own disk.
-const FOLDER: &str = "/node";
+pub(super) const FOLDER: &str = "/node";
 /// A machine that dies in a turn of a task does so within this many calls of its disk.
 const LAST_CALLS_MAX: u64 = 6;
 
@@ -40,7 +44,7 @@ impl World<'_> {
             Random::fork(seed, &format!("{what} {}", id.0))
         });
         let is_scaled = scenario.scale.is_some();
-        let options = NodeOptions {
+        let mut options = NodeOptions {
             // With several lanes the execution has a thread, and so takes time.
             lanes: if scenario.execution_max_ns > 0 || is_scaled {
                 2
@@ -56,6 +60,9 @@ impl World<'_> {
             stream_bytes: self.stream_bytes(),
             ..NodeOptions::default()
         };
+        if self.operator.is_some() {
+            draw_options(&mut options, seed, &mut fork("options"));
+        }
         let computer = Computer::new(SimFileSystem::new(fork("files")), fork("platform"));
         Node::new(
             computer,
@@ -82,6 +89,13 @@ impl World<'_> {
 
     /// Starts a node from its folder.
     pub(super) fn start(&mut self, node: NodeId) -> Result<(), Finding> {
+        let is_new = self.nodes[node].is_new;
+        self.load(node)?;
+        self.begin(node, is_new)
+    }
+
+    /// Makes the host of a node, which has not had a step yet.
+    pub(super) fn load(&mut self, node: NodeId) -> Result<(), Finding> {
         let mut finding = None;
         let started = self.make_host(node, &mut finding);
         if let Some(finding) = finding {
@@ -93,7 +107,12 @@ impl World<'_> {
                 format!("n{} cannot restart: {why}", node.0),
             );
         }
-        let (now, is_new) = (self.now, std::mem::take(&mut self.nodes[node].is_new));
+        self.nodes[node].is_new = false;
+        Ok(())
+    }
+
+    pub(super) fn begin(&mut self, node: NodeId, is_new: bool) -> Result<(), Finding> {
+        let now = self.now;
         let clients: Vec<Party> = self
             .client_places
             .keys()
@@ -112,17 +131,20 @@ impl World<'_> {
 
     fn make_host(&mut self, node: NodeId, finding: &mut Option<Finding>) -> Result<(), NodeError> {
         let _entered = self.enter(node);
-        let (identity, own) = (node_identity(usize::from(node.0)), &mut self.nodes[node]);
+        let own = &mut self.nodes[node];
         own.waker = own.computer.waker(LOOP);
         let (waker, first_start) = (own.waker.clone(), own.is_new);
-        let config = host::config(
-            Path::new(FOLDER),
-            self.epochs.first.clone(),
-            &identity,
-            own.options.clone(),
-        )?;
-        let start = Start::new(config, None, |_| None)?;
-        let mut executor: NodeExecutor = self.factory.executor(&self.epochs.clusters[0]);
+        let start = Start::new(self.config_of(node)?, None, |_| None)?;
+        let first = &self.epochs.clusters[0];
+        let mut executor: NodeExecutor = match self.nodes[node].options.state {
+            StateForm::Memory => self.factory.executor(first),
+            StateForm::Disk => {
+                let place = start.state_place();
+                let store = DiskKeyValue::open(&place.folder()?, place.cache_bytes)?;
+                self.reached.note("start with a database");
+                Executor::new(first, Box::new(store))
+            }
+        };
         // The start looks at a state machine alone.
         let mut machine = std::mem::replace(executor.machine_mut(), Box::new(Null));
         let checked = start.check(&mut *machine)?;
@@ -140,8 +162,24 @@ impl World<'_> {
         *finding = watcher.finding;
         let host = Box::new(host?);
         host.with_executor(|executor| self.note_state(node, executor));
-        (self.nodes[node].host, self.nodes[node].is_up) = (Some(host), true);
+        let own = &mut self.nodes[node];
+        own.followers = Some(host.follower_link().into());
+        (own.host, own.is_up) = (Some(host), true);
         Ok(())
+    }
+
+    /// Reads the folder of a node. Call it on the node's machine.
+    pub(super) fn config_of(&self, node: NodeId) -> Result<NodeConfig, NodeError> {
+        let (identity, options) = (
+            node_identity(usize::from(node.0)),
+            &self.nodes[node].options,
+        );
+        host::config(
+            Path::new(FOLDER),
+            self.epochs.first.clone(),
+            &identity,
+            options.clone(),
+        )
     }
 
     /// The scenario has the options of the replicas, in finer units than a node's file.
@@ -159,10 +197,18 @@ impl World<'_> {
     }
 
     pub(super) fn new_machine(&self, setup: Setup, lacks_state: bool) -> Box<dyn Machine> {
-        if lacks_state {
+        self.with_archives(if lacks_state {
             self.factory.without_state(self.tuned(setup))
         } else {
             self.factory.machine(self.tuned(setup))
+        })
+    }
+
+    fn with_archives(&self, machine: Box<dyn Machine>) -> Box<dyn Machine> {
+        if self.scenario.archives {
+            machine
+        } else {
+            Box::new(WithoutArchive(machine))
         }
     }
 
@@ -193,7 +239,9 @@ impl World<'_> {
             *finding = self.on_entered(node, history, true).err();
         }
         let kept = self.statements.restarted(node, begins_at, &records);
-        *finding = finding.take().or(kept.err());
+        *finding = finding
+            .take()
+            .or(kept.err().filter(|_| !self.nodes[node].has_old_disk));
         self.order.restarted(node);
         self.order.installed(node, begins_at);
         let has_rejoined = records
@@ -210,13 +258,14 @@ impl World<'_> {
             }
             (results, imaged)
         };
-        factory.restored(Restart {
+        let machine = factory.restored(Restart {
             setup,
             base: from.base,
             records,
             execute,
             lacks_state,
-        })
+        })?;
+        Ok(self.with_archives(machine))
     }
 
     fn on_replayed(
@@ -290,6 +339,7 @@ impl World<'_> {
         let own = &mut self.nodes[node];
         own.kill();
         own.faulty = true;
+        own.has_old_disk |= fate == DiskFate::SyncedLost;
         own.computer.disk.crash(fate);
         own.computer.disk.set_failing(None);
         if fate == DiskFate::AllLost {

@@ -8,10 +8,10 @@ use std::task::{Context, Poll, Waker};
 
 use twostep_engine::configuration::Configuration;
 use twostep_engine::execution::executor::Executor;
+use twostep_engine::execution::notes::ExecutedDecree;
 use twostep_engine::execution::recent::SharedDecrees;
 use twostep_engine::execution::state_machine::StateMachine;
 use twostep_engine::order::Learners;
-use twostep_engine::order::answers::{Saved, answer};
 use twostep_engine::order::messages::{Answer, Content, Question};
 use twostep_engine::order::reader::{Missing, Reader};
 use twostep_engine::order::replay::Replay;
@@ -33,7 +33,7 @@ pub(super) struct SimMirror {
     replay: Replay<Box<dyn StateMachine>>,
     random: Random,
     events: u32,
-    /// Learners have no disk for the order here, so one that restarts loses it.
+    /// Learners that install a snapshot lack the decrees before it.
     is_gone: bool,
     /// Other checkers name the cause, so this is reported last.
     finding: Option<Finding>,
@@ -68,30 +68,6 @@ struct Asked<'a, 'f> {
     lies: RefCell<u64>,
 }
 
-struct NoDisk;
-
-impl Saved for NoDisk {
-    fn note(&mut self, _: u64) -> Option<(&[u8], usize)> {
-        None
-    }
-
-    fn body(&mut self, _: u64, _: &mut Vec<u8>) -> bool {
-        false
-    }
-
-    fn next_after(&self, _: u64) -> Option<u64> {
-        None
-    }
-
-    fn expects(&self, _: u64) -> bool {
-        false
-    }
-
-    fn other(&mut self, _: Question) -> Option<Vec<u8>> {
-        None
-    }
-}
-
 impl Learners for Asked<'_, '_> {
     fn view(&self) -> (Arc<Configuration>, NodeId) {
         let configuration = &self.world.configuration;
@@ -103,7 +79,7 @@ impl Learners for Asked<'_, '_> {
         if !world.nodes[node].is_up || random.chance(50) {
             return None;
         }
-        let tell = |question| answer(world.stream(node), &mut NoDisk, ClientId([0; 16]), question);
+        let tell = |question| world.ask_about_order(node, question);
         let configuration = &world.configuration;
         let liars = configuration
             .learners()
@@ -112,10 +88,10 @@ impl Learners for Asked<'_, '_> {
         if configuration.model() == FaultModel::Crash
             || !liars.take(configuration.f()).any(|one| one == node)
         {
-            return Some(tell(question));
+            return tell(question);
         }
         *self.lies.borrow_mut() += 1;
-        let mut told = tell(question);
+        let mut told = tell(question)?;
         match (random.below(7), &mut told.content) {
             (0, Content::Bytes(bytes)) if !bytes.is_empty() => {
                 let place = random.count(0, bytes.len() - 1);
@@ -129,7 +105,7 @@ impl Learners for Asked<'_, '_> {
                 told = tell(Question {
                     decree: question.decree + 1,
                     ..question
-                });
+                })?;
             }
             _ => told.executed = u64::MAX,
         }
@@ -153,9 +129,41 @@ fn complete<T>(future: impl Future<Output = T>) -> T {
 }
 
 impl World<'_> {
-    /// What each node keeps of the order in memory.
+    /// What each node keeps of the order in memory, unless the seed draws that.
     pub(super) fn stream_bytes(&self) -> usize {
         self.mirror.as_ref().map_or(0, |_| STREAM_BYTES)
+    }
+
+    fn ask_about_order(&self, node: NodeId, question: Question) -> Option<Answer> {
+        let (_entered, own) = (self.enter(node), &self.nodes[node]);
+        let mut link = own.followers.as_ref()?.borrow_mut();
+        assert!(
+            link.ask(ClientId([0; 16]), &question.to_bytes(0)),
+            "it is a question"
+        );
+        own.computer.serve_followers();
+        let answer = link
+            .take_answers()
+            .pop()
+            .expect("each question has an answer");
+        Some(Answer::parse(&answer).expect("a correct host wrote it").1)
+    }
+
+    /// Lets a follower ask the learners once.
+    pub(super) fn read_order(
+        &mut self,
+        reader: &mut Reader,
+        random: &mut Random,
+    ) -> Result<Vec<ExecutedDecree>, Missing> {
+        let asked = Asked {
+            world: self,
+            random: RefCell::new(random),
+            lies: RefCell::new(0),
+        };
+        let read = complete(reader.read(&asked, true));
+        let lies = asked.lies.into_inner();
+        self.reached.note_times("lie to a mirror", lies);
+        read
     }
 
     fn stream(&self, node: NodeId) -> &SharedDecrees {
@@ -183,15 +191,7 @@ impl World<'_> {
     }
 
     fn read_for(&mut self, mirror: &mut SimMirror) -> Result<(), Finding> {
-        let asked = Asked {
-            world: self,
-            random: RefCell::new(&mut mirror.random),
-            lies: RefCell::new(0),
-        };
-        let read = complete(mirror.reader.read(&asked, true));
-        let lies = asked.lies.into_inner();
-        self.reached.note_times("lie to a mirror", lies);
-        let decrees = match read {
+        let decrees = match self.read_order(&mut mirror.reader, &mut mirror.random) {
             Ok(decrees) => decrees,
             Err(Missing::Withheld) => {
                 return found(

@@ -1,10 +1,11 @@
 //! What a world knows of one node.
 
+use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::Duration;
 
-use twostep_engine::__private::host::Host;
+use twostep_engine::__private::host::{FollowerLink, Host};
 use twostep_engine::execution::recent::SharedDecrees;
 use twostep_engine::machine::JournalState;
 use twostep_engine::node::NodeOptions;
@@ -32,12 +33,15 @@ pub(super) struct Node {
     pub settled_at: Time,
     /// Whether its disk fails or hangs for a while.
     pub has_disk_fault: bool,
+    /// Whether its disk has ever lost what was synced.
+    pub has_old_disk: bool,
     /// The records that it has stored in this epoch.
     pub records: usize,
     /// The decree of its state, and the changes of the clients up to there.
     pub executed: Decree,
     pub changes: u64,
     pub stream: Option<SharedDecrees>,
+    pub followers: Option<RefCell<FollowerLink>>,
     /// Whether its state was corrupted, and it has not installed a snapshot since.
     pub corrupt: bool,
     /// The requests of each delivered decree that is not executed yet.
@@ -82,10 +86,12 @@ impl Node {
             syncs,
             settled_at: Time(0),
             has_disk_fault: false,
+            has_old_disk: false,
             records: 0,
             executed: Decree::NONE,
             changes: 0,
             stream: None,
+            followers: None,
             corrupt: false,
             backlog: VecDeque::new(),
             tick_at: None,
@@ -114,7 +120,8 @@ impl Node {
 
     /// Ends its process at once. Events for it are void from now on.
     pub fn kill(&mut self) {
-        self.computer.kill(self.host.take());
+        self.computer
+            .kill((self.host.take(), self.followers.take()));
         self.backlog.clear();
         (self.is_up, self.has_disk_fault) = (false, false);
         (self.tick_at, self.journal) = (None, JournalState::Ok);

@@ -223,10 +223,18 @@ impl<'f> World<'f> {
         let at = match self.nodes[node].computer.work_of(task) {
             Work::Journal => self.nodes[node].synced_at(from),
             // Questions take no time.
-            Work::Execution if self.nodes[node].backlog.is_empty() => from,
+            Work::Execution
+                if !self.nodes[node]
+                    .host
+                    .as_ref()
+                    .is_some_and(|host| host.is_decree_next()) =>
+            {
+                from
+            }
             Work::Execution => {
                 Time(self.executed_at(node).0 + self.execution_random.below(delay_max + 1))
             }
+            Work::Followers => from,
             Work::Other => Time(from.0 + self.snapshot_random.below(delay_max + 1)),
         };
         if self.nodes[node].computer.plan(task, at) {

@@ -176,13 +176,25 @@ impl<'f> World<'f> {
     /// a correct node, δ the longest message delay. With 2f+1 learners, liars may keep one waiting for W
     /// decrees more, each after almost T.
     pub fn progress_bound(&self) -> Duration {
-        let correct = self.correct_proposers();
-        let timeouts = correct.iter().map(|node| self.nodes[node].timeout);
-        let timeout = timeouts.max().expect("some proposer is correct");
+        let timeout = self.timeout_max();
         let starves = self.scenario.few_learners && self.had_liars();
         let window = u32::try_from(self.scenario.limits.window).expect("a small window");
         let starved = timeout * if starves { window } else { 0 };
         (timeout * 2 + self.hop() * 12) * self.leaders_max() + starved + self.archive_bound()
+    }
+
+    fn timeout_max(&self) -> Duration {
+        let timeouts = self
+            .correct_proposers()
+            .iter()
+            .map(|node| self.nodes[node].timeout);
+        timeouts.max().expect("some proposer is correct")
+    }
+
+    /// The longest time for which an idle leader can hold a retry that a correct proposer knows: 2T + 12δ.
+    pub(super) fn turn_around_bound(&self) -> Duration {
+        let sync = Duration::from_nanos(self.scenario.syncs.delay_max_ns);
+        self.timeout_max() * 2 + (self.hop() + sync) * 12
     }
 
     /// The longest time in which the clients get answers to `calls` further calls, if links have a

@@ -88,6 +88,7 @@ pub(super) enum ScheduledEvent {
 pub(super) enum NodeEvent {
     /// The node's core has read a message of this epoch.
     Received(End, usize, Body),
+    Begin,
     Tick,
     /// A turn of the background task with this number.
     Task(usize),

@@ -145,8 +145,8 @@ impl Simulator for Watcher<'_, '_> {
                 world.on_installed(node, decree);
                 self.change = Some(StateChange::Installed(decree));
             }
-            Input::Archive(ref answer) => {
-                world.archived += u64::from(world.scenario.archives);
+            Input::Archive(ref answer) if world.scenario.archives => {
+                world.archived += 1;
                 if matches!(answer, ArchiveAnswer::Body { asker, .. } if *asker == node) {
                     world.reached.note("snapshot below the log");
                 }

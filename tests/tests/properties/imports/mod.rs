@@ -12,12 +12,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use files::{Crate, File, crates};
 
 /// Files of the engine that host the protocol: they have the files, sockets, clocks and threads.
-const HOSTS: [&str; 25] = [
+const HOSTS: [&str; 27] = [
     "__private.rs",
     "node",
     "discovery",
     "journal",
     "disk",
+    "platform",
     "client/epochs.rs",
     "client/host.rs",
     "client/service.rs",
@@ -26,7 +27,8 @@ const HOSTS: [&str; 25] = [
     "client/page_follower.rs",
     "client/learners.rs",
     "client/order_questions.rs",
-    "client/saved_state.rs",
+    "client/order_timeout.rs",
+    "client/long_wait.rs",
     "client/timer.rs",
     "execution/recent.rs",
     // A node runs it before it starts. Serde's trait names floats, and it ignores their values.

@@ -1,0 +1,46 @@
+//! The port for followers of a host that has no sockets.
+
+use std::sync::Arc;
+
+use twostep_net::WakeUp;
+
+use super::port::{ClientLinks, OrderPort};
+use super::shared::KeptOrder;
+use crate::types::{ClientId, Party};
+
+pub struct FollowerLink {
+    port: OrderPort<()>,
+    answers: Answers,
+}
+
+struct Answers(Vec<Vec<u8>>);
+
+impl ClientLinks<()> for Answers {
+    fn queued_bytes(&self, (): ()) -> usize {
+        self.0.iter().map(Vec::len).sum()
+    }
+
+    fn send_answer(&mut self, (): (), head: &[u8], rest: Vec<u8>) {
+        self.0.push([head, &rest].concat());
+    }
+}
+
+impl FollowerLink {
+    pub(crate) fn new(order: &Arc<KeptOrder>) -> FollowerLink {
+        FollowerLink {
+            port: OrderPort::new(order, WakeUp::new(|| {})),
+            answers: Answers(Vec::new()),
+        }
+    }
+
+    /// Returns whether the message is a question. The task `followers` answers it.
+    pub fn ask(&mut self, client: ClientId, message: &[u8]) -> bool {
+        self.port
+            .takes(&mut self.answers, (), Party::Client(client), message)
+    }
+
+    pub fn take_answers(&mut self) -> Vec<Vec<u8>> {
+        self.port.send_answers(&mut self.answers);
+        std::mem::take(&mut self.answers.0)
+    }
+}

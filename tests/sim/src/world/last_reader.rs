@@ -1,0 +1,205 @@
+//! The end of some runs: all writers die amid their calls, and the leader too, if f allows it. A
+//! fresh read and a new follower must then get all that was acknowledged.
+//!
+//! Nobody calls any more, so the nodes alone must decide the votes that the leader left open.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use twostep_engine::client::call_history::End;
+use twostep_engine::order::reader::{Missing, Reader};
+use twostep_engine::types::{Decree, NodeId, NodeSet, Time};
+
+use super::World;
+use crate::byzantine::clients::BAD_SIGNATURE;
+use crate::checkers::{Property, Violation};
+use crate::random::Random;
+use crate::workload::{self, Counter};
+
+/// How many of 1000 runs end so, if a correct leader may die, and if not. Liars often use up f.
+const PER_MILLE: (u64, u64) = (800, 250);
+/// The most calls that writers complete before they die.
+const CALLS_MAX: u64 = 20;
+/// The most counters that the reader reads.
+const COUNTERS_MAX: usize = 32;
+/// A follower may need 500 attempts to call a decree gone. They take no time here.
+const ATTEMPTS_AT_ONCE: u32 = 600;
+/// The client whose identity reads. It never lies, and nobody revokes it.
+const READER: usize = 0;
+
+/// Why the end of a run fails.
+pub(crate) enum Unread {
+    Violation(Violation),
+    Stall(String),
+}
+
+impl From<Violation> for Unread {
+    fn from(violation: Violation) -> Unread {
+        Unread::Violation(violation)
+    }
+}
+
+impl World<'_> {
+    /// Ends the run in this way, if the seed draws it. The world is healed and at rest.
+    pub(crate) fn outlive_writers(&mut self, seed: u64) -> Result<(), Unread> {
+        let random = &mut Random::fork(seed, "last reader");
+        let leader = self.leader();
+        let is_mortal = self.is_correct(leader) && self.may_die(leader);
+        if !random.chance(if is_mortal { PER_MILLE.0 } else { PER_MILLE.1 }) {
+            return Ok(());
+        }
+        let needed = self.decrees().next();
+        self.write_and_die(random)?;
+        let until = self.now + self.progress_bound() + self.rest_bound();
+        self.read_afresh(until)?;
+        self.follow_afresh(needed, until, random)
+    }
+
+    fn nodes_up(&self) -> NodeSet {
+        let nodes = self.progress();
+        nodes.filter_map(|(node, far)| far.map(|_| node)).collect()
+    }
+
+    /// Whether at most f nodes are faulty with this one. A trusted client that lies leaves room for
+    /// none (lean.md).
+    fn may_die(&self, node: NodeId) -> bool {
+        let others = self.configuration.nodes().minus(NodeSet::one(node));
+        let faulty = others.iter().filter(|other| !self.is_correct(*other));
+        let mut liars = self.scenario.byzantine_clients.iter();
+        faulty.count() < self.configuration.f()
+            && !liars.any(|liar| liar.strategy == BAD_SIGNATURE.name)
+    }
+
+    fn write_and_die(&mut self, random: &mut Random) -> Result<(), Unread> {
+        let enough = self.committed + random.between(1, CALLS_MAX);
+        self.set_clients_busy(true);
+        let bound = self.progress_bound() + self.rest_bound();
+        if !self.run(bound, |world| world.committed >= enough)? {
+            let what = format!("after {bound:?}: an idle cluster serves no new calls");
+            return Err(Unread::Stall(what));
+        }
+        let leader = self.leader();
+        // A liar that stays alive may do more harm.
+        let dies = self.nodes_up().contains(leader)
+            && self.may_die(leader)
+            && (self.is_correct(leader) || random.chance(500));
+        if dies {
+            // Its last messages reach only some nodes.
+            let others = self.configuration.nodes().minus(NodeSet::one(leader));
+            let unreached = others.iter().filter(|_| random.chance(400)).collect();
+            let step_ns = self.scenario.links.delay_max_ns + self.scenario.syncs.delay_max_ns;
+            let lasting = Duration::from_nanos(random.between(0, 4 * step_ns));
+            self.cut(NodeSet::one(leader), unreached, lasting);
+            self.run(lasting, |_| false)?;
+            self.trace
+                .line(|| format!("n{} leads and stops for good", leader.0));
+            self.stop(leader)?;
+        }
+        self.trace.line(|| "all writers stop for good".to_owned());
+        self.reached.note(if dies {
+            "writers and leader died"
+        } else {
+            "writers died"
+        });
+        for client in &mut self.clients {
+            client.gone = true;
+        }
+        Ok(())
+    }
+
+    /// The highest value of each counter that a correct client got in a reply.
+    fn acknowledged(&self) -> BTreeMap<Counter, i64> {
+        let mut values = BTreeMap::new();
+        for client in self.clients.iter().filter(|client| !client.is_byzantine()) {
+            let counters: BTreeMap<_, _> = client.operations().collect();
+            for call in client.history() {
+                if let End::Committed { reply, .. } = &call.end
+                    && let Some(value) = reply.as_deref().and_then(workload::number)
+                    && let Some(counter) = counters.get(&call.operation)
+                {
+                    let highest = values.entry(*counter).or_insert(value);
+                    *highest = value.max(*highest);
+                }
+            }
+        }
+        values
+    }
+
+    fn read_afresh(&mut self, until: Time) -> Result<(), Unread> {
+        let (acknowledged, links) = (self.acknowledged(), self.nodes_up());
+        let counters = acknowledged.keys().copied().take(COUNTERS_MAX);
+        self.clients[READER].restart_as_reader((&self.configuration, links), counters, self.now);
+        self.schedule_turn(READER, self.now);
+        let is_answered = |world: &World<'_>| {
+            let mut reads = world.clients[READER].last_reads().values();
+            reads.all(Option::is_some)
+        };
+        let bound = until.since(self.now);
+        if !self.run(bound, is_answered)? {
+            return Err(Unread::Stall(format!(
+                "after {bound:?} without writers: a fresh read has no answer; {} decrees delivered",
+                self.decrees()
+            )));
+        }
+        for (counter, read) in self.clients[READER].last_reads() {
+            let (decree, value) = read.expect("all reads have their answers");
+            if decree < self.answered || value < Some(acknowledged[counter]) {
+                let what = format!(
+                    "a fresh read finds counter {counter} at {value:?} after decree {decree}, but clients know of {} and of decree {}",
+                    acknowledged[counter], self.answered
+                );
+                return Err(self.violation((Property::Linearizability, what)).into());
+            }
+        }
+        Ok(())
+    }
+
+    /// It begins at decree 1. Learners may lack the decrees before their snapshots, but none from `needed` on.
+    fn follow_afresh(
+        &mut self,
+        needed: Decree,
+        until: Time,
+        random: &mut Random,
+    ) -> Result<(), Unread> {
+        let (mut reader, mut attempts) = (Reader::new(1, random.count(0, 9)), 0);
+        while reader.next_decree() <= self.answered.0 {
+            let next = reader.next_decree();
+            let decrees = match self.read_order(&mut reader, random) {
+                Ok(decrees) => decrees,
+                Err(Missing::Gone { kept_from }) if next < needed.0 => {
+                    reader.go_to(kept_from.clamp(next + 1, needed.0));
+                    continue;
+                }
+                Err(missing) => {
+                    let what = format!("a new follower finds decree {next} {missing:?}");
+                    return Err(self.violation((Property::Durability, what)).into());
+                }
+            };
+            for (decree, one) in (next..).map(Decree).zip(&decrees) {
+                if one.note.decree != decree.0 || !self.order.has(decree, one.batch.value()) {
+                    let what = format!("a new follower gets another decree than {decree}");
+                    return Err(self.violation((Property::Order, what)).into());
+                }
+                self.reached.note("decree at the last follower");
+            }
+            attempts = if decrees.is_empty() { attempts + 1 } else { 0 };
+            if attempts < ATTEMPTS_AT_ONCE {
+                continue;
+            }
+            attempts = 0;
+            if next < needed.0 {
+                // A learner that is down may have the only other copy.
+                reader.go_to(needed.0);
+                continue;
+            }
+            if self.now >= until {
+                return Err(Unread::Stall(format!(
+                    "without writers: a new follower lacks decree {next}, and clients know of {}",
+                    self.answered
+                )));
+            }
+            self.run(self.scenario.tuning.t0, |_| false)?;
+        }
+        Ok(())
+    }
+}

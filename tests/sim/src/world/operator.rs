@@ -1,0 +1,235 @@
+//! What operators do over the years. They tune their nodes, and take one step after the other while
+//! clients call. After each step the cluster must serve again.
+
+use std::path::Path;
+use std::sync::mpsc::Receiver;
+use std::time::Duration;
+
+use twostep_engine::machine::JournalState;
+use twostep_engine::node::NodeOptions;
+use twostep_engine::node::backup::{Backup, BackupError};
+use twostep_engine::node::control::{Answer, Request};
+use twostep_engine::node::tunables::StateForm;
+use twostep_engine::types::{NodeId, NodeSet};
+
+use super::World;
+use crate::checkers::{Finding, Property, Violation, found};
+use crate::disk::DiskFate;
+use crate::random::Random;
+use crate::scenario::{Fault, FaultKind};
+
+/// How many of 1000 seeds have steps, and how many steps.
+const PER_MILLE: u64 = 250;
+const STEPS: (u64, u64) = (4, 16);
+const DAY_NS: i64 = 86_400_000_000_000;
+
+pub(super) struct Operator {
+    random: Random,
+    steps: u64,
+    backups: u32,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Step {
+    Restart,
+    PowerCut,
+    LoseDisk,
+    FillDisk,
+    WrongProgram,
+    BackUp,
+    /// It replaces, adds or removes nodes, and may switch the protocol version.
+    Change,
+    Idle,
+    Status,
+    ForceLead,
+}
+
+const ALL_STEPS: [Step; 12] = [
+    Step::Restart,
+    Step::PowerCut,
+    Step::LoseDisk,
+    Step::FillDisk,
+    Step::WrongProgram,
+    Step::WrongProgram,
+    Step::BackUp,
+    Step::Change,
+    Step::Change,
+    Step::Idle,
+    Step::Status,
+    Step::ForceLead,
+];
+
+/// Small files, so that a short run fills and removes them, and followers read the disk.
+pub(super) fn draw_options(options: &mut NodeOptions, seed: u64, random: &mut Random) {
+    options.journal_segment_bytes = *random.pick(&[1 << 20, options.journal_segment_bytes]);
+    (options.stream_bytes, options.order_bytes) = match random.below(4) {
+        0 => (16 << 20, 1 << 20),
+        1 => (16 << 20, 0),
+        _ => (*random.pick(&[0, 16 << 10]), 0),
+    };
+    // A database costs much time, so few seeds have any.
+    if Random::fork(seed, "databases").chance(150) && random.chance(500) {
+        (options.state, options.state_cache_bytes) = (StateForm::Disk, 1 << 20);
+    }
+}
+
+impl Operator {
+    pub fn draw(seed: u64) -> Operator {
+        let mut random = Random::fork(seed, "operator");
+        let has_steps = random.chance(PER_MILLE);
+        Operator {
+            steps: random.between(STEPS.0, STEPS.1) * u64::from(has_steps),
+            random,
+            backups: 0,
+        }
+    }
+}
+
+impl World<'_> {
+    pub(crate) fn has_operator(&self) -> bool {
+        self.operator.is_some()
+    }
+
+    /// Lets the operator take the next step. False if there is none.
+    pub(crate) fn operate(&mut self) -> Result<bool, Violation> {
+        let Some(mut operator) = self.operator.take() else {
+            return Ok(false);
+        };
+        let has_step = operator.steps > 0;
+        operator.steps -= u64::from(has_step);
+        let done = if has_step {
+            self.take_step(&mut operator)
+        } else {
+            Ok(())
+        };
+        self.operator = Some(operator);
+        done.map(|()| has_step)
+            .map_err(|finding| self.violation(finding))
+    }
+
+    fn take_step(&mut self, operator: &mut Operator) -> Result<(), Finding> {
+        let (random, t0) = (&mut operator.random, self.scenario.tuning.t0);
+        let sound = |node: &NodeId| self.nodes[*node].is_up && self.is_correct(*node);
+        let sound: Vec<NodeId> = self.configuration.nodes().iter().filter(sound).collect();
+        let (step, node) = (*random.pick(&ALL_STEPS), *random.pick(&sound));
+        let fate = *random.pick(&[DiskFate::Kept, DiskFate::TailLost, DiskFate::Torn]);
+        let after = random.times(t0, 0, 6);
+        self.trace
+            .line(|| format!("the operator: {step:?}, n{}", node.0));
+        self.reached.note("step of an operator");
+        let what = match step {
+            Step::Restart => FaultKind::Crash {
+                node,
+                fate,
+                rejoin_after: Some(after),
+            },
+            Step::PowerCut => FaultKind::Blackout { fate, after },
+            // A later epoch may have a liar, and drawn changes only know the victims of the scenario.
+            Step::LoseDisk if self.scenario.spares == 0 => FaultKind::Loss { node, after },
+            Step::FillDisk => FaultKind::Journal {
+                node,
+                state: JournalState::Full,
+                lasting: after + t0,
+            },
+            Step::Change if self.scenario.spares > 0 => FaultKind::Reconfigure,
+            Step::Change if self.has_admin() => FaultKind::Renew,
+            Step::LoseDisk | Step::Change => return Ok(()),
+            Step::Idle => {
+                self.stay_idle(t0 * 20)?;
+                let by_ns = DAY_NS * i64::try_from(random.between(1, 30)).expect("few days");
+                FaultKind::Clocks { by_ns }
+            }
+            Step::WrongProgram => {
+                self.crash_and_restart(node, fate, Some(after));
+                return self.start_wrong_program(node, random);
+            }
+            Step::BackUp => {
+                operator.backups += 1;
+                return self.back_up(node, &format!("/backup-{}", operator.backups), after);
+            }
+            Step::Status => return self.check_status(node, random.chance(500)),
+            Step::ForceLead => {
+                let others = sound
+                    .into_iter()
+                    .collect::<NodeSet>()
+                    .minus(NodeSet::one(self.leader()));
+                let lead = |voter| {
+                    self.ask_node(voter, Request::Lead { node: node.0 })
+                        .map(drop)
+                };
+                return others.iter().try_for_each(lead);
+            }
+        };
+        let at = self.committed;
+        self.faults.push(Fault { at, what });
+        Ok(())
+    }
+
+    fn has_admin(&self) -> bool {
+        !self.configuration.admins().identities.is_empty()
+    }
+
+    fn stay_idle(&mut self, lasting: Duration) -> Result<(), Finding> {
+        self.set_clients_busy(false);
+        let idled = self.run(lasting, |_| false);
+        self.set_clients_busy(true);
+        idled
+            .map(drop)
+            .map_err(|found| (found.property, found.what))
+    }
+
+    fn ask_node(&mut self, node: NodeId, request: Request) -> Result<Receiver<Answer>, Finding> {
+        let (now, mut answer) = (self.now, None);
+        self.call_before_turn(node, |host, links| {
+            answer = Some(host.ask(links, now, request))
+        })?;
+        Ok(answer.expect("the node is up"))
+    }
+
+    /// The answer waits for the decrees that the node has delivered.
+    fn check_status(&mut self, node: NodeId, digests: bool) -> Result<(), Finding> {
+        let (asked, mut answer) = (self.ask_node(node, Request::Status { digests })?, None);
+        let waited = self.run(self.rest_bound(), |_| {
+            answer = asked.try_recv().ok();
+            answer.is_some()
+        });
+        waited.map_err(|found| (found.property, found.what))?;
+        self.reached.note("status");
+        match answer {
+            Some(Answer::Status(status)) if status.node == node.0 => Ok(()),
+            other => found(
+                Property::Conduct,
+                format!("n{} tells no status: {other:?}", node.0),
+            ),
+        }
+    }
+
+    /// A backup of a running node must open after a power cut.
+    fn back_up(&mut self, node: NodeId, folder: &str, after: Duration) -> Result<(), Finding> {
+        let (_entered, folder) = (self.enter(node), Path::new(folder));
+        let config = self
+            .config_of(node)
+            .expect("the node runs from this folder");
+        let written = Backup::of_node(config).and_then(|backup| {
+            let snapshot = backup.snapshot();
+            backup.write(folder).map(|()| snapshot)
+        });
+        if matches!(written, Err(BackupError::NoSnapshot(_))) {
+            return Ok(());
+        }
+        self.crash_and_restart(node, DiskFate::TailLost, Some(after));
+        let is_whole = written.and_then(|snapshot| {
+            let backup = Backup::open(folder)?;
+            let is_same = backup.snapshot() == snapshot;
+            backup.verify().map(|_| is_same)
+        });
+        self.reached.note("backup");
+        match is_whole {
+            Ok(true) => Ok(()),
+            other => found(
+                Property::Durability,
+                format!("the backup of n{}: {other:?}", node.0),
+            ),
+        }
+    }
+}
