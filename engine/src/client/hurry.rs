@@ -49,17 +49,16 @@ impl Hurry {
     pub fn on_answer(&mut self, took: Duration, was_hurried: bool, now: Time) {
         let is_slow = took > self.retry.saturating_mul(SLOW_HALVES) / 2;
         match (is_slow, was_hurried) {
-            (false, false) => {}
             (false, true) => (self.helps, self.pause) = (true, PAUSE_MIN),
             (true, false) if self.helps => {
-                self.left = HURRIED_MAX.min(self.left + HURRIED_PER_SLOW)
+                self.left = HURRIED_MAX.min(self.left + HURRIED_PER_SLOW);
             }
             (true, false) if now >= self.paused_until => {
                 self.left = 1;
                 self.paused_until = now + self.retry.saturating_mul(self.pause);
                 self.pause = PAUSE_MAX.min(self.pause * 2);
             }
-            (true, false) => {}
+            (_, false) => {}
             (true, true) => (self.helps, self.left) = (false, 0),
         }
     }

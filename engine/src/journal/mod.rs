@@ -35,8 +35,7 @@
 
 #![expect(
     clippy::disallowed_types,
-    clippy::disallowed_methods,
-    reason = "the journal is part of the host and may use files, threads and clocks"
+    reason = "the journal is part of the host and may use files and times"
 )]
 
 pub mod appender;

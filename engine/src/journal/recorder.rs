@@ -257,7 +257,7 @@ impl Drop for Recorder {
         let close = || {
             ring.get_mut()
                 .unwrap_or_else(PoisonError::into_inner)
-                .close()
+                .close();
         };
         if !self.writer.stop_within(ENDS_WITHIN, close) {
             warn!(

@@ -89,7 +89,7 @@ impl Computer {
             woken
                 .lock()
                 .unwrap_or_else(PoisonError::into_inner)
-                .push(number)
+                .push(number);
         })
     }
 

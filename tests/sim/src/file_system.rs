@@ -229,7 +229,7 @@ impl FileSystem for SimFileSystem {
         for inner in self.list(path)?.iter().map(|name| path.join(name)) {
             match self.remove_file(&inner) {
                 Err(error) if error.kind() == ErrorKind::IsADirectory => {
-                    self.remove_folder_all(&inner)?
+                    self.remove_folder_all(&inner)?;
                 }
                 removed => removed?,
             }

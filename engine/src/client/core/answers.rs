@@ -109,7 +109,7 @@ impl ClientCore {
                 reply,
             } => self.on_answer(now, from, (*number, *decree), *newest, *reply, fx),
             Message::Frontier { number, decree } => {
-                self.on_frontier(now, from, *number, *decree, fx)
+                self.on_frontier(now, from, *number, *decree, fx);
             }
             Message::Ping { number } => {
                 fx.send(NodeSet::one(from), &Message::Pong { number: *number });

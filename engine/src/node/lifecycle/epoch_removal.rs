@@ -43,7 +43,7 @@ impl EpochRemoval {
             let started = self.start();
             self.queue = started
                 .inspect_err(|error| {
-                    warn!("the files of older epochs stay: cannot start a thread: {error}")
+                    warn!("the files of older epochs stay: cannot start a thread: {error}");
                 })
                 .ok();
         }

@@ -127,7 +127,7 @@ impl Part {
             let place = at + HEADER_BYTES..next;
             match postcard::from_bytes(&bytes) {
                 Ok(Record::Decree { decree, .. }) if decree == self.end() => {
-                    self.decrees.push(place)
+                    self.decrees.push(place);
                 }
                 Ok(Record::Certificate { .. }) => self.certificates.push(place),
                 Ok(Record::Decree { .. }) => break,

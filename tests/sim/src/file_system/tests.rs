@@ -79,7 +79,7 @@ fn unsynced_writes_tear_between_sectors() {
 #[test]
 fn a_cut_is_undone_whole_and_only_a_broken_disk_loses_synced_bytes() {
     let cut = outcomes(DiskFate::Torn, |folder| {
-        durable(folder, "a", &[1; 5000]).set_len(3).unwrap()
+        durable(folder, "a", &[1; 5000]).set_len(3).unwrap();
     });
     assert_eq!(cut, [3, 5000].map(|len| Some(vec![1; len])).into());
     let lost = outcomes(DiskFate::SyncedLost, |folder| {

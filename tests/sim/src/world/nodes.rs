@@ -118,7 +118,7 @@ impl<'f> World<'f> {
         wire::write_epoch(self.epochs.clusters[epoch].epoch(), &mut message);
         message.extend_from_slice(bytes);
         self.call_before_turn(node, |host, links| {
-            host.on_message(links, now, sender, &message)
+            host.on_message(links, now, sender, &message);
         })?;
         self.received = message;
         Ok(())

@@ -181,7 +181,7 @@ impl World<'_> {
     fn ask_node(&mut self, node: NodeId, request: Request) -> Result<Receiver<Answer>, Finding> {
         let (now, mut answer) = (self.now, None);
         self.call_before_turn(node, |host, links| {
-            answer = Some(host.ask(links, now, request))
+            answer = Some(host.ask(links, now, request));
         })?;
         Ok(answer.expect("the node is up"))
     }

@@ -184,7 +184,7 @@ impl Simulator for Watcher<'_, '_> {
     fn on_question(&mut self, question: &Question) {
         match question {
             Question::Succeed(ended) => {
-                self.check(|world, node| world.on_birth(node, &ended.birth))
+                self.check(|world, node| world.on_birth(node, &ended.birth));
             }
             Question::Tentative { .. } => self.world.reached.note("tentative execution"),
             _ => {}

@@ -8,6 +8,11 @@
 //! Only a commit that keeps something, or replaces all keys, is durable. A crash undoes all later
 //! ones, so a start finds the keys that belong to `kept`.
 
+#![expect(
+    clippy::disallowed_types,
+    reason = "its commits are a task of the host"
+)]
+
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, mpsc};
