@@ -56,6 +56,8 @@ pub struct Recorder {
     state: JournalState,
     writer: Worker,
     maker: Worker,
+    /// How long the end waits for a segment that is being made.
+    maker_patience: Duration,
     /// The mutex only makes the recorder `Sync`.
     ring: Mutex<RingWriter>,
     ring_deadline: Option<Instant>,
@@ -112,6 +114,7 @@ impl Recorder {
             state: JournalState::Ok,
             writer: writing.map_err(JournalError::Thread)?,
             maker: making,
+            maker_patience: ENDS_WITHIN,
             ring: Mutex::new(RingWriter::new(from_thread, to_thread)),
             ring_deadline: None,
             faults: None,
@@ -244,6 +247,11 @@ impl Recorder {
         self.shared.low_space.load(Ordering::Relaxed)
     }
 
+    /// Nobody writes to this folder again, so the end need not wait for the next segment.
+    pub(crate) fn abandon_spare(&mut self) {
+        self.maker_patience = Duration::ZERO;
+    }
+
     pub fn stats(&self) -> JournalStats {
         self.shared.stats().clone()
     }
@@ -264,7 +272,9 @@ impl Drop for Recorder {
                 "the journal's disk does not respond: the last records are lost, as in a power cut"
             );
         }
-        self.maker
-            .stop_within(ENDS_WITHIN.saturating_sub(platform::since(begun)), || {});
+        self.maker.stop_within(
+            self.maker_patience.saturating_sub(platform::since(begun)),
+            || {},
+        );
     }
 }

@@ -382,8 +382,7 @@ impl SubProtocols {
             Input::Slept => self.regency_change.lease.on_sleep(turn.now),
             Input::HandOver(successor) => {
                 let ordering = &self.ordering;
-                self.regency_change
-                    .ask_hand_over(successor, ordering, turn.member);
+                self.regency_change.ask_hand_over(successor, ordering, turn);
             }
             Input::Tick => self.on_tick(turn),
         }

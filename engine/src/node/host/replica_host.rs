@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use tracing::{info, warn};
@@ -143,6 +143,13 @@ pub(crate) struct ControlPort {
     pub stopping: Arc<AtomicBool>,
     pub disk_faults: Option<DiskFaultHandle>,
     pub clock: ClockOffset,
+}
+
+impl Drop for Host {
+    fn drop(&mut self) {
+        // Also after a panic: the execution may wait for another process, and its thread is joined next.
+        self.control.stopping.store(true, Ordering::Release);
+    }
 }
 
 impl Host {

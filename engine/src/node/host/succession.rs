@@ -13,6 +13,7 @@ use super::hosted::{Beginning, HostedMachine};
 use super::ports::{Links, NextEpoch};
 use super::replica_host::Host;
 use super::start::open_stores;
+use crate::journal::Recorder;
 use crate::machine::{EpochEnd, Input, To};
 use crate::message::wire::Bounds;
 use crate::message::{Birth, Message};
@@ -102,6 +103,10 @@ impl Host {
                 HostedMachine::Real(real.succeed(replica, &setup))
             }
         };
+        self.outbox
+            .recorder
+            .iter_mut()
+            .for_each(Recorder::abandon_spare);
         self.close_journal(links);
         self.renew_disk(
             node,

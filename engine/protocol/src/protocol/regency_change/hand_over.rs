@@ -5,7 +5,7 @@
 //! |---|---|
 //! | the operator names another proposer, or the leader has restarted | the leader of r signs `HandOver(r, x)`, where the other one leads x, and repeats it until r ends |
 //! | a proposer in r gets it | it passes it on to the other proposers, and votes for r + 1; in each regency below x it votes for the next one |
-//! | the operator tells another proposer than the leader | it votes for the next regency, in each one below x. f+1 such proposers need no consent of the leader |
+//! | the operator tells another proposer than the leader | it votes for the next regency, in each one below x, for a minute. f+1 such proposers need no consent of the leader |
 //! | a regency in (r, x] begins | it gets no new time: time-outs and waiting requests go on, and k does not rise |
 //!
 //! The proposers vote for one regency after the other, although x is known. So a vote for a regency
@@ -39,12 +39,15 @@ use crate::protocol::turn::Turn;
 use crate::timing::retransmission::Resend;
 use crate::types::{Decree, NodeId, Party, Regency, Time};
 
+/// An operator has this long to tell f+1 proposers. A forgotten demand must not depose later leaders.
+const DEMAND_LASTS: Duration = Duration::from_mins(1);
+
 #[derive(Debug, Default)]
 pub(crate) struct HandOvers {
     /// As leader: the node that shall lead next.
     successor: Option<NodeId>,
-    /// Otherwise: the regency that the operator demands.
-    demanded: Regency,
+    /// Otherwise: the regency that the operator demands, and until when.
+    demanded: (Regency, Time),
     resend: Resend,
     /// The newest one that this node knows, and whether it votes for it.
     newest: Option<(Signed<HandOver>, bool)>,
@@ -108,7 +111,9 @@ impl HandOvers {
 
 impl RegencyChange {
     /// The operator wants this proposer to lead.
-    pub fn ask_hand_over(&mut self, successor: NodeId, ordering: &Ordering, member: &Member) {
+    pub fn ask_hand_over(&mut self, successor: NodeId, ordering: &Ordering, turn: &Turn<'_>) {
+        let member = turn.member;
+        self.hand_overs.demanded = Default::default();
         let leader = member.configuration.leader(ordering.regency);
         if successor == leader || !member.proposers().contains(successor) {
             return;
@@ -116,7 +121,8 @@ impl RegencyChange {
         if leader == member.me {
             self.hand_overs.successor = Some(successor);
         } else if !member.crash_only() || successor == member.me {
-            self.hand_overs.demanded = next_regency_of(successor, ordering.regency, member);
+            let demanded = next_regency_of(successor, ordering.regency, member);
+            self.hand_overs.demanded = (demanded, turn.now + DEMAND_LASTS);
         }
     }
 
@@ -142,7 +148,8 @@ impl RegencyChange {
     /// As leader: tells the others who shall lead, again and again until they follow.
     pub fn hand_over(&mut self, ordering: &mut Ordering, turn: &mut Turn<'_>) {
         let (regency, member) = (ordering.regency, turn.member);
-        if regency < self.hand_overs.demanded && turn.outbox.is_writable() {
+        let (demanded, until) = self.hand_overs.demanded;
+        if regency < demanded && turn.now < until && turn.outbox.is_writable() {
             if member.crash_only() {
                 self.suspect(ordering, turn);
             } else {

@@ -52,6 +52,7 @@ impl RegencyChange {
             for held in held.into_iter().flatten() {
                 relay(held, turn.member.proposers(), turn);
             }
+            self.on_told(&bundle, turn.now);
         }
         self.order(bundle, turn.member.me, added, ordering, turn)
     }
@@ -155,8 +156,15 @@ impl RegencyChange {
         let added = self.add(&bundle, from, ordering, turn);
         if added.requests && self.may_relay(&bundle, turn) {
             relay(&bundle, leader(ordering.regency, member), turn);
+            self.on_told(&bundle, now);
         }
         self.order(bundle, from, added, ordering, turn)
+    }
+
+    fn on_told(&mut self, bundle: &Bundle, now: Time) {
+        if let Some(suspicion) = &mut self.suspicion {
+            suspicion.waiting.on_told(Some(bundle), now);
+        }
     }
 
     fn may_relay(&mut self, bundle: &Bundle, turn: &Turn<'_>) -> bool {
@@ -278,6 +286,7 @@ impl RegencyChange {
         let (leads, t0) = (turn.member.leads(regency), turn.member.t0());
         if let Some(suspicion) = self.suspicion.as_mut().filter(|_| !leads) {
             suspicion.relay_at = Some(turn.now + t0);
+            suspicion.waiting.on_told(None, turn.now);
             for bundle in suspicion.waiting.bundles() {
                 relay(bundle, leader(regency, turn.member), turn);
             }

@@ -342,7 +342,7 @@ impl SubProtocols {
             turn.agenda.suspect = true;
             if !turn.member.crash_only() {
                 let next = turn.member.configuration.leader(Regency(regency.0 + 1));
-                change.ask_hand_over(next, ordering, turn.member);
+                change.ask_hand_over(next, ordering, turn);
             }
         }
     }

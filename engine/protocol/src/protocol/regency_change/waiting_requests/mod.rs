@@ -62,6 +62,8 @@ struct TrackedRequest {
     relayed_at: Option<Decree>,
     /// When that was.
     relayed_since: Time,
+    /// When this proposer first told a leader of it. Each new leader is told at once.
+    told_at: Option<Time>,
     settled_by: NodeSet,
 }
 
@@ -123,6 +125,7 @@ impl WaitingRequests {
                     relayers: NodeSet::EMPTY,
                     relayed_at: None,
                     relayed_since: now,
+                    told_at: None,
                     settled_by: NodeSet::EMPTY,
                 });
             }
@@ -276,15 +279,32 @@ impl WaitingRequests {
         deadlines.min()
     }
 
-    /// Since when the oldest request waits that f+1 proposers have relayed. A correct one among them has
-    /// told the leader.
+    /// This proposer has told the leader of the requests of a bundle, or else of all.
+    pub(crate) fn on_told(&mut self, bundle: Option<&Bundle>, now: Time) {
+        let tell = |tracked: &mut TrackedRequest| tracked.told_at = tracked.told_at.or(Some(now));
+        let Some(view) = bundle.map(Bundle::view) else {
+            let all = self
+                .clients
+                .values_mut()
+                .flat_map(|waiting| waiting.requests.values_mut());
+            return all.for_each(tell);
+        };
+        let Some(waiting) = self.clients.get_mut(&view.client) else {
+            return;
+        };
+        for name in view.requests().filter_map(|request| name(&request)) {
+            waiting.requests.get_mut(&name).into_iter().for_each(tell);
+        }
+    }
+
+    /// Since when the oldest request waits that f+1 proposers hold, and of which this one has told the
+    /// leader. The other f may lie, and a client can use up its immediate relays.
     pub(crate) fn relayed_since(&self) -> Option<Time> {
         let relayed = self
             .requests()
             .filter(|tracked| tracked.relayed_at.is_some());
-        relayed
-            .map(|tracked| tracked.since.max(tracked.relayed_since))
-            .min()
+        let since = |one: &TrackedRequest| Some(one.told_at?.max(one.since).max(one.relayed_since));
+        relayed.filter_map(since).min()
     }
 
     /// Since when the oldest request waits.

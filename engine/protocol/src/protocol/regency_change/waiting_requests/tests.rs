@@ -273,3 +273,16 @@ fn a_kept_bundle_covers_its_untracked_requests_too() {
     assert!(!waiting.covers(&calls(BOB, 1..=many), |_| true));
     assert!(!waiting.covers(&calls(ALICE, 1..=many), |_| false));
 }
+
+/// A liar's relay makes f+1 holders, although nobody has told the leader.
+#[test]
+fn the_turn_around_begins_when_this_proposer_has_told_the_leader() {
+    let (mut waiting, call) = (waiting(), calls(ALICE, 1..2));
+    waiting.track(&call, ME, Time(1), PROGRESS);
+    waiting.track(&call, NodeId(3), Time(2), PROGRESS);
+    waiting.on_told(Some(&calls(ALICE, 2..3)), Time(3));
+    assert_eq!(waiting.relayed_since(), None);
+    waiting.on_told(None, Time(4));
+    waiting.on_told(Some(&call), Time(5));
+    assert_eq!(waiting.relayed_since(), Some(Time(4)));
+}
