@@ -270,8 +270,8 @@ impl Execution {
 
     pub(super) fn has_failed(&self) -> bool {
         // Reading an image can find trouble in the state machine, too.
-        let has_trouble = |state: MutexGuard<'_, State>| state.executor.trouble().is_some();
-        self.shared.has_failed.load(Ordering::Acquire) || self.in_place().is_some_and(has_trouble)
+        let has_trouble = || self.open == 0 && self.lock().executor.trouble().is_some();
+        self.shared.has_failed.load(Ordering::Acquire) || has_trouble()
     }
 
     /// Ends the thread after its present task, and passes on its panic.

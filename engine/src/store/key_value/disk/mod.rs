@@ -290,7 +290,7 @@ impl StateMachine for DiskKeyValue {
         let image = self.entries();
         let image = image.map(|(counts, entries)| Image::new(counts, entries));
         Box::new(DiskImage {
-            image: image.map_err(|why| self.trouble.note("begin an image of it", &why)),
+            image: image.map_err(|why| self.trouble.note("read an image of it", &why)),
             trouble: self.trouble.clone(),
         })
     }
