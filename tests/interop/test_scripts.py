@@ -84,6 +84,9 @@ WITHOUT_NODES = r"""
 
 
 def typed_fields(value, prefix=""):
+    if prefix.endswith((".refusals", ".refused_by_peers")):
+        # They list only the reasons that have occurred, which differ from run to run.
+        return {(prefix, type(value).__name__)}
     if isinstance(value, list):
         return {one for item in value for one in typed_fields(item, f"{prefix}[]")}
     if isinstance(value, dict):
