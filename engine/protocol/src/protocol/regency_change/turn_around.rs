@@ -18,8 +18,9 @@ use crate::message::batch::{Batch, request_bytes};
 use crate::protocol::round_trips::{ROUND_TRIPS, RecentRoundTrips};
 use crate::types::{Decree, Time};
 
-/// A leader is busy while it orders this many bytes of new requests in each T.
-const BUSY_BYTES: usize = 16 << 10;
+/// A leader is busy while it orders this many bytes of new requests in each T. An uplink of 1 Mbit/s
+/// carries that to five nodes.
+const BUSY_BYTES: usize = 4 << 10;
 /// A request may wait for this many syncs, round trips and executions.
 const STEPS: u32 = 4;
 /// The longest such step that counts, in intervals. A journal that takes twice as long hangs.
