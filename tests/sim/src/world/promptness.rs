@@ -17,6 +17,10 @@ impl World<'_> {
         let is_judged = judges.count() > self.configuration.f()
             && self.configuration.model() != FaultModel::Crash
             && self.byzantine.contains(self.leader());
+        if is_judged {
+            // A leader that was busy stays excused for a while.
+            self.run(self.turn_around_bound() * 2, |_| false)?;
+        }
         for _ in (0..CALLS).filter(|_| is_judged) {
             let (committed, regency) = (self.committed, self.regencies.last().copied());
             let is_over = |world: &World<'_>| {

@@ -360,9 +360,10 @@ impl RegencyChange {
                 .learner
                 .as_ref()
                 .and_then(|learner| learner.log.get(decree));
+            let times = (now, suspicion.pacemaker.timeout());
             suspicion
                 .turn_around
-                .on_executed(decree, batch, replies, now);
+                .on_executed(decree, batch, replies, times);
             self.on_replies(replies);
         }
     }

@@ -145,20 +145,22 @@ impl Suspicion {
         } else {
             self.pacemaker.patience()
         };
+        // Full links may go on to carry only repetitions for a while, so a busy leader stays excused.
         let busy_at = self.turn_around.busy_at;
-        let oldest = if self.waiting.is_empty() {
-            None
-        } else if now < busy_at + patience {
-            // A busy cluster may have thousands of retries, and none of them can be late yet.
-            Some(busy_at)
-        } else if leads {
+        let excused_until = busy_at.map_or(Time(0), |at| at + self.request_patience());
+        if now < excused_until {
+            self.turn_around.due = (!self.waiting.is_empty()).then_some(excused_until);
+            self.turn_around.forget_pings();
+            return false;
+        }
+        let oldest = if leads {
             self.waiting.since()
         } else {
             self.waiting.relayed_since()
         };
         // Only a node that has executed all that others have can tell what the leader has left out.
         let sees = ordering.answers_questions() && ordering.execution.executed >= self.progress;
-        let due = oldest.map(|oldest| oldest.max(busy_at) + patience);
+        let due = oldest.map(|oldest| oldest.max(excused_until) + patience);
         let is_late = due.is_some_and(|due| due <= now) && (sees || leads);
         self.turn_around.due = due.filter(|due| *due > now);
         if leads && is_late && ordering.answers_questions() {
@@ -193,7 +195,7 @@ impl Suspicion {
         self.inherited = self.progress;
         self.unordered.clear();
         self.open_votes = OpenVotes::default();
-        self.turn_around.on_regency();
+        self.turn_around.forget_pings();
     }
 
     pub(super) fn deadline(&self, current: Regency) -> Option<Time> {

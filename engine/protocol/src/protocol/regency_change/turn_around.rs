@@ -18,7 +18,7 @@ use crate::message::batch::{Batch, request_bytes};
 use crate::protocol::round_trips::{ROUND_TRIPS, RecentRoundTrips};
 use crate::types::{Decree, Time};
 
-/// A leader is busy while it orders this many bytes of new requests in each T. An uplink of 1 Mbit/s
+/// A leader is busy if it orders this many bytes of new requests within T. An uplink of 1 Mbit/s
 /// carries that to five nodes.
 const BUSY_BYTES: usize = 4 << 10;
 /// A request may wait for this many syncs, round trips and executions.
@@ -29,9 +29,10 @@ const SLOW_INTERVALS: u32 = 8;
 
 #[derive(Debug, Default)]
 pub(super) struct TurnAround {
-    /// When the leader last completed [`BUSY_BYTES`], and what it has ordered since.
-    pub busy_at: Time,
-    bytes: usize,
+    /// When the leader last completed [`BUSY_BYTES`].
+    pub busy_at: Option<Time>,
+    /// Since when it counts, and what the leader has ordered since.
+    counted: (Time, usize),
     /// Since when the leader answers pings late.
     slow_since: Option<Time>,
     /// When a retry will have waited too long.
@@ -51,15 +52,18 @@ impl TurnAround {
         decree: Decree,
         batch: Option<&Batch>,
         replies: &Replies,
-        now: Time,
+        (now, timeout): (Time, Duration),
     ) {
-        self.bytes += batch.map_or(BUSY_BYTES, |batch| new_bytes(decree, batch, replies));
-        if self.bytes >= BUSY_BYTES {
-            (self.busy_at, self.bytes) = (now, 0);
+        if now.since(self.counted.0) > timeout {
+            self.counted = (now, 0);
+        }
+        self.counted.1 += batch.map_or(BUSY_BYTES, |batch| new_bytes(decree, batch, replies));
+        if self.counted.1 >= BUSY_BYTES {
+            (self.busy_at, self.counted) = (Some(now), (now, 0));
         }
     }
 
-    pub fn on_regency(&mut self) {
+    pub fn forget_pings(&mut self) {
         self.slow_since = None;
     }
 
