@@ -11,6 +11,7 @@ use crate::configuration::Configuration;
 use crate::discovery::profile::Profile;
 pub use crate::disk::file_system::{metadata, open as open_file, remove_file, rename};
 pub use crate::disk::mounted::{Access, FileSystem, Metadata, Mounted, mount};
+pub use crate::equal_answers::EqualAnswers;
 pub use crate::execution::kind::MachineKind;
 use crate::node::backup::Backup;
 use crate::node::testnet::{self, TestnetError, TestnetPlan};

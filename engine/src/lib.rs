@@ -116,6 +116,7 @@ pub mod discovery;
 #[doc(hidden)]
 pub mod disk;
 mod encoder;
+mod equal_answers;
 #[doc(hidden)]
 pub mod execution;
 mod first_release;

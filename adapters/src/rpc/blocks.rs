@@ -11,9 +11,10 @@ use prost::bytes::Bytes;
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 use tracing::warn;
+use twostep_engine::__private::EqualAnswers;
 
 use super::chain::Chain;
-use super::learners::{Round, agreed, unpack};
+use super::learners::{Round, unpack};
 use crate::abci::direct::{Prepared, Topic};
 use crate::abci::proposal::{Acceptance, SignedProposal, Signers, TAKEN};
 
@@ -116,9 +117,10 @@ impl BlockMaker {
             &chain.sessions,
             &chain.ask(Topic::Prepare { time, even_empty }),
         );
-        let (quorum, mut heights, mut offers) = (round.quorum, Vec::new(), Vec::new());
+        let (quorum, mut heights, mut offers) =
+            (round.quorum, Vec::new(), EqualAnswers::<Offer>::default());
         round.grace = GRACE;
-        while agreed(&offers, quorum, |one: &Offer| &one.proposal).is_none()
+        while offers.agreed(quorum, |one| Some(&one.proposal)).is_none()
             && let Some((node, answer)) = round.next().await
         {
             let Ok(prepared) = unpack::<Prepared>(&answer) else {
@@ -128,11 +130,14 @@ impl BlockMaker {
             if let Some((proposal, acceptance)) = prepared.proposal.clone()
                 && signers.verifies(node, &acceptance, &proposal)
             {
-                offers.push(Offer {
-                    proposal,
-                    acceptance,
-                    prepared,
-                });
+                offers.add(
+                    node,
+                    Offer {
+                        proposal,
+                        acceptance,
+                        prepared,
+                    },
+                );
             }
         }
         heights.sort_unstable();
@@ -147,20 +152,24 @@ impl BlockMaker {
             };
         };
         chain.saw(height);
-        if offers.len() < quorum {
-            let is_idle = heights.len() - offers.len() >= quorum;
+        if offers.count() < quorum {
+            let is_idle = heights.len() - offers.count() >= quorum;
             return round
                 .refusal()
                 .map_or(Ok(if is_idle { LOOK_EVERY } else { AGAIN_AFTER }), Err);
         }
-        let (offer, acceptances) = match agreed(&offers, quorum, |one| &one.proposal) {
-            Some(offer) => {
-                let equal = offers.iter().filter(|one| one.proposal == offer.proposal);
-                (offer, equal.map(|one| one.acceptance.clone()).collect())
+        let (offer, acceptances) = match offers.agreed(quorum, |one| Some(&one.proposal)) {
+            Some((_, senders)) => {
+                let equal = Vec::from_iter(offers.of(senders));
+                (
+                    equal[0],
+                    equal.iter().map(|one| one.acceptance.clone()).collect(),
+                )
             }
             None => {
+                let mut offers = Vec::from_iter(offers.iter());
                 offers.sort_by_key(|one| one.acceptance.node);
-                let offer = &offers[turn % offers.len()];
+                let offer = offers[turn % offers.len()];
                 (offer, self.signatures(&offer.proposal, &signers).await?)
             }
         };
@@ -180,10 +189,12 @@ impl BlockMaker {
         }
         chain.saw(height + 1);
         let says = |what: fn(&Prepared) -> bool| offers.iter().any(|one| what(&one.prepared));
-        Ok(match says(|one| one.leaves_some) || offers.len() > quorum {
-            true if says(|one| one.takes_some) => Duration::ZERO,
-            _ => LOOK_EVERY,
-        })
+        Ok(
+            match says(|one| one.leaves_some) || offers.count() > quorum {
+                true if says(|one| one.takes_some) => Duration::ZERO,
+                _ => LOOK_EVERY,
+            },
+        )
     }
 
     async fn signatures(

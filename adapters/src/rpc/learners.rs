@@ -10,6 +10,7 @@ use prost::Message;
 use prost::bytes::Bytes;
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep, timeout_at};
+use twostep_engine::__private::EqualAnswers;
 use twostep_engine::NodeId;
 use twostep_engine::client::{DirectError, SessionPool};
 
@@ -31,7 +32,7 @@ pub struct Round<'a> {
     deadline: Instant,
     pub grace: Duration,
     /// What learners said in place of an answer.
-    refusals: Vec<String>,
+    refusals: EqualAnswers<String>,
     /// How many nodes run another state machine.
     strangers: usize,
 }
@@ -52,7 +53,7 @@ impl<'a> Round<'a> {
             begun: Instant::now(),
             deadline: sessions.deadline().into(),
             grace: GRACE_MIN,
-            refusals: Vec::new(),
+            refusals: EqualAnswers::default(),
             strangers: 0,
         }
     }
@@ -71,7 +72,7 @@ impl<'a> Round<'a> {
             self.strangers += usize::from(raw == Err(DirectError::Unsupported));
             match raw.ok().and_then(|raw| postcard::from_bytes(&raw).ok()) {
                 Some(Ok(answer)) => return Some((node, answer)),
-                Some(Err(why)) => self.refusals.push(why),
+                Some(Err(why)) => self.refusals.add(node, why),
                 None => {}
             }
         }
@@ -89,22 +90,12 @@ impl<'a> Round<'a> {
                     .to_owned(),
             );
         }
-        agreed(&self.refusals, self.quorum, |why| why).cloned()
+        Some(self.refusals.agreed(self.quorum, Some)?.0.clone())
     }
 
     pub fn is_no_chain(&self) -> bool {
         self.strangers >= self.quorum
     }
-}
-
-/// Finds an answer whose `key` enough answers share.
-pub fn agreed<'a, T, K: PartialEq>(
-    all: &'a [T],
-    quorum: usize,
-    key: impl Fn(&'a T) -> K,
-) -> Option<&'a T> {
-    all.iter()
-        .find(|one| all.iter().filter(|other| key(other) == key(one)).count() >= quorum)
 }
 
 /// Asks again while learners answer differently, at most `attempts` times. `read` gives what must be
@@ -117,21 +108,16 @@ pub async fn agree<K: PartialEq, R>(
 ) -> Result<(K, Vec<R>), RpcError> {
     let (deadline, mut pause) = (sessions.deadline(), AGAIN_AFTER);
     loop {
-        let (mut round, mut answers) = (Round::new(sessions, ask), Vec::<(K, Vec<R>)>::new());
-        while let Some((_, answer)) = round.next().await {
-            let Some((key, rest)) = read(answer) else {
+        let (mut round, mut answers) =
+            (Round::new(sessions, ask), EqualAnswers::<(K, R)>::default());
+        while let Some((node, answer)) = round.next().await {
+            let Some(answer) = read(answer) else {
                 continue;
             };
-            let place = answers
-                .iter()
-                .position(|(known, _)| *known == key)
-                .unwrap_or_else(|| {
-                    answers.push((key, Vec::new()));
-                    answers.len() - 1
-                });
-            answers[place].1.push(rest);
-            if answers[place].1.len() >= round.quorum {
-                return Ok(answers.swap_remove(place));
+            answers.add(node, answer);
+            if let Some((_, senders)) = answers.agreed(round.quorum, |(key, _)| Some(key)) {
+                let (mut keys, rests): (Vec<K>, _) = answers.into_answers(senders).unzip();
+                return Ok((keys.swap_remove(0), rests));
             }
         }
         if let Some(why) = round.refusal() {

@@ -6,10 +6,11 @@ use std::time::Duration;
 use prost::bytes::Bytes;
 use tendermint_proto::v0_38::abci::ExecTxResult;
 use tokio::sync::{Semaphore, mpsc, oneshot};
+use twostep_engine::__private::EqualAnswers;
 
 use super::blocks::Demand;
 use super::chain::Chain;
-use super::learners::{Round, agreed, decode, unpack};
+use super::learners::{Round, decode, unpack};
 use super::request::RpcError;
 use crate::abci::direct::{READ_ONLY, Topic, Verdict};
 
@@ -75,18 +76,19 @@ async fn submit(chain: &Chain, batch: Vec<Submission>) {
         .map(|one| one.answer)
         .enumerate()
         .collect();
-    let mut answers: Vec<Vec<Verdict>> = Vec::new();
+    let mut verdicts = Vec::from_iter((0..count).map(|_| EqualAnswers::default()));
     while !open.is_empty()
-        && let Some((_, answer)) = round.next().await
+        && let Some((node, answer)) = round.next().await
     {
-        answers.extend(
-            unpack::<Vec<Verdict>>(&answer)
-                .ok()
-                .filter(|all| all.len() == count),
-        );
+        let told = unpack::<Vec<Verdict>>(&answer).ok();
+        for (all, verdict) in verdicts
+            .iter_mut()
+            .zip(told.filter(|all| all.len() == count).unwrap_or_default())
+        {
+            all.add(node, verdict);
+        }
         for (place, sender) in std::mem::take(&mut open) {
-            let verdicts = Vec::from_iter(answers.iter().map(|all| &all[place]));
-            match decided(&verdicts, quorum, round.unanswered()) {
+            match decided(&verdicts[place], quorum, round.unanswered()) {
                 Some(outcome) => drop(sender.send(outcome)),
                 None => open.push((place, sender)),
             }
@@ -97,12 +99,9 @@ async fn submit(chain: &Chain, batch: Vec<Submission>) {
         "the applications give no answer to CheckTx in time, or no f+1 equal ones".to_owned()
     });
     for (place, sender) in open {
-        let results: Vec<_> = answers
-            .iter()
-            .filter_map(|all| result(&all[place]).ok())
-            .collect();
+        let verdicts = &verdicts[place];
         // Without `genesis.json` a block needs the transaction in f+1 mempools.
-        let holders = round.unanswered() + results.iter().filter(|one| one.code == 0).count();
+        let holders = round.unanswered() + verdicts.senders(accepts).len();
         let fate = if why == READ_ONLY {
             "Send the transaction to another gateway"
         } else if holders < if has_file { 1 } else { quorum } {
@@ -110,16 +109,17 @@ async fn submit(chain: &Chain, batch: Vec<Submission>) {
         } else {
             "The transaction may still be executed; check `twostep status`"
         };
-        let verdicts = Vec::from_iter(answers.iter().map(|all| &all[place]));
-        if let Some(outcome) = decided(&verdicts, quorum, 0) {
+        if let Some(outcome) = decided(verdicts, quorum, 0) {
             let _ = sender.send(outcome);
             continue;
         }
         // Logs and gas may depend on the moment.
-        let certain = agreed(&results, quorum, |one| (one.code, &one.codespace));
-        let certain = certain.map(|one| ExecTxResult {
-            code: one.code,
-            codespace: one.codespace.clone(),
+        let certain = verdicts.agreed(quorum, |one| {
+            result(one).ok().map(|one| (one.code, one.codespace))
+        });
+        let certain = certain.map(|((code, codespace), _)| ExecTxResult {
+            code,
+            codespace,
             ..ExecTxResult::default()
         });
         let _ = sender.send(certain.ok_or_else(|| RpcError::Internal(format!("{why}. {fate}"))));
@@ -131,19 +131,23 @@ async fn submit(chain: &Chain, batch: Vec<Submission>) {
 /// An acceptance outranks a refusal. A learner that was too busy for one transaction refuses the next
 /// ones of its signer, and the others execute them all the same.
 fn decided(
-    verdicts: &[&Verdict],
+    verdicts: &EqualAnswers<Verdict>,
     quorum: usize,
     unanswered: usize,
 ) -> Option<Result<ExecTxResult, RpcError>> {
-    let accepts = |verdict: &&Verdict| result(verdict).is_ok_and(|checked| checked.code == 0);
-    let accepting = Vec::from_iter(verdicts.iter().copied().filter(accepts));
-    if let Some(verdict) = agreed(&accepting, quorum, |one| one) {
+    if let Some((verdict, _)) = verdicts.agreed(quorum, |one| accepts(one).then_some(one)) {
         Some(result(verdict))
-    } else if accepting.len() + unanswered < quorum {
-        agreed(verdicts, quorum, |one| one).map(|verdict| result(verdict))
+    } else if verdicts.senders(accepts).len() + unanswered < quorum {
+        verdicts
+            .agreed(quorum, Some)
+            .map(|(verdict, _)| result(verdict))
     } else {
         (unanswered == 0).then(|| Ok(ExecTxResult::default()))
     }
+}
+
+fn accepts(verdict: &Verdict) -> bool {
+    result(verdict).is_ok_and(|checked| checked.code == 0)
 }
 
 fn result(verdict: &Verdict) -> Result<ExecTxResult, RpcError> {
@@ -167,7 +171,9 @@ mod tests {
             .into())
         });
         let code = |verdicts: &[&Verdict]| {
-            decided(verdicts, 2, 4 - verdicts.len()).map(|one| one.unwrap().code)
+            let senders = (0..).map(twostep_engine::NodeId);
+            let all = senders.zip(verdicts.iter().copied().cloned()).collect();
+            decided(&all, 2, 4 - verdicts.len()).map(|one| one.unwrap().code)
         };
         assert_eq!([code(&[&no, &no]), code(&[&no, &no, &yes])], [None, None]);
         assert_eq!(

@@ -14,6 +14,7 @@
 
 use std::ops::Range;
 
+use crate::equal_answers::EqualAnswers;
 use crate::types::{Decree, NodeId, NodeSet, Time};
 
 /// How new the state must be that answers a read.
@@ -62,8 +63,7 @@ pub(super) struct Read {
     pub(super) asked_again: NodeSet,
     /// The acceptors that got `AskFrontier`.
     pub(super) asked_for_frontier: NodeSet,
-    /// At most one of each learner.
-    answers: Vec<Answer>,
+    answers: EqualAnswers<Answer>,
     /// Ascending, one of each acceptor.
     frontiers: Vec<Decree>,
     told_frontier: NodeSet,
@@ -71,7 +71,6 @@ pub(super) struct Read {
 
 #[derive(Debug)]
 struct Answer {
-    from: NodeId,
     decree: Decree,
     reply: Option<Vec<u8>>,
 }
@@ -94,19 +93,15 @@ impl Read {
             asked: NodeSet::EMPTY,
             asked_again: NodeSet::EMPTY,
             asked_for_frontier: NodeSet::EMPTY,
-            answers: Vec::new(),
+            answers: EqualAnswers::default(),
             frontiers: Vec::new(),
             told_frontier: NodeSet::EMPTY,
         }
     }
 
     pub(super) fn on_answer(&mut self, from: NodeId, decree: Decree, reply: Option<&[u8]>) {
-        self.answers.retain(|answer| answer.from != from);
-        self.answers.push(Answer {
-            from,
-            decree,
-            reply: reply.map(<[u8]>::to_vec),
-        });
+        let reply = reply.map(<[u8]>::to_vec);
+        self.answers.add(from, Answer { decree, reply });
     }
 
     pub(super) fn on_frontier(&mut self, from: NodeId, decree: Decree) {
@@ -134,29 +129,29 @@ impl Read {
         newest: Decree,
         quorum: usize,
     ) -> Option<(Decree, Option<&[u8]>)> {
-        let counts = |answer: &&Answer| needed <= answer.decree && answer.decree <= newest;
-        self.answers.iter().filter(counts).find_map(|one| {
-            let equal = self.answers.iter().filter(counts);
-            let equal = equal.filter(|other| other.reply == one.reply);
-            let decrees: Vec<Decree> = equal.map(|answer| answer.decree).collect();
-            let highest = decrees.iter().max().filter(|_| decrees.len() >= quorum)?;
-            Some((*highest, one.reply.as_deref()))
-        })
+        let (reply, senders) = self.answers.agreed(quorum, |one| {
+            (needed..=newest)
+                .contains(&one.decree)
+                .then_some(one.reply.as_deref())
+        })?;
+        Some((self.answers.of(senders).map(|one| one.decree).max()?, reply))
     }
 
     /// Forgets the answers from states without the decree `needed`, and returns who gave them. Does so once
     /// for each learner: the next answer of a correct one is new enough.
     pub(super) fn take_outdated(&mut self, needed: Decree) -> NodeSet {
-        let again = &mut self.asked_again;
-        let outdated = self.answers.extract_if(.., |answer| {
-            answer.decree < needed && again.insert(answer.from)
-        });
-        outdated.map(|answer| answer.from).collect()
+        let outdated = self
+            .answers
+            .senders(|one| one.decree < needed)
+            .minus(self.asked_again);
+        self.answers.remove(outdated);
+        self.asked_again = self.asked_again.union(outdated);
+        outdated
     }
 
     /// Whether no more answers will come.
     pub(super) fn is_complete(&self) -> bool {
-        self.answers.len() == self.asked.len()
+        self.answers.count() == self.asked.len()
     }
 }
 

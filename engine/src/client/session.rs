@@ -9,8 +9,11 @@ use crate::execution::session::Fingerprint;
 use crate::message::batch::{Request, RequestKind};
 use crate::types::{Decree, Seq, SessionId, Time};
 
-use super::tally::{KEPT_BYTES_MAX, Tally};
+use super::tally::Tally;
 use super::{CallRefused, SessionHandle};
+
+/// When a call ends, the client keeps up to this much of its buffer for the next call.
+const KEPT_BYTES_MAX: usize = 8192;
 
 /// The most unresolved numbers of one session (protocol.md section 5.1).
 pub(super) const UNRESOLVED_MAX: u64 = 64;

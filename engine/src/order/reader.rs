@@ -20,6 +20,7 @@ use super::Learners;
 use super::answers::digest_of;
 use super::messages::{Answer, Content, DIGEST_BYTES, PIECE_BYTES_MAX, Question, Topic};
 use crate::configuration::Limits;
+use crate::equal_answers::EqualAnswers;
 use crate::execution::notes::{ExecutedDecree, Note};
 use crate::message::batch::{Batch, Malformed};
 use crate::types::NodeId;
@@ -135,12 +136,12 @@ impl Reader {
     fn judge(
         &mut self,
         learners: &impl Learners,
-        answers: &[(NodeId, Answer)],
+        answers: &EqualAnswers<Answer>,
         is_patient: bool,
     ) -> Result<(), Missing> {
         let (configuration, leader) = learners.view();
         let quorum = configuration.quorums().reply;
-        let mut executed: Vec<u64> = answers.iter().map(|(_, answer)| answer.executed).collect();
+        let mut executed: Vec<u64> = answers.iter().map(|answer| answer.executed).collect();
         executed.sort_unstable();
         self.reached = executed.iter().rev().nth(quorum - 1).copied();
         (self.agreed, self.holders) = agree(answers, quorum);
@@ -152,16 +153,14 @@ impl Reader {
             self.holders.sort_by_key(|node| *node != leader);
             return Ok(());
         }
-        let contents = answers.iter().map(|(_, answer)| &answer.content);
-        if contents
-            .clone()
-            .filter(|one| **one == Content::Withheld)
-            .count()
+        if answers
+            .senders(|one| one.content == Content::Withheld)
+            .len()
             >= quorum
         {
             return Err(Missing::Withheld);
         }
-        let kept_from = contents.filter_map(|content| match content {
+        let kept_from = answers.iter().filter_map(|one| match &one.content {
             Content::Lacks(next) => Some(self.next.saturating_add(1).max(*next)),
             Content::Bytes(bytes) if !bytes.is_empty() => Some(self.next),
             _ => None,
@@ -248,30 +247,17 @@ fn digests(answer: &Answer) -> &[NoteDigest] {
 }
 
 /// The longest row of digests that a quorum sent alike, and who sent its first one.
-fn agree(answers: &[(NodeId, Answer)], quorum: usize) -> (VecDeque<NoteDigest>, Vec<NodeId>) {
-    let (mut agreed, mut holders) = (VecDeque::new(), Vec::new());
-    loop {
-        let place = agreed.len();
-        let alike = |digest: NoteDigest| {
-            answers
-                .iter()
-                .filter(move |one| digests(&one.1).get(place) == Some(&digest))
-        };
-        let mut offered = answers
-            .iter()
-            .filter_map(|one| digests(&one.1).get(place).copied());
-        let Some(digest) = offered.find(|one| alike(*one).count() >= quorum) else {
-            return (agreed, holders);
-        };
-        if agreed.is_empty() {
-            holders = alike(digest).map(|(node, _)| *node).collect();
-        }
-        agreed.push_back(digest);
-    }
+fn agree(answers: &EqualAnswers<Answer>, quorum: usize) -> (VecDeque<NoteDigest>, Vec<NodeId>) {
+    let at = |place: usize| answers.agreed(quorum, |one| digests(one).get(place).copied());
+    let holders = at(0).map_or_else(Vec::new, |(_, senders)| senders.iter().collect());
+    (
+        (0..).map_while(at).map(|(digest, _)| digest).collect(),
+        holders,
+    )
 }
 
 /// Asks until the answers settle whether a quorum has the decree. A silent learner costs one pause.
-async fn survey(learners: &impl Learners, decree: u64) -> Vec<(NodeId, Answer)> {
+async fn survey(learners: &impl Learners, decree: u64) -> EqualAnswers<Answer> {
     let (configuration, leader) = learners.view();
     let (nodes, quorum) = (configuration.learners(), configuration.quorums().reply);
     let question = Question::about(Topic::Digests, decree);
@@ -279,16 +265,14 @@ async fn survey(learners: &impl Learners, decree: u64) -> Vec<(NodeId, Answer)> 
     let others = nodes.iter().filter(|node| *node != leader);
     let mut asked: FuturesUnordered<_> = others.map(ask).collect();
     let mut spared = nodes.contains(leader).then_some(leader);
-    let mut answers: Vec<(NodeId, Answer)> = Vec::new();
+    let mut answers = EqualAnswers::default();
     loop {
         let is_agreed = !agree(&answers, quorum).0.is_empty();
-        let waiting = answers
-            .iter()
-            .filter(|(_, one)| one.content == Content::Bytes(Vec::new()));
-        if !is_agreed && nodes.len() - waiting.count() < quorum {
+        let waiting = answers.senders(|one| one.content == Content::Bytes(Vec::new()));
+        if !is_agreed && nodes.len() - waiting.len() < quorum {
             return answers;
         }
-        let next = if answers.len() >= quorum && (is_agreed || spared.is_some()) {
+        let next = if answers.count() >= quorum && (is_agreed || spared.is_some()) {
             match select(asked.next(), pin!(learners.pause())).await {
                 Either::Left((next, _)) => next,
                 Either::Right(_) => None,
@@ -297,9 +281,10 @@ async fn survey(learners: &impl Learners, decree: u64) -> Vec<(NodeId, Answer)> 
             asked.next().await
         };
         match (next, spared) {
-            (Some(answer), _) => {
-                answers.extend(answer.filter(|(_, one)| one.content != Content::Busy));
+            (Some(Some((node, answer))), _) if answer.content != Content::Busy => {
+                answers.add(node, answer)
             }
+            (Some(_), _) => {}
             (None, Some(leader)) if !is_agreed => {
                 asked.push(ask(leader));
                 spared = None;
