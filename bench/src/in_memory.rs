@@ -1,7 +1,8 @@
 //! A cluster in one thread: replicas, executors and one client, with a queue in place of links.
 //!
 //! Benchmarks step it, and the [baseline](crate::baseline) records the messages of one operation in
-//! it. The code is that of a node; only links, disks and the clock are left out.
+//! it. The code is that of a node; only links, disks and the clock are left out. It has no host, because
+//! that needs a folder and owns its state machine, and this one may borrow.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -18,7 +19,7 @@ use twostep_engine::configuration::{
 };
 use twostep_engine::execution::executor::Executor;
 use twostep_engine::execution::state_machine::StateMachine;
-use twostep_engine::machine::{Effects, Input, Machine, Question, Record, To};
+use twostep_engine::machine::{Effects, Event, Input, Machine, Question, Record, To};
 use twostep_engine::message::Message;
 use twostep_engine::message::batch::{Batch, BundleWriter, Malformed, Request, RequestKind};
 use twostep_engine::message::wire::{Bounds, decode, encode};
@@ -53,6 +54,8 @@ pub struct InMemoryCluster<S: StateMachine> {
 struct Node<S: StateMachine> {
     replica: Replica,
     executor: Executor<S>,
+    /// Decrees that wait for their execution.
+    learned: VecDeque<(Decree, Batch)>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -97,8 +100,15 @@ pub fn members(model: FaultModel, f: usize) -> Vec<Member> {
 
 /// A cluster with the default limits.
 pub fn configuration(model: FaultModel, f: usize) -> Arc<Configuration> {
-    let admission = Admission::cheapest(model);
-    let (members, limits) = (members(model, f), Limits::default());
+    configuration_with(model, f, Limits::default())
+}
+
+pub(crate) fn configuration_with(
+    model: FaultModel,
+    f: usize,
+    limits: Limits,
+) -> Arc<Configuration> {
+    let (admission, members) = (Admission::cheapest(model), members(model, f));
     let clients = ClientDirectory::new([ClientEntry::new(client_identity().public())]);
     let configuration = Configuration::new(model, f, members, limits, admission, [0; 16])
         .and_then(|one| one.with_clients(clients, Admins::default()));
@@ -141,26 +151,34 @@ pub fn batch_of(configuration: &Configuration, operation_bytes: usize) -> Batch 
 impl<S: StateMachine> InMemoryCluster<S> {
     /// A cluster of the production layout whose nodes have never run.
     pub fn new(model: FaultModel, f: usize, state_machine: impl Fn() -> S) -> InMemoryCluster<S> {
-        let configuration = configuration(model, f);
-        let setup = client(&configuration);
+        InMemoryCluster::of(&configuration(model, f), Tuning::default(), state_machine)
+    }
+
+    pub(crate) fn of(
+        configuration: &Arc<Configuration>,
+        tuning: Tuning,
+        state_machine: impl Fn() -> S,
+    ) -> InMemoryCluster<S> {
+        let setup = client(configuration);
         let client = Party::Client(setup.identity.public().client_id());
         let pool = Pool::default();
         let verifier = |node, identity: &Arc<Identity>| {
-            RequestVerifier::new(&configuration, node, Arc::clone(identity))
+            RequestVerifier::new(configuration, node, Arc::clone(identity))
         };
         let identity = |node: NodeId| Arc::new(node_identity(usize::from(node.0)));
         let node = |node: NodeId| Node {
             replica: Replica::new(Setup {
-                configuration: Arc::clone(&configuration),
+                configuration: Arc::clone(configuration),
                 me: node,
                 identity: identity(node),
                 verifier: Arc::new(verifier(node, &identity(node)).expect("sound keys")),
-                tuning: Tuning::default(),
+                tuning,
                 pool: pool.clone(),
                 disk_history: DiskHistory::Fresh,
             })
             .expect("sound keys"),
-            executor: Executor::new(&configuration, state_machine()),
+            executor: Executor::new(configuration, state_machine()),
+            learned: VecDeque::new(),
         };
         let nodes = configuration.nodes();
         let mut core = ClientCore::new(setup);
@@ -170,11 +188,15 @@ impl<S: StateMachine> InMemoryCluster<S> {
             core,
             nodes: nodes.iter().map(node).collect(),
             mail: Mail::default(),
-            bounds: Bounds::of(&configuration),
+            bounds: Bounds::of(configuration),
             pool,
             now: Time(1),
             events: ClientEvents::default(),
         }
+    }
+
+    pub(crate) fn disturbances(&self) -> u64 {
+        self.mail.disturbances
     }
 
     pub fn open(&mut self) -> SessionHandle {
@@ -291,12 +313,16 @@ impl<S: StateMachine> InMemoryCluster<S> {
     /// Steps a node until it has nothing to do. Records are durable at once, and decrees executed.
     fn step(&mut self, index: usize, input: Input<'_>) {
         let me = Party::Node(NodeId(u16::try_from(index).expect("few nodes")));
-        let Node { replica, executor } = &mut self.nodes[index];
+        let Node {
+            replica,
+            executor,
+            learned,
+        } = &mut self.nodes[index];
         let mut output = NodeOutput {
             me,
             mail: &mut self.mail,
             stored: None,
-            learned: VecDeque::new(),
+            learned,
         };
         replica.step(self.now, input, &mut output);
         loop {
@@ -320,11 +346,13 @@ struct Mail {
     /// From, to, bytes.
     queue: VecDeque<(Party, Party, Vec<u8>)>,
     spare: Vec<Vec<u8>>,
+    disturbances: u64,
 }
 
 impl Mail {
     fn send(&mut self, from: Party, to: Party, message: &Message<'_>) {
-        let mut bytes = self.spare.pop().unwrap_or_default();
+        // With room for any small message, a buffer never grows for the next one.
+        let mut bytes = self.spare.pop().unwrap_or_else(|| Vec::with_capacity(4096));
         bytes.clear();
         encode(message, &mut bytes);
         self.queue.push_back((from, to, bytes));
@@ -335,7 +363,7 @@ struct NodeOutput<'a> {
     me: Party,
     mail: &'a mut Mail,
     stored: Option<RecordSeq>,
-    learned: VecDeque<(Decree, Batch)>,
+    learned: &'a mut VecDeque<(Decree, Batch)>,
 }
 
 impl Effects for NodeOutput<'_> {
@@ -358,7 +386,16 @@ impl Effects for NodeOutput<'_> {
         self.learned.push_back((decree, batch.clone()));
     }
 
-    fn ask(&mut self, _: Question) {}
+    fn ask(&mut self, _: Question) {
+        self.mail.disturbances += 1;
+    }
+
+    fn observe(&mut self, event: Event) {
+        self.mail.disturbances += u64::from(matches!(
+            event,
+            Event::Refused { .. } | Event::Retransmitted(_)
+        ));
+    }
 }
 
 #[derive(Default)]

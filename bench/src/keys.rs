@@ -3,7 +3,11 @@
 //! A key is `bench/` and ten characters that look random. Each value begins with its key, so a read
 //! shows whether it got the answer to its own question.
 
+use twostep_engine::client::CallOutcome;
 use twostep_engine::store::key_value::{KeyValueReply, Operation};
+
+use crate::driver::workload::{Way, Workload};
+use crate::report::LoadReport;
 
 /// The most keys of a load.
 pub const KEYS_MAX: u64 = 1 << 30;
@@ -37,7 +41,7 @@ impl KeySpace {
         std::iter::from_fn(move || {
             let step @ (Step::Put(number) | Step::Read(number)) = steps.peek()?;
             steps.take();
-            steps.operation(step);
+            steps.encode(step);
             Some((key(number).to_vec(), steps.value.clone()))
         })
     }
@@ -76,6 +80,7 @@ pub(crate) struct Steps {
     space: KeySpace,
     /// Whether it puts each key once, and then ends.
     fills: bool,
+    pub is_checked: bool,
     taken: u64,
     /// Steps of a fill that the cluster had no room for.
     again: Vec<Step>,
@@ -89,6 +94,7 @@ impl Steps {
         let mut steps = Steps {
             space,
             fills,
+            is_checked: true,
             taken: 0,
             again: Vec::new(),
             value: vec![0; KEY_BYTES],
@@ -107,15 +113,11 @@ impl Steps {
     }
 
     pub fn put_bytes(&mut self) -> usize {
-        self.operation(Step::Put(0)).len()
+        self.encode(Step::Put(0)).len()
     }
 
     pub fn value_bytes(&self) -> usize {
         self.value.len()
-    }
-
-    pub fn fills(&self) -> bool {
-        self.fills
     }
 
     /// The same step until it is [taken](Self::take). None at the end of a fill.
@@ -147,7 +149,7 @@ impl Steps {
         }
     }
 
-    pub fn operation(&mut self, step: Step) -> &[u8] {
+    fn encode(&mut self, step: Step) -> &[u8] {
         let (Step::Put(number) | Step::Read(number)) = step;
         let key = &key(number);
         self.value[..KEY_BYTES].copy_from_slice(key);
@@ -158,6 +160,55 @@ impl Steps {
             Step::Read(_) => Operation::Get { key }.encode(&mut self.operation),
         }
         &self.operation
+    }
+}
+
+impl Workload for Steps {
+    type Step = Step;
+
+    fn next(&mut self, _: usize) -> Option<(Step, Way)> {
+        self.peek().map(|step| match step {
+            Step::Put(_) => (step, Way::Ordered),
+            Step::Read(_) => (step, Way::Read),
+        })
+    }
+
+    fn operation(&mut self, _: usize, step: &Step) -> &[u8] {
+        self.encode(*step)
+    }
+
+    fn made(&mut self, _: usize, _: &Step) {
+        self.take();
+    }
+
+    fn ended(&mut self, _: usize, step: Step, outcome: CallOutcome<'_>) -> Result<(), String> {
+        match outcome {
+            CallOutcome::Busy { .. } => self.on_busy(step),
+            CallOutcome::Committed {
+                reply: Some(reply), ..
+            } if self.is_checked => {
+                let reply = KeyValueReply::decode(reply);
+                if !reply.as_ref().is_ok_and(|reply| step.fits(reply)) {
+                    return Err(format!("the reply to {step:?} was {reply:?}"));
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn is_over(&self, in_flight: usize, has_given_up: bool) -> bool {
+        self.fills && (has_given_up || self.peek().is_none() && in_flight == 0)
+    }
+
+    /// No counter is read back, so nothing else would tell of a cluster that has stopped.
+    fn abandons(&self, in_flight: usize) -> Option<String> {
+        (in_flight > 0 && !self.fills)
+            .then(|| format!("{in_flight} calls had no answer at the end"))
+    }
+
+    fn complete(&mut self, report: &mut LoadReport) {
+        report.op_bytes = self.put_bytes();
     }
 }
 

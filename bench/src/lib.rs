@@ -13,7 +13,8 @@
 //! | file | what |
 //! |---|---|
 //! | [`config`] | the load to make |
-//! | [`load`] | opens sessions, makes calls, drains, reads back |
+//! | `driver` | opens sessions, makes the calls of any workload, drains, reads back |
+//! | [`load`] | the loads of `twostep bench` |
 //! | [`keys`] | puts and reads on many keys, for [`fill`] and [`run_on_keys`] |
 //! | [`exactly_once`] | gaps and duplicates of one session |
 //! | [`mixed_load`] | a load for `chaos`: many kinds of operations on few keys |
@@ -21,17 +22,22 @@
 //! | [`report`] | the results, field by field |
 //! | [`page`] | a report as one page of HTML |
 //! | [`baseline`] | what the message pattern alone costs, over the same links |
-//! | [`in_memory`] | a cluster in one thread, for benchmarks and for the baseline |
+//! | [`in_memory`] | a cluster in one thread, for benchmarks, the baseline and the count of allocations |
+//! | `launcher` | child processes and free ports, for the lab, the tests and the test network |
 //!
 //! The benchmarks in `benches/` measure the parts one by one, and a cluster over loopback
 //! (`cluster`). `cargo test --benches` runs each of them once.
 
+#[doc(hidden)]
+pub mod __private;
 pub mod baseline;
 pub mod config;
+mod driver;
 pub mod exactly_once;
 pub mod history;
 pub mod in_memory;
 pub mod keys;
+mod launcher;
 pub mod load;
 mod load_error;
 pub mod mixed_load;

@@ -14,8 +14,7 @@ use crate::load_error::LoadError;
 pub type OpenSession = (SessionHandle, SessionId);
 
 #[derive(Debug)]
-struct PendingCall<T> {
-    purpose: T,
+pub(crate) struct PendingCall {
     session: SessionId,
     seq: Seq,
     invoked: u64,
@@ -25,7 +24,7 @@ struct PendingCall<T> {
 
 #[derive(Debug)]
 pub struct PendingCalls<T> {
-    calls: Vec<Option<PendingCall<T>>>,
+    calls: Vec<Option<(PendingCall, T)>>,
     free: Vec<usize>,
     /// Buffers of operations that have ended.
     spare: Vec<Vec<u8>>,
@@ -51,6 +50,19 @@ impl<T> PendingCalls<T> {
         make: impl FnOnce(u64) -> Result<Seq, CallRefused>,
         purpose: impl FnOnce(Seq) -> T,
     ) -> Result<Seq, CallRefused> {
+        let begun = self.begin(session, operation, make)?;
+        let seq = begun.seq;
+        self.keep(begun, purpose(seq));
+        Ok(seq)
+    }
+
+    /// The first half of [`call`](Self::call). [`keep`](Self::keep) must follow at once.
+    pub(crate) fn begin(
+        &mut self,
+        session: SessionId,
+        operation: &[u8],
+        make: impl FnOnce(u64) -> Result<Seq, CallRefused>,
+    ) -> Result<PendingCall, CallRefused> {
         let invoked = self.history.time();
         let place = self.free.last().copied().unwrap_or(self.calls.len());
         let seq = make(place as u64)?;
@@ -60,38 +72,39 @@ impl<T> PendingCalls<T> {
             copy.clear();
             copy.extend_from_slice(operation);
         }
-        let call = PendingCall {
-            purpose: purpose(seq),
+        Ok(PendingCall {
             session,
             seq,
             invoked,
             operation: copy,
-        };
+        })
+    }
+
+    pub(crate) fn keep(&mut self, call: PendingCall, purpose: T) {
         match self.free.pop() {
-            Some(free) => self.calls[free] = Some(call),
-            None => self.calls.push(Some(call)),
+            Some(free) => self.calls[free] = Some((call, purpose)),
+            None => self.calls.push(Some((call, purpose))),
         }
-        Ok(seq)
     }
 
     /// Ends a call and returns its purpose.
     pub fn ended(&mut self, token: u64, outcome: &CallOutcome<'_>) -> T {
-        let call = self.remove(token);
+        let (call, purpose) = self.remove(token);
         let (session, seq) = (call.session, call.seq);
         self.history
             .record(call.invoked, session, seq, &call.operation, outcome);
         if self.history.is_on() {
             self.spare.push(call.operation);
         }
-        call.purpose
+        purpose
     }
 
     /// Ends a call that had no effect, and returns its purpose.
     pub(crate) fn take(&mut self, token: u64) -> T {
-        self.remove(token).purpose
+        self.remove(token).1
     }
 
-    fn remove(&mut self, token: u64) -> PendingCall<T> {
+    fn remove(&mut self, token: u64) -> (PendingCall, T) {
         let place = usize::try_from(token).expect("tokens are places");
         self.free.push(place);
         self.calls[place].take().expect("a call ends once")
@@ -99,7 +112,7 @@ impl<T> PendingCalls<T> {
 
     /// Completes the history.
     pub fn finish(&mut self) -> Result<(), LoadError> {
-        for call in self.calls.drain(..).flatten() {
+        for (call, _) in self.calls.drain(..).flatten() {
             let (session, seq) = (call.session, call.seq);
             let unknown = CallOutcome::Unknown { session, seq };
             self.history

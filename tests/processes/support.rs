@@ -2,18 +2,18 @@
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{Ipv4Addr, TcpListener};
 use std::ops::Range;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::atomic::{AtomicU16, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tempfile::TempDir;
+use twostep_bench::__private::{self as launcher, Process};
+use twostep_net::Transport;
 
 /// How long a cluster may take to be ready, and a short command to end. Generous: the machine may
 /// be busy.
@@ -49,13 +49,9 @@ impl Ended {
 
 /// The command with these words as arguments, without `TWOSTEP_*` variables of the environment.
 pub fn twostep(arguments: &str) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_twostep"));
-    for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("TWOSTEP_")) {
-        command.env_remove(name);
-    }
+    let mut command = launcher::command(env!("CARGO_BIN_EXE_twostep"));
     command
         .args(arguments.split_whitespace())
-        .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped());
     command
@@ -155,19 +151,9 @@ pub fn eventually<T>(what: &str, mut ask: impl FnMut() -> Option<T>) -> T {
 
 /// The first of `count` free ports that no other test of this run gets.
 pub fn base_port(count: u16) -> u16 {
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    loop {
-        let step = NEXT.fetch_add(count, Ordering::SeqCst);
-        let offset = std::process::id()
-            .wrapping_mul(131)
-            .wrapping_add(u32::from(step))
-            % 7_000;
-        let base = 10_000 + u16::try_from(offset).unwrap();
-        let free = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok();
-        if (base..base + count).all(free) {
-            return base;
-        }
-    }
+    launcher::free_ports(10_000..17_000, count.into(), Transport::Tcp)
+        .unwrap()
+        .start
 }
 
 /// Processes whose command line names `path`.
@@ -188,7 +174,7 @@ pub struct Testnet {
     pub dir: TempDir,
     /// Node K listens on this port plus K.
     pub base_port: u16,
-    nodes: Vec<Option<Child>>,
+    nodes: Vec<Option<Process>>,
 }
 
 impl Testnet {
@@ -236,9 +222,9 @@ impl Testnet {
     }
 
     pub fn node_command(&self, node: usize, arguments: &str) -> Command {
-        let folder = self.node(node);
-        let config = folder.join("config.toml");
-        twostep(&format!("node --config {} {arguments}", config.display()))
+        let mut command = twostep("");
+        launcher::run_node(&mut command, &self.node(node)).args(arguments.split_whitespace());
+        command
     }
 
     /// Starts a node; what it logs goes to the file `log` in its folder.
@@ -247,21 +233,16 @@ impl Testnet {
     }
 
     /// The same with words in front of the command, such as `env` or `prlimit` with their flags.
-    pub fn start_under(&mut self, launcher: &str, node: usize, arguments: &str) {
-        let log = fs::File::options()
-            .create(true)
-            .append(true)
-            .open(self.node(node).join("log"))
-            .unwrap();
+    pub fn start_under(&mut self, prefix: &str, node: usize, arguments: &str) {
         let mut command = self.node_command(node, arguments);
-        let mut words = launcher.split_whitespace();
+        let mut words = prefix.split_whitespace();
         if let Some(first) = words.next() {
-            let node = std::mem::replace(&mut command, Command::new(first));
+            let node = std::mem::replace(&mut command, launcher::command(first));
             command.args(words).arg(node.get_program());
-            command.args(node.get_args()).stdin(Stdio::null());
+            command.args(node.get_args());
         }
-        command.stdout(log.try_clone().unwrap()).stderr(log);
-        self.nodes[node] = Some(command.spawn().unwrap());
+        launcher::log_to(&mut command, &self.node(node).join("log")).unwrap();
+        self.nodes[node] = Some(Process::spawn(&mut command).unwrap());
     }
 
     /// Starts a node that is no member yet. Returns its number here, and what an admin must know of it.
@@ -278,7 +259,7 @@ impl Testnet {
 
     /// Makes a process of the test the next node. Returns its number here.
     pub fn adopt(&mut self, process: Child) -> usize {
-        self.nodes.push(Some(process));
+        self.nodes.push(Some(process.into()));
         self.nodes.len() - 1
     }
 
@@ -286,17 +267,15 @@ impl Testnet {
     pub fn start_with_log(&mut self, node: usize, log: impl Into<Stdio>) {
         let mut command = self.node_command(node, "--first-start");
         command.stdout(Stdio::null()).stderr(log);
-        self.nodes[node] = Some(command.spawn().unwrap());
+        self.nodes[node] = Some(Process::spawn(&mut command).unwrap());
     }
 
     pub fn kill(&mut self, node: usize) {
-        let mut child = self.nodes[node].take().expect("it runs");
-        child.kill().unwrap();
-        child.wait().unwrap();
+        drop(self.nodes[node].take().expect("it runs"));
     }
 
     pub fn signal(&self, node: usize, by: Signal) {
-        signal(self.nodes[node].as_ref().expect("it runs"), by);
+        self.nodes[node].as_ref().expect("it runs").signal(by);
     }
 
     /// Starts these nodes again and waits until all are ready.
@@ -307,7 +286,7 @@ impl Testnet {
 
     /// Gives a node's process to the test, which must end it.
     pub fn take(&mut self, node: usize) -> Child {
-        self.nodes[node].take().expect("it runs")
+        self.nodes[node].take().expect("it runs").into_child()
     }
 
     /// The status of a node; none while it does not answer.
@@ -417,11 +396,7 @@ impl Testnet {
 
 impl Drop for Testnet {
     fn drop(&mut self) {
-        for child in self.nodes.iter_mut().flatten() {
-            // Also if it has ended already.
-            let _ = child.kill();
-            let _ = child.wait();
-        }
+        self.nodes.fill_with(|| None);
         if thread::panicking() {
             for node in 0..self.nodes.len() {
                 eprintln!("---- log of node {node}\n{}", self.log(node));

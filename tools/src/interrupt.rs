@@ -7,7 +7,6 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
-use rustix::process::{Pid, Signal, kill_process};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
@@ -31,13 +30,7 @@ pub fn ending_signals() -> impl Iterator<Item = i32> {
 #[derive(Clone, Debug, Default)]
 pub struct Interrupt {
     raised: Arc<AtomicBool>,
-    leftovers: Arc<Mutex<Leftovers>>,
-}
-
-#[derive(Debug, Default)]
-struct Leftovers {
-    processes: Vec<u32>,
-    folders: Vec<PathBuf>,
+    leftovers: Arc<Mutex<Vec<PathBuf>>>,
 }
 
 impl Interrupt {
@@ -70,33 +63,24 @@ impl Interrupt {
         self.raised.load(Ordering::SeqCst)
     }
 
-    pub fn add_process(&self, pid: u32) {
-        self.with_leftovers(|leftovers| leftovers.processes.push(pid));
-    }
-
-    /// Removes a child process that has ended: another process may get its number.
-    pub fn remove_process(&self, pid: u32) {
-        self.with_leftovers(|leftovers| leftovers.processes.retain(|one| *one != pid));
-    }
-
     pub fn add_folder(&self, folder: &Path) {
-        self.with_leftovers(|leftovers| leftovers.folders.push(folder.to_owned()));
+        self.with_leftovers(|leftovers| leftovers.push(folder.to_owned()));
     }
 
     /// Deletes a folder unless it is kept. A second Ctrl-C waits for this, or it would leave a part.
     pub fn delete_folder(&self, folder: &Path) {
         self.with_leftovers(|leftovers| {
-            for one in leftovers.folders.extract_if(.., |one| one == folder) {
+            for one in leftovers.extract_if(.., |one| one == folder) {
                 let _ = std::fs::remove_dir_all(one);
             }
         });
     }
 
     pub fn keep_folder(&self, folder: &Path) {
-        self.with_leftovers(|leftovers| leftovers.folders.retain(|one| one != folder));
+        self.with_leftovers(|leftovers| leftovers.retain(|one| one != folder));
     }
 
-    fn with_leftovers<T>(&self, with: impl FnOnce(&mut Leftovers) -> T) -> T {
+    fn with_leftovers<T>(&self, with: impl FnOnce(&mut Vec<PathBuf>) -> T) -> T {
         // Clean up even after a panic elsewhere.
         with(
             &mut self
@@ -107,14 +91,10 @@ impl Interrupt {
     }
 
     fn end_at_once(&self) -> ! {
+        #[cfg(feature = "lab")]
+        twostep_bench::__private::kill_all();
         self.with_leftovers(|leftovers| {
-            for pid in leftovers.processes.drain(..) {
-                if let Some(pid) = i32::try_from(pid).ok().and_then(Pid::from_raw) {
-                    // It may have ended already.
-                    let _ = kill_process(pid, Signal::KILL);
-                }
-            }
-            for folder in leftovers.folders.drain(..) {
+            for folder in leftovers.drain(..) {
                 // Dying processes may still write files.
                 for _ in 0..20 {
                     if std::fs::remove_dir_all(&folder).is_ok() {

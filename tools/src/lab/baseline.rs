@@ -1,17 +1,17 @@
 //! The baseline as processes: `twostep baseline-node`, which `bench --baseline` starts, and their
 //! client.
 
-use std::fs::{self, File};
+use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
-use std::process::{Child, Command, ExitCode, Stdio};
+use std::process::{ExitCode, Stdio};
 use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
 use tempfile::TempDir;
+use twostep_bench::__private::{Process, end_all, free_ports, log_to};
 use twostep_bench::baseline::pattern::Pattern;
 use twostep_bench::baseline::trace::Trace;
 use twostep_bench::baseline::{BaselineClient, BaselineConfig, serve};
@@ -21,7 +21,8 @@ use twostep_engine::execution::null::Null;
 use twostep_engine::node::program::wait_for_end_of_input;
 use twostep_net::Transport;
 
-use super::cluster::{LocalClusterConfig, end_children, free_ports};
+use super::cluster::{LocalClusterConfig, PORTS};
+use super::process::{own_command, spawn};
 use crate::interrupt::Interrupt;
 
 /// How often a start is repeated with other ports, if another process takes one meanwhile.
@@ -83,14 +84,12 @@ impl BaselineCluster {
         let configuration = in_memory::configuration(model, f);
         let (in_flight, t0) = (options.in_flight, options.tuning().t0);
         let pattern = Pattern::new(&configuration, in_flight, t0, &trace, &many, MANY);
-        let mut taken = Vec::new();
         let mut problem = None;
         for _ in 0..PORT_TRIES {
-            let ports = free_ports(trace.nodes, &taken, carrier.transport)?;
-            taken.extend(&ports);
-            let address = |port: &u16| SocketAddr::from((Ipv4Addr::LOCALHOST, *port));
+            let ports = free_ports(PORTS, trace.nodes, carrier.transport)?;
+            let address = |port: u16| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
             let config = BaselineConfig {
-                addresses: ports.iter().map(address).collect(),
+                addresses: ports.map(address).collect(),
                 trace: trace.clone(),
                 pattern: pattern.clone(),
                 driver: options.driver.to_string(),
@@ -115,7 +114,7 @@ impl BaselineCluster {
 }
 
 struct Processes {
-    children: Vec<Child>,
+    children: Vec<Process>,
     interrupt: Interrupt,
     folder: TempDir,
 }
@@ -135,20 +134,15 @@ impl Processes {
         let file = processes.folder.path().join("config.json");
         fs::write(&file, serde_json::to_vec(config)?)
             .context("cannot write the baseline's configuration")?;
-        let program = std::env::current_exe().context("cannot find this program's own file")?;
         for node in 0..config.addresses.len() {
-            // A process group of its own keeps Ctrl-C in the terminal away from it.
-            let child = Command::new(&program)
-                .args(["baseline-node", "--node", &node.to_string(), "--config"])
-                .arg(&file)
-                .stdin(Stdio::piped())
-                .stdout(Stdio::null())
-                .stderr(File::create(processes.log(node)).context("cannot make a log")?)
-                .process_group(0)
-                .spawn()
-                .with_context(|| format!("cannot start node {node} of the baseline"))?;
-            interrupt.add_process(child.id());
-            processes.children.push(child);
+            let mut command = own_command()?;
+            command.args(["baseline-node", "--node", &node.to_string(), "--config"]);
+            command.arg(&file).stdin(Stdio::piped());
+            log_to(&mut command, &processes.log(node)).context("cannot make a log")?;
+            processes.children.push(spawn(
+                &mut command,
+                &format!("node {node} of the baseline"),
+            )?);
         }
         Ok(processes)
     }
@@ -173,7 +167,7 @@ impl Processes {
 impl Drop for Processes {
     fn drop(&mut self) {
         let children = std::mem::take(&mut self.children);
-        end_children(children, END_WITHIN, &self.interrupt);
+        end_all(children, END_WITHIN);
         self.interrupt.delete_folder(self.folder.path());
     }
 }

@@ -6,14 +6,14 @@
 
 mod change;
 
-use std::net::{Ipv4Addr, TcpListener, UdpSocket};
+use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
-use std::process::Child;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail};
 use tempfile::TempDir;
+use twostep_bench::__private::{end_all, free_ports};
 use twostep_engine::configuration::{Configuration, Limits};
 use twostep_engine::node::control::{self, Fault, Request};
 use twostep_engine::node::status::{MissingNode, NodeStatus};
@@ -21,7 +21,7 @@ use twostep_engine::node::testnet::{self, TestnetPlan};
 use twostep_engine::node::tunables::{Durability, NodeOptions};
 use twostep_engine::quorum::FaultModel;
 use twostep_engine::types::NodeId;
-use twostep_net::{Address, Carrier, Transport};
+use twostep_net::{Address, Carrier};
 
 use self::change::ChangeUnderWay;
 pub use self::change::NodeChange;
@@ -34,7 +34,7 @@ use twostep_engine::node::program::EXIT_ADDRESS_IN_USE;
 /// How often a start is repeated with other ports, if another process takes one meanwhile.
 const PORT_TRIES: usize = 5;
 /// Below the ports that the system gives to outgoing connections.
-const PORTS: std::ops::Range<u16> = 18_000..32_000;
+pub const PORTS: std::ops::Range<u16> = 18_000..32_000;
 const START_WITHIN: Duration = Duration::from_secs(20);
 /// How long the nodes may take to reach each other.
 const READY_WITHIN: Duration = Duration::from_secs(30);
@@ -80,9 +80,8 @@ pub struct LocalCluster {
 impl LocalCluster {
     /// Makes keys and folders, and starts every node.
     pub fn start(config: &LocalClusterConfig, interrupt: &Interrupt) -> Result<LocalCluster> {
-        let mut taken = Vec::new();
         for _ in 0..PORT_TRIES {
-            if let Some(cluster) = LocalCluster::try_start(config, interrupt, &mut taken)? {
+            if let Some(cluster) = LocalCluster::try_start(config, interrupt)? {
                 return Ok(cluster);
             }
             if interrupt.is_raised() {
@@ -96,23 +95,21 @@ impl LocalCluster {
     fn try_start(
         config: &LocalClusterConfig,
         interrupt: &Interrupt,
-        taken: &mut Vec<u16>,
     ) -> Result<Option<LocalCluster>> {
         let count = testnet::nodes_of(config.model, config.f);
-        let ports = free_ports(count, taken, config.carrier.transport)?;
-        taken.extend(&ports);
+        let ports = free_ports(PORTS, count, config.carrier.transport)?;
         let folder = tempfile::Builder::new()
             .prefix("twostep-")
             .tempdir()
             .context("cannot make a temporary folder")?;
         interrupt.add_folder(folder.path());
-        let address = |port: &u16| Address::Socket((Ipv4Addr::LOCALHOST, *port).into());
+        let address = |port: u16| Address::Socket((Ipv4Addr::LOCALHOST, port).into());
         let plan = TestnetPlan {
             mode: config.model,
             f: config.f,
             learners: config.learners,
             admission: None,
-            addresses: ports.iter().map(address).collect(),
+            addresses: ports.map(address).collect(),
             clients: config.clients,
             trusted_clients: config.trusted_clients,
             admins: (1, 1),
@@ -140,7 +137,7 @@ impl LocalCluster {
             folder,
         };
         for node in &mut cluster.nodes {
-            node.start(interrupt, true)?;
+            node.start(true)?;
         }
         // A node listens before it does anything else, so a port that is taken shows at once.
         let start_by = Instant::now() + START_WITHIN;
@@ -251,8 +248,6 @@ impl LocalCluster {
     pub fn check_children(&mut self) -> Result<()> {
         for node in &mut self.nodes {
             if let Some(status) = node.ended()? {
-                let pid = node.child.as_ref().map_or(0, Child::id);
-                self.interrupt.remove_process(pid);
                 node.child = None;
                 let leaves = self
                     .change
@@ -360,38 +355,19 @@ impl LocalCluster {
     }
 
     /// Ends nodes with SIGKILL, as close together as possible; how many of them ran.
-    pub fn kill(&mut self, ids: &[NodeId]) -> Result<u64> {
-        let running = |node: &&mut LocalNode| ids.contains(&node.id) && node.child.is_some();
-        for node in self.nodes.iter_mut().filter(running) {
-            let child = node.child.as_mut().expect("it runs");
-            let killed = child.kill();
-            killed.with_context(|| format!("cannot kill node {}", node.id))?;
-        }
-        let mut ended = 0;
-        for node in self.nodes.iter_mut().filter(running) {
-            let mut child = node.child.take().expect("it runs");
-            let waited = child.wait();
-            waited.with_context(|| format!("cannot wait for node {}", node.id))?;
-            self.interrupt.remove_process(child.id());
-            ended += 1;
-        }
-        Ok(ended)
+    pub fn kill(&mut self, ids: &[NodeId]) -> u64 {
+        self.end(ids, Duration::ZERO)
     }
 
     /// Ends nodes in order; kills those that do not end within some seconds, as with a hung disk.
     /// How many of them ran.
-    pub fn stop(&mut self, ids: &[NodeId]) -> Result<u64> {
-        for node in self.nodes.iter_mut().filter(|node| ids.contains(&node.id)) {
-            // The node ends when its standard input does.
-            drop(node.child.as_mut().and_then(|child| child.stdin.take()));
-        }
-        let until = Instant::now() + ORDERLY_END_WITHIN;
-        for node in self.nodes.iter_mut().filter(|node| ids.contains(&node.id)) {
-            while node.child.is_some() && node.ended()?.is_none() && Instant::now() < until {
-                thread::sleep(Duration::from_millis(5));
-            }
-        }
-        self.kill(ids)
+    pub fn stop(&mut self, ids: &[NodeId]) -> u64 {
+        self.end(ids, ORDERLY_END_WITHIN)
+    }
+
+    fn end(&mut self, ids: &[NodeId], patience: Duration) -> u64 {
+        let nodes = self.nodes.iter_mut().filter(|node| ids.contains(&node.id));
+        end_all(nodes.filter_map(|node| node.child.take()), patience) as u64
     }
 
     /// Whether nodes have journals, and so keep their promises across a restart.
@@ -401,14 +377,14 @@ impl LocalCluster {
 
     /// Starts a node that is down. Without a journal it has lost its disk, so it only learns.
     pub fn restart(&mut self, id: NodeId) -> Result<()> {
-        let (interrupt, has_journals) = (self.interrupt.clone(), self.has_journals());
+        let has_journals = self.has_journals();
         let node = self.node(id)?;
         if node.child.is_some() {
             bail!("node {id} runs");
         }
         node.cpu_before_s += node.last_status.take().map_or(0.0, |last| last.cpu_s);
         node.restarted = !has_journals;
-        node.start(&interrupt, false)
+        node.start(false)
     }
 
     /// Gives the next process of a node a fault.
@@ -427,50 +403,12 @@ impl LocalCluster {
 impl Drop for LocalCluster {
     fn drop(&mut self) {
         let children = self.nodes.iter_mut().filter_map(|node| node.child.take());
-        let mut children: Vec<Child> = children.collect();
-        children.extend(
-            self.change
-                .take()
-                .into_iter()
-                .flat_map(ChangeUnderWay::into_children),
-        );
-        end_children(children, END_WITHIN, &self.interrupt);
+        let changing = self
+            .change
+            .take()
+            .into_iter()
+            .flat_map(ChangeUnderWay::into_children);
+        end_all(children.chain(changing), END_WITHIN);
         self.interrupt.delete_folder(self.folder.path());
     }
-}
-
-/// Closes the standard input of child processes, which ends them, and kills those that still run
-/// after `patience`.
-pub fn end_children(mut children: Vec<Child>, patience: Duration, interrupt: &Interrupt) {
-    for child in &mut children {
-        drop(child.stdin.take());
-    }
-    let until = Instant::now() + patience;
-    for child in &mut children {
-        while Instant::now() < until && matches!(child.try_wait(), Ok(None)) {
-            thread::sleep(Duration::from_millis(5));
-        }
-        // Neither does anything to a child that has ended.
-        let _ = child.kill();
-        let _ = child.wait();
-        interrupt.remove_process(child.id());
-    }
-}
-
-/// Free ports other than `taken`. Each process begins its search somewhere else.
-pub fn free_ports(count: usize, taken: &[u16], transport: Transport) -> Result<Vec<u16>> {
-    let length = PORTS.end - PORTS.start;
-    let start = u16::try_from(std::process::id().wrapping_mul(97) % u32::from(length)).unwrap_or(0);
-    let candidates = (0..length).map(|step| PORTS.start + (start + step) % length);
-    let is_free = |port: u16| match transport {
-        Transport::Tcp => TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok(),
-        Transport::Udp => UdpSocket::bind((Ipv4Addr::LOCALHOST, port)).is_ok(),
-    };
-    let free = candidates.filter(|port| !taken.contains(port) && is_free(*port));
-    let ports: Vec<u16> = free.take(count).collect();
-    if ports.len() < count {
-        let (start, end) = (PORTS.start, PORTS.end);
-        bail!("fewer than {count} free ports on 127.0.0.1 between {start} and {end}");
-    }
-    Ok(ports)
 }

@@ -8,6 +8,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
+use twostep_bench::__private::Process;
 use twostep_engine::disk::faults::DiskFaults;
 use twostep_engine::node::control::{Fault, FaultDirection, Request};
 use twostep_engine::node::status::NodeStatus;
@@ -17,7 +18,7 @@ use twostep_engine::types::NodeId;
 use super::cluster::{LocalCluster, NodeChange};
 use super::old_copy;
 use super::process_fault::ProcessFault;
-use super::second_client::SecondClient;
+use super::second_client;
 use crate::interrupt::Interrupt;
 
 /// How often [`FaultRunner::wait`] checks the cluster.
@@ -115,7 +116,7 @@ pub struct FaultRunner {
     pub kills: u64,
     /// The faults that all disks have all the time.
     disk_faults: DiskFaults,
-    second_client: Option<SecondClient>,
+    second_client: Option<Process>,
 }
 
 impl FaultRunner {
@@ -166,7 +167,8 @@ impl FaultRunner {
         match action {
             FaultAction::Kill(targets) => {
                 let nodes: Vec<NodeId> = targets.iter().map(|one| self.resolve(*one)).collect();
-                self.kill(&nodes)
+                self.kill(&nodes);
+                Ok(())
             }
             FaultAction::PowerCut { slow_ms, slow_for } => {
                 if *slow_ms > 0 {
@@ -175,13 +177,17 @@ impl FaultRunner {
                     self.request_all(&Request::DiskFault(slow))?;
                     self.wait(*slow_for, || false)?;
                 }
-                self.kill(&self.cluster.live())
-            }
-            FaultAction::Restart(nodes) => {
-                self.kills += self.cluster.stop(nodes)?;
+                self.kill(&self.cluster.live());
                 Ok(())
             }
-            FaultAction::StayDown(node, _) => self.kill(&[*node]),
+            FaultAction::Restart(nodes) => {
+                self.kills += self.cluster.stop(nodes);
+                Ok(())
+            }
+            FaultAction::StayDown(node, _) => {
+                self.kill(&[*node]);
+                Ok(())
+            }
             FaultAction::Partition(side) => self.cluster.partition(side),
             FaultAction::OneWay(node, direction) => {
                 let nodes = self.cluster.configuration().nodes();
@@ -220,13 +226,13 @@ impl FaultRunner {
             }
             FaultAction::Client(flags) => {
                 let folder = self.cluster.client(1);
-                let client = SecondClient::start(&folder, flags, &self.interrupt)?;
+                let client = second_client::start(&folder, flags)?;
                 self.second_client = Some(client);
                 Ok(())
             }
             FaultAction::Restricted(faults) => {
                 let nodes: Vec<NodeId> = faults.iter().map(|(node, _)| *node).collect();
-                self.kill(&nodes)?;
+                self.kill(&nodes);
                 let faults = faults.iter();
                 faults
                     .copied()
@@ -247,7 +253,7 @@ impl FaultRunner {
         }
         self.wait(age, || false)?;
         for (node, ..) in &running {
-            self.kill(&[*node])?;
+            self.kill(&[*node]);
             old_copy::put_back(&node_folder(&folder, *node))?;
         }
         Ok(())
@@ -287,9 +293,8 @@ impl FaultRunner {
         Ok(done())
     }
 
-    fn kill(&mut self, nodes: &[NodeId]) -> Result<()> {
-        self.kills += self.cluster.kill(nodes)?;
-        Ok(())
+    fn kill(&mut self, nodes: &[NodeId]) {
+        self.kills += self.cluster.kill(nodes);
     }
 
     /// Sends a request to those of the nodes that run.

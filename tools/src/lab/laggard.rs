@@ -298,7 +298,7 @@ fn measure(
         .expect("more than one learner");
 
     let killed = Instant::now();
-    cluster.kill(&[node])?;
+    cluster.kill(&[node]);
     let operations_before = seconds.operations;
     while seconds.operations - operations_before < config.missed || killed.elapsed() < PHASE_MIN {
         check(cluster, &mut seconds, Phase::Down)?;

@@ -4,28 +4,38 @@ use std::fs::{self, File};
 use std::io::{PipeReader, Read, Seek, SeekFrom};
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::{Path, PathBuf};
-use std::process::{Child, ExitStatus, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
-use twostep_engine::node::config::CONFIG_FILE;
+use twostep_bench::__private::{Process, command, run_node};
 use twostep_engine::node::control::{self, Request};
 use twostep_engine::node::status::NodeStatus;
 use twostep_engine::types::NodeId;
 
 use super::process_fault::{self, ProcessFault};
-use crate::interrupt::Interrupt;
 
 /// How long a node may take to answer a request.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 /// How much of a log an error shows.
 const LOG_TAIL_BYTES: u64 = 600;
 
+/// A command that runs this program.
+pub fn own_command() -> Result<Command> {
+    let program = std::env::current_exe().context("cannot find this program's own file")?;
+    Ok(command(program))
+}
+
+/// Starts a process in a group of its own, which keeps Ctrl-C in the terminal away from it.
+pub fn spawn(command: &mut Command, what: &str) -> Result<Process> {
+    Process::spawn(command.process_group(0)).with_context(|| format!("cannot start {what}"))
+}
+
 pub struct LocalNode {
     pub id: NodeId,
     pub address: String,
     pub folder: PathBuf,
-    pub child: Option<Child>,
+    pub child: Option<Process>,
     /// Whether it was started again without a journal, and still abstains.
     pub restarted: bool,
     /// CPU seconds of its earlier processes.
@@ -56,37 +66,21 @@ impl LocalNode {
     }
 
     /// Starts its process; `first` says that it has never run.
-    pub fn start(&mut self, interrupt: &Interrupt, first: bool) -> Result<()> {
-        let program = std::env::current_exe().context("cannot find this program's own file")?;
-        let log = File::options()
-            .create(true)
-            .append(true)
-            .open(self.log())
-            .context("cannot make a node's log")?;
-        let fault = self.next_fault.take();
-        let (mut command, paused_log) = process_fault::command(fault, &program, &self.folder, log)?;
+    pub fn start(&mut self, first: bool) -> Result<()> {
+        let (mut command, paused_log) = process_fault::command(
+            self.next_fault.take(),
+            own_command()?,
+            &self.folder,
+            &self.log(),
+        )?;
         self.paused_log = paused_log;
-        command
-            .arg("node")
-            .arg("--config")
-            .arg(self.folder.join(CONFIG_FILE))
-            .arg("--exit-with-parent");
-        if first {
-            command.arg("--first-start");
-        }
-        // The node's folder already has the settings of the user's variables.
-        for (name, _) in std::env::vars_os() {
-            if name.as_encoded_bytes().starts_with(b"TWOSTEP_") {
-                command.env_remove(name);
-            }
-        }
-        // A process group of its own keeps Ctrl-C in the terminal away from it.
-        command.stdin(Stdio::piped()).process_group(0);
-        let child = command
-            .spawn()
-            .with_context(|| format!("cannot start node {}", self.id))?;
-        interrupt.add_process(child.id());
-        self.child = Some(child);
+        run_node(&mut command, &self.folder)
+            .arg("--exit-with-parent")
+            .args(first.then_some("--first-start"));
+        self.child = Some(spawn(
+            command.stdin(Stdio::piped()),
+            &format!("node {}", self.id),
+        )?);
         Ok(())
     }
 
@@ -119,7 +113,7 @@ impl LocalNode {
         let Some(child) = &mut self.child else {
             return Ok(None);
         };
-        let status = child.try_wait();
+        let status = child.ended();
         status.with_context(|| format!("cannot get the state of node {}", self.id))
     }
 

@@ -8,6 +8,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 use rustix::fs::{OFlags, fcntl_getfl, fcntl_setfl};
+use twostep_bench::__private as launcher;
 use twostep_engine::node::ClusterFile;
 use twostep_engine::node::cluster::CLUSTER_FILE;
 use twostep_engine::types::NodeId;
@@ -32,27 +33,27 @@ pub enum ProcessFault {
     MissingName(NodeId),
 }
 
-/// A command that runs `program` for the node in `folder`, with this fault or without any. Keep the
+/// A command like `plain` for the node in `folder`, with this fault or without any. Keep the
 /// reader of its log, if there is one, until the process has ended.
 pub fn command(
     fault: Option<ProcessFault>,
-    program: &Path,
+    plain: Command,
     folder: &Path,
-    log: File,
+    log: &Path,
 ) -> Result<(Command, Option<PipeReader>)> {
-    let (mut command, mut paused) = (Command::new(program), None);
+    let (mut command, mut paused) = (plain, None);
     let mut missing = None;
     match fault {
         Some(ProcessFault::Descriptors(most)) => {
-            command = Command::new("sh");
+            let plain = std::mem::replace(&mut command, launcher::command("sh"));
             let script = format!("ulimit -n {most} && exec \"$0\" \"$@\"");
-            command.arg("-c").arg(script).arg(program);
+            command.arg("-c").arg(script).arg(plain.get_program());
         }
         Some(ProcessFault::MissingName(peer)) => missing = Some(peer),
         _ => {}
     }
     write_hosts(folder, missing).context("cannot change a node's cluster file")?;
-    command.stdout(log.try_clone()?);
+    launcher::log_to(&mut command, log).context("cannot make a node's log")?;
     match fault {
         Some(ProcessFault::LogEnded) => command.stderr(io::pipe()?.1),
         Some(ProcessFault::LogPaused) => {
@@ -64,7 +65,7 @@ pub fn command(
         Some(ProcessFault::LogFull) => {
             command.stderr(File::options().write(true).open("/dev/full")?)
         }
-        _ => command.stderr(log),
+        _ => &mut command,
     };
     Ok((command, paused))
 }

@@ -19,11 +19,12 @@ mod twostep;
 use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Stdio};
+use std::process::Stdio;
 use std::thread;
 use std::time::Duration;
 
 use clap::Parser;
+use twostep_bench::__private::{Process, log_to};
 use twostep_sim::regions;
 use twostep_tests::test_network::{Detour, Links, Route, TestNetwork};
 
@@ -85,17 +86,6 @@ impl Args {
 
 fn milliseconds(ms: f64) -> Duration {
     Duration::from_secs_f64(ms / 1000.0)
-}
-
-/// A process that ends with this value.
-struct Running(Child);
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        // It may have ended already.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
 }
 
 fn main() -> Result<()> {
@@ -210,13 +200,8 @@ fn start_node(
     folder: &Path,
     network: &TestNetwork,
     node: usize,
-) -> Result<Running> {
-    let log = fs::File::create(folder.join(format!("node-{node}/log")))?;
-    let process = system
-        .node(network, folder, node)
-        .stdin(Stdio::null())
-        .stdout(log.try_clone()?)
-        .stderr(log)
-        .spawn()?;
-    Ok(Running(process))
+) -> Result<Process> {
+    let mut command = system.node(network, folder, node);
+    log_to(&mut command, &folder.join(format!("node-{node}/log")))?;
+    Ok(Process::spawn(command.stdin(Stdio::null()))?)
 }

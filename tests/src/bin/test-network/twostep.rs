@@ -6,6 +6,7 @@ use std::process::{Command, Stdio};
 
 use clap::Args;
 use serde::Deserialize;
+use twostep_bench::__private::run_node;
 use twostep_engine::node::status::NodeStatus;
 use twostep_tests::test_network::TestNetwork;
 
@@ -122,9 +123,7 @@ impl System for Twostep {
 
     fn node(&self, network: &TestNetwork, folder: &Path, node: usize) -> Command {
         let mut command = network.command(node, &self.twostep);
-        command
-            .args(["node", "--config"])
-            .arg(folder.join(format!("node-{node}/config.toml")));
+        run_node(&mut command, &folder.join(format!("node-{node}")));
         if self.is_in_memory() {
             command.arg("--first-start");
         }

@@ -1,12 +1,11 @@
 //! Changes the nodes of a local cluster while it runs, as an operator would: new nodes start in folders of their own, and
 //! the command of an admin lets them in.
 
-use std::fs::{self, File};
-use std::os::unix::process::CommandExt;
-use std::process::{Child, Command, Stdio};
+use std::fs;
 
 use anyhow::{Context, Result, anyhow, bail};
 use clap::ValueEnum;
+use twostep_bench::__private::{Process, end_all, free_ports, log_to};
 use twostep_crypto::PublicIdentity;
 use twostep_engine::node::ClientFolder;
 use twostep_engine::node::NodeOptions;
@@ -15,8 +14,8 @@ use twostep_engine::node::testnet::{admin_folder, nodes_of};
 use twostep_engine::quorum::FaultModel;
 use twostep_engine::types::NodeId;
 
-use super::{LocalCluster, free_ports};
-use crate::lab::process::LocalNode;
+use super::{LocalCluster, PORTS};
+use crate::lab::process::{LocalNode, own_command, spawn};
 
 /// How long an admin's command waits for the new nodes.
 const TIMEOUT: &str = "30s";
@@ -47,7 +46,7 @@ impl NodeChange {
 
 /// A change that is under way.
 pub(super) struct ChangeUnderWay {
-    admin: Child,
+    admin: Process,
     newcomers: Vec<(LocalNode, PublicIdentity)>,
     /// The node that ends by itself when the next epoch begins.
     leaves: Option<NodeId>,
@@ -59,7 +58,7 @@ impl ChangeUnderWay {
     }
 
     /// The processes that belong to it.
-    pub fn into_children(self) -> impl Iterator<Item = Child> {
+    pub fn into_children(self) -> impl Iterator<Item = Process> {
         let newcomers = self.newcomers.into_iter();
         let newcomers = newcomers.filter_map(|(mut node, _)| node.child.take());
         newcomers.chain([self.admin])
@@ -88,20 +87,11 @@ impl LocalCluster {
         };
         let addresses = if change == NodeChange::Rekey {
             let old = self.node(node)?.address.clone();
-            self.stop(&[node])?;
+            self.stop(&[node]);
             vec![old]
         } else {
-            // Another node may be down for a while, and need its port again.
-            let ports = self
-                .nodes
-                .iter()
-                .filter_map(|node| node.address.rsplit(':').next());
-            let taken: Vec<u16> = ports.filter_map(|port| port.parse().ok()).collect();
-            let ports = free_ports(new, &taken, self.config.carrier.transport)?;
-            ports
-                .iter()
-                .map(|port| format!("127.0.0.1:{port}"))
-                .collect()
+            let ports = free_ports(PORTS, new, self.config.carrier.transport)?;
+            ports.map(|port| format!("127.0.0.1:{port}")).collect()
         };
         let newcomers = addresses
             .into_iter()
@@ -167,25 +157,20 @@ impl LocalCluster {
         .context("cannot write the file of a new node")?;
         // It gets its number from the cluster.
         let mut process = LocalNode::new(NodeId(u16::MAX), address, folder);
-        process.start(&self.interrupt, false)?;
+        process.start(false)?;
         Ok((process, keys))
     }
 
-    fn start_admin(&self, arguments: &[String]) -> Result<Child> {
-        let program = std::env::current_exe().context("cannot find this program's own file")?;
-        let folder = admin_folder(self.folder.path(), 0);
-        let log = File::create(folder.join("log")).context("cannot make the log of an admin")?;
-        let mut command = Command::new(program);
+    fn start_admin(&self, arguments: &[String]) -> Result<Process> {
+        let (folder, mut command) = (admin_folder(self.folder.path(), 0), own_command()?);
         command.arg("cluster").args(arguments);
         command
             .args(["--yes", "--timeout", TIMEOUT, "--cluster"])
             .arg(&folder);
-        command.stdin(Stdio::null()).stdout(log.try_clone()?);
-        // A process group of its own keeps Ctrl-C in the terminal away from it.
-        let child = command.stderr(log).process_group(0).spawn();
-        let child = child.context("cannot start the command of an admin")?;
-        self.interrupt.add_process(child.id());
-        Ok(child)
+        // An error shows only the log of this change.
+        let _ = fs::remove_file(folder.join("log"));
+        log_to(&mut command, &folder.join("log")).context("cannot make the log of an admin")?;
+        spawn(&mut command, "the command of an admin")
     }
 
     /// Whether this node ends with the change that is under way.
@@ -205,24 +190,19 @@ impl LocalCluster {
         let Some(change) = &mut self.change else {
             return Ok(false);
         };
-        let Some(status) = change.admin.try_wait()? else {
+        let Some(status) = change.admin.ended()? else {
             return Ok(false);
         };
         let change = self.change.take().expect("it is under way");
-        self.interrupt.remove_process(change.admin.id());
         let folder = admin_folder(self.folder.path(), 0);
         if !status.success() {
             let log = fs::read_to_string(folder.join("log")).unwrap_or_default();
-            super::end_children(
-                change.into_children().collect(),
-                super::END_WITHIN,
-                &self.interrupt,
-            );
+            end_all(change.into_children(), super::END_WITHIN);
             bail!("the nodes did not change: {}", log.trim_end());
         }
         let present = ClientFolder::load(&folder)?.cluster.configuration;
         let gone: Vec<NodeId> = change.leaves.into_iter().collect();
-        self.stop(&gone)?;
+        self.stop(&gone);
         for node in self.nodes.extract_if(.., |node| gone.contains(&node.id)) {
             self.cpu_gone_s += node.cpu_s();
         }

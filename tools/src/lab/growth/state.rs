@@ -63,7 +63,7 @@ fn row(config: &GrowthConfig<'_>, mb: u64) -> Result<Vec<f64>> {
     let written = written(cluster, "snapshots")? / written(cluster, "journal")?;
 
     let executed = cluster.status(NODE).context("a node is silent")?.executed;
-    cluster.kill(&[NODE])?;
+    cluster.kill(&[NODE]);
     let begun = Instant::now();
     cluster.restart(NODE)?;
     wait(config, cluster, |own, _| {

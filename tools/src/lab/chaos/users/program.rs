@@ -3,16 +3,14 @@
 use std::io::{self, BufRead, BufReader, ErrorKind, Write};
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
-use std::os::unix::process::CommandExt;
 use std::path::Path;
-use std::process::{Child, Command};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result};
-use rustix::process::{Pid, Signal, kill_process};
+use anyhow::Result;
+use rustix::process::Signal;
+use twostep_bench::__private::{Process, end_all};
 
-use crate::interrupt::Interrupt;
-use crate::lab::cluster::end_children;
+use crate::lab::process::{own_command, spawn};
 
 const CHECK_EVERY: Duration = Duration::from_millis(20);
 /// How long it may take to end after its input has ended.
@@ -20,39 +18,28 @@ const ENDS_WITHIN: Duration = Duration::from_secs(3);
 
 /// Ends the process when it is dropped.
 pub struct Program {
-    child: Option<Child>,
+    child: Option<Process>,
     /// Its input and both outputs. Unlike a pipe, a socket has time-outs.
     stream: BufReader<UnixStream>,
-    interrupt: Interrupt,
 }
 
 impl Program {
     /// Runs `twostep COMMAND --cluster FOLDER ARGUMENTS`.
-    pub fn start(
-        command: &str,
-        folder: &Path,
-        arguments: &[&str],
-        interrupt: &Interrupt,
-    ) -> Result<Program> {
+    pub fn start(command: &str, folder: &Path, arguments: &[&str]) -> Result<Program> {
         let (ours, theirs) = UnixStream::pair()?;
         ours.set_read_timeout(Some(CHECK_EVERY))?;
         let theirs = OwnedFd::from(theirs);
-        let child = Command::new(std::env::current_exe()?)
-            .args([command, "--cluster"])
+        let mut line = own_command()?;
+        line.args([command, "--cluster"])
             .arg(folder)
             .args(arguments)
             .stdin(theirs.try_clone()?)
             .stdout(theirs.try_clone()?)
-            .stderr(theirs)
-            // This keeps Ctrl-C in the terminal away from it.
-            .process_group(0)
-            .spawn()
-            .with_context(|| format!("cannot start `twostep {command}`"))?;
-        interrupt.add_process(child.id());
+            .stderr(theirs);
+        let child = spawn(&mut line, &format!("`twostep {command}`"))?;
         Ok(Program {
             child: Some(child),
             stream: BufReader::new(ours),
-            interrupt: interrupt.clone(),
         })
     }
 
@@ -75,8 +62,7 @@ impl Program {
 
     pub fn signal(&self, signal: Signal) {
         if let Some(child) = &self.child {
-            // It may have ended already. Its number is ours until we have waited for it.
-            let _ = kill_process(Pid::from_child(child), signal);
+            child.signal(signal);
         }
     }
 }
@@ -84,7 +70,6 @@ impl Program {
 impl Drop for Program {
     fn drop(&mut self) {
         let _ = self.stream.get_ref().shutdown(std::net::Shutdown::Both);
-        let child = self.child.take().into_iter().collect();
-        end_children(child, ENDS_WITHIN, &self.interrupt);
+        end_all(self.child.take(), ENDS_WITHIN);
     }
 }

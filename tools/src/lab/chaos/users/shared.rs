@@ -59,7 +59,7 @@ impl Shared {
     }
 
     pub fn run(&self, command: &str, arguments: &[&str]) -> Result<Program> {
-        Program::start(command, &self.folder, arguments, &self.interrupt)
+        Program::start(command, &self.folder, arguments)
     }
 
     /// Notes a call that ends now. A read without an answer tells nothing.

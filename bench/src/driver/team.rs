@@ -4,44 +4,9 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use twostep_engine::client::host::ClientLoop;
-
-use super::{Load, on_keys};
-use crate::config::LoadConfig;
-use crate::keys::KeySpace;
-use crate::load_error::LoadError;
 use crate::report::{Latencies, LoadReport, Sample, per_second};
 
-/// Makes one load for each of `configs`, all in the calling thread. Each has its own identity and
-/// links. With `space` they work on keys that were [filled](super::fill).
-///
-/// # Errors
-/// As [`run`](super::run).
-pub fn run_many(
-    configs: Vec<LoadConfig>,
-    space: Option<KeySpace>,
-    on_second: impl FnMut(&Sample),
-) -> Result<LoadReport, LoadError> {
-    let team = Team::of(configs.len(), on_second);
-    let mut loads = Vec::new();
-    for (place, config) in configs.into_iter().enumerate() {
-        config.check().map_err(LoadError::Config)?;
-        let steps = space.map(|space| on_keys::steps(&config, space, false));
-        let steps = steps.transpose()?.map(|steps| steps.of_client(place));
-        loads.push(Load::new(config, steps, Rc::clone(&team), place)?);
-    }
-    ClientLoop::run_together(&mut loads)?;
-    let reports = loads.into_iter();
-    let mut reports: Vec<_> = reports
-        .map(|(client, load)| load.report(client.core()))
-        .collect();
-    // A load that fails stops the others, and its error names the cause.
-    reports.sort_by_key(|report| matches!(report, Err(LoadError::Stopped)));
-    let reports = reports.into_iter().collect::<Result<Vec<_>, _>>()?;
-    Ok(team.borrow_mut().finish(&reports))
-}
-
-pub(super) struct Team<F> {
+pub(crate) struct Team<F> {
     pub latencies: Latencies,
     /// By place.
     pub standings: Vec<Standing>,
@@ -52,7 +17,7 @@ pub(super) struct Team<F> {
 
 /// How one load stood at the end of its last turn.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Standing {
+pub(crate) struct Standing {
     /// Whether its sessions are open.
     pub is_ready: bool,
     pub errors: u64,
