@@ -13,10 +13,13 @@ pub use crate::disk::file_system::{metadata, open as open_file, remove_file, ren
 pub use crate::disk::mounted::{Access, FileSystem, Metadata, Mounted, mount};
 pub use crate::equal_answers::EqualAnswers;
 pub use crate::execution::kind::MachineKind;
+pub use crate::mirror::saving::Saving;
 use crate::node::backup::Backup;
 use crate::node::testnet::{self, TestnetError, TestnetPlan};
 use crate::node::{ClusterFile, NodeOptions};
 pub use crate::platform::{Entered, Next, Platform, Task, enter, wall_clock};
+#[cfg(feature = "store")]
+pub use crate::store::recipes::watch::Watched;
 use crate::{Mirror, StateMachine};
 
 /// What f+1 learners say that they run. It blocks for at most `patience`.

@@ -49,7 +49,7 @@ mod session;
 mod setup;
 mod silence;
 mod skipping;
-mod snapshot_fetch;
+pub(crate) mod snapshot_fetch;
 mod tally;
 pub(crate) mod timer;
 mod transaction;

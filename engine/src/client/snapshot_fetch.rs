@@ -25,47 +25,47 @@ impl Client {
     /// # Errors
     /// If the file cannot be written, or the learners drop the snapshot meanwhile. Then try again.
     pub async fn fetch_snapshot(&self, file: &Path) -> io::Result<Option<SavedState>> {
-        self.fetch_snapshot_after(Decree::NONE, file).await
+        fetch_snapshot_after(self, Decree::NONE, file).await
     }
+}
 
-    /// The same, unless it is no newer than this decree.
-    pub(crate) async fn fetch_snapshot_after(
-        &self,
-        after: Decree,
-        file: &Path,
-    ) -> io::Result<Option<SavedState>> {
-        let (epoch, leader) = self.view();
-        let shown = ask_most(self, Question::about(Topic::Snapshot, 0)).await;
-        let snapshots = shown
-            .iter()
-            .filter_map(|(_, bytes)| certified(&epoch, bytes));
-        let newer = snapshots.filter(|snapshot| snapshot.decree > after);
-        let Some(snapshot) = newer.max_by_key(|snapshot| snapshot.decree) else {
-            return Ok(None);
-        };
-        let mut nodes: Vec<NodeId> = epoch.learners().iter().collect();
-        nodes.sort_by_key(|node| *node == leader);
-        let (scope, limits) = (epoch.scope(), epoch.limits());
-        let mut fetch = Fetch {
-            client: self,
-            decree: snapshot.decree.0,
-            nodes,
-        };
-        let manifest_bytes = HEADER_BYTES + DIGEST_BYTES * chunks_max(limits);
-        let parse = |bytes: Vec<u8>| Manifest::parse(&scope, snapshot.root, &bytes);
-        let manifest = fetch
-            .checked(Topic::Manifest, (0, manifest_bytes), parse)
-            .await?;
-        let mut writer =
-            StateWriter::create(file, Head::new(&epoch, snapshot.decree, snapshot.results))?;
-        for place in 0..manifest.len() {
-            let range = (place * chunk_bytes(limits), chunk_bytes(limits));
-            let check = |chunk: Vec<u8>| manifest.proves(&scope, place, &chunk).then_some(chunk);
-            writer.write(&fetch.checked(Topic::Chunks, range, check).await?)?;
-        }
-        writer.finish()?;
-        SavedState::open(file).map(Some)
+/// [`Client::fetch_snapshot`], unless it is no newer than this decree.
+pub(crate) async fn fetch_snapshot_after(
+    learners: &impl Learners,
+    after: Decree,
+    file: &Path,
+) -> io::Result<Option<SavedState>> {
+    let (epoch, leader) = learners.view();
+    let shown = ask_most(learners, Question::about(Topic::Snapshot, 0)).await;
+    let snapshots = shown
+        .iter()
+        .filter_map(|(_, bytes)| certified(&epoch, bytes));
+    let newer = snapshots.filter(|snapshot| snapshot.decree > after);
+    let Some(snapshot) = newer.max_by_key(|snapshot| snapshot.decree) else {
+        return Ok(None);
+    };
+    let mut nodes: Vec<NodeId> = epoch.learners().iter().collect();
+    nodes.sort_by_key(|node| *node == leader);
+    let (scope, limits) = (epoch.scope(), epoch.limits());
+    let mut fetch = Fetch {
+        learners,
+        decree: snapshot.decree.0,
+        nodes,
+    };
+    let manifest_bytes = HEADER_BYTES + DIGEST_BYTES * chunks_max(limits);
+    let parse = |bytes: Vec<u8>| Manifest::parse(&scope, snapshot.root, &bytes);
+    let manifest = fetch
+        .checked(Topic::Manifest, (0, manifest_bytes), parse)
+        .await?;
+    let mut writer =
+        StateWriter::create(file, Head::new(&epoch, snapshot.decree, snapshot.results))?;
+    for place in 0..manifest.len() {
+        let range = (place * chunk_bytes(limits), chunk_bytes(limits));
+        let check = |chunk: Vec<u8>| manifest.proves(&scope, place, &chunk).then_some(chunk);
+        writer.write(&fetch.checked(Topic::Chunks, range, check).await?)?;
     }
+    writer.finish()?;
+    SavedState::open(file).map(Some)
 }
 
 fn certified(epoch: &Configuration, bytes: &[u8]) -> Option<Snapshot> {
@@ -75,14 +75,14 @@ fn certified(epoch: &Configuration, bytes: &[u8]) -> Option<Snapshot> {
     Some(certificate.snapshot)
 }
 
-struct Fetch<'a> {
-    client: &'a Client,
+struct Fetch<'a, L> {
+    learners: &'a L,
     decree: u64,
     /// It asks the first one, until that fails.
     nodes: Vec<NodeId>,
 }
 
-impl Fetch<'_> {
+impl<L: Learners> Fetch<'_, L> {
     async fn checked<T>(
         &mut self,
         topic: Topic,
@@ -95,7 +95,7 @@ impl Fetch<'_> {
                 return Ok(good);
             }
             self.nodes.rotate_left(1);
-            self.client.pause().await;
+            self.learners.pause().await;
         }
         let what = format!("no learner sends the snapshot after decree {}", self.decree);
         Err(io::Error::new(io::ErrorKind::Interrupted, what))
@@ -119,7 +119,7 @@ impl Fetch<'_> {
                 bytes_max,
                 ..Question::about(topic, self.decree)
             };
-            let Content::Bytes(piece) = self.client.ask(self.nodes[0], question).await?.content
+            let Content::Bytes(piece) = self.learners.ask(self.nodes[0], question).await?.content
             else {
                 return None;
             };

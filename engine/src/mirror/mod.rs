@@ -18,16 +18,15 @@ mod fitting;
 mod handle;
 #[cfg(feature = "ops")]
 mod ops;
-mod saving;
+pub(crate) mod saving;
 
-use std::io;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::future::{Either, select};
-use tracing::{info, warn};
+use tracing::warn;
 use twostep_protocol::__private::Rule;
 
 pub use self::error::MirrorError;
@@ -46,7 +45,7 @@ use crate::node::folder::{self, FolderLock};
 use crate::order::reader::{Missing, Reader};
 use crate::order::replay::{Replay, ReplayError};
 use crate::order::{Learners, certificate_from};
-use crate::types::{Decree, Digest};
+use crate::types::Decree;
 
 const STATE_FILE: &str = "snapshot";
 const COMPARE_EVERY: Duration = Duration::from_millis(200);
@@ -151,7 +150,7 @@ impl<S: StateMachine> Mirror<S> {
     async fn follow(&mut self) -> Result<(), MirrorError> {
         self.fit_folder()?;
         // The state may be of an epoch that only the nodes can tell of.
-        let mut saved = saving::open(&self.file).map_err(MirrorError::file(&self.file))?;
+        let mut saved = self.saving.open()?;
         let is_new = saved.is_none();
         if let Some(saved) = &saved
             && saved.head.cluster != self.epochs[0].cluster().0
@@ -160,7 +159,7 @@ impl<S: StateMachine> Mirror<S> {
         }
         if let Some(known) = saved.take_if(|saved| (saved.head.epoch as usize) < self.epochs.len())
         {
-            self.install(known, self.file.clone())?;
+            self.install(known, false)?;
         }
         let client = self.connect().await?;
         let newest = client.newest_decree().await?;
@@ -170,7 +169,7 @@ impl<S: StateMachine> Mirror<S> {
         self.fit_cluster(&client, newest)?;
         if let Some(saved) = saved {
             self.await_epoch(&client, saved.head.epoch).await?;
-            self.install(saved, self.file.clone())?;
+            self.install(saved, false)?;
         }
         while is_new && !self.fetch_snapshot(&client).await? && self.client.cluster.backup.is_some()
         {
@@ -270,40 +269,18 @@ impl<S: StateMachine> Mirror<S> {
 
     /// Returns whether it has installed a newer state.
     async fn fetch_snapshot(&mut self, client: &Client) -> Result<bool, MirrorError> {
-        self.saving.finish();
         let executed = self.handle.replay().executor.executed();
-        let file = self.file.with_added_extension("fetched");
-        let fetched = match client.fetch_snapshot_after(executed, &file).await {
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {
-                warn!("{error}");
-                None
-            }
-            fetched => fetched.map_err(MirrorError::file(&file))?,
-        };
-        let Some(fetched) = fetched else {
+        let Some(fetched) = self.saving.fetch(client, executed).await? else {
             return Ok(false);
         };
         self.await_epoch(client, fetched.head.epoch).await?;
-        self.install(fetched, file.clone())?;
-        saving::replace(&file, &self.file).map_err(MirrorError::file(&self.file))?;
-        Ok(true)
+        self.install(fetched, true).map(|()| true)
     }
 
-    fn install(&mut self, mut saved: SavedState, path: PathBuf) -> Result<(), MirrorError> {
-        let (decree, results) = (saved.decree(), Digest(saved.head.results));
-        let mut replay = self.handle.replay();
-        replay.enter(&self.epochs[saved.head.epoch as usize])?;
-        let loaded = replay
-            .executor
-            .load((decree, results), &mut saved.frames, S::restore);
-        if let Some(trouble) = replay.executor.trouble() {
-            return Err(MirrorError::Replay(trouble.into()));
-        }
-        loaded.map_err(|why| MirrorError::File { path, why })?;
-        drop(replay);
-        self.saving.on_installed(decree);
+    fn install(&mut self, saved: SavedState, is_fetched: bool) -> Result<(), MirrorError> {
+        self.saving
+            .install((saved, is_fetched), &mut self.handle.replay(), &self.epochs)?;
         self.handle.on_installed();
-        info!("the state begins at the snapshot after decree {decree}");
         Ok(())
     }
 }

@@ -8,25 +8,27 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tracing::warn;
+use tracing::{info, warn};
 
+use super::error::MirrorError;
 use crate::client::saved_state::{self, Head, SavedState, StateWriter};
+use crate::client::snapshot_fetch::fetch_snapshot_after;
 use crate::configuration::Configuration;
 use crate::disk::aside::aside_name;
 use crate::disk::file_system;
 use crate::execution::notes::ExecutedDecree;
 use crate::execution::snapshot::Image;
 use crate::execution::state_machine::StateMachine;
-use crate::order::epoch_of;
 use crate::order::replay::Replay;
+use crate::order::{Learners, epoch_of};
 use crate::platform::{self, Background, Next, Worker};
-use crate::types::Decree;
+use crate::types::{Decree, Digest};
 
 const SAVE_EVERY: Duration = Duration::from_secs(60);
 /// An image out of turn costs at most this many times the bytes of the decrees before it.
 const WRITES_MAX: u64 = 4;
 
-pub(super) struct Saving {
+pub struct Saving {
     file: PathBuf,
     /// Dropping it waits for the image.
     writing: Option<Worker>,
@@ -45,7 +47,65 @@ impl Saving {
         }
     }
 
-    pub fn on_installed(&mut self, decree: Decree) {
+    /// The saved state, if there is a sound one.
+    pub fn open(&self) -> Result<Option<SavedState>, MirrorError> {
+        open(&self.file).map_err(MirrorError::file(&self.file))
+    }
+
+    /// Fetches a certified snapshot, if the learners have one after this decree.
+    pub async fn fetch(
+        &mut self,
+        learners: &impl Learners,
+        after: Decree,
+    ) -> Result<Option<SavedState>, MirrorError> {
+        self.finish();
+        let file = self.fetched();
+        match fetch_snapshot_after(learners, after, &file).await {
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {
+                warn!("{error}");
+                Ok(None)
+            }
+            fetched => fetched.map_err(MirrorError::file(&file)),
+        }
+    }
+
+    /// Installs what [`open`](Self::open) or [`fetch`](Self::fetch) returned. A fetched state replaces
+    /// the saved one only after the state machine has read it. `epochs` must have its epoch.
+    pub fn install<S: StateMachine>(
+        &mut self,
+        (mut saved, is_fetched): (SavedState, bool),
+        replay: &mut Replay<S>,
+        epochs: &[Arc<Configuration>],
+    ) -> Result<(), MirrorError> {
+        let (decree, results) = (saved.decree(), Digest(saved.head.results));
+        let path = if is_fetched {
+            self.fetched()
+        } else {
+            self.file.clone()
+        };
+        replay.enter(&epochs[saved.head.epoch as usize])?;
+        let loaded = replay
+            .executor
+            .load((decree, results), &mut saved.frames, S::restore);
+        if let Some(trouble) = replay.executor.trouble() {
+            return Err(MirrorError::Replay(trouble.into()));
+        }
+        loaded.map_err(MirrorError::file(&path))?;
+        if is_fetched {
+            file_system::rename_durably(&path, &self.file)
+                .map_err(MirrorError::file(&self.file))?;
+            remove_damaged(&self.file);
+        }
+        self.on_installed(decree);
+        info!("the state begins at the snapshot after decree {decree}");
+        Ok(())
+    }
+
+    fn fetched(&self) -> PathBuf {
+        self.file.with_added_extension("fetched")
+    }
+
+    fn on_installed(&mut self, decree: Decree) {
         (self.saved, self.bytes) = ((decree, platform::now()), 0);
     }
 
@@ -136,7 +196,7 @@ fn write(file: &Path, head: Head, image: &mut Image) -> io::Result<()> {
 }
 
 /// The saved state, checked from its first byte to its last. A damaged one is set aside.
-pub(super) fn open(file: &Path) -> io::Result<Option<SavedState>> {
+fn open(file: &Path) -> io::Result<Option<SavedState>> {
     match saved_state::is_whole(file) {
         Err(error) if error.kind() == io::ErrorKind::NotFound && !file.is_symlink() => Ok(None),
         Ok(false) => {
@@ -149,13 +209,6 @@ pub(super) fn open(file: &Path) -> io::Result<Option<SavedState>> {
         }
         checked => checked.and_then(|_| SavedState::open(file).map(Some)),
     }
-}
-
-/// Makes a fetched state the saved one.
-pub(super) fn replace(fetched: &Path, file: &Path) -> io::Result<()> {
-    file_system::rename_durably(fetched, file)?;
-    remove_damaged(file);
-    Ok(())
 }
 
 fn aside(file: &Path) -> PathBuf {

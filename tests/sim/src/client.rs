@@ -55,6 +55,8 @@ pub struct SimClient {
     /// The number of its present links. Messages on earlier ones are lost.
     pub link: u32,
     pub store: StoreUser,
+    /// Whether the cluster orders a read that got no answer. One with an external state does not.
+    pub(crate) orders_questions: bool,
     random: Random,
     /// None if the client is there from the start, with all links.
     visit: Option<Visit>,
@@ -204,6 +206,7 @@ impl SimClient {
             gone: false,
             revoked: false,
             link: 0,
+            orders_questions: true,
             store: StoreUser::new(Random::fork(seed, &format!("store of client {place}"))),
             random,
             visit,

@@ -64,7 +64,7 @@ fn key(counter: Counter) -> Vec<u8> {
     format!("counter {counter}").into_bytes()
 }
 
-fn encoded(operation: &Operation<'_>) -> Vec<u8> {
+pub(crate) fn encoded(operation: &Operation<'_>) -> Vec<u8> {
     let mut bytes = Vec::new();
     operation.encode(&mut bytes);
     bytes

@@ -15,6 +15,7 @@ mod clients;
 mod clocks;
 mod distant;
 mod epochs;
+mod external;
 mod faults;
 mod identities;
 mod last_reader;
@@ -26,11 +27,13 @@ mod operator;
 mod progress;
 mod promptness;
 mod queue;
+mod restoring;
 mod retried;
 mod scale;
 mod situations;
 mod standstill;
 mod states;
+mod watch;
 mod watching;
 mod wrong_program;
 
@@ -56,6 +59,7 @@ use self::operator::Operator;
 use self::queue::{NodeEvent, Queue, ScheduledEvent};
 use self::retried::RetriedRequests;
 pub use self::standstill::{Goal, Milestones};
+use self::watch::SimWatch;
 use crate::byzantine::clients::BAD_SIGNATURE;
 use crate::checkers::history::HistoryChecker;
 use crate::checkers::images::ImageChecker;
@@ -87,6 +91,9 @@ pub struct World<'f> {
     /// Only the worlds of mixed seeds have one.
     operator: Option<Operator>,
     mirror: Option<SimMirror>,
+    watch: Option<SimWatch>,
+    /// Whether the state of each learner is in another process.
+    is_external: bool,
     bounds: Bounds,
     pool: Pool,
     pub now: Time,
@@ -118,6 +125,8 @@ pub struct World<'f> {
     pub images: ImageChecker,
     /// The digest of the state at each snapshot, from the first correct learner there.
     states: BTreeMap<Decree, Digest>,
+    /// The same for the state machine alone, while an operator may restore a backup.
+    backed_up: BTreeMap<Decree, Digest>,
     /// Nodes whose state was ever corrupted.
     corrupted: NodeSet,
     /// Nodes in whose name a test has sent messages.
@@ -229,11 +238,17 @@ impl<'f> World<'f> {
                 seed,
             )
         };
-        let clients: Vec<SimClient> = (0..scenario.clients.count).map(client).collect();
+        let mut clients: Vec<SimClient> = (0..scenario.clients.count).map(client).collect();
+        let is_external =
+            has_operator && scenario.tuning.snapshots_may_differ && !scenario.tuning.tentative;
+        for client in &mut clients {
+            client.orders_questions = !is_external;
+        }
         let mut history = HistoryChecker::new(&scenario.limits);
         for (operation, counter) in clients.iter().flat_map(SimClient::operations) {
             history.counts(&operation, counter);
         }
+        history.is_external = is_external;
         history.keeps_requests = mix.store_per_mille > 0;
         let places = clients.iter().enumerate().rev();
         let mut world = World {
@@ -241,8 +256,9 @@ impl<'f> World<'f> {
             epochs: Epochs::new(&configuration),
             admin: Admin::new(&scenario, seed),
             operator: has_operator.then(|| Operator::draw(seed)),
-            mirror: SimMirror::draw(seed, &configuration, || factory.executor(&configuration))
-                .filter(|_| scenario.scale.is_none()),
+            mirror: None,
+            watch: (mix.store_per_mille > 0).then(SimWatch::default),
+            is_external,
             bounds: Bounds::of(&configuration),
             now: Time(0),
             queue: Queue::default(),
@@ -268,6 +284,7 @@ impl<'f> World<'f> {
             history,
             images: ImageChecker::default(),
             states: BTreeMap::new(),
+            backed_up: BTreeMap::new(),
             corrupted: NodeSet::EMPTY,
             forged: NodeSet::EMPTY,
             snapshots_installed: 0,
@@ -290,6 +307,9 @@ impl<'f> World<'f> {
             pool,
             scenario,
         };
+        if world.scenario.scale.is_none() {
+            world.mirror = world.draw_mirror(seed);
+        }
         if has_operator {
             world.draw_distance(seed);
         }
@@ -321,6 +341,7 @@ impl<'f> World<'f> {
         let handled = self.handle(event).and_then(|()| self.inject_faults());
         handled.map_err(|finding| self.violation(finding))?;
         self.tend_mirror();
+        self.tend_watch();
         Ok(true)
     }
 

@@ -8,6 +8,7 @@ use tracing::warn;
 
 use super::shelf::{self, Part, Record};
 use crate::disk::aside;
+use crate::disk::file_system::{self, Access};
 use crate::disk::folder::DiskFolder;
 use crate::execution::notes::Note;
 use crate::message::batch::Batch;
@@ -57,6 +58,20 @@ impl Found {
         if found.note.as_ref().is_some_and(is_foreign) {
             let what = "this is the order of another cluster; move it away";
             return Err(FileError::whole(folder, what));
+        }
+        if let Some(path) = found
+            .parts
+            .last()
+            .map(|last| shelf::notes_path(folder, *last))
+        {
+            // A process that was killed leaves notes that only the page cache has. They count as saved now.
+            let synced = file_system::open(&path, Access::Read).and_then(|file| file.sync());
+            if let Err(why) = synced {
+                warn!(
+                    "{}: cannot sync it: {why}; other nodes may have to serve its last decrees",
+                    path.display()
+                );
+            }
         }
         for first in &found.unsound {
             let files = DiskFolder::open(folder).map_err(cannot_use(folder))?;

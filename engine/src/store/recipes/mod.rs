@@ -25,7 +25,7 @@ mod cache;
 mod lease;
 mod lock;
 mod store;
-mod watch;
+pub(crate) mod watch;
 
 pub use self::cache::Cache;
 pub use self::lease::Lease;

@@ -18,9 +18,7 @@ const READS_MAX: usize = 64;
 pub struct Watch {
     store: Store,
     range: KeyRange,
-    seen: BTreeMap<Vec<u8>, u128>,
-    /// The keys that the last pass found changed, and whose values are not read yet.
-    unread: VecDeque<Vec<u8>>,
+    watched: Watched,
     /// What [`next`](Self::next) has collected.
     changes: Vec<Change>,
 }
@@ -28,14 +26,49 @@ pub struct Watch {
 /// A key and its new value. None if it was deleted or has run out.
 pub type Change = (Vec<u8>, Option<Vec<u8>>);
 
+/// What a watch knows of its range.
+#[derive(Debug, Default)]
+pub struct Watched {
+    /// The checksums of the values.
+    seen: BTreeMap<Vec<u8>, u128>,
+    /// The keys that the last pass found changed, and whose values are not read yet.
+    unread: VecDeque<Vec<u8>>,
+}
+
+impl Watched {
+    /// Takes a pass over the range.
+    pub fn on_list(&mut self, mut now: BTreeMap<Vec<u8>, u128>) {
+        let gone = self.seen.keys().filter(|key| !now.contains_key(*key));
+        self.unread.extend(gone.cloned());
+        now.retain(|key, sum| self.seen.get(key) != Some(sum));
+        self.unread.extend(now.into_keys());
+    }
+
+    /// The keys to read next.
+    pub fn wanted(&self) -> impl Iterator<Item = &Vec<u8>> {
+        self.unread.iter().take(READS_MAX)
+    }
+
+    /// Takes the values of the first of these keys.
+    pub fn on_values(&mut self, values: Vec<Option<Vec<u8>>>) -> Vec<Change> {
+        let changes: Vec<Change> = self.unread.drain(..values.len()).zip(values).collect();
+        for (key, value) in &changes {
+            match value {
+                Some(value) => self.seen.insert(key.clone(), checksum(value)),
+                None => self.seen.remove(key),
+            };
+        }
+        changes
+    }
+}
+
 impl Store {
     /// The first changes of a watch are the keys that are there already.
     pub fn watch(&self, range: KeyRange) -> Watch {
         Watch {
             store: self.clone(),
             range,
-            seen: BTreeMap::new(),
-            unread: VecDeque::new(),
+            watched: Watched::default(),
             changes: Vec::new(),
         }
     }
@@ -57,36 +90,15 @@ impl Watch {
     /// The next few changes, perhaps none. It does not wait for any, and loses none.
     pub async fn look(&mut self) -> Result<Vec<Change>, RecipeError> {
         if !self.has_more() {
-            let mut now = self.store.list(&self.range).await?;
-            self.unread.extend(
-                self.seen
-                    .keys()
-                    .filter(|key| !now.contains_key(*key))
-                    .cloned(),
-            );
-            now.retain(|key, sum| self.seen.get(key) != Some(sum));
-            self.unread.extend(now.into_keys());
+            self.watched.on_list(self.store.list(&self.range).await?);
         }
-        let values = try_join_all(
-            self.unread
-                .iter()
-                .take(READS_MAX)
-                .map(|key| self.store.get(key)),
-        )
-        .await?;
-        let changes: Vec<Change> = self.unread.drain(..values.len()).zip(values).collect();
-        for (key, value) in &changes {
-            match value {
-                Some(value) => self.seen.insert(key.clone(), checksum(value)),
-                None => self.seen.remove(key),
-            };
-        }
-        Ok(changes)
+        let values = try_join_all(self.watched.wanted().map(|key| self.store.get(key))).await?;
+        Ok(self.watched.on_values(values))
     }
 
     /// Whether the last pass over the range has found more changes than [`look`](Self::look) has given.
     pub fn has_more(&self) -> bool {
-        !self.unread.is_empty()
+        self.watched.wanted().next().is_some()
     }
 
     /// Waits as long as a watch does between two passes.

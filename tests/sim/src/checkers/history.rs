@@ -9,8 +9,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use twostep_engine::configuration::Limits;
 use twostep_engine::message::admin::{AdminRequest, Change};
 use twostep_engine::message::batch::{Batch, Request, RequestKind};
+use twostep_engine::message::part::Append;
 use twostep_engine::types::{ClientId, Decree, Digest, NodeId, Seq, SessionId};
 
+use super::appends::AppendChecker;
 use super::parts::OpenOperations;
 use super::store::{ExecutedDecree, ExecutedRequest};
 use super::{Finding, Property, found};
@@ -49,9 +51,12 @@ pub struct HistoryChecker {
     pub admin_requests: Vec<(ClientId, Vec<u8>)>,
     revoked: BTreeSet<ClientId>,
     parts: OpenOperations,
+    pub(crate) appends: AppendChecker,
     /// What each decree executed. The requests are listed only with `keeps_requests`.
     pub log: Vec<ExecutedDecree>,
     pub keeps_requests: bool,
+    /// An external state replies at the end of a decree, which counts as another event of the session.
+    pub(crate) is_external: bool,
 }
 
 #[derive(Debug)]
@@ -82,8 +87,10 @@ impl HistoryChecker {
             admin_requests: Vec::new(),
             revoked: BTreeSet::new(),
             parts: OpenOperations::default(),
+            appends: AppendChecker::default(),
             log: Vec::new(),
             keeps_requests: false,
+            is_external: false,
         }
     }
 
@@ -169,7 +176,7 @@ impl HistoryChecker {
     }
 
     fn execute(&mut self, decree: Decree, batch: &Batch, on_admin: OnAdmin<'_>) {
-        let mut index = 0;
+        let (mut index, mut replied) = (0, Vec::new());
         let before = self.log.last().map_or(0, |before| before.time);
         let (time, mut requests) = (batch.time().0.max(before + 1), Vec::new());
         for bundle in batch.bundles() {
@@ -221,14 +228,21 @@ impl HistoryChecker {
                         }
                         self.events += 1;
                         session.last = self.events;
+                        let mut is_operation = request.kind == RequestKind::Operation;
                         if request.kind == RequestKind::Admin {
                             on_admin(bundle.client, request.operation, &mut self.barred);
                             let bytes = request.operation.to_vec();
                             self.admin_requests.push((bundle.client, bytes));
                             self.revoke(request.operation);
                         } else if self.keeps_requests {
-                            requests.extend(self.assemble(bundle.client, &request, time));
+                            let whole = self.assemble(bundle.client, &request, (place, time));
+                            is_operation |= whole
+                                .as_ref()
+                                .is_some_and(|one| !one.is_question && !one.operation.is_empty());
+                            requests.extend(whole);
                         }
+                        replied
+                            .extend((self.is_external && is_operation).then_some(request.session));
                         let counts = request.kind == RequestKind::Operation;
                         let counter = self.counting.get(request.operation);
                         if let Some(counter) = counter.filter(|_| counts) {
@@ -243,6 +257,12 @@ impl HistoryChecker {
                 }
             }
         }
+        for id in replied {
+            self.events += 1;
+            if let Some(session) = self.sessions.get_mut(&id) {
+                session.last = self.events;
+            }
+        }
         self.log.push(ExecutedDecree { time, requests });
     }
 
@@ -251,16 +271,22 @@ impl HistoryChecker {
         &mut self,
         client: ClientId,
         request: &Request<'_>,
-        time: u64,
+        (place, time): (SessionId, u64),
     ) -> Option<ExecutedRequest> {
+        let name = (request.session, request.seq);
         let operation = match request.kind {
+            RequestKind::Part if let Some(append) = Append::parse(request.operation) => {
+                let is_new =
+                    self.appends
+                        .ordered(client, name, append, ((place.decree, place.index), time));
+                Some(if is_new { append.operation } else { &[] }.to_vec())
+            }
             RequestKind::Part => self.parts.add(request.session, time, request.operation),
             _ => Some(request.operation.to_vec()),
         };
         if operation.is_none() {
             self.drop_session(request.session);
         }
-        let name = (request.session, request.seq);
         let is_question = request.kind == RequestKind::Query;
         operation.map(|operation| ExecutedRequest {
             client,

@@ -17,6 +17,7 @@
 //! | I3′ | no vote while another value is choosable in a lower regency | [`anchor`] |
 
 pub mod anchor;
+mod appends;
 pub mod calls;
 pub mod consensus;
 pub mod endings;

@@ -79,7 +79,9 @@ impl SimClient {
                     },
                 },
             );
-        } else if let Ok(seq) = self.core.ask(read.session, &read.question, token, now) {
+        } else if self.orders_questions
+            && let Ok(seq) = self.core.ask(read.session, &read.question, token, now)
+        {
             let session = self.sessions.get_mut(&read.session);
             session.expect("it takes calls").in_flight += 1;
             let call = Call {

@@ -1,12 +1,13 @@
 //! The calls of a simulated client that use the whole store ([`crate::workload::store`]). Some of them
-//! travel in parts.
+//! travel in parts, and some are appends.
 
 use std::collections::{BTreeMap, VecDeque};
 
+use twostep_engine::__private::Rule;
 use twostep_engine::client::{SessionHandle, call_history};
-use twostep_engine::message::part::{PART_HEADER_BYTES, Part};
+use twostep_engine::message::part::{Append, AppendFate, AppendReply, PART_HEADER_BYTES, Part};
 use twostep_engine::store::key_value::lease::{LeaseId, LeaseReply};
-use twostep_engine::types::Time;
+use twostep_engine::types::{Seq, SessionId, Time};
 
 use super::{Call, SimClient};
 use crate::random::Random;
@@ -25,6 +26,10 @@ pub struct StoreUser {
     pub meanings: BTreeMap<Vec<u8>, StoreCall>,
     /// The calls and reads that have ended.
     pub history: Vec<call_history::Call>,
+    /// The replies to its appends.
+    pub(crate) appended: Vec<((SessionId, Seq), Vec<u8>)>,
+    /// The operations that it has appended under the keys 0, 1, and so on.
+    keyed: Vec<Vec<u8>>,
     leases: Vec<LeaseId>,
     in_parts: usize,
     has_flooded: bool,
@@ -44,6 +49,8 @@ impl StoreUser {
             random,
             meanings: BTreeMap::new(),
             history: Vec::new(),
+            appended: Vec::new(),
+            keyed: Vec::new(),
             leases: Vec::new(),
             in_parts: 0,
             has_flooded: false,
@@ -58,7 +65,39 @@ impl StoreUser {
         Some(self.encode(question))
     }
 
-    pub(super) fn record(&mut self, call: call_history::Call) {
+    /// An append under a new key, under none, or under an old one. Processes with one identity have
+    /// the same keys.
+    fn draw_append(&mut self, operation: &[u8]) -> Vec<u8> {
+        let old = self.random.count(0, self.keyed.len());
+        let (number, operation) = match (self.random.below(6), self.keyed.get(old)) {
+            (0, _) => (None, operation),
+            (1, Some(_)) => (Some(old), operation),
+            (2 | 3, Some(first)) => (Some(old), &first[..]),
+            _ => {
+                self.keyed.push(operation.to_vec());
+                (Some(self.keyed.len() - 1), operation)
+            }
+        };
+        let key = number.map(|number| (number as u128).to_le_bytes());
+        Append { key, operation }.to_bytes()
+    }
+
+    /// Leaves of an append what the state machine has answered.
+    fn unwrap_append(&mut self, call: &mut call_history::Call) {
+        let is_append = !self.meanings.contains_key(&call.operation)
+            && Append::parse(&call.operation).is_some();
+        if is_append
+            && let call_history::End::Committed { reply, .. } = &mut call.end
+            && let Some(whole) = reply.take()
+        {
+            let own = AppendReply::parse(&whole).filter(|told| told.fate == AppendFate::Appended);
+            *reply = own.and_then(|told| told.reply).map(<[u8]>::to_vec);
+            self.appended.push(((call.session, call.seq), whole));
+        }
+    }
+
+    pub(super) fn record(&mut self, mut call: call_history::Call) {
+        self.unwrap_append(&mut call);
         if let call_history::End::Committed {
             reply: Some(reply), ..
         } = &call.end
@@ -106,7 +145,8 @@ impl SimClient {
             .sessions
             .get_mut(&handle)
             .expect("a session of this client");
-        let (parts, mut whole) = (&mut session.parts, None);
+        let (parts, mut whole, mut append) = (&mut session.parts, None, None);
+        let has_appends = Rule::Appends.holds_in(self.cluster.configuration.version());
         if parts.unsent.is_empty() || parts.sent.is_some() {
             if !user.random.chance(mix.store_per_mille) {
                 return false;
@@ -128,6 +168,8 @@ impl SimClient {
                 user.in_parts += 1;
                 user.has_flooded |= floods;
                 self.reached.note("operation in parts");
+            } else if has_appends && user.random.chance(250) {
+                append = Some(user.draw_append(&operation));
             } else {
                 whole = Some(operation);
             }
@@ -137,6 +179,11 @@ impl SimClient {
             (
                 self.core.call(handle, &operation, self.token, now),
                 operation,
+            )
+        } else if let Some(append) = append {
+            (
+                self.core.send_part(handle, &append, self.token, now),
+                append,
             )
         } else {
             let part = parts.unsent.pop_front().expect("a part waits");

@@ -38,6 +38,8 @@ impl Scenario {
             && random.chance(200)
         {
             self.damage_a_state(random);
+        } else if self.model != FaultModel::Crash && lies(0) && same_members && random.chance(150) {
+            self.hold_calls(random);
         }
     }
 
@@ -64,6 +66,15 @@ impl Scenario {
                 Some(_) | None => {}
             }
         }
+    }
+
+    /// The first leader is slow and nothing else, and no fault takes the lead from it.
+    fn hold_calls(&mut self, random: &mut Random) {
+        let strategy = *random.pick(&["call-holder", "call-hoarder"]);
+        self.byzantine_nodes.retain(|one| one.node == NodeId(0));
+        self.byzantine_nodes[0].strategies = vec![strategy];
+        self.byzantine_clients.clear();
+        self.faults.clear();
     }
 
     /// The first leader pads tags, and snapshots are due by bytes.

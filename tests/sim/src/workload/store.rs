@@ -178,6 +178,11 @@ impl LeaseAction {
     }
 }
 
+/// The keys that share their first byte with those that most calls concern.
+pub(crate) fn hot_keys() -> impl Iterator<Item = Key> {
+    (KEYS - 16..KEYS).map(numbered)
+}
+
 fn numbered(key: usize) -> Key {
     [0x80 + key / 16, key % 16].map(|byte| u8::try_from(byte).expect("few keys"))
 }

@@ -8,7 +8,7 @@
 use std::sync::Arc;
 
 use twostep_engine::__private::awaited_learners;
-use twostep_engine::configuration::{PROTOCOL_VERSION, Successor};
+use twostep_engine::configuration::{PROTOCOL_VERSION, Roles, Successor};
 use twostep_engine::message::admin::{AdminRequest, Change, NumberedChange, SignedChange};
 use twostep_engine::message::batch::Batch;
 use twostep_engine::protocol::DiskHistory;
@@ -76,6 +76,25 @@ impl World<'_> {
 
     pub(super) fn renew(&mut self) {
         self.reconfigure(&Membership::of(&self.configuration));
+    }
+
+    /// Gives the roles of a node to a correct spare one, if f+1 other learners have the state.
+    pub(super) fn replace_node(&mut self, old: NodeId) {
+        let (mut next, candidates) = (Membership::of(&self.configuration), self.candidates());
+        let is_unused = |spare: &NodeId| usize::from(spare.0) >= next.roles.len();
+        let new = candidates
+            .spares
+            .minus(candidates.faulty)
+            .iter()
+            .find(is_unused);
+        let holders = candidates.holders.minus(NodeSet::one(old));
+        let Some(new) = new.filter(|_| holders.len() > next.f) else {
+            return;
+        };
+        next.roles.resize(usize::from(new.0) + 1, Roles::default());
+        next.roles.swap(old.0.into(), new.0.into());
+        self.reached.note("node replaced in turn");
+        self.reconfigure(&next);
     }
 
     /// Draws a change. The admin withdraws one in five, and one in five replaces another change.

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use twostep_engine::__private::host::{
-    self, Machines, NodeExecutor, Restoration, Start, Surroundings,
+    self, Beginning, Machines, NodeExecutor, Restoration, Start, Surroundings,
 };
 use twostep_engine::execution::executor::Executor;
 use twostep_engine::execution::null::Null;
@@ -20,6 +20,7 @@ use twostep_engine::types::{Decree, Digest, NodeId, Party, Time};
 
 use super::World;
 use super::archive::WithoutArchive;
+use super::external::Application;
 use super::node::Node;
 use super::operator::draw_options;
 use super::queue::ScheduledEvent;
@@ -62,6 +63,9 @@ impl World<'_> {
         };
         if self.operator.is_some() {
             draw_options(&mut options, seed, &mut fork("options"));
+        }
+        if self.is_external {
+            options.state = StateForm::Memory;
         }
         let computer = Computer::new(SimFileSystem::new(fork("files")), fork("platform"));
         Node::new(
@@ -137,7 +141,7 @@ impl World<'_> {
         let start = Start::new(self.config_of(node)?, None, |_| None)?;
         let first = &self.epochs.clusters[0];
         let mut executor: NodeExecutor = match self.nodes[node].options.state {
-            StateForm::Memory => self.factory.executor(first),
+            StateForm::Memory => self.new_executor(&self.nodes[node].application),
             StateForm::Disk => {
                 let place = start.state_place();
                 let store = DiskKeyValue::open(&place.folder()?, place.cache_bytes)?;
@@ -166,6 +170,14 @@ impl World<'_> {
         own.followers = Some(host.follower_link().into());
         (own.host, own.is_up) = (Some(host), true);
         Ok(())
+    }
+
+    pub(super) fn new_executor(&self, application: &Application) -> NodeExecutor {
+        let first = &self.epochs.clusters[0];
+        if !self.is_external {
+            return self.factory.executor(first);
+        }
+        Executor::new(first, application.connect())
     }
 
     /// Reads the folder of a node. Call it on the node's machine.
@@ -202,6 +214,18 @@ impl World<'_> {
         } else {
             self.factory.machine(self.tuned(setup))
         })
+    }
+
+    /// The machine of a node in its next epoch. Only a world with an operator knows that its factory
+    /// makes plain replicas of correct nodes.
+    pub(super) fn next_machine(&self, beginning: Beginning) -> Box<dyn Machine> {
+        let is_plain = self.has_operator() && !self.byzantine.contains(beginning.setup.me);
+        if !(is_plain && beginning.asks_witnesses) {
+            return self.new_machine(beginning.setup, beginning.lacks_state);
+        }
+        let setup = self.tuned(beginning.setup);
+        let replica = Beginning { setup, ..beginning }.replica();
+        self.with_archives(Box::new(replica.expect("the simulator's keys are sound")))
     }
 
     fn with_archives(&self, machine: Box<dyn Machine>) -> Box<dyn Machine> {
@@ -340,6 +364,9 @@ impl World<'_> {
         own.kill();
         own.faulty = true;
         own.has_old_disk |= fate == DiskFate::SyncedLost;
+        if matches!(fate, DiskFate::AllLost | DiskFate::SyncedLost) {
+            own.application = Application::default();
+        }
         own.computer.disk.crash(fate);
         own.computer.disk.set_failing(None);
         if fate == DiskFate::AllLost {

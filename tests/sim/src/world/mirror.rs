@@ -1,13 +1,15 @@
 //! The simulator's mirror reads the order from the learners, and executes it. Lying learners lie to it,
-//! too. It changes nothing in the world.
+//! too. It saves its state on a disk of its own, loses power, and fetches snapshots. It changes nothing
+//! in the world.
 
 use std::cell::RefCell;
 use std::pin::pin;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
+use twostep_engine::__private::Saving;
 use twostep_engine::configuration::Configuration;
-use twostep_engine::execution::executor::Executor;
 use twostep_engine::execution::notes::ExecutedDecree;
 use twostep_engine::execution::recent::SharedDecrees;
 use twostep_engine::execution::state_machine::StateMachine;
@@ -19,7 +21,11 @@ use twostep_engine::quorum::FaultModel;
 use twostep_engine::types::{ClientId, Decree, NodeId, Regency};
 
 use super::World;
+use super::external::Application;
 use crate::checkers::{Finding, Property, found};
+use crate::computer::Computer;
+use crate::disk::DiskFate;
+use crate::file_system::SimFileSystem;
 use crate::random::Random;
 
 /// What each learner keeps for the mirror. Bytes.
@@ -27,39 +33,38 @@ const STREAM_BYTES: usize = 16 << 20;
 const PER_MILLE: u64 = 200;
 /// The events between two of its turns.
 const EVENTS: u32 = 200;
+/// In how many of 1000 turns its process ends.
+const CRASHES_PER_MILLE: u64 = 20;
+const FILE: &str = "/snapshot";
 
 pub(super) struct SimMirror {
     reader: Reader,
     replay: Replay<Box<dyn StateMachine>>,
+    computer: Rc<Computer>,
+    /// None only while its process is down.
+    saving: Option<Saving>,
+    /// The newest state that its disk must have.
+    durable: Decree,
     random: Random,
     events: u32,
-    /// Learners that install a snapshot lack the decrees before it.
-    is_gone: bool,
     /// Other checkers name the cause, so this is reported last.
     finding: Option<Finding>,
 }
 
 impl SimMirror {
-    pub fn draw(
-        seed: u64,
-        first: &Arc<Configuration>,
-        executor: impl FnOnce() -> Executor<Box<dyn StateMachine>>,
-    ) -> Option<SimMirror> {
-        let mut random = Random::fork(seed, "mirror");
-        random.chance(PER_MILLE).then(|| {
-            let mut executor = executor();
-            executor.keep_stream(STREAM_BYTES);
-            let reader = Reader::new(1, random.count(0, 9));
-            SimMirror {
-                reader,
-                replay: Replay::new(first, executor),
-                random,
-                events: 0,
-                is_gone: false,
-                finding: None,
-            }
-        })
+    fn saving(&mut self) -> &mut Saving {
+        self.saving.as_mut().expect("its process runs")
     }
+}
+
+impl Drop for SimMirror {
+    fn drop(&mut self) {
+        self.computer.kill(self.saving.take());
+    }
+}
+
+fn ends(why: impl std::fmt::Display) -> Finding {
+    (Property::Durability, format!("a mirror ends: {why}"))
 }
 
 struct Asked<'a, 'f> {
@@ -129,6 +134,73 @@ fn complete<T>(future: impl Future<Output = T>) -> T {
 }
 
 impl World<'_> {
+    pub(super) fn draw_mirror(&self, seed: u64) -> Option<SimMirror> {
+        let mut random = Random::fork(seed, "mirror");
+        random.chance(PER_MILLE).then(|| {
+            let fork = |what| Random::fork(seed, what);
+            let computer = Computer::new(
+                SimFileSystem::new(fork("mirror files")),
+                fork("mirror platform"),
+            );
+            let _entered = computer.enter();
+            SimMirror {
+                reader: Reader::new(1, random.count(0, 9)),
+                replay: self.new_replay(),
+                saving: Some(Saving::new(FILE.into())),
+                computer,
+                durable: Decree::NONE,
+                random,
+                events: 0,
+                finding: None,
+            }
+        })
+    }
+
+    fn new_replay(&self) -> Replay<Box<dyn StateMachine>> {
+        let mut executor = self.new_executor(&Application::default());
+        executor.keep_stream(STREAM_BYTES);
+        Replay::new(&self.epochs.clusters[0], executor)
+    }
+
+    /// Ends the mirror's process, in order or at any point of a write, and starts it again.
+    fn restart_mirror(&mut self, mirror: &mut SimMirror) -> Result<(), Finding> {
+        let (mut saving, computer) = (
+            mirror.saving.take().expect("it runs"),
+            Rc::clone(&mirror.computer),
+        );
+        if mirror.random.chance(300) && !self.is_external {
+            saving.save_at_end(&mut mirror.replay, &self.epochs.clusters);
+            mirror.durable = mirror.replay.executor.executed();
+        } else {
+            computer
+                .disk
+                .fail_after(u32::try_from(mirror.random.below(12)).expect("few calls"));
+            saving.finish();
+        }
+        computer.kill(saving);
+        computer
+            .disk
+            .crash(*mirror.random.pick(&[DiskFate::TailLost, DiskFate::Torn]));
+        let mut saving = Saving::new(FILE.into());
+        mirror.replay = self.new_replay();
+        if let Some(saved) = saving.open().map_err(ends)? {
+            saving
+                .install((saved, false), &mut mirror.replay, &self.epochs.clusters)
+                .map_err(ends)?;
+            self.reached.note("mirror began with its saved state");
+        }
+        mirror.saving = Some(saving);
+        let (found, durable) = (mirror.replay.executor.executed(), mirror.durable);
+        if found < durable {
+            return Err(ends(format!(
+                "it had saved decree {durable}, and finds {found}"
+            )));
+        }
+        mirror.durable = found;
+        mirror.reader.go_to(found.0 + 1);
+        Ok(())
+    }
+
     /// What each node keeps of the order in memory, unless the seed draws that.
     pub(super) fn stream_bytes(&self) -> usize {
         self.mirror.as_ref().map_or(0, |_| STREAM_BYTES)
@@ -181,16 +253,21 @@ impl World<'_> {
     }
 
     fn let_mirror_read(&mut self) {
-        if let Some(mut mirror) = self
-            .mirror
-            .take_if(|one| !one.is_gone && one.finding.is_none())
-        {
+        if let Some(mut mirror) = self.mirror.take_if(|one| one.finding.is_none()) {
             mirror.finding = self.read_for(&mut mirror).err();
             self.mirror = Some(mirror);
         }
     }
 
     fn read_for(&mut self, mirror: &mut SimMirror) -> Result<(), Finding> {
+        mirror.computer.now.set(self.now);
+        let _entered = mirror.computer.enter();
+        if mirror.random.chance(CRASHES_PER_MILLE) {
+            self.restart_mirror(mirror)?;
+        } else if mirror.random.chance(300) {
+            // Its thread for snapshots gets some time.
+            mirror.saving().finish();
+        }
         let decrees = match self.read_order(&mut mirror.reader, &mut mirror.random) {
             Ok(decrees) => decrees,
             Err(Missing::Withheld) => {
@@ -212,6 +289,8 @@ impl World<'_> {
                 );
             }
             let executed = mirror.replay.execute(&one, &self.epochs.clusters);
+            let saving = mirror.saving.as_mut().expect("its process runs");
+            saving.on_decree(&one, &mut mirror.replay, &self.epochs.clusters);
             let own = mirror.replay.executor.stream().lock();
             if executed.is_err()
                 || own
@@ -228,7 +307,7 @@ impl World<'_> {
         Ok(())
     }
 
-    /// Learners that lack a decree must not outvote those that have it.
+    /// Learners that lack a decree must not outvote those that have it. Else the mirror fetches a snapshot.
     fn judge_gone(&mut self, mirror: &mut SimMirror) -> Result<(), Finding> {
         let decree = mirror.reader.next_decree();
         let has_it = |node: &NodeId| {
@@ -244,8 +323,22 @@ impl World<'_> {
                 format!("a mirror calls decree {decree} gone, but {holders} learners have it"),
             );
         }
-        mirror.is_gone = true;
         self.reached.note("decree gone for a mirror");
+        let asked = Asked {
+            world: self,
+            random: RefCell::new(&mut mirror.random),
+            lies: RefCell::new(0),
+        };
+        let saving = mirror.saving.as_mut().expect("its process runs");
+        let fetched = complete(saving.fetch(&asked, mirror.replay.executor.executed()));
+        if let Some(fetched) = fetched.map_err(ends)? {
+            saving
+                .install((fetched, true), &mut mirror.replay, &self.epochs.clusters)
+                .map_err(ends)?;
+            mirror.durable = mirror.replay.executor.executed();
+            mirror.reader.go_to(mirror.durable.0 + 1);
+            self.reached.note("mirror fetched a snapshot");
+        }
         Ok(())
     }
 

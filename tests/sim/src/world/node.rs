@@ -13,6 +13,7 @@ use twostep_engine::protocol::DiskHistory;
 use twostep_engine::types::{Decree, Time};
 use twostep_net::WakeUp;
 
+use super::external::Application;
 use crate::computer::{Computer, LOOP};
 use crate::disk::SyncProfile;
 use crate::random::Random;
@@ -25,6 +26,8 @@ pub(super) struct Node {
     pub is_new: bool,
     pub computer: Rc<Computer>,
     pub options: NodeOptions,
+    /// It has the state, in a world with external ones.
+    pub application: Application,
     /// Wakes the loop of this run.
     pub waker: WakeUp,
     pub random: Random,
@@ -82,6 +85,7 @@ impl Node {
             waker: computer.waker(LOOP),
             computer,
             options,
+            application: Application::default(),
             random,
             syncs,
             settled_at: Time(0),

@@ -1,13 +1,11 @@
 //! What operators do over the years. They tune their nodes, and take one step after the other while
 //! clients call. After each step the cluster must serve again.
 
-use std::path::Path;
 use std::sync::mpsc::Receiver;
 use std::time::Duration;
 
 use twostep_engine::machine::JournalState;
 use twostep_engine::node::NodeOptions;
-use twostep_engine::node::backup::{Backup, BackupError};
 use twostep_engine::node::control::{Answer, Request};
 use twostep_engine::node::tunables::StateForm;
 use twostep_engine::types::{NodeId, NodeSet};
@@ -16,7 +14,7 @@ use super::World;
 use crate::checkers::{Finding, Property, Violation, found};
 use crate::disk::DiskFate;
 use crate::random::Random;
-use crate::scenario::{Fault, FaultKind};
+use crate::scenario::{ClientMix, Fault, FaultKind};
 
 /// How many of 1000 seeds have steps, and how many steps.
 const PER_MILLE: u64 = 250;
@@ -26,7 +24,10 @@ const DAY_NS: i64 = 86_400_000_000_000;
 pub(super) struct Operator {
     random: Random,
     steps: u64,
+    has_steps: bool,
     backups: u32,
+    /// The nodes that it still has to replace.
+    outdated: NodeSet,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -39,12 +40,14 @@ enum Step {
     BackUp,
     /// It replaces, adds or removes nodes, and may switch the protocol version.
     Change,
+    /// It replaces each node, one after the other.
+    ReplaceAll,
     Idle,
     Status,
     ForceLead,
 }
 
-const ALL_STEPS: [Step; 12] = [
+const ALL_STEPS: [Step; 13] = [
     Step::Restart,
     Step::PowerCut,
     Step::LoseDisk,
@@ -54,6 +57,7 @@ const ALL_STEPS: [Step; 12] = [
     Step::BackUp,
     Step::Change,
     Step::Change,
+    Step::ReplaceAll,
     Step::Idle,
     Step::Status,
     Step::ForceLead,
@@ -79,8 +83,10 @@ impl Operator {
         let has_steps = random.chance(PER_MILLE);
         Operator {
             steps: random.between(STEPS.0, STEPS.1) * u64::from(has_steps),
+            has_steps,
             random,
             backups: 0,
+            outdated: NodeSet::EMPTY,
         }
     }
 }
@@ -90,11 +96,24 @@ impl World<'_> {
         self.operator.is_some()
     }
 
+    pub(super) fn may_restore(&self) -> bool {
+        self.operator
+            .as_ref()
+            .is_none_or(|operator| operator.has_steps)
+            && self.scenario.clients.mix != ClientMix::default()
+    }
+
     /// Lets the operator take the next step. False if there is none.
     pub(crate) fn operate(&mut self) -> Result<bool, Violation> {
         let Some(mut operator) = self.operator.take() else {
             return Ok(false);
         };
+        if let Some(node) = operator.outdated.iter().next() {
+            operator.outdated.remove(node);
+            self.operator = Some(operator);
+            self.replace_node(node);
+            return Ok(true);
+        }
         let has_step = operator.steps > 0;
         operator.steps -= u64::from(has_step);
         let done = if has_step {
@@ -133,7 +152,11 @@ impl World<'_> {
             },
             Step::Change if self.scenario.spares > 0 => FaultKind::Reconfigure,
             Step::Change if self.has_admin() => FaultKind::Renew,
-            Step::LoseDisk | Step::Change => return Ok(()),
+            Step::ReplaceAll if self.scenario.spares > 0 => {
+                operator.outdated = self.configuration.nodes();
+                return Ok(());
+            }
+            Step::LoseDisk | Step::Change | Step::ReplaceAll => return Ok(()),
             Step::Idle => {
                 self.stay_idle(t0 * 20)?;
                 let by_ns = DAY_NS * i64::try_from(random.between(1, 30)).expect("few days");
@@ -145,7 +168,7 @@ impl World<'_> {
             }
             Step::BackUp => {
                 operator.backups += 1;
-                return self.back_up(node, &format!("/backup-{}", operator.backups), after);
+                return self.back_up(node, &format!("/restored-{}", operator.backups), after);
             }
             Step::Status => return self.check_status(node, random.chance(500)),
             Step::ForceLead => {
@@ -200,35 +223,6 @@ impl World<'_> {
             other => found(
                 Property::Conduct,
                 format!("n{} tells no status: {other:?}", node.0),
-            ),
-        }
-    }
-
-    /// A backup of a running node must open after a power cut.
-    fn back_up(&mut self, node: NodeId, folder: &str, after: Duration) -> Result<(), Finding> {
-        let (_entered, folder) = (self.enter(node), Path::new(folder));
-        let config = self
-            .config_of(node)
-            .expect("the node runs from this folder");
-        let written = Backup::of_node(config).and_then(|backup| {
-            let snapshot = backup.snapshot();
-            backup.write(folder).map(|()| snapshot)
-        });
-        if matches!(written, Err(BackupError::NoSnapshot(_))) {
-            return Ok(());
-        }
-        self.crash_and_restart(node, DiskFate::TailLost, Some(after));
-        let is_whole = written.and_then(|snapshot| {
-            let backup = Backup::open(folder)?;
-            let is_same = backup.snapshot() == snapshot;
-            backup.verify().map(|_| is_same)
-        });
-        self.reached.note("backup");
-        match is_whole {
-            Ok(true) => Ok(()),
-            other => found(
-                Property::Durability,
-                format!("the backup of n{}: {other:?}", node.0),
             ),
         }
     }

@@ -198,17 +198,22 @@ impl<'f> World<'f> {
     }
 
     /// The longest time in which the clients get answers to `calls` further calls, if links have a
-    /// rate: ten times what the links and delays take. None if nodes or clients may lie, since they
-    /// may also be slow.
+    /// rate: ten times what the links and delays take. Beside liars, each round of calls may also wait
+    /// for a retry, and for as long as leaders can hold that.
     pub fn service_bound(&self, calls: usize) -> Option<Duration> {
         let scenario = &self.scenario;
-        let honest = !self.had_liars() && scenario.byzantine_clients.is_empty();
-        scenario.links.rate.filter(|_| honest)?;
+        scenario.links.rate?;
+        let is_honest = !self.had_liars() && scenario.byzantine_clients.is_empty();
+        let held = if is_honest {
+            Duration::ZERO
+        } else {
+            scenario.clients.retry_max + self.progress_bound()
+        };
         let rounds = calls.div_ceil(scenario.clients.count * scenario.clients.sessions);
         let rest = Duration::from_nanos(scenario.clients.rest_max_ns + scenario.execution_max_ns);
         let round = self.hop() * 4 + rest;
-        let rounds = round * u32::try_from(rounds).expect("few calls");
-        Some((scenario.sending(calls) + rounds) * 10)
+        let rounds = u32::try_from(rounds).expect("few calls");
+        Some((scenario.sending(calls) + round * rounds) * 10 + held * rounds)
     }
 
     /// The additional time in which the slowest learner learns from journals what no snapshot lets
@@ -339,6 +344,18 @@ impl<'f> World<'f> {
         if !self.history.keeps_requests {
             return Ok(());
         }
+        self.judge_watch()
+            .map_err(|finding| self.violation(finding))?;
+        let appended = self
+            .clients
+            .iter()
+            .flat_map(|client| &client.store.appended);
+        let judged = self
+            .history
+            .appends
+            .judge(appended)
+            .map_err(|finding| self.violation(finding))?;
+        self.reached.merge(&judged);
         let meanings = self
             .clients
             .iter()

@@ -55,6 +55,11 @@ impl World<'_> {
         if matches!(change, StateChange::Executed { .. }) {
             self.check_agreed_time(node, decree, executor.time())?;
         }
+        if has_image && self.may_restore() {
+            self.backed_up
+                .entry(decree)
+                .or_insert_with(|| executor.machine().digest());
+        }
         let digest = has_image.then(|| executor.state_digest());
         if digest.is_some_and(|digest| *self.states.entry(decree).or_insert(digest) != digest) {
             let what = format!(

@@ -106,7 +106,10 @@ impl Simulator for Watcher<'_, '_> {
         let learns = beginning.setup.configuration.learners().contains(self.node);
         let lacks_state = learns && beginning.lacks_state;
         self.next = Some((beginning.setup.disk_history, lacks_state));
-        self.world.new_machine(beginning.setup, lacks_state)
+        self.world.next_machine(Beginning {
+            lacks_state,
+            ..beginning
+        })
     }
 
     fn restore(&mut self, from: Restoration<'_>) -> Result<Box<dyn Machine>, RestoreError> {

@@ -31,7 +31,12 @@ impl World<'_> {
             // The folders of release 0.2.0 have no such record. Those without a state have none either.
             let _ = remove_file(&Path::new(FOLDER).join("state-machine.toml"));
         }
-        let told = random.chance(300).then_some(MachineKind::KeyValue);
+        let right = if self.is_external {
+            MachineKind::Abci
+        } else {
+            MachineKind::KeyValue
+        };
+        let told = random.chance(300).then_some(right);
         let before = self.sealed_snapshots(node);
         let started = self.run_null(node, told);
         self.nodes[node].computer.disk.crash(DiskFate::Kept);

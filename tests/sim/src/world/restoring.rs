@@ -1,0 +1,128 @@
+//! An operator backs up a running node, the power fails, and a node of a new cluster begins with the backup.
+
+use std::error::Error;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use twostep_engine::__private::host::{self, Machines, NodeExecutor, Start, Surroundings};
+use twostep_engine::disk::folder::DiskFolder;
+use twostep_engine::execution::executor::Executor;
+use twostep_engine::execution::state_machine::StateMachine;
+use twostep_engine::node::backup::{BACKUP_FOLDER, Backup, BackupError};
+use twostep_engine::node::{ClusterFile, NodeError, NodeOptions};
+use twostep_engine::store::key_value::KeyValue;
+use twostep_engine::types::{Digest, NodeId};
+
+use super::World;
+use crate::checkers::{Finding, Property, found};
+use crate::computer::LOOP;
+use crate::disk::DiskFate;
+use crate::topology::node_identity;
+
+impl World<'_> {
+    /// The new cluster has its folder on the disk of `node`.
+    pub(super) fn back_up(
+        &mut self,
+        node: NodeId,
+        folder: &str,
+        after: Duration,
+    ) -> Result<(), Finding> {
+        let restored = self.restore(node, Path::new(folder), after);
+        restored.or_else(|why| {
+            found(
+                Property::Durability,
+                format!("the backup of n{}: {why}", node.0),
+            )
+        })
+    }
+
+    fn restore(
+        &mut self,
+        node: NodeId,
+        folder: &Path,
+        after: Duration,
+    ) -> Result<(), Box<dyn Error>> {
+        let (_entered, copy) = (self.enter(node), folder.join(BACKUP_FOLDER));
+        let backup = match Backup::of_node(self.config_of(node)?) {
+            Err(BackupError::NoSnapshot(_)) => return Ok(()),
+            Err(BackupError::External) if self.is_external => return Ok(()),
+            backup => backup?,
+        };
+        let snapshot = backup.snapshot();
+        DiskFolder::create(folder)?;
+        backup.write(&copy)?;
+        self.crash_and_restart(node, DiskFate::TailLost, Some(after));
+        let backup = Backup::open(&copy)?;
+        let (version, is_same) = (
+            backup.cluster().configuration.version(),
+            backup.snapshot() == snapshot,
+        );
+        backup.verify()?;
+        self.reached.note("backup");
+        if !is_same {
+            return Err("it opens as another snapshot".into());
+        }
+        if self.is_external {
+            return Ok(());
+        }
+        let first = &self.epochs.first;
+        let cluster = ClusterFile {
+            configuration: Arc::new((*first.configuration).clone().with_version(version)),
+            backup: Some(snapshot.root),
+            ..first.clone()
+        };
+        let learner = cluster
+            .configuration
+            .learners()
+            .iter()
+            .next()
+            .expect("there are learners");
+        host::found(
+            folder,
+            (&cluster, &[]),
+            learner,
+            Some(&NodeOptions::default()),
+        )?;
+        // Its second start has no snapshot of its own either.
+        for first_start in [true, false] {
+            let digest = self.first_state(node, (folder, &cluster, learner), first_start)?;
+            self.nodes[node].computer.disk.crash(DiskFate::TailLost);
+            if self.backed_up.get(&snapshot.decree) != Some(&digest) {
+                return Err(format!(
+                    "a new cluster begins with another state than that of decree {}",
+                    snapshot.decree
+                )
+                .into());
+            }
+        }
+        self.reached.note("backup restored");
+        Ok(())
+    }
+
+    /// Starts a learner of the new cluster on the machine of `node`, which is down.
+    fn first_state(
+        &self,
+        node: NodeId,
+        (folder, cluster, learner): (&Path, &ClusterFile, NodeId),
+        first_start: bool,
+    ) -> Result<Digest, NodeError> {
+        let identity = node_identity(usize::from(learner.0));
+        let config = host::config(folder, cluster.clone(), &identity, NodeOptions::default())?;
+        let (start, mut store) = (Start::new(config, None, |_| None)?, KeyValue::new());
+        let checked = start.check(&mut store)?;
+        let executor: NodeExecutor = Executor::new(&cluster.configuration, Box::new(store));
+        let computer = &self.nodes[node].computer;
+        let around = Surroundings {
+            waker: computer.waker(LOOP),
+            listen: ([127, 0, 0, 1], 1).into(),
+            started: None,
+            first_start,
+            machines: Machines::Real(Box::new(|replica| Box::new(replica))),
+        };
+        let host = start.host(executor, &checked, around)?;
+        let digest = host.with_executor(|executor| executor.machine().digest());
+        computer.kill(host);
+        Ok(digest)
+    }
+}
