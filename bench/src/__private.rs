@@ -3,6 +3,7 @@
 use twostep_engine::configuration::{Limits, Tuning};
 use twostep_engine::execution::state_machine::StateMachine;
 use twostep_engine::quorum::FaultModel;
+use twostep_engine::types::Decree;
 
 use crate::in_memory::{InMemoryCluster, configuration_with};
 pub use crate::launcher::{Process, command, end_all, free_ports, kill_all, log_to, run_node};
@@ -20,4 +21,8 @@ pub fn cluster_in_memory<S: StateMachine>(
 /// How often the nodes have refused or repeated a message, or had a question for their host.
 pub fn disturbances<S: StateMachine>(cluster: &InMemoryCluster<S>) -> u64 {
     cluster.disturbances()
+}
+
+pub fn newest_decree<S: StateMachine>(cluster: &InMemoryCluster<S>) -> Decree {
+    cluster.newest_decree()
 }

@@ -7,7 +7,7 @@
 //! A *worker* has one session. A *credit* is its right to one more call. All credits are in one
 //! queue, and a call returns its credit when it ends. A closed loop spends every credit at once. An
 //! open loop spends one when a call is due; a call without a credit is made later, but its latency
-//! counts from its due time.
+//! counts from its due time. A load that endures leaves out those that are very late.
 
 mod calling;
 pub(crate) mod team;
@@ -32,6 +32,8 @@ use crate::pending_calls::{OpenSession, PendingCalls};
 use crate::report::{LoadReport, Sample, thread_cpu};
 
 const CHECK_EVERY: Duration = Duration::from_millis(100);
+/// The same in a load that endures, because urgent calls come from other threads.
+const URGENT_EVERY: Duration = Duration::from_millis(20);
 /// How often a client looks whether the others of its team are ready.
 const READY_EVERY: Duration = Duration::from_millis(2);
 /// A load that endures leaves out the calls that are later than this.
@@ -47,8 +49,8 @@ struct Worker {
     in_flight: usize,
     /// Credits that wait until the worker has a session with room.
     stalled: usize,
-    /// The keys that it still has to read at the end.
-    unread: Vec<Vec<u8>>,
+    /// How many keys it still has to read at the end.
+    unread: usize,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -194,8 +196,11 @@ impl<W: Workload, F: FnMut(&Sample)> Driver<W, F> {
         }
         if self.workload.is_paused() {
             (self.paced_from, self.committed_at) = ((self.now + LATE_MAX, self.made), self.now);
-        } else if W::ENDURES && self.now.since(self.due()) > LATE_MAX {
-            self.paced_from = (self.now, self.made);
+        } else if W::ENDURES {
+            (0..self.workers.len()).for_each(|worker| self.call_urgently(core, worker));
+            if self.now.since(self.due()) > LATE_MAX {
+                self.paced_from = (self.now, self.made);
+            }
         }
         while let Some((_, index)) = self.resting.pop_front_if(|(at, _)| *at <= self.now) {
             self.credits.push_back(index);
@@ -234,7 +239,8 @@ impl<W: Workload, F: FnMut(&Sample)> Driver<W, F> {
         // The cluster may or may not execute these calls before it reads their keys.
         self.report.unknown += self.in_flight as u64;
         for (index, worker) in self.workers.iter_mut().enumerate() {
-            worker.unread = self.workload.end(index, worker.in_flight);
+            self.workload.end(index, worker.in_flight);
+            worker.unread = self.workload.last_keys();
         }
         if let Some(why) = self.workload.abandons(self.in_flight) {
             self.error(why);
@@ -256,7 +262,7 @@ impl<W: Workload, F: FnMut(&Sample)> Driver<W, F> {
 
     /// How many workers have calls in flight, or keys to read.
     pub fn unfinished(&self) -> usize {
-        let is_unfinished = |one: &&Worker| one.in_flight > 0 || !one.unread.is_empty();
+        let is_unfinished = |one: &&Worker| one.in_flight > 0 || one.unread > 0;
         self.workers.iter().filter(is_unfinished).count()
     }
 
@@ -363,7 +369,12 @@ impl<W: Workload, F: FnMut(&Sample)> Application for Driver<W, F> {
     }
 
     fn deadline(&self, core: &ClientCore) -> Option<Time> {
-        let look = self.now + CHECK_EVERY;
+        let look = self.now
+            + if W::ENDURES {
+                URGENT_EVERY
+            } else {
+                CHECK_EVERY
+            };
         let next = match self.phase {
             // Calls that ended in the flush of this turn returned their credits.
             Phase::Running if !self.credits.is_empty() => self.due().max(core.gathers_until()),

@@ -195,6 +195,10 @@ impl<S: StateMachine> InMemoryCluster<S> {
         }
     }
 
+    pub(crate) fn newest_decree(&self) -> Decree {
+        self.nodes[0].executor.executed()
+    }
+
     pub(crate) fn disturbances(&self) -> u64 {
         self.mail.disturbances
     }

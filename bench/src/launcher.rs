@@ -108,7 +108,7 @@ impl Drop for Process {
 }
 
 /// Closes the input of processes, which ends a node with `--exit-with-parent`. Kills those that still
-/// run after `patience`, as close together as possible. Returns their number.
+/// run after `patience`, as close together as possible. Returns the number of all.
 pub fn end_all(processes: impl IntoIterator<Item = Process>, patience: Duration) -> usize {
     let (mut processes, until) = (Vec::from_iter(processes), Instant::now() + patience);
     for process in processes.iter_mut().filter(|_| !patience.is_zero()) {
@@ -150,7 +150,7 @@ pub fn free_ports(
     );
     for _ in 0..length / count.max(1) {
         let passed = PASSED.fetch_add(count.into(), Ordering::Relaxed);
-        let offset = std::process::id().wrapping_mul(131).wrapping_add(passed) % u32::from(length);
+        let offset = std::process::id().wrapping_mul(1931).wrapping_add(passed) % u32::from(length);
         let first = within.start + u16::try_from(offset).expect("below the length");
         let ports = first..first.saturating_add(count);
         if ports.end <= within.end && ports.clone().all(is_free) {

@@ -7,7 +7,7 @@
 //! | a repeated call with its old number | any | checks exactly once after unknown outcomes |
 //! | get, if a [`LoadMonitor`] asks | a counter | acknowledged increments must be there |
 //!
-//! Calls are due at a rate. A call that finds no free worker is left out, so that nothing piles up
+//! Calls are due at a rate. A call that finds no free worker soon is left out, so that nothing piles up
 //! while the cluster is away. A worker whose session ends opens another one and keeps its counter.
 //! At the end each worker reads every key. *Bounds*: [`PIPELINE`] calls of each worker under way.
 
@@ -213,9 +213,16 @@ impl Mixture {
         }
     }
 
-    fn count_commit(&mut self) {
-        self.report.committed += 1;
-        self.monitor.0.committed.fetch_add(1, Ordering::AcqRel);
+    fn count(&mut self, outcome: CallOutcome<'_>) {
+        *match outcome {
+            CallOutcome::Committed { .. } => &mut self.report.committed,
+            CallOutcome::Unknown { .. } => &mut self.report.unknown,
+            CallOutcome::Busy { .. } => &mut self.report.busy,
+            CallOutcome::Rejected(_) => &mut self.report.rejected,
+        } += 1;
+        if matches!(outcome, CallOutcome::Committed { .. }) {
+            self.monitor.0.committed.fetch_add(1, Ordering::AcqRel);
+        }
     }
 }
 
@@ -231,25 +238,30 @@ impl Workload for Mixture {
     }
 
     fn next(&mut self, worker: usize) -> Option<(MixedCall, Way)> {
-        let (user, round) = (
-            &mut self.users[worker],
-            self.monitor.0.requested.load(Ordering::Acquire),
-        );
-        let (operation, round) = if user.round < round && !user.reading {
-            (encoded(&Operation::Get { key: &user.counter }), Some(round))
-        } else if let Some((seq, call)) = user.to_repeat.pop() {
+        if let Some((seq, call)) = self.users[worker].to_repeat.pop() {
             return Some((call, Way::Again(seq)));
-        } else {
-            (self.draw_operation(worker), None)
-        };
+        }
+        let operation = self.draw_operation(worker);
         Some((
             MixedCall {
                 operation,
-                round,
+                round: None,
                 repeats: 0,
             },
             Way::Ordered,
         ))
+    }
+
+    fn urgent(&mut self, worker: usize) -> Option<MixedCall> {
+        let (user, round) = (
+            &self.users[worker],
+            self.monitor.0.requested.load(Ordering::Acquire),
+        );
+        (user.round < round && !user.reading).then(|| MixedCall {
+            operation: encoded(&Operation::Get { key: &user.counter }),
+            round: Some(round),
+            repeats: 0,
+        })
     }
 
     fn operation<'a>(&'a mut self, _: usize, call: &'a MixedCall) -> &'a [u8] {
@@ -279,11 +291,9 @@ impl Workload for Mixture {
                         .read
                         .store(done.unwrap_or(0), Ordering::Release);
                 }
-                self.count_commit();
                 self.learn_value(&call.operation, reply);
             }
             CallOutcome::Unknown { session, seq } => {
-                self.report.unknown += 1;
                 // Half of these calls stay unknown.
                 if user.session == Some(session)
                     && call.repeats < REPEATS_MAX
@@ -300,9 +310,9 @@ impl Workload for Mixture {
                     ));
                 }
             }
-            CallOutcome::Busy { .. } => self.report.busy += 1,
-            CallOutcome::Rejected(_) => self.report.rejected += 1,
+            CallOutcome::Busy { .. } | CallOutcome::Rejected(_) => {}
         }
+        self.count(outcome);
         Ok(())
     }
 
@@ -310,17 +320,19 @@ impl Workload for Mixture {
         self.monitor.0.paused.load(Ordering::Acquire)
     }
 
-    fn end(&mut self, worker: usize, unknown: usize) -> Vec<Vec<u8>> {
-        self.report.unknown += unknown as u64;
-        let shared = (0..self.seen.len()).map(|key| format!("key {key}").into_bytes());
-        [self.users[worker].counter.clone()]
-            .into_iter()
-            .chain(shared)
-            .collect()
+    fn last_keys(&self) -> usize {
+        self.seen.len() + 1
     }
 
-    fn read_back(&mut self, _: usize, _: &[u8]) -> Result<(), String> {
-        self.count_commit();
+    fn last_key(&self, worker: usize, number: usize) -> Vec<u8> {
+        match number.checked_sub(1) {
+            Some(shared) => format!("key {shared}").into_bytes(),
+            None => self.users[worker].counter.clone(),
+        }
+    }
+
+    fn read_back(&mut self, _: usize, outcome: CallOutcome<'_>) -> Result<(), String> {
+        self.count(outcome);
         Ok(())
     }
 }

@@ -6,11 +6,12 @@ mod counting;
 
 use std::time::Duration;
 
-use twostep_bench::__private::{cluster_in_memory, disturbances};
+use twostep_bench::__private::{cluster_in_memory, disturbances, newest_decree};
 use twostep_bench::load::increment;
 use twostep_engine::configuration::{Limits, Tuning};
 use twostep_engine::quorum::FaultModel;
 use twostep_engine::store::key_value::KeyValue;
+use twostep_engine::types::Decree;
 
 /// K: as many decrees pass between two checkpoints, which may allocate: they sign and collect.
 const CHECKPOINT_EVERY: u64 = 64;
@@ -32,21 +33,19 @@ fn common_path_allocates_nothing(model: FaultModel) {
         ..Tuning::default()
     };
     let mut cluster = cluster_in_memory(model, (limits, tuning), KeyValue::new);
-    // The session opens in decree 1.
     let (session, operation) = (cluster.open(), increment(b"counter", 0));
-    let mut allocations_in = |decrees: u64| {
+    let mut allocations_up_to = |decree: u64| {
         let before = counting::allocations();
-        (0..decrees).for_each(|_| cluster.commit(session, &operation, CALLS));
+        while newest_decree(&cluster) < Decree(decree) {
+            cluster.commit(session, &operation, CALLS);
+        }
         counting::allocations() - before
     };
-    allocations_in(4 * CHECKPOINT_EVERY);
-    assert_eq!(
-        allocations_in(CHECKPOINT_EVERY - 2),
-        0,
-        "{model}: between two checkpoints"
-    );
+    allocations_up_to(4 * CHECKPOINT_EVERY + 1);
+    let allocations = allocations_up_to(5 * CHECKPOINT_EVERY - 1);
+    assert_eq!(allocations, 0, "{model}: between two checkpoints");
     // Checkpoints are signed, sent and collected: a bounded amount of work every K decrees.
-    let per_checkpoint = allocations_in(CHECKPOINT_EVERY);
+    let per_checkpoint = allocations_up_to(6 * CHECKPOINT_EVERY - 1);
     assert!(
         (1..1000).contains(&per_checkpoint),
         "{model}: {per_checkpoint}"

@@ -10,14 +10,15 @@ use crate::report::{Sample, micros};
 
 pub(super) enum Purpose<S> {
     Call(Call<S>),
-    /// A worker reads this key at the end.
-    LastRead(usize, SessionId, Vec<u8>),
+    /// A worker reads a key at the end.
+    LastRead(usize, SessionId),
 }
 
 pub(super) struct Call<S> {
     worker: usize,
     session: SessionId,
-    intended: Time,
+    /// When it was due. None if it is urgent, and has no credit.
+    intended: Option<Time>,
     step: S,
 }
 
@@ -33,15 +34,11 @@ impl<W: Workload, F: FnMut(&Sample)> Driver<W, F> {
         let call = Call {
             worker,
             session,
-            intended,
+            intended: Some(intended),
             step,
         };
         match self.send(core, call, way, true) {
-            Ok(()) => {
-                self.workers[worker].in_flight += 1;
-                self.in_flight += 1;
-                self.made += 1;
-            }
+            Ok(()) => self.made += 1,
             Err((CallRefused::WouldBlock, _)) if self.workers[worker].in_flight > 0 => {
                 self.workers[worker].stalled += 1;
             }
@@ -55,6 +52,21 @@ impl<W: Workload, F: FnMut(&Sample)> Driver<W, F> {
             }
             // The credit ends with the session; the outcomes of its calls were counted before.
             Err((why, _)) => self.error(format!("session of worker {worker}: {why}")),
+        }
+    }
+
+    pub(super) fn call_urgently(&mut self, core: &mut ClientCore, worker: usize) {
+        if let Some((_, session)) = self.workers[worker].session
+            && let Some(step) = self.workload.urgent(worker)
+        {
+            let call = Call {
+                worker,
+                session,
+                intended: None,
+                step,
+            };
+            // The workload asks again until there is room.
+            drop(self.send(core, call, Way::Ordered, true));
         }
     }
 
@@ -82,6 +94,8 @@ impl<W: Workload, F: FnMut(&Sample)> Driver<W, F> {
             Err(why) => return Err((why, call)),
         };
         if is_new {
+            self.workers[call.worker].in_flight += 1;
+            self.in_flight += 1;
             self.workload.made(call.worker, &call.step);
         }
         self.calls.keep(begun, Purpose::Call(call));
@@ -98,15 +112,20 @@ impl<W: Workload, F: FnMut(&Sample)> Driver<W, F> {
 
     pub(super) fn read_last_keys(&mut self, core: &mut ClientCore, index: usize) {
         let (worker, now) = (&mut self.workers[index], self.now);
-        while let (Some((handle, session)), Some(key)) = (worker.session, worker.unread.last()) {
+        while let Some((handle, session)) = worker.session
+            && worker.unread > 0
+            && (!W::ENDURES || worker.in_flight < self.config.pipeline)
+        {
+            let key = &self.workload.last_key(index, worker.unread - 1);
             let operation = encoded(&Operation::Get { key });
             let make = |token| core.call(handle, &operation, token, now);
-            let purpose = |_| Purpose::LastRead(index, session, key.clone());
-            match self.calls.call(session, &operation, make, purpose) {
-                Ok(_) => worker.unread.pop(),
+            match self.calls.call(session, &operation, make, |_| {
+                Purpose::LastRead(index, session)
+            }) {
+                Ok(_) => worker.unread -= 1,
                 Err(CallRefused::WouldBlock) => return,
                 Err(_) => return self.close(index, session),
-            };
+            }
             worker.in_flight += 1;
             self.last_reads += 1;
         }
@@ -136,7 +155,7 @@ impl<W: Workload, F: FnMut(&Sample)> Driver<W, F> {
 
     pub(super) fn on_outcome(&mut self, token: u64, outcome: CallOutcome<'_>) {
         let purpose = self.calls.ended(token, &outcome);
-        let (Purpose::LastRead(worker, session, _)
+        let (Purpose::LastRead(worker, session)
         | Purpose::Call(Call {
             worker, session, ..
         })) = purpose;
@@ -147,15 +166,17 @@ impl<W: Workload, F: FnMut(&Sample)> Driver<W, F> {
             self.close(worker, session);
         }
         let checked = match purpose {
-            Purpose::LastRead(_, _, key) => self.on_last_read(worker, key, outcome),
-            Purpose::Call(call) if self.phase != Phase::Reading => self.on_ended(call, outcome),
+            Purpose::LastRead(..) => self.on_last_read(worker, outcome),
+            Purpose::Call(call) if W::ENDURES || self.phase != Phase::Reading => {
+                self.on_ended(call, outcome)
+            }
             // It counted as unknown when draining ended.
             Purpose::Call(_) => Ok(()),
         };
         match (checked, outcome) {
             (Ok(()), _) => {}
             (Err(why), CallOutcome::Committed { decree, .. }) => {
-                self.error(format!("decree {decree}: {why}"))
+                self.error(format!("decree {decree}: {why}"));
             }
             (Err(why), _) => self.error(why),
         }
@@ -165,6 +186,7 @@ impl<W: Workload, F: FnMut(&Sample)> Driver<W, F> {
         self.in_flight -= 1;
         self.release_stalled(call.worker);
         match outcome {
+            _ if call.intended.is_none() => {}
             // In an open loop, the next call comes at its own time.
             CallOutcome::Busy { retry_after } if self.config.rate.is_none() => {
                 self.resting
@@ -174,7 +196,7 @@ impl<W: Workload, F: FnMut(&Sample)> Driver<W, F> {
         }
         match outcome {
             CallOutcome::Committed { reply: Some(_), .. } => {
-                let latency = self.now.since(call.intended);
+                let latency = self.now.since(call.intended.unwrap_or(self.now));
                 self.team.borrow_mut().latencies.record(latency);
                 self.end_pause();
                 if self.report.first_commit_us == 0 {
@@ -182,6 +204,7 @@ impl<W: Workload, F: FnMut(&Sample)> Driver<W, F> {
                     self.report.first_commit_us = micros(self.now.since(Time(0)));
                 }
             }
+            CallOutcome::Committed { .. } if W::ENDURES => self.end_pause(),
             CallOutcome::Committed { .. } | CallOutcome::Unknown { .. } => self.report.unknown += 1,
             CallOutcome::Rejected(why) => self.error(format!("a call was rejected: {why}")),
             CallOutcome::Busy { .. } => self.report.busy += 1,
@@ -189,19 +212,12 @@ impl<W: Workload, F: FnMut(&Sample)> Driver<W, F> {
         self.workload.ended(call.worker, call.step, outcome)
     }
 
-    fn on_last_read(
-        &mut self,
-        worker: usize,
-        key: Vec<u8>,
-        outcome: CallOutcome<'_>,
-    ) -> Result<(), String> {
+    fn on_last_read(&mut self, worker: usize, outcome: CallOutcome<'_>) -> Result<(), String> {
         self.last_reads -= 1;
-        if let CallOutcome::Committed { reply, .. } = outcome {
-            return reply.map_or(Ok(()), |reply| self.workload.read_back(worker, reply));
+        let has_failed = !matches!(outcome, CallOutcome::Committed { .. });
+        if W::ENDURES && has_failed || matches!(outcome, CallOutcome::Busy { .. }) {
+            self.workers[worker].unread = self.workload.last_keys();
         }
-        if W::ENDURES || matches!(outcome, CallOutcome::Busy { .. }) {
-            self.workers[worker].unread.push(key);
-        }
-        Ok(())
+        self.workload.read_back(worker, outcome)
     }
 }

@@ -30,9 +30,14 @@ pub(crate) trait Workload {
     /// The next call of a worker, if there is one. The client may have no room for it.
     fn next(&mut self, worker: usize) -> Option<(Self::Step, Way)>;
 
+    /// A call that waits neither for a credit nor for its time. Only a load that endures is asked.
+    fn urgent(&mut self, _worker: usize) -> Option<Self::Step> {
+        None
+    }
+
     fn operation<'a>(&'a mut self, worker: usize, step: &'a Self::Step) -> &'a [u8];
 
-    /// The call that [`next`](Self::next) chose is in flight.
+    /// The call that it chose is in flight.
     fn made(&mut self, _worker: usize, _step: &Self::Step) {}
 
     /// Fails if the reply does not fit the call.
@@ -53,9 +58,15 @@ pub(crate) trait Workload {
         false
     }
 
-    /// The load ends, and the outcome of some calls of the worker stays unknown. Returns the keys
-    /// that the worker must read now.
-    fn end(&mut self, _worker: usize, _unknown: usize) -> Vec<Vec<u8>> {
+    /// The load ends, and this many calls of the worker have no outcome yet.
+    fn end(&mut self, _worker: usize, _unknown: usize) {}
+
+    /// How many keys each worker reads then.
+    fn last_keys(&self) -> usize {
+        0
+    }
+
+    fn last_key(&self, _worker: usize, _number: usize) -> Vec<u8> {
         Vec::new()
     }
 
@@ -64,8 +75,8 @@ pub(crate) trait Workload {
         None
     }
 
-    /// Takes the reply to such a read. Fails if it does not fit.
-    fn read_back(&mut self, _worker: usize, _reply: &[u8]) -> Result<(), String> {
+    /// Takes the outcome of a read at the end. Fails if the reply does not fit.
+    fn read_back(&mut self, _worker: usize, _outcome: CallOutcome<'_>) -> Result<(), String> {
         Ok(())
     }
 

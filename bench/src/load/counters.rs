@@ -70,7 +70,7 @@ impl Workload for Counters {
                 reply: Some(reply), ..
             } => match KeyValueReply::decode(reply) {
                 Ok(KeyValueReply::Number(value)) if value > 0 => {
-                    values.committed(value.unsigned_abs())
+                    values.committed(value.unsigned_abs());
                 }
                 other => return Err(format!("the reply to an increment was {other:?}")),
             },
@@ -80,13 +80,25 @@ impl Workload for Counters {
         Ok(())
     }
 
-    fn end(&mut self, worker: usize, unknown: usize) -> Vec<Vec<u8>> {
-        let counter = &mut self.all[worker];
-        (0..unknown).for_each(|_| counter.values.unknown());
-        Vec::from_iter(self.is_checked.then(|| counter.key.clone()))
+    fn end(&mut self, worker: usize, unknown: usize) {
+        (0..unknown).for_each(|_| self.all[worker].values.unknown());
     }
 
-    fn read_back(&mut self, worker: usize, reply: &[u8]) -> Result<(), String> {
+    fn last_keys(&self) -> usize {
+        self.is_checked.into()
+    }
+
+    fn last_key(&self, worker: usize, _: usize) -> Vec<u8> {
+        self.all[worker].key.clone()
+    }
+
+    fn read_back(&mut self, worker: usize, outcome: CallOutcome<'_>) -> Result<(), String> {
+        let CallOutcome::Committed {
+            reply: Some(reply), ..
+        } = outcome
+        else {
+            return Ok(());
+        };
         let reply = KeyValueReply::decode(reply);
         let last = match &reply {
             Ok(KeyValueReply::Absent) => Some(0),

@@ -5,7 +5,7 @@ use std::path::Path;
 use anyhow::{Context, Result};
 use twostep_bench::__private::{Process, log_to};
 
-use super::process::{own_command, spawn};
+use super::process::own_command;
 
 /// It ends by itself after this time, if its parent cannot end it.
 const LASTS: &str = "60s";
@@ -16,5 +16,6 @@ pub fn start(folder: &Path, flags: &str) -> Result<Process> {
     command.arg("bench").arg("--cluster").arg(folder);
     command.args(["--for", LASTS]).args(flags.split(' '));
     log_to(&mut command, &folder.join("log")).context("cannot make a client's log")?;
-    spawn(&mut command, "a client")
+    // It does not end with its input, so it stays in the group of its parent.
+    Process::spawn(&mut command).context("cannot start a client")
 }
