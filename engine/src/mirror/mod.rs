@@ -274,7 +274,8 @@ impl<S: StateMachine> Mirror<S> {
             return Ok(false);
         };
         self.await_epoch(client, fetched.head.epoch).await?;
-        self.install(fetched, true).map(|()| true)
+        self.install(fetched, true)?;
+        self.saving.keep_fetched().map(|()| true)
     }
 
     fn install(&mut self, saved: SavedState, is_fetched: bool) -> Result<(), MirrorError> {

@@ -69,8 +69,7 @@ impl Saving {
         }
     }
 
-    /// Installs what [`open`](Self::open) or [`fetch`](Self::fetch) returned. A fetched state replaces
-    /// the saved one only after the state machine has read it. `epochs` must have its epoch.
+    /// Installs what [`open`](Self::open) or [`fetch`](Self::fetch) returned. `epochs` must have its epoch.
     pub fn install<S: StateMachine>(
         &mut self,
         (mut saved, is_fetched): (SavedState, bool),
@@ -91,13 +90,16 @@ impl Saving {
             return Err(MirrorError::Replay(trouble.into()));
         }
         loaded.map_err(MirrorError::file(&path))?;
-        if is_fetched {
-            file_system::rename_durably(&path, &self.file)
-                .map_err(MirrorError::file(&self.file))?;
-            remove_damaged(&self.file);
-        }
         self.on_installed(decree);
         info!("the state begins at the snapshot after decree {decree}");
+        Ok(())
+    }
+
+    /// Makes the fetched state the saved one, after the state machine has read it.
+    pub fn keep_fetched(&self) -> Result<(), MirrorError> {
+        file_system::rename_durably(&self.fetched(), &self.file)
+            .map_err(MirrorError::file(&self.file))?;
+        remove_damaged(&self.file);
         Ok(())
     }
 

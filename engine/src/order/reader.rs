@@ -282,7 +282,7 @@ async fn survey(learners: &impl Learners, decree: u64) -> EqualAnswers<Answer> {
         };
         match (next, spared) {
             (Some(Some((node, answer))), _) if answer.content != Content::Busy => {
-                answers.add(node, answer)
+                answers.add(node, answer);
             }
             (Some(_), _) => {}
             (None, Some(leader)) if !is_agreed => {

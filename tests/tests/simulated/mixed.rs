@@ -95,7 +95,8 @@ fn a_dismissed_node_displaces_no_session() {
         visits: true,
         ..SimOptions::default()
     };
-    let seeds = [7_600_039, 7_600_096, 119, 149, 202];
+    // The first one reaches it. A change of the protocol may move the situation to another one.
+    let seeds = (115..600).chain(0..115);
     reach(
         seeds,
         |seed| run_seed(&options, seed),

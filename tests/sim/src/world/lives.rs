@@ -406,3 +406,42 @@ impl World<'_> {
         self.start(node)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use twostep_engine::__private::FileSystem;
+
+    use super::*;
+    use crate::factory::Honest;
+    use crate::scenario::Scenario;
+    use crate::topology::Topology;
+
+    #[test]
+    fn notes_that_a_start_has_found_outlast_a_power_cut() {
+        let scenario = Scenario::unit(FaultModel::Crash, 1, Topology::Shared, 1_000_000);
+        let (mut world, node) = (World::new(scenario, 1, &Honest, false), NodeId(1));
+        // The node writes notes five times a second, and syncs them once.
+        world.run(Duration::from_millis(500), |_| false).unwrap();
+        let (disk, folder) = (
+            world.nodes[node].computer.disk.clone(),
+            Path::new(FOLDER).join("order"),
+        );
+        let bytes = || {
+            let names = disk.open_folder(&folder, false).unwrap().list().unwrap();
+            let notes = names.iter().filter(|name| name.ends_with("notes"));
+            notes
+                .map(|name| disk.metadata(&folder.join(name)).unwrap().bytes)
+                .sum::<u64>()
+        };
+        world.nodes[node].kill();
+        disk.crash(DiskFate::Kept);
+        world.load(node).unwrap();
+        let found = bytes();
+        world.crash(node, DiskFate::TailLost);
+        assert!(
+            found > 0 && bytes() == found,
+            "{} of {found} bytes",
+            bytes()
+        );
+    }
+}

@@ -168,7 +168,9 @@ impl World<'_> {
             mirror.saving.take().expect("it runs"),
             Rc::clone(&mirror.computer),
         );
-        if mirror.random.chance(300) && !self.is_external {
+        if computer.disk.has_failed() {
+            // It has ended already.
+        } else if mirror.random.chance(300) && !self.is_external {
             saving.save_at_end(&mut mirror.replay, &self.epochs.clusters);
             mirror.durable = mirror.replay.executor.executed();
         } else {
@@ -330,11 +332,26 @@ impl World<'_> {
             lies: RefCell::new(0),
         };
         let saving = mirror.saving.as_mut().expect("its process runs");
+        if asked.random.borrow_mut().chance(300) {
+            let calls = asked.random.borrow_mut().below(12);
+            mirror
+                .computer
+                .disk
+                .fail_after(u32::try_from(calls).expect("few calls"));
+        }
         let fetched = complete(saving.fetch(&asked, mirror.replay.executor.executed()));
-        if let Some(fetched) = fetched.map_err(ends)? {
-            saving
-                .install((fetched, true), &mut mirror.replay, &self.epochs.clusters)
-                .map_err(ends)?;
+        let kept = fetched.and_then(|fetched| {
+            let Some(fetched) = fetched else {
+                return Ok(false);
+            };
+            saving.install((fetched, true), &mut mirror.replay, &self.epochs.clusters)?;
+            saving.keep_fetched().map(|()| true)
+        });
+        if mirror.computer.disk.has_failed() {
+            return self.restart_mirror(mirror);
+        }
+        mirror.computer.disk.fail_after(u32::MAX);
+        if kept.map_err(ends)? {
             mirror.durable = mirror.replay.executor.executed();
             mirror.reader.go_to(mirror.durable.0 + 1);
             self.reached.note("mirror fetched a snapshot");

@@ -35,6 +35,7 @@ impl World<'_> {
         let births = self.epochs.clusters.len() as u64 - 1;
         reached.note_times("epoch began", births);
         reached.note_times("barred Open at a full table", self.history.barred_opens);
+        reached.note_times("external state", self.is_external.into());
         reached.note_times("archive answered", self.archived);
         reached.note_times("snapshot installed", self.snapshots_installed);
         reached.note_times("regency changed", self.regency_changes());
