@@ -15,9 +15,12 @@
 //! Bounded: [`TRACKED_MAX`] requests and [`CLIENT_BYTES_MAX`] bytes of each client, and a number of
 //! bytes in all. Other requests are served, but not tracked.
 
+mod oldest;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use self::oldest::Oldest;
 use crate::message::batch::{Bundle, Request};
 use crate::message::{ReplyEntries, RequestNames};
 use crate::types::{ClientId, Decree, Digest, NodeId, NodeSet, Seq, SessionId, Time, Timestamp};
@@ -34,6 +37,8 @@ pub struct WaitingRequests {
     bytes: usize,
     bytes_max: usize,
     relay_quorum: usize,
+    /// None after each change of the requests.
+    oldest: Option<Oldest>,
 }
 
 #[derive(Debug, Default)]
@@ -43,11 +48,6 @@ struct WaitingClient {
     bundles: Vec<Bundle>,
     bytes: usize,
 }
-
-/// A leader that served this many decrees since a request began to wait may have full links.
-const SERVED: u64 = 8;
-/// Then the request may wait this many times as long.
-const BUSY: u32 = 4;
 
 /// The session of a request, or [`SessionId::opening`] of an Open, and its number.
 type RequestName = (SessionId, Seq);
@@ -94,6 +94,7 @@ impl WaitingRequests {
             bytes: 0,
             bytes_max,
             relay_quorum,
+            oldest: None,
         }
     }
 
@@ -106,6 +107,7 @@ impl WaitingRequests {
         now: Time,
         progress: Decree,
     ) -> Added {
+        self.oldest = None;
         let view = bundle.view();
         let waiting = self.clients.entry(view.client).or_default();
         let fits = waiting.bundles.is_empty() || waiting.bytes + bundle.len() <= CLIENT_BYTES_MAX;
@@ -240,12 +242,16 @@ impl WaitingRequests {
 
     /// Whether some request is overdue. If so, all begin to wait anew.
     pub fn is_overdue(&mut self, now: Time, progress: Decree, limits: OverdueLimits) -> bool {
-        let overdue = self.requests().any(|tracked| {
-            let relayed_at = tracked.relayed_at;
-            let ignored = relayed_at.is_some_and(|at| progress.since(at) >= limits.decrees);
-            let waited = now.since(tracked.since);
-            ignored && waited >= limits.least || waited >= tracked.patience(progress, limits.time)
-        });
+        self.oldest
+            .take_if(|known| (known.progress, known.window) != (progress, limits.decrees));
+        let oldest = self
+            .oldest
+            .unwrap_or_else(|| Oldest::of(self.requests(), progress, limits.decrees));
+        self.oldest = Some(oldest);
+        let overdue = oldest
+            .ignored
+            .is_some_and(|since| now.since(since) >= limits.least)
+            || oldest.deadline(limits.time).is_some_and(|due| due <= now);
         if overdue {
             self.restart(now, progress);
         }
@@ -254,6 +260,7 @@ impl WaitingRequests {
 
     /// All requests begin to wait anew: a new leader gets as much time as the old one had.
     pub fn restart(&mut self, now: Time, progress: Decree) {
+        self.oldest = None;
         for waiting in self.clients.values_mut() {
             for tracked in waiting.requests.values_mut() {
                 (tracked.since, tracked.since_decree) = (now, progress);
@@ -264,6 +271,7 @@ impl WaitingRequests {
 
     /// This much of the time that requests have waited does not count.
     pub(crate) fn postpone(&mut self, by: Duration, now: Time) {
+        self.oldest = None;
         for waiting in self.clients.values_mut() {
             for tracked in waiting.requests.values_mut() {
                 tracked.since = now.min(tracked.since + by);
@@ -274,13 +282,15 @@ impl WaitingRequests {
     /// When the first request will be overdue, if the leader serves nothing more. `time`: see
     /// [`OverdueLimits`].
     pub fn deadline(&self, progress: Decree, time: Duration) -> Option<Time> {
-        let requests = self.requests();
-        let deadlines = requests.map(|tracked| tracked.since + tracked.patience(progress, time));
-        deadlines.min()
+        let known = self.oldest.filter(|known| known.progress == progress);
+        known
+            .unwrap_or_else(|| Oldest::of(self.requests(), progress, u64::MAX))
+            .deadline(time)
     }
 
     /// This proposer has told the leader of the requests of a bundle, or else of all.
     pub(crate) fn on_told(&mut self, bundle: Option<&Bundle>, now: Time) {
+        self.oldest = None;
         let tell = |tracked: &mut TrackedRequest| tracked.told_at = tracked.told_at.or(Some(now));
         let Some(view) = bundle.map(Bundle::view) else {
             let all = self
@@ -300,16 +310,17 @@ impl WaitingRequests {
     /// Since when the oldest request waits that f+1 proposers hold, and of which this one has told the
     /// leader. The other f may lie, and a client can use up its immediate relays.
     pub(crate) fn relayed_since(&self) -> Option<Time> {
-        let relayed = self
-            .requests()
-            .filter(|tracked| tracked.relayed_at.is_some());
-        let since = |one: &TrackedRequest| Some(one.told_at?.max(one.since).max(one.relayed_since));
-        relayed.filter_map(since).min()
+        self.oldest().relayed
     }
 
     /// Since when the oldest request waits.
     pub(crate) fn since(&self) -> Option<Time> {
-        self.requests().map(|tracked| tracked.since).min()
+        self.oldest().of_all()
+    }
+
+    fn oldest(&self) -> Oldest {
+        self.oldest
+            .unwrap_or_else(|| Oldest::of(self.requests(), Decree::NONE, u64::MAX))
     }
 
     fn requests(&self) -> impl Iterator<Item = &TrackedRequest> {
@@ -331,6 +342,7 @@ impl WaitingRequests {
         if waiting.requests.len() == before {
             return;
         }
+        self.oldest = None;
         let requests = &waiting.requests;
         let waits = |bundle: &Bundle| {
             let view = bundle.view();
@@ -344,13 +356,6 @@ impl WaitingRequests {
         if waiting.requests.is_empty() {
             self.clients.remove(&client);
         }
-    }
-}
-
-impl TrackedRequest {
-    fn patience(&self, progress: Decree, time: Duration) -> Duration {
-        let busy = progress.since(self.since_decree) >= SERVED;
-        time * if busy { BUSY } else { 1 }
     }
 }
 

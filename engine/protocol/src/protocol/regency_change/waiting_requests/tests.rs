@@ -1,3 +1,4 @@
+use super::oldest::{BUSY, SERVED};
 use super::*;
 use crate::message::batch::RequestKind;
 use crate::message::wire::write_replies;
