@@ -28,14 +28,9 @@ pub fn run(config: LoadConfig, on_second: impl FnMut(&Sample)) -> Result<LoadRep
 pub fn run_as(
     config: LoadConfig,
     hook: Option<Box<dyn OutgoingHook>>,
-    on_second: impl FnMut(&Sample),
+    mut on_second: impl FnMut(&Sample),
 ) -> Result<LoadReport, LoadError> {
-    drive(
-        vec![config],
-        hook,
-        |config, _| Ok(Counters::new(config)),
-        on_second,
-    )
+    run_all(vec![config], hook, None, &mut on_second)
 }
 
 /// Makes one load for each of `configs`, all in the calling thread. Each has its own identity and
@@ -46,18 +41,14 @@ pub fn run_as(
 pub fn run_many(
     configs: Vec<LoadConfig>,
     space: Option<KeySpace>,
-    on_second: impl FnMut(&Sample),
+    mut on_second: impl FnMut(&Sample),
 ) -> Result<LoadReport, LoadError> {
-    let Some(space) = space else {
-        return drive(
-            configs,
-            None,
-            |config, _| Ok(Counters::new(config)),
-            on_second,
-        );
-    };
-    let workload = |config: &LoadConfig, place| Ok(steps(config, space, false)?.of_client(place));
-    drive(configs, None, workload, on_second)
+    run_all(
+        configs,
+        None,
+        space.map(|space| (space, false)),
+        &mut on_second,
+    )
 }
 
 /// Puts each key once, as fast as it can, and ignores the rate and the ends that `config` names. It
@@ -68,16 +59,11 @@ pub fn run_many(
 pub fn fill(
     mut config: LoadConfig,
     space: KeySpace,
-    on_second: impl FnMut(&Sample),
+    mut on_second: impl FnMut(&Sample),
 ) -> Result<LoadReport, LoadError> {
     (config.rate, config.duration, config.operations) = (None, None, None);
     (config.sessions, config.pipeline) = (config.sessions.max(32), 32);
-    drive(
-        vec![config],
-        None,
-        |config, _| steps(config, space, true),
-        on_second,
-    )
+    run_all(vec![config], None, Some((space, true)), &mut on_second)
 }
 
 /// Makes a load on keys that were [filled](fill). It checks each reply, but not that each put was
@@ -110,6 +96,26 @@ fn steps(config: &LoadConfig, space: KeySpace, fills: bool) -> Result<Steps, Loa
         )));
     }
     Ok(steps)
+}
+
+/// `keys`: those of a load on many keys, and whether it fills them. This is not generic, so the driver
+/// is compiled with the optimisations of this crate.
+fn run_all(
+    configs: Vec<LoadConfig>,
+    hook: Option<Box<dyn OutgoingHook>>,
+    keys: Option<(KeySpace, bool)>,
+    on_second: &mut dyn FnMut(&Sample),
+) -> Result<LoadReport, LoadError> {
+    let Some((space, fills)) = keys else {
+        return drive(
+            configs,
+            hook,
+            |config, _| Ok(Counters::new(config)),
+            on_second,
+        );
+    };
+    let workload = |config: &LoadConfig, place| Ok(steps(config, space, fills)?.of_client(place));
+    drive(configs, hook, workload, on_second)
 }
 
 fn drive<W: Workload>(
