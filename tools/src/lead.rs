@@ -40,6 +40,11 @@ pub fn run(args: &LeadArgs) -> Result<ExitCode> {
         .first()
         .ok_or_else(|| anyhow!("--dir {}: no node answers", args.dir.display()))?;
     let (node, leader) = (args.node, first.leader);
+    let reaches =
+        |status: &NodeStatus| status.peers.iter().all(|peer| peer.node != node || peer.up);
+    if !known.iter().any(|(_, status)| reaches(status)) {
+        bail!("node {node} does not take part: no node in --dir has a link to it");
+    }
     if leader == node {
         print_line!("node {node} leads already");
         return Ok(ExitCode::SUCCESS);
@@ -69,6 +74,9 @@ pub fn run(args: &LeadArgs) -> Result<ExitCode> {
             _ => bail!(still_leads(leader)),
         },
         None if may_vote => {}
+        None if args.force && first.mode == "crash" => {
+            bail!("--force: in mode crash, run this on the machine of node {node}")
+        }
         None if args.force => bail!("--force: no node in --dir can vote against node {leader}"),
         None => bail!(elsewhere(first)),
     }

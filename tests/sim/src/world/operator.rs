@@ -227,3 +227,35 @@ impl World<'_> {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use twostep_engine::quorum::FaultModel;
+
+    use super::*;
+    use crate::factory::Honest;
+    use crate::scenario::Scenario;
+    use crate::topology::Topology;
+
+    #[test]
+    fn a_forced_lead_lengthens_no_time_out() {
+        let scenario = Scenario::unit(FaultModel::Lean, 1, Topology::Shared, 1_000_000);
+        let (t0, mut world) = (scenario.tuning.t0, World::new(scenario, 1, &Honest, false));
+        world.set_clients_busy(false);
+        assert_eq!(world.run(t0, World::sessions_open), Ok(true));
+        for node in [3, 2, 1] {
+            world.run(t0, |_| false).unwrap();
+            let others = world
+                .configuration
+                .nodes()
+                .minus(NodeSet::one(world.leader()));
+            for voter in others.iter().take(2) {
+                world.ask_node(voter, Request::Lead { node }).unwrap();
+            }
+            assert_eq!(world.run(t0, |world| world.leader().0 == node), Ok(true));
+        }
+        world.run(t0, |_| false).unwrap();
+        let timeouts = Vec::from_iter(world.nodes.0.iter().map(|node| node.timeout));
+        assert_eq!(timeouts, [t0; 4]);
+    }
+}

@@ -5,7 +5,7 @@
 //! | the timer fires while work waits, a request is overdue, or the leader provably lied | *suspect*: vote for `max(voted, cur + 1)` |
 //! | f+1 proposers vote for x or higher, x > voted | *amplify*: vote for the highest such x |
 //! | 2f+1 proposers vote for x or higher | `Pol(x)` for the highest such x |
-//! | `Pol(r)`, r > cur | *enter*: `cur := r`, `k := k + 1` |
+//! | `Pol(r)`, r > cur | *enter*: `cur := r`; `k := k + 1` if it has suspected the leader, or if work waits |
 //! | W decrees or 10·T of good service | *relax*: `k := max(0, k − 1)`; nothing else lowers k |
 //!
 //! `T = min(T0·2^k, Tmax)`. The timer runs only while work waits, so the first request after a
@@ -110,6 +110,11 @@ impl Pacemaker {
     pub fn on_regency(&mut self, now: Time, progress: Decree) {
         self.fruitless = self.fruitless.saturating_add(1);
         self.k = (self.k + 1).min(BACKOFF_MAX);
+        self.restart(now, progress);
+    }
+
+    /// A new leader gets a full time-out.
+    pub(super) fn restart(&mut self, now: Time, progress: Decree) {
         self.good_since = (now, progress);
         self.rearm(now);
     }

@@ -59,6 +59,8 @@ pub(crate) struct Suspicion {
     inherited: Decree,
     /// Whether the leader owed other work than tracked requests at the end of the last turn.
     owed: bool,
+    /// Whether it has suspected the leader of this regency.
+    has_suspected: bool,
     /// When to ask the learners what is settled, and how far they must be to answer.
     pub(super) ask_at: Option<(Time, Decree)>,
     /// When to send the waiting requests to the leader again. None while nothing waits.
@@ -95,6 +97,7 @@ impl Suspicion {
             common: Decree::NONE,
             inherited: Decree::NONE,
             owed: false,
+            has_suspected: false,
             ask_at: None,
             relay_at: None,
             relay_counts: RelayCounts::default(),
@@ -188,8 +191,14 @@ impl Suspicion {
 
     /// A regency begins. One that was `handed` over gets no new time.
     pub(super) fn on_regency(&mut self, handed: bool, now: Time) {
+        let has_failed = std::mem::take(&mut self.has_suspected) || self.is_owed_work();
         if !handed {
-            self.pacemaker.on_regency(now, self.progress);
+            // Otherwise an operator or other proposers wanted this, and nothing says that T is too short.
+            if has_failed {
+                self.pacemaker.on_regency(now, self.progress);
+            } else {
+                self.pacemaker.restart(now, self.progress);
+            }
             self.waiting.restart(now, self.progress);
         }
         self.inherited = self.progress;
@@ -305,9 +314,10 @@ impl RegencyChange {
 
     /// Votes for the next regency. In mode C it enters one of its own instead.
     pub fn suspect(&mut self, ordering: &mut Ordering, turn: &mut Turn<'_>) {
-        let Some(suspicion) = &self.suspicion else {
+        let Some(suspicion) = &mut self.suspicion else {
             return;
         };
+        suspicion.has_suspected = true;
         let next = Regency(ordering.regency.0 + 1);
         if turn.member.crash_only() {
             if !self.lease.may_enter(turn.now) {
