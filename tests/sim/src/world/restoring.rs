@@ -66,6 +66,10 @@ impl World<'_> {
         if self.is_external {
             return Ok(());
         }
+        // The world sees no state of a decree that all learners first executed during a start.
+        let Some(expected) = self.backed_up.get(&snapshot.decree) else {
+            return Ok(());
+        };
         let first = &self.epochs.first;
         let cluster = ClusterFile {
             configuration: Arc::new((*first.configuration).clone().with_version(version)),
@@ -88,7 +92,7 @@ impl World<'_> {
         for first_start in [true, false] {
             let digest = self.first_state(node, (folder, &cluster, learner), first_start)?;
             self.nodes[node].computer.disk.crash(DiskFate::TailLost);
-            if self.backed_up.get(&snapshot.decree) != Some(&digest) {
+            if *expected != digest {
                 return Err(format!(
                     "a new cluster begins with another state than that of decree {}",
                     snapshot.decree
