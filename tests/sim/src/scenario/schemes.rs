@@ -75,6 +75,11 @@ impl Scenario {
         self.byzantine_nodes[0].strategies = vec![strategy];
         self.byzantine_clients.clear();
         self.faults.clear();
+        (self.links.loss_per_mille, self.links.late_per_mille) = (0, 0);
+        self.syncs.hang_per_mille = 0;
+        // In a small window, a request would soon be overdue by the count of decrees.
+        self.limits.window = self.limits.window.max(256);
+        self.tuning.log_decrees_max = self.tuning.log_decrees_max.max(256);
     }
 
     /// The first leader pads tags, and snapshots are due by bytes.
