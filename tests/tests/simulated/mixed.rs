@@ -265,3 +265,16 @@ fn a_fresh_read_needs_no_leader_that_learns() {
         "{report:?}"
     );
 }
+
+/// After a power cut four learners fetched bodies again. Their repetitions filled the queues of all
+/// archives, they gave their states up, and the epoch ended without them.
+#[test]
+#[ignore = "slow"]
+fn learners_that_fetch_at_once_get_their_states_before_the_epoch_ends() {
+    let seed = 51_001_999;
+    let report = run_byzantine(Mix::default().scenario(seed), seed);
+    assert!(
+        report.is_clean() && report.reached.times("epoch began") >= 3,
+        "{report:?}"
+    );
+}

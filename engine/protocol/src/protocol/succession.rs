@@ -215,7 +215,7 @@ impl Succession {
         let lacks_state = learns && execution.executed < end;
         // Its snapshots do not reach up to the end, so the journal has to.
         let stored = !learns || turn.outbox.is_settled() && execution.recorded >= end;
-        let Some(patience) = self.patience(end, lacks_state, ordering, turn.member) else {
+        let Some(patience) = self.patience(end, lacks_state, ordering, turn) else {
             self.due = None;
             return;
         };
@@ -239,9 +239,9 @@ impl Succession {
         end: Decree,
         lacks_state: bool,
         ordering: &Ordering,
-        member: &Member,
+        turn: &Turn<'_>,
     ) -> Option<Duration> {
-        let ended = self.ended.as_ref()?;
+        let (ended, member) = (self.ended.as_ref()?, turn.member);
         let liars = member.configuration.model().liars(member.configuration.f());
         if self.ahead.len() > liars && (ordering.learned() < end || !lacks_state) {
             // One of them tells the truth, and what this node lacks, nobody serves any more.
@@ -260,6 +260,19 @@ impl Succession {
         } else if leaves && informed <= ended.next_f {
             Some(member.t0() * PATIENCE)
         } else {
+            // A learner without a state acknowledges the end, too.
+            let is_stateless = |node: &NodeId| {
+                turn.peers
+                    .status(*node)
+                    .is_some_and(|(status, _)| status.diverged)
+            };
+            let stateless: NodeSet = ended.stay.iter().filter(is_stateless).collect();
+            let is_short = ended.stay.minus(lacking).minus(stateless).len() < ended.holders;
+            let lacking = if is_short {
+                lacking.union(stateless)
+            } else {
+                lacking
+            };
             Some(ended.patience(lacking, lacks_state, member.t0()))
         }
     }

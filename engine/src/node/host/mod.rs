@@ -11,6 +11,7 @@
 //! clocks and background work from [`crate::platform`], and files from [`crate::disk`]. So a node with
 //! one lane, one with several and one in the simulator run the same code.
 
+mod archive_questions;
 mod client_pauses;
 pub mod control;
 mod effects;

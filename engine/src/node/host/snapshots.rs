@@ -20,6 +20,7 @@ use std::time::Instant;
 use tracing::error;
 use twostep_net::{WakeUp, queue};
 
+use super::archive_questions::ArchiveQuestions;
 use crate::execution::executor::Executor;
 use crate::execution::snapshot::{Image, SnapshotManager, SnapshotManagerOutcome};
 use crate::execution::state_machine::{ChunkSource, StateMachine, StateTrouble, TroubleKind};
@@ -89,6 +90,8 @@ impl Snapshots {
             tasks,
             outcomes: sender,
             unsent: None,
+            questions: ArchiveQuestions::default(),
+            has_read: false,
         });
         Ok(Snapshots {
             work,
@@ -234,6 +237,9 @@ struct SnapshotsTask {
     outcomes: queue::Sender<WorkOutcome>,
     /// The outcome that found no room.
     unsent: Option<WorkOutcome>,
+    questions: ArchiveQuestions,
+    /// Whether the last turn read the archive. Then a snapshot that is being written comes next.
+    has_read: bool,
 }
 
 impl Task for SnapshotsTask {
@@ -245,12 +251,14 @@ impl Task for SnapshotsTask {
         if !self.send_outcomes() {
             return Next::WhenWoken;
         }
-        match self.tasks.receive() {
+        let (work, has_read) = (self.next_work(), std::mem::take(&mut self.has_read));
+        match work {
             Some(SnapshotWork::Image(image)) => self.manager.image(image),
             Some(SnapshotWork::Task(task)) => self.manager.perform(task),
-            Some(SnapshotWork::Archive(task)) => self.read_archive(task),
-            None if self.manager.has_work() => self.manager.work(),
-            None => return Next::WhenWoken,
+            _ if has_read && self.manager.has_work() => self.manager.work(),
+            _ if let Some(task) = self.questions.take() => self.read_archive(task),
+            _ if self.manager.has_work() => self.manager.work(),
+            _ => return Next::WhenWoken,
         }
         self.send_outcomes();
         Next::Now
@@ -258,7 +266,19 @@ impl Task for SnapshotsTask {
 }
 
 impl SnapshotsTask {
+    /// Sorts out the questions for the archive, and returns the first other work.
+    fn next_work(&mut self) -> Option<SnapshotWork> {
+        for _ in 0..WORK_MAX {
+            match self.tasks.receive()? {
+                SnapshotWork::Archive(task) => self.questions.add(task),
+                work => return Some(work),
+            }
+        }
+        None
+    }
+
     fn read_archive(&mut self, task: ArchiveTask) {
+        self.has_read = true;
         if self.archived.load(Ordering::Relaxed) >= ARCHIVED_BYTES_MAX {
             return;
         }
