@@ -11,7 +11,6 @@ use twostep_engine::order::reader::{Missing, Reader};
 use twostep_engine::types::{Decree, NodeId, NodeSet, Time};
 
 use super::World;
-use crate::byzantine::clients::BAD_SIGNATURE;
 use crate::checkers::{Property, Violation};
 use crate::random::Random;
 use crate::workload::{self, Counter};
@@ -60,14 +59,11 @@ impl World<'_> {
         nodes.filter_map(|(node, far)| far.map(|_| node)).collect()
     }
 
-    /// Whether at most f nodes are faulty with this one. A trusted client that lies leaves room for
-    /// none (lean.md).
+    /// Whether at most f nodes are faulty with this one.
     fn may_die(&self, node: NodeId) -> bool {
         let others = self.configuration.nodes().minus(NodeSet::one(node));
         let faulty = others.iter().filter(|other| !self.is_correct(*other));
-        let mut liars = self.scenario.byzantine_clients.iter();
-        faulty.count() < self.configuration.f()
-            && !liars.any(|liar| liar.strategy == BAD_SIGNATURE.name)
+        faulty.count() < self.configuration.f() && !self.trusts_a_liar()
     }
 
     fn write_and_die(&mut self, random: &mut Random) -> Result<(), Unread> {

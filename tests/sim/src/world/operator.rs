@@ -11,6 +11,7 @@ use twostep_engine::node::tunables::StateForm;
 use twostep_engine::types::{NodeId, NodeSet};
 
 use super::World;
+use crate::byzantine::clients::BAD_SIGNATURE;
 use crate::checkers::{Finding, Property, Violation, found};
 use crate::disk::DiskFate;
 use crate::random::Random;
@@ -144,7 +145,9 @@ impl World<'_> {
             },
             Step::PowerCut => FaultKind::Blackout { fate, after },
             // A later epoch may have a liar, and drawn changes only know the victims of the scenario.
-            Step::LoseDisk if self.scenario.spares == 0 => FaultKind::Loss { node, after },
+            Step::LoseDisk if self.scenario.spares == 0 && !self.trusts_a_liar() => {
+                FaultKind::Loss { node, after }
+            }
             Step::FillDisk => FaultKind::Journal {
                 node,
                 state: JournalState::Full,
@@ -186,6 +189,12 @@ impl World<'_> {
         let at = self.committed;
         self.faults.push(Fault { at, what });
         Ok(())
+    }
+
+    /// A trusted client that lies leaves room for no faulty node (lean.md, "Trusted clients").
+    pub(super) fn trusts_a_liar(&self) -> bool {
+        let mut liars = self.scenario.byzantine_clients.iter();
+        liars.any(|liar| liar.strategy == BAD_SIGNATURE.name)
     }
 
     fn has_admin(&self) -> bool {
