@@ -307,8 +307,8 @@ impl WaitingRequests {
         }
     }
 
-    /// Since when the oldest request waits that f+1 proposers hold, and of which this one has told the
-    /// leader. The other f may lie, and a client can use up its immediate relays.
+    /// When the oldest relayed request began to wait. A request counts once f+1 proposers hold it and this
+    /// one has told the leader, because the other f may lie, and a client can use up its immediate relays.
     pub(crate) fn relayed_since(&self) -> Option<Time> {
         self.oldest().relayed
     }

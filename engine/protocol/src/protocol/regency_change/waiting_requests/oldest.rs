@@ -1,4 +1,4 @@
-//! Since when the oldest requests of each kind wait. Each step asks that, and few steps change it.
+//! When the oldest request of each kind began to wait. Each step asks that, and few steps change it.
 
 use std::time::Duration;
 
@@ -15,12 +15,12 @@ pub(super) struct Oldest {
     /// What f+1 learners had acknowledged when this was computed, and W.
     pub progress: Decree,
     pub window: u64,
-    /// Of those for which the leader does not count as busy, and of the others.
+    /// A request is in `busy` once the leader has served [`SERVED`] decrees during its wait.
     idle: Option<Time>,
     busy: Option<Time>,
-    /// Of those that f+1 proposers relayed W decrees ago.
+    /// A request counts here W decrees after f+1 proposers relayed it.
     pub ignored: Option<Time>,
-    /// Of those that f+1 proposers hold, and of which this one has told the leader.
+    /// A request counts here once f+1 proposers hold it and this one has told the leader.
     pub relayed: Option<Time>,
 }
 
