@@ -156,6 +156,10 @@ impl<S: StateMachine> Executor<S> {
             return;
         };
         keeping.bytes += schedule::cost(length);
+        if self.schedule.imaged == self.executed {
+            // The snapshot replaces the journal that would bear out an older kept state.
+            keeping.bytes = KEEP_EVERY_BYTES;
+        }
         if self.executed.0.is_multiple_of(self.limits.checkpoint_every) {
             keeping.checkpoint = Some((self.executed, self.results));
         }

@@ -37,6 +37,9 @@ pub(super) struct CheckedFile {
     file: Box<dyn File>,
     blocks: RwLock<Blocks>,
     first: Mutex<Box<[u8]>>,
+    /// Whether only the header has changed since the file was opened. The database syncs it before it
+    /// reads anything, and a start that fails must change no file. So syncs wait for another write.
+    is_as_opened: AtomicBool,
     /// The folder of a file that is kept.
     pub folder: Option<Arc<dyn Folder>>,
     /// Once this is set, nothing is written any more.
@@ -59,6 +62,7 @@ impl CheckedFile {
             file,
             blocks: RwLock::default(),
             first: Mutex::new(vec![0; BLOCK_BYTES].into()),
+            is_as_opened: AtomicBool::new(false),
             folder: None,
             closed: Arc::default(),
             failure: Arc::default(),
@@ -93,6 +97,7 @@ impl CheckedFile {
                 sums: sums.map(AtomicU64::new).collect(),
             }),
             first: Mutex::new(first.into()),
+            is_as_opened: AtomicBool::new(true),
             ..CheckedFile::new(file).kept_in(Some(folder))
         })
     }
@@ -110,20 +115,18 @@ impl CheckedFile {
         Ok(())
     }
 
-    fn sync_in(&self, folder: &dyn Folder) -> io::Result<()> {
-        let bytes = self.encode_sums()?;
-        self.file.sync()?;
-        replace(folder, SUMS_FILE, &bytes)
-    }
-
-    fn encode_sums(&self) -> io::Result<Vec<u8>> {
-        let blocks = self.blocks_of(0, 0)?;
+    fn sync_blocks(&self, blocks: &Blocks) -> io::Result<()> {
+        let Some(folder) = self.folder.as_deref() else {
+            return Ok(());
+        };
         let mut bytes = [&blocks.len.to_le_bytes()[..], &lock(&self.first)].concat();
         for sum in &blocks.sums {
             bytes.extend_from_slice(&sum.load(Ordering::Acquire).to_le_bytes());
         }
         bytes.extend(checksum(0, &bytes).to_le_bytes());
-        Ok(bytes)
+        let synced = self.file.sync();
+        let synced = synced.and_then(|()| replace(folder, SUMS_FILE, &bytes));
+        synced.map_err(|why| self.fail(why))
     }
 
     /// Locks the blocks, and checks that they hold `bytes` bytes from `offset` on.
@@ -169,6 +172,9 @@ impl CheckedFile {
         if number == 0 {
             lock(&self.first).copy_from_slice(block);
             return Ok(());
+        }
+        if self.is_as_opened.swap(false, Ordering::AcqRel) {
+            self.sync_blocks(blocks)?;
         }
         let offset = number as u64 * BLOCK_BYTES as u64;
         self.file
@@ -222,11 +228,10 @@ impl StorageBackend for CheckedFile {
 
     fn sync_data(&self) -> io::Result<()> {
         self.check_open()?;
-        let synced = self
-            .folder
-            .as_deref()
-            .map_or(Ok(()), |folder| self.sync_in(folder));
-        synced.map_err(|why| self.fail(why))
+        if self.is_as_opened.load(Ordering::Acquire) {
+            return Ok(());
+        }
+        self.sync_blocks(&*self.blocks_of(0, 0)?)
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
