@@ -260,6 +260,10 @@ impl<W: Workload, F: FnMut(&Sample)> Driver<W, F> {
         }
     }
 
+    pub fn in_flight(&self) -> usize {
+        self.in_flight
+    }
+
     /// How many workers have calls in flight, or keys to read.
     pub fn unfinished(&self) -> usize {
         let is_unfinished = |one: &&Worker| one.in_flight > 0 || one.unread > 0;

@@ -9,7 +9,7 @@
 //!
 //! Calls are due at a rate. A call that finds no free worker soon is left out, so that nothing piles up
 //! while the cluster is away. A worker whose session ends opens another one and keeps its counter.
-//! At the end each worker reads every key. *Bounds*: [`PIPELINE`] calls of each worker under way.
+//! At the end each worker reads every key. *Bounds*: [`PIPELINE`] calls of each worker in flight, and one read.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -26,7 +26,7 @@ use crate::driver::team::Team;
 use crate::driver::workload::{Way, Workload, encoded};
 use crate::load_error::LoadError;
 
-/// The most calls of each worker under way.
+/// The most calls of each worker in flight, beside a read for the [`LoadMonitor`].
 pub const PIPELINE: usize = 4;
 /// How often a call with an unknown outcome is repeated.
 const REPEATS_MAX: u8 = 3;
@@ -115,6 +115,8 @@ pub fn run_mixed_load(config: MixedLoadConfig) -> Result<MixedLoadReport, LoadEr
     client.run(&mut driver)?;
     Ok(MixedLoadReport {
         longest_pause_us: driver.report(client.core())?.longest_pause_us,
+        // The history has the calls that never ended as unknown, too.
+        unknown: driver.workload.report.unknown + driver.in_flight() as u64,
         unread: driver.unfinished() as u64,
         ..driver.workload.report
     })

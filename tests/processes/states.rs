@@ -4,6 +4,7 @@ use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 
+use crate::clients::administer;
 use crate::support::{PATIENCE, SMALL, Testnet, end_of, eventually, run};
 
 /// A database with hardly any cache.
@@ -106,6 +107,21 @@ fn a_node_whose_database_is_damaged_ends_and_makes_it_anew() {
     testnet.start(2, DISK);
     testnet.wait_learners_equal();
     assert_eq!(testnet.answer("get letter"), "a\n");
+}
+
+#[test]
+fn a_small_database_is_kept_at_a_snapshot() {
+    let mut testnet = Testnet::running(4, &format!("--window 16 --checkpoint-every 8 {DISK}"));
+    testnet.answer("put first kept");
+    let sums = testnet.node(1).join("state/key-value.sums");
+    let before = std::fs::read(&sums).unwrap();
+    administer(&testnet, 0, "snapshot").ok();
+    eventually("a start from the database", || {
+        (std::fs::read(&sums).ok()? != before).then_some(())?;
+        testnet.kill(1);
+        testnet.restart(1..2);
+        testnet.log(1).contains("begins on disk").then_some(())
+    });
 }
 
 #[test]

@@ -7,7 +7,7 @@
 //! ```
 //!
 //! *Bounds.* At most [`WORK_MAX`] tasks and as many outcomes wait, with about
-//! [`ARCHIVED_BYTES_MAX`] of bodies from the archive. If there is no room, the node drops the
+//! [`ARCHIVED_BYTES_MAX`] of bodies from the archive. [`ArchiveQuestions`] has its own bound. If there is no room, the node drops the
 //! questions of other learners, which ask again. It keeps the tasks of its own replica until there
 //! is room: a few tasks, and the chunks that the replica has requested.
 
@@ -238,7 +238,7 @@ struct SnapshotsTask {
     /// The outcome that found no room.
     unsent: Option<WorkOutcome>,
     questions: ArchiveQuestions,
-    /// Whether the last turn read the archive. Then a snapshot that is being written comes next.
+    /// Whether the last turn read the archive. Then any other work comes next.
     has_read: bool,
 }
 
@@ -251,14 +251,18 @@ impl Task for SnapshotsTask {
         if !self.send_outcomes() {
             return Next::WhenWoken;
         }
-        let (work, has_read) = (self.next_work(), std::mem::take(&mut self.has_read));
-        match work {
-            Some(SnapshotWork::Image(image)) => self.manager.image(image),
-            Some(SnapshotWork::Task(task)) => self.manager.perform(task),
-            _ if has_read && self.manager.has_work() => self.manager.work(),
-            _ if let Some(task) = self.questions.take() => self.read_archive(task),
-            _ if self.manager.has_work() => self.manager.work(),
-            _ => return Next::WhenWoken,
+        if !std::mem::take(&mut self.has_read)
+            && let Some(task) = self.questions.take()
+        {
+            self.read_archive(task);
+        } else {
+            match self.next_work() {
+                Some(SnapshotWork::Image(image)) => self.manager.image(image),
+                Some(SnapshotWork::Task(task)) => self.manager.perform(task),
+                _ if self.manager.has_work() => self.manager.work(),
+                _ if let Some(task) = self.questions.take() => self.read_archive(task),
+                _ => return Next::WhenWoken,
+            }
         }
         self.send_outcomes();
         Next::Now

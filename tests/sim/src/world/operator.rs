@@ -248,11 +248,16 @@ mod tests {
 
     #[test]
     fn a_forced_lead_lengthens_no_time_out() {
-        let scenario = Scenario::unit(FaultModel::Lean, 1, Topology::Shared, 1_000_000);
+        force_leads(FaultModel::Lean, [3, 2, 1]);
+        force_leads(FaultModel::Crash, [2, 1, 2]);
+    }
+
+    fn force_leads(model: FaultModel, leaders: [u16; 3]) {
+        let scenario = Scenario::unit(model, 1, Topology::Shared, 1_000_000);
         let (t0, mut world) = (scenario.tuning.t0, World::new(scenario, 1, &Honest, false));
         world.set_clients_busy(false);
         assert_eq!(world.run(t0, World::sessions_open), Ok(true));
-        for node in [3, 2, 1] {
+        for node in leaders {
             world.run(t0, |_| false).unwrap();
             let others = world
                 .configuration
@@ -265,6 +270,6 @@ mod tests {
         }
         world.run(t0, |_| false).unwrap();
         let timeouts = Vec::from_iter(world.nodes.0.iter().map(|node| node.timeout));
-        assert_eq!(timeouts, [t0; 4]);
+        assert_eq!(timeouts, vec![t0; timeouts.len()], "{model}");
     }
 }

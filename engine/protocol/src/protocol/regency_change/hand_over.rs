@@ -151,7 +151,7 @@ impl RegencyChange {
         let (demanded, until) = self.hand_overs.demanded;
         if regency < demanded && turn.now < until && turn.outbox.is_writable() {
             if member.crash_only() {
-                self.suspect(ordering, turn);
+                self.enter_own_regency(ordering, turn);
             } else {
                 self.vote_for(Regency(regency.0 + 1), turn);
             }

@@ -318,22 +318,26 @@ impl RegencyChange {
             return;
         };
         suspicion.has_suspected = true;
-        let next = Regency(ordering.regency.0 + 1);
         if turn.member.crash_only() {
-            if !self.lease.may_enter(turn.now) {
-                self.lease.suspect_later();
-                return;
-            }
-            let mut regencies = (next.0..).map(Regency);
-            let regency = regencies.find(|regency| turn.member.leads(*regency));
-            let regency = regency.expect("this node is a proposer");
-            turn.observe(Event::Suspected { regency });
-            self.enter(regency, ProofOfLeadership::default(), ordering, turn);
+            self.enter_own_regency(ordering, turn);
         } else {
-            let regency = suspicion.voted.max(next);
+            let regency = suspicion.voted.max(Regency(ordering.regency.0 + 1));
             turn.observe(Event::Suspected { regency });
             self.vote_for(regency, turn);
         }
+    }
+
+    /// Only in mode `crash`.
+    pub(super) fn enter_own_regency(&mut self, ordering: &mut Ordering, turn: &mut Turn<'_>) {
+        if !self.lease.may_enter(turn.now) {
+            self.lease.suspect_later();
+            return;
+        }
+        let mut regencies = (ordering.regency.0 + 1..).map(Regency);
+        let regency = regencies.find(|regency| turn.member.leads(*regency));
+        let regency = regency.expect("this node is a proposer");
+        turn.observe(Event::Suspected { regency });
+        self.enter(regency, ProofOfLeadership::default(), ordering, turn);
     }
 
     /// Suspects the leader of `regency` at once if it proposed two values. Only a liar does that.
