@@ -20,7 +20,7 @@ groups:
           summary: "The cluster does not order."
           runbook: docs/runbook.md#more-than-f-nodes-down
       - alert: TwostepDiskFull
-        expr: twostep_journal_low_space == 1 or twostep_journal_writable == 0
+        expr: twostep_journal_low_space == 1 or twostep_journal_writable == 0 or twostep_order_writable == 0
         for: 15s
         labels: {severity: critical}
         annotations:
@@ -36,6 +36,19 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} started without its journal."
           runbook: docs/runbook.md#disk-lost
+      - alert: TwostepFewCopies
+        # One more fault could make decrees unreadable, or a repair does not end.
+        expr: >-
+          twostep_order_copies <= twostep_tolerated_faults + 1 and twostep_order_lacking_decrees > 0
+          or twostep_order_lost_decrees > 0
+          or min_over_time(twostep_order_lacking_decrees[15m]) > 0
+          or increase(twostep_scrub_damage_found_total[15m]) > 0
+          or twostep_damaged_files > 0
+        for: 15s
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} lacks a part of the order, or has found damage."
+          runbook: docs/runbook.md#too-few-copies
       - alert: TwostepOldCopy
         expr: >-
           twostep_old_journal == 1

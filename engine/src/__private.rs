@@ -6,7 +6,7 @@ use std::time::Duration;
 use twostep_net::Transport;
 pub use twostep_protocol::__private::Rule;
 
-use crate::client::Cluster;
+use crate::client::{Client, Cluster};
 use crate::configuration::Configuration;
 use crate::discovery::profile::Profile;
 pub use crate::disk::file_system::{metadata, open as open_file, remove_file, rename};
@@ -14,9 +14,16 @@ pub use crate::disk::mounted::{Access, FileSystem, Metadata, Mounted, mount};
 pub use crate::equal_answers::EqualAnswers;
 pub use crate::execution::kind::MachineKind;
 pub use crate::mirror::saving::Saving;
-use crate::node::backup::Backup;
+use crate::node::backup::{Backup, BackupError};
+pub use crate::node::lifecycle::heritage::Heritage;
+pub use crate::node::observe::storage::StorageStatus;
+pub use crate::node::order::backed_up::BackedUpOrder;
+pub use crate::order::holdings::{Holdings, common_floor, copies, even_ranges};
+use crate::order::inquiry::{Holders, Inquiry};
+use crate::order::messages::Content;
+use crate::types::NodeId;
 use crate::node::testnet::{self, TestnetError, TestnetPlan};
-use crate::node::{ClusterFile, NodeOptions};
+use crate::node::NodeOptions;
 pub use crate::platform::{Entered, Next, Platform, Task, enter, wall_clock};
 #[cfg(feature = "store")]
 pub use crate::store::recipes::watch::Watched;
@@ -49,21 +56,44 @@ pub fn inherit(options: &mut NodeOptions, backup: Backup, chosen: &[&str]) -> Re
     backup.bequeath(options, chosen)
 }
 
-/// [`testnet::create`] for a cluster that begins with this protocol version.
+/// [`testnet::create`] for a cluster with this heritage.
 ///
 /// # Errors
 /// The same.
 pub fn create_at(
     folder: &Path,
     plan: &TestnetPlan,
-    version: u32,
+    heritage: &Heritage,
 ) -> Result<Configuration, TestnetError> {
-    testnet::create_at(folder, plan, version)
+    testnet::create_at(folder, plan, heritage)
 }
 
-/// The file of a new cluster, with this protocol version.
-pub fn at_version(file: ClusterFile, version: u32) -> ClusterFile {
-    file.at_version(version)
+/// [`Backup::verify`], which also tells what the backup has of the order.
+///
+/// # Errors
+/// The same.
+pub fn verify_backup(backup: Backup) -> Result<(u64, Option<BackedUpOrder>), BackupError> {
+    backup.verify_all()
+}
+
+/// Lets a copy of `backup` share the files of the order with the backup in `previous`.
+///
+/// # Errors
+/// If that is no backup of the same cluster.
+pub fn backup_after(backup: Backup, previous: &Path) -> Result<Backup, BackupError> {
+    backup.after(previous)
+}
+
+pub fn without_order(backup: Backup) -> Backup {
+    backup.without_order()
+}
+
+/// What a learner says of its order. None if it is silent, or runs a release before 0.3.0.
+pub async fn ask_holdings(client: &Client, learner: NodeId) -> Option<Holdings> {
+    let Content::Bytes(bytes) = client.inquire(learner, Inquiry::Holdings).await?.content else {
+        return None;
+    };
+    postcard::from_bytes(&bytes).ok().filter(Holdings::is_bounded)
 }
 
 /// Lets a mirror without a state take the state machine of its cluster, if `others` makes that.
@@ -97,7 +127,7 @@ pub mod host {
     pub use crate::node::host::replica_host::Host;
     pub use crate::node::host::start::{Machines, Start, Surroundings};
     pub use crate::node::lifecycle::restoration::Restoration;
-    pub use crate::node::order::FollowerLink;
+    pub use crate::node::order::{FollowerLink, OrderView, PeerMessage};
     use crate::node::setup::epochs::Epochs;
     use crate::node::{ClusterFile, NodeConfig, NodeError, NodeOptions};
     use crate::types::NodeId;

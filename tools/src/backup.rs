@@ -6,8 +6,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use clap::Args;
-use twostep_engine::__private::{Rule, create_at, inherit};
+use twostep_engine::__private::{BackedUpOrder, Heritage, Rule, backup_after, create_at, inherit, verify_backup, without_order};
 use twostep_engine::client::{Client, Session};
+use twostep_engine::configuration::PROTOCOL_VERSION;
 use twostep_engine::message::admin::{AdminReply, AdminRequest};
 use twostep_engine::node::NodeConfig;
 use twostep_engine::node::backup::{BACKUP_FOLDER, Backup, BackupError};
@@ -23,13 +24,16 @@ use crate::testnet::TestnetArgs;
 pub struct BackupArgs {
     /// The folder of the backup. Without --dir, this command checks an existing one
     backup: PathBuf,
-    /// The folder of a learner, running or not. The backup has its newest snapshot
+    /// The folder of a learner, running or not. The backup has its newest snapshot, and the order up to there
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
     /// Wait for the snapshot after this decree, which `twostep cluster snapshot` printed
     #[arg(long, value_name = "N", requires = "dir")]
     decree: Option<u64>,
-    /// How long to wait for it. Raise it for a very large state
+    /// An earlier backup on the same file system. The new one shares its files of the order, and copies only what is newer
+    #[arg(long, value_name = "DIR", requires = "dir")]
+    previous: Option<PathBuf>,
+    /// How long to wait for the snapshot. Raise it for a very large state
     #[arg(long, value_name = "TIME", value_parser = duration, default_value = "10m")]
     wait: Duration,
 }
@@ -38,6 +42,9 @@ pub struct BackupArgs {
 pub struct RestoreArgs {
     /// The folder that `twostep backup` wrote
     backup: PathBuf,
+    /// Begin with the newest protocol version. Only then can a cluster continue the order of a backup of version 2
+    #[arg(long)]
+    upgrade: bool,
     #[command(flatten)]
     cluster: TestnetArgs,
 }
@@ -56,6 +63,10 @@ pub fn backup(args: &BackupArgs) -> Result<ExitCode> {
                 "This backup lacks what was ordered after the last snapshot. `twostep cluster snapshot` makes a new one."
             );
             Backup::of_node(load(dir)?)?
+        };
+        let backup = match &args.previous {
+            Some(previous) => backup_after(backup, previous)?,
+            None => backup,
         };
         telling(backup, "copying".to_owned()).write(&args.backup)?;
     }
@@ -115,7 +126,7 @@ pub async fn order_snapshot(client: &Client, session: &Session) -> Result<ExitCo
 
 /// Reads all of a backup and says what it is. Returns it, opened again.
 pub fn verify(folder: &Path) -> Result<Backup> {
-    let bytes = telling(Backup::open(folder)?, "checking".to_owned()).verify()?;
+    let (bytes, order) = verify_backup(telling(Backup::open(folder)?, "checking".to_owned()))?;
     let backup = Backup::open(folder)?;
     let configuration = &backup.cluster().configuration;
     print_line!(
@@ -125,6 +136,7 @@ pub fn verify(folder: &Path) -> Result<Backup> {
         configuration.epoch(),
         configuration.shared_scope().cluster()
     );
+    tell_order(order);
     if let release @ 1.. = configuration.release() {
         print_notice!(
             "A restored cluster begins at release 0. Run `twostep cluster set release={release}` before its clients come."
@@ -133,33 +145,51 @@ pub fn verify(folder: &Path) -> Result<Backup> {
     Ok(backup)
 }
 
-/// Lets a new cluster begin with a backup. Returns its protocol version: that of the old cluster, so
-/// that the same programs can use it.
-pub fn begin_with(plan: &mut TestnetPlan, backup: &Backup, tentative: TentativeFlag) -> u32 {
+fn tell_order(order: Option<BackedUpOrder>) {
+    let Some(order) = order.filter(|order| !order.decrees.is_empty()) else {
+        return print_notice!("It does not have the order.");
+    };
+    let (first, last) = (order.decrees.start, order.decrees.end - 1);
+    print_notice!("It has the order from decree {first} to {last}: {} bytes.", order.bytes);
+    for gap in &order.gaps {
+        let (first, last) = (gap.start, gap.end - 1);
+        print_notice!("IT LACKS DECREES {first} TO {last}, as its node did. Back up another node, or wait for the repair.");
+    }
+    if order.linked_from > first {
+        let last = order.linked_from - 1;
+        print_notice!("Up to decree {last}, only checksums cover which operations were executed.");
+    }
+}
+
+/// Lets a new cluster begin with a backup. Unless it `upgrades`, it has the protocol version of the old
+/// cluster, so that the same programs can use it.
+pub fn begin_with(plan: &mut TestnetPlan, backup: &Backup, (tentative, upgrades): (TentativeFlag, bool)) -> Heritage {
     plan.begin_with(backup);
-    let version = backup.cluster().configuration.version();
+    let version = if upgrades { PROTOCOL_VERSION } else { backup.cluster().configuration.version() };
     if !Rule::TentativeByDefault.holds_in(version) && !tentative.is_given() {
         plan.tentative &= backup.cluster().tentative;
     }
-    version
+    let heritage = Heritage::of(backup, version);
+    if !heritage.continues_order() && Heritage::of(backup, PROTOCOL_VERSION).continues_order() {
+        print_notice!("A cluster of protocol version {version} begins a new order. `twostep restore --upgrade` continues that of the backup.");
+    }
+    heritage
 }
 
 pub fn restore(args: &RestoreArgs) -> Result<ExitCode> {
     let mut plan = args.cluster.plan()?;
     let backup = verify(&args.backup)?;
-    let version = begin_with(&mut plan, &backup, args.cluster.tentative);
+    let heritage = begin_with(&mut plan, &backup, (args.cluster.tentative, args.upgrade));
     let chosen = Vec::from_iter(args.cluster.tunables.overrides()?.iter().map(|one| one.key));
     inherit(&mut plan.options, backup, &chosen)
         .map_err(|why| anyhow!("{}: {why}", args.backup.display()))?;
-    let made = create_at(&args.cluster.dir, &plan, version);
+    let made = create_at(&args.cluster.dir, &plan, &heritage);
     let configuration = made.context("no cluster was made")?;
     for node in configuration.learners().iter() {
         let copy = node_folder(&args.cluster.dir, node).join(BACKUP_FOLDER);
-        telling(
-            Backup::open(&args.backup)?,
-            format!("copying to node {node}"),
-        )
-        .write(&copy)?;
+        let backup = Backup::open(&args.backup)?;
+        let backup = if heritage.continues_order() { backup } else { without_order(backup) };
+        telling(backup, format!("copying to node {node}")).write(&copy)?;
     }
     print_notice!("This is a new cluster with new keys. Give its client folders to your programs.");
     args.cluster.print_next_steps(&plan, &configuration);

@@ -20,7 +20,7 @@ pub struct CheckArgs {
     /// several histories if clients on one machine called the same cluster at the same time
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
-    /// For a proof: the id of the cluster, from somebody whom you trust. `twostep cluster show` prints it
+    /// For a proof: the id of the cluster, or better its anchor, from somebody whom you trust. `twostep cluster show` prints both
     #[arg(long, value_name = "ID")]
     id: Option<ClusterId>,
     /// For a proof: print its operations, too, once it is verified
@@ -91,13 +91,19 @@ fn verify(args: &CheckArgs, path: &Path, id: ClusterId) -> Result<()> {
         let seconds = began.elapsed().as_secs_f64();
         print_line!(
             "{}",
-            json!({"first": first, "last": last, "epochs": epochs, "operations": operations, "seconds": seconds})
+            json!({"first": first, "last": last, "epochs": epochs, "operations": operations, "not_executed": proven.not_executed, "unmarked_decrees": proven.unmarked, "seconds": seconds})
         );
     } else {
         print_line!(
             "verified: decrees {first} to {last}; epochs: {epochs}; operations: {}",
             grouped(operations)
         );
+        if proven.not_executed > 0 {
+            print_notice!("The learners did not execute {} of these operations. --list marks them.", grouped(proven.not_executed));
+        }
+        if proven.unmarked > 0 {
+            print_notice!("For {} decrees the proof does not say what was executed. That needs protocol version 3.", grouped(proven.unmarked));
+        }
     }
     Ok(())
 }
@@ -112,11 +118,13 @@ fn line(one: &ProvenRequest<'_>, is_json: bool) -> String {
     );
     if is_json {
         let operation = hex::encode(one.operation);
-        return json!({"decree": decree, "index": index, "client": client, "session": session, "seq": seq, "part": one.is_part, "operation": operation}).to_string();
+        return json!({"decree": decree, "index": index, "client": client, "session": session, "seq": seq, "part": one.is_part, "executed": one.is_executed, "operation": operation}).to_string();
     }
     let part = if one.is_part { "part  " } else { "" };
+    // The mark stands before the client, so that no operation can imitate it.
+    let mark = if one.is_executed == Some(false) { "NOT EXECUTED  " } else { "" };
     format!(
-        "{decree}.{index}  {client}  {session} #{seq}  {part}{}",
+        "{decree}.{index}  {mark}{client}  {session} #{seq}  {part}{}",
         one.operation.escape_ascii()
     )
 }

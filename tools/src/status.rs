@@ -14,6 +14,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use clap::Args;
 use serde_json::{Value, json};
+use twostep_engine::__private::StorageStatus;
 use twostep_engine::node::check_format;
 use twostep_engine::node::config::CONFIG_FILE;
 use twostep_engine::node::folder::LOCK_FILE;
@@ -64,7 +65,7 @@ impl NodesFlags {
     }
 }
 
-/// Ends with status 0 if the cluster orders, no learner diverged or waits for its application,
+/// Ends with status 0 if the cluster orders, no node diverged, waits for its application or repairs its files,
 /// and all nodes that were asked answered.
 pub fn run(args: &StatusArgs) -> Result<ExitCode> {
     let sources = args.nodes.sources()?;
@@ -119,8 +120,11 @@ pub fn run(args: &StatusArgs) -> Result<ExitCode> {
     }
     let diverged = differing.is_some() || known.iter().any(|node| node.diverged.is_some());
     let is_stalled = known.iter().any(|node| node.stall().is_some());
+    let mut storages = known.iter().filter_map(|node| StorageStatus::of(node));
+    // One node speaks for those that were not asked.
+    let is_repairing = storages.any(|it| it.is_repairing() || known.len() == 1 && it.repairing_peers > 0);
     Ok(exit_code(
-        known.len() == asked && overview.orders && !diverged && !is_stalled,
+        known.len() == asked && overview.orders && !diverged && !is_stalled && !is_repairing,
     ))
 }
 

@@ -32,5 +32,7 @@ pub mod types;
 /// For the other crates of twostep only. It may change in any release.
 #[doc(hidden)]
 pub mod __private {
+    pub use crate::configuration::ancestry::{Ancestor, Ancestry};
     pub use crate::configuration::version::Rule;
+    pub use crate::protocol::restart::rejoin::fill_window;
 }

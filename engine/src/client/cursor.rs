@@ -4,8 +4,11 @@ use std::fmt;
 use std::str::FromStr;
 
 use thiserror::Error;
+use twostep_protocol::__private::{Ancestor, Ancestry};
 
 use super::facade::Client;
+use super::follow_error::FollowError;
+use crate::configuration::Configuration;
 use crate::types::Decree;
 
 /// The place of an operation in the order of one cluster. Its text is `CLUSTER-DECREE.INDEX`, with the
@@ -25,15 +28,37 @@ pub struct Cursor {
 pub struct BadCursor;
 
 impl Client {
-    /// The cursor of an operation of this client's cluster.
+    /// The cursor of an operation of this client's cluster. An operation from before a restore keeps
+    /// the cursor that it had.
     pub fn cursor(&self, decree: Decree, index: u32) -> Cursor {
-        let [a, b, c, d, ..] = self.epoch_and_leader().0.shared_scope().cluster().0;
+        let (now, _) = self.epoch_and_leader();
+        let ancestor = ancestors(&now).iter().find(|one| decree <= one.last);
         Cursor {
-            cluster: u32::from_be_bytes([a, b, c, d]),
+            cluster: ancestor.map_or_else(|| Ancestry::short_id(&now), |one| one.cluster),
             decree,
             index,
         }
     }
+
+    /// Fails unless the cursor names an operation of this cluster's order.
+    pub(super) fn check_cursor(&self, cursor: Cursor) -> Result<(), FollowError> {
+        if cursor == self.cursor(cursor.decree, cursor.index) {
+            return Ok(());
+        }
+        let (now, _) = self.epoch_and_leader();
+        let is_lost = |one: &&Ancestor| one.cluster == cursor.cluster && one.last < cursor.decree;
+        Err(match ancestors(&now).iter().find(is_lost) {
+            Some(restored) => FollowError::Beyond {
+                wanted: cursor.decree,
+                newest: restored.last,
+            },
+            None => FollowError::OtherCluster,
+        })
+    }
+}
+
+fn ancestors(cluster: &Configuration) -> &[Ancestor] {
+    Ancestry::of(cluster).map_or(&[], |ancestry| &ancestry.ancestors)
 }
 
 impl fmt::Display for Cursor {

@@ -9,7 +9,7 @@ use crate::types::Decree;
 /// Why a follower cannot go on.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum FollowError {
-    /// Fewer than f+1 learners keep the decree.
+    /// Retention has removed the decree, or all learners say that no copy is left.
     #[error(
         "the learners do not keep decree {0} any more; follow from a newer one, or raise their order_bytes (without journals: stream_bytes)"
     )]
@@ -24,7 +24,7 @@ pub enum FollowError {
     Read(#[from] ReadError),
     /// The order has not come so far.
     #[error(
-        "decree {wanted} is beyond the end of the order, decree {newest}; it may be of another cluster, or of this one before it was restored"
+        "decree {wanted} is beyond the end of the order, decree {newest}; it is of another cluster, or beyond the backup from which this one was restored"
     )]
     Beyond {
         /// Where the follower was to begin.
@@ -34,7 +34,7 @@ pub enum FollowError {
     },
     /// The cursor names another cluster.
     #[error(
-        "the cursor is of another cluster; a cluster that was restored from a backup has a new order, so begin again"
+        "the cursor is of another cluster; one that was restored from a backup without the order has a new order, so begin again"
     )]
     OtherCluster,
     /// Admins have withheld the order from this client.

@@ -21,7 +21,7 @@ const PAUSES_MAX: u32 = 5;
 /// Where a follower begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StreamStart {
-    /// With the oldest decree that f+1 learners keep.
+    /// With the oldest decree that retention has not removed.
     Oldest,
     /// After all calls that have ended so far.
     Newest,
@@ -69,6 +69,15 @@ impl Client {
     /// # Errors
     /// [`FollowError`].
     pub async fn follow(&self, start: StreamStart) -> Result<Follower<'_>, FollowError> {
+        self.follow_wanting(start, Some(1)).await
+    }
+
+    /// The follower fails if an operation has expired in a decree from `wanted` on.
+    pub(crate) async fn follow_wanting(
+        &self,
+        start: StreamStart,
+        wanted: Option<u64>,
+    ) -> Result<Follower<'_>, FollowError> {
         let newest = self.newest_decree().await?;
         let decree = match start {
             StreamStart::Oldest => None,
@@ -89,6 +98,7 @@ impl Client {
             is_current: false,
             wait: LongWait::default(),
         };
+        follower.reader.wanted = wanted;
         if !has_pages {
             follower.first = follower.read_once().await?;
         }
@@ -100,14 +110,14 @@ impl Client {
     /// # Errors
     /// [`FollowError`].
     pub async fn follow_after(&self, cursor: Cursor) -> Result<Follower<'_>, FollowError> {
-        if cursor != self.cursor(cursor.decree, cursor.index) {
-            return Err(FollowError::OtherCluster);
-        }
+        self.check_cursor(cursor)?;
         let (wanted, newest) = (cursor.decree, self.newest_decree().await?);
         if wanted > newest {
             return Err(FollowError::Beyond { wanted, newest });
         }
-        let mut follower = self.follow(StreamStart::At(wanted)).await?;
+        // The decree of the cursor may have expired.
+        let start = StreamStart::At(wanted);
+        let mut follower = self.follow_wanting(start, Some(wanted.0 + 1)).await?;
         follower.after = Some((wanted, cursor.index));
         Ok(follower)
     }

@@ -7,6 +7,7 @@ use super::facade::Client;
 use super::timer;
 use crate::configuration::Configuration;
 use crate::order::Learners;
+use crate::order::inquiry::{Holders, Inquiry};
 use crate::order::messages::{Answer, Question, Topic};
 use crate::order::reader::Reader;
 use crate::types::NodeId;
@@ -31,6 +32,13 @@ impl Learners for Client {
 
     async fn pause(&self) {
         timer::sleep(POLL_EVERY).await;
+    }
+}
+
+impl Holders for Client {
+    async fn inquire(&self, node: NodeId, inquiry: Inquiry) -> Option<Answer> {
+        let answer = self.ask_about_order(node, inquiry.to_bytes(0));
+        self.order_timeout.wait_for(answer, false).await
     }
 }
 

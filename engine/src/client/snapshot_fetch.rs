@@ -3,20 +3,15 @@
 use std::io;
 use std::path::Path;
 
-use twostep_protocol::snapshot::{DIGEST_BYTES, HEADER_BYTES, certification};
+use twostep_protocol::snapshot::{DIGEST_BYTES, HEADER_BYTES};
 
 use super::facade::Client;
 use super::saved_state::{Head, SavedState, StateWriter};
-use crate::configuration::Configuration;
 use crate::execution::snapshot::{Manifest, chunk_bytes, chunks_max};
-use crate::message::Snapshot;
-use crate::message::wire::{self, Bounds};
-use crate::order::messages::{Content, PIECE_BYTES_MAX, Question, Topic};
+use crate::order::messages::{Question, Topic};
+use crate::order::snapshot_pieces::{SnapshotFetch, certified};
 use crate::order::{Learners, ask_most};
 use crate::types::{Decree, NodeId};
-
-/// How often it asks each learner for a piece.
-const ROUNDS_MAX: usize = 3;
 
 impl Client {
     /// Writes the newest certified snapshot into a file, and checks each byte of it. None if the
@@ -47,7 +42,7 @@ pub(crate) async fn fetch_snapshot_after(
     let mut nodes: Vec<NodeId> = epoch.learners().iter().collect();
     nodes.sort_by_key(|node| *node == leader);
     let (scope, limits) = (epoch.scope(), epoch.limits());
-    let mut fetch = Fetch {
+    let mut fetch = SnapshotFetch {
         learners,
         decree: snapshot.decree.0,
         nodes,
@@ -66,68 +61,4 @@ pub(crate) async fn fetch_snapshot_after(
     }
     writer.finish()?;
     SavedState::open(file).map(Some)
-}
-
-fn certified(epoch: &Configuration, bytes: &[u8]) -> Option<Snapshot> {
-    let certificate = wire::read_snapshot_certificate(bytes, &Bounds::of(epoch)).ok()?;
-    let claims: Vec<_> = certificate.claims().collect();
-    certification::verifier(epoch).prove(&claims).ok()?;
-    Some(certificate.snapshot)
-}
-
-struct Fetch<'a, L> {
-    learners: &'a L,
-    decree: u64,
-    /// It asks the first one, until that fails.
-    nodes: Vec<NodeId>,
-}
-
-impl<L: Learners> Fetch<'_, L> {
-    async fn checked<T>(
-        &mut self,
-        topic: Topic,
-        range: (usize, usize),
-        check: impl Fn(Vec<u8>) -> Option<T>,
-    ) -> io::Result<T> {
-        for attempt in 0..ROUNDS_MAX * self.nodes.len() {
-            let bytes_max = PIECE_BYTES_MAX >> (3 * (attempt / self.nodes.len()));
-            if let Some(good) = self.bytes(topic, range, bytes_max).await.and_then(&check) {
-                return Ok(good);
-            }
-            self.nodes.rotate_left(1);
-            self.learners.pause().await;
-        }
-        let what = format!("no learner sends the snapshot after decree {}", self.decree);
-        Err(io::Error::new(io::ErrorKind::Interrupted, what))
-    }
-
-    /// `length` bytes from `offset` on, or those up to the end.
-    async fn bytes(
-        &self,
-        topic: Topic,
-        (offset, length): (usize, usize),
-        piece_max: usize,
-    ) -> Option<Vec<u8>> {
-        let mut bytes = Vec::new();
-        while bytes.len() < length {
-            let (offset, bytes_max) = (
-                (offset + bytes.len()) as u64,
-                piece_max.min(length - bytes.len()),
-            );
-            let question = Question {
-                offset,
-                bytes_max,
-                ..Question::about(topic, self.decree)
-            };
-            let Content::Bytes(piece) = self.learners.ask(self.nodes[0], question).await?.content
-            else {
-                return None;
-            };
-            bytes.extend_from_slice(&piece);
-            if piece.len() < bytes_max {
-                break;
-            }
-        }
-        Some(bytes)
-    }
 }

@@ -19,6 +19,11 @@ pub(crate) fn is_damage(error: &io::Error) -> bool {
     matches!(error.kind(), InvalidData | UnexpectedEof | NotFound)
 }
 
+/// The same, or the disk cannot read a sector.
+pub(crate) fn is_rot(error: &io::Error) -> bool {
+    is_damage(error) || error.raw_os_error() == Some(rustix::io::Errno::IO.raw_os_error())
+}
+
 /// Puts the path in front of an error.
 pub(crate) fn naming(path: &Path) -> impl FnOnce(io::Error) -> io::Error {
     move |error| io::Error::new(error.kind(), format!("{}: {error}", path.display()))

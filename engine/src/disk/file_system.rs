@@ -115,6 +115,13 @@ pub fn remove_file(path: &Path) -> io::Result<()> {
     with(|files| files.remove_file(path))
 }
 
+pub(crate) fn remove_if_present(path: &Path) -> io::Result<()> {
+    match remove_file(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed,
+    }
+}
+
 pub(crate) fn remove_folder_all(path: &Path) -> io::Result<()> {
     with(|files| files.remove_folder_all(path))
 }

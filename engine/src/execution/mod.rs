@@ -4,6 +4,7 @@ mod append_keys;
 pub(crate) mod epoch_plan;
 pub mod executor;
 pub(crate) mod kind;
+pub(crate) mod link;
 pub mod notes;
 pub mod null;
 mod open_transactions;

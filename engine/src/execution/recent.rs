@@ -4,11 +4,13 @@
 
 use std::collections::VecDeque;
 use std::io;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::time::Duration;
 
 use twostep_net::WakeUp;
 
+use super::link::{Link, Summary};
 use super::notes::{Assembled, ExecutedDecree, Note};
 use super::state_machine::SnapshotReader;
 use crate::clients::ClientDirectory;
@@ -16,13 +18,13 @@ use crate::configuration::Configuration;
 use crate::disk::lock;
 use crate::message::batch::Batch;
 use crate::platform::wait_until;
-use crate::types::{Decree, Timestamp};
+use crate::types::{Decree, Digest, Timestamp};
 
 /// What a decree costs beside its body, with the unused part of a small buffer. Bytes.
 const DECREE_BYTES: usize = 1024;
 /// If the disk hangs and more notes wait, the oldest ones are lost. Bytes.
 const UNSAVED_BYTES_MAX: usize = 512 << 20;
-/// How long a snapshot waits for the notes before it.
+/// How long a thread blocks for the notes before a state.
 const SAVED_WITHIN: Duration = Duration::from_secs(2);
 
 /// The executor's end.
@@ -31,6 +33,8 @@ pub struct RecentDecrees {
     shared: SharedDecrees,
     /// Of the decree that is being executed.
     next: Note,
+    /// The bytes of one note.
+    scratch: Vec<u8>,
 }
 
 /// The end of the other threads.
@@ -41,6 +45,8 @@ pub struct SharedDecrees(Arc<Watched>);
 struct Watched {
     recent: Mutex<Recent>,
     changed: Condvar,
+    /// [`Recent::saved`], for a loop that takes no lock.
+    saved: AtomicU64,
     /// Of the task that saves notes.
     saver: Mutex<Option<WakeUp>>,
 }
@@ -48,19 +54,21 @@ struct Watched {
 #[derive(Debug, Default)]
 pub struct Recent {
     /// Without a gap.
-    decrees: VecDeque<ExecutedDecree>,
+    decrees: VecDeque<(ExecutedDecree, Option<Link>)>,
     bytes: usize,
     bytes_max: usize,
     pub executed: u64,
+    /// Those of that decree.
+    pub(crate) results: Option<Digest>,
     /// The decree of the state with which execution began.
-    resumed: u64,
+    pub(crate) resumed: u64,
     /// Until it has executed this decree, the node has no state.
     pub(crate) needed: u64,
     pub clients: Arc<ClientDirectory>,
     /// None unless a thread saves notes.
-    unsaved: Option<VecDeque<Note>>,
+    unsaved: Option<VecDeque<(Note, Option<Link>)>>,
     unsaved_bytes: usize,
-    /// That thread has synced, or given up, the notes up to this decree.
+    /// That thread needs nothing more of the decrees up to this one.
     saved: u64,
     /// A snapshot waits for the notes up to this decree.
     awaited: u64,
@@ -88,6 +96,7 @@ impl RecentDecrees {
     pub fn resume(&mut self, decree: Decree, clients: &Arc<ClientDirectory>) {
         let mut recent = self.shared.lock();
         recent.decrees.clear();
+        recent.results = None;
         (recent.bytes, recent.executed, recent.resumed) = (0, decree.0, decree.0);
         recent.clients = Arc::clone(clients);
     }
@@ -109,6 +118,19 @@ impl RecentDecrees {
         (batch, length): (&Batch, usize),
         clients: &Arc<ClientDirectory>,
     ) {
+        let outcome = Digest::ZERO;
+        self.finish((decree, time), (batch, length), clients, (None, outcome));
+    }
+
+    /// The same with the digest of the replies. Returns the results of the decree, which cover its note
+    /// if the results `before` it are given.
+    pub(crate) fn finish(
+        &mut self,
+        (decree, time): (Decree, Timestamp),
+        (batch, length): (&Batch, usize),
+        clients: &Arc<ClientDirectory>,
+        (before, outcome): (Option<Digest>, Digest),
+    ) -> Digest {
         let note = Note {
             decree: decree.0,
             time: time.0,
@@ -118,16 +140,24 @@ impl RecentDecrees {
             assembled: std::mem::take(&mut self.next.assembled),
             ..self.next
         };
-        let mut recent = self.shared.lock();
-        recent.executed = decree.0;
+        let link = before.map(|before| Link { before, outcome });
+        let linked = link.and_then(|link| {
+            self.scratch.clear();
+            self.scratch.shrink_to(DECREE_BYTES);
+            note.write(&mut self.scratch);
+            Summary::of(&note, &self.scratch, Some(link)).results()
+        });
+        let (results, mut recent) = (linked.unwrap_or(outcome), self.shared.lock());
+        (recent.executed, recent.results) = (decree.0, Some(results));
         if !Arc::ptr_eq(&recent.clients, clients) {
             recent.clients = Arc::clone(clients);
         }
-        recent.queue(&note);
+        recent.queue(&note, link);
         if recent.bytes_max > 0 {
             let batch = batch.clone();
-            recent.keep(ExecutedDecree { note, batch });
+            recent.keep(ExecutedDecree { note, batch }, link);
         }
+        results
     }
 
     /// Lets the reader of a state wait for the notes up to its decree. A start from that state could
@@ -152,34 +182,40 @@ impl Recent {
     }
 
     pub fn oldest(&self) -> Option<u64> {
-        Some(self.decrees.front()?.note.decree)
+        Some(self.decrees.front()?.0.note.decree)
     }
 
     /// The decrees from this one on. None if the memory begins after it.
     pub fn since(&self, decree: u64) -> Option<impl Iterator<Item = &ExecutedDecree>> {
         let first = usize::try_from(decree.checked_sub(self.oldest()?)?).ok()?;
-        Some(self.decrees.range(first.min(self.decrees.len())..))
+        let later = self.decrees.range(first.min(self.decrees.len())..);
+        Some(later.map(|(one, _)| one))
     }
 
-    fn keep(&mut self, new: ExecutedDecree) {
+    pub(crate) fn get(&self, decree: u64) -> Option<&(ExecutedDecree, Option<Link>)> {
+        self.decrees
+            .get(usize::try_from(decree.checked_sub(self.oldest()?)?).ok()?)
+    }
+
+    fn keep(&mut self, new: ExecutedDecree, link: Option<Link>) {
         let bytes = |one: &ExecutedDecree| one.batch.body().len() + bytes_beside_body(&one.note);
         self.bytes += bytes(&new);
-        self.decrees.push_back(new);
+        self.decrees.push_back((new, link));
         while self.bytes > self.bytes_max
-            && let Some(oldest) = self.decrees.pop_front()
+            && let Some((oldest, _)) = self.decrees.pop_front()
         {
             self.bytes -= bytes(&oldest);
         }
     }
 
-    fn queue(&mut self, note: &Note) {
+    fn queue(&mut self, note: &Note, link: Option<Link>) {
         let Some(unsaved) = &mut self.unsaved else {
             return;
         };
         self.unsaved_bytes += bytes_beside_body(note);
-        unsaved.push_back(note.clone());
+        unsaved.push_back((note.clone(), link));
         while self.unsaved_bytes > UNSAVED_BYTES_MAX
-            && let Some(oldest) = unsaved.pop_front()
+            && let Some((oldest, _)) = unsaved.pop_front()
         {
             self.unsaved_bytes -= bytes_beside_body(&oldest);
         }
@@ -192,9 +228,25 @@ impl Recent {
 
     /// The oldest note that waits, if it `is_due`.
     pub fn take_unsaved(&mut self, is_due: impl FnOnce(&Note) -> bool) -> Option<Note> {
-        let note = self.unsaved.as_mut()?.pop_front_if(|note| is_due(note))?;
+        self.take_linked(is_due).map(|(note, _)| note)
+    }
+
+    pub(crate) fn take_linked(
+        &mut self,
+        is_due: impl FnOnce(&Note) -> bool,
+    ) -> Option<(Note, Option<Link>)> {
+        let (note, link) = self.unsaved.as_mut()?.pop_front_if(|one| is_due(&one.0))?;
         self.unsaved_bytes -= bytes_beside_body(&note);
-        Some(note)
+        Some((note, link))
+    }
+
+    pub(crate) fn has_unsaved(&self) -> bool {
+        self.unsaved.as_ref().is_some_and(|notes| !notes.is_empty())
+    }
+
+    /// Whether the notes up to this decree are durable, or nobody saves any.
+    pub(crate) fn has_saved(&self, decree: u64) -> bool {
+        self.unsaved.is_none() || self.saved >= decree
     }
 
     /// Whether the note of this decree is, or will be, queued for the disk.
@@ -229,10 +281,29 @@ impl SharedDecrees {
         lock(&self.0.saver).iter().for_each(WakeUp::wake);
     }
 
-    /// The notes up to this decree are synced, or given up.
+    /// Hurries the notes up to this decree, and blocks for a while. Returns whether they are durable.
+    pub(crate) fn await_saved(&self, decree: u64) -> bool {
+        let waits = |recent: &mut Recent| !recent.has_saved(decree);
+        if waits(&mut self.lock()) {
+            self.lock().awaited = decree;
+            self.wake();
+            let changed = &self.0.changed;
+            let block = || drop(changed.wait_timeout_while(self.lock(), SAVED_WITHIN, waits));
+            wait_until(|| !waits(&mut self.lock()), block);
+            self.lock().awaited = 0;
+        }
+        !waits(&mut self.lock())
+    }
+
+    /// The notes up to this decree are synced.
     pub fn on_saved(&self, decree: u64) {
         self.lock().saved = decree;
+        self.0.saved.store(decree, Ordering::Release);
         self.0.changed.notify_all();
+    }
+
+    pub(crate) fn saved(&self) -> u64 {
+        self.0.saved.load(Ordering::Acquire)
     }
 }
 
@@ -244,13 +315,7 @@ struct AfterNotes {
 impl SnapshotReader for AfterNotes {
     fn next(&mut self, chunk: &mut Vec<u8>) -> io::Result<bool> {
         if let Some((shared, decree)) = self.awaited.take() {
-            shared.lock().awaited = decree;
-            shared.wake();
-            let waits = |recent: &mut Recent| recent.saved < decree;
-            let changed = &shared.0.changed;
-            let block = || drop(changed.wait_timeout_while(shared.lock(), SAVED_WITHIN, waits));
-            wait_until(|| !waits(&mut shared.lock()), block);
-            shared.lock().awaited = 0;
+            shared.await_saved(decree);
         }
         self.state.next(chunk)
     }

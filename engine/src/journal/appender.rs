@@ -80,6 +80,7 @@ pub struct NoRoom;
 impl Appender {
     pub fn new(folder: Arc<dyn Folder>, shape: JournalLayout, found: ScannedJournal) -> Appender {
         let end = found.kept.last().map_or(0, |active| active.end);
+        found.index.on_segments(found.kept.iter(), found.seq);
         Appender {
             folder,
             shape,
@@ -278,6 +279,9 @@ impl Appender {
         self.kept.back_mut().expect("one is active").end = end;
         self.durable = self.seq;
         self.index.on_durable();
+        if !self.index.on_records(self.active.header.number, self.seq) {
+            self.index.on_segments(self.kept.iter(), self.seq);
+        }
         self.pages.clear();
     }
 
@@ -353,7 +357,13 @@ impl Appender {
                 kept.map(|UsedSegment { number, length, .. }| RetiredSegment { number, length }),
             );
         }
+        self.index.on_segments(self.kept.iter(), self.durable);
         retired
+    }
+
+    /// Whether the scrub has found damage in the active segment.
+    pub(super) fn is_unwanted(&self) -> bool {
+        self.index.is_unwanted(self.active.header.number)
     }
 
     pub fn durable(&self) -> u64 {

@@ -27,9 +27,9 @@ use std::sync::{Arc, Mutex};
 use tracing::warn;
 use twostep_net::pool::{Body, Pool};
 
-use super::format::Entry;
+use super::format::{Entry, write_entry};
 use super::record;
-use super::segment::file_name;
+use super::segment::{UsedSegment, file_name};
 use crate::disk::folder::{File, Folder};
 use crate::disk::lock;
 use crate::machine::{ArchiveAnswer, ArchiveTask};
@@ -51,7 +51,14 @@ pub struct EntryLocation {
 
 /// The positions of the bodies of learned decrees. The writer and the [`Archive`] share it.
 #[derive(Debug, Default)]
-pub struct Index(Mutex<VecDeque<Learned>>, AtomicU64);
+pub struct Index {
+    learned: Mutex<VecDeque<Learned>>,
+    durable: AtomicU64,
+    /// The segments with durable entries, and the last durable record.
+    segments: Mutex<(Vec<UsedSegment>, u64)>,
+    /// The writer should leave the segment with this number.
+    unwanted: AtomicU64,
+}
 
 #[derive(Clone, Copy, Debug)]
 struct Learned {
@@ -64,7 +71,7 @@ impl Index {
     /// Adds a learned decree. If the node learns a decree again, this one replaces it and all later
     /// ones.
     pub fn learned(&self, decree: Decree, value: Value, place: EntryLocation) {
-        let mut all = lock(&self.0);
+        let mut all = lock(&self.learned);
         while all.back().is_some_and(|last| last.decree >= decree) {
             all.pop_back();
         }
@@ -80,19 +87,48 @@ impl Index {
 
     /// The records of all decrees so far are durable.
     pub(super) fn on_durable(&self) {
-        if let Some(last) = lock(&self.0).back() {
-            self.1.store(last.decree.0, Ordering::Release);
+        if let Some(last) = lock(&self.learned).back() {
+            self.durable.store(last.decree.0, Ordering::Release);
         }
     }
 
     /// The newest decree whose record is durable.
     pub(crate) fn durable(&self) -> Decree {
-        Decree(self.1.load(Ordering::Acquire))
+        Decree(self.durable.load(Ordering::Acquire))
+    }
+
+    /// The journal has these segments, and is durable up to this record.
+    pub(super) fn on_segments<'a>(&self, kept: impl Iterator<Item = &'a UsedSegment>, seq: u64) {
+        let (segments, durable) = &mut *lock(&self.segments);
+        segments.clear();
+        segments.extend(kept);
+        *durable = seq;
+    }
+
+    /// The same if only the `active` segment has grown. Returns false if that is a new one.
+    pub(super) fn on_records(&self, active: u64, seq: u64) -> bool {
+        let (segments, durable) = &mut *lock(&self.segments);
+        let is_known = segments.last().is_some_and(|last| last.number == active);
+        *durable = if is_known { seq } else { *durable };
+        is_known
+    }
+
+    pub(crate) fn segments(&self) -> (Vec<UsedSegment>, u64) {
+        lock(&self.segments).clone()
+    }
+
+    /// Asks the writer to begin another segment, if this one is still active. It tries once.
+    pub(crate) fn ask_for_segment(&self, after: u64) {
+        self.unwanted.store(after, Ordering::Relaxed);
+    }
+
+    pub(super) fn is_unwanted(&self, active: u64) -> bool {
+        self.unwanted.load(Ordering::Relaxed) == active
     }
 
     /// Removes the decrees up to this one.
     pub fn forget(&self, decree: Decree) {
-        let mut all = lock(&self.0);
+        let mut all = lock(&self.learned);
         while all.front().is_some_and(|first| first.decree <= decree) {
             all.pop_front();
         }
@@ -100,13 +136,13 @@ impl Index {
 
     /// The first and the last decree.
     pub(super) fn span(&self) -> Option<RangeInclusive<Decree>> {
-        let all = lock(&self.0);
+        let all = lock(&self.learned);
         Some(all.front()?.decree..=all.back()?.decree)
     }
 
     /// Adds the decrees of `older` that lie before the first one here, as far as there is room.
     fn prepend(&self, older: &Index) {
-        let (mut all, older) = (lock(&self.0), lock(&older.0));
+        let (mut all, older) = (lock(&self.learned), lock(&older.learned));
         for one in older.iter().rev() {
             if all.len() < DECREES_MAX && all.front().is_some_and(|first| one.decree < first.decree)
             {
@@ -118,7 +154,7 @@ impl Index {
     /// Appends the values of up to `count` decrees, from `first` on. Stops at the first decree that
     /// the index lacks.
     fn values(&self, first: Decree, count: u64, values: &mut Vec<u8>) {
-        let all = lock(&self.0);
+        let all = lock(&self.learned);
         let begin = all.partition_point(|learned| learned.decree < first);
         let wanted = all.range(begin..).zip(0..count);
         let consecutive = wanted.take_while(|(one, place)| one.decree == first.plus(*place));
@@ -128,7 +164,7 @@ impl Index {
     }
 
     pub(crate) fn find(&self, decree: Decree, value: Value) -> Option<EntryLocation> {
-        let all = lock(&self.0);
+        let all = lock(&self.learned);
         let place = all.binary_search_by_key(&decree, |learned| learned.decree);
         let learned = all[place.ok()?];
         (learned.value == value).then_some(learned.place)
@@ -139,6 +175,13 @@ impl Index {
 pub(crate) fn body_in(bytes: &[u8], place: EntryLocation) -> Option<(record::Head, &[u8])> {
     let entry = Entry::at(bytes, place.salt, place.offset)?;
     record::body(entry.header.kind, entry.payload)
+}
+
+/// Appends an entry that [`body_in`] reads at this place of a file.
+pub(crate) fn write_body(out: &mut Vec<u8>, place: (u64, usize), head: (Decree, Value), body: &[u8]) {
+    write_entry(out, place, (record::LEARNED, 0, 0), |out| {
+        record::write_learned(head, body, out);
+    });
 }
 
 /// Reads back what was learned. See the [module](self).

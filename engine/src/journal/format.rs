@@ -39,6 +39,8 @@ pub const HEADER_BYTES: usize = 4096;
 /// The length of an entry without its payload. Bytes.
 pub const ENTRY_HEADER_BYTES: usize = 40;
 
+/// Where the header has the salt.
+pub(crate) const SALT_AT: usize = 72;
 const MAGIC: [u8; 8] = *b"2STEPLOG";
 const CHECK_BYTES: usize = 8;
 
@@ -126,7 +128,7 @@ impl Header {
             },
             number: u64::from_le_bytes(array(bytes, 24)),
             length: u64::from_le_bytes(array(bytes, 32)),
-            salt: u64::from_le_bytes(array(bytes, 72)),
+            salt: u64::from_le_bytes(array(bytes, SALT_AT)),
         })
     }
 }
@@ -162,6 +164,30 @@ impl EntryHeader {
             durable: u64::from_le_bytes(array(header, 32)),
         })
     }
+
+    /// The same if one byte of the header is wrong. Its check proves the correction.
+    pub(super) fn corrected(bytes: &[u8], salt: u64, offset: usize) -> Option<EntryHeader> {
+        let found = *bytes.first_chunk::<ENTRY_HEADER_BYTES>()?;
+        let mut changes = (0..ENTRY_HEADER_BYTES).flat_map(|at| (0..=u8::MAX).map(move |by| (at, by)));
+        changes.find_map(|(at, by)| {
+            let mut header = found;
+            header[at] ^= by;
+            EntryHeader::at(&header, salt, offset)
+        })
+    }
+
+    pub(super) fn is_record(&self) -> bool {
+        self.kind < RECORDS_END
+    }
+
+    /// The length of its entry.
+    pub(super) fn entry_bytes(&self) -> usize {
+        entry_bytes(self.length)
+    }
+
+    pub(super) fn payload_bytes(&self) -> usize {
+        self.length
+    }
 }
 
 /// An entry in the bytes of its segment.
@@ -173,7 +199,7 @@ pub struct Entry<'a> {
 
 impl<'a> Entry<'a> {
     pub fn is_record(&self) -> bool {
-        self.header.kind < RECORDS_END
+        self.header.is_record()
     }
 
     /// The entry at `offset` of a segment with this salt, if it is valid.

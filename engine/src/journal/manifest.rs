@@ -61,6 +61,17 @@ impl Manifest {
         Ok(manifest)
     }
 
+    /// Whether one of the two places holds neither an entry nor zeros.
+    pub(super) fn has_damaged_entry(folder: &dyn Folder, owner: Owner) -> bool {
+        let mut bytes = Vec::new();
+        let is_damaged = |bytes: &[u8], place| {
+            let sector = &bytes[offset(place)..][..SECTOR_BYTES];
+            read(bytes, 0, place).is_none() && sector[..64].iter().any(|byte| *byte != 0)
+        };
+        segment::read(folder, owner, MANIFEST, &mut bytes).is_ok()
+            && (0..2).any(|place| is_damaged(&bytes, place))
+    }
+
     fn empty(segment: Segment) -> Manifest {
         let span = SegmentSpan {
             oldest: 1,

@@ -11,8 +11,8 @@
 //!
 //! - A record counts as durable once a sync that covers it has returned. Records that an earlier
 //!   process wrote and did not sync are synced before they are used.
-//! - A damaged journal is never used. Only the last write before a power cut may be missing;
-//!   [`scan`] tells it from damage.
+//! - The last write before a power cut may be missing; [`scan`] tells it from damage. A damaged
+//!   journal is used only if no promise that still matters can be among the lost records (`damage`).
 //! - Each body is written once, even if several records hold it ([`bodies`]).
 //! - For some kinds of records only the newest one counts. Every segment repeats these records
 //!   ([`preamble`]), so the journal can retire a whole segment when no role needs its decrees.
@@ -28,6 +28,7 @@
 //! | [`segment`], [`retired`] | the files, and how new segments get old ones |
 //! | [`manifest`] | which segments there must be |
 //! | [`scan`], [`records`] | checks a journal when it is opened, and reads its records |
+//! | `damage`, `checking` | which damage a start may pass over; finds it while the journal is written |
 //! | [`opened`], [`appender`] | a journal that is open, and its writing end |
 //! | [`writer`], [`recorder`] | forms groups and writes them; the node's side of that |
 //! | `in_ring`, `pages` | the writer on a loop with `io_uring`; the memory of a write |
@@ -41,6 +42,8 @@
 pub mod appender;
 pub mod archive;
 pub mod bodies;
+pub(crate) mod checking;
+pub(crate) mod damage;
 mod error;
 pub mod format;
 mod in_ring;

@@ -6,6 +6,7 @@ use twostep_net::pool::Pool;
 
 use super::appender::Appender;
 use super::archive::{Archive, Unread};
+use super::damage::Tolerance;
 use super::error::JournalError;
 use super::format::Owner;
 use super::layout::JournalLayout;
@@ -55,17 +56,17 @@ impl Journal {
         folder: Arc<dyn Folder>,
         shape: JournalLayout,
     ) -> Result<Option<Journal>, JournalError> {
-        Journal::open_for(folder, shape, None)
+        Journal::open_for(folder, shape, (None, None))
     }
 
-    /// The same for a node that has kept its state. Unless the journal then has a
+    /// The same for the start of a node. If that has kept its state, and the journal has no
     /// [`checkpoint`](Self::checkpoint), it is incomplete, and must be opened again.
     pub(crate) fn open_for(
         folder: Arc<dyn Folder>,
         shape: JournalLayout,
-        resumption: Option<&Resumption>,
+        (resumption, tolerance): (Option<&Resumption>, Option<&Tolerance>),
     ) -> Result<Option<Journal>, JournalError> {
-        let found = scan_for(&*folder, shape.owner, shape.places, resumption)?;
+        let found = scan_for(&*folder, shape.owner, shape.places, (resumption, tolerance))?;
         let Some((mut found, mut resumed)) = found else {
             return Ok(None);
         };
@@ -130,6 +131,11 @@ impl Journal {
         first.is_some_and(|segment| segment.number > 1)
     }
 
+    /// Whether the start has passed over damage.
+    pub(crate) fn is_damaged(&self) -> bool {
+        self.resumed.detours.is_some()
+    }
+
     /// The write that a power cut interrupted, if there was one.
     pub fn cut(&self) -> Option<&TornTail> {
         self.cut.as_ref()
@@ -183,7 +189,7 @@ impl Journal {
 
     /// All records, in the order in which they were stored.
     pub fn records(&self, reading: ReadContext) -> Records {
-        Records::new(
+        let mut records = Records::new(
             Arc::clone(self.appender.folder()),
             self.shape.owner,
             reading,
@@ -193,6 +199,8 @@ impl Journal {
                 .copied()
                 .skip(self.resumed.skipped.segments.len()),
             self.shape.places,
-        )
+        );
+        records.detours.clone_from(&self.resumed.detours);
+        records
     }
 }

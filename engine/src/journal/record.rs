@@ -38,18 +38,19 @@ use crate::types::{Decree, Digest, Regency, Value};
 const LEAD: u8 = 1;
 const PROPOSAL: u8 = 2;
 const VOTE: u8 = 3;
-const LEARNED: u8 = 4;
+pub(super) const LEARNED: u8 = 4;
 const PROMISE: u8 = 5;
 const ENTERED: u8 = 6;
 const NEW_REGENCY: u8 = 7;
 const REGENCY_VOTE: u8 = 8;
-const LOW: u8 = 9;
+pub(super) const LOW: u8 = 9;
 const CHECKPOINT: u8 = 10;
 const REJOINED: u8 = 11;
 const WENT_BACK: u8 = 12;
-const SEEN_VOTES: u8 = 13;
+pub(super) const SEEN_VOTES: u8 = 13;
 const SEALED_VOTE: u8 = 14;
 const PLAN: u8 = 15;
+pub(super) const KINDS: std::ops::RangeInclusive<u8> = LEAD..=PLAN;
 
 const HEAD_BYTES: usize = 8 + 32 + 1;
 
@@ -207,6 +208,24 @@ pub fn write(record: &Record, here: bool, out: &mut Vec<u8>) {
             }
         }
     }
+}
+
+/// Appends the payload of a learned decree.
+pub(super) fn write_learned((decree, value): (Decree, Value), body: &[u8], out: &mut Vec<u8>) {
+    out.extend_from_slice(&decree.0.to_le_bytes());
+    out.extend_from_slice(&value.0.0);
+    out.push(1);
+    out.extend_from_slice(body);
+}
+
+/// Whether a record of this kind and length has a body.
+pub(super) fn has_body(kind: u8, payload_bytes: usize) -> bool {
+    let vote_bytes = match kind {
+        LEARNED => 0,
+        SEALED_VOTE => 8 + size_of::<Seal>(),
+        _ => 8,
+    };
+    !is_single(kind) && payload_bytes > HEAD_BYTES + vote_bytes
 }
 
 /// The beginning of the payload; none for records without a body.

@@ -163,6 +163,11 @@ impl Recorder {
         }
     }
 
+    /// Lets the writer see whether the scrub wants another segment.
+    pub(crate) fn wake(&self) {
+        self.writer.wake();
+    }
+
     fn ring(&mut self) -> &mut RingWriter {
         self.ring.get_mut().unwrap_or_else(PoisonError::into_inner)
     }
@@ -242,7 +247,7 @@ impl Recorder {
         self.shared.durable()
     }
 
-    /// Whether the disk or the quota is nearly full.
+    /// Whether the quota is nearly full, or only the reserve of the disk is left.
     pub fn low_space(&self) -> bool {
         self.shared.low_space.load(Ordering::Relaxed)
     }

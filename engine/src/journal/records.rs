@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use super::bodies::Bodies;
+use super::damage::{Detours, Position};
 use super::error::JournalError;
 use super::format::{Entry, HEADER_BYTES, Owner, PREAMBLE};
 use super::preamble::{Preamble, Singles};
@@ -33,6 +34,8 @@ pub struct Records {
     bodies: Bodies<Batch>,
     /// The number of records that were read.
     count: u64,
+    /// None if the journal is sound.
+    pub(super) detours: Option<Detours>,
 }
 
 /// The current segment, and the offset of the next entry.
@@ -40,6 +43,12 @@ pub struct Records {
 struct ReadPosition {
     kept: UsedSegment,
     offset: usize,
+}
+
+impl ReadPosition {
+    fn position(&self) -> Position {
+        (self.kept.number, self.offset)
+    }
 }
 
 impl Records {
@@ -53,6 +62,8 @@ impl Records {
         places: usize,
     ) -> Records {
         let mut segments: Vec<UsedSegment> = kept.collect();
+        // A segment that was lost whole has no entries.
+        segments.retain(|segment| segment.end > HEADER_BYTES);
         segments.reverse();
         Records {
             folder,
@@ -65,6 +76,7 @@ impl Records {
             bytes: Vec::new(),
             bodies: Bodies::new(places),
             count: 0,
+            detours: None,
         }
     }
 
@@ -80,6 +92,16 @@ impl Records {
                 let record = record.map_err(|error| self.damaged(number, HEADER_BYTES, &error))?;
                 self.repeated.1 += 1;
                 return Ok(Some(record));
+            }
+            let position = match self.at {
+                None => (0, 0),
+                Some(at) if at.offset < at.kept.end || !self.segments.is_empty() => at.position(),
+                Some(_) => (u64::MAX, 0),
+            };
+            let detours = self.detours.as_mut();
+            if let Some((_, singles)) = detours.and_then(|it| it.restated.take_if(|it| it.0 <= position)) {
+                self.repeated = (singles, 0);
+                continue;
             }
             match self.at {
                 Some(place) if place.offset < place.kept.end => {
@@ -110,17 +132,26 @@ impl Records {
             kept,
             offset: HEADER_BYTES + entry.bytes(),
         });
-        if first {
+        if first && !self.awaits_singles() {
             self.repeated.0 = preamble.singles;
         }
         Ok(())
     }
 
-    /// The record at `place`; none if the entry holds none, or a pruned one.
+    /// Whether only learned decrees count so far, because other records are damaged.
+    fn awaits_singles(&self) -> bool {
+        self.detours.as_ref().is_some_and(|it| it.restated.is_some())
+    }
+
+    /// The record at `place`; none if the entry holds none, or one that does not count.
     fn entry(&mut self, place: ReadPosition) -> Result<Option<Record>, JournalError> {
         let ReadPosition { kept, offset } = place;
         let Some(entry) = Entry::read(&self.bytes, kept.salt, offset) else {
-            return Err(self.changed(kept.number, offset));
+            let mut holes = self.detours.iter().flat_map(|it| &it.holes);
+            let hole = holes.find(|(begin, _)| *begin == place.position());
+            let (_, offset) = *hole.ok_or_else(|| self.changed(kept.number, offset))?;
+            self.at = Some(ReadPosition { kept, offset });
+            return Ok(None);
         };
         self.at = Some(ReadPosition {
             kept,
@@ -141,10 +172,12 @@ impl Records {
                     self.bodies.put(head.decree, head.value, batch);
                 }
                 self.count += 1;
-                Ok(Some(record))
+                Ok(Some(record).filter(|_| record::is_learned(kind) || !self.awaits_singles()))
             }
             // A removed segment held its body.
             (Err(RecordError::NoBody), Some(head)) if head.decree <= self.pruned => Ok(None),
+            // The scan has found that this record does not matter.
+            (Err(RecordError::NoBody), _) if self.detours.is_some() => Ok(None),
             (Err(error), _) => Err(self.damaged(kept.number, offset, &error)),
         }
     }

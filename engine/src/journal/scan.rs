@@ -9,7 +9,7 @@
 //! | found instead of the next entry | meaning |
 //! |---|---|
 //! | no later entry of this segment | the end of the journal |
-//! | a later entry that states that this one was durable | damage: the journal is refused |
+//! | a later entry that states that this one was durable | damage: the journal is refused, unless `damage` shows that it does not matter |
 //! | only other entries | a write that a power cut interrupted: it is removed |
 //! | no entries in a segment that the [manifest](super::manifest) names, or no such file | damage |
 //! | behind those segments: a damaged header | a spare: no entry of it counted as durable, and it is made again |
@@ -31,13 +31,15 @@ use tracing::warn;
 
 use super::archive::{EntryLocation, Index};
 use super::bodies::Bodies;
+use super::checking::mend_header;
+use super::damage::{Damage, Detours, Tolerance};
 use super::error::JournalError;
 use super::format::{self, ENTRY_HEADER_BYTES, Entry, EntryHeader, HEADER_BYTES, Header, Owner};
 use super::manifest::Manifest;
 use super::preamble::Preamble;
 use super::record;
 pub use super::segment::UsedSegment;
-use super::segment::{self, RetiredSegment, Segment, file_name};
+use super::segment::{self, MANIFEST, RetiredSegment, Segment, file_name};
 use super::skipped::{Resumption, Skipped};
 use crate::disk::folder::Folder;
 use crate::message::Checkpoint;
@@ -80,29 +82,36 @@ pub fn scan(
     owner: Owner,
     places: usize,
 ) -> Result<Option<ScannedJournal>, JournalError> {
-    Ok(scan_for(folder, owner, places, None)?.map(|(journal, _)| journal))
+    Ok(scan_for(folder, owner, places, (None, None))?.map(|(journal, _)| journal))
 }
 
-/// What a scan finds for a node that has kept its state.
+/// What a scan finds for the start of a node.
 #[derive(Debug, Default)]
 pub(super) struct Resumed {
     pub skipped: Skipped,
-    /// The checkpoint that the node signed last before that state.
+    /// The checkpoint that the node signed last before its kept state.
     pub checkpoint: Option<Checkpoint>,
+    /// None if the journal is sound.
+    pub detours: Option<Detours>,
 }
 
-/// The same, without the segments that `resumption` does not need.
+/// The same, without the segments that `resumption` does not need. With a `tolerance` it passes over
+/// damage that does not matter.
 pub(super) fn scan_for(
     folder: &dyn Folder,
     owner: Owner,
     places: usize,
-    resumption: Option<&Resumption>,
+    (resumption, tolerance): (Option<&Resumption>, Option<&Tolerance>),
 ) -> Result<Option<(ScannedJournal, Resumed)>, JournalError> {
     let numbers = segment::numbers(folder)?;
     let (Some(first), Some(last)) = (numbers.first(), numbers.last()) else {
         return Ok(None);
     };
-    let manifest = Manifest::open(folder, owner)?;
+    let mends = |number| tolerance.is_some() && mend_header(folder, owner, number);
+    let manifest = match Manifest::open(folder, owner) {
+        Err(JournalError::Damaged { offset: 0, .. }) if mends(MANIFEST) => Manifest::open(folder, owner),
+        manifest => manifest,
+    }?;
     let named = manifest.span();
     let missing = [
         (named.oldest, *first > named.oldest),
@@ -123,13 +132,25 @@ pub(super) fn scan_for(
     let skipped = skipped.unwrap_or_default();
     let numbers = &numbers[skipped.segments.len()..];
     let mut scan = Scan::new(folder, places, resumption);
+    scan.damage = tolerance.map(Damage::new);
     let mut spare = None;
     let mut cut = None;
     for (place, number) in numbers.iter().enumerate() {
         let last = place > 0 && place + 1 == numbers.len() && *number > named.newest;
-        let segment = match segment::read(folder, owner, *number, &mut scan.bytes) {
+        let read = match segment::read(folder, owner, *number, &mut scan.bytes) {
             Err(JournalError::Damaged { offset: 0, .. }) if last => {
                 discard(folder, *number)?;
+                continue;
+            }
+            Err(JournalError::Damaged { offset: 0, .. }) if mends(*number) => {
+                segment::read(folder, owner, *number, &mut scan.bytes)
+            }
+            read => read,
+        };
+        let is_old = *number < named.newest;
+        let segment = match read {
+            Err(error @ JournalError::Damaged { .. }) if is_old => {
+                scan.lose_segment(*number, error)?;
                 continue;
             }
             read => read?,
@@ -142,7 +163,12 @@ pub(super) fn scan_for(
             let used = tail.as_ref().is_some_and(|tail| tail.known_durable);
             if used || place + 1 < numbers.len() || *number <= named.newest {
                 let what = "its first entry does not match its check".to_owned();
-                return Err(segment::damaged(folder, *number, HEADER_BYTES, what));
+                let error = segment::damaged(folder, *number, HEADER_BYTES, what);
+                if !is_old {
+                    return Err(error);
+                }
+                scan.lose_segment(*number, error)?;
+                continue;
             }
             cut = tail.map(|tail| wipe(folder, &segment, &tail)).transpose()?;
             spare = Some(segment);
@@ -152,6 +178,21 @@ pub(super) fn scan_for(
         let what = "no entry says whether the node began with this journal".to_owned();
         return Err(segment::damaged(folder, *first, HEADER_BYTES, what));
     };
+    let pruned = scan.preamble.pruned.max(skipped.up_to);
+    let judged = scan.damage.take().map(|it| it.judge(&scan.preamble.singles, pruned));
+    let detours = judged.transpose()?.flatten().map(|(error, detours)| {
+        if let JournalError::Damaged { path, offset, .. } = error {
+            let path = path.display();
+            warn!("{path}: damaged at byte {offset}. No promise that still matters was lost, so the node continues");
+        }
+        // Nobody knows the decrees of the lost records, and later ones may refer to them.
+        let top = scan.kept.iter().map(|kept| kept.newest).max().unwrap_or_default();
+        for kept in &mut scan.kept {
+            let has_hole = detours.holes.iter().any(|((number, _), _)| *number == kept.number);
+            kept.newest = if has_hole || scan.cut_short.contains(&kept.number) { top } else { kept.newest };
+        }
+        detours
+    });
     if let Some(tail) = scan.tail.take() {
         let number = active.header.number;
         if tail.known_durable {
@@ -182,6 +223,7 @@ pub(super) fn scan_for(
         Resumed {
             skipped,
             checkpoint,
+            detours,
         },
     )))
 }
@@ -228,6 +270,10 @@ struct Scan<'a> {
     index: Index,
     resumption: Option<&'a Resumption>,
     checkpoint: Option<Checkpoint>,
+    /// None if any damage is an error.
+    damage: Option<Damage<'a>>,
+    /// The segments whose last records are lost.
+    cut_short: Vec<u64>,
 }
 
 /// Entries behind the last valid one of a segment.
@@ -279,6 +325,8 @@ impl<'a> Scan<'a> {
             index: Index::default(),
             resumption,
             checkpoint: None,
+            damage: None,
+            cut_short: Vec::new(),
         }
     }
 
@@ -296,21 +344,48 @@ impl<'a> Scan<'a> {
             let what = "the first entry is no preamble".to_owned();
             return Err(self.damaged(number, HEADER_BYTES, what));
         };
-        match self.kept.last() {
-            None => {
-                self.seq = seq;
-                self.preamble = preamble;
-            }
-            Some(last) if self.seq != seq => {
-                let what = format!(
-                    "record {} should stand here, since segment {number} begins behind record {seq}",
-                    self.seq + 1
-                );
-                return Err(self.damaged(last.number, last.end, what));
-            }
-            Some(_) => {}
+        if let Some(last) = self.kept.last().filter(|_| self.seq != seq) {
+            let what = format!(
+                "record {} should stand here, since segment {number} begins behind record {seq}",
+                self.seq + 1
+            );
+            let error = self.damaged(last.number, last.end, what);
+            self.cut_short.push(last.number);
+            self.lose(None, error)?;
+        }
+        let lacks_singles = self.damage.as_ref().is_some_and(Damage::lacks_singles);
+        if self.kept.is_empty() || lacks_singles {
+            (self.seq, self.preamble) = (seq, preamble);
+        }
+        if let Some(damage) = &mut self.damage {
+            damage.on_single(None, &self.preamble.singles, (number, HEADER_BYTES));
         }
         Ok(true)
+    }
+
+    /// The entry with this header is lost, or any number of records.
+    fn lose(&mut self, header: Option<EntryHeader>, error: JournalError) -> Result<(), JournalError> {
+        let Some(damage) = &mut self.damage else {
+            return Err(error);
+        };
+        damage.error.get_or_insert(error);
+        damage.on_lost(header, &self.preamble.singles);
+        Ok(())
+    }
+
+    /// Nothing of this segment can be read.
+    fn lose_segment(&mut self, number: u64, error: JournalError) -> Result<(), JournalError> {
+        self.lose(None, error)?;
+        self.cut_short.push(number);
+        self.kept.push(UsedSegment {
+            number,
+            salt: 0,
+            base: self.seq,
+            end: HEADER_BYTES,
+            length: segment::retired(self.folder, number)?.length,
+            newest: Decree::NONE,
+        });
+        Ok(())
     }
 
     /// Reads all entries of the current segment.
@@ -325,22 +400,55 @@ impl<'a> Scan<'a> {
             length: segment.header.length,
             newest: Decree::NONE,
         };
-        while let Some(entry) = Entry::read(&bytes, salt, kept.end) {
-            let EntryHeader { seq, durable, .. } = entry.header;
-            let expected = self.seq + u64::from(entry.is_record());
-            if seq != expected || durable > seq {
-                let what = format!("record {expected} should stand here, found {seq}");
-                return Err(self.damaged(number, kept.end, what));
+        loop {
+            while let Some(entry) = Entry::read(&bytes, salt, kept.end) {
+                let EntryHeader { seq, durable, .. } = entry.header;
+                let expected = self.seq + u64::from(entry.is_record());
+                if seq != expected || durable > seq {
+                    let what = format!("record {expected} should stand here, found {seq}");
+                    return Err(self.damaged(number, kept.end, what));
+                }
+                self.take(&entry, &mut kept)
+                    .map_err(|what| self.damaged(number, kept.end, what))?;
+                self.seq = seq;
+                kept.end += entry.bytes();
             }
-            self.take(&entry, &mut kept)
-                .map_err(|what| self.damaged(number, kept.end, what))?;
-            self.seq = seq;
-            kept.end += entry.bytes();
+            self.tail = Tail::find(&bytes, salt, kept.end, self.seq);
+            let is_damaged = |tail: &mut Tail| tail.known_durable && self.damage.is_some();
+            match self.tail.take_if(is_damaged) {
+                Some(tail) => self.pass_over(&bytes, &mut kept, &tail)?,
+                None => break,
+            }
         }
-        self.tail = Tail::find(&bytes, salt, kept.end, self.seq);
         self.bytes = bytes;
         self.kept.push(kept);
         self.active = Some(segment);
+        Ok(())
+    }
+
+    /// Continues at the entry after the damaged bytes at the end of `kept`.
+    fn pass_over(&mut self, bytes: &[u8], kept: &mut UsedSegment, tail: &Tail) -> Result<(), JournalError> {
+        let (at, salt) = (kept.end, kept.salt);
+        let error = self.damaged(kept.number, at, tail.what());
+        let header = EntryHeader::corrected(&bytes[at..], salt, at);
+        if let Some(header) = header {
+            self.lose(Some(header), error)?;
+            (kept.end, self.seq) = (at + header.entry_bytes(), header.seq);
+        } else {
+            let later = |at| Some((at, EntryHeader::at(&bytes[at..], salt, at)?));
+            let next = (at..bytes.len()).step_by(8).find_map(later);
+            let (next, header) = next.expect("a later entry has shown the damage");
+            let before = header.seq - u64::from(header.is_record());
+            // Marks have no numbers of their own.
+            if before > self.seq {
+                self.lose(None, error)?;
+            } else if let Some(damage) = &mut self.damage {
+                damage.error.get_or_insert(error);
+            }
+            (kept.end, self.seq) = (next, before);
+        }
+        let holes = self.damage.iter_mut().map(|it| &mut it.detours.holes);
+        holes.for_each(|holes| holes.push(((kept.number, at), kept.end)));
         Ok(())
     }
 
@@ -357,6 +465,10 @@ impl<'a> Scan<'a> {
                 self.preamble
                     .singles
                     .put(entry.header.seq, kind, entry.payload);
+                if let Some(damage) = &mut self.damage {
+                    let next = (kept.number, kept.end + entry.bytes());
+                    damage.on_single(Some(kind), &self.preamble.singles, next);
+                }
                 if let Some(wanted) = self.resumption.filter(|_| record::is_checkpoint(kind))
                     && let Ok(Record::Checkpoint(signed)) =
                         record::read(kind, entry.payload, &wanted.reading, |_, _| None)
@@ -379,6 +491,9 @@ impl<'a> Scan<'a> {
                     self.bodies.put(head.decree, head.value, place);
                 }
                 let place = self.bodies.find(head.decree, head.value);
+                if let Some(damage) = &mut self.damage {
+                    damage.on_record(kind, head, place.is_none());
+                }
                 if let Some(place) = place.filter(|_| record::is_learned(kind)) {
                     self.index.learned(head.decree, head.value, *place);
                 }

@@ -23,7 +23,7 @@ pub const SEGMENT_BYTES_USUAL: u64 = 64 << 20;
 pub const SEGMENT_BYTES_MAX: u64 = 1 << 30;
 
 /// The number that the manifest has among the segments.
-pub(super) const MANIFEST: u64 = 0;
+pub(crate) const MANIFEST: u64 = 0;
 const PREFIX: &str = "segment-";
 
 /// A segment with entries.

@@ -1,8 +1,7 @@
 //! What a learner answers about its decrees: from its memory, or else from what it has saved.
 
-use twostep_crypto::{Context, digest_unscoped};
-
 use super::messages::{Answer, Content, DIGEST_BYTES, Question, Topic};
+use crate::execution::link::digest_of_note;
 use crate::execution::notes::ExecutedDecree;
 use crate::execution::recent::SharedDecrees;
 use crate::types::ClientId;
@@ -21,7 +20,7 @@ pub trait Saved {
     /// The next decree that it has after this one.
     fn next_after(&self, decree: u64) -> Option<u64>;
 
-    /// Whether it will have this decree soon, if the learner has executed it.
+    /// Whether it will have this decree, if the learner has executed it: it is being saved or repaired.
     fn expects(&self, decree: u64) -> bool;
 
     /// The answer about a certificate or a snapshot.
@@ -29,13 +28,7 @@ pub trait Saved {
 }
 
 pub fn digest_of(note: &[u8]) -> [u8; DIGEST_BYTES] {
-    let (mut digest, len) = (
-        [0; DIGEST_BYTES],
-        u32::try_from(note.len()).unwrap_or(u32::MAX),
-    );
-    digest[..32].copy_from_slice(&digest_unscoped(Context::Value, note).0);
-    digest[32..].copy_from_slice(&len.to_le_bytes());
-    digest
+    digest_of_note(note)
 }
 
 pub fn answer(

@@ -9,7 +9,7 @@
 //! ```
 
 /// No message of the protocol begins with it.
-pub(super) const TAG: u8 = 0x7e;
+pub(crate) const TAG: u8 = 0x7e;
 /// The most bytes of one answer.
 pub const PIECE_BYTES_MAX: usize = 1 << 20;
 /// The most decrees of one answer.
@@ -26,7 +26,7 @@ pub enum Topic {
     Decrees,
     /// The oldest checkpoint certificate from the decree on.
     Certificate,
-    /// The certificate of the newest snapshot.
+    /// The certificate of the snapshot after the decree; of the newest one for decree 0.
     Snapshot,
     /// The manifest of the snapshot after the decree.
     Manifest,
@@ -49,7 +49,8 @@ pub struct Question {
     pub decree: u64,
     /// The most decrees.
     pub count: u64,
-    /// How many bytes the asker has already.
+    /// How many bytes the asker has already. For `Digests`: the first decree whose operations it wants,
+    /// so that it gets none that have expired; or 0.
     pub offset: u64,
     pub bytes_max: usize,
 }
@@ -63,9 +64,9 @@ pub struct Answer {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Content {
-    /// Empty if the learner has not come so far.
+    /// Empty if the learner has not come so far, or still repairs it.
     Bytes(Vec<u8>),
-    /// The learner does not keep it, and goes on at this decree.
+    /// The learner's retention has removed it, or no copy is left. The order continues at this decree.
     Lacks(u64),
     /// Admins have withheld the order from this client.
     Withheld,

@@ -4,17 +4,25 @@
 //! | file | content |
 //! |---|---|
 //! | `messages` | questions and answers. They pass the replica by |
+//! | `inquiry`, `holdings` | further questions, for repair and proofs; which decrees a learner has |
 //! | `answers` | what a learner answers |
-//! | `reader` | digests from f+1 learners, and the bytes from one of them |
+//! | `reader`, `fetcher` | digests from f+1 learners; the bytes from one of them |
+//! | `summaries` | the same digests from one learner, if they lead to known results |
+//! | `snapshot_pieces` | the pieces of a certified snapshot, from any learners |
 //! | `replay` | executes what was read, and compares the results with certified checkpoints |
 //!
 //! `node/order/` keeps the order on disk.
 
 pub mod answers;
 pub mod direct;
+pub(crate) mod fetcher;
+pub(crate) mod holdings;
+pub(crate) mod inquiry;
 pub mod messages;
 pub mod reader;
 pub mod replay;
+pub(crate) mod snapshot_pieces;
+pub(crate) mod summaries;
 
 use std::sync::Arc;
 

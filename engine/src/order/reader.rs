@@ -5,8 +5,8 @@
 //! | survey | it asks the learners for the digests of their notes, and believes what f+1 sent alike |
 //! | fetch | it asks one of these for notes and bodies. Each must fit its digest, or the next learner is asked |
 //!
-//! It asks the leader only if the others do not suffice. A learner that lacks a decree has no vote
-//! against those that have it. Dropping a future loses nothing.
+//! It asks the leader only if the others do not suffice. A learner that has removed a decree has no vote
+//! against those that have it, and one that repairs it has none at all. Dropping a future loses nothing.
 
 use std::collections::VecDeque;
 use std::pin::pin;
@@ -14,28 +14,22 @@ use std::pin::pin;
 use futures_util::StreamExt;
 use futures_util::future::{Either, select};
 use futures_util::stream::FuturesUnordered;
-use twostep_net::pool::Body;
 
 use super::Learners;
-use super::answers::digest_of;
-use super::messages::{Answer, Content, DIGEST_BYTES, PIECE_BYTES_MAX, Question, Topic};
-use crate::configuration::Limits;
+use super::fetcher::Fetcher;
+use super::messages::{Answer, Content, Question, Topic};
 use crate::equal_answers::EqualAnswers;
-use crate::execution::notes::{ExecutedDecree, Note};
-use crate::message::batch::{Batch, Malformed};
+use crate::execution::link::NoteDigest;
+use crate::execution::notes::ExecutedDecree;
 use crate::types::NodeId;
 
-/// The least piece that it asks for, on a slow link. Bytes.
-const PIECE_BYTES_MIN: usize = 16 << 10;
 /// After this many surveys it stops waiting for silent learners that might have a decree.
 const SURVEYS_MAX: u32 = 500;
-
-type NoteDigest = [u8; DIGEST_BYTES];
 
 /// Why a reader cannot go on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Missing {
-    /// Too few learners keep the next decree. f+1 of them go on at this one, or earlier.
+    /// The retention of f+1 learners has removed the next decree, or no copy is left. f+1 of them go on at this one, or earlier.
     Gone {
         kept_from: u64,
     },
@@ -44,14 +38,11 @@ pub enum Missing {
 
 #[derive(Debug)]
 pub struct Reader {
-    next: u64,
-    /// Of the decrees from `next` on.
-    agreed: VecDeque<NoteDigest>,
-    /// The learners that sent them. It fetches from the last one.
+    fetcher: Fetcher,
+    /// The learners that sent its digests. It fetches from the last one.
     holders: Vec<NodeId>,
-    /// The beginning of the next decree, from that one.
-    unfinished: Vec<u8>,
-    bytes_max: usize,
+    /// The first decree whose operations its owner gets. None if it may get expired ones, as a mirror must.
+    pub(crate) wanted: Option<u64>,
     turn: usize,
     /// Surveys in a row in which f+1 learners lacked the next decree.
     fruitless: u32,
@@ -63,11 +54,9 @@ impl Reader {
     /// Readers with different `turn`s fetch from different learners.
     pub fn new(next: u64, turn: usize) -> Reader {
         Reader {
-            next,
-            agreed: VecDeque::new(),
+            fetcher: Fetcher::new(next),
             holders: Vec::new(),
-            unfinished: Vec::new(),
-            bytes_max: PIECE_BYTES_MAX,
+            wanted: None,
             turn,
             fruitless: 0,
             reached: None,
@@ -77,12 +66,13 @@ impl Reader {
     pub fn go_to(&mut self, next: u64) {
         *self = Reader {
             reached: self.reached,
+            wanted: self.wanted,
             ..Reader::new(next, self.turn)
         };
     }
 
     pub fn next_decree(&self) -> u64 {
-        self.next
+        self.fetcher.next
     }
 
     /// Whether the next call needs no survey, so that a pause would only cost time.
@@ -90,7 +80,7 @@ impl Reader {
         !self.holders.is_empty()
             || self
                 .reached
-                .is_some_and(|reached| reached >= self.next + 16)
+                .is_some_and(|reached| reached >= self.fetcher.next + 16)
     }
 
     /// The next decrees; none if there are none now. `is_patient`: whether it waits for silent learners
@@ -101,34 +91,22 @@ impl Reader {
         is_patient: bool,
     ) -> Result<Vec<ExecutedDecree>, Missing> {
         if self.holders.is_empty() {
-            let answers = survey(learners, self.next).await;
+            let next = self.fetcher.next;
+            let question = Question {
+                offset: self.wanted.map_or(0, |wanted| wanted.max(next)),
+                ..Question::about(Topic::Digests, next)
+            };
+            let answers = survey(learners, question).await;
             self.judge(learners, &answers, is_patient)?;
         }
         while let Some(&source) = self.holders.last() {
-            let question = Question {
-                count: self.agreed.len() as u64,
-                offset: self.unfinished.len() as u64,
-                bytes_max: self.bytes_max,
-                ..Question::about(Topic::Decrees, self.next)
-            };
-            let answer = learners.ask(source, question).await;
-            let limits = *learners.view().0.limits();
-            let decrees = match answer.map(|answer| answer.content) {
-                Some(Content::Bytes(bytes)) => self.take(&bytes, &limits),
-                Some(_) => None,
-                None => {
-                    self.bytes_max = PIECE_BYTES_MIN.max(self.bytes_max / 4);
-                    None
+            if let Some(decrees) = self.fetcher.fetch(learners, source).await {
+                if self.fetcher.agreed.is_empty() {
+                    self.holders.clear();
                 }
-            };
-            match decrees {
-                Some(decrees) if decrees.is_empty() => {}
-                Some(decrees) => return Ok(decrees),
-                None => {
-                    self.holders.pop();
-                    self.unfinished.clear();
-                }
+                return Ok(decrees);
             }
+            self.holders.pop();
         }
         Ok(Vec::new())
     }
@@ -144,7 +122,7 @@ impl Reader {
         let mut executed: Vec<u64> = answers.iter().map(|answer| answer.executed).collect();
         executed.sort_unstable();
         self.reached = executed.iter().rev().nth(quorum - 1).copied();
-        (self.agreed, self.holders) = agree(answers, quorum);
+        (self.fetcher.agreed, self.holders) = agree(answers, quorum);
         if !self.holders.is_empty() {
             (self.turn, self.fruitless) = (self.turn.wrapping_add(1), 0);
             self.holders.sort_unstable();
@@ -160,14 +138,15 @@ impl Reader {
         {
             return Err(Missing::Withheld);
         }
+        let next = self.fetcher.next;
         let kept_from = answers.iter().filter_map(|one| match &one.content {
-            Content::Lacks(next) => Some(self.next.saturating_add(1).max(*next)),
-            Content::Bytes(bytes) if !bytes.is_empty() => Some(self.next),
+            Content::Lacks(later) => Some(next.saturating_add(1).max(*later)),
+            Content::Bytes(bytes) if !bytes.is_empty() => Some(next),
             _ => None,
         });
         let mut kept_from: Vec<u64> = kept_from.collect();
         kept_from.sort_unstable();
-        let lacking = kept_from.iter().filter(|from| **from > self.next).count();
+        let lacking = kept_from.iter().filter(|from| **from > next).count();
         self.fruitless = if lacking >= quorum {
             self.fruitless + 1
         } else {
@@ -177,66 +156,9 @@ impl Reader {
         if lacking < quorum || is_patient && !is_hopeless && self.fruitless < SURVEYS_MAX {
             return Ok(());
         }
-        let kept_from = kept_from[quorum - 1].max(self.next + 1);
+        let kept_from = kept_from[quorum - 1].max(next + 1);
         Err(Missing::Gone { kept_from })
     }
-
-    /// Takes a piece, and returns the decrees that are whole now. None if the learner lies.
-    fn take(&mut self, piece: &[u8], limits: &Limits) -> Option<Vec<ExecutedDecree>> {
-        let mut bytes = std::mem::take(&mut self.unfinished);
-        let (mut decrees, is_full) = (Vec::new(), piece.len() >= self.bytes_max);
-        let mut rest = piece;
-        if !bytes.is_empty() {
-            bytes.extend_from_slice(piece);
-            rest = &bytes;
-        }
-        let whole = rest.len();
-        while let Some(digest) = self.agreed.front()
-            && let Some((body, behind)) = rest.split_first_chunk()
-        {
-            let note = u32::from_le_bytes(*digest.last_chunk()?) as usize;
-            let body = u32::from_le_bytes(*body).min(limits.body_bytes_max) as usize;
-            let Some((entry, behind)) = behind.split_at_checked(note + body) else {
-                break;
-            };
-            let Some(decree) = check(entry.split_at(note), digest, limits) else {
-                return Some(decrees).filter(|good| !good.is_empty());
-            };
-            decrees.push(decree);
-            self.agreed.pop_front();
-            (self.next, rest) = (self.next + 1, behind);
-        }
-        if self.agreed.is_empty() {
-            self.holders.clear();
-        }
-        if decrees.is_empty() {
-            // A correct learner fills each piece that ends within a decree.
-            is_full.then_some(())?;
-            self.unfinished = if whole > piece.len() {
-                bytes
-            } else {
-                piece.to_vec()
-            };
-        }
-        self.bytes_max = PIECE_BYTES_MAX.min(2 * self.bytes_max);
-        Some(decrees)
-    }
-}
-
-fn check(
-    (note, body): (&[u8], &[u8]),
-    digest: &NoteDigest,
-    limits: &Limits,
-) -> Option<ExecutedDecree> {
-    let note = Note::parse(note).filter(|_| digest_of(note) == *digest)?;
-    let batch = Batch::parse(
-        Body::from_vec(body.to_vec()),
-        &note.scope(),
-        limits,
-        |_, _| Ok::<(), Malformed>(()),
-    )
-    .ok()?;
-    (batch.value() == note.value()).then_some(ExecutedDecree { note, batch })
 }
 
 fn digests(answer: &Answer) -> &[NoteDigest] {
@@ -257,10 +179,9 @@ fn agree(answers: &EqualAnswers<Answer>, quorum: usize) -> (VecDeque<NoteDigest>
 }
 
 /// Asks until the answers settle whether a quorum has the decree. A silent learner costs one pause.
-async fn survey(learners: &impl Learners, decree: u64) -> EqualAnswers<Answer> {
+async fn survey(learners: &impl Learners, question: Question) -> EqualAnswers<Answer> {
     let (configuration, leader) = learners.view();
     let (nodes, quorum) = (configuration.learners(), configuration.quorums().reply);
-    let question = Question::about(Topic::Digests, decree);
     let ask = |node| async move { Some((node, learners.ask(node, question).await?)) };
     let others = nodes.iter().filter(|node| *node != leader);
     let mut asked: FuturesUnordered<_> = others.map(ask).collect();

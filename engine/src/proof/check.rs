@@ -1,20 +1,22 @@
 //! Checks a proof.
 
-use std::io::{self, Read};
+use std::io::Read;
 use std::path::Path;
 use std::sync::Arc;
 
-use thiserror::Error;
 use twostep_crypto::ClusterId;
 use twostep_net::pool::Body;
 use twostep_protocol::certificates::prove_birth;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::frames::{BEGIN, BIRTH, BODY, CERTIFICATE, CLUSTER, MAGIC, VALUE, read_frame};
+use super::frames::{BEGIN, BIRTH, BODY, CERTIFICATE, CLUSTER, MAGIC, NOTE, SUMMARY, VALUE, read_frame};
+use super::marks::Marks;
+use super::refuted::Refuted;
 use crate::configuration::Configuration;
 use crate::discovery::pages::decode_birth;
+use crate::execution::notes::Note;
 use crate::message::batch::{Authenticator, Batch, BundleView, Malformed, RequestKind};
-use crate::message::part::Append;
+use crate::message::part::{Append, Part};
 use crate::node::ClusterFile;
 use crate::order::{epoch_of, read_certificate};
 use crate::protocol::ordering::learner::chain;
@@ -33,6 +35,10 @@ pub struct Proven {
     pub epochs: u32,
     /// How many operations and parts of operations they have.
     pub operations: u64,
+    /// How many of these the learners did not execute.
+    pub not_executed: u64,
+    /// How many decrees do not say what was executed. Those of protocol version 2 cannot.
+    pub unmarked: u64,
 }
 
 /// An operation in a proof, or a part of a large one.
@@ -49,32 +55,9 @@ pub struct ProvenRequest<'a> {
     /// Whether it is a part: `is_last u8 | offset u32 | bytes`.
     pub is_part: bool,
     pub operation: &'a [u8],
-}
-
-/// Why a file proves nothing.
-#[derive(Debug, Error)]
-#[non_exhaustive]
-#[allow(missing_docs, reason = "the names of the fields say it")]
-pub enum Refuted {
-    #[error("this file is no proof")]
-    NoProof,
-    #[error("the proof is cut short")]
-    Cut,
-    #[error("the proof is of the cluster {0}, not of the one with the given id")]
-    OtherCluster(ClusterId),
-    #[error("the proof was altered: {0}")]
-    Altered(&'static str),
-    #[error("cannot read the proof: {0}")]
-    Io(io::Error),
-}
-
-impl From<io::Error> for Refuted {
-    fn from(error: io::Error) -> Refuted {
-        match error.kind() {
-            io::ErrorKind::UnexpectedEof => Refuted::Cut,
-            _ => Refuted::Io(error),
-        }
-    }
+    /// False for a repeat, and for what the learners refused. None if the proof does not say it, and for
+    /// a part that is not the last one.
+    pub is_executed: Option<bool>,
 }
 
 /// Whether a file with these first bytes is meant as a proof.
@@ -82,7 +65,7 @@ pub fn is_proof(beginning: &[u8]) -> bool {
     beginning.starts_with(MAGIC)
 }
 
-/// Checks a proof of the cluster with this id. `each` gets the operations as they are read: believe
+/// Checks a proof of the cluster with this id, or with this anchor. `each` gets the operations as they are read: believe
 /// none of them before this has returned `Ok`.
 ///
 /// # Errors
@@ -98,24 +81,31 @@ pub fn check(
         .and_then(|(decree, chain)| Some((*decree, chain.try_into().ok()?)));
     let (decree, digest) = begin.ok_or(Refuted::Altered("it has no beginning"))?;
     let (mut decree, mut digest) = (Decree(u64::from_le_bytes(decree)), Digest(digest));
-    let mut proven = Proven::default();
+    let (mut proven, mut marks) = (Proven::default(), Marks::default());
     let certificate = loop {
         let (kind, bytes) = read_frame(&mut input)?;
-        if kind == CERTIFICATE {
-            break bytes;
+        match kind {
+            CERTIFICATE => break bytes,
+            SUMMARY => marks.on_summary(&bytes)?,
+            NOTE => marks.on_note(&bytes)?,
+            _ => {}
+        }
+        if kind == SUMMARY || kind == NOTE {
+            continue;
         }
         decree = Decree(decree.0.saturating_add(1));
         let epoch = epoch_of(&epochs, decree).unwrap_or(&epochs[0]);
         let follows = proven.last == Decree::NONE || proven.last.0 == decree.0 - 1;
         let value = match kind {
-            VALUE => bytes.try_into().ok().map(|value| Value(Digest(value))),
-            BODY if follows => parse(bytes, epoch).map(|batch| {
-                proven.add(decree, &batch, &mut each);
-                batch.value()
-            }),
+            VALUE => bytes.try_into().ok().map(|value| (Value(Digest(value)), None)),
+            BODY if follows => parse(bytes, epoch).map(|batch| (batch.value(), Some(batch))),
             _ => None,
         };
-        let value = value.ok_or(Refuted::Altered("a decree is malformed or out of place"))?;
+        let (value, batch) = value.ok_or(Refuted::Altered("a decree is malformed or out of place"))?;
+        let note = marks.on_decree(decree, value)?;
+        if let Some(batch) = batch {
+            proven.add(decree, (&batch, note.as_ref()), &mut each);
+        }
         digest = chain(&epoch.scope(), digest, decree, value);
     };
     let last = &epochs[epochs.len() - 1];
@@ -131,6 +121,7 @@ pub fn check(
             "its decrees are not those that the learners have signed",
         ));
     }
+    marks.finish(&certificate, last.quorums().reply)?;
     if input.read(&mut [0])? > 0 {
         return Err(Refuted::Altered("bytes follow its end"));
     }
@@ -159,13 +150,14 @@ fn read_epochs(
     let first = file
         .ok_or(Refuted::Altered("its cluster file is damaged"))?
         .configuration;
-    if first.cluster() != cluster {
-        return Err(Refuted::OtherCluster(first.cluster()));
-    }
     let mut epochs = vec![first];
     loop {
         let (present, (kind, bytes)) = (&epochs[epochs.len() - 1], read_frame(input)?);
         if kind == BEGIN {
+            // The certificate is of the last epoch, so it is no older than the anchor.
+            if !epochs.iter().any(|epoch| epoch.cluster() == cluster) {
+                return Err(Refuted::OtherCluster(epochs[0].cluster()));
+            }
             return Ok((epochs, bytes));
         }
         let birth = decode_birth(&bytes, present).filter(|_| kind == BIRTH);
@@ -191,11 +183,12 @@ fn parse(body: Vec<u8>, epoch: &Configuration) -> Option<Batch> {
 }
 
 impl Proven {
-    fn add(&mut self, decree: Decree, batch: &Batch, each: &mut impl FnMut(ProvenRequest<'_>)) {
+    fn add(&mut self, decree: Decree, (batch, note): (&Batch, Option<&Note>), each: &mut impl FnMut(ProvenRequest<'_>)) {
         if self.last == Decree::NONE {
             self.first = decree;
         }
         self.last = decree;
+        self.unmarked += u64::from(note.is_none());
         let requests = batch
             .bundles()
             .flat_map(|bundle| bundle.requests().map(move |one| (bundle.client, one)));
@@ -207,7 +200,13 @@ impl Proven {
                 _ => continue,
             };
             let (session, seq) = (request.session, request.seq);
+            let is_executed = note.and_then(|note| match is_part {
+                false => Some(note.skipped.binary_search(&index).is_err()),
+                true if Part::parse(operation).is_some_and(|part| !part.is_last) => None,
+                true => Some(note.assembled.iter().any(|(last, _)| *last == index)),
+            });
             self.operations += 1;
+            self.not_executed += u64::from(is_executed == Some(false));
             each(ProvenRequest {
                 decree,
                 index,
@@ -216,6 +215,7 @@ impl Proven {
                 seq,
                 is_part,
                 operation,
+                is_executed,
             });
         }
     }

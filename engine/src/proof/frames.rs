@@ -13,6 +13,8 @@ pub(super) const BEGIN: u8 = 3;
 pub(super) const VALUE: u8 = 4;
 pub(super) const BODY: u8 = 5;
 pub(super) const CERTIFICATE: u8 = 6;
+pub(super) const SUMMARY: u8 = 7;
+pub(super) const NOTE: u8 = 8;
 /// No body or cluster file is longer.
 const FRAMES: FrameCodec = FrameCodec::plain(64 << 20).with_kind();
 

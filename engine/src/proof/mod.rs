@@ -3,6 +3,7 @@
 //!
 //! ```text
 //! proof   MAGIC | cluster | birth … | begin | value … | body … | value … | certificate
+//!         from protocol version 3 on, each value follows a summary, and each body a summary and a note
 //! frame   kind u8 | length u32 | bytes
 //! ```
 //!
@@ -13,14 +14,20 @@
 //! | begin | `decree u64 \| chain [32]`, before the first value | the chain leads to the certificate |
 //! | value | the digest of a decree outside the range | the same |
 //! | body | a decree of the range, without the authenticators of its clients | its digest is a value |
+//! | summary | what the results of the next decree cover | they lead to the results that f+1 learners signed |
+//! | note | which requests of the next decree were not executed | its digest is in the summary |
 //! | certificate | a checkpoint at the last decree | the signatures of its epoch's learners |
 //!
-//! A proof shows the requests that were ordered. Learners execute only the first copy of a request,
-//! and none of a client that they do not know.
+//! A proof shows the requests that were ordered. Where it has notes, it also shows which of them the
+//! learners executed. The *anchor* of an epoch is its own id, which covers all epochs before it. With an
+//! anchor in place of the cluster's id, the keys of earlier epochs prove nothing.
 
 mod check;
 mod frames;
+mod marks;
+mod refuted;
 mod write;
 
-pub use self::check::{Proven, ProvenRequest, Refuted, check, is_proof};
+pub use self::check::{Proven, ProvenRequest, check, is_proof};
+pub use self::refuted::Refuted;
 pub use self::write::{ProofError, write};

@@ -8,11 +8,15 @@ use twostep_protocol::__private::Rule;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::frames::{
-    BEGIN, BIRTH, BODY, CERTIFICATE, CLUSTER, MAGIC, VALUE, bare_body, write_frame,
+    BEGIN, BIRTH, BODY, CERTIFICATE, CLUSTER, MAGIC, NOTE, SUMMARY, VALUE, bare_body, write_frame,
 };
+use super::marks::signed_results;
 use crate::client::{Client, FollowError, ReadError, StreamStart};
 use crate::configuration::Configuration;
 use crate::discovery::pages::encode_birth;
+use crate::execution::link::Summary;
+use crate::order::summaries::{Summaries, summaries_below};
+use crate::order::messages::DECREES_MAX;
 use crate::message::{Birth, Certificate};
 use crate::node::client_folder::ClientFolderError;
 use crate::node::{ClientFolder, ClusterFile};
@@ -42,6 +46,8 @@ pub enum ProofError {
     NoBeginning(Decree),
     #[error("the learners certify no checkpoint after decree {0}; see `twostep status`")]
     NoEnd(Decree),
+    #[error("too few learners agree on the results of decree {0}; begin after it, or see `twostep status`")]
+    Unlinked(Decree),
     #[error("cannot write the proof: {0}")]
     Io(#[from] io::Error),
 }
@@ -103,8 +109,8 @@ pub async fn write(
     let (begin, chain) = prover
         .beginning(first, start == StreamStart::Oldest)
         .await?;
-    if begin >= until {
-        return Err(ProofError::NoBeginning(until));
+    if begin >= until || begin >= first && start != StreamStart::Oldest {
+        return Err(ProofError::NoBeginning(if begin >= until { until } else { first }));
     }
     let text = ClusterFile::load(&folder.cluster.path)
         .map_err(ClientFolderError::from)?
@@ -123,16 +129,33 @@ pub async fn write(
         write_frame(out, BIRTH, &encode_birth(birth))?;
     }
     write_frame(out, BEGIN, &[&begin.0.to_le_bytes(), &chain.0[..]].concat())?;
-    let mut follower = client.follow(StreamStart::At(begin.next())).await?;
+    // The decrees around the range give only their values, so they may have expired.
+    let mut follower = client.follow_wanting(StreamStart::At(begin.next()), None).await?;
+    let (mut summaries, mut results) = (Vec::new(), None);
     loop {
         for one in follower.read().await? {
             let decree = Decree(one.note.decree);
+            if decree >= first && prover.is_linked(decree) {
+                if summaries.is_empty() {
+                    summaries = prover.summaries(decree, end.decree).await?;
+                }
+                let follows = |it: &Summary| it.link.is_some_and(|link| results.is_none_or(|last| last == link.before));
+                let summary = summaries.pop().filter(follows).ok_or(ProofError::Unlinked(decree))?;
+                results = summary.results();
+                write_frame(out, SUMMARY, &summary.to_bytes())?;
+                if decree <= until {
+                    write_frame(out, NOTE, &one.note.to_bytes())?;
+                }
+            }
             if (first..=until).contains(&decree) {
                 write_frame(out, BODY, &bare_body(&one.batch))?;
             } else {
                 write_frame(out, VALUE, &one.note.value)?;
             }
             if decree == end.decree {
+                if results.is_some() && results != prover.results_in(&end) {
+                    return Err(ProofError::Unlinked(decree));
+                }
                 return Ok(write_frame(out, CERTIFICATE, &write_certificate(&end))?);
             }
         }
@@ -157,18 +180,57 @@ impl Prover<'_> {
         epoch.is_some_and(|epoch| epoch.model() != FaultModel::Crash)
     }
 
+    fn is_linked(&self, decree: Decree) -> bool {
+        epoch_of(&self.epochs, decree).is_some_and(|epoch| Rule::LinkedNotes.holds_in(epoch.version()))
+    }
+
+    fn results_in(&self, certificate: &Certificate) -> Option<Digest> {
+        let epoch = epoch_of(&self.epochs, certificate.decree)?;
+        signed_results(certificate, epoch.quorums().reply)
+    }
+
+    /// The summaries from `first` on, the newest first. It asks for none beyond `last`.
+    async fn summaries(&self, first: Decree, last: Decree) -> Result<Vec<Summary>, ProofError> {
+        let (mut below, mut all) = (last.next().0.min(first.0 + DECREES_MAX), Vec::<Summary>::new());
+        for _ in 0..ATTEMPTS_MAX + DECREES_MAX as usize {
+            let results = all.last().and_then(|later| Some(later.link?.before));
+            let learners = self.client.view().0.learners();
+            match summaries_below(self.client, learners, (below, results)).await {
+                Summaries::Found(found) => {
+                    let found = found.into_iter().zip(first.0..below);
+                    let count = all.len();
+                    all.extend(found.map(|((summary, _), _)| summary));
+                    below -= (all.len() - count) as u64;
+                }
+                Summaries::Unproven { .. } => self.client.pause().await,
+            }
+            if below == first.0 {
+                return Ok(all);
+            }
+        }
+        Err(ProofError::Unlinked(Decree(below - 1)))
+    }
+
     /// A signed certificate from this decree on.
-    async fn end(&mut self, until: Decree) -> Result<Certificate, ProofError> {
+    async fn end(&mut self, mut until: Decree) -> Result<Certificate, ProofError> {
         for _ in 0..ATTEMPTS_MAX {
             self.follow_epochs()?;
+            let present = &self.epochs[self.epochs.len() - 1];
+            if until == present.base() && present.model() != FaultModel::Crash {
+                // Only a certificate of the present epoch serves its anchor.
+                until = until.next();
+            }
             let shown = certificate_from(self.client, &self.epochs, until).await;
             let births = self.births.iter().map(|birth| &birth.certificate);
             let all = shown.iter().filter(|one| self.is_signed(one)).chain(births);
-            if let Some(found) = all
-                .filter(|one| one.decree >= until)
-                .min_by_key(|one| one.decree)
-            {
-                return Ok(found.clone());
+            match all.filter(|one| one.decree >= until).min_by_key(|one| one.decree) {
+                // Its signers lacked the state, or lie. A later one has other signatures.
+                Some(found) if self.is_linked(found.decree) && self.results_in(found).is_none() => {
+                    until = found.decree.next();
+                    continue;
+                }
+                Some(found) => return Ok(found.clone()),
+                None => {}
             }
             let present = &self.epochs[self.epochs.len() - 1];
             if present.model() == FaultModel::Crash {

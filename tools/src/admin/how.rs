@@ -16,6 +16,9 @@ pub struct How {
     /// Do not ask before the change
     #[arg(long)]
     pub yes: bool,
+    /// Change the nodes even if that loses the last copies of a part of the order
+    #[arg(long)]
+    pub force: bool,
 }
 
 impl How {

@@ -8,6 +8,7 @@
 
 mod change_file;
 mod clients;
+mod copies;
 mod history;
 mod how;
 mod members;
@@ -136,7 +137,12 @@ enum ClusterCommand {
     /// Sign a change that another admin has written
     Sign { change: PathBuf },
     /// Let the cluster make a change that enough admins have signed
-    Submit { change: PathBuf },
+    Submit {
+        change: PathBuf,
+        /// Change the nodes even if that loses the last copies of a part of the order
+        #[arg(long)]
+        force: bool,
+    },
 }
 
 pub fn run(args: &ClusterArgs) -> Result<ExitCode> {
@@ -170,11 +176,11 @@ pub fn run(args: &ClusterArgs) -> Result<ExitCode> {
             ordering::sign(&mut signed, &folder);
             return write(change, &signed, &folder);
         }
-        ClusterCommand::Submit { change } => {
+        ClusterCommand::Submit { change, force } => {
             if let Some(decision) = skip::read(change, &connection.folder()?)? {
                 return skip::submit(connection, &decision);
             }
-            return ordering::submit(connection, read(change, &connection.folder()?)?);
+            return ordering::submit(connection, read(change, &connection.folder()?)?, *force);
         }
         ClusterCommand::Withdraw { how } => {
             print_notice!("this takes back the change that waits for its new nodes");

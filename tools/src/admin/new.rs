@@ -13,6 +13,7 @@ use anyhow::{Context, Result, bail};
 use clap::Args;
 use twostep_crypto::PublicIdentity;
 use twostep_engine::configuration::Limits;
+use twostep_engine::__private::Heritage;
 use twostep_engine::node::NodeOptions;
 use twostep_engine::node::testnet::{TestnetPlan, define, nodes_of};
 use twostep_engine::quorum::FaultModel;
@@ -113,9 +114,9 @@ pub fn run(args: &NewArgs) -> Result<ExitCode> {
         misbehaviour: false,
         backup: None,
     };
-    let version = match &args.backup {
-        Some(backup) => begin_with(&mut plan, &verify(backup)?, args.tentative),
-        None => twostep_engine::configuration::PROTOCOL_VERSION,
+    let heritage = match &args.backup {
+        Some(backup) => begin_with(&mut plan, &verify(backup)?, (args.tentative, false)),
+        None => Heritage::at_version(twostep_engine::configuration::PROTOCOL_VERSION),
     };
     if !(1..=admins).contains(&plan.admins.1) {
         bail!("--admins-needed {}: expected 1 to {admins}", plan.admins.1);
@@ -123,7 +124,7 @@ pub fn run(args: &NewArgs) -> Result<ExitCode> {
     let keys: Vec<PublicIdentity> = args.members.iter().map(|member| member.node.keys).collect();
     let cluster =
         define(&plan, &keys, &args.clients, args.admins.clone()).context("no cluster was made")?;
-    let cluster = twostep_engine::__private::at_version(cluster, version);
+    let cluster = heritage.given_to(cluster);
     let out = crate::output::quoted(&args.out);
     std::fs::write(&args.out, cluster.text()).with_context(|| format!("cannot write {out}"))?;
     let configuration = &cluster.configuration;

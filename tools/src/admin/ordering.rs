@@ -17,6 +17,7 @@ use twostep_engine::node::ClientFolder;
 use twostep_engine::types::Epoch;
 
 use super::change_file::write;
+use super::copies::wait_for_copies;
 use super::history;
 use super::how::How;
 use super::members::{self, Edit};
@@ -76,6 +77,9 @@ pub fn edit(connection: &Connection, edit: &Edit, how: &How) -> Result<ExitCode>
         return Ok(show_done(&folder));
     }
     members::wait_for_state(connection, |cluster| members::successor(cluster, edit))?;
+    if !how.force {
+        wait_for_copies(connection, |cluster| members::successor(cluster, edit))?;
+    }
     with_view(connection, &folder, async |view| {
         let survey = survey(connection, view.client)?;
         if let Some(waiting) = &view.waiting {
@@ -101,7 +105,7 @@ pub fn propose(connection: &Connection, change: Change, how: &How) -> Result<Exi
 }
 
 /// Makes a change that admins have signed.
-pub fn submit(connection: &Connection, signed: SignedChange) -> Result<ExitCode> {
+pub fn submit(connection: &Connection, signed: SignedChange, is_forced: bool) -> Result<ExitCode> {
     let NumberedChange { number, change } = signed.numbered.clone();
     if let Change::NextEpoch(bytes) = &change {
         connection.follow()?;
@@ -112,6 +116,9 @@ pub fn submit(connection: &Connection, signed: SignedChange) -> Result<ExitCode>
         }
         let next = |_: &Cluster| Successor::parse(bytes).map_err(|why| anyhow!(why));
         members::wait_for_state(connection, next)?;
+        if !is_forced {
+            wait_for_copies(connection, next)?;
+        }
     }
     with_view(connection, &connection.folder()?, async |view| {
         match (&change, &view.waiting) {

@@ -101,6 +101,7 @@ pub async fn show_all(
     }
     let shown = members::show(cluster, Some(cluster.leader));
     print_line!("cluster {}", now.shared_scope().cluster());
+    print_line!("anchor {}", now.cluster());
     for node in now
         .nodes()
         .iter()
@@ -124,7 +125,7 @@ fn to_json(survey: &Survey, change_waits: bool) -> serde_json::Value {
         Some(serde_json::json!({"node": node.0, "address": address.to_string(), "roles": roles, "answers": survey.has_answered(*node)}))
     });
     serde_json::json!({
-        "cluster": now.shared_scope().cluster(), "epoch": now.epoch().0, "mode": now.model().to_string(), "f": now.f(),
+        "cluster": now.shared_scope().cluster(), "anchor": now.cluster(), "epoch": now.epoch().0, "mode": now.model().to_string(), "f": now.f(),
         "version": now.version(), "release": now.release(), "limits": now.limits(),
         "leader": cluster.leader.0, "nodes": Vec::from_iter(nodes), "change_waits": change_waits,
     })

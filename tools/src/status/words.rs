@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use twostep_engine::__private::StorageStatus;
 use twostep_engine::node::status::NodeStatus;
 
 /// The lines of a node, without the last line break.
@@ -161,6 +162,12 @@ fn state(status: &NodeStatus) -> Vec<String> {
     if let Some(oldest) = status.oldest_decree {
         lines.push(format!("keeps the order from decree {oldest} on"));
     }
+    lines.extend(StorageStatus::of(status).map(|it| {
+        format!(
+            "repair: lacks {} decrees, has fetched {} ({} MiB)  scrub: read {} MiB, found {} damaged files  disk: {} MiB free",
+            it.lacking, it.repaired, it.repaired_bytes >> 20, it.scrubbed_bytes >> 20, it.damage_found, it.free_bytes >> 20
+        )
+    }));
     if status.lacks_state {
         lines.push("fetches the state: it is new, or missed a change of the nodes".to_owned());
     }

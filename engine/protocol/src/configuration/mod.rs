@@ -6,6 +6,7 @@
 #![deny(missing_docs)]
 
 mod admission;
+pub(crate) mod ancestry;
 mod leaders;
 mod limits;
 mod member;
@@ -21,6 +22,7 @@ use thiserror::Error;
 use twostep_crypto::{Context, PublicIdentity, Scope, digest_unscoped};
 
 pub use self::admission::Admission;
+use self::ancestry::Ancestry;
 pub use self::leaders::Leaders;
 pub use self::limits::Limits;
 pub use self::member::{Member, Roles};
@@ -43,8 +45,8 @@ pub struct Configuration {
     version: u32,
     release: u32,
     time_set_back: Option<Timestamp>,
-    /// Where this epoch begins. None in the first one.
     origin: Option<Origin>,
+    ancestry: Option<Arc<Ancestry>>,
     /// The scope of the links, which stay from epoch to epoch.
     shared_scope: Option<Scope>,
     members: Vec<Member>,
@@ -158,6 +160,7 @@ impl Configuration {
             release: 0,
             time_set_back: None,
             origin: None,
+            ancestry: None,
             shared_scope: None,
             members,
             limits,
@@ -276,12 +279,13 @@ impl Configuration {
         next.version = successor.version.unwrap_or(self.version);
         next.release = successor.release.unwrap_or(self.release);
         next.time_set_back = time_set_back;
+        next.ancestry.clone_from(&self.ancestry);
         (next.origin, next.shared_scope) = (Some(origin), Some(self.shared_scope()));
         (next.clients, next.admins) = (clients, admins);
         Ok(next)
     }
 
-    /// Where this epoch begins. None in the first one.
+    /// Where this epoch begins. None in the first one, unless it continues the order of a backup.
     pub fn origin(&self) -> Option<Origin> {
         self.origin
     }
@@ -486,6 +490,9 @@ impl Configuration {
         }
         if self.version != FIRST_VERSION {
             bytes.extend_from_slice(&self.version.to_le_bytes());
+        }
+        if let Some(ancestry) = &self.ancestry {
+            ancestry.write(&mut bytes);
         }
         ClusterId(digest_unscoped(Context::Configuration, &bytes).0)
     }

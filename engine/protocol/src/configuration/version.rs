@@ -74,6 +74,10 @@ rules! {
     ReadableState = 3,
     /// All learners tell what they run, so a new node waits until it knows that.
     Profiles = 3,
+    /// The results cover the note of each decree, so one copy of the order proves itself.
+    LinkedNotes = 3,
+    /// A restored cluster continues the order of its backup.
+    ContinuedOrder = 3,
 }
 
 /// An epoch needs a newer program.

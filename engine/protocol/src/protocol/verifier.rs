@@ -95,7 +95,7 @@ impl RequestVerifier {
         let keys = keys.map(|(client, entry)| Ok((client, verifier.derive(*entry)?)));
         // Only the first list comes from a file that an operator can mend. Later ones may have
         // unusable keys: a node that joined the cluster is a client of itself.
-        let keys = keys.filter(|keys| keys.is_ok() || configuration.origin().is_none());
+        let keys = keys.filter(|keys| keys.is_ok() || configuration.epoch().0 == 0);
         let keys = keys.collect::<Result<_, WeakKey>>()?;
         verifier.replace(Arc::clone(configuration.clients()), keys);
         Ok(verifier)

@@ -8,7 +8,8 @@
 //! The ordered batches alone determine all results, so all learners compute the same replies and
 //! digests: `results_d = H(results_{d−1} ‖ d ‖ digests of the replies of d)`, starting from 32
 //! zeros (protocol.md section 5.4). Each message to a client has one digest, which a learner may
-//! send instead of the message. The digests cost one pass over the replies of a decree.
+//! send instead of the message. The digests cost one pass over the replies of a decree. From protocol
+//! version 3 on, that digest is the *outcome*, and the results also cover the note (`execution/link.rs`).
 //!
 //! After some decrees (`schedule.rs`), the executor takes an image of the state and the sessions for
 //! [`crate::execution::snapshot`]. [`Executor::install`] loads one. A state machine on disk also keeps
@@ -259,11 +260,6 @@ impl<S: StateMachine> Executor<S> {
             state = self.execute_requests(decree, time, batch);
         }
         let length = self.body_length.of(batch);
-        self.recent.push(
-            (decree, time),
-            (batch, length),
-            self.registry.shared_clients(),
-        );
         (self.executed, self.time) = (decree, time);
         let mut hasher = self.scope.hasher(DigestContext::Results);
         hasher
@@ -275,7 +271,13 @@ impl<S: StateMachine> Executor<S> {
         if let Some(state) = state {
             hasher.update(&state.0);
         }
-        self.results = hasher.finish();
+        let is_linked = Rule::LinkedNotes.holds_in(self.version);
+        self.results = self.recent.finish(
+            (decree, time),
+            (batch, length),
+            self.registry.shared_clients(),
+            (is_linked.then_some(self.results), hasher.finish()),
+        );
         if self.registry.take_snapshot_request() {
             self.schedule.request(decree);
         }
@@ -371,17 +373,28 @@ impl<S: StateMachine> Executor<S> {
         self.may_hold_kept = false;
         (self.transactions, self.sessions) = (image.finish()?, sessions);
         self.registry.install(registry);
-        self.recent.resume(decree, self.registry.shared_clients());
+        self.continue_after(decree, results);
         self.schedule.bytes = 0;
         self.keep_soon();
         self.image = None;
-        (self.executed, self.time, self.results) = (decree, time, results);
+        self.time = time;
         Ok(())
     }
 
-    /// Begins with the state of another cluster's snapshot, before decree 1.
+    fn continue_after(&mut self, decree: Decree, results: Digest) {
+        (self.executed, self.results) = (decree, results);
+        self.recent.resume(decree, self.registry.shared_clients());
+        self.stream().lock().results = Some(results);
+    }
+
+    /// Begins with the state of another cluster's snapshot: before decree 1, or after its decree if this
+    /// cluster continues that order.
     pub fn begin_with(&mut self, snapshot: SealedSnapshot) -> io::Result<()> {
+        let (decree, results) = (snapshot.snapshot.decree, snapshot.snapshot.results);
         let time = snapshot.load_state(&mut self.machine)?;
+        if self.stream().lock().needed == decree.0 {
+            self.continue_after(decree, results);
+        }
         self.may_hold_kept = false;
         // The time of the other cluster may have run ahead.
         if !Rule::TimeSetBack.holds_in(self.version) {

@@ -127,6 +127,12 @@ impl SnapshotManager {
         self.imaging.is_some() || self.waiting.is_some()
     }
 
+    /// The decree of the image that [`work`](Self::work) would begin.
+    pub(crate) fn next_image(&self) -> Option<Decree> {
+        let next = self.waiting.as_ref().filter(|_| self.imaging.is_none());
+        next.map(Image::decree)
+    }
+
     /// Reads, hashes and stores one chunk of an image.
     pub fn work(&mut self) {
         if self.imaging.is_none()

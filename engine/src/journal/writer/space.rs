@@ -11,7 +11,6 @@ use tracing::warn;
 
 use super::{Blocked, Writer};
 use crate::journal::maker::Spare;
-use crate::journal::retired::FREE_SEGMENTS_MIN;
 
 /// The journal counts as full when it could make the next segment, but not as many more.
 pub const RESERVED_SEGMENTS: u64 = 2;
@@ -25,19 +24,22 @@ impl Writer {
         self.pending.rest.is_some()
             || lacks_spare && self.appender.is_half_full()
             || self.appender.can_prune(self.shared.pruned())
+            || self.appender.is_unwanted()
             || !self.retired.is_empty()
             || self.shared.on_reserve.load(Ordering::Relaxed)
             || self.maker.has_made()
     }
 
     pub(super) fn begin_segment(&mut self, now: Instant) -> Result<(), Blocked> {
-        let next = self.next_segment(now)?;
+        self.next_segment(now).map(|next| self.enter(next))
+    }
+
+    fn enter(&mut self, next: Spare) {
         self.appender.begin_segment(next.segment);
         if next.is_recycled {
             self.appender.mark_recycled();
         }
         self.report();
-        Ok(())
     }
 
     fn next_segment(&mut self, now: Instant) -> Result<Spare, Blocked> {
@@ -84,7 +86,23 @@ impl Writer {
                 self.ask_for_segment()?;
             }
         }
-        Ok(())
+        self.leave_unwanted_segment()
+    }
+
+    /// That may wait, so it takes no reserve, and holds no record up.
+    fn leave_unwanted_segment(&mut self) -> Result<(), Blocked> {
+        if !self.appender.is_unwanted() || self.appender.buffered() > 0 {
+            return Ok(());
+        }
+        if let Some(spare) = self.spare.take() {
+            self.enter(spare);
+            self.commit()
+        } else {
+            // The scrub asks again.
+            self.appender.index().ask_for_segment(0);
+            let has_room = self.room() >= (1 + RESERVED_SEGMENTS) * self.appender.next().1;
+            if has_room { self.ask_for_segment() } else { Ok(()) }
+        }
     }
 
     /// Tells the node whether only the reserve is left.
@@ -97,8 +115,8 @@ impl Writer {
             warn!(
                 "the journal takes {used} bytes and has room for {room} more: the node keeps them for what frees space"
             );
-            self.shared.low_space.store(true, Ordering::Relaxed);
         }
+        self.report();
         self.loop_waker.wake();
     }
 
@@ -130,20 +148,7 @@ impl Writer {
     }
 
     fn spare(&mut self, spare: Spare) {
-        let length = spare.segment.header.length;
         self.pending.asked = false;
-        let (used, quota) = (self.used() + length, self.quota_bytes);
-        let free = self.free_bytes();
-        let low = quota > 0
-            && used.saturating_mul(100) > quota.saturating_mul(QUOTA_WARNING_PERCENT)
-            || free.is_some_and(|free| free < FREE_SEGMENTS_MIN * length);
-        if low && !self.shared.low_space.load(Ordering::Relaxed) {
-            let free = free.unwrap_or(0);
-            warn!(
-                "little room is left for the journal: it takes {used} bytes, its quota is {quota} (0: none), and the disk has {free} free bytes"
-            );
-        }
-        self.shared.low_space.store(low, Ordering::Relaxed);
         self.spare = Some(spare);
         self.report();
     }
@@ -175,8 +180,15 @@ impl Writer {
     }
 
     pub(super) fn report(&self) {
+        let (used, quota) = (self.used(), self.quota_bytes);
+        let is_near_quota =
+            quota > 0 && used.saturating_mul(100) > quota.saturating_mul(QUOTA_WARNING_PERCENT);
+        let is_low = is_near_quota || self.shared.on_reserve.load(Ordering::Relaxed);
+        if !self.shared.low_space.swap(is_low, Ordering::Relaxed) && is_near_quota {
+            warn!("little room is left for the journal: it takes {used} bytes, and its quota is {quota}");
+        }
         let mut stats = self.shared.stats();
-        stats.bytes = self.used() + self.maker.retired_bytes();
+        stats.bytes = used + self.maker.retired_bytes();
         stats.segments = (self.appender.kept().count() + usize::from(self.spare.is_some())) as u64;
     }
 }

@@ -43,7 +43,16 @@ impl Host {
     pub(super) fn flush_journal(&mut self, links: &mut impl Links) {
         if let Some(recorder) = &mut self.outbox.recorder {
             let replica = self.machine.replica();
-            recorder.prune(replica.map_or(Decree::NONE, Replica::prunable));
+            let (order, me) = (&self.outbox.order, &self.identification);
+            let mut prunable = replica.map_or(Decree::NONE, Replica::prunable);
+            if me.cluster.configuration.learners().contains(me.node) {
+                prunable = prunable.min(order.saved());
+            }
+            recorder.prune(prunable);
+            order.on_low(replica.map_or(Decree::NONE, |replica| replica.horizon().low));
+            if order.take_wish_for_segment() {
+                recorder.wake();
+            }
             recorder.hand_over();
             recorder.hurry(replica.map_or(self.outbox.recorded, Replica::awaited_record));
             if let Some(net) = links.own_loop() {

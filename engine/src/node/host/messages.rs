@@ -12,6 +12,7 @@ use super::replica_host::Host;
 use crate::machine::{Asker, Input, Refusal, To};
 use crate::message::{Message, wire};
 use crate::node::observe::refused_time::Begun;
+use crate::order::messages::is_about_order;
 use crate::platform;
 use crate::protocol::client_auth::prechecked::Prechecked;
 use crate::types::{ClientId, NodeSet, Party, Time};
@@ -46,6 +47,12 @@ impl Host {
         (from, asker): (Party, Asker),
         bytes: &[u8],
     ) {
+        if let Some(node) = from.node().filter(|_| is_about_order(bytes)) {
+            if self.outbox.order.on_peer_message(node, bytes).is_none() {
+                self.outbox.refuse("wire");
+            }
+            return;
+        }
         self.outbox.asker = asker;
         let (epoch, bytes) = wire::split_epoch(bytes);
         if epoch != wire::short(self.epoch()) && !wire::shows_birth(bytes) {

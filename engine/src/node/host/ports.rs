@@ -15,6 +15,7 @@ use crate::node::lifecycle::restoration::Restoration;
 use crate::node::links::link_change::LinkChange;
 use crate::node::links::report::LinksReport;
 use crate::node::observe::control::Fault;
+use crate::node::order::PeerMessage;
 use crate::protocol::{Replica, RestoreError};
 use crate::types::{ClientId, Decree, Epoch, NodeId, RecordSeq};
 
@@ -27,6 +28,9 @@ pub trait Links {
 
     /// Sends a message to one link of a client, in the same way.
     fn send_to_asker(&mut self, client: ClientId, asker: Asker, message: &Message<'_>);
+
+    /// Sends a message about the order to a node, in the same way.
+    fn send_about_order(&mut self, _message: PeerMessage) {}
 
     /// The clients that have a link.
     fn clients(&self) -> Vec<ClientId>;

@@ -105,6 +105,8 @@ pub struct Host {
     pub(super) told: BTreeMap<Party, Time>,
     /// The readiness that was logged last, and when to check again.
     pub(super) readiness: (Option<bool>, Instant),
+    /// When the replica may next fill a window for a damaged journal.
+    pub(super) fills_from: Time,
     pub(super) refused: RefusedTime,
     pub(super) pauses: ClientPauses,
     pub(super) wall_clock: WallClock,
@@ -135,6 +137,8 @@ pub(super) struct EpochResources {
     /// Those of the epoch before. They end by themselves, so the loop need not wait while they free an image.
     pub old_snapshots: Option<Snapshots>,
     pub removal: EpochRemoval,
+    /// Whether the node has got a certified snapshot since the last removal.
+    pub has_new_snapshot: bool,
 }
 
 /// What the control socket can reach in the loop that runs the replica.

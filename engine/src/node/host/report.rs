@@ -13,6 +13,7 @@ use crate::node::links::report::LinksReport;
 use crate::node::observe::status::{
     AbstainsUntil, Digests, JournalStatus, NodeStatus, PeerStatus, QuorumStatus, missing, trouble,
 };
+use crate::node::observe::storage::StorageStatus;
 use crate::node::roles_in_words;
 use crate::types::{Digest, NodeId, Party, Time};
 
@@ -54,7 +55,7 @@ impl Host {
         for (peer, round_trip) in peers.iter_mut().zip(&report.round_trips) {
             peer.round_trip_ms = round_trip.map(in_ms);
         }
-        let counters = links.counters;
+        let (counters, storage) = (links.counters, self.outbox.order.storage());
         let mut refusals: BTreeMap<String, u64> = counters
             .refusals()
             .map(|(name, count)| (format!("link.{name}"), count))
@@ -146,6 +147,7 @@ impl Host {
                 .counts
                 .named()
                 .chain(named(&counters))
+                .chain(storage.into_iter().flat_map(StorageStatus::counters))
                 .chain([
                     ("refused.messages", self.outbox.refused),
                     ("refused.cpu_us", refused_us_estimate),
@@ -160,7 +162,7 @@ impl Host {
                 error: figures.error.clone(),
                 bytes: figures.bytes,
                 segments: figures.segments,
-                low_space: recorder.low_space(),
+                low_space: recorder.low_space() || storage.is_some_and(|it| it.is_low_on_space()),
                 durable: recorder.durable().0,
                 records: figures.records,
                 written_bytes: figures.written_bytes,

@@ -1,9 +1,9 @@
 //! The thread that writes and serves a node's snapshots, so that no other loop waits for it. It
-//! also reads the journal's archive. Both are for learners that lag.
+//! also reads old decrees from the history. Both are for learners that lag.
 //!
 //! ```text
 //!  execution ── image ──┐                                  ┌─► Input ───► replica
-//!  replica ──── task ───┴─► snapshot manager, archive ─────┴─► Install ─► executor ─► Installed ─► replica
+//!  replica ──── task ───┴─► snapshot manager, history ─────┴─► Install ─► executor ─► Installed ─► replica
 //! ```
 //!
 //! *Bounds.* At most [`WORK_MAX`] tasks and as many outcomes wait, with about
@@ -15,7 +15,7 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use tracing::error;
 use twostep_net::{WakeUp, queue};
@@ -24,16 +24,19 @@ use super::archive_questions::ArchiveQuestions;
 use crate::execution::executor::Executor;
 use crate::execution::snapshot::{Image, SnapshotManager, SnapshotManagerOutcome};
 use crate::execution::state_machine::{ChunkSource, StateMachine, StateTrouble, TroubleKind};
-use crate::journal::archive::Archive;
 use crate::machine::{ArchiveAnswer, ArchiveTask, Input, SnapshotOutcome, SnapshotTask};
 use crate::message::SnapshotCertificate;
 use crate::node::NodeError;
+use crate::node::order::EpochHistory;
+use crate::types::Decree;
 use crate::platform::{Background, Next, Task, Worker};
 
 /// Tasks that may wait, and outcomes that may wait.
 const WORK_MAX: usize = 256;
 /// The thread reads no more of the archive while this many bytes wait for the replica.
 const ARCHIVED_BYTES_MAX: usize = 16 << 20;
+/// How often an image looks whether the order can be saved again.
+const NOTES_AWAITED_EVERY: Duration = Duration::from_millis(100);
 /// The thread gives way to the node's loops, but keeps a quarter of a busy core.
 const NICENESS: i32 = 5;
 
@@ -76,7 +79,7 @@ impl Snapshots {
     /// Starts the thread. `waker` wakes the loop that runs the replica.
     pub fn start(
         manager: SnapshotManager,
-        archive: Option<Archive>,
+        history: EpochHistory,
         waker: WakeUp,
     ) -> Result<Snapshots, NodeError> {
         let background = Background::new("snapshots").nice(NICENESS);
@@ -85,7 +88,8 @@ impl Snapshots {
         let archived = Arc::new(AtomicUsize::new(0));
         let worker = background.start(SnapshotsTask {
             manager,
-            archive,
+            history,
+            awaited: None,
             archived: Arc::clone(&archived),
             tasks,
             outcomes: sender,
@@ -231,7 +235,9 @@ fn body_bytes(answer: &ArchiveAnswer) -> usize {
 /// The thread's own state.
 struct SnapshotsTask {
     manager: SnapshotManager,
-    archive: Option<Archive>,
+    history: EpochHistory,
+    /// The image for whose notes it has blocked last.
+    awaited: Option<Decree>,
     archived: Arc<AtomicUsize>,
     tasks: queue::Receiver<SnapshotWork>,
     outcomes: queue::Sender<WorkOutcome>,
@@ -243,7 +249,7 @@ struct SnapshotsTask {
 }
 
 impl Task for SnapshotsTask {
-    fn turn(&mut self, _: Instant, is_stopping: bool) -> Next {
+    fn turn(&mut self, now: Instant, is_stopping: bool) -> Next {
         if is_stopping {
             return Next::Never;
         }
@@ -259,8 +265,9 @@ impl Task for SnapshotsTask {
             match self.next_work() {
                 Some(SnapshotWork::Image(image)) => self.manager.image(image),
                 Some(SnapshotWork::Task(task)) => self.manager.perform(task),
-                _ if self.manager.has_work() => self.manager.work(),
+                _ if self.may_image() => self.manager.work(),
                 _ if let Some(task) = self.questions.take() => self.read_archive(task),
+                _ if self.manager.has_work() => return Next::At(now + NOTES_AWAITED_EVERY),
                 _ => return Next::WhenWoken,
             }
         }
@@ -270,6 +277,16 @@ impl Task for SnapshotsTask {
 }
 
 impl SnapshotsTask {
+    /// Whether an image can be read. A start from it could not make the notes before it again, so it
+    /// waits until the order has saved them.
+    fn may_image(&mut self) -> bool {
+        let Some(decree) = self.manager.next_image() else {
+            return self.manager.has_work();
+        };
+        let is_new = self.awaited.replace(decree) != Some(decree);
+        self.history.has_saved(decree, is_new)
+    }
+
     /// Sorts out the questions for the archive, and returns the first other work.
     fn next_work(&mut self) -> Option<SnapshotWork> {
         for _ in 0..WORK_MAX {
@@ -286,16 +303,7 @@ impl SnapshotsTask {
         if self.archived.load(Ordering::Relaxed) >= ARCHIVED_BYTES_MAX {
             return;
         }
-        let answer = match (&mut self.archive, task) {
-            (Some(archive), task) => archive.answer(task),
-            (None, ArchiveTask::Values { asker, first, .. }) => Some(ArchiveAnswer::Values {
-                asker,
-                first,
-                values: Vec::new(),
-            }),
-            (None, ArchiveTask::Body { .. }) => None,
-        };
-        if let Some(answer) = answer {
+        if let Some(answer) = self.history.answer(task) {
             self.archived
                 .fetch_add(body_bytes(&answer), Ordering::Relaxed);
             self.unsent = Some(WorkOutcome::Archive(answer));

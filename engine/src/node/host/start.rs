@@ -29,8 +29,8 @@ use crate::execution::snapshot::{MemoryStore, SnapshotManager};
 use crate::execution::state_machine::{StateMachine, StateTrouble};
 use crate::journal::Recorder;
 use crate::message::wire::Bounds;
-use crate::node::lifecycle::backup::load_first_state;
-use crate::node::lifecycle::durable::{self, Durable, StatePlace};
+use crate::node::lifecycle::backup::{adopt_order, load_first_state};
+use crate::node::lifecycle::durable::{self, Durable, Need, StatePlace};
 use crate::node::lifecycle::epoch_removal::{EpochRemoval, remove_epochs};
 use crate::node::lifecycle::kept_state;
 use crate::node::lifecycle::machine_check::{Expected, check_types, digests_image, extends_store};
@@ -40,14 +40,14 @@ use crate::node::observe::control::PendingRequest;
 use crate::node::observe::refused_time::RefusedTime;
 use crate::node::observe::stall::Stall;
 use crate::node::observe::timeline::Timeline;
-use crate::node::order::{KeptOrder, OrderThreads};
+use crate::node::order::{EpochHistory, History, KeptOrder, OrderThreads};
 use crate::node::setup::epochs::{Epochs, destroy_old_keys};
 use crate::node::setup::folder;
 use crate::node::setup::tunables::{Durability, NodeOptions};
 use crate::node::{NodeConfig, NodeError};
 use crate::platform;
 use crate::protocol::{DiskHistory, Replica, Setup};
-use crate::types::{NodeId, Regency};
+use crate::types::{NodeId, Regency, Time};
 use crate::wall_clock::WallClock;
 
 /// A node that has checked its folder. Its owner may listen now, and then makes the host.
@@ -166,8 +166,9 @@ impl Start {
             executor.read_snapshots_back();
         }
         let responder = executor.machine_mut().responder();
-        let files = (&*self.config.folder, &self.config.clusters[..]);
-        let order = OrderThreads::start(files, executor.stream(), responder, &self.options)?;
+        adopt_order(&self.config.folder, &self.config.clusters[0])?;
+        let (node, stream) = ((&self.config, &self.options), (executor.stream(), responder));
+        let order = OrderThreads::start(node, stream, around.waker.clone())?;
         let (durable, needless_epochs) = self.open_state(&mut executor, &order.order)?;
         let (config, options, configuration) =
             (&self.config, &self.options, &self.setup.configuration);
@@ -182,7 +183,7 @@ impl Start {
                 around.first_start,
             )?,
         };
-        let (machine, durable) = self.restore(durable, &mut executor, around.machines)?;
+        let (machine, durable) = self.restore(durable, (&mut executor, &order.order), around.machines)?;
         let report = machine.replica().map(Replica::report);
         let executed = executor.executed();
         // A node also counts as diverged if it lacks a state, or lacked one at its last checkpoint.
@@ -190,16 +191,17 @@ impl Start {
         let had_results = durable.as_ref().is_some_and(|it| it.0.signed_results.get());
         let has_diverged = had_results
             && diverged.is_some_and(|decree| configuration.base() < decree && decree <= executed);
-        let is_compared =
-            diverged.is_none() && executed.0 >= configuration.limits().checkpoint_every;
+        let first_checkpoint = config.clusters[0].configuration.base();
+        let first_checkpoint = first_checkpoint.plus(configuration.limits().checkpoint_every);
+        let is_compared = diverged.is_none() && executed >= first_checkpoint;
         self.expected
             .on_restored(checked.profile, executed, (is_compared, has_diverged))?;
         remove_epochs(needless_epochs);
-        order.order.begin_retention();
+        order.order.on_started();
         executor.inform(Arc::clone(&self.setup.verifier));
 
         let (waker, pool) = (around.waker, self.setup.pool.clone());
-        let (snapshots, recorder) = open_stores(durable, (configuration, options), &pool, &waker)?;
+        let (snapshots, recorder) = open_stores(durable, (configuration, options, &order.order), &pool, &waker)?;
         let timeline = Timeline::new(
             configuration,
             report.map_or(Regency(0), |report| report.regency),
@@ -237,6 +239,7 @@ impl Start {
             told: BTreeMap::new(),
             // Peers need a moment to connect.
             readiness: (None, now + 4 * READINESS_EVERY),
+            fills_from: Time(0),
             refused: RefusedTime::default(),
             pauses: ClientPauses::default(),
             wall_clock: WallClock::new(self.clock.clone()),
@@ -268,6 +271,7 @@ impl Start {
                 release,
                 old_snapshots: None,
                 removal: EpochRemoval::default(),
+                has_new_snapshot: false,
             },
         })
     }
@@ -291,7 +295,7 @@ impl Start {
     fn open_state(
         &self,
         executor: &mut NodeExecutor,
-        order: &KeptOrder,
+        order: &Arc<KeptOrder>,
     ) -> Result<(Option<Durable>, Vec<PathBuf>), NodeError> {
         let NodeConfig {
             epochs,
@@ -317,7 +321,7 @@ impl Start {
             return Ok((None, Vec::new()));
         }
         let (mut durable, needless) =
-            match kept_state::resume(epochs, me, options, self.disk_faults.clone(), executor)? {
+            match kept_state::resume(epochs, me, options, self.disk_faults.clone(), (executor, order))? {
                 Some(durable) => (durable, Vec::new()),
                 None => {
                     let durable = Durable::open_for(
@@ -325,7 +329,7 @@ impl Start {
                         me,
                         options,
                         self.disk_faults.clone(),
-                        None,
+                        Need::All,
                     )?;
                     begin_with_backup(executor)?;
                     let (identity, configured) = (&self.config.identity, &self.config.options);
@@ -336,7 +340,7 @@ impl Start {
                 }
             };
         durable.halted_at = self.stall.halt();
-        durable.attach(order, me.0);
+        durable.attach(order, &self.setup.configuration);
         executor.begin_keeping();
         Ok((Some(durable), needless))
     }
@@ -345,7 +349,7 @@ impl Start {
     fn restore(
         &self,
         durable: Option<Durable>,
-        executor: &mut NodeExecutor,
+        (executor, order): (&mut NodeExecutor, &Arc<KeptOrder>),
         machines: Machines<'_>,
     ) -> Result<(HostedMachine, Option<(Durable, SnapshotManager)>), NodeError> {
         let (setup, cluster) = (self.setup.clone(), &self.config.cluster);
@@ -370,7 +374,7 @@ impl Start {
             Machines::Real(wrap) => from.replica().map(wrap).map(HostedMachine::Real),
             Machines::Simulated(simulator) => simulator.restore(from).map(HostedMachine::Simulated),
         };
-        let machine = durable.restore(setup, (executor, &mut manager), &cluster.path, make)?;
+        let machine = durable.restore(setup, (executor, &mut manager), (&cluster.path, order), make)?;
         Ok((machine, Some((durable, manager))))
     }
 }
@@ -378,17 +382,21 @@ impl Start {
 /// Starts the snapshots of an epoch, and its journal if it has one.
 pub(super) fn open_stores(
     durable: Option<(Durable, SnapshotManager)>,
-    (configuration, options): (&Configuration, &NodeOptions),
+    (configuration, options, order): (&Arc<Configuration>, &NodeOptions, &Arc<KeptOrder>),
     pool: &Pool,
     waker: &WakeUp,
 ) -> Result<(Snapshots, Option<Recorder>), NodeError> {
+    let history = EpochHistory {
+        history: History::new(order),
+        archive: durable.as_ref().map(|it| it.0.journal.archive(pool.clone())),
+        epoch: Arc::clone(configuration),
+    };
     let Some((durable, manager)) = durable else {
         let store = MemoryStore::new(options.snapshot_bytes);
         let manager = SnapshotManager::new(configuration, Box::new(store));
-        return Ok((Snapshots::start(manager, None, waker.clone())?, None));
+        return Ok((Snapshots::start(manager, history, waker.clone())?, None));
     };
-    let archive = durable.journal.archive(pool.clone());
-    let snapshots = Snapshots::start(manager, Some(archive), waker.clone())?;
+    let snapshots = Snapshots::start(manager, history, waker.clone())?;
     let recorder = Recorder::start(durable.journal, waker.clone(), options.journal_quota_bytes)?;
     Ok((snapshots, Some(recorder.with_faults(durable.faults))))
 }

@@ -17,7 +17,7 @@ use crate::journal::Recorder;
 use crate::machine::{EpochEnd, Input, To};
 use crate::message::wire::Bounds;
 use crate::message::{Birth, Message};
-use crate::node::lifecycle::durable::Durable;
+use crate::node::lifecycle::durable::{Durable, Need};
 use crate::node::lifecycle::replica_setup::{self, Abilities};
 use crate::node::links::link_change::LinkChange;
 use crate::node::setup::epochs::destroy_old_keys;
@@ -195,31 +195,39 @@ impl Host {
     ) -> Result<(), NodeError> {
         let (configuration, resources) = (&after.configuration, &mut self.resources);
         let options = &resources.options.fitted(configuration);
-        let (before, old) = (
-            &self.identification.cluster.configuration,
-            self.epochs.newest(),
-        );
         let folder = self.epochs.begin(birth, after, node, options, born)?;
         let mut durable = None;
         if options.durability == Durability::Sync {
-            let older = self.epochs.folders_before(before.epoch().0 as usize);
-            resources.removal.begin(older, old, Arc::clone(before));
             let faults = self.control.disk_faults.clone();
-            let opened = Durable::open_for(&folder, (configuration, node), options, faults, None)?;
+            let opened = Durable::open_for(&folder, (configuration, node), options, faults, Need::All)?;
             opened.attach(&self.outbox.order, configuration);
             let manager = opened.snapshot_manager(configuration)?;
             durable = Some((opened, manager));
         }
         let (snapshots, recorder) = open_stores(
             durable,
-            (configuration, options),
+            (configuration, options, &self.outbox.order),
             &self.pool,
             &resources.waker,
         )?;
+        resources.has_new_snapshot = false;
         self.snapshots.stop();
         resources.old_snapshots = Some(std::mem::replace(&mut self.snapshots, snapshots));
         self.outbox.recorder = recorder;
         Ok(())
+    }
+
+    /// Removes the files of the ended epochs, once this one has a snapshot and the order needs them no more.
+    pub(super) fn remove_ended_epochs(&mut self) {
+        let now = &self.identification.cluster.configuration;
+        if self.resources.has_new_snapshot && self.outbox.order.saved() >= now.base() {
+            self.resources.has_new_snapshot = false;
+            if !self.epochs.is_first() && self.outbox.recorder.is_some() {
+                let older = self.epochs.folders_before(now.epoch().0 as usize);
+                let (removal, present) = (&mut self.resources.removal, self.epochs.newest());
+                removal.begin(older, present, Arc::clone(now));
+            }
+        }
     }
 
     /// Shows the birth to everybody with a link, in the old epoch.

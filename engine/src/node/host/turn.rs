@@ -3,6 +3,8 @@
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use twostep_protocol::__private::fill_window;
+
 use super::execution::NodeExecutor;
 use super::outcome::ExecutionOutcome;
 use super::ports::Links;
@@ -12,9 +14,12 @@ use crate::journal::Recorder;
 use crate::machine::{Input, SnapshotOutcome};
 use crate::node::NodeError;
 use crate::node::observe::stages::Stage;
-use crate::node::order::FollowerLink;
+use crate::node::order::{FollowerLink, OrderView};
 use crate::platform;
 use crate::types::{Party, Time};
+
+/// A liar that always wants a window of decrees gets one this often.
+const FILL_EVERY: Duration = Duration::from_secs(5);
 
 impl Host {
     /// Tells the machine what the restored state says about the end of the epoch. A loop calls this first.
@@ -49,8 +54,22 @@ impl Host {
                 over => self.ended = Some(over.map(drop)),
             }
         }
+        self.remove_ended_epochs();
+        self.serve_peers(links, time);
         self.serve_control(links, now);
         links.flush();
+    }
+
+    /// Sends what the threads of the order have for other nodes, and helps one whose journal is damaged.
+    fn serve_peers(&mut self, links: &mut impl Links, now: Time) {
+        for message in self.outbox.order.take_peer_messages() {
+            links.send_about_order(message);
+        }
+        if self.outbox.order.take_wish_for_window() && now >= self.fills_from {
+            self.fills_from = now + FILL_EVERY;
+            self.machine.replica().into_iter().for_each(fill_window);
+            self.tick(links, now);
+        }
     }
 
     /// Ends the machine's turn. Before that, tells it what is new of the wall clock and the state machine.
@@ -77,7 +96,11 @@ impl Host {
         while let Some(outcome) = self.snapshots.receive() {
             worked = true;
             match outcome {
-                FromSnapshots::Input(input) => self.step(links, now, input),
+                FromSnapshots::Input(input) => {
+                    let is_held = matches!(input, Input::Snapshot(SnapshotOutcome::Held(_)));
+                    self.resources.has_new_snapshot |= is_held;
+                    self.step(links, now, input);
+                }
                 FromSnapshots::Install(install) => self.execution.install(install),
             }
         }
@@ -145,6 +168,11 @@ impl Host {
     /// Whether the next turn of the execution's thread executes a decree. The simulator lets that take time.
     pub fn is_decree_next(&self) -> bool {
         self.execution.is_decree_next()
+    }
+
+    /// Tells which decrees the node has, also after its end.
+    pub fn order(&self) -> OrderView {
+        OrderView::of(&self.outbox.order)
     }
 
     /// A link on which followers ask about the order.

@@ -19,6 +19,7 @@ use crate::node::host::execution::ExecutionReport;
 use crate::node::host::ports::{Links, NextEpoch, Reports};
 use crate::node::observe::control::Fault;
 use crate::node::observe::refused_time::thread_time;
+use crate::node::order::PeerMessage;
 use crate::types::{ClientId, Epoch, NodeId, NodeSet, Party};
 
 /// The order loop's ends of the queues of one lane.
@@ -105,6 +106,11 @@ impl Links for LaneLinks {
     fn send_to_asker(&mut self, client: ClientId, asker: Asker, message: &Message<'_>) {
         self.outputs
             .push(1 << asker.lane, Route::Asker(client, asker), message);
+    }
+
+    fn send_about_order(&mut self, message: PeerMessage) {
+        let to = To::Nodes(NodeSet::one(message.to));
+        self.outputs.push_about_order(self.table.lanes(to), message);
     }
 
     fn clients(&self) -> Vec<ClientId> {

@@ -10,6 +10,7 @@ use twostep_net::pool::Body;
 use crate::encoder::EncodedMessage;
 use crate::machine::{Asker, To};
 use crate::message::{Message, wire};
+use crate::node::order::PeerMessage;
 use crate::types::{ClientId, Epoch, NodeId, NodeSet, Party};
 
 /// Outputs that the order loop keeps for reuse.
@@ -188,12 +189,29 @@ pub(super) struct Outputs {
 impl Outputs {
     /// Adds a message for these lanes, one bit each.
     pub fn push(&mut self, lanes: u64, to: Route, message: &Message<'_>) {
-        if lanes != 0 {
-            self.lanes |= lanes;
-            let output =
-                Arc::get_mut(&mut self.current).expect("no lane has the current output yet");
-            output.push(self.epoch, to, message);
+        let epoch = self.epoch;
+        if let Some(output) = self.current_for(lanes) {
+            output.push(epoch, to, message);
         }
+    }
+
+    pub fn push_about_order(&mut self, lanes: u64, message: PeerMessage) {
+        if let Some(output) = self.current_for(lanes) {
+            output.bytes.extend(message.head);
+            output.messages.push(Outgoing {
+                to: Route::All(To::Nodes(NodeSet::one(message.to))),
+                end: output.bytes.len(),
+                gaps_end: output.gaps.len(),
+                body: Some(message.rest),
+            });
+        }
+    }
+
+    /// None if no lane has a link for the next message.
+    fn current_for(&mut self, lanes: u64) -> Option<&mut Output> {
+        self.lanes |= lanes;
+        let current = Arc::get_mut(&mut self.current).expect("no lane has the current output yet");
+        (lanes != 0).then_some(current)
     }
 
     /// The messages of the turn and the lanes that they are for, if there are any.

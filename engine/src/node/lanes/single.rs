@@ -20,7 +20,7 @@ use crate::node::links::line_limit::LineLimit;
 use crate::node::links::link_change::redial;
 use crate::node::links::report::LinksReport;
 use crate::node::observe::control::Fault;
-use crate::node::order::OrderPort;
+use crate::node::order::{OrderPort, PeerMessage};
 use crate::types::{ClientId, NodeId, Party};
 
 /// Runs until the node ends.
@@ -93,6 +93,12 @@ impl Links for LoopLinks<'_> {
     fn send_to_asker(&mut self, client: ClientId, asker: Asker, message: &Message<'_>) {
         if let Some(link) = self.clients.of_asker(client, asker) {
             let _: SendOutcome = self.encoder.encode(message).send(self.net, link);
+        }
+    }
+
+    fn send_about_order(&mut self, PeerMessage { to, head, rest }: PeerMessage) {
+        if let Some(link) = self.net.link_to(to) {
+            let _: SendOutcome = self.net.send_shared(link, &head, &rest, &[]);
         }
     }
 

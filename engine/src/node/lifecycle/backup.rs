@@ -1,24 +1,29 @@
-//! A backup: the newest certified snapshot of a node, with everything that proves it, and no keys.
+//! A backup: the newest certified snapshot of a node and the order up to it, with everything that proves
+//! them, and no keys.
 //!
 //! ```text
-//! backup/   cluster.toml   state-machine.toml   epoch-1/birth …   snapshots/
+//! backup/   cluster.toml   state-machine.toml   epoch-1/birth …   snapshots/   order/
 //! ```
 //!
 //! The id of the cluster proves the file, the file proves the births, the last birth proves the
-//! certificate, and the certificate proves each byte of the state. In mode crash nobody signs, so
+//! certificate, and the certificate proves each byte of the state and of the order. In mode crash nobody signs, so
 //! these checks find damage, but no forgery.
 //!
 //! A new cluster can begin with the state of a backup. Its file names the snapshot, and its id
-//! covers that name. So no node can begin with another state.
+//! covers that name. So no node can begin with another state. From protocol version 3 on it continues the
+//! order, too.
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use thiserror::Error;
+use twostep_protocol::__private::Ancestry;
 use twostep_protocol::certificates::prove_birth;
 
 use super::durable::SNAPSHOTS_FOLDER;
 use super::first_state;
+use crate::configuration::Origin;
 use crate::disk::file_system;
 use crate::disk::folder::DiskFolder;
 use crate::execution::executor::Executor;
@@ -27,6 +32,8 @@ use crate::execution::null::Null;
 use crate::execution::snapshot::SealedSnapshot;
 use crate::execution::state_machine::StateMachine;
 use crate::message::Snapshot;
+use crate::node::order::ORDER_FOLDER;
+use crate::node::order::backed_up::{self, BackedUpOrder};
 use crate::node::setup::cluster::{CLUSTER_FILE, ClusterFile};
 use crate::node::setup::config::NodeConfig;
 use crate::node::setup::epochs::Epochs;
@@ -46,6 +53,11 @@ pub struct Backup {
     sealed: SealedSnapshot,
     /// None if a release before 0.3.0 made it. Nothing proves it.
     record: Option<MachineRecord>,
+    is_node: bool,
+    /// None if it has no order.
+    order: Option<PathBuf>,
+    /// The order of an earlier backup, whose files a copy may share.
+    previous: Option<PathBuf>,
 }
 
 /// Why a backup cannot be made or used.
@@ -93,7 +105,7 @@ impl Backup {
                     epochs.forget_newest();
                     clusters.pop();
                 }
-                found => return found,
+                found => return found.map(|backup| Backup { is_node: true, ..backup }),
             }
         }
     }
@@ -126,6 +138,9 @@ impl Backup {
         {
             Ok(sealed) => Ok(Backup {
                 record: MachineRecord::load(&epochs.folder_of(0))?,
+                order: Some(epochs.folder_of(0).join(ORDER_FOLDER)).filter(|it| file_system::exists(it)),
+                previous: None,
+                is_node: false,
                 path,
                 clusters,
                 epochs,
@@ -173,11 +188,45 @@ impl Backup {
         self
     }
 
-    /// Reads and checks the whole state. Returns its length in bytes.
+    /// Reads and checks the whole state and the order. Returns the length of the state in bytes.
     pub fn verify(self) -> Result<u64, BackupError> {
-        self.sealed
-            .verify()
-            .map_err(|error| BackupError::Unreadable(self.path, error))
+        self.verify_all().map(|(bytes, _)| bytes)
+    }
+
+    /// The same. It also returns what the backup has of the order.
+    pub(crate) fn verify_all(self) -> Result<(u64, Option<BackedUpOrder>), BackupError> {
+        let (snapshot, clusters) = (self.snapshot(), self.clusters.iter());
+        let epochs = Vec::from_iter(clusters.map(|one| Arc::clone(&one.configuration)));
+        let bytes = self.sealed.verify();
+        let bytes = bytes.map_err(|error| BackupError::Unreadable(self.path, error))?;
+        // The folder of a node has no end, and its scrub checks it.
+        let order = self.order.filter(|_| !self.is_node).map(|folder| {
+            let verified = backed_up::verify(&folder, &epochs, &snapshot);
+            verified.map_err(|error| BackupError::Unreadable(folder, error))
+        });
+        Ok((bytes, order.transpose()?))
+    }
+
+    /// Lets a copy share the files of the order with an earlier backup of the same cluster.
+    pub(crate) fn after(self, previous: &Path) -> Result<Backup, BackupError> {
+        let earlier = Backup::open(previous)?;
+        if earlier.clusters[0].configuration.cluster() != self.clusters[0].configuration.cluster() {
+            let what = "this is a backup of another cluster; name an earlier one of this cluster";
+            return Err(FileError::whole(previous, what).into());
+        }
+        let previous = earlier.order;
+        Ok(Backup { previous, ..self })
+    }
+
+    /// That of a cluster that continues its order. None if it has none.
+    pub(crate) fn ancestry(&self) -> Option<Ancestry> {
+        let Snapshot { decree, chain, .. } = self.snapshot();
+        let (cluster, origin) = (&self.cluster().configuration, Origin { decree, chain });
+        self.order.as_ref().map(|_| Ancestry::after(cluster, origin))
+    }
+
+    pub(crate) fn without_order(self) -> Backup {
+        Backup { order: None, ..self }
     }
 
     /// Makes a checked and durable copy in a new folder. After an error there is no such folder.
@@ -193,9 +242,14 @@ impl Backup {
         for birth in self.epochs.since(0) {
             epochs.add(birth.clone())?;
         }
+        let decree = self.snapshot().decree;
         DiskFolder::create(&folder.join(SNAPSHOTS_FOLDER))
             .and_then(|files| self.sealed.copy_to(files))
             .map_err(cannot(folder, "copy the snapshot"))?;
+        if let Some(order) = &self.order {
+            let (previous, copy) = (self.previous.as_deref(), folder.join(ORDER_FOLDER));
+            backed_up::copy(order, previous, &copy, decree).map_err(cannot(folder, "copy the order"))?;
+        }
         if let Some(record) = self.record {
             MachineRecord::new(record.profile(), None).save(folder)?;
         }
@@ -210,7 +264,21 @@ impl Backup {
     }
 }
 
-/// Loads the state before decree 1, if the cluster began with a backup. `folder` is the node's.
+/// Makes the order of the backup that of the node, if the cluster continues it and the node has none yet.
+pub(crate) fn adopt_order(folder: &Path, first: &ClusterFile) -> Result<(), BackupError> {
+    let (backup, own) = (folder.join(BACKUP_FOLDER), folder.join(ORDER_FOLDER));
+    let old = backup.join(ORDER_FOLDER);
+    if Ancestry::of(&first.configuration).is_none() || file_system::exists(&own) || !file_system::exists(&old) {
+        return Ok(());
+    }
+    if Some(Backup::open(&backup)?.snapshot().root) != first.backup {
+        return Err(BackupError::Missing(backup));
+    }
+    let moved = file_system::rename_durably(&old, &own).and_then(|()| file_system::sync_folder(&backup));
+    Ok(moved.map_err(cannot(&old, "move it into the node's folder"))?)
+}
+
+/// Loads the state before the first decree, if the cluster began with a backup. `folder` is the node's.
 pub(crate) fn load_first_state<S: StateMachine>(
     folder: &Path,
     first: &ClusterFile,

@@ -6,7 +6,8 @@
 //! | a journal that the node made itself | lost its disk once; the journal says whether it takes part again |
 //! | no journal | has lost its disk, and makes a journal that says so for ever (protocol.md section 5.5) |
 //! | a journal, but the node has run with `durability = "memory"` | forgot its promises of that time: a lost disk; the journal says so |
-//! | a damaged journal, or one of another node or a later version | stops, says what to do, and uses nothing of it |
+//! | a journal whose damage does not matter | takes the decrees that it lacks from its order, or from other learners |
+//! | any other damaged journal, or one of another node or a later version | stops, says what to do, and uses nothing of it |
 //!
 //! The snapshots are in another folder. The journal has the decrees above them. A damaged snapshot is
 //! set aside. One that the node cannot read, or its state machine cannot, ends the start.
@@ -30,6 +31,7 @@ use crate::execution::executor::Executor;
 use crate::execution::snapshot::folder_store::FolderStore;
 use crate::execution::snapshot::{SnapshotManager, chunk_bytes};
 use crate::execution::state_machine::{StateMachine, StateTrouble, TroubleKind};
+use crate::journal::damage::Tolerance;
 use crate::journal::record::ReadContext;
 use crate::journal::skipped::Resumption;
 use crate::journal::{Journal, JournalError, JournalLayout};
@@ -38,7 +40,7 @@ use crate::message::record::Record;
 use crate::message::{Checkpoint, Ending, Snapshot};
 use crate::node::NodeError;
 use crate::node::observe::stall::Stall;
-use crate::node::order::KeptOrder;
+use crate::node::order::{History, KeptOrder};
 use crate::node::setup::file::FileError;
 use crate::node::setup::journal_room;
 use crate::node::setup::tunables::{Durability, NodeOptions};
@@ -55,6 +57,16 @@ pub const STATE_FOLDER: &str = "state";
 /// How often a long start logs its progress.
 const TELL_EVERY: Duration = Duration::from_secs(2);
 
+/// What a start needs of a journal.
+#[derive(PartialEq)]
+pub(crate) enum Need {
+    All,
+    /// What follows a kept state. The range runs from its checkpoint to its decree.
+    AfterKept(RangeInclusive<Decree>),
+    /// The epoch has ended.
+    Decrees,
+}
+
 /// An open journal, and the disk_history that it gives the node.
 pub(crate) struct Durable {
     path: PathBuf,
@@ -70,8 +82,7 @@ pub(crate) struct Durable {
 }
 
 impl Durable {
-    /// Opens the journal in a node's folder. If there is none, makes one that says that the node
-    /// has lost its disk.
+    /// Opens the journal of an epoch that has ended.
     pub fn open(
         folder: &Path,
         configuration: &Configuration,
@@ -79,29 +90,39 @@ impl Durable {
         options: &NodeOptions,
     ) -> Result<Durable, JournalError> {
         let faults = disk_faults(options);
-        Durable::open_for(folder, (configuration, node), options, faults, None)
+        Durable::open_for(folder, (configuration, node), options, faults, Need::Decrees)
     }
 
-    /// The same with these faults, and only with what a kept state needs. `kept_at` runs from its
-    /// checkpoint to its decree.
+    /// Opens the journal in a node's folder. If there is none, makes one that says that the node
+    /// has lost its disk.
     pub fn open_for(
         folder: &Path,
         (configuration, node): (&Configuration, NodeId),
         options: &NodeOptions,
         faults: Option<DiskFaultHandle>,
-        kept_at: Option<RangeInclusive<Decree>>,
+        need: Need,
     ) -> Result<Durable, JournalError> {
         let path = folder.join(JOURNAL_FOLDER);
         let shape = shape(configuration, node, options);
-        let resumption = kept_at.map(|span| Resumption {
-            decree: *span.start(),
-            executed: *span.end(),
-            window: configuration.limits().window,
+        let tolerance = Tolerance {
             reading: ReadContext::new(configuration, Pool::new(0)),
-        });
+            window: configuration.limits().window,
+            base: configuration.base(),
+            is_ended: need == Need::Decrees,
+        };
+        let resumption = match need {
+            Need::AfterKept(span) => Some(Resumption {
+                decree: *span.start(),
+                executed: *span.end(),
+                window: tolerance.window,
+                reading: tolerance.reading.clone(),
+            }),
+            Need::All | Need::Decrees => None,
+        };
+        let wanted = (resumption.as_ref(), Some(&tolerance));
         let files = open_folder(&path, faults.as_ref())?;
         let snapshots = open_folder(&folder.join(SNAPSHOTS_FOLDER), faults.as_ref())?;
-        let Some(journal) = Journal::open_for(files.clone(), shape, resumption.as_ref())? else {
+        let Some(journal) = Journal::open_for(files.clone(), shape, wanted)? else {
             warn!(
                 "{}: no journal, so this node has lost its disk; `twostep testnet` makes the journal of a new node",
                 path.display()
@@ -154,7 +175,7 @@ impl Durable {
     }
 
     /// Tells the keeper of the order where the files of this epoch are.
-    pub fn attach(&self, order: &KeptOrder, epoch: &Configuration) {
+    pub fn attach(&self, order: &KeptOrder, epoch: &Arc<Configuration>) {
         let folders = [self.path.clone(), self.snapshots.path().to_owned()];
         order.attach(epoch, folders, self.journal.index());
     }
@@ -177,12 +198,14 @@ impl Durable {
         &self,
         setup: Setup,
         (executor, manager): (&mut Executor<S>, &mut SnapshotManager),
-        cluster: &Path,
+        (cluster, order): (&Path, &Arc<KeptOrder>),
         make: impl FnOnce(Restoration<'_>) -> Result<M, RestoreError>,
     ) -> Result<M, NodeError> {
         let begun = platform::now();
         let reading = ReadContext::new(&setup.configuration, setup.pool.clone());
-        let mut records = self.journal.records(reading);
+        let mut records = self.journal.records(reading).peekable();
+        let (mut history, limits) = (History::new(order), *setup.configuration.limits());
+        let mut count = 0_u64;
         let mut wrong = None;
         let base = match self.journal.checkpoint() {
             Some(kept) => Some(Checkpoint {
@@ -200,9 +223,22 @@ impl Durable {
         let mut left_out = 0_u64;
         let halted_at = self.halted_at.filter(|decree| *decree > learned);
         let lacks_state = Cell::new(executor.executed() < setup.configuration.base());
-        let is_empty = executor.executed() == Decree::NONE;
+        // Where damage explains a gap, the node needs no snapshot to close it.
+        let is_damaged = self.journal.is_damaged();
+        let is_empty = executor.executed() == Decree::NONE && (!is_damaged || self.journal.is_pruned());
         let sound = &mut std::iter::from_fn(|| {
             loop {
+                if let Some(Ok(Record::Learned { decree, .. })) = records.peek()
+                    && is_damaged
+                    && (learned.next() < *decree && halted_at.is_none_or(|at| learned.next() < at))
+                    && let Some(lost) = history.decree(learned.next().0, &limits)
+                {
+                    (learned, count) = (learned.next(), count + 1);
+                    lacks_state.set(lacks_state.get() && learned > Decree(1));
+                    let (decree, batch) = (learned, lost.batch);
+                    return Some(Record::Learned { decree, batch });
+                }
+                count += u64::from(records.peek().is_some());
                 match records.next()? {
                     Ok(Record::Learned { decree, .. })
                         if halted_at.is_some_and(|at| decree >= at) => {}
@@ -262,7 +298,7 @@ impl Durable {
         }
         if left_out > 0 {
             warn!(
-                "{left_out} learned decrees lie above a damaged or missing snapshot: this node learns them again from others"
+                "{left_out} learned decrees lie above damage or a missing snapshot: this node learns them again from others"
             );
         }
         if let Some(error) = wrong {
@@ -278,14 +314,14 @@ impl Durable {
                 why,
             },
         })?;
-        if left_out > 0 && executor.executed() == Decree::NONE {
+        if left_out > 0 && is_empty && executor.executed() == Decree::NONE {
             executor.stream().lock().needed = learned.next().0;
         }
         info!(
             "read the journal of {} bytes in {} ms: {} records, learned up to decree {learned}",
             self.journal.entry_bytes(),
             platform::since(begun).as_millis(),
-            records.read_so_far(),
+            count,
         );
         Ok(machine)
     }
@@ -435,7 +471,7 @@ pub fn create_journal(
     Journal::create(files, shape(configuration, node, options), born).map(drop)
 }
 
-/// Whether the folder of an epoch has a sound snapshot.
+/// Whether the folder of an epoch has a sound snapshot. No manager may be using that folder.
 pub(crate) fn has_snapshot(
     folder: &Path,
     configuration: &Configuration,

@@ -133,7 +133,7 @@ impl Epochs {
         clusters: &[ClusterFile],
         identity: &Arc<Identity>,
         options: &NodeOptions,
-        (executor, order): (&mut Executor<S>, &KeptOrder),
+        (executor, order): (&mut Executor<S>, &Arc<KeptOrder>),
     ) -> Result<Vec<PathBuf>, NodeError> {
         let present = self.since(0).len();
         // The keys of earlier epochs are gone. Their replicas send nothing, so any keys will do.
@@ -170,7 +170,7 @@ impl Epochs {
             let (fitted, pool) = (options.fitted(configuration), Pool::new(options.pool_bytes));
             let mut setup = replica_setup::of(cluster, (node, identity), &fitted, &pool)?;
             setup.disk_history = durable.disk_history;
-            durable.restore(setup, (executor, &mut manager), &cluster.path, |from| {
+            durable.restore(setup, (executor, &mut manager), (&cluster.path, order), |from| {
                 from.replica()
             })?;
         }

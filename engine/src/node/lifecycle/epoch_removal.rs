@@ -1,6 +1,6 @@
 //! Removes the files of old epochs while the node runs.
 //!
-//! They may go once a later snapshot is known to be sound, and that check reads the whole state. So a
+//! They go once a snapshot of the present epoch is known to be sound, and that check reads the whole state. So a
 //! thread does it, and the loop goes on. If the node is killed first, its next start removes them.
 
 use std::io;
@@ -12,10 +12,12 @@ use std::time::Instant;
 
 use tracing::warn;
 
-use super::durable::{self, JOURNAL_FOLDER, SNAPSHOTS_FOLDER};
+use super::durable::{JOURNAL_FOLDER, SNAPSHOTS_FOLDER};
 use crate::configuration::Configuration;
 use crate::disk::file_system;
+use crate::disk::folder::DiskFolder;
 use crate::disk::gradual_removal::remove_now;
+use crate::execution::snapshot::SealedSnapshot;
 use crate::platform::{Background, Next, Worker};
 
 /// The thread gives way to the node's loops.
@@ -32,13 +34,13 @@ pub(crate) struct EpochRemoval {
 
 struct Removal {
     older: Vec<PathBuf>,
-    ended: PathBuf,
+    present: PathBuf,
     of: Arc<Configuration>,
 }
 
 impl EpochRemoval {
-    /// Removes the journals and snapshots in `older`, if the folder of the `ended` epoch has a snapshot.
-    pub fn begin(&mut self, older: Vec<PathBuf>, ended: PathBuf, of: Arc<Configuration>) {
+    /// Removes the journals and snapshots in `older`, if the folder of the `present` epoch has a sound snapshot.
+    pub fn begin(&mut self, older: Vec<PathBuf>, present: PathBuf, of: Arc<Configuration>) {
         if self.queue.is_none() {
             let started = self.start();
             self.queue = started
@@ -49,7 +51,7 @@ impl EpochRemoval {
         }
         if let Some((queue, worker)) = &self.queue {
             // If the thread panicked, the panic was logged.
-            let _ = queue.send(Removal { older, ended, of });
+            let _ = queue.send(Removal { older, present, of });
             worker.wake();
         }
     }
@@ -86,9 +88,9 @@ impl Removal {
         {
             return;
         }
-        match durable::has_snapshot(&self.ended, &self.of) {
-            Ok(true) => remove_files(self.older, hurries),
-            Ok(false) => {}
+        let snapshots = DiskFolder::open_to_read(&self.present.join(SNAPSHOTS_FOLDER));
+        match snapshots.and_then(|files| SealedSnapshot::newest(files, &self.of)?.verify()) {
+            Ok(_) => remove_files(self.older, hurries),
             Err(error) => warn!("the files of older epochs stay: {error}"),
         }
     }

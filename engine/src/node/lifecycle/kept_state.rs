@@ -5,16 +5,18 @@
 //! | had the results of a checkpoint in this epoch's journal | reads only the newest segments, and no snapshot |
 //! | is ahead of the journal, of another epoch, or has diverged | makes it anew from a snapshot and the journal |
 //! | follows a snapshot that is needed and was not certified | the same, since it must make that snapshot again |
-//! | the same, but no snapshot is sound and the journals have a gap | goes on with it, since it is the only copy |
+//! | has passed decrees that the order has not saved | the same |
+//! | one of these two, but no snapshot is sound and the journals have a gap | goes on with it, since it is the only copy |
 
 use tracing::info;
 
-use super::durable::Durable;
+use super::durable::{Durable, Need};
 use crate::configuration::Configuration;
 use crate::disk::faults::DiskFaultHandle;
 use crate::execution::executor::{Executor, KeptState};
 use crate::execution::state_machine::{StateMachine, StateTrouble, TroubleKind};
 use crate::node::NodeError;
+use crate::node::order::KeptOrder;
 use crate::node::setup::epochs::Epochs;
 use crate::node::setup::tunables::NodeOptions;
 use crate::types::{Decree, NodeId};
@@ -25,13 +27,13 @@ pub(crate) fn resume<S: StateMachine>(
     (configuration, node): (&Configuration, NodeId),
     options: &NodeOptions,
     faults: Option<DiskFaultHandle>,
-    executor: &mut Executor<S>,
+    (executor, order): (&mut Executor<S>, &KeptOrder),
 ) -> Result<Option<Durable>, NodeError> {
     let Some(kept) = executor.kept()? else {
         return Ok(None);
     };
     let (decree, (checkpoint, signed)) = (kept.decree, kept.checkpoint);
-    let span = Some(checkpoint..=decree);
+    let span = Need::AfterKept(checkpoint..=decree);
     let durable = Durable::open_for(
         &epochs.newest(),
         (configuration, node),
@@ -43,13 +45,16 @@ pub(crate) fn resume<S: StateMachine>(
     let mut snapshots = durable.snapshot_manager(configuration)?;
     let lacks_snapshot = snapshots.newest_decree().unwrap_or_default() < needed(kept, options);
     let has_gap = durable.journal.is_pruned() || !epochs.has_earlier_journal();
-    if results != Some(signed) || lacks_snapshot && (!has_gap || snapshots.newest().is_some()) {
+    // Only an execution makes the notes that the order still lacks.
+    let newest = snapshots.newest_decree().unwrap_or(configuration.base());
+    let is_behind = lacks_snapshot || (newest..decree).contains(&order.saved());
+    if results != Some(signed) || is_behind && (!has_gap || snapshots.newest().is_some()) {
         info!(
             "the state on disk, of decree {decree}, does not fit the journal and the snapshots: the node makes it anew"
         );
         return Ok(None);
     }
-    if configuration.origin().is_some() {
+    if !epochs.is_first() {
         executor.enter(configuration, None);
     }
     executor.resume(kept).map_err(|why| StateTrouble {

@@ -6,6 +6,7 @@ pub mod epoch_journals;
 pub(crate) mod epoch_removal;
 mod first_state;
 mod format2_requests;
+pub(crate) mod heritage;
 pub(crate) mod inheritance;
 pub(crate) mod kept_state;
 pub(crate) mod machine_check;

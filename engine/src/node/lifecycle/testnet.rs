@@ -23,6 +23,7 @@ use twostep_crypto::{Identity, KeyError, PublicIdentity};
 use twostep_net::{Address, Carrier};
 
 use super::backup::Backup;
+use super::heritage::Heritage;
 use super::durable;
 use crate::clients::{Admins, ClientDirectory, ClientEntry};
 use crate::configuration::{
@@ -148,14 +149,14 @@ pub const CLIENTS_MAX: usize = 10_000;
 /// Makes the folders of a new cluster in `folder`, and `folder` itself if it does not exist.
 /// Overwrites nothing.
 pub fn create(folder: &Path, plan: &TestnetPlan) -> Result<Configuration, TestnetError> {
-    create_at(folder, plan, PROTOCOL_VERSION)
+    create_at(folder, plan, &Heritage::at_version(PROTOCOL_VERSION))
 }
 
-/// As [`create`], for a cluster that begins with this protocol version.
+/// As [`create`], for a cluster with this heritage.
 pub(crate) fn create_at(
     folder: &Path,
     plan: &TestnetPlan,
-    version: u32,
+    heritage: &Heritage,
 ) -> Result<Configuration, TestnetError> {
     if plan.clients == 0 || plan.clients > CLIENTS_MAX {
         return Err(TestnetError::Number(format!(
@@ -165,7 +166,7 @@ pub(crate) fn create_at(
     }
     let clients = identities(plan.clients)?.into_iter();
     let clients: Vec<_> = clients.map(|keys| (keys.public(), Some(keys))).collect();
-    create_for(folder, (plan, version), &clients)
+    create_for(folder, (plan, heritage), &clients)
 }
 
 /// Refuses a folder that holds a cluster.
@@ -194,7 +195,7 @@ pub(crate) fn check_unused(folder: &Path) -> Result<(), TestnetError> {
 /// As [`create`], for these clients. Those with private keys get folders.
 pub(crate) fn create_for(
     folder: &Path,
-    (plan, version): (&TestnetPlan, u32),
+    (plan, heritage): (&TestnetPlan, &Heritage),
     clients: &[(PublicIdentity, Option<Identity>)],
 ) -> Result<Configuration, TestnetError> {
     let expected = nodes_of(plan.mode, plan.f);
@@ -217,13 +218,12 @@ pub(crate) fn create_for(
     let node_keys = identities(expected)?;
     let admin_keys = identities(plan.admins.0)?;
     let public = |keys: &[Identity]| keys.iter().map(Identity::public).collect::<Vec<_>>();
-    let cluster = define(
+    let cluster = heritage.given_to(define(
         plan,
         &public(&node_keys),
         &Vec::from_iter(clients.iter().map(|(public, _)| *public)),
         public(&admin_keys),
-    )?
-    .at_version(version);
+    )?);
     let configuration = Arc::clone(&cluster.configuration);
     for (node, keys) in configuration.nodes().iter().zip(&node_keys) {
         let folder = node_folder(folder, node);
@@ -306,17 +306,6 @@ pub fn define(
         misbehaviour: plan.misbehaviour,
         backup: plan.backup,
     })
-}
-
-impl ClusterFile {
-    /// The file of a new cluster, with another protocol version.
-    pub(crate) fn at_version(self, version: u32) -> ClusterFile {
-        let configuration = Arc::new((*self.configuration).clone().with_version(version));
-        ClusterFile {
-            configuration,
-            ..self
-        }
-    }
 }
 
 /// Takes a folder with new keys into the new cluster of this file. A node gets its journal, which says that it has never

@@ -11,5 +11,6 @@ pub mod refused_time;
 pub mod stages;
 pub mod stall;
 pub mod status;
+pub(crate) mod storage;
 pub mod testing;
 pub mod timeline;

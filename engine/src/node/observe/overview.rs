@@ -9,6 +9,7 @@ use serde::Serialize;
 use super::findings::{Finding, accusers, findings};
 use super::orders::in_one_line;
 use super::status::NodeStatus;
+use super::storage::StorageStatus;
 
 #[derive(Serialize)]
 pub struct Overview<'a> {
@@ -82,9 +83,11 @@ impl<'a> Overview<'a> {
         else {
             return lines;
         };
-        lines.push(format!(
-            "mode {mode}, f = {f}, epoch {epoch}, regency {regency}\n"
-        ));
+        lines.push(format!("mode {mode}, f = {f}, epoch {epoch}, regency {regency}"));
+        let copies = self.witness.and_then(|witness| StorageStatus::of(witness)?.copies);
+        let learners = self.nodes.iter().filter(|row| row.roles.contains("learner")).count();
+        lines.extend(copies.map(|copies| format!("copies of the order: at least {copies} of {learners}")));
+        lines.last_mut().into_iter().for_each(|last| last.push('\n'));
         lines.push("NODE  STATE     LEADS      LEARNED  ROUND TRIP  ROLES".to_owned());
         lines.extend(self.nodes.iter().map(Row::line));
         for Finding { what, advice, page } in &self.findings {
@@ -111,6 +114,7 @@ impl<'a> Row<'a> {
             _ if is_missing || own.is_some_and(|own| own.why_not_serving().is_some()) => {
                 Condition::Troubled
             }
+            Some(own) if StorageStatus::of(own).is_some_and(|it| it.is_repairing()) => Condition::Troubled,
             _ => Condition::Ready,
         };
         let roles = peer.map_or(&witness.roles, |peer| &peer.roles);

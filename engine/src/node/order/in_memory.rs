@@ -1,4 +1,4 @@
-//! The port for followers of a host that has no sockets.
+//! What a host without sockets shows of its order.
 
 use std::sync::Arc;
 
@@ -6,7 +6,25 @@ use twostep_net::WakeUp;
 
 use super::port::{ClientLinks, OrderPort};
 use super::shared::KeptOrder;
+use crate::node::observe::storage::StorageStatus;
+use crate::order::holdings::Holdings;
 use crate::types::{ClientId, Party};
+
+pub struct OrderView(Arc<KeptOrder>);
+
+impl OrderView {
+    pub(crate) fn of(order: &Arc<KeptOrder>) -> OrderView {
+        OrderView(Arc::clone(order))
+    }
+
+    pub fn holdings(&self) -> Holdings {
+        self.0.holdings()
+    }
+
+    pub fn storage(&self) -> Option<StorageStatus> {
+        self.0.storage()
+    }
+}
 
 pub struct FollowerLink {
     port: OrderPort<()>,

@@ -1,22 +1,29 @@
-//! Saves the notes of executed decrees, once their records are durable in the journal.
+//! Saves executed decrees, once their records are durable in the journal.
+//!
+//! It holds each note until that is synced. After an error it begins another part with the first of
+//! them, again and again. Meanwhile the journal keeps their bodies, and no snapshot passes them.
 
+use std::collections::VecDeque;
 use std::io;
-use std::path::PathBuf;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use rangemap::RangeSet;
 use tracing::{info, warn};
 
-use super::opening::Found;
-use super::retention::Retention;
-use super::shared::{EpochFiles, KeptOrder};
-use super::shelf::{self, Place, Record};
+use super::part::{Place, Stored};
+use super::part_writer::{PartWriter, paths};
+use super::retention::PartLimits;
+use super::shared::KeptOrder;
+use super::shelf::Shelf;
+use crate::disk::aside::is_rot;
 use crate::disk::file_system::{self, Access};
-use crate::disk::folder::{DiskFolder, File};
 use crate::disk::lock;
+use crate::execution::link::Link;
 use crate::execution::notes::Note;
-use crate::journal::archive::EntryLocation;
+use crate::journal::archive::{EntryLocation, body_in};
 use crate::journal::segment::file_name;
 use crate::platform::{self, Next, Task};
 use crate::types::Decree;
@@ -25,230 +32,296 @@ const SAVE_EVERY: Duration = Duration::from_millis(200);
 /// While a snapshot waits for notes.
 const HURRIED_EVERY: Duration = Duration::from_millis(2);
 const SYNC_EVERY: Duration = Duration::from_secs(1);
-/// A longer part ends. The server reads all notes of a part at once. Bytes.
-const NOTES_BYTES_MAX: usize = 1 << 20;
-/// Room for the notes between two writes, at 3,000 decrees a second. Bytes.
-const UNWRITTEN_BYTES: usize = 128 << 10;
+/// It also syncs once it holds this many notes.
+const UNSYNCED_MAX: usize = 8192;
+/// A segment that has such a body gets a second name. Smaller ones cost less as copies. Bytes.
+const LINKED_BYTES_MIN: usize = 4 << 10;
 
 pub(super) struct Keeper {
-    folder: PathBuf,
     order: Arc<KeptOrder>,
-    retention: Retention,
-    /// The newest decree that it has saved or given up, and the newest certificate.
-    last: u64,
-    certified: u64,
-    /// The newest note that it has taken. After a restart the executor repeats notes.
-    taken: u64,
-    part: Option<OpenPart>,
+    shelf: Arc<Shelf>,
+    limits: PartLimits,
+    /// How far it has come, and how far that is durable.
+    written: Position,
+    synced: Position,
+    /// The notes since then, and how many of them are written.
+    unsynced: VecDeque<(Note, Option<Link>)>,
+    added: usize,
+    /// What the last part of an earlier run lacks. The start may execute these decrees again.
+    holes: Option<RangeSet<u64>>,
+    part: Option<(PartWriter, Instant)>,
+    /// The epoch and the number of the newest segment that may have a second name.
+    linked: (u32, u64),
     synced_at: Instant,
-    is_failing: bool,
-    /// The bytes of one note.
-    scratch: Vec<u8>,
+    /// The bytes of one note, and of one entry.
+    scratch: [Vec<u8>; 2],
 }
 
-struct OpenPart {
-    file: Box<dyn File>,
-    /// The salt of its segment. None if it has no second name of one.
-    salt: Option<u64>,
-    next: u64,
-    bytes: usize,
-    unwritten: Vec<u8>,
-    is_synced: bool,
-}
-
-impl OpenPart {
-    fn add(&mut self, record: &Record<'_>) {
-        let before = self.unwritten.len();
-        record.write(&mut self.unwritten);
-        self.bytes += self.unwritten.len() - before;
-    }
-
-    fn write(&mut self, syncs: bool) -> io::Result<()> {
-        if !self.unwritten.is_empty() {
-            self.is_synced = false;
-            let offset = self.bytes - self.unwritten.len();
-            self.file.write_at(&self.unwritten, offset as u64)?;
-            self.unwritten.clear();
-        }
-        if syncs && !std::mem::replace(&mut self.is_synced, true) {
-            self.file.sync()?;
-        }
-        Ok(())
-    }
+/// The newest decree that is in a part or in a gap, and the newest certificate.
+#[derive(Clone, Copy, Default)]
+struct Position {
+    decree: u64,
+    certified: u64,
 }
 
 impl Task for Keeper {
     fn turn(&mut self, now: Instant, is_stopping: bool) -> Next {
-        let is_due = now >= self.synced_at + SYNC_EVERY;
-        let syncs = is_stopping || is_due || self.order.recent.lock().is_awaited();
-        let saved = self.save(syncs);
-        self.note_outcome(saved);
-        self.order.written.store(self.last, Ordering::Release);
-        if syncs {
-            self.order.recent.on_saved(self.taken);
-        }
-        if is_stopping {
-            return Next::Never;
-        }
-        if is_due {
-            self.synced_at = platform::now();
-            if self.order.expires.load(Ordering::Acquire) {
-                self.retention.apply(&self.folder, &self.order);
-            }
-        }
         let is_awaited = self.order.recent.lock().is_awaited();
-        let pause = if is_awaited {
-            HURRIED_EVERY
-        } else {
-            SAVE_EVERY
-        };
-        Next::At(platform::now() + pause)
+        let syncs = is_stopping || is_awaited || now >= self.synced_at + SYNC_EVERY;
+        let saved = self.save(now, syncs);
+        let is_hurried = saved.is_ok() && self.order.recent.lock().is_awaited();
+        self.note_outcome(saved);
+        match (is_stopping, is_hurried) {
+            (true, _) => Next::Never,
+            (false, true) => Next::At(platform::now() + HURRIED_EVERY),
+            (false, false) => Next::At(platform::now() + SAVE_EVERY),
+        }
     }
 }
 
 impl Keeper {
-    /// Goes on after the last sound note.
-    pub fn open(
-        folder: PathBuf,
-        found: Found,
+    /// Continues at the end of the shelf.
+    pub fn new(
         order: Arc<KeptOrder>,
-        retention: Retention,
+        shelf: Arc<Shelf>,
+        holes: RangeSet<u64>,
+        limits: PartLimits,
     ) -> Keeper {
-        let Found { parts, last, .. } = found;
-        *lock(&order.parts) = parts;
-        order.written.store(last, Ordering::Release);
-        Keeper {
-            folder,
-            order,
-            retention,
-            last,
+        let mut contents = shelf.lock();
+        let start = Position {
+            decree: contents.end - 1,
             certified: 0,
-            taken: 0,
+        };
+        // The scrub leaves that part alone until the holes are settled.
+        contents.open = contents.parts.last_key_value().map(|last| (*last.0, false));
+        drop(contents);
+        let first_hole = holes.first().map_or(u64::MAX, |hole| hole.start);
+        order.recent.on_saved(start.decree.min(first_hole - 1));
+        Keeper {
+            order,
+            shelf,
+            limits,
+            written: start,
+            synced: start,
+            unsynced: VecDeque::new(),
+            added: 0,
+            holes: Some(holes),
             part: None,
+            linked: (0, 0),
             synced_at: platform::now(),
-            is_failing: false,
-            scratch: Vec::new(),
+            scratch: Default::default(),
         }
     }
 
     fn note_outcome(&mut self, saved: io::Result<()>) {
-        let (was_failing, folder) = (self.is_failing, self.folder.display());
-        match saved {
-            Err(error) => {
-                (self.part, self.is_failing) = (None, true);
-                if !was_failing {
-                    warn!(
-                        "{folder}: cannot save the order: {error}; other nodes must serve these decrees to followers"
-                    );
-                }
-            }
-            Ok(()) if was_failing && self.part.is_some() => {
-                self.is_failing = false;
+        let folder = self.shelf.folder.display();
+        let Err(error) = saved else {
+            if self.unsynced.is_empty() && self.order.is_failing.swap(false, Ordering::AcqRel) {
                 info!("{folder}: the order is saved again");
             }
-            Ok(()) => {}
+            return;
+        };
+        if !self.order.is_failing.swap(true, Ordering::AcqRel) {
+            warn!(
+                "{folder}: cannot save the order: {error}; the node retries until it works, and the journal grows meanwhile"
+            );
+        }
+        let part = self.part.take().map(|(part, _)| part);
+        let emptied = part.and_then(|part| Some(part.decrees.start).filter(|_| !part.abandon()));
+        (self.written, self.added) = (self.synced, 0);
+        let mut contents = self.shelf.lock();
+        emptied.map(|first| contents.parts.remove(&first));
+        (contents.end, contents.open) = (self.synced.decree + 1, None);
+        contents.generation += 1;
+    }
+
+    fn save(&mut self, now: Instant, syncs: bool) -> io::Result<()> {
+        let has_started = self.order.has_started.load(Ordering::Acquire);
+        while self.added < self.unsynced.len() || self.take() {
+            self.add_next(now)?;
+            self.added += 1;
+            if self.added >= UNSYNCED_MAX {
+                self.sync()?;
+            }
+        }
+        let recent = self.order.recent.lock();
+        let (has_unsaved, executed) = (recent.has_unsaved(), recent.executed);
+        drop(recent);
+        if !has_unsaved && has_started {
+            if self.holes.take().is_some() && self.part.is_none() {
+                self.shelf.lock().open = None;
+            }
+            // A snapshot has taken the place of these decrees.
+            self.leave_gap(executed)?;
+        }
+        let is_old = |(_, begun): &(_, Instant)| now.duration_since(*begun) >= self.limits.age;
+        let is_wanted = self.shelf.lock().open.is_some_and(|(_, wanted)| wanted);
+        if self.part.as_ref().is_some_and(|it| is_wanted || is_old(it)) {
+            self.close_part()?;
+        }
+        if syncs || self.order.is_failing.load(Ordering::Acquire) {
+            self.sync()
+        } else {
+            self.write(false)
         }
     }
 
-    fn save(&mut self, syncs: bool) -> io::Result<()> {
-        let epochs = Arc::clone(&lock(&self.order.epochs));
-        let newest = epochs
-            .last_key_value()
-            .map(|(epoch, files)| (*epoch, files.index.durable().0));
-        let (last, mut outcome) = (self.last, Ok(()));
-        let is_due = |note: &Note| {
-            note.decree <= last || newest.is_some_and(|newest| (note.epoch, note.decree) <= newest)
-        };
+    /// Takes the next note that is due and new. Returns false if there is none.
+    fn take(&mut self) -> bool {
+        let durable = self.order.durable();
         loop {
-            let Some(note) = self.order.recent.lock().take_unsaved(is_due) else {
-                break;
+            let last = self.written.decree;
+            let is_due = |note: &Note| note.decree <= last || (note.epoch, note.decree) <= durable;
+            let Some((note, link)) = self.order.recent.lock().take_linked(is_due) else {
+                return false;
             };
-            self.order.forget_epochs_before(note.epoch);
-            self.taken = note.decree;
-            if note.decree <= self.last {
-                continue;
+            if self.holes.as_ref().is_some_and(|it| it.contains(&note.decree)) {
+                // The next part takes the place of the rest of this one.
+                self.synced.decree = note.decree - 1;
+                self.written = self.synced;
             }
-            self.last = note.decree;
-            if let Some(files) = epochs.get(&note.epoch).filter(|_| outcome.is_ok())
-                && let Some(place) = files.index.find(Decree(note.decree), note.value())
-            {
-                outcome = self.add(&note, files, place);
-            }
-        }
-        outcome?;
-        self.add_certificates(self.last);
-        self.part.as_mut().map_or(Ok(()), |part| part.write(syncs))
-    }
-
-    fn add_certificates(&mut self, up_to: u64) {
-        let Some(part) = &mut self.part else { return };
-        for (decree, bytes) in lock(&self.order.certificates).iter() {
-            if (self.certified + 1..=up_to).contains(decree) {
-                part.add(&Record::Certificate {
-                    decree: *decree,
-                    bytes,
-                });
-                self.certified = *decree;
+            // After a restart the executor repeats notes.
+            if note.decree > self.written.decree {
+                self.holes = None;
+                self.unsynced.push_back((note, link));
+                return true;
             }
         }
     }
 
-    fn add(&mut self, note: &Note, files: &EpochFiles, place: EntryLocation) -> io::Result<()> {
-        let decree = note.decree;
-        let segment = || files.journal.join(file_name(place.segment));
-        let fits = |part: &OpenPart| {
-            let has_segment = part.salt.is_none_or(|salt| salt == place.salt);
-            part.next == decree && has_segment && part.bytes < NOTES_BYTES_MAX
+    fn add_next(&mut self, now: Instant) -> io::Result<()> {
+        let (note, link) = self.unsynced[self.added].clone();
+        self.leave_gap(note.decree - 1)?;
+        let epochs = Arc::clone(&lock(&self.order.epochs));
+        let files = epochs.get(&note.epoch);
+        let place = files.and_then(|it| it.index.find(Decree(note.decree), note.value()));
+        let segment = || Some(files?.journal.join(file_name(place?.segment)));
+        let number = (note.epoch, place.map_or(0, |place| place.segment));
+        let mut to_link = None;
+        if note.length >= LINKED_BYTES_MIN && number > self.linked {
+            self.linked = number;
+            to_link = segment().filter(|it| file_system::metadata(it).is_ok_and(|it| it.links == 1));
+        }
+        let salt = place.map(|place| place.salt);
+        let fits = |(part, _): &(PartWriter, _)| {
+            !part.is_full(self.limits.bytes) && part.segment().is_none_or(|own| Some(own) == salt)
         };
-        if !self.part.as_ref().is_some_and(fits) {
-            self.add_certificates(decree - 1);
-            self.part
-                .take()
-                .map_or(Ok(()), |mut full| full.write(true))?;
-            let folder = DiskFolder::create(&self.folder)?;
-            let notes = shelf::notes_path(&self.folder, decree);
-            let file = file_system::open(&notes, Access::CreateNew)?;
-            lock(&self.order.parts).insert(decree);
-            let linked = file_system::link(&segment(), &shelf::bodies_path(&self.folder, decree));
-            folder.sync()?;
-            let salt = linked.ok().map(|()| place.salt);
-            self.part = Some(OpenPart {
-                file,
-                salt,
-                next: decree,
-                bytes: 0,
-                unwritten: Vec::with_capacity(UNWRITTEN_BYTES),
-                is_synced: true,
-            });
+        if to_link.is_some() || !self.part.as_ref().is_some_and(fits) {
+            self.close_part()?;
+            self.begin_part(to_link.as_deref().zip(salt), now)?;
         }
-        let part = self.part.as_mut().expect("it was just opened");
-        let mut copy = Vec::new();
-        let body = match part.salt {
-            Some(_) => Place::Entry {
+        let (part, _) = self.part.as_mut().expect("it was just begun");
+        let [encoded, entry] = &mut self.scratch;
+        let recent = part.segment().is_none().then(|| self.order.batch(&note));
+        let body = match (&recent, place) {
+            (None, Some(place)) => Some(Place::Entry {
                 salt: place.salt,
                 offset: place.offset,
                 bytes: place.bytes,
+            }),
+            (Some(Some(batch)), _) => Some(Place::Here(batch.body())),
+            _ => match segment().zip(place) {
+                Some((path, place)) => read_body(&path, place, entry)?.map(Place::Here),
+                None => None,
             },
-            None if shelf::read_body(
-                &*file_system::open(&segment(), Access::Read)?,
-                place,
-                &mut Vec::new(),
-                &mut copy,
-            ) =>
-            {
-                Place::Here(&copy)
-            }
-            None => return Err(io::ErrorKind::InvalidData.into()),
         };
-        self.scratch.clear();
-        note.write(&mut self.scratch);
-        part.add(&Record::Decree {
-            decree,
+        let Some(body) = body else {
+            return self.leave_gap(note.decree);
+        };
+        encoded.clear();
+        note.write(encoded);
+        part.add(Stored {
+            note: encoded,
             length: note.length,
-            note: &self.scratch,
             body,
-        });
-        part.next += 1;
+            link,
+        })?;
+        self.written.decree = note.decree;
         Ok(())
+    }
+
+    /// Leaves the decrees up to this one to the repair, unless they are written.
+    fn leave_gap(&mut self, up_to: u64) -> io::Result<()> {
+        if up_to > self.written.decree {
+            self.close_part()?;
+            let mut contents = self.shelf.lock();
+            contents.add_gap(self.written.decree + 1..up_to + 1);
+            (self.written.decree, contents.end) = (up_to, up_to + 1);
+        }
+        Ok(())
+    }
+
+    fn begin_part(&mut self, segment: Option<(&Path, u64)>, now: Instant) -> io::Result<()> {
+        self.shelf.save()?;
+        let (folder, first) = (&self.shelf.folder, self.written.decree + 1);
+        let part = PartWriter::create(paths(folder, first), first, segment)?;
+        self.part = Some((part, now));
+        let mut contents = self.shelf.lock();
+        contents.generation += u64::from(contents.parts.insert(first, None).is_some());
+        (contents.end, contents.open) = (first, Some((first, false)));
+        drop(contents);
+        file_system::sync_folder(folder)
+    }
+
+    fn close_part(&mut self) -> io::Result<()> {
+        if self.part.is_some() {
+            self.sync()?;
+        }
+        if let Some((part, _)) = self.part.take() {
+            let (first, bytes) = (part.decrees.start, part.bytes);
+            let is_empty = part.decrees.is_empty() && !part.abandon();
+            let mut contents = self.shelf.lock();
+            contents.open = None;
+            match is_empty {
+                true => contents.parts.remove(&first),
+                false => contents.parts.insert(first, Some(bytes)),
+            };
+        }
+        Ok(())
+    }
+
+    fn write(&mut self, syncs: bool) -> io::Result<()> {
+        if let Some((part, _)) = self.part.as_mut().filter(|it| !it.0.decrees.is_empty()) {
+            for (decree, bytes) in lock(&self.order.certificates).iter() {
+                if (self.written.certified + 1..=self.written.decree).contains(decree) {
+                    part.add_certificate(*decree, bytes);
+                    self.written.certified = *decree;
+                }
+            }
+            part.write(syncs)?;
+            self.shelf.lock().end = self.written.decree + 1;
+        }
+        Ok(())
+    }
+
+    fn sync(&mut self) -> io::Result<()> {
+        self.write(true)?;
+        if self.part.is_none() && self.written.decree > self.synced.decree {
+            self.shelf.save()?;
+        }
+        (self.synced, self.synced_at) = (self.written, platform::now());
+        let last = self.unsynced.drain(..std::mem::take(&mut self.added)).next_back();
+        if let Some((note, _)) = last {
+            self.order.forget_epochs_before(note.epoch);
+        }
+        if self.holes.as_ref().is_none_or(RangeSet::is_empty) {
+            self.order.recent.on_saved(self.synced.decree);
+        }
+        Ok(())
+    }
+}
+
+/// The body that an entry of a segment holds. None if it is damaged.
+fn read_body<'a>(
+    segment: &Path,
+    place: EntryLocation,
+    entry: &'a mut Vec<u8>,
+) -> io::Result<Option<&'a [u8]>> {
+    entry.resize(place.bytes, 0);
+    let file = file_system::open(segment, Access::Read);
+    match file.and_then(|file| file.read_at(entry, place.offset as u64)) {
+        Ok(()) => Ok(body_in(entry, place).map(|(_, body)| body)),
+        Err(error) if is_rot(&error) => Ok(None),
+        Err(error) => Err(error),
     }
 }

@@ -1,43 +1,62 @@
-//! Keeps the order on disk, and serves it to followers, beside the node's loops.
+//! Keeps the order on disk, serves it, and keeps it whole, beside the node's loops.
 //!
 //! ```text
-//! executor ── notes ──► keeper ──► shelf ◄── server ◄── questions ── port, on a loop with links
-//!    └──────── recent decrees in memory ──────┘    └──── answers ────►
+//! executor ── notes ──► keeper ──► shelf ◄── history ◄── server ◄── followers, other nodes
+//!    │                               ▲          ▲  ▲
+//!    └──── recent decrees in memory ─│──────────┘  └──── members that catch up, a start
+//!                                 upkeep: retention, repair, scrub, census, space
 //! ```
 //!
-//! *Cost.* About a hundred bytes on disk for each decree, and one sync a second. The loops only pass
-//! messages on. [`crate::order`] has the questions and the side of the clients.
+//! *Cost.* About 250 bytes on disk for each decree, a copy of each small body, and two syncs a second.
+//! The loops only pass messages on. [`crate::order`] has the questions and the side of the clients.
 
 #![expect(
     clippy::disallowed_types,
     reason = "this is a part of the host, with tasks and clocks"
 )]
 
+pub(crate) mod backed_up;
+mod census;
 mod exchanges;
+mod health;
+mod history;
 mod in_memory;
 mod keeper;
 mod opening;
+mod part;
+mod part_writer;
+mod peers;
 mod port;
+mod repair;
 mod retention;
+mod scrub;
 mod server;
 mod shared;
 mod shelf;
+mod shelf_reader;
+mod space;
+mod upkeep;
 
-use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
-use twostep_net::queue;
+use twostep_net::{WakeUp, queue};
 
-pub use self::in_memory::FollowerLink;
+pub(crate) use self::history::{EpochHistory, History};
+pub use self::in_memory::{FollowerLink, OrderView};
 use self::keeper::Keeper;
+use self::opening::Found;
 pub(crate) use self::opening::has_requests_after;
-use self::opening::{Found, ORDER_FOLDER};
+pub use self::peers::PeerMessage;
+use self::peers::Peers;
 pub(crate) use self::port::OrderPort;
-use self::retention::Retention;
+use self::retention::PartLimits;
 use self::server::Server;
 pub(crate) use self::shared::KeptOrder;
+pub(crate) use self::shelf::ORDER_FOLDER;
+use self::shelf::Shelf;
+use self::upkeep::UpkeepTask;
 use super::NodeError;
-use super::setup::cluster::ClusterFile;
+use super::setup::config::NodeConfig;
 use super::setup::tunables::{Durability, NodeOptions};
 use crate::execution::recent::SharedDecrees;
 use crate::execution::responder::Responder;
@@ -45,52 +64,62 @@ use crate::platform::{Background, Worker};
 
 /// Questions that may wait for the server.
 const QUESTIONS_MAX: usize = 256;
-/// The server gives way to the node's loops.
-const SERVER_NICENESS: i32 = 5;
+/// The server and the upkeep give way to the node's loops.
+const NICENESS: i32 = 5;
 
 /// Dropping it saves the last notes.
 #[derive(Debug)]
 pub(crate) struct OrderThreads {
     pub order: Arc<KeptOrder>,
-    _keeper: Option<Worker>,
-    _server: Worker,
+    _workers: Vec<Worker>,
 }
 
 impl OrderThreads {
-    /// Must run before the executor of `recent` executes anything.
+    /// Must run before the executor of `recent` executes anything. `waker` wakes the node's loop.
     pub fn start(
-        (folder, clusters): (&Path, &[ClusterFile]),
-        recent: &SharedDecrees,
-        responder: Option<Arc<dyn Responder>>,
-        options: &NodeOptions,
+        (config, options): (&NodeConfig, &NodeOptions),
+        (recent, responder): (&SharedDecrees, Option<Arc<dyn Responder>>),
+        waker: WakeUp,
     ) -> Result<OrderThreads, NodeError> {
+        let (folder, clusters) = (config.folder.join(ORDER_FOLDER), &config.clusters);
         let has_disk = options.durability == Durability::Sync;
-        let folder = has_disk.then(|| folder.join(ORDER_FOLDER));
-        let found = folder.as_ref().map(|folder| Found::open(folder, clusters));
-        let found = found.transpose()?;
-        let serving = Background::new("followers").nice(SERVER_NICENESS);
+        let found = has_disk.then(|| Found::open(&folder, clusters)).transpose()?;
+        let keeps_all = options.order_bytes == 0 && options.order_age_s == 0;
+        let disk = found.map(|found| {
+            let shelf = Shelf::open(&folder, found.parts, found.last + 1, keeps_all);
+            (Arc::new(shelf), found.holes, Background::new("upkeep").nice(NICENESS))
+        });
+        let serving = Background::new("followers").nice(NICENESS);
         let (jobs, waiting) = queue::bounded(QUESTIONS_MAX, serving.waker());
-        let order = Arc::new(KeptOrder::new(
-            folder.clone(),
-            recent.clone(),
+        let configurations = clusters.iter().map(|one| Arc::clone(&one.configuration));
+        let order = Arc::new(KeptOrder {
+            shelf: disk.as_ref().map(|(shelf, ..)| Arc::clone(shelf)),
+            recent: recent.clone(),
             responder,
             jobs,
-        ));
-        let server = serving.start(Server::new(Arc::clone(&order), waiting));
-        let server = server.map_err(NodeError::Thread)?;
-        let keeper = folder.zip(found).map(|(folder, found)| {
+            me: config.node,
+            configurations: Mutex::new(configurations.collect()),
+            epochs: Mutex::default(),
+            certificates: Mutex::default(),
+            low: 0.into(),
+            has_started: false.into(),
+            is_failing: false.into(),
+            is_segment_wanted: false.into(),
+            peers: Peers::new(waker, disk.as_ref().map(|(.., upkeep)| upkeep.waker())),
+            health: health::Health::default(),
+        });
+        let mut workers = vec![serving.start(Server::new(&order, waiting))];
+        if let Some((shelf, holes, upkeep)) = disk {
             let keeping = Background::new("keeper");
             recent.begin_saving_in(keeping.waker());
-            keeping.start(Keeper::open(
-                folder,
-                found,
-                Arc::clone(&order),
-                Retention::of(options),
-            ))
-        });
+            let limits = PartLimits::of(options);
+            let keeper = Keeper::new(Arc::clone(&order), Arc::clone(&shelf), holes, limits);
+            workers.push(keeping.start(keeper));
+            workers.push(upkeep.start(UpkeepTask::new(Arc::clone(&order), shelf, options)));
+        }
+        let workers = workers.into_iter().collect::<Result<_, _>>();
         Ok(OrderThreads {
-            _keeper: keeper.transpose().map_err(NodeError::Thread)?,
-            _server: server,
+            _workers: workers.map_err(NodeError::Thread)?,
             order,
         })
     }

@@ -2,30 +2,32 @@
 
 use std::collections::BTreeSet;
 use std::io;
+use std::ops::Range;
 use std::path::Path;
 
+use rangemap::RangeSet;
 use tracing::warn;
 
-use super::shelf::{self, Part, Record};
-use crate::disk::aside;
+use super::part::{self, Part, notes_path};
+use super::part_writer::paths;
+use super::shelf::{ORDER_FOLDER, Shelf};
+use crate::disk::aside::is_damage;
 use crate::disk::file_system::{self, Access};
-use crate::disk::folder::DiskFolder;
 use crate::execution::notes::Note;
 use crate::message::batch::Batch;
 use crate::node::setup::cluster::ClusterFile;
 use crate::node::setup::file::FileError;
 
-/// The folder of the order in a node's folder.
-pub(super) const ORDER_FOLDER: &str = "order";
-
 #[derive(Default)]
 pub(super) struct Found {
-    /// The first decrees of the parts, up to the last one with a sound note.
+    /// The first decrees of the parts, up to the last one with a sound decree.
     pub parts: BTreeSet<u64>,
-    /// The decree of that note, and the note.
+    /// That decree, and its note.
     pub last: u64,
     note: Option<Note>,
-    /// The parts after it. A power cut or damage left them no sound note.
+    /// What that part lacks before it. A power cut may have spared later writes.
+    pub holes: RangeSet<u64>,
+    /// The parts after it. A power cut or damage left them no sound decree.
     unsound: Vec<u64>,
 }
 
@@ -34,10 +36,11 @@ pub(super) struct Found {
 pub(crate) fn has_requests_after(node: &Path, after: u64) -> bool {
     let folder = node.join(ORDER_FOLDER);
     let search = || {
-        for first in shelf::list(&folder)?.into_iter().rev() {
+        for first in part::list(&folder)?.into_iter().rev() {
             let part = Part::open(&folder, first)?;
-            let has_requests = |decree| matches!(part.decree(decree), Some(Record::Decree { length, .. }) if length > Batch::HEADER_BYTES);
-            if (first.max(after.saturating_add(1))..part.end()).any(has_requests) {
+            let decrees = first.max(after.saturating_add(1))..part.end();
+            let mut later = decrees.filter_map(|decree| part.decree(decree));
+            if later.any(|one| one.length > Batch::HEADER_BYTES) {
                 return Ok(true);
             }
         }
@@ -52,68 +55,71 @@ impl Found {
     pub fn open(folder: &Path, clusters: &[ClusterFile]) -> Result<Found, FileError> {
         let found = Found::read(folder)?;
         let is_foreign = |note: &Note| {
-            let epoch = clusters.get(note.epoch as usize);
+            // The order of a backup is that of an earlier cluster.
+            let is_own = note.decree > clusters[0].configuration.base().0;
+            let epoch = clusters.get(note.epoch as usize).filter(|_| is_own);
             epoch.is_some_and(|epoch| epoch.configuration.cluster().0 != note.cluster)
         };
         if found.note.as_ref().is_some_and(is_foreign) {
             let what = "this is the order of another cluster; move it away";
             return Err(FileError::whole(folder, what));
         }
-        if let Some(path) = found
-            .parts
-            .last()
-            .map(|last| shelf::notes_path(folder, *last))
-        {
-            // A process that was killed leaves notes that only the page cache has. They count as saved now.
+        for path in found.parts.last().into_iter().flat_map(|last| paths(folder, *last)) {
+            // A process that was killed leaves bytes that only the page cache has. They count as saved now.
             let synced = file_system::open(&path, Access::Read).and_then(|file| file.sync());
             if let Err(why) = synced {
-                warn!(
-                    "{}: cannot sync it: {why}; other nodes may have to serve its last decrees",
-                    path.display()
-                );
+                let path = path.display();
+                warn!("{path}: cannot sync it: {why}; a power cut may leave decrees to repair");
             }
         }
         for first in &found.unsound {
-            let files = DiskFolder::open(folder).map_err(cannot_use(folder))?;
-            for path in [shelf::notes_path, shelf::bodies_path].map(|of| of(folder, *first)) {
-                let name = path.file_name().unwrap_or_default().to_string_lossy();
-                aside::set_aside(&*files, &name).map_err(cannot_use(&path))?;
-            }
-            warn!(
-                "{}: it has no sound note, so the node has set it aside",
-                shelf::notes_path(folder, *first).display()
-            );
+            let path = notes_path(folder, *first);
+            Shelf::set_aside(folder, *first).map_err(cannot_use(&path))?;
+            let path = path.display();
+            warn!("{path}: it has no sound note, so the node has set it aside");
         }
         Ok(found)
     }
 
-    fn read(folder: &Path) -> Result<Found, FileError> {
+    /// Reads only the last parts, and changes nothing.
+    pub fn read(folder: &Path) -> Result<Found, FileError> {
         let mut found = Found::default();
-        match shelf::list(folder) {
+        match part::list(folder) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(found),
             listed => found.parts = listed.map_err(cannot_use(folder))?,
         }
         while let Some(&first) = found.parts.last() {
-            let path = shelf::notes_path(folder, first);
-            let part = match Part::open(folder, first) {
-                Err(error) if error.kind() == io::ErrorKind::NotFound && !path.is_symlink() => None,
-                opened => Some(opened.map_err(cannot_use(&path))?),
-            };
-            if part.as_ref().is_some_and(|part| part.has_unknown_record) {
+            let [notes, bodies] = paths(folder, first);
+            let mut part = Part::open(folder, first).map_err(cannot_use(&notes))?;
+            if part.has_unknown_record {
                 let what = "a newer release wrote this file; start that release";
-                return Err(FileError::whole(&path, what));
+                return Err(FileError::whole(&notes, what));
             }
-            if let Some(part) = part
-                && let Some(Record::Decree { decree, note, .. }) =
-                    part.decree(part.end().saturating_sub(1))
-            {
-                (found.last, found.note) = (decree, Note::parse(note));
+            let sound = sound_decrees(&mut part).map_err(cannot_use(&bodies))?;
+            if let Some(Range { end, .. }) = sound.last() {
+                found.last = end - 1;
+                found.note = part.decree(end - 1).and_then(|one| Note::parse(one.note));
+                found.holes = sound.gaps(&(first..*end)).collect();
                 break;
             }
             found.unsound.extend(found.parts.pop_last());
         }
         Ok(found)
     }
+}
+
+/// The bodies in a segment were durable before their notes were written, so it does not read those.
+fn sound_decrees(part: &mut Part) -> io::Result<RangeSet<u64>> {
+    let (mut sound, has_own_bodies) = (RangeSet::new(), part.has_own_bodies());
+    for decree in part.first..part.end() {
+        let is_sound = match has_own_bodies.then(|| part.whole(decree).map(drop)) {
+            Some(Err(error)) if !is_damage(&error) => return Err(error),
+            Some(read) => read.is_ok(),
+            None => part.decree(decree).is_some(),
+        };
+        sound.extend(is_sound.then_some(decree..decree + 1));
+    }
+    Ok(sound)
 }
 
 fn cannot_use(path: &Path) -> impl FnOnce(io::Error) -> FileError {

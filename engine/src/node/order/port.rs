@@ -7,10 +7,10 @@ use std::sync::Arc;
 use twostep_net::{Body, LinkId, Net, WakeUp, queue};
 
 use super::exchanges::Exchanges;
-use super::shared::{Job, KeptOrder};
+use super::shared::{Asked, Job, KeptOrder};
 use crate::execution::responder::{DIRECT_BYTES_MAX, Reply};
 use crate::order::direct::{Piece, Step};
-use crate::order::messages::{Answer, Content, PIECE_BYTES_MAX, Question, is_about_order};
+use crate::order::messages::{Answer, Content, PIECE_BYTES_MAX, is_about_order};
 use crate::types::{ClientId, Party};
 
 /// The most questions under way, of all clients and of one. So pieces of the order take at most 128 MiB.
@@ -85,9 +85,9 @@ impl<L: Copy + PartialEq + Send + 'static> OrderPort<L> {
             id,
             exchange,
         };
-        let (asker, at_once) = if let Some((id, question)) = Question::parse(message) {
+        let (asker, at_once) = if let Some((id, asked)) = Asked::parse(message) {
             let asker = asker(id, None);
-            (asker, self.ask(net, asker, question))
+            (asker, self.ask(net, asker, asked))
         } else if let Some((id, piece)) = Piece::parse(message) {
             let asker = asker(id, Some(piece.exchange));
             (asker, self.on_piece(net, asker, piece))
@@ -120,11 +120,11 @@ impl<L: Copy + PartialEq + Send + 'static> OrderPort<L> {
         &self,
         net: &impl ClientLinks<L>,
         asker: Asker<L>,
-        question: Question,
+        asked: Asked,
     ) -> Option<Content> {
         let job = Job {
             client: asker.client,
-            question,
+            asked,
             reply: Box::new(self.reply_to(asker)),
         };
         let is_taken = self.has_room(net, asker) && self.order.jobs.send(job).is_ok();

@@ -1,113 +1,201 @@
-//! Removes the oldest parts of the order: beyond `order_bytes`, after `order_age_s`, or if the disk is
-//! nearly full. The decrees after the newest snapshot stay, so that a mirror can begin there. The
-//! journal holds their bodies anyway.
+//! Removes the oldest decrees: beyond `order_bytes`, or after `order_age_s`. A full disk removes none.
+//!
+//! The decrees after the newest snapshot stay, so that a mirror can begin there. The journal holds their
+//! bodies anyway. So does the last decree with an expired operation, because the cursor of a consumer
+//! that has missed nothing names it. Followers get no expired operation of either.
 
-use std::collections::BTreeMap;
-use std::path::Path;
-use std::time::Duration;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
 
+use super::history::History;
+use super::part::{Part, counted_bytes};
 use super::shared::KeptOrder;
-use super::shelf::{bodies_path, notes_path};
+use super::shelf::Shelf;
+use super::upkeep::Upkeep;
 use crate::disk::folder::DiskFolder;
-use crate::disk::gradual_removal::remove_later;
-use crate::disk::{aside, file_system, lock};
+use crate::disk::lock;
+use crate::execution::notes::Note;
 use crate::execution::snapshot::folder_store::FolderStore;
-use crate::journal::retired::FREE_SEGMENTS_MIN;
+use crate::message::batch::Batch;
 use crate::node::setup::tunables::NodeOptions;
+use crate::order::holdings::common_floor;
 use crate::platform::wall_clock;
+
+const EVERY: Duration = Duration::from_secs(1);
+/// The most parts that one turn reads to find their size.
+const MEASURED_MAX: usize = 8;
+/// The most decrees that one turn reads to find the last expired operation.
+const SEARCHED_MAX: u64 = 4096;
+/// The largest part with bodies of its own. Bytes.
+pub(super) const PART_BYTES_MAX: u64 = 64 << 20;
+
+/// When the keeper begins another part. Whole parts are removed, so each is a share of the retention.
+#[derive(Clone, Copy)]
+pub(super) struct PartLimits {
+    pub bytes: u64,
+    pub age: Duration,
+}
+
+impl PartLimits {
+    pub fn of(options: &NodeOptions) -> PartLimits {
+        PartLimits {
+            bytes: match options.order_bytes {
+                0 => PART_BYTES_MAX,
+                bytes => (bytes / 4).clamp(16 << 10, PART_BYTES_MAX),
+            },
+            age: match options.order_age_s {
+                0 => Duration::MAX,
+                seconds => Duration::from_secs((seconds / 4).max(60)),
+            },
+        }
+    }
+}
 
 pub(super) struct Retention {
     bytes_max: Option<u64>,
     age_max: Option<Duration>,
-    free_bytes_min: u64,
-    /// The sizes of the parts that have ended. A segment counts for the last part that has it.
-    sizes: BTreeMap<u64, u64>,
+    pub part_limits: PartLimits,
+    history: History,
+    /// The first decree that may be younger than `age_max`.
+    young: u64,
+    /// The newest snapshot so far. An epoch begins without one.
+    snapshot: u64,
 }
 
 impl Retention {
-    pub fn of(options: &NodeOptions) -> Retention {
+    pub fn new(order: &Arc<KeptOrder>, options: &NodeOptions) -> Retention {
         Retention {
             bytes_max: Some(options.order_bytes).filter(|bytes| *bytes > 0),
             age_max: (options.order_age_s > 0).then(|| Duration::from_secs(options.order_age_s)),
-            free_bytes_min: 2 * FREE_SEGMENTS_MIN * options.journal_segment_bytes,
-            sizes: BTreeMap::new(),
+            part_limits: PartLimits::of(options),
+            history: History::new(order),
+            young: 1,
+            snapshot: 0,
         }
     }
 
-    pub fn apply(&mut self, folder: &Path, order: &KeptOrder) {
-        if self.bytes_max.is_none() && self.age_max.is_none() {
-            return;
+    pub async fn run(upkeep: &Upkeep) {
+        loop {
+            let is_measured = Retention::apply(upkeep).is_some();
+            upkeep.sleep(if is_measured { EVERY } else { Duration::ZERO }).await;
         }
-        while let Some((first, next)) = self.next_unmeasured(order) {
-            self.sizes.insert(first, size(folder, first, next));
+    }
+
+    /// Returns whether the node would keep decrees below its floor. None until it has measured its parts.
+    pub fn apply(upkeep: &Upkeep) -> Option<bool> {
+        let (mut own, shelf) = (lock(&upkeep.retention), &*upkeep.shelf);
+        let (by_size, by_age) = (own.floor_by_size(shelf)?, own.floor_by_age(shelf));
+        let (before, wanted) = (shelf.lock().floor, by_size.max(by_age));
+        if wanted > before {
+            let floor = wanted.min(own.needed_from());
+            shelf.lock().raise_floor(floor);
         }
-        let mut bytes: u64 = self.sizes.values().sum();
-        while let Some((&first, &size)) = self.sizes.first_key_value()
-            && (self.bytes_max.is_some_and(|most| bytes - size >= most)
-                || self.is_unwanted(folder, first))
-        {
-            let snapshots = order
-                .snapshots()
-                .and_then(|path| DiskFolder::open_to_read(&path).ok());
-            let snapshot =
-                snapshots.and_then(|folder| FolderStore::new(folder, 0).newest_sealed().ok());
-            let mut parts = lock(&order.parts);
-            let next = parts.range(first + 1..).next();
-            if next
-                .zip(snapshot)
-                .is_none_or(|(next, snapshot)| *next > snapshot.decree.0 + 1)
-            {
-                return;
+        // What the others have removed, no repair can fetch.
+        let (peers, quorum) = (upkeep.peer_holdings(), upkeep.order.configuration().quorums().reply);
+        let common = common_floor(peers.iter().map(|(_, holdings)| holdings), quorum);
+        let mut contents = shelf.lock();
+        let floor = common.min(contents.next_held(1));
+        contents.raise_floor(floor);
+        let closed = contents.parts.keys().filter(|first| !contents.is_open(**first));
+        let old = closed.take_while(|first| contents.extent(**first).is_empty());
+        let old: Vec<u64> = old.copied().collect();
+        drop(contents);
+        // A full disk may have no room for that file until the parts are gone.
+        old.iter().for_each(|first| shelf.remove(*first));
+        if !old.is_empty() {
+            shelf.sweep(false);
+        }
+        // The next turn tries again.
+        let _ = shelf.save();
+        own.history.release();
+        Some(wanted < before)
+    }
+
+    /// The first decree that must stay.
+    fn needed_from(&mut self) -> u64 {
+        let order = &self.history.order;
+        if !order.configuration().learners().contains(order.me) {
+            return u64::MAX;
+        }
+        let folder = order.files().and_then(|it| DiskFolder::open_to_read(&it.snapshots).ok());
+        let sealed = folder.and_then(|folder| FolderStore::new(folder, 0).sealed().ok()?.pop());
+        self.snapshot = self.snapshot.max(sealed.unwrap_or_default().0);
+        self.snapshot + 1
+    }
+
+    /// The newest part that has `bytes_max` with the later ones, or 0. None while sizes are unknown.
+    fn floor_by_size(&self, shelf: &Shelf) -> Option<u64> {
+        let Some(bytes_max) = self.bytes_max else {
+            return Some(0);
+        };
+        let contents = shelf.lock();
+        let closed = contents.parts.iter().filter(|it| !contents.is_open(*it.0));
+        let closed = Vec::from_iter(closed.map(|(first, bytes)| (*first, *bytes)));
+        drop(contents);
+        let (mut sum, mut measured) = (0, 0);
+        for (first, bytes) in closed.into_iter().rev() {
+            sum += match bytes {
+                Some(bytes) => bytes,
+                None if measured == MEASURED_MAX => return None,
+                None => {
+                    measured += 1;
+                    measure(shelf, first)
+                }
+            };
+            if sum >= bytes_max {
+                return Some(first);
             }
-            parts.remove(&first);
-            drop(parts);
-            Retention::remove(folder, first);
-            Retention::remove_damaged(folder, first);
-            self.sizes.pop_first();
-            bytes -= size;
         }
+        Some(0)
     }
 
-    /// The oldest part that has ended and has no size yet, and the part after it.
-    fn next_unmeasured(&self, order: &KeptOrder) -> Option<(u64, u64)> {
-        let measured = self.sizes.last_key_value();
-        let parts = lock(&order.parts);
-        let mut newer = parts.range(measured.map_or(0, |(first, _)| first + 1)..);
-        Some((*newer.next()?, *newer.next()?))
-    }
-
-    fn is_unwanted(&self, folder: &Path, first: u64) -> bool {
-        let notes = file_system::metadata(&notes_path(folder, first)).ok();
-        let age = notes.and_then(|notes| wall_clock().duration_since(notes.modified).ok());
-        let free = DiskFolder::open_to_read(folder).and_then(|folder| folder.free_bytes());
-        self.age_max.zip(age).is_some_and(|(most, age)| age > most)
-            || free.is_ok_and(|free| free < self.free_bytes_min)
-    }
-
-    /// Removes the parts that were set aside, up to this one.
-    fn remove_damaged(folder: &Path, removed: u64) {
-        for name in file_system::list(folder).unwrap_or_default() {
-            let former = aside::former_name(&name);
-            let first = former.and_then(|name| name.split('.').next()?.parse::<u64>().ok());
-            if first.is_some_and(|first| first <= removed) {
-                // The next removal finds a file that stays.
-                let _ = remove_later(&folder.join(name));
+    /// The last decree with an expired operation, or 0.
+    fn floor_by_age(&mut self, shelf: &Shelf) -> u64 {
+        let oldest = self.age_max.and_then(|age| wall_clock().checked_sub(age));
+        let Some(Ok(oldest)) = oldest.map(|time| time.duration_since(SystemTime::UNIX_EPOCH)) else {
+            return 0;
+        };
+        let (before, mut step) = (self.young.max(shelf.lock().floor), 1);
+        self.young = before;
+        while step > 0 {
+            let decree = shelf.lock().next_held(self.young + step - 1);
+            let stored = self.history.shelf.as_mut().and_then(|it| it.decree(decree));
+            let note = stored.and_then(|stored| Note::parse(stored.note));
+            if note.is_some_and(|note| Duration::from_nanos(note.time) < oldest) {
+                (self.young, step) = (decree + 1, 2 * step);
+            } else {
+                step /= 2;
             }
         }
+        let searched = self.young.saturating_sub(SEARCHED_MAX).max(before);
+        let last = (searched..self.young).rev().find(|decree| self.may_have_operations(*decree));
+        let unsearched = (searched > before).then(|| searched - 1);
+        let mut contents = shelf.lock();
+        contents.expired = contents.expired.max(last.or(unsearched).unwrap_or(0));
+        contents.expired
     }
 
-    fn remove(folder: &Path, first: u64) {
-        for path in [notes_path(folder, first), bodies_path(folder, first)] {
-            // The next start finds a file that stays.
-            let _ = remove_later(&path);
+    fn may_have_operations(&mut self, decree: u64) -> bool {
+        let stored = self.history.shelf.as_mut().and_then(|it| it.decree(decree));
+        if stored.is_some_and(|stored| stored.length <= Batch::HEADER_BYTES) {
+            return false;
         }
+        let limits = *self.history.order.configuration().limits();
+        self.history.decree(decree, &limits).is_none_or(|one| {
+            let mut has_any = false;
+            one.operations(|_, _, _| has_any = true);
+            has_any
+        })
     }
 }
 
-fn size(folder: &Path, first: u64, next: u64) -> u64 {
-    let [own, next] =
-        [first, next].map(|part| file_system::metadata(&bodies_path(folder, part)).ok());
-    let own = own.filter(|own| next.is_none_or(|next| next.inode != own.inode));
-    let notes = file_system::metadata(&notes_path(folder, first)).ok();
-    own.iter().chain(&notes).map(|file| file.bytes).sum()
+/// A part that cannot be read counts for nothing, so that more of the others stays.
+fn measure(shelf: &Shelf, first: u64) -> u64 {
+    let end = shelf.lock().extent(first).end;
+    let bytes = Part::open(&shelf.folder, first).map_or(0, |part| {
+        let stored = (first..end.min(part.end())).filter_map(|decree| part.decree(decree));
+        stored.map(|one| counted_bytes(one.note, one.length)).sum()
+    });
+    shelf.lock().parts.entry(first).and_modify(|known| *known = Some(bytes));
+    bytes
 }

@@ -1,56 +1,23 @@
-//! Answers the questions of followers, one in each turn.
+//! Answers the questions of followers and of other nodes, one in each turn.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use twostep_net::queue::Receiver;
 
-use super::shared::{Job, KeptOrder};
-use super::shelf::{self, Part, Place, Record};
-use crate::disk::file_system::{self, Access};
-use crate::disk::folder::{DiskFolder, File};
-use crate::disk::lock;
-use crate::execution::snapshot::folder_store::FolderStore;
-use crate::journal::archive::EntryLocation;
+use super::history::History;
+use super::shared::{Asked, Job, KeptOrder};
+use crate::disk::folder::DiskFolder;
+use crate::execution::snapshot::folder_store::{FileKind, FolderStore};
 use crate::order::answers::{Saved, answer};
-use crate::order::messages::{Question, Topic};
+use crate::order::inquiry::Inquiry;
+use crate::order::messages::{Answer, Content, DECREES_MAX, PIECE_BYTES_MAX, Question, Topic};
 use crate::platform::{Next, Task};
-use crate::types::Decree;
-
-/// The parts in memory, and their bytes besides those of the newest one.
-const PARTS_MAX: usize = 4;
-const PART_BYTES_MAX: usize = 16 << 20;
-/// A certificate stands in the part of its decree, or soon after it.
-const PARTS_SEARCHED: usize = 4;
+use crate::types::{ClientId, Decree};
 
 pub(super) struct Server {
-    order: Arc<KeptOrder>,
+    history: History,
     jobs: Receiver<Job>,
-    cache: Cache,
-}
-
-#[derive(Default)]
-struct Cache {
-    /// The last one was used last.
-    parts: VecDeque<Part>,
-    scratch: Vec<u8>,
-}
-
-/// What one answer reads.
-struct Files<'a> {
-    order: &'a KeptOrder,
-    cache: &'a mut Cache,
-    /// The segment of a part. It is closed after the answer, so that its space can return.
-    bodies: Option<(u64, Box<dyn File>)>,
-}
-
-impl Server {
-    pub fn new(order: Arc<KeptOrder>, jobs: Receiver<Job>) -> Server {
-        let cache = Cache::default();
-        Server { order, jobs, cache }
-    }
 }
 
 impl Task for Server {
@@ -61,152 +28,109 @@ impl Task for Server {
         let Some(job) = self.jobs.receive() else {
             return Next::WhenWoken;
         };
-        let mut files = Files {
-            order: &self.order,
-            cache: &mut self.cache,
-            bodies: None,
-        };
-        (job.reply)(answer(
-            &self.order.recent,
-            &mut files,
-            job.client,
-            job.question,
-        ));
+        (job.reply)(self.answer(job.client, job.asked));
+        self.history.release();
         Next::Now
     }
 }
 
-impl Files<'_> {
-    /// The part that begins at `first`, with the notes up to `needed` if it has them.
-    fn part(&mut self, first: u64, needed: u64) -> Option<&Part> {
-        let parts = &mut self.cache.parts;
-        let known = parts.iter().rposition(|part| part.first == first);
-        let mut part = match known.and_then(|place| parts.remove(place)) {
-            Some(part) => part,
-            None => Part::open(self.order.folder.as_ref()?, first).ok()?,
+impl Server {
+    pub fn new(order: &Arc<KeptOrder>, jobs: Receiver<Job>) -> Server {
+        let history = History::new(order);
+        Server { history, jobs }
+    }
+
+    fn answer(&mut self, client: ClientId, asked: Asked) -> Answer {
+        let recent = self.history.order.recent.clone();
+        let (executed, is_withheld) = {
+            let recent = recent.lock();
+            (recent.executed, recent.clients.is_order_withheld(client))
         };
-        if part.end() <= needed {
-            part.refresh().ok()?;
-        }
-        while parts.len() >= PARTS_MAX
-            || parts.iter().map(Part::memory).sum::<usize>() > PART_BYTES_MAX
-        {
-            parts.pop_front();
-        }
-        parts.push_back(part);
-        parts.back()
+        let content = match asked {
+            Asked::Inquiry(Inquiry::Holdings) => encoded(&self.history.order.holdings()),
+            _ if is_withheld => Content::Withheld,
+            Asked::Question(question) => match self.first_unexpired(question) {
+                Some(next) => Content::Lacks(next),
+                None => return answer(&recent, &mut self.history, client, question),
+            },
+            Asked::Inquiry(Inquiry::Summaries { below }) => self.summaries(below),
+            Asked::Inquiry(Inquiry::Certificates { from, below }) => {
+                encoded(&self.history.certificates(from..below, PIECE_BYTES_MAX / 2))
+            }
+        };
+        Answer { executed, content }
     }
 
-    fn part_of(&mut self, decree: u64) -> Option<&Part> {
-        let first = *lock(&self.order.parts).range(..=decree).next_back()?;
-        self.part(first, decree)
+    /// Where the order continues, if the question is about operations that have expired.
+    fn first_unexpired(&self, question: Question) -> Option<u64> {
+        let contents = self.history.order.shelf.as_ref()?.lock();
+        let (expired, kept_from) = (contents.expired, contents.floor.min(contents.expired));
+        match question.topic {
+            Topic::Digests if (1..=expired).contains(&question.offset) => Some(expired + 1),
+            Topic::Digests | Topic::Decrees if question.decree < kept_from => Some(kept_from),
+            _ => None,
+        }
     }
 
-    fn certificate(&mut self, from: u64) -> Option<Vec<u8>> {
-        let in_memory = lock(&self.order.certificates);
-        let is_recent = in_memory.front().is_some_and(|(oldest, _)| *oldest <= from);
-        let newer = in_memory
-            .iter()
-            .find(|(decree, _)| *decree >= from)
-            .map(|(_, bytes)| bytes.clone());
-        drop(in_memory);
-        if is_recent {
-            return newer;
+    fn summaries(&mut self, below: u64) -> Content {
+        let (mut bytes, mut hashed) = (Vec::new(), 0);
+        for decree in (below.saturating_sub(DECREES_MAX).max(1)..below).rev() {
+            let summary = self.history.summary(decree);
+            let Some(summary) = summary.filter(|_| hashed <= PIECE_BYTES_MAX as u64) else {
+                break;
+            };
+            hashed += summary.bytes() - u64::from(summary.body_bytes);
+            bytes.extend(summary.to_bytes());
         }
-        let parts = lock(&self.order.parts);
-        let first = parts.range(..=from).next_back().copied().unwrap_or(0);
-        let searched: Vec<u64> = parts.range(first..).take(PARTS_SEARCHED).copied().collect();
-        drop(parts);
-        let mut saved = searched.into_iter();
-        saved
-            .find_map(|first| Some(self.part(first, u64::MAX)?.certificate(from)?.to_vec()))
-            .or(newer)
+        if !bytes.is_empty() {
+            return Content::Bytes(bytes);
+        }
+        let own = self.history.order.holdings();
+        let newest = below.saturating_sub(2).min(own.end - 1);
+        let gap = own.gaps.iter().find(|gap| gap.contains(&newest));
+        let next = gap.map_or(newest, |gap| gap.start - 1);
+        Content::Lacks(if next < own.floor { 0 } else { next })
     }
 }
 
-impl Saved for Files<'_> {
+fn encoded(value: &impl serde::Serialize) -> Content {
+    Content::Bytes(postcard::to_stdvec(value).expect("memory takes any answer"))
+}
+
+impl Saved for History {
     fn note(&mut self, decree: u64) -> Option<(&[u8], usize)> {
-        match self.part_of(decree)?.decree(decree)? {
-            Record::Decree { note, length, .. } => Some((note, length)),
-            Record::Certificate { .. } => None,
-        }
+        let stored = self.shelf.as_mut()?.decree(decree)?;
+        Some((stored.note, stored.length))
     }
 
     fn body(&mut self, decree: u64, out: &mut Vec<u8>) -> bool {
-        let found = self
-            .part_of(decree)
-            .and_then(|part| Some((part.first, part.decree(decree)?)));
-        let (first, place) = match found {
-            Some((
-                first,
-                Record::Decree {
-                    body:
-                        Place::Entry {
-                            salt,
-                            offset,
-                            bytes,
-                        },
-                    ..
-                },
-            )) => (
-                first,
-                EntryLocation {
-                    segment: 0,
-                    salt,
-                    offset,
-                    bytes,
-                },
-            ),
-            Some((
-                _,
-                Record::Decree {
-                    body: Place::Here(body),
-                    ..
-                },
-            )) => {
-                out.extend_from_slice(body);
-                return true;
-            }
-            _ => return false,
-        };
-        let open = || {
-            let path = shelf::bodies_path(self.order.folder.as_ref()?, first);
-            Some((first, file_system::open(&path, Access::Read).ok()?))
-        };
-        self.bodies = self
-            .bodies
-            .take()
-            .filter(|(part, _)| *part == first)
-            .or_else(open);
-        let segment = self.bodies.as_ref();
-        segment.is_some_and(|(_, segment)| {
-            shelf::read_body(&**segment, place, &mut self.cache.scratch, out)
-        })
+        let found = self.shelf.as_mut().and_then(|it| it.whole(decree).ok());
+        found.map(|(_, body)| out.extend_from_slice(body)).is_some()
     }
 
     fn next_after(&self, decree: u64) -> Option<u64> {
-        lock(&self.order.parts)
-            .range(decree.checked_add(1)?..)
-            .next()
-            .copied()
+        let contents = self.order.shelf.as_ref()?.lock();
+        let next = decree.max(contents.floor);
+        Some(contents.lost.get(&next).map_or(next, |lost| lost.end))
     }
 
     fn expects(&self, decree: u64) -> bool {
-        let is_unwritten = decree > self.order.written.load(Ordering::Acquire);
-        is_unwritten && self.order.recent.lock().will_save(decree)
+        self.next_after(decree) == Some(decree)
     }
 
     fn other(&mut self, question: Question) -> Option<Vec<u8>> {
-        if question.topic == Topic::Certificate {
-            return self.certificate(question.decree);
-        }
-        let store = FolderStore::new(DiskFolder::open_to_read(&self.order.snapshots()?).ok()?, 0);
-        if question.topic == Topic::Snapshot {
+        let (decree, range) = (question.decree, (question.offset, question.bytes_max));
+        let kind = match question.topic {
+            Topic::Manifest => FileKind::Manifest,
+            Topic::Chunks => FileKind::Chunks,
+            Topic::Snapshot => FileKind::Certificate,
+            _ => return Some(self.certificates(decree..u64::MAX, 1).pop()?.1),
+        };
+        let folder = DiskFolder::open_to_read(&self.order.files()?.snapshots);
+        let store = FolderStore::new(folder.ok()?, 0);
+        if kind == FileKind::Certificate && decree == 0 {
             return Some(store.newest_sealed().ok()?.certificate);
         }
-        let (decree, is_manifest) = (Decree(question.decree), question.topic == Topic::Manifest);
-        store
-            .read_sealed(decree, is_manifest, question.offset, question.bytes_max)
-            .ok()
+        store.read_sealed(Decree(decree), kind, range).ok()
     }
 }

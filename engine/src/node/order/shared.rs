@@ -1,105 +1,120 @@
-//! What the loops, the keeper and the server of the order share.
+//! What the loops of a node share with the threads of its order.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use twostep_net::queue;
 
+use super::health::Health;
+use super::peers::Peers;
+use super::shelf::Shelf;
 use crate::configuration::Configuration;
 use crate::disk::lock;
+use crate::execution::notes::Note;
 use crate::execution::recent::SharedDecrees;
 use crate::execution::responder::Responder;
 use crate::journal::archive::Index;
 use crate::message::Certificate;
+use crate::message::batch::Batch;
+use crate::order::holdings::Holdings;
+use crate::order::inquiry::Inquiry;
 use crate::order::messages::{Answer, Question};
 use crate::order::write_certificate;
-use crate::types::ClientId;
+use crate::types::{ClientId, Decree, NodeId};
 
 /// The newest certificates in memory.
 const CERTIFICATES_MAX: usize = 256;
 
 pub(crate) struct KeptOrder {
     /// None without a disk.
-    pub(super) folder: Option<PathBuf>,
+    pub(super) shelf: Option<Arc<Shelf>>,
     pub(super) recent: SharedDecrees,
     pub(super) responder: Option<Arc<dyn Responder>>,
     pub(super) jobs: queue::Sender<Job>,
-    /// The first decrees of the parts.
-    pub(super) parts: Mutex<BTreeSet<u64>>,
-    /// The keeper has written, or given up, the decrees up to this one.
-    pub(super) written: AtomicU64,
+    pub(super) me: NodeId,
+    /// From the first epoch on.
+    pub(super) configurations: Mutex<Vec<Arc<Configuration>>>,
     /// A change replaces the map, so the keeper reads it without the lock.
     pub(super) epochs: Mutex<Arc<BTreeMap<u32, EpochFiles>>>,
     /// Ascending by decree.
     pub(super) certificates: Mutex<VecDeque<(u64, Vec<u8>)>>,
-    /// Whether the retention applies.
-    pub(super) expires: AtomicBool,
+    /// The decree of the newest certified checkpoint.
+    pub(super) low: AtomicU64,
+    /// Whether the start has succeeded. One that fails must remove nothing, whatever its options are.
+    pub(super) has_started: AtomicBool,
+    /// Whether the keeper cannot write.
+    pub(super) is_failing: AtomicBool,
+    /// Whether the scrub has asked the journal for another segment.
+    pub(super) is_segment_wanted: AtomicBool,
+    pub(super) peers: Peers,
+    pub(super) health: Health,
 }
 
 #[derive(Clone, Debug)]
 pub(super) struct EpochFiles {
+    pub configuration: Arc<Configuration>,
     pub journal: PathBuf,
     pub snapshots: PathBuf,
     pub index: Arc<Index>,
 }
 
-/// A question of a follower.
+/// A question of a follower, or of another node.
 pub(super) struct Job {
     pub client: ClientId,
-    pub question: Question,
+    pub asked: Asked,
     pub reply: Box<dyn FnOnce(Answer) + Send>,
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum Asked {
+    Question(Question),
+    Inquiry(Inquiry),
+}
+
+impl Asked {
+    /// Returns its id, too.
+    pub fn parse(message: &[u8]) -> Option<(u64, Asked)> {
+        let question = Question::parse(message).map(|(id, it)| (id, Asked::Question(it)));
+        question.or_else(|| Inquiry::parse(message).map(|(id, it)| (id, Asked::Inquiry(it))))
+    }
 }
 
 impl fmt::Debug for KeptOrder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("KeptOrder").field(&self.folder).finish()
+        let folder = self.shelf.as_ref().map(|shelf| &shelf.folder);
+        f.debug_tuple("KeptOrder").field(&folder).finish()
     }
 }
 
 impl KeptOrder {
-    pub(super) fn new(
-        folder: Option<PathBuf>,
-        recent: SharedDecrees,
-        responder: Option<Arc<dyn Responder>>,
-        jobs: queue::Sender<Job>,
-    ) -> KeptOrder {
-        KeptOrder {
-            folder,
-            recent,
-            responder,
-            jobs,
-            parts: Mutex::default(),
-            written: AtomicU64::new(0),
-            epochs: Mutex::default(),
-            certificates: Mutex::default(),
-            expires: AtomicBool::new(false),
-        }
-    }
-
-    /// The start has succeeded. One that fails must remove nothing, whatever its options are.
-    pub fn begin_retention(&self) {
-        self.expires
-            .store(true, std::sync::atomic::Ordering::Release);
+    /// The start has succeeded, so retention, repair and scrub begin.
+    pub fn on_started(&self) {
+        self.has_started.store(true, Ordering::Release);
+        self.peers.wake_upkeep();
     }
 
     /// The node has opened the journal and the snapshots of an epoch. The journal before is closed.
     pub fn attach(
         &self,
-        epoch: &Configuration,
+        configuration: &Arc<Configuration>,
         [journal, snapshots]: [PathBuf; 2],
         index: Arc<Index>,
     ) {
-        Arc::make_mut(&mut lock(&self.epochs)).insert(
-            epoch.epoch().0,
-            EpochFiles {
-                journal,
-                snapshots,
-                index,
-            },
-        );
+        let epoch = configuration.epoch().0;
+        let mut known = lock(&self.configurations);
+        if known.len() == epoch as usize {
+            known.push(Arc::clone(configuration));
+        }
+        let files = EpochFiles {
+            configuration: Arc::clone(configuration),
+            journal,
+            snapshots,
+            index,
+        };
+        Arc::make_mut(&mut lock(&self.epochs)).insert(epoch, files);
     }
 
     pub(super) fn forget_epochs_before(&self, oldest: u32) {
@@ -107,6 +122,29 @@ impl KeptOrder {
         if epochs.range(..oldest).next().is_some() {
             Arc::make_mut(&mut epochs).retain(|epoch, _| *epoch >= oldest);
         }
+    }
+
+    /// Those of the present epoch.
+    pub(super) fn files(&self) -> Option<EpochFiles> {
+        Some(lock(&self.epochs).last_key_value()?.1.clone())
+    }
+
+    pub(super) fn configuration(&self) -> Arc<Configuration> {
+        Arc::clone(lock(&self.configurations).last().expect("there is a first epoch"))
+    }
+
+    /// The epoch and the decree up to which the journals are durable.
+    pub(super) fn durable(&self) -> (u32, u64) {
+        let epochs = lock(&self.epochs);
+        let newest = epochs.last_key_value();
+        newest.map_or((0, 0), |(epoch, files)| (*epoch, files.index.durable().0))
+    }
+
+    /// The batch of this note, if it is still in memory.
+    pub(super) fn batch(&self, note: &Note) -> Option<Batch> {
+        let recent = self.recent.lock();
+        let (one, _) = recent.get(note.decree)?;
+        (one.note.value == note.value).then(|| one.batch.clone())
     }
 
     pub fn on_certificate(&self, certificate: &Certificate) {
@@ -121,14 +159,41 @@ impl KeptOrder {
         }
     }
 
-    /// The oldest decree that the node serves.
-    pub fn oldest(&self) -> Option<u64> {
-        let saved = lock(&self.parts).first().copied();
-        saved.into_iter().chain(self.recent.lock().oldest()).min()
+    pub fn on_low(&self, low: Decree) {
+        self.low.store(low.0, Ordering::Relaxed);
     }
 
-    /// The folder with the snapshots of the present epoch.
-    pub(super) fn snapshots(&self) -> Option<PathBuf> {
-        Some(lock(&self.epochs).last_key_value()?.1.snapshots.clone())
+    pub fn take_wish_for_segment(&self) -> bool {
+        let wanted = &self.is_segment_wanted;
+        wanted.load(Ordering::Relaxed) && wanted.swap(false, Ordering::AcqRel)
+    }
+
+    /// The order needs nothing more of the decrees up to this one.
+    pub fn saved(&self) -> Decree {
+        Decree(self.recent.saved())
+    }
+
+    /// The oldest decree that the node serves.
+    pub fn oldest(&self) -> Option<u64> {
+        let in_memory = self.recent.lock().oldest();
+        let Some(contents) = self.shelf.as_ref().map(|shelf| shelf.lock()) else {
+            return in_memory;
+        };
+        let saved = Some(contents.next_held(1)).filter(|oldest| *oldest < contents.end);
+        let oldest = saved.into_iter().chain(in_memory).min()?;
+        Some(oldest.max(contents.floor.min(contents.expired)))
+    }
+
+    pub fn holdings(&self) -> Holdings {
+        let recent = self.recent.lock();
+        let (resumed, end, oldest) = (recent.resumed, recent.executed + 1, recent.oldest());
+        drop(recent);
+        let Some(contents) = self.shelf.as_ref().map(|shelf| shelf.lock()) else {
+            return Holdings::new(oldest.unwrap_or(end)..end, &Default::default());
+        };
+        let mut gaps = contents.gaps.clone();
+        // The keeper has not seen this snapshot yet.
+        gaps.extend((contents.end <= resumed).then(|| contents.end..resumed + 1));
+        Holdings::new(contents.floor..end, &gaps)
     }
 }

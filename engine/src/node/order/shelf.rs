@@ -1,185 +1,252 @@
-//! The files of the order. A *part* has the notes of consecutive decrees, and one segment of a
-//! journal with their bodies.
+//! The parts of the order in one folder, and the decrees that they lack.
 //!
-//! | file | content |
-//! |---|---|
-//! | `D.notes` | records, from decree D on: `length u32 \| xxh3 u64 \| record`, in postcard's format |
-//! | `D.bodies` | a second name of the segment. So no body is written twice, and it outlives the journal |
-//! | `D.*.damaged` | a last part without a sound note, until the retention has passed it |
-//!
-//! A damaged record ends its part. The learner then lacks the later decrees of that part, and others serve them.
+//! The file `holdings` spares a start from reading the parts. It is one frame:
+//! `1 | floor | gaps | is inherited | scrubbed`, in postcard's format. A gap is in that file before a
+//! part stands behind it. The scrub corrects all else.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
+use std::sync::{Mutex, MutexGuard};
 
-use serde::{Deserialize, Serialize};
+use rangemap::RangeSet;
 
-use crate::disk::file_system::{self, Access};
-use crate::disk::folder::File;
+use super::part_writer::{PartWriter, paths};
+use crate::disk::folder::DiskFolder;
 use crate::disk::frame::FrameCodec;
-use crate::journal::archive::{EntryLocation, body_in};
+use crate::disk::gradual_removal::remove_later;
+use crate::disk::{aside, file_system, lock};
 
-const FRAMES: FrameCodec = FrameCodec::plain(usize::MAX).with_checksum(0);
-const HEADER_BYTES: usize = FRAMES.header_bytes();
+/// The folder of the order in that of a node or a backup.
+pub(crate) const ORDER_FOLDER: &str = "order";
+pub(super) const HOLDINGS_FILE: &str = "holdings";
+const FRAME: FrameCodec = FrameCodec::plain(64 << 20).with_checksum(0);
+const FORMAT: u8 = 1;
 
-#[derive(Debug, Serialize, Deserialize)]
-pub(super) enum Record<'a> {
-    Decree {
-        decree: u64,
-        /// Of the body, as all learners count it.
-        length: usize,
-        note: &'a [u8],
-        #[serde(borrow)]
-        body: Place<'a>,
-    },
-    Certificate {
-        decree: u64,
-        bytes: &'a [u8],
-    },
-}
+type Saved = (u8, u64, Vec<Range<u64>>, bool, u64);
 
-#[derive(Debug, Serialize, Deserialize)]
-pub(super) enum Place<'a> {
-    /// An entry of the segment.
-    Entry {
-        salt: u64,
-        offset: usize,
-        bytes: usize,
-    },
-    /// The file system gives no second names.
-    Here(&'a [u8]),
-}
-
-impl Record<'_> {
-    pub fn write(&self, out: &mut Vec<u8>) {
-        let start = out.len();
-        out.extend([0; HEADER_BYTES]);
-        postcard::to_io(self, &mut *out).expect("memory takes any record");
-        let (header, record) = out[start..].split_at_mut(HEADER_BYTES);
-        header.copy_from_slice(
-            &FRAMES
-                .header(0, record)
-                .expect("a decree is far below 4 GiB"),
-        );
-    }
-}
-
-pub(super) fn notes_path(folder: &Path, first: u64) -> PathBuf {
-    folder.join(format!("{first:020}.notes"))
-}
-
-pub(super) fn bodies_path(folder: &Path, first: u64) -> PathBuf {
-    folder.join(format!("{first:020}.bodies"))
-}
-
-/// The first decrees of all parts. A part may lack one of its files.
-pub(super) fn list(folder: &Path) -> io::Result<BTreeSet<u64>> {
-    let first = |name: &str| -> Option<u64> {
-        name.strip_suffix(".notes")
-            .or(name.strip_suffix(".bodies"))?
-            .parse()
-            .ok()
-    };
-    Ok(file_system::list(folder)?
-        .iter()
-        .filter_map(|name| first(name))
-        .collect())
-}
-
-/// The notes of one part in memory.
 #[derive(Debug)]
-pub(super) struct Part {
-    pub first: u64,
-    notes: Box<dyn File>,
-    /// The sound records so far.
-    bytes: Vec<u8>,
-    /// Where the records of the decrees are, and those of the certificates.
-    decrees: Vec<Range<usize>>,
-    certificates: Vec<Range<usize>>,
-    /// Whether the next record has the right checksum, but no form that this release knows.
-    pub has_unknown_record: bool,
+pub(super) struct Shelf {
+    pub folder: PathBuf,
+    contents: Mutex<Contents>,
+    /// What the file has. Whoever writes it holds this.
+    saved: Mutex<Saved>,
 }
 
-impl Part {
-    pub fn open(folder: &Path, first: u64) -> io::Result<Part> {
-        let notes = file_system::open(&notes_path(folder, first), Access::Read)?;
-        let mut part = Part {
-            first,
-            notes,
-            bytes: Vec::new(),
-            decrees: Vec::new(),
-            certificates: Vec::new(),
-            has_unknown_record: false,
-        };
-        part.refresh()?;
-        Ok(part)
+#[derive(Debug, Default)]
+pub(super) struct Contents {
+    /// By first decree, with their [counted bytes](super::part::counted_bytes) once these are known.
+    pub parts: BTreeMap<u64, Option<u64>>,
+    /// Retention has removed the decrees below this one.
+    pub floor: u64,
+    /// The decree that the keeper writes next.
+    pub end: u64,
+    /// What the parts lack between the two. A gap ends where a part begins, or at `end`.
+    pub gaps: RangeSet<u64>,
+    /// The gaps that no learner can fill.
+    pub lost: RangeSet<u64>,
+    /// Nobody knows whether retention has made the first gap: the folder had no file `holdings`.
+    pub is_inherited: bool,
+    /// The newest decree with an operation that is older than `order_age_s`.
+    pub expired: u64,
+    /// The part that the keeper writes, and whether the scrub needs it closed.
+    pub open: Option<(u64, bool)>,
+    /// Rises whenever a name may stand for other bytes than before.
+    pub generation: u64,
+    /// Parts in which a reader has missed a decree.
+    pub suspects: BTreeSet<u64>,
+    /// The scrub continues with the part of this decree.
+    pub scrubbed: u64,
+}
+
+impl Contents {
+    /// The first decree of the part that should have this one.
+    pub fn part_of(&self, decree: u64) -> Option<u64> {
+        let is_held = (self.floor..self.end).contains(&decree) && !self.gaps.contains(&decree);
+        let (first, _) = self.parts.range(..=decree).next_back()?;
+        is_held.then_some(*first)
     }
 
-    /// Reads the records that were added meanwhile.
-    pub fn refresh(&mut self) -> io::Result<()> {
-        let mut at = self.bytes.len();
-        file_system::read_rest(&*self.notes, &mut self.bytes)?;
-        let mut bytes = Vec::new();
-        while let Ok(Some(_)) = FRAMES.read(&mut &self.bytes[at..], &mut bytes) {
-            let next = at + HEADER_BYTES + bytes.len();
-            let place = at + HEADER_BYTES..next;
-            match postcard::from_bytes(&bytes) {
-                Ok(Record::Decree { decree, .. }) if decree == self.end() => {
-                    self.decrees.push(place);
-                }
-                Ok(Record::Certificate { .. }) => self.certificates.push(place),
-                Ok(Record::Decree { .. }) => break,
-                Err(_) => {
-                    self.has_unknown_record = true;
-                    break;
-                }
-            }
-            at = next;
+    /// The decrees from this part up to the next one, without those that retention has removed.
+    pub fn extent(&self, first: u64) -> Range<u64> {
+        let next = self.parts.range(first + 1..).next();
+        first.max(self.floor)..next.map_or(self.end, |(next, _)| *next)
+    }
+
+    /// The first decree from this one on that is in no gap.
+    pub fn next_held(&self, decree: u64) -> u64 {
+        let decree = decree.max(self.floor);
+        self.gaps.get(&decree).map_or(decree, |gap| gap.end)
+    }
+
+    pub fn add_gap(&mut self, gap: Range<u64>) {
+        let gap = gap.start.max(self.floor)..gap.end;
+        if !gap.is_empty() {
+            self.gaps.insert(gap);
         }
-        self.bytes.truncate(at);
+    }
+
+    pub fn fill_gap(&mut self, held: Range<u64>) {
+        if !held.is_empty() {
+            self.gaps.remove(held.clone());
+            self.lost.remove(held);
+        }
+    }
+
+    pub fn raise_floor(&mut self, floor: u64) {
+        self.fill_gap(self.floor..floor);
+        self.floor = self.floor.max(floor);
+    }
+
+    pub fn is_open(&self, first: u64) -> bool {
+        self.open.is_some_and(|(open, _)| open == first)
+    }
+
+    fn to_saved(&self) -> Saved {
+        let gaps = self.gaps.iter().cloned().collect();
+        (FORMAT, self.floor, gaps, self.is_inherited, self.scrubbed)
+    }
+}
+
+/// The content of the file `holdings`. The error is damage if there is none, or no sound one.
+fn read_saved(folder: &Path) -> io::Result<Saved> {
+    let path = folder.join(HOLDINGS_FILE);
+    let read = || {
+        let mut bytes = Vec::new();
+        let frame = FRAME.read(&mut &file_system::read(&path)?[..], &mut bytes)?;
+        let saved = frame.and_then(|_| postcard::from_bytes::<Saved>(&bytes).ok());
+        let saved = saved.filter(|saved| saved.0 == FORMAT);
+        saved.ok_or(io::ErrorKind::InvalidData.into())
+    };
+    read().map_err(aside::naming(&path))
+}
+
+impl Shelf {
+    /// `end` follows the last sound decree of the `parts`. `keeps_all`: whether no retention applies.
+    pub fn open(folder: &Path, parts: BTreeSet<u64>, end: u64, keeps_all: bool) -> Shelf {
+        let oldest = parts.first().copied().unwrap_or(1);
+        let unknown = || match keeps_all {
+            true => (FORMAT, 1, Vec::new(), oldest > 1, 0),
+            false => (FORMAT, oldest, Vec::new(), false, 0),
+        };
+        let saved = read_saved(folder).unwrap_or_else(|_| unknown());
+        let shelf = Shelf::of(folder, parts, end, saved);
+        let mut contents = shelf.lock();
+        let floor = contents.floor;
+        contents.add_gap(floor..oldest);
+        drop(contents);
+        shelf
+    }
+
+    /// That of a backup, which must have its file `holdings`.
+    pub fn open_exactly(folder: &Path, end: u64) -> io::Result<Shelf> {
+        let parts = super::part::list(folder)?;
+        Ok(Shelf::of(folder, parts, end, read_saved(folder)?))
+    }
+
+    fn of(folder: &Path, parts: BTreeSet<u64>, end: u64, saved: Saved) -> Shelf {
+        let (_, floor, gaps, is_inherited, scrubbed) = saved.clone();
+        let gaps: RangeSet<u64> = gaps.into_iter().filter(|gap| !gap.is_empty()).collect();
+        let contents = Contents {
+            parts: parts.into_iter().map(|first| (first, None)).collect(),
+            end: end.max(floor).max(gaps.last().map_or(0, |gap| gap.end)),
+            floor,
+            gaps,
+            is_inherited,
+            scrubbed,
+            ..Contents::default()
+        };
+        Shelf {
+            folder: folder.to_owned(),
+            contents: Mutex::new(contents),
+            saved: Mutex::new(saved),
+        }
+    }
+
+    pub fn lock(&self) -> MutexGuard<'_, Contents> {
+        lock(&self.contents)
+    }
+
+    /// Makes the floor and the gaps durable, if they have changed.
+    pub fn save(&self) -> io::Result<()> {
+        self.write(false)
+    }
+
+    /// The same, also if the file is missing or damaged.
+    pub fn mend(&self) -> io::Result<()> {
+        self.write(read_saved(&self.folder).is_err())
+    }
+
+    fn write(&self, is_forced: bool) -> io::Result<()> {
+        let mut saved = lock(&self.saved);
+        let now = self.lock().to_saved();
+        if is_forced || now != *saved {
+            let bytes = postcard::to_stdvec(&now).map_err(io::Error::other)?;
+            let frame = [&*FRAME.header(0, &bytes)?, &bytes].concat();
+            file_system::replace(&*DiskFolder::create(&self.folder)?, HOLDINGS_FILE, &frame)?;
+            *saved = now;
+        }
         Ok(())
     }
 
-    /// The decree after its last one.
-    pub fn end(&self) -> u64 {
-        self.first + self.decrees.len() as u64
+    /// Makes an [incoming](PartWriter::incoming) part durable, and a part of the order. The decrees from
+    /// its end up to the next part must be a gap, or get parts of their own first.
+    pub fn take(&self, mut part: PartWriter) -> io::Result<()> {
+        let (decrees, bytes) = (part.decrees.clone(), part.bytes);
+        if decrees.is_empty() {
+            return Ok(());
+        }
+        part.write(true)?;
+        let covered = Vec::from_iter(self.lock().parts.range(decrees.clone()).map(|it| *it.0));
+        covered.into_iter().for_each(|first| self.remove(first));
+        // The notes come last, because they make the part.
+        for (from, to) in part.paths.iter().zip(paths(&self.folder, decrees.start)).rev() {
+            file_system::rename_durably(from, &to)?;
+        }
+        let mut contents = self.lock();
+        contents.parts.insert(decrees.start, Some(bytes));
+        contents.fill_gap(decrees);
+        contents.generation += 1;
+        Ok(())
     }
 
-    pub fn memory(&self) -> usize {
-        self.bytes.len()
+    pub fn remove(&self, first: u64) {
+        self.lock().parts.remove(&first);
+        for path in paths(&self.folder, first) {
+            // A later start finds a file that stays.
+            let _ = remove_later(&path);
+        }
     }
 
-    fn record(&self, place: &Range<usize>) -> Option<Record<'_>> {
-        postcard::from_bytes(&self.bytes[place.clone()]).ok()
+    /// Gives the files of a part the ending `.damaged`.
+    pub fn set_aside(folder: &Path, first: u64) -> io::Result<()> {
+        let files = DiskFolder::open(folder)?;
+        paths(folder, first).iter().try_for_each(|path| {
+            let name = path.file_name().unwrap_or_default().to_string_lossy();
+            aside::set_aside(&*files, &name)
+        })
     }
 
-    pub fn decree(&self, decree: u64) -> Option<Record<'_>> {
-        let place = usize::try_from(decree.checked_sub(self.first)?).ok()?;
-        self.record(self.decrees.get(place)?)
+    /// Removes what was set aside below the floor, and `at_start` all that an earlier run did not finish.
+    pub fn sweep(&self, at_start: bool) {
+        for name in file_system::list(&self.folder).unwrap_or_default() {
+            let Some((Ok(first), ending)) = name.split_once('.').map(|it| (it.0.parse(), it.1))
+            else {
+                continue;
+            };
+            let contents = self.lock();
+            let is_useless = match ending {
+                "notes.damaged" | "bodies.damaged" => first < contents.floor,
+                "notes.new" | "bodies.new" => at_start,
+                "bodies" => first < contents.end && !contents.parts.contains_key(&first),
+                _ => false,
+            };
+            drop(contents);
+            if is_useless {
+                // The next sweep finds a file that stays.
+                let _ = remove_later(&self.folder.join(name));
+            }
+        }
     }
-
-    /// The oldest certificate from this decree on.
-    pub fn certificate(&self, from: u64) -> Option<&[u8]> {
-        self.certificates
-            .iter()
-            .find_map(|place| match self.record(place)? {
-                Record::Certificate { decree, bytes } if decree >= from => Some(bytes),
-                _ => None,
-            })
-    }
-}
-
-/// Appends the body that an entry of a segment holds. Returns false if the entry is damaged.
-pub(super) fn read_body(
-    segment: &dyn File,
-    place: EntryLocation,
-    scratch: &mut Vec<u8>,
-    out: &mut Vec<u8>,
-) -> bool {
-    scratch.resize(place.bytes, 0);
-    let read = segment.read_at(scratch, place.offset as u64);
-    let body = body_in(scratch, place).filter(|_| read.is_ok());
-    body.map(|(_, body)| out.extend_from_slice(body)).is_some()
 }

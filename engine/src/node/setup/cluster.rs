@@ -9,6 +9,8 @@
 //! admission = "mac"          # or "signed"; "link" in mode crash
 //! nonce = "90ab…"            # makes two clusters of the same members different
 //! backup = "41c7…"           # the snapshot that the cluster began with, after `twostep restore` or `migrate`
+//! restored_from = ["5f3a09c1-1280"]   # the clusters whose order it continues, each with its last decree
+//! restored_chain = "b2e4…"   # the digest of that order
 //! clients = ["77aa…"]        # the public identities of the first clients; `twostep cluster clients` adds others
 //! trusted_clients = []       # more of them, which do not lie: in mode lean, their tags are enough
 //! admins = ["11bb…"]         # more clients, which may change the cluster
@@ -34,7 +36,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use twostep_crypto::PublicIdentity;
 use twostep_net::{Address, Carrier, Transport};
-use twostep_protocol::__private::Rule;
+use twostep_protocol::__private::{Ancestry, Rule};
 
 use super::file::{self, FileError};
 use super::format;
@@ -87,6 +89,10 @@ struct Document {
     nonce: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     backup: Option<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    restored_from: Vec<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    restored_chain: Option<String>,
     #[serde(default)]
     clients: Vec<PublicIdentity>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -168,6 +174,18 @@ impl Document {
         };
         carrier.check().map(|()| carrier)
     }
+
+    fn ancestry(&self) -> Result<Option<Ancestry>, String> {
+        let ancestry = self.restored_chain.as_ref().map(|chain| {
+            let ancestors = self.restored_from.iter().map(|one| one.parse());
+            let ancestors: Result<_, String> = ancestors.collect();
+            Ok(Ancestry {
+                ancestors: ancestors.map_err(|why| format!("restored_from: {why}"))?,
+                chain: Digest(from_hex("restored_chain", chain)?),
+            })
+        });
+        ancestry.transpose()
+    }
 }
 
 /// Refuses a folder that has another format. It says nothing of other faults.
@@ -189,6 +207,7 @@ impl ClusterFile {
         let document: Document = file::parse(path, text)?;
         let wrong = |what: String| FileError::whole(path, what);
         let carrier = document.carrier().map_err(wrong)?;
+        let ancestry = document.ancestry().map_err(wrong)?;
         check_tentative(document.tentative == Some(true), document.mode).map_err(wrong)?;
         if document.read_lease && document.mode != FaultModel::Crash {
             let mode = document.mode;
@@ -225,10 +244,13 @@ impl ClusterFile {
             needed: document.admins_needed.min(document.admins.len()),
             identities: document.admins,
         };
-        let configuration = configuration
+        let mut configuration = configuration
             .and_then(|one| one.with_clients(ClientDirectory::new(clients), admins))
             .map_err(|error| wrong(error.to_string()))?
             .with_version(document.version.unwrap_or(FIRST_VERSION));
+        if let Some(ancestry) = ancestry {
+            configuration = ancestry.continued_by(configuration);
+        }
         let computed = configuration.cluster().to_string();
         if computed != document.cluster {
             return Err(wrong(format!(
@@ -267,7 +289,8 @@ impl ClusterFile {
             roles: held(member.roles).map(|(role, _)| role).collect(),
             public: member.public,
         });
-        let admins = configuration.admins();
+        let (admins, ancestry) = (configuration.admins(), Ancestry::of(configuration));
+        let ancestors = ancestry.iter().flat_map(|it| &it.ancestors);
         let listed = |trusted| {
             let entries = configuration.clients().iter().map(|(_, entry)| entry);
             let entries = entries.filter(|entry| entry.trusted == trusted);
@@ -282,6 +305,8 @@ impl ClusterFile {
             admission: configuration.admission(),
             nonce: hex::encode(masked(configuration.nonce(), self.backup)),
             backup: self.backup.map(|root| hex::encode(root.0)),
+            restored_from: ancestors.map(ToString::to_string).collect(),
+            restored_chain: ancestry.map(|it| hex::encode(it.chain.0)),
             clients: listed(false),
             trusted_clients: listed(true),
             admins: admins.identities.clone(),

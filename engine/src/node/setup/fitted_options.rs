@@ -13,7 +13,7 @@ impl NodeOptions {
     /// The nearest options that fit the limits of an epoch. In the first one, the operator has the
     /// limits in the cluster file, and [`NodeOptions::check`] refuses what does not fit.
     pub(crate) fn fitted(&self, configuration: &Configuration) -> NodeOptions {
-        if configuration.origin().is_none() {
+        if configuration.epoch().0 == 0 {
             return self.clone();
         }
         let limits = configuration.limits();

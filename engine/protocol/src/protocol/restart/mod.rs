@@ -8,7 +8,7 @@
 //! | [`lost_disk`] | what a node without its journal has to learn from the others |
 //! | `rejoin` | how it asks them and takes part again |
 
-mod rejoin;
+pub(crate) mod rejoin;
 pub mod replay;
 mod restore;
 pub mod witness;
@@ -16,6 +16,7 @@ pub mod witness;
 pub(crate) use self::rejoin::without_disks;
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::atomic::AtomicU64;
 
 use self::witness::{Inquiry, LaterVotes};
 use crate::message::batch::Batch;
@@ -43,6 +44,8 @@ pub(crate) struct Restart {
     pub later_votes: LaterVotes,
     /// As leader: the nodes for which it fills the order.
     filling: BTreeMap<NodeId, rejoin::Filling>,
+    /// The goal of `fill_window`. A host sees its replica only through a shared reference.
+    window_filled_at: AtomicU64,
 }
 
 #[derive(Debug, Default)]

@@ -16,6 +16,8 @@
 //! needs as many again. So the leader fills again, after pauses that double from one interval to 64. A
 //! liar costs no more.
 
+use std::sync::atomic::Ordering::Relaxed;
+
 use crate::machine::{Event, Record, Refusal, Retransmission};
 use crate::message::{Ending, Message, Promises, ProofOfLeadership};
 use crate::protocol::lost_disk::{PromiseBound, PromiseRecovery, RejoinPoint};
@@ -26,7 +28,7 @@ use crate::protocol::plan::Plan;
 use crate::protocol::regency_change::{RegencyChange, Suspicion};
 use crate::protocol::restart::Restart;
 use crate::protocol::turn::Turn;
-use crate::protocol::{SubProtocols, member::Member};
+use crate::protocol::{Replica, SubProtocols, member::Member};
 use crate::types::{Decree, NodeId, NodeSet, Regency, Time};
 
 /// About how large an answer to `AskPromises` is. Bytes.
@@ -56,6 +58,15 @@ pub(crate) fn without_disks(member: &Member, peers: &Peers, disk_history: DiskHi
         nodes.insert(member.me);
     }
     nodes
+}
+
+/// While it leads, the replica fills an idle order until all votes so far are obsolete. A node whose
+/// journal is damaged needs that (protocol.md section 5.5).
+pub fn fill_window(replica: &Replica) {
+    let (protocols, limits) = (&replica.protocols, replica.member.configuration.limits());
+    let top = protocols.ordering.checkpoints.low.plus(limits.window);
+    let goal = top.0.next_multiple_of(limits.checkpoint_every);
+    protocols.restart.window_filled_at.store(goal, Relaxed);
 }
 
 impl Restart {
@@ -185,7 +196,8 @@ impl Restart {
         let (member, now, low) = (turn.member, turn.now, ordering.checkpoints.low);
         let limits = member.configuration.limits();
         let up_to = low.plus(3 * limits.window + limits.checkpoint_every);
-        let mut highest = None;
+        let wished = Decree(self.window_filled_at.load(Relaxed));
+        let mut highest = (wished > low).then_some(wished);
         for node in without_disks(member, turn.peers, ordering.disk_history).iter() {
             let heard = turn.peers.status(node).map(|(_, at)| at);
             if heard.is_none_or(|at| now.since(at) > member.interval() * 3) {

@@ -25,6 +25,7 @@ use tracing::warn;
 use twostep_net::pool::Body;
 
 use crate::disk::aside::{self, naming};
+use crate::disk::file_system;
 use crate::disk::folder::{File, Folder};
 use crate::execution::snapshot::{Store, StoredSnapshot};
 use crate::execution::state_machine::ChunkSource;
@@ -43,7 +44,7 @@ pub struct FolderStore {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum FileKind {
+pub(crate) enum FileKind {
     Part,
     Chunks,
     Manifest,
@@ -58,7 +59,7 @@ impl FileKind {
         (FileKind::Certificate, "certificate"),
     ];
 
-    fn name(self, decree: Decree) -> String {
+    pub fn name(self, decree: Decree) -> String {
         let (_, ending) = FileKind::ALL[self as usize];
         // The fixed width sorts the names by decree.
         format!("snapshot-{:020}.{ending}", decree.0)
@@ -84,15 +85,16 @@ impl FolderStore {
         }
     }
 
-    /// Unlike [`Store::stored`], this removes nothing.
-    pub(crate) fn newest_sealed(&self) -> io::Result<StoredSnapshot> {
+    /// The decrees of the sealed snapshots, ascending. Unlike [`Store::stored`], this removes nothing.
+    pub(crate) fn sealed(&self) -> io::Result<Vec<Decree>> {
         let names = self.folder.list()?;
         let files = names.iter().filter_map(|name| FileKind::of(name));
         let sealed = files.filter(|(_, kind)| *kind == FileKind::Chunks);
-        let decree = sealed
-            .map(|(decree, _)| decree)
-            .max()
-            .ok_or(io::ErrorKind::NotFound)?;
+        Ok(sealed.map(|(decree, _)| decree).collect())
+    }
+
+    pub(crate) fn newest_sealed(&self) -> io::Result<StoredSnapshot> {
+        let decree = self.sealed()?.pop().ok_or(io::ErrorKind::NotFound)?;
         Ok(StoredSnapshot {
             decree,
             certificate: self.read(decree, FileKind::Certificate)?,
@@ -100,24 +102,37 @@ impl FolderStore {
         })
     }
 
-    /// At most `bytes_max` of the manifest of a sealed snapshot, or of its chunks.
+    /// At most `bytes_max` of a file of a sealed snapshot.
     pub(crate) fn read_sealed(
         &self,
         decree: Decree,
-        is_manifest: bool,
-        offset: u64,
-        bytes_max: usize,
+        kind: FileKind,
+        (offset, bytes_max): (u64, usize),
     ) -> io::Result<Vec<u8>> {
-        let kind = if is_manifest {
-            FileKind::Manifest
-        } else {
-            FileKind::Chunks
-        };
         let file = self.folder.open(&kind.name(decree))?;
         let left = usize::try_from(file.size()?.saturating_sub(offset)).unwrap_or(usize::MAX);
         let mut bytes = vec![0; left.min(bytes_max)];
         file.read_at(&mut bytes, offset)?;
         Ok(bytes)
+    }
+
+    /// Writes sound bytes over damaged ones, durably. If there are fewer than `bytes_max`, the file ends with them.
+    pub(crate) fn mend(
+        &self,
+        decree: Decree,
+        kind: FileKind,
+        (offset, bytes_max): (u64, usize),
+        bytes: &[u8],
+    ) -> io::Result<()> {
+        if kind != FileKind::Chunks {
+            return file_system::replace(&*self.folder, &kind.name(decree), bytes);
+        }
+        let file = self.open_file(decree, kind)?;
+        file.write_at(bytes, offset)?;
+        if bytes.len() < bytes_max {
+            file.set_len(offset + bytes.len() as u64)?;
+        }
+        file.sync()
     }
 
     /// The file that names a snapshot in messages.

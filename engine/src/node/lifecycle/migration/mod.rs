@@ -27,6 +27,7 @@ use super::backup::BACKUP_FOLDER;
 use super::first_state::{self, FirstStateWriter};
 use super::format2_requests;
 use super::testnet::{self, TestnetError, TestnetPlan};
+use crate::node::lifecycle::heritage::Heritage;
 use crate::configuration::{Configuration, PROTOCOL_VERSION};
 use crate::node::setup::folder::{FolderError, cannot};
 use crate::types::{Decree, Digest};
@@ -103,7 +104,8 @@ pub fn migrate(
         let (root, operations) = write().map_err(cannot(&part, "copy the old state into"))?;
         plan.keep_sizes(&folders.cluster.limits);
         plan.backup = Some(root);
-        let configuration = testnet::create_for(new, (plan, PROTOCOL_VERSION), &folders.clients)?;
+        let heritage = Heritage::at_version(PROTOCOL_VERSION);
+        let configuration = testnet::create_for(new, (plan, &heritage), &folders.clients)?;
         for node in configuration.learners().iter() {
             let copy = testnet::node_folder(new, node).join(BACKUP_FOLDER);
             first_state::copy(&part, &copy).map_err(cannot(&copy, "write"))?;

@@ -8,6 +8,7 @@ use prometheus_client::metrics::MetricType::{self, Counter, Gauge, Histogram};
 use prometheus_client::registry::Registry;
 
 use crate::node::observe::status::{JournalStatus, NodeStatus, PeerStatus, QuorumStatus};
+use crate::node::observe::storage::StorageStatus;
 
 /// Type, name, help text, and value. The library appends `_total` to counters.
 type Metric<T> = (
@@ -61,6 +62,21 @@ const OF_JOURNAL: &[Metric<JournalStatus>] = &[
     (Gauge, "journal_segments", "Files of the journal.", |j| count(j.segments)),
     (Counter, "journal_records", "Records that became durable.", |j| count(j.records)),
     (Counter, "journal_written_bytes", "Bytes written to the journal.", |j| count(j.written_bytes)),
+];
+
+#[rustfmt::skip]
+const OF_STORAGE: &[Metric<StorageStatus>] = &[
+    (Gauge, "order_copies", "The least number of learners that have a decree within retention.", |s| count(s.copies?)),
+    (Gauge, "order_lacking_decrees", "Decrees that this node still has to fetch from other learners.", |s| count(s.lacking)),
+    (Gauge, "order_lost_decrees", "Decrees that too few learners have for a repair.", |s| count(s.lost)),
+    (Gauge, "order_writable", "Whether the node can save the order.", |s| flag(!s.is_unsaved)),
+    (Counter, "order_repaired_decrees", "Decrees that the repair has fetched.", |s| count(s.repaired)),
+    (Counter, "order_repaired_bytes", "Their size.", |s| count(s.repaired_bytes)),
+    (Gauge, "damaged_files", "Files whose damage is not repaired yet.", |s| count(s.damaged_files)),
+    (Counter, "scrub_damage_found", "Damaged files that the scrub has found.", |s| count(s.damage_found)),
+    (Counter, "scrub_read_bytes", "Bytes that the scrub has checked.", |s| count(s.scrubbed_bytes)),
+    (Gauge, "disk_free_bytes", "The free space of the node's disk.", |s| count(s.free_bytes)),
+    (Gauge, "disk_reserve_bytes", "The free space that the journal and the next snapshot need.", |s| count(s.reserve_bytes)),
 ];
 
 #[rustfmt::skip]
@@ -125,6 +141,9 @@ impl Collector for Scrape {
         if let Some(journal) = &status.journal {
             out.table(OF_JOURNAL, journal)?;
         }
+        if let Some(storage) = StorageStatus::of(status) {
+            out.table(OF_STORAGE, &storage)?;
+        }
         for &(kind, name, help, value) in OF_PEER {
             let values = status.peers.iter().map(|peer| (peer.node, value(peer)));
             out.family(kind, [name, "peer", help], values)?;
@@ -187,6 +206,7 @@ impl Output<'_> {
 
     fn counters(&mut self, status: &NodeStatus) -> fmt::Result {
         let mut left = Vec::from_iter(&status.counters);
+        left.retain(|(name, _)| !name.starts_with(StorageStatus::PREFIX));
         for &[prefix, name, label, help] in OF_COUNTERS {
             let taken = left.extract_if(.., |(name, _)| name.starts_with(prefix));
             self.family(

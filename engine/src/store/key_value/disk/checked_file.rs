@@ -28,6 +28,8 @@ pub(super) const SUMS_FILE: &str = "key-value.sums";
 
 /// The length of a block. Database pages are one or more whole blocks. Bytes.
 const BLOCK_BYTES: usize = 4096;
+/// What the scrub reads in one step. Bytes.
+const SCRUBBED_BYTES: usize = 256 << 10;
 /// The checksum of a block that was never written. It reads as zeros.
 const NEVER: u64 = 0;
 
@@ -167,6 +169,25 @@ impl CheckedFile {
         read.map_err(|why| self.fail(why))
     }
 
+    /// Checks some blocks from this one on. Returns the next one, which is 0 at the end of the file.
+    pub(super) fn scrub(&self, first: usize) -> io::Result<usize> {
+        let (mut block, count) = ([0; BLOCK_BYTES], self.blocks_of(0, 0)?.sums.len());
+        let end = count.min(first + SCRUBBED_BYTES / BLOCK_BYTES);
+        for number in first.max(1)..end {
+            let sum = self.blocks_of(0, 0)?.sums.get(number).map(|it| it.load(Ordering::Acquire));
+            let is_sound = sum.is_none_or(|sum| {
+                let offset = number as u64 * BLOCK_BYTES as u64;
+                sum == NEVER || self.file.read_at(&mut block, offset).is_ok() && checksum(number, &block) == sum
+            });
+            // Another thread may have been writing it.
+            let blocks = (!is_sound).then(|| self.blocks.write().unwrap_or_else(PoisonError::into_inner));
+            if let Some(blocks) = blocks.filter(|blocks| number < blocks.sums.len()) {
+                self.read_block(&blocks, number, &mut block)?;
+            }
+        }
+        Ok(if end < count { end } else { 0 })
+    }
+
     fn write_block(&self, blocks: &Blocks, number: usize, block: &[u8]) -> io::Result<()> {
         self.check_open()?;
         if number == 0 {
@@ -248,6 +269,32 @@ impl StorageBackend for CheckedFile {
             }
         }
         Ok(())
+    }
+}
+
+/// The database owns its file, and the scrub needs it, too.
+#[derive(Debug)]
+pub(super) struct SharedFile(pub Arc<CheckedFile>);
+
+impl StorageBackend for SharedFile {
+    fn len(&self) -> io::Result<u64> {
+        self.0.len()
+    }
+
+    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        self.0.read(offset, out)
+    }
+
+    fn set_len(&self, len: u64) -> io::Result<()> {
+        self.0.set_len(len)
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        self.0.sync_data()
+    }
+
+    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        self.0.write(offset, data)
     }
 }
 

@@ -1,4 +1,4 @@
-//! The tables of a store on disk, and the thread that commits to them.
+//! The tables of a store on disk, and the thread that commits to them and scrubs them.
 //!
 //! | table | holds |
 //! |---|---|
@@ -16,11 +16,12 @@
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, mpsc};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use redb::{Builder, Durability, ReadOnlyTable, ReadableDatabase, TableDefinition};
+use tracing::error;
 
-use super::checked_file::{CheckedFile, DATABASE_FILE, SUMS_FILE};
+use super::checked_file::{CheckedFile, DATABASE_FILE, SUMS_FILE, SharedFile};
 use super::trouble::{Trouble, io_error};
 use super::waiting::Waiting;
 use crate::disk::aside::aside_name;
@@ -31,6 +32,10 @@ use crate::platform::{self, Background, Next, Worker};
 pub(super) type Bytes = &'static [u8];
 /// The keys after one commit.
 pub(super) type Committed = Arc<ReadOnlyTable<Bytes, Bytes>>;
+
+/// The scrub of a kept database reads 2 MiB a second, and rests between two passes.
+const SCRUB_EVERY: Duration = Duration::from_millis(125);
+const SCRUB_REST: Duration = Duration::from_secs(5);
 
 const KEYS: TableDefinition<'static, Bytes, Bytes> = TableDefinition::new("key-value");
 const KEPT: TableDefinition<'static, (u8, u64), Bytes> = TableDefinition::new("kept");
@@ -72,15 +77,29 @@ impl Database {
         let (closed, folder) = (Arc::clone(&file.closed), file.folder.clone());
         let mut builder = Builder::new();
         builder.set_cache_size(cache_bytes);
-        let tables = Arc::new(builder.create_with_backend(file).map_err(io_error)?);
+        let file = Arc::new(file);
+        let tables = builder.create_with_backend(SharedFile(Arc::clone(&file)));
+        let tables = Arc::new(tables.map_err(io_error)?);
+        // The next block to check, and when.
+        let mut scrub = (0, platform::now() + SCRUB_REST);
         let ((commits, waiting), (results, done)) = (mpsc::channel::<Commit>(), mpsc::channel());
         let own = Arc::clone(&tables);
-        let work = move |_: Instant, is_stopping: bool| {
+        let work = move |now: Instant, is_stopping: bool| {
+            if folder.is_some() && now >= scrub.1 && !is_stopping {
+                scrub = match file.scrub(scrub.0) {
+                    Ok(0) => (0, now + SCRUB_REST),
+                    Ok(next) => (next, now + SCRUB_EVERY),
+                    Err(why) => {
+                        error!("{}", trouble.note("read it", &why));
+                        return Next::Never;
+                    }
+                };
+            }
             let Ok(one) = waiting.try_recv() else {
-                return if is_stopping {
-                    Next::Never
-                } else {
-                    Next::WhenWoken
+                return match (is_stopping, &folder) {
+                    (true, _) => Next::Never,
+                    (false, Some(_)) => Next::At(scrub.1),
+                    (false, None) => Next::WhenWoken,
                 };
             };
             let kept_in = folder.as_ref().filter(|_| !one.kept.is_empty());

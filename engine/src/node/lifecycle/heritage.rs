@@ -1,0 +1,46 @@
+//! The protocol version of a new cluster, and the order that it continues.
+
+use std::sync::Arc;
+
+use twostep_protocol::__private::{Ancestry, Rule};
+
+use super::backup::Backup;
+use crate::node::setup::cluster::ClusterFile;
+
+/// What a new cluster takes over from an earlier one, besides the state.
+#[derive(Clone, Debug)]
+pub struct Heritage {
+    pub version: u32,
+    ancestry: Option<Ancestry>,
+}
+
+impl Heritage {
+    /// That of a cluster which begins with decree 1.
+    pub fn at_version(version: u32) -> Heritage {
+        let ancestry = None;
+        Heritage { version, ancestry }
+    }
+
+    /// That of a cluster of this version which begins with a backup.
+    pub fn of(backup: &Backup, version: u32) -> Heritage {
+        let continues = Rule::ContinuedOrder.holds_in(version);
+        let ancestry = backup.ancestry().filter(|_| continues);
+        Heritage { version, ancestry }
+    }
+
+    pub fn continues_order(&self) -> bool {
+        self.ancestry.is_some()
+    }
+
+    /// The file of a new cluster, which has this heritage.
+    pub fn given_to(&self, file: ClusterFile) -> ClusterFile {
+        let mut first = (*file.configuration).clone().with_version(self.version);
+        if let Some(ancestry) = self.ancestry.clone() {
+            first = ancestry.continued_by(first);
+        }
+        ClusterFile {
+            configuration: Arc::new(first),
+            ..file
+        }
+    }
+}

@@ -1,0 +1,179 @@
+//! The order in a backup: the same parts as those of a node, up to the decree of its snapshot.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
+
+use super::opening::Found;
+use super::part::{Part, notes_path};
+use super::part_writer::paths;
+use super::retention::PART_BYTES_MAX;
+use super::shelf::Shelf;
+use super::shelf_reader::ShelfReader;
+use crate::configuration::Configuration;
+use crate::disk::aside::{is_damage, naming};
+use crate::disk::file_system;
+use crate::execution::link::Summary;
+use crate::execution::notes::Note;
+use crate::message::Snapshot;
+use crate::order::fetcher::batch_of;
+use crate::order::{epoch_of, read_certificate};
+use crate::protocol::ordering::learner::chain;
+use crate::types::{Decree, Digest};
+
+/// What a backup has of the order.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct BackedUpOrder {
+    pub decrees: Range<u64>,
+    /// The decrees among them that the node lacked.
+    pub gaps: Vec<Range<u64>>,
+    pub bytes: u64,
+    /// From this decree on, certificates cover the operations and which of them were executed. Before
+    /// it they cover the operations as far as they reach, and checksums cover the rest.
+    pub linked_from: u64,
+}
+
+/// Copies the order of a node, which may be running, or of a backup. The parts of a `previous` backup get
+/// second names in place of copies.
+pub(crate) fn copy(from: &Path, previous: Option<&Path>, to: &Path, last: Decree) -> io::Result<()> {
+    let found = Found::read(from).map_err(io::Error::other)?;
+    let source = Arc::new(Shelf::open(from, found.parts, found.last + 1, false));
+    let end = last.0 + 1;
+    let (floor, target) = (source.lock().floor.min(end), Shelf::open(to, BTreeSet::new(), end, false));
+    target.lock().raise_floor(floor);
+    target.lock().add_gap(floor..end);
+    file_system::create_folder_all(to)?;
+    if let Some(previous) = previous {
+        share(previous, &target)?;
+    }
+    let mut reader = ShelfReader::new(Arc::clone(&source));
+    let lacking = target.lock().gaps.clone();
+    for Range { mut start, end } in lacking {
+        start = source.lock().next_held(start);
+        while start < end.min(found.last + 1) {
+            let copy = reader.copy(start..end, &target, PART_BYTES_MAX)?;
+            start = source.lock().next_held(copy.decrees.end.max(start + 1));
+            target.take(copy)?;
+        }
+    }
+    // The node's retention may have overtaken the copy.
+    let now = Shelf::open(from, super::part::list(from).unwrap_or_default(), end, false);
+    let mut contents = target.lock();
+    let kept_from = now.lock().floor;
+    let removed = contents.gaps.iter().rfind(|gap| gap.start < kept_from);
+    let floor = removed.map_or(0, |gap| gap.end.min(kept_from));
+    contents.raise_floor(floor);
+    drop(contents);
+    target.mend()
+}
+
+/// Takes the parts of another backup that end within the gap of `target`.
+fn share(previous: &Path, target: &Shelf) -> io::Result<()> {
+    let found = Found::read(previous).map_err(io::Error::other)?;
+    let earlier = Shelf::open_exactly(previous, found.last + 1)?;
+    let (earlier, mut contents) = (earlier.lock(), target.lock());
+    for &first in earlier.parts.keys() {
+        let held = earlier.gaps.gaps(&earlier.extent(first)).next().unwrap_or_default();
+        if held.end <= contents.floor || held.end > contents.end {
+            continue;
+        }
+        let mut names = paths(previous, first).into_iter().zip(paths(&target.folder, first));
+        // Without links, as on another file system, the decrees come from the node.
+        if names.try_for_each(|(old, new)| file_system::link(&old, &new)).is_ok() {
+            contents.parts.insert(first, None);
+            contents.fill_gap(held);
+        }
+    }
+    file_system::sync_folder(&target.folder)
+}
+
+/// Reads all of the order in a backup, and compares it with its certificates and with that of `snapshot`.
+pub(crate) fn verify(
+    folder: &Path,
+    epochs: &[Arc<Configuration>],
+    snapshot: &Snapshot,
+) -> io::Result<BackedUpOrder> {
+    let shelf = Shelf::open_exactly(folder, snapshot.decree.0 + 1)?;
+    let contents = shelf.lock();
+    let decrees = contents.floor..snapshot.decree.0 + 1;
+    let mut check = Check {
+        epochs,
+        chain: None,
+        results: None,
+        order: BackedUpOrder {
+            gaps: contents.gaps.iter().cloned().collect(),
+            linked_from: decrees.end,
+            decrees: decrees.clone(),
+            bytes: 0,
+        },
+    };
+    let mut part: Option<Part> = None;
+    for run in contents.gaps.gaps(&decrees) {
+        (check.chain, check.results) = ((run.start == 1).then_some(Digest::ZERO), None);
+        for decree in run {
+            let missing = || wrong(format!("{}: no file has decree {decree}", folder.display()));
+            let first = contents.part_of(decree).ok_or_else(missing)?;
+            let path = notes_path(folder, first);
+            let part = match &mut part {
+                Some(part) if part.first == first => part,
+                other => other.insert(Part::open(folder, first).map_err(naming(&path))?),
+            };
+            check.take(part, decree).map_err(naming(&path))?;
+        }
+    }
+    let is_at_end = !contents.gaps.contains(&snapshot.decree.0);
+    if is_at_end && check.chain.is_some_and(|chain| chain != snapshot.chain) {
+        let folder = folder.display();
+        return Err(wrong(format!("{folder}: this is not the order that the snapshot's certificate names")));
+    }
+    if !is_at_end || check.results != Some(snapshot.results) {
+        check.order.linked_from = decrees.end;
+    }
+    Ok(check.order)
+}
+
+struct Check<'a> {
+    epochs: &'a [Arc<Configuration>],
+    /// Those of the last decree, as far as they are known.
+    chain: Option<Digest>,
+    results: Option<Digest>,
+    order: BackedUpOrder,
+}
+
+impl Check<'_> {
+    fn take(&mut self, part: &mut Part, decree: u64) -> io::Result<()> {
+        let damaged = || wrong(format!("decree {decree} is damaged or missing"));
+        let (stored, body) = part.whole(decree).map_err(|error| match is_damage(&error) {
+            true => damaged(),
+            false => error,
+        })?;
+        let note = Note::parse(stored.note).filter(|note| note.decree == decree).ok_or_else(damaged)?;
+        let limits = self.epochs[self.epochs.len() - 1].limits();
+        batch_of(&note, body.to_vec(), limits).ok_or_else(damaged)?;
+        self.order.bytes += (stored.note.len() + body.len()) as u64;
+        if stored.link.is_none_or(|link| Some(link.before) != self.results) {
+            self.order.linked_from = decree + u64::from(stored.link.is_none());
+        }
+        self.results = Summary::of(&note, stored.note, stored.link).results();
+        self.chain = self.chain.map(|before| chain(&note.scope(), before, Decree(decree), note.value()));
+        // The snapshot covers all later decrees. Only before a gap does it take a certificate of its own.
+        let is_checkpoint = epoch_of(self.epochs, Decree(decree))
+            .is_some_and(|epoch| decree.is_multiple_of(epoch.limits().checkpoint_every));
+        if is_checkpoint && (self.chain.is_none() || self.order.gaps.iter().any(|gap| gap.start > decree)) {
+            let stored = part.certificates().find(|(at, _)| *at == decree);
+            let certified = stored.and_then(|(_, bytes)| read_certificate(self.epochs, bytes));
+            if let Some(certified) = certified.filter(|it| it.decree.0 == decree)
+                && *self.chain.get_or_insert(certified.chain) != certified.chain
+            {
+                return Err(wrong(format!("the decrees up to {decree} are not those that were certified")));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn wrong(what: String) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, what)
+}

@@ -1,0 +1,341 @@
+//! The files of the order. A *part* has the notes of consecutive decrees, and their bodies.
+//!
+//! | file | content |
+//! |---|---|
+//! | `D.notes` | records, from decree D on: `length u32 \| xxh3 u64 \| record \| link`, in postcard's format |
+//! | `D.bodies` | entries of a journal: a second name of one of its segments, or a file of its own |
+//! | `D.*.new` | a part that is being repaired or copied |
+//! | `D.*.damaged` | a part that cannot be read, until the retention has passed it |
+//!
+//! Large bodies stay where the journal wrote them. A segment gets one second name at most, so a copy of
+//! the folder without links is at most twice as large. A part ends where the next one begins.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+
+use crate::disk::file_system::{self, Access};
+use crate::disk::folder::File;
+use crate::disk::frame::FrameCodec;
+use crate::execution::link::Link;
+use crate::journal::archive::{EntryLocation, body_in};
+use crate::journal::format::SALT_AT;
+
+const FRAMES: FrameCodec = FrameCodec::plain(usize::MAX).with_checksum(0);
+const HEADER_BYTES: usize = FRAMES.header_bytes();
+/// A file of bodies that is no segment begins with this. Its salt stands where that of a segment does.
+pub(super) const BODIES_MAGIC: &[u8; 16] = b"twostep bodies 1";
+/// Small bodies are read together. Bytes.
+const READ_AHEAD_BYTES: usize = 64 << 10;
+/// What a decree costs on disk beside its body and its note. Bytes.
+const DECREE_BYTES: u64 = 192;
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum Record<'a> {
+    Decree {
+        decree: u64,
+        /// Of the body, as all learners count it.
+        length: usize,
+        note: &'a [u8],
+        #[serde(borrow)]
+        body: Place<'a>,
+    },
+    Certificate {
+        decree: u64,
+        bytes: &'a [u8],
+    },
+}
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) enum Place<'a> {
+    /// An entry of the file of bodies.
+    Entry {
+        salt: u64,
+        offset: usize,
+        bytes: usize,
+    },
+    /// Only release 0.2.0 writes this.
+    Here(&'a [u8]),
+}
+
+impl Record<'_> {
+    pub fn write(&self, link: Option<Link>, out: &mut Vec<u8>) {
+        let start = out.len();
+        out.extend([0; HEADER_BYTES]);
+        postcard::to_io(self, &mut *out).expect("memory takes any record");
+        out.extend(link.into_iter().flat_map(Link::to_bytes).flatten());
+        let (header, record) = out[start..].split_at_mut(HEADER_BYTES);
+        let found = FRAMES.header(0, record);
+        header.copy_from_slice(&found.expect("a decree is far below 4 GiB"));
+    }
+}
+
+/// A decree in a part.
+#[derive(Clone, Copy)]
+pub(super) struct Stored<'a> {
+    pub note: &'a [u8],
+    pub length: usize,
+    pub body: Place<'a>,
+    pub link: Option<Link>,
+}
+
+/// What a decree counts for `order_bytes`. All learners find the same.
+pub(super) fn counted_bytes(note: &[u8], length: usize) -> u64 {
+    (note.len() + length) as u64 + DECREE_BYTES
+}
+
+pub(super) fn notes_path(folder: &Path, first: u64) -> PathBuf {
+    folder.join(format!("{first:020}.notes"))
+}
+
+pub(super) fn bodies_path(folder: &Path, first: u64) -> PathBuf {
+    folder.join(format!("{first:020}.bodies"))
+}
+
+/// The first decrees of all parts.
+pub(super) fn list(folder: &Path) -> io::Result<BTreeSet<u64>> {
+    let names = file_system::list(folder)?;
+    let first = |name: &String| name.strip_suffix(".notes")?.parse().ok();
+    Ok(names.iter().filter_map(first).collect())
+}
+
+/// The notes of one part in memory, and its bodies on disk.
+#[derive(Debug)]
+pub(super) struct Part {
+    pub first: u64,
+    notes: Box<dyn File>,
+    /// Up to the end of the last sound record.
+    bytes: Vec<u8>,
+    /// Where the records of the decrees are, and those of the certificates. A damaged one has no bytes.
+    decrees: Vec<Range<usize>>,
+    certificates: Vec<Range<usize>>,
+    /// The first decree behind damaged bytes that sound records follow.
+    pub damaged_from: Option<u64>,
+    /// Whether the next record has the right checksum, but no form that this release knows.
+    pub has_unknown_record: bool,
+    bodies: Bodies,
+}
+
+#[derive(Debug)]
+struct Bodies {
+    path: PathBuf,
+    file: Option<Box<dyn File>>,
+    /// The bytes that were read last, and their offset.
+    window: (Vec<u8>, usize),
+}
+
+impl Part {
+    pub fn open(folder: &Path, first: u64) -> io::Result<Part> {
+        let mut part = Part {
+            first,
+            notes: file_system::open(&notes_path(folder, first), Access::Read)?,
+            bytes: Vec::new(),
+            decrees: Vec::new(),
+            certificates: Vec::new(),
+            damaged_from: None,
+            has_unknown_record: false,
+            bodies: Bodies {
+                path: bodies_path(folder, first),
+                file: None,
+                window: Default::default(),
+            },
+        };
+        part.refresh()?;
+        Ok(part)
+    }
+
+    /// Reads the records that were added meanwhile.
+    pub fn refresh(&mut self) -> io::Result<()> {
+        let mut at = self.bytes.len();
+        file_system::read_rest(&*self.notes, &mut self.bytes)?;
+        while at < self.bytes.len() {
+            let Some(place) = self.frame(at).or_else(|| self.find_after_damage(at)) else {
+                break;
+            };
+            match postcard::from_bytes(&self.bytes[place.clone()]) {
+                Ok(Record::Decree { decree, .. }) if decree == self.end() => {
+                    self.decrees.push(place.clone());
+                }
+                Ok(Record::Certificate { .. }) => self.certificates.push(place.clone()),
+                Ok(Record::Decree { .. }) => break,
+                Err(_) => {
+                    self.has_unknown_record = true;
+                    break;
+                }
+            }
+            at = place.end;
+        }
+        self.bytes.truncate(at);
+        Ok(())
+    }
+
+    /// The bytes of the sound frame at this offset.
+    fn frame(&self, at: usize) -> Option<Range<usize>> {
+        let length = u32::from_le_bytes(*self.bytes[at..].first_chunk()?) as usize;
+        let place = at + HEADER_BYTES..at + HEADER_BYTES + length;
+        let header = FRAMES.header(0, self.bytes.get(place.clone())?).ok()?;
+        (*header == self.bytes[at..place.start]).then_some(place)
+    }
+
+    /// The next record of a decree. Notes hold the bytes of clients, who could forge a frame, but they
+    /// do not know the salt.
+    fn find_after_damage(&mut self, damaged: usize) -> Option<Range<usize>> {
+        let (own_salt, end) = (self.bodies.salt().ok()?, self.end());
+        let (decree, place) = (damaged + 1..self.bytes.len()).find_map(|at| {
+            match postcard::from_bytes(self.bytes.get(at + HEADER_BYTES..)?).ok()? {
+                Record::Decree {
+                    decree,
+                    body: Place::Entry { salt, .. },
+                    ..
+                } if salt == own_salt && decree >= end => Some((decree, self.frame(at)?)),
+                _ => None,
+            }
+        })?;
+        self.damaged_from.get_or_insert(end);
+        let sound = self.length_before(end);
+        self.decrees.extend((end..decree).map(|_| sound..sound));
+        Some(place)
+    }
+
+    /// The decree after its last one.
+    pub fn end(&self) -> u64 {
+        self.first + self.decrees.len() as u64
+    }
+
+    /// The length of its notes up to the last sound one before this decree.
+    pub fn length_before(&self, decree: u64) -> usize {
+        let before = decree.checked_sub(1).and_then(|last| self.place(last));
+        before.map_or(0, |place| place.end)
+    }
+
+    pub fn memory(&self) -> usize {
+        self.bytes.len()
+    }
+
+    fn place(&self, decree: u64) -> Option<Range<usize>> {
+        let place = usize::try_from(decree.checked_sub(self.first)?).ok()?;
+        self.decrees.get(place).cloned()
+    }
+
+    pub fn decree(&self, decree: u64) -> Option<Stored<'_>> {
+        stored(&self.bytes[self.place(decree)?])
+    }
+
+    /// The decree with its body. The error is damage if the part lacks either.
+    pub fn whole(&mut self, decree: u64) -> io::Result<(Stored<'_>, &[u8])> {
+        let place = self.place(decree).ok_or(io::ErrorKind::NotFound)?;
+        let stored = stored(&self.bytes[place]).ok_or(io::ErrorKind::InvalidData)?;
+        let body = match stored.body {
+            Place::Here(body) => body,
+            Place::Entry {
+                salt,
+                offset,
+                bytes,
+            } => self.bodies.read(EntryLocation {
+                segment: 0,
+                salt,
+                offset,
+                bytes,
+            })?,
+        };
+        Ok((stored, body))
+    }
+
+    /// Its certificates with their decrees, ascending.
+    pub fn certificates(&self) -> impl Iterator<Item = (u64, &[u8])> {
+        let records = self.certificates.iter();
+        records.filter_map(
+            |place| match postcard::from_bytes(&self.bytes[place.clone()]) {
+                Ok(Record::Certificate { decree, bytes }) => Some((decree, bytes)),
+                _ => None,
+            },
+        )
+    }
+
+    /// Whether its bodies are no segment of a journal.
+    pub fn has_own_bodies(&mut self) -> bool {
+        let mut magic = [0; BODIES_MAGIC.len()];
+        let read = self.bodies.file().and_then(|it| it.read_at(&mut magic, 0));
+        !(read.is_ok() && magic.starts_with(b"2STEP"))
+    }
+
+    /// Closes the file of the bodies, so that its space can return.
+    pub fn release(&mut self) {
+        (self.bodies.file, self.bodies.window) = Default::default();
+    }
+
+    /// The next reader gets its bytes from the disk.
+    pub fn drop_cache(&self) {
+        self.notes.drop_cache();
+        self.bodies.file.iter().for_each(|file| file.drop_cache());
+    }
+}
+
+fn stored(record: &[u8]) -> Option<Stored<'_>> {
+    match postcard::take_from_bytes(record).ok()? {
+        (
+            Record::Decree {
+                length, note, body, ..
+            },
+            link,
+        ) => Some(Stored {
+            note,
+            length,
+            body,
+            link: Link::parse(link),
+        }),
+        (Record::Certificate { .. }, _) => None,
+    }
+}
+
+impl Bodies {
+    fn file(&mut self) -> io::Result<&dyn File> {
+        let file = match self.file.take() {
+            Some(file) => file,
+            None => file_system::open(&self.path, Access::Read)?,
+        };
+        Ok(&**self.file.insert(file))
+    }
+
+    fn salt(&mut self) -> io::Result<u64> {
+        let mut salt = [0; 8];
+        self.file()?.read_at(&mut salt, SALT_AT as u64)?;
+        Ok(u64::from_le_bytes(salt))
+    }
+
+    fn read(&mut self, place: EntryLocation) -> io::Result<&[u8]> {
+        // The window may hold bytes from before the entry was written.
+        let known = self.body(place);
+        let body = match known {
+            Some(body) => body,
+            None => {
+                let ahead = self.fill(place.offset, place.bytes.max(READ_AHEAD_BYTES));
+                // A bad sector may lie behind the entry.
+                ahead.or_else(|_| self.fill(place.offset, place.bytes))?;
+                self.body(place).ok_or(io::ErrorKind::InvalidData)?
+            }
+        };
+        Ok(&self.window.0[body])
+    }
+
+    /// Where the window has the body of this entry.
+    fn body(&self, place: EntryLocation) -> Option<Range<usize>> {
+        let (window, offset) = &self.window;
+        let (_, body) = body_in(window.get(place.offset.checked_sub(*offset)?..)?, place)?;
+        let start = body.as_ptr().addr() - window.as_ptr().addr();
+        Some(start..start + body.len())
+    }
+
+    fn fill(&mut self, offset: usize, bytes_max: usize) -> io::Result<()> {
+        let mut window = std::mem::take(&mut self.window.0);
+        let file = self.file()?;
+        let left = file.size()?.saturating_sub(offset as u64);
+        window.resize(usize::try_from(left).unwrap_or(usize::MAX).min(bytes_max), 0);
+        file.read_at(&mut window, offset as u64)?;
+        self.window = (window, offset);
+        Ok(())
+    }
+}

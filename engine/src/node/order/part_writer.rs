@@ -1,0 +1,188 @@
+//! Writes a part of the order: for the keeper, for a repair, or for a backup.
+
+use std::io;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+
+use super::part::{BODIES_MAGIC, Place, Record, Stored, bodies_path, counted_bytes, notes_path};
+use crate::disk::file_system::{self, Access};
+use crate::disk::folder::File;
+use crate::execution::notes::Note;
+use crate::journal::archive::write_body;
+use crate::journal::format::SALT_AT;
+use crate::platform;
+use crate::types::Decree;
+
+/// A part with more notes is full, because a reader takes them all into memory. Bytes.
+pub(super) const NOTES_BYTES_MAX: usize = 4 << 20;
+/// Bodies are written once there are this many, and synced after eight times as many. Bytes.
+const WRITE_BYTES: usize = 1 << 20;
+/// Room for the records between two writes, at 3,000 decrees a second. Bytes.
+const UNWRITTEN_BYTES: usize = 256 << 10;
+
+pub(super) struct PartWriter {
+    pub decrees: Range<u64>,
+    /// As `order_bytes` counts them.
+    pub bytes: u64,
+    /// Of its notes and its bodies.
+    pub paths: [PathBuf; 2],
+    notes: Appending,
+    /// None if the bodies are in a segment.
+    bodies: Option<Appending>,
+    salt: u64,
+    is_incoming: bool,
+}
+
+impl Drop for PartWriter {
+    fn drop(&mut self) {
+        for path in self.paths.iter().filter(|_| self.is_incoming) {
+            // The shelf has renamed it, or the next start removes it.
+            let _ = file_system::remove_file(path);
+        }
+    }
+}
+
+struct Appending {
+    file: Box<dyn File>,
+    unwritten: Vec<u8>,
+    written: usize,
+    synced: usize,
+}
+
+impl Appending {
+    fn create(path: &Path) -> io::Result<Appending> {
+        Ok(Appending {
+            file: file_system::open(path, Access::CreateNew)?,
+            unwritten: Vec::with_capacity(UNWRITTEN_BYTES),
+            written: 0,
+            synced: 0,
+        })
+    }
+
+    fn len(&self) -> usize {
+        self.written + self.unwritten.len()
+    }
+
+    fn write(&mut self, syncs: bool) -> io::Result<()> {
+        if !self.unwritten.is_empty() {
+            self.file.write_at(&self.unwritten, self.written as u64)?;
+            self.written = self.len();
+            self.unwritten.clear();
+        }
+        if syncs && self.synced < self.written {
+            self.file.sync()?;
+            self.synced = self.written;
+        }
+        Ok(())
+    }
+}
+
+/// The names of the notes and the bodies of a part.
+pub(super) fn paths(folder: &Path, first: u64) -> [PathBuf; 2] {
+    [notes_path(folder, first), bodies_path(folder, first)]
+}
+
+impl PartWriter {
+    /// Begins a part that is no part of the order until the shelf takes it.
+    pub fn incoming(folder: &Path, first: u64) -> io::Result<PartWriter> {
+        let paths = paths(folder, first).map(|path| path.with_added_extension("new"));
+        let mut part = PartWriter::create(paths, first, None)?;
+        part.is_incoming = true;
+        Ok(part)
+    }
+
+    /// Replaces the files at `paths`. If it can, it gives `segment`, with this salt, a second name.
+    pub fn create(
+        paths: [PathBuf; 2],
+        first: u64,
+        segment: Option<(&Path, u64)>,
+    ) -> io::Result<PartWriter> {
+        let [notes, bodies] = &paths;
+        file_system::create_folder_all(file_system::parent_of(notes))?;
+        for path in &paths {
+            file_system::remove_if_present(path)?;
+        }
+        let linked = segment.filter(|(segment, _)| file_system::link(segment, bodies).is_ok());
+        let (salt, bodies) = if let Some((_, salt)) = linked {
+            (salt, None)
+        } else {
+            let (mut salt, mut own) = ([0; 8], Appending::create(bodies)?);
+            platform::fill_random(&mut salt).map_err(|why| io::Error::other(why.to_string()))?;
+            own.unwritten.extend(BODIES_MAGIC);
+            own.unwritten.resize(SALT_AT, 0);
+            own.unwritten.extend(salt);
+            (u64::from_le_bytes(salt), Some(own))
+        };
+        Ok(PartWriter {
+            decrees: first..first,
+            bytes: 0,
+            notes: Appending::create(notes)?,
+            bodies,
+            salt,
+            paths,
+            is_incoming: false,
+        })
+    }
+
+    /// The salt of the segment that has its bodies, if one has.
+    pub fn segment(&self) -> Option<u64> {
+        self.bodies.is_none().then_some(self.salt)
+    }
+
+    pub fn is_full(&self, bytes_max: u64) -> bool {
+        self.notes.len() >= NOTES_BYTES_MAX || self.bodies.is_some() && self.bytes >= bytes_max
+    }
+
+    /// Adds the next decree. A body that is [`Place::Here`] goes into the file of the bodies.
+    pub fn add(&mut self, stored: Stored<'_>) -> io::Result<()> {
+        let (decree, mut body) = (self.decrees.end, stored.body);
+        if let (Place::Here(bytes), Some(own)) = (body, &mut self.bodies) {
+            let value = Note::parse(stored.note).ok_or(io::ErrorKind::InvalidData)?;
+            let (salt, offset) = (self.salt, own.len());
+            let head = (Decree(decree), value.value());
+            write_body(&mut own.unwritten, (salt, offset), head, bytes);
+            body = Place::Entry {
+                salt,
+                offset,
+                bytes: own.len() - offset,
+            };
+            if own.unwritten.len() >= WRITE_BYTES {
+                // A long sync would hold up the journal.
+                own.write(own.len() - own.synced >= 8 * WRITE_BYTES)?;
+            }
+        }
+        let Stored { note, length, .. } = stored;
+        let record = Record::Decree {
+            decree,
+            length,
+            note,
+            body,
+        };
+        record.write(stored.link, &mut self.notes.unwritten);
+        self.decrees.end += 1;
+        self.bytes += counted_bytes(note, length);
+        Ok(())
+    }
+
+    pub fn add_certificate(&mut self, decree: u64, bytes: &[u8]) {
+        Record::Certificate { decree, bytes }.write(None, &mut self.notes.unwritten);
+    }
+
+    /// After an error, only [`abandon`](Self::abandon) may follow.
+    pub fn write(&mut self, syncs: bool) -> io::Result<()> {
+        let mut files = self.bodies.iter_mut().chain([&mut self.notes]);
+        files.try_for_each(|file| file.write(syncs))
+    }
+
+    /// Takes back what is not synced, as far as the disk permits. Returns whether anything is left.
+    pub fn abandon(self) -> bool {
+        // What stays lies behind the beginning of the next part, or is replaced by it.
+        let _ = self.notes.file.set_len(self.notes.synced as u64);
+        if self.notes.synced == 0 {
+            for path in &self.paths {
+                let _ = file_system::remove_file(path);
+            }
+        }
+        self.notes.synced > 0
+    }
+}

@@ -1,0 +1,200 @@
+//! The messages about the order between nodes. They pass the replica by, and belong to no epoch.
+//!
+//! ```text
+//! TAG | 0 | a question or an inquiry
+//! TAG | 1 | its answer
+//! TAG | 2 | a bulletin, in postcard's format
+//! ```
+//!
+//! Releases before 0.3.0 count them as malformed.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Instant;
+
+use serde::{Deserialize, Serialize};
+use twostep_net::{Body, WakeUp};
+
+use super::shared::{Asked, Job, KeptOrder};
+use crate::disk::lock;
+use crate::order::holdings::Holdings;
+use crate::order::messages::{Answer, TAG};
+use crate::platform;
+use crate::types::{ClientId, NodeId};
+
+const QUESTION: u8 = 0;
+const ANSWER: u8 = 1;
+const BULLETIN: u8 = 2;
+/// The most questions of one node whose answers have not left.
+const SERVED_MAX: usize = 4;
+/// While the loop hangs, further questions and bulletins are lost.
+const OUTGOING_MAX: usize = 1024;
+
+/// What each node with a disk tells the others once a second.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Bulletin {
+    pub epoch: u32,
+    pub holdings: Holdings,
+    /// Whether it has gaps or damage that it can repair.
+    pub is_repairing: bool,
+    /// Its journal is damaged, so it needs a checkpoint a window above its votes.
+    pub wants_window: bool,
+}
+
+/// A message for another node: `head`, and then `rest`.
+pub struct PeerMessage {
+    pub to: NodeId,
+    pub head: Vec<u8>,
+    pub rest: Body,
+}
+
+pub(super) struct Peers {
+    state: Mutex<State>,
+    has_outgoing: AtomicBool,
+    /// Whether a node wants a window of decrees.
+    pub is_window_wanted: AtomicBool,
+    loop_waker: WakeUp,
+    upkeep_waker: Option<WakeUp>,
+}
+
+#[derive(Default)]
+pub(super) struct State {
+    outgoing: Vec<PeerMessage>,
+    /// The own questions by id, with their answers.
+    awaited: BTreeMap<u64, (NodeId, Option<Answer>)>,
+    asked: u64,
+    served: BTreeMap<NodeId, usize>,
+    pub heard: BTreeMap<NodeId, (Instant, Bulletin)>,
+}
+
+/// An own question. An answer that comes after this is dropped finds no room.
+pub(super) struct Awaited<'a>(&'a Peers, u64);
+
+impl Awaited<'_> {
+    pub fn answer(&self) -> Option<Answer> {
+        self.0.lock().awaited.get_mut(&self.1)?.1.take()
+    }
+}
+
+impl Drop for Awaited<'_> {
+    fn drop(&mut self) {
+        self.0.lock().awaited.remove(&self.1);
+    }
+}
+
+impl Peers {
+    pub fn new(loop_waker: WakeUp, upkeep_waker: Option<WakeUp>) -> Peers {
+        Peers {
+            state: Mutex::default(),
+            has_outgoing: AtomicBool::new(false),
+            is_window_wanted: AtomicBool::new(false),
+            loop_waker,
+            upkeep_waker,
+        }
+    }
+
+    pub fn lock(&self) -> MutexGuard<'_, State> {
+        lock(&self.state)
+    }
+
+    pub fn wake_upkeep(&self) {
+        self.upkeep_waker.iter().for_each(WakeUp::wake);
+    }
+
+    pub fn wake_loop(&self) {
+        self.loop_waker.wake();
+    }
+
+    fn send(&self, to: NodeId, kind: u8, (head, rest): (Vec<u8>, Vec<u8>)) {
+        let (head, rest) = ([&[TAG, kind], &head[..]].concat(), Body::from_vec(rest));
+        let mut state = self.lock();
+        if kind != ANSWER && state.outgoing.len() >= OUTGOING_MAX {
+            return;
+        }
+        state.outgoing.push(PeerMessage { to, head, rest });
+        self.has_outgoing.store(true, Ordering::Release);
+        drop(state);
+        self.wake_loop();
+    }
+
+    /// `encode` makes the question with an id.
+    pub fn ask(&self, node: NodeId, encode: impl FnOnce(u64) -> Vec<u8>) -> Awaited<'_> {
+        let mut state = self.lock();
+        state.asked += 1;
+        let id = state.asked;
+        state.awaited.insert(id, (node, None));
+        drop(state);
+        self.send(node, QUESTION, (encode(id), Vec::new()));
+        Awaited(self, id)
+    }
+
+    pub fn tell(&self, node: NodeId, bulletin: &Bulletin) {
+        let bytes = postcard::to_stdvec(bulletin).expect("memory takes any bulletin");
+        self.send(node, BULLETIN, (bytes, Vec::new()));
+    }
+}
+
+impl KeptOrder {
+    /// Takes a message about the order from another node. None if it is malformed.
+    pub fn on_peer_message(self: &Arc<Self>, from: NodeId, message: &[u8]) -> Option<()> {
+        let peers = &self.peers;
+        match message.strip_prefix(&[TAG])?.split_first()? {
+            (&QUESTION, question) => self.serve(from, Asked::parse(question)?),
+            (&ANSWER, answer) => {
+                let (id, answer) = Answer::parse(answer)?;
+                if let Some(awaited) = peers.lock().awaited.get_mut(&id).filter(|it| it.0 == from) {
+                    awaited.1 = Some(answer);
+                }
+                peers.wake_upkeep();
+            }
+            (&BULLETIN, bulletin) => {
+                let bulletin = postcard::from_bytes::<Bulletin>(bulletin).ok();
+                let bulletin = bulletin.filter(|it| it.holdings.is_bounded())?;
+                peers.is_window_wanted.fetch_or(bulletin.wants_window, Ordering::AcqRel);
+                peers.lock().heard.insert(from, (platform::now(), bulletin));
+            }
+            _ => return None,
+        }
+        Some(())
+    }
+
+    /// Without room the question is lost, and the node asks again.
+    fn serve(self: &Arc<Self>, node: NodeId, (id, asked): (u64, Asked)) {
+        let order = Arc::downgrade(self);
+        let reply = move |answer: Answer| {
+            if let Some(order) = order.upgrade() {
+                order.peers.send(node, ANSWER, answer.into_parts(id));
+            }
+        };
+        let job = Job {
+            // Admins withhold the order from no such client.
+            client: ClientId([0; 16]),
+            asked,
+            reply: Box::new(reply),
+        };
+        let mut state = self.peers.lock();
+        let served = state.served.entry(node).or_default();
+        *served += usize::from(*served < SERVED_MAX && self.jobs.send(job).is_ok());
+    }
+
+    /// What the host must send now.
+    pub fn take_peer_messages(&self) -> Vec<PeerMessage> {
+        if !self.peers.has_outgoing.load(Ordering::Acquire) {
+            return Vec::new();
+        }
+        let mut state = self.peers.lock();
+        self.peers.has_outgoing.store(false, Ordering::Release);
+        let messages = std::mem::take(&mut state.outgoing);
+        for answer in messages.iter().filter(|one| one.head[1] == ANSWER) {
+            state.served.entry(answer.to).and_modify(|served| *served -= 1);
+        }
+        messages
+    }
+
+    /// Whether a node has wanted a window of decrees since the last call.
+    pub fn take_wish_for_window(&self) -> bool {
+        let wanted = &self.peers.is_window_wanted;
+        wanted.load(Ordering::Relaxed) && wanted.swap(false, Ordering::AcqRel)
+    }
+}

@@ -1,0 +1,258 @@
+//! Fetches the decrees that the shelf lacks, the newest first (protocol.md section 14).
+//!
+//! ```text
+//!   gap ──────────────────────────────┐ the next decree, with the results before it
+//!                 ◄── 1. summaries ───┤ from any learner, as far as they lead to those results
+//!                 ─── 2. decrees ────►│ from the fastest learner that has them, into one part
+//! ```
+//!
+//! *Bounds.* One piece is in flight, and the memory holds the summaries and notes of one part. After each
+//! piece the repair rests for half the time that the piece took.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::ops::Range;
+use std::time::Duration;
+
+use tracing::{info, warn};
+
+use super::history::History;
+use super::part::{Place, Stored};
+use super::part_writer::{NOTES_BYTES_MAX, PartWriter};
+use super::retention::Retention;
+use super::upkeep::Upkeep;
+use crate::disk::lock;
+use crate::equal_answers::EqualAnswers;
+use crate::execution::link::Summary;
+use crate::order::fetcher::Fetcher;
+use crate::order::inquiry::{Inquiry, inquire_all};
+use crate::order::messages::Content;
+use crate::order::read_certificate;
+use crate::order::summaries::{Summaries, summaries_below};
+use crate::platform;
+use crate::types::{Digest, NodeId, NodeSet};
+
+/// It looks for gaps this often. After rounds that bring nothing, the pause doubles up to the second time.
+const PAUSES: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(8));
+const REST_MAX: Duration = Duration::from_millis(50);
+/// What a record has beside its note. Bytes.
+const RECORD_BYTES: u64 = 128;
+/// It leaves a span for the next round once nobody has sent this many of its decrees.
+const MISSED_MAX: u32 = 4;
+
+/// Consecutive decrees with their true summaries, and the learners that say they have each.
+struct Span {
+    first: u64,
+    decrees: Vec<(Summary, NodeSet)>,
+}
+
+struct Repair<'a> {
+    upkeep: &'a Upkeep,
+    history: History,
+    /// The learners that are up.
+    peers: NodeSet,
+    /// The nanoseconds for each KiB in the last piece of each. One that was not asked yet comes first.
+    slowness: BTreeMap<NodeId, u128>,
+}
+
+pub(super) async fn run(upkeep: &Upkeep) {
+    let mut repair = Repair {
+        upkeep,
+        history: History::new(&upkeep.order),
+        peers: NodeSet::EMPTY,
+        slowness: BTreeMap::new(),
+    };
+    let (mut pause, mut is_failing) = (PAUSES.0, false);
+    let repaired = || upkeep.order.health.figures().repaired;
+    loop {
+        let (wanted, before) = (repair.wanted(), repaired());
+        for range in &wanted {
+            let filled = repair.fill(range.clone()).await;
+            if let Err(error) = &filled
+                && !is_failing
+            {
+                let folder = upkeep.shelf.folder.display();
+                warn!("{folder}: cannot repair the order: {error}; the node retries until it works");
+            }
+            is_failing = filled.is_err();
+        }
+        let fetched = repaired() - before;
+        if fetched > 0 {
+            info!("repaired the order: fetched {fetched} decrees from other learners");
+            upkeep.tell_peers(false);
+        }
+        pause = match fetched == 0 && !wanted.is_empty() {
+            true => PAUSES.1.min(2 * pause),
+            false => PAUSES.0,
+        };
+        repair.slowness.clear();
+        repair.history.release();
+        upkeep.sleep(pause).await;
+    }
+}
+
+impl Repair<'_> {
+    /// The gaps, the newest first. Then what others have below the floor.
+    fn wanted(&mut self) -> Vec<Range<u64>> {
+        let (order, peers) = (&self.upkeep.order, self.upkeep.peer_holdings());
+        self.peers = peers.iter().map(|(node, _)| *node).collect();
+        if !order.configuration().learners().contains(order.me) {
+            return Vec::new();
+        }
+        let (saved, contents) = (order.saved().0, self.upkeep.shelf.lock());
+        let gaps = contents.gaps.iter().filter(|gap| gap.end <= saved + 1);
+        let mut wanted = Vec::from_iter(gaps.rev().cloned());
+        let oldest = peers.iter().map(|(_, it)| it.floor.max(1)).min();
+        if contents.parts.keys().next() == Some(&contents.floor) {
+            wanted.extend(oldest.map(|oldest| oldest..contents.floor));
+        }
+        let offers = |gap: &Range<u64>| {
+            peers.iter().any(|(_, it)| {
+                let kept = gap.start.max(it.floor)..gap.end.min(it.end);
+                let covers = |lacking: &Range<u64>| lacking.start <= kept.start && kept.end <= lacking.end;
+                !kept.is_empty() && !it.gaps.iter().any(covers)
+            })
+        };
+        wanted.retain(offers);
+        wanted
+    }
+
+    async fn fill(&mut self, range: Range<u64>) -> io::Result<()> {
+        let is_extra = range.end <= self.upkeep.shelf.lock().floor;
+        let mut below = range.end;
+        loop {
+            let has_room = Retention::apply(self.upkeep);
+            let oldest = match has_room {
+                _ if self.upkeep.order.health.figures().is_low_on_space() => return Ok(()),
+                Some(true) if is_extra => range.start,
+                Some(_) => range.start.max(self.upkeep.shelf.lock().floor),
+                None => return Ok(()),
+            };
+            if below <= oldest {
+                return Ok(());
+            }
+            below = match self.agree(oldest..below).await {
+                Ok(span) => self.fetch(&span, is_extra).await.map(|()| span.first)?,
+                Err(_) if is_extra => return Ok(()),
+                Err(next) => next + 1,
+            };
+        }
+    }
+
+    /// The results of this decree, if the node knows them.
+    fn results(&mut self, decree: u64) -> Option<Digest> {
+        let recent = self.upkeep.order.recent.lock();
+        let own = recent.results.filter(|_| recent.executed == decree);
+        drop(recent);
+        own.or_else(|| Some(self.history.summary(decree + 1)?.link?.before))
+    }
+
+    /// The last decrees of this range, at most those of one part. The error names an earlier one to try.
+    async fn agree(&mut self, range: Range<u64>) -> Result<Span, u64> {
+        let bytes_max = lock(&self.upkeep.retention).part_limits.bytes;
+        let (mut first, mut results) = (range.end, self.results(range.end - 1));
+        let (mut decrees, mut bytes, mut notes) = (Vec::new(), 0, 0);
+        'span: while first > range.start {
+            let found = match summaries_below(self.upkeep, self.peers, (first, results)).await {
+                Summaries::Found(found) => found,
+                Summaries::Unproven { next } if decrees.is_empty() => return Err(next),
+                Summaries::Unproven { .. } => break,
+            };
+            for (summary, holders) in found {
+                (first, results) = (first - 1, summary.link.map(|link| link.before));
+                bytes += summary.bytes();
+                notes += summary.bytes() - u64::from(summary.body_bytes) + RECORD_BYTES;
+                decrees.push((summary, holders));
+                if first == range.start || bytes >= bytes_max || notes >= NOTES_BYTES_MAX as u64 {
+                    break 'span;
+                }
+            }
+        }
+        decrees.reverse();
+        Ok(Span { first, decrees })
+    }
+
+    /// Writes one part, or one for each run of decrees that somebody sends.
+    async fn fetch(&mut self, span: &Span, is_extra: bool) -> io::Result<()> {
+        let (folder, mut fetcher) = (&self.upkeep.shelf.folder, Fetcher::new(span.first));
+        fetcher.agreed = span.decrees.iter().map(|(one, _)| one.note).collect();
+        let (mut part, mut missed) = (PartWriter::incoming(folder, span.first)?, 0);
+        let mut failed = NodeSet::EMPTY;
+        while !fetcher.agreed.is_empty() && missed < MISSED_MAX {
+            let rest = &span.decrees[span.decrees.len() - fetcher.agreed.len()..];
+            let holders = rest[0].1.minus(failed).iter();
+            let Some(source) = holders.min_by_key(|node| self.slowness.get(node)) else {
+                self.keep(part, is_extra).await?;
+                fetcher.agreed.pop_front();
+                (fetcher.next, missed, failed) = (fetcher.next + 1, missed + 1, NodeSet::EMPTY);
+                part = PartWriter::incoming(folder, fetcher.next)?;
+                continue;
+            };
+            let (asked_at, before) = (platform::now(), part.bytes);
+            let Some(decrees) = fetcher.fetch(self.upkeep, source).await else {
+                failed.insert(source);
+                self.slowness.insert(source, u128::MAX);
+                continue;
+            };
+            let took = platform::since(asked_at);
+            for (one, (summary, _)) in decrees.iter().zip(rest) {
+                part.add(Stored {
+                    note: &one.note.to_bytes(),
+                    length: one.note.length,
+                    body: Place::Here(one.batch.body()),
+                    link: summary.link,
+                })?;
+            }
+            let slowness = took.as_nanos() * 1024 / u128::from(part.bytes - before);
+            self.slowness.insert(source, slowness);
+            failed = NodeSet::EMPTY;
+            self.upkeep.sleep(REST_MAX.min(took / 2)).await;
+        }
+        self.keep(part, is_extra).await
+    }
+
+    async fn keep(&self, mut part: PartWriter, is_extra: bool) -> io::Result<()> {
+        let (decrees, bytes, shelf) = (part.decrees.clone(), part.bytes, &self.upkeep.shelf);
+        if !decrees.is_empty() {
+            for (decree, bytes) in self.certificates(decrees.clone()).await {
+                part.add_certificate(decree, &bytes);
+            }
+        }
+        shelf.take(part)?;
+        let mut contents = shelf.lock();
+        if is_extra && !decrees.is_empty() && decrees.start < contents.floor {
+            let floor = std::mem::replace(&mut contents.floor, decrees.start);
+            contents.add_gap(decrees.end..floor);
+        }
+        drop(contents);
+        let mut figures = self.upkeep.order.health.figures();
+        figures.repaired += decrees.end - decrees.start;
+        figures.repaired_bytes += bytes;
+        drop(figures);
+        shelf.save()
+    }
+
+    /// The valid certificates of these decrees that any learner sends. Proofs need them.
+    async fn certificates(&self, decrees: Range<u64>) -> BTreeMap<u64, Vec<u8>> {
+        let (from, below) = (decrees.start, decrees.end);
+        let asked = (self.peers, Inquiry::Certificates { from, below });
+        let quorum = self.upkeep.order.configuration().quorums().reply;
+        let is_enough = |answers: &EqualAnswers<_>| answers.count() >= quorum.min(self.peers.len() - 1);
+        let answers = inquire_all(self.upkeep, asked, is_enough).await;
+        let (epochs, mut valid) = (lock(&self.upkeep.order.configurations).clone(), BTreeMap::new());
+        for answer in answers.iter() {
+            let Content::Bytes(list) = answer else { continue };
+            for (decree, bytes) in postcard::from_bytes::<Vec<(u64, Vec<u8>)>>(list).unwrap_or_default() {
+                if !decrees.contains(&decree) || valid.contains_key(&decree) {
+                    continue;
+                }
+                if read_certificate(&epochs, &bytes).is_none_or(|it| it.decree.0 != decree) {
+                    // A liar costs one check.
+                    break;
+                }
+                valid.insert(decree, bytes);
+            }
+        }
+        valid
+    }
+}

@@ -1,0 +1,182 @@
+//! The scrub of the order.
+
+use std::io;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rangemap::RangeSet;
+use tracing::warn;
+
+use super::{Pace, REST};
+use crate::disk::aside::{is_damage, is_rot};
+use crate::disk::file_system::{self, Access};
+use crate::node::order::part::{Part, notes_path};
+use crate::node::order::retention::PART_BYTES_MAX;
+use crate::node::order::shelf::Shelf;
+use crate::node::order::shelf_reader::ShelfReader;
+use crate::node::order::upkeep::Upkeep;
+use crate::platform;
+
+/// A pass that takes long continues after a restart where it was this long before.
+const NOTED_EVERY: Duration = Duration::from_secs(60);
+const SUSPECTS_EVERY: Duration = Duration::from_millis(250);
+
+pub(in crate::node::order) async fn order(upkeep: &Upkeep) {
+    let (shelf, mut pace) = (&upkeep.shelf, Pace::new(upkeep, false));
+    let (mut next, mut noted_at) = (shelf.lock().scrubbed, platform::now());
+    loop {
+        let first = shelf.lock().parts.range(next..).next().map(|it| *it.0);
+        next = first.map_or(0, |first| first + 1);
+        match first {
+            Some(first) => check(first, &mut pace).await,
+            None => {
+                shelf.lock().scrubbed = 0;
+                if !shelf.lock().parts.is_empty() {
+                    // The next pass tries again.
+                    let _ = shelf.mend();
+                }
+                pace.pause(REST).await;
+                noted_at = platform::now();
+            }
+        }
+        if platform::since(noted_at) >= NOTED_EVERY {
+            (shelf.lock().scrubbed, noted_at) = (next, platform::now());
+        }
+    }
+}
+
+/// Checks at once the parts in which a reader has missed a decree.
+pub(in crate::node::order) async fn suspects(upkeep: &Upkeep) {
+    let mut pace = Pace::new(upkeep, true);
+    loop {
+        upkeep.until(|| !upkeep.shelf.lock().suspects.is_empty()).await;
+        let first = upkeep.shelf.lock().suspects.pop_first();
+        if let Some(first) = first {
+            check(first, &mut pace).await;
+        }
+        pace.pause(SUSPECTS_EVERY).await;
+    }
+}
+
+/// What a part has of its extent.
+#[derive(Default)]
+struct Checked {
+    sound: RangeSet<u64>,
+    /// The first decree that is damaged, or stands behind damage, and the length of the notes before it.
+    damaged_from: Option<(u64, usize)>,
+    /// Whether the disk refuses its notes.
+    is_unreadable: bool,
+}
+
+async fn check(first: u64, pace: &mut Pace<'_>) {
+    let (upkeep, shelf) = (pace.upkeep, &pace.upkeep.shelf);
+    let path = notes_path(&shelf.folder, first);
+    let (extent, generation) = {
+        let contents = shelf.lock();
+        (contents.extent(first), contents.generation)
+    };
+    let checked = match read(first, extent.clone(), pace).await {
+        Ok(checked) => checked,
+        Err(error) => return warn!("{}: cannot check it: {error}", path.display()),
+    };
+    let mut contents = shelf.lock();
+    if !contents.parts.contains_key(&first) || extent.is_empty() {
+        return;
+    }
+    let extent = extent.start.max(contents.floor)..extent.end;
+    let unsound = checked.sound.gaps(&extent);
+    let missed = unsound.flat_map(|range| Vec::from_iter(contents.gaps.gaps(&range))).next();
+    let is_damaged = missed.is_some() || checked.damaged_from.is_some();
+    if contents.generation != generation || is_damaged && contents.is_open(first) {
+        contents.suspects.extend(is_damaged.then_some(first));
+        if let Some((_, is_wanted)) = contents.open.as_mut().filter(|open| open.0 == first) {
+            *is_wanted |= is_damaged;
+        }
+        return;
+    }
+    if !is_damaged {
+        return checked.sound.into_iter().for_each(|run| contents.fill_gap(run));
+    }
+    drop(contents);
+    let what = match missed {
+        Some(Range { start, end }) => format!("it lacks decrees {start} to {}", end - 1),
+        None => "a record has the wrong checksum".to_owned(),
+    };
+    upkeep.order.health.on_damage(&path, what);
+    match split(shelf, first, extent, &checked) {
+        Ok(()) => upkeep.order.health.on_mended(&path, "the node has kept its sound decrees"),
+        Err(error) => warn!("{}: cannot mend it: {error}", path.display()),
+    }
+}
+
+async fn read(first: u64, extent: Range<u64>, pace: &mut Pace<'_>) -> io::Result<Checked> {
+    let mut checked = Checked::default();
+    let mut part = match Part::open(&pace.upkeep.shelf.folder, first) {
+        Err(error) if is_rot(&error) => {
+            (checked.damaged_from, checked.is_unreadable) = (Some((first, 0)), !is_damage(&error));
+            return Ok(checked);
+        }
+        part => part?,
+    };
+    if part.has_unknown_record {
+        return Err(io::Error::other("a newer release wrote it"));
+    }
+    pace.on_read(part.memory()).await;
+    // Damage below the floor stays until the part goes.
+    let mut damaged_from = part.damaged_from.filter(|decree| extent.contains(decree));
+    for decree in extent.start..extent.end.min(part.end()) {
+        match part.whole(decree).map(|(_, body)| body.len()) {
+            Ok(bytes) => {
+                checked.sound.insert(decree..decree + 1);
+                pace.on_read(bytes).await;
+            }
+            Err(error) if is_rot(&error) => {
+                damaged_from = Some(damaged_from.map_or(decree, |from| from.min(decree)));
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    part.drop_cache();
+    checked.damaged_from = damaged_from.map(|from| (from, part.length_before(from)));
+    Ok(checked)
+}
+
+/// Ends the part before its damage. Each later run of sound decrees gets a part of its own first.
+fn split(shelf: &Arc<Shelf>, first: u64, extent: Range<u64>, checked: &Checked) -> io::Result<()> {
+    let mut unsound = Vec::from_iter(checked.sound.gaps(&extent));
+    if let Some((from, length)) = checked.damaged_from {
+        let mut reader = ShelfReader::new(Arc::clone(shelf));
+        // A new part hides the rest of this one, so the last run goes first.
+        for run in checked.sound.iter().rev().filter(|run| run.end > from) {
+            let mut copies = Vec::new();
+            let mut rest = run.start.max(from)..run.end;
+            while !rest.is_empty() {
+                let copy = reader.copy(rest.clone(), shelf, PART_BYTES_MAX)?;
+                if copy.decrees.is_empty() {
+                    return Err(io::Error::other("more of it is damaged now"));
+                }
+                rest.start = copy.decrees.end;
+                copies.push(copy);
+            }
+            copies.into_iter().rev().try_for_each(|copy| shelf.take(copy))?;
+            let mut contents = shelf.lock();
+            unsound.extract_if(.., |gap| gap.start >= run.end).for_each(|gap| contents.add_gap(gap));
+        }
+        if checked.is_unreadable {
+            Shelf::set_aside(&shelf.folder, first)?;
+        }
+        if from == first && !checked.sound.contains(&first) {
+            shelf.remove(first);
+        } else if from > first {
+            let notes = file_system::open(&notes_path(&shelf.folder, first), Access::Write)?;
+            notes.set_len(length as u64).and_then(|()| notes.sync())?;
+            shelf.lock().parts.insert(first, None);
+        }
+    }
+    let mut contents = shelf.lock();
+    unsound.into_iter().for_each(|gap| contents.add_gap(gap));
+    contents.generation += 1;
+    drop(contents);
+    shelf.save()
+}

@@ -1,0 +1,144 @@
+//! Reads the decrees of a shelf, and remembers the last parts.
+
+use std::collections::VecDeque;
+use std::io;
+use std::ops::Range;
+use std::sync::Arc;
+
+use super::part::{Part, Place, Stored};
+use super::part_writer::PartWriter;
+use super::shelf::Shelf;
+use crate::disk::aside::is_rot;
+
+/// The parts in memory, and their bytes besides those of the newest one.
+const PARTS_MAX: usize = 4;
+const PART_BYTES_MAX: usize = 16 << 20;
+/// A certificate stands in the part of its decree, or soon after it.
+const LATER_PARTS_SEARCHED: usize = 3;
+/// Bounds the work for one question.
+const SEARCHED_MAX: usize = 64;
+
+pub(super) struct ShelfReader {
+    pub shelf: Arc<Shelf>,
+    /// The last one was used last.
+    parts: VecDeque<Part>,
+    generation: u64,
+}
+
+impl ShelfReader {
+    pub fn new(shelf: Arc<Shelf>) -> ShelfReader {
+        ShelfReader {
+            shelf,
+            parts: VecDeque::new(),
+            generation: 0,
+        }
+    }
+
+    /// The part that begins at `first`, with the notes up to `needed` if it has them.
+    fn part(&mut self, first: u64, needed: u64) -> io::Result<&mut Part> {
+        let (generation, parts) = (self.shelf.lock().generation, &mut self.parts);
+        if std::mem::replace(&mut self.generation, generation) != generation {
+            parts.clear();
+        }
+        if parts.back().is_none_or(|part| part.first != first) {
+            parts.back_mut().into_iter().for_each(Part::release);
+            let known = parts.iter().position(|part| part.first == first);
+            let part = match known.and_then(|place| parts.remove(place)) {
+                Some(part) => part,
+                None => Part::open(&self.shelf.folder, first)?,
+            };
+            while parts.len() >= PARTS_MAX
+                || parts.iter().map(Part::memory).sum::<usize>() > PART_BYTES_MAX
+            {
+                parts.pop_front();
+            }
+            parts.push_back(part);
+        }
+        let part = parts.back_mut().expect("it was just added");
+        if part.end() <= needed {
+            part.refresh()?;
+        }
+        Ok(part)
+    }
+
+    /// If the shelf should have the decree, and `look` misses it, the scrub hears of that.
+    fn look<'a, T>(
+        &'a mut self,
+        decree: u64,
+        look: impl FnOnce(&'a mut Part) -> io::Result<T>,
+    ) -> io::Result<T> {
+        let first = self.shelf.lock().part_of(decree);
+        let (first, shelf) = (first.ok_or(io::ErrorKind::NotFound)?, Arc::clone(&self.shelf));
+        let found = self.part(first, decree).and_then(look);
+        if found.is_err() {
+            shelf.lock().suspects.insert(first);
+        }
+        found
+    }
+
+    pub fn decree(&mut self, decree: u64) -> Option<Stored<'_>> {
+        let missing = || io::ErrorKind::NotFound.into();
+        self.look(decree, |part| part.decree(decree).ok_or_else(missing))
+            .ok()
+    }
+
+    /// The decree with its body.
+    pub fn whole(&mut self, decree: u64) -> io::Result<(Stored<'_>, &[u8])> {
+        self.look(decree, |part| part.whole(decree))
+    }
+
+    /// The certificates of these decrees, ascending, until they have about `bytes_max` bytes.
+    pub fn certificates(&mut self, decrees: Range<u64>, bytes_max: usize) -> Vec<(u64, Vec<u8>)> {
+        let contents = self.shelf.lock();
+        let first = contents.parts.range(..=decrees.start).next_back();
+        let later = contents.parts.range(first.map_or(0, |(first, _)| *first)..);
+        let searched: Vec<u64> = later.map(|(first, _)| *first).take(SEARCHED_MAX).collect();
+        drop(contents);
+        let (mut found, mut bytes, mut beyond) = (Vec::<(u64, Vec<u8>)>::new(), 0, 0);
+        for first in searched {
+            beyond += usize::from(first >= decrees.end);
+            if beyond > LATER_PARTS_SEARCHED || bytes >= bytes_max {
+                break;
+            }
+            let part = self.part(first, u64::MAX);
+            for (decree, certificate) in part.iter().flat_map(|part| part.certificates()) {
+                if decree >= decrees.end || bytes >= bytes_max {
+                    return found;
+                }
+                if decree >= found.last().map_or(decrees.start, |(last, _)| last + 1) {
+                    bytes += certificate.len();
+                    found.push((decree, certificate.to_vec()));
+                }
+            }
+        }
+        found
+    }
+
+    /// Copies decrees from the beginning of this range into one incoming part of `to`, with their
+    /// certificates. Returns it when it is full, or before the first decree that cannot be read.
+    pub fn copy(&mut self, decrees: Range<u64>, to: &Shelf, bytes_max: u64) -> io::Result<PartWriter> {
+        let mut copy = PartWriter::incoming(&to.folder, decrees.start)?;
+        for decree in decrees {
+            match self.whole(decree) {
+                Ok(_) if copy.is_full(bytes_max) => break,
+                Ok((stored, body)) => copy.add(Stored {
+                    body: Place::Here(body),
+                    ..stored
+                })?,
+                Err(error) if is_rot(&error) => break,
+                Err(error) => return Err(error),
+            }
+        }
+        if !copy.decrees.is_empty() {
+            for (decree, bytes) in self.certificates(copy.decrees.clone(), usize::MAX) {
+                copy.add_certificate(decree, &bytes);
+            }
+        }
+        Ok(copy)
+    }
+
+    /// Closes the files of bodies, so that their space can return.
+    pub fn release(&mut self) {
+        self.parts.iter_mut().for_each(Part::release);
+    }
+}

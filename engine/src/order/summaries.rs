@@ -1,0 +1,109 @@
+//! Finds the true summaries of decrees, from a known one backwards. Any learner may lie.
+//!
+//! A summary is true if its digest is the results of its decree, or if f+1 learners sent it. Its link
+//! then names the results of the decree before.
+
+use super::inquiry::{Holders, Inquiry, inquire_all};
+use super::messages::Content;
+use crate::equal_answers::EqualAnswers;
+use crate::execution::link::Summary;
+use crate::types::{Digest, NodeSet};
+
+pub(crate) enum Summaries {
+    /// The newest first, and never none. Each comes with the learners that say they have its decree.
+    Found(Vec<(Summary, NodeSet)>),
+    /// Nothing proves the first decree. f+1 learners may have this earlier one, unless it is 0.
+    Unproven { next: u64 },
+}
+
+/// Asks `nodes` for the decrees below `below`. `results`: those of the first of them, if they are known.
+pub(crate) async fn summaries_below(
+    holders: &impl Holders,
+    nodes: NodeSet,
+    (below, results): (u64, Option<Digest>),
+) -> Summaries {
+    let quorum = holders.view().0.quorums().reply;
+    let is_proven = |answers: &_| proven(answers, 0, (quorum, results)).is_some();
+    let answers = inquire_all(holders, (nodes, Inquiry::Summaries { below }), is_proven).await;
+    let (mut found, mut results) = (Vec::new(), results);
+    while let Some((summary, senders)) = proven(&answers, found.len(), (quorum, results)) {
+        results = summary.link.map(|link| link.before);
+        found.push((summary, senders));
+    }
+    if !found.is_empty() {
+        return Summaries::Found(found);
+    }
+    let newest = below.saturating_sub(2);
+    let held = answers.iter().filter_map(|answer| match answer {
+        Content::Lacks(next) => Some(newest.min(*next)),
+        Content::Bytes(_) => Some(newest),
+        _ => None,
+    });
+    let mut held: Vec<u64> = held.collect();
+    held.sort_unstable();
+    let next = held.iter().rev().nth(quorum - 1).copied().unwrap_or(0);
+    Summaries::Unproven { next }
+}
+
+fn proven(
+    answers: &EqualAnswers<Content>,
+    place: usize,
+    (quorum, results): (usize, Option<Digest>),
+) -> Option<(Summary, NodeSet)> {
+    let at = |answer: &Content| match answer {
+        Content::Bytes(bytes) => Summary::parse(bytes.chunks(Summary::BYTES).nth(place)?),
+        _ => None,
+    };
+    let mut sent = answers.iter().filter_map(at);
+    let linked = results.and_then(|known| sent.find(|one| one.results() == Some(known)));
+    // A learner that had diverged has the right notes, but other links.
+    let unlinked = |summary| Summary {
+        link: None,
+        ..summary
+    };
+    let agreed = || {
+        let whole = answers.agreed(quorum, at);
+        whole.or_else(|| answers.agreed(quorum, |one| at(one).map(unlinked)))
+    };
+    let summary = linked.or_else(|| Some(agreed()?.0))?;
+    let has_note = |one: &Content| at(one).is_some_and(|one| one.note == summary.note);
+    Some((summary, answers.senders(has_note)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::execution::link::Link;
+    use crate::types::NodeId;
+
+    fn summary(note: u8, outcome: u8) -> Summary {
+        let (before, outcome) = (Digest([7; 32]), Digest([outcome; 32]));
+        Summary {
+            note: [note; 36],
+            body_bytes: 1,
+            link: Some(Link { before, outcome }),
+        }
+    }
+
+    fn judge(sent: &[Summary], results: Option<Digest>) -> Option<(Summary, usize)> {
+        let answers = sent.iter().map(|one| Content::Bytes(one.to_bytes().into()));
+        let answers = (0..).map(NodeId).zip(answers).collect();
+        proven(&answers, 0, (2, results)).map(|(one, senders)| (one, senders.len()))
+    }
+
+    #[test]
+    fn one_copy_that_leads_to_the_known_results_outweighs_all_others() {
+        let (truth, lie) = (summary(1, 1), summary(2, 1));
+        assert_eq!(judge(&[lie, lie, truth], truth.results()), Some((truth, 1)));
+        assert_eq!(judge(&[lie], truth.results()), None);
+    }
+
+    #[test]
+    fn without_known_results_it_takes_a_quorum_and_only_the_links_that_are_agreed() {
+        let (truth, diverged) = (summary(1, 1), summary(1, 2));
+        assert_eq!(judge(&[truth, summary(2, 1)], None), None);
+        assert_eq!(judge(&[diverged, truth, truth], None), Some((truth, 3)));
+        let (agreed, _) = judge(&[diverged, truth], None).unwrap();
+        assert_eq!((agreed.note, agreed.link), (truth.note, None));
+    }
+}

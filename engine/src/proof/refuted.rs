@@ -1,0 +1,32 @@
+//! Why a file proves nothing.
+
+use std::io;
+
+use thiserror::Error;
+use twostep_crypto::ClusterId;
+
+/// Why a file proves nothing.
+#[derive(Debug, Error)]
+#[non_exhaustive]
+#[allow(missing_docs, reason = "the names of the fields say it")]
+pub enum Refuted {
+    #[error("this file is no proof")]
+    NoProof,
+    #[error("the proof is cut short")]
+    Cut,
+    #[error("the proof is of the cluster {0}, not of the one with the given id. For an anchor, it must also reach into the epoch of that anchor")]
+    OtherCluster(ClusterId),
+    #[error("the proof was altered: {0}")]
+    Altered(&'static str),
+    #[error("cannot read the proof: {0}")]
+    Io(io::Error),
+}
+
+impl From<io::Error> for Refuted {
+    fn from(error: io::Error) -> Refuted {
+        match error.kind() {
+            io::ErrorKind::UnexpectedEof => Refuted::Cut,
+            _ => Refuted::Io(error),
+        }
+    }
+}
