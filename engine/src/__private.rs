@@ -14,19 +14,19 @@ pub use crate::disk::mounted::{Access, FileSystem, Metadata, Mounted, mount};
 pub use crate::equal_answers::EqualAnswers;
 pub use crate::execution::kind::MachineKind;
 pub use crate::mirror::saving::Saving;
+use crate::node::NodeOptions;
 use crate::node::backup::{Backup, BackupError};
 pub use crate::node::lifecycle::heritage::Heritage;
 pub use crate::node::observe::storage::StorageStatus;
 pub use crate::node::order::backed_up::BackedUpOrder;
+use crate::node::testnet::{self, TestnetError, TestnetPlan};
 pub use crate::order::holdings::{Holdings, common_floor, copies, even_ranges};
 use crate::order::inquiry::{Holders, Inquiry};
 use crate::order::messages::Content;
-use crate::types::NodeId;
-use crate::node::testnet::{self, TestnetError, TestnetPlan};
-use crate::node::NodeOptions;
 pub use crate::platform::{Entered, Next, Platform, Task, enter, wall_clock};
 #[cfg(feature = "store")]
 pub use crate::store::recipes::watch::Watched;
+use crate::types::NodeId;
 use crate::{Mirror, StateMachine};
 
 /// What f+1 learners say that they run. It blocks for at most `patience`.
@@ -93,7 +93,9 @@ pub async fn ask_holdings(client: &Client, learner: NodeId) -> Option<Holdings> 
     let Content::Bytes(bytes) = client.inquire(learner, Inquiry::Holdings).await?.content else {
         return None;
     };
-    postcard::from_bytes(&bytes).ok().filter(Holdings::is_bounded)
+    postcard::from_bytes(&bytes)
+        .ok()
+        .filter(Holdings::is_bounded)
 }
 
 /// Lets a mirror without a state take the state machine of its cluster, if `others` makes that.
@@ -127,7 +129,7 @@ pub mod host {
     pub use crate::node::host::replica_host::Host;
     pub use crate::node::host::start::{Machines, Start, Surroundings};
     pub use crate::node::lifecycle::restoration::Restoration;
-    pub use crate::node::order::{FollowerLink, OrderView, PeerMessage};
+    pub use crate::node::order::{Bulletin, FollowerLink, OrderView, PeerMessage};
     use crate::node::setup::epochs::Epochs;
     use crate::node::{ClusterFile, NodeConfig, NodeError, NodeOptions};
     use crate::types::NodeId;

@@ -6,7 +6,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use clap::Args;
-use twostep_engine::__private::{BackedUpOrder, Heritage, Rule, backup_after, create_at, inherit, verify_backup, without_order};
+use twostep_engine::__private::{
+    BackedUpOrder, Heritage, Rule, backup_after, create_at, inherit, verify_backup, without_order,
+};
 use twostep_engine::client::{Client, Session};
 use twostep_engine::configuration::PROTOCOL_VERSION;
 use twostep_engine::message::admin::{AdminReply, AdminRequest};
@@ -150,10 +152,15 @@ fn tell_order(order: Option<BackedUpOrder>) {
         return print_notice!("It does not have the order.");
     };
     let (first, last) = (order.decrees.start, order.decrees.end - 1);
-    print_notice!("It has the order from decree {first} to {last}: {} bytes.", order.bytes);
+    print_notice!(
+        "It has the order from decree {first} to {last}: {} bytes.",
+        order.bytes
+    );
     for gap in &order.gaps {
         let (first, last) = (gap.start, gap.end - 1);
-        print_notice!("IT LACKS DECREES {first} TO {last}, as its node did. Back up another node, or wait for the repair.");
+        print_notice!(
+            "IT LACKS DECREES {first} TO {last}, as its node did. Back up another node, or wait for the repair."
+        );
     }
     if order.linked_from > first {
         let last = order.linked_from - 1;
@@ -163,15 +170,25 @@ fn tell_order(order: Option<BackedUpOrder>) {
 
 /// Lets a new cluster begin with a backup. Unless it `upgrades`, it has the protocol version of the old
 /// cluster, so that the same programs can use it.
-pub fn begin_with(plan: &mut TestnetPlan, backup: &Backup, (tentative, upgrades): (TentativeFlag, bool)) -> Heritage {
+pub fn begin_with(
+    plan: &mut TestnetPlan,
+    backup: &Backup,
+    (tentative, upgrades): (TentativeFlag, bool),
+) -> Heritage {
     plan.begin_with(backup);
-    let version = if upgrades { PROTOCOL_VERSION } else { backup.cluster().configuration.version() };
+    let version = if upgrades {
+        PROTOCOL_VERSION
+    } else {
+        backup.cluster().configuration.version()
+    };
     if !Rule::TentativeByDefault.holds_in(version) && !tentative.is_given() {
         plan.tentative &= backup.cluster().tentative;
     }
     let heritage = Heritage::of(backup, version);
     if !heritage.continues_order() && Heritage::of(backup, PROTOCOL_VERSION).continues_order() {
-        print_notice!("A cluster of protocol version {version} begins a new order. `twostep restore --upgrade` continues that of the backup.");
+        print_notice!(
+            "A cluster of protocol version {version} begins a new order. `twostep restore --upgrade` continues that of the backup."
+        );
     }
     heritage
 }
@@ -188,7 +205,11 @@ pub fn restore(args: &RestoreArgs) -> Result<ExitCode> {
     for node in configuration.learners().iter() {
         let copy = node_folder(&args.cluster.dir, node).join(BACKUP_FOLDER);
         let backup = Backup::open(&args.backup)?;
-        let backup = if heritage.continues_order() { backup } else { without_order(backup) };
+        let backup = if heritage.continues_order() {
+            backup
+        } else {
+            without_order(backup)
+        };
         telling(backup, format!("copying to node {node}")).write(&copy)?;
     }
     print_notice!("This is a new cluster with new keys. Give its client folders to your programs.");

@@ -99,10 +99,16 @@ fn verify(args: &CheckArgs, path: &Path, id: ClusterId) -> Result<()> {
             grouped(operations)
         );
         if proven.not_executed > 0 {
-            print_notice!("The learners did not execute {} of these operations. --list marks them.", grouped(proven.not_executed));
+            print_notice!(
+                "The learners did not execute {} of these operations. --list marks them.",
+                grouped(proven.not_executed)
+            );
         }
         if proven.unmarked > 0 {
-            print_notice!("For {} decrees the proof does not say what was executed. That needs protocol version 3.", grouped(proven.unmarked));
+            print_notice!(
+                "For {} decrees the proof does not say what was executed. That needs protocol version 3.",
+                grouped(proven.unmarked)
+            );
         }
     }
     Ok(())
@@ -122,7 +128,11 @@ fn line(one: &ProvenRequest<'_>, is_json: bool) -> String {
     }
     let part = if one.is_part { "part  " } else { "" };
     // The mark stands before the client, so that no operation can imitate it.
-    let mark = if one.is_executed == Some(false) { "NOT EXECUTED  " } else { "" };
+    let mark = if one.is_executed == Some(false) {
+        "NOT EXECUTED  "
+    } else {
+        ""
+    };
     format!(
         "{decree}.{index}  {mark}{client}  {session} #{seq}  {part}{}",
         one.operation.escape_ascii()

@@ -122,7 +122,8 @@ pub fn run(args: &StatusArgs) -> Result<ExitCode> {
     let is_stalled = known.iter().any(|node| node.stall().is_some());
     let mut storages = known.iter().filter_map(|node| StorageStatus::of(node));
     // One node speaks for those that were not asked.
-    let is_repairing = storages.any(|it| it.is_repairing() || known.len() == 1 && it.repairing_peers > 0);
+    let is_repairing =
+        storages.any(|it| it.is_repairing() || known.len() == 1 && it.repairing_peers > 0);
     Ok(exit_code(
         known.len() == asked && overview.orders && !diverged && !is_stalled && !is_repairing,
     ))

@@ -178,7 +178,12 @@ pub(crate) fn body_in(bytes: &[u8], place: EntryLocation) -> Option<(record::Hea
 }
 
 /// Appends an entry that [`body_in`] reads at this place of a file.
-pub(crate) fn write_body(out: &mut Vec<u8>, place: (u64, usize), head: (Decree, Value), body: &[u8]) {
+pub(crate) fn write_body(
+    out: &mut Vec<u8>,
+    place: (u64, usize),
+    head: (Decree, Value),
+    body: &[u8],
+) {
     write_entry(out, place, (record::LEARNED, 0, 0), |out| {
         record::write_learned(head, body, out);
     });

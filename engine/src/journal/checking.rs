@@ -79,7 +79,10 @@ fn damaged(offset: usize) -> io::Error {
 /// it did.
 pub(crate) fn mend_header(folder: &dyn Folder, owner: Owner, number: u64) -> bool {
     let mend = || {
-        let (file, mut bytes) = (folder.open(&file_name(number)).ok()?, [0; HEADER_BYTES + 1024]);
+        let (file, mut bytes) = (
+            folder.open(&file_name(number)).ok()?,
+            [0; HEADER_BYTES + 1024],
+        );
         file.read_at(&mut bytes, 0).ok()?;
         if Header::decode(bytes.first_chunk()?) != Err(HeaderError::Damaged) {
             return None;
@@ -96,12 +99,17 @@ pub(crate) fn mend_header(folder: &dyn Folder, owner: Owner, number: u64) -> boo
             length: file.size().ok()?,
             salt: changes.map(|by| found ^ by).find(is_proven)?,
         };
-        file.write_at(&header.encode(), 0).and_then(|()| file.sync()).ok()
+        file.write_at(&header.encode(), 0)
+            .and_then(|()| file.sync())
+            .ok()
     };
     let is_mended = mend().is_some();
     if is_mended {
         let path = folder.path().join(file_name(number));
-        tracing::warn!("{}: its header was damaged, and the node has written it again", path.display());
+        tracing::warn!(
+            "{}: its header was damaged, and the node has written it again",
+            path.display()
+        );
     }
     is_mended
 }

@@ -91,11 +91,15 @@ impl Damage<'_> {
     /// An entry with this header is lost, or any number of records with unknown ones.
     pub fn on_lost(&mut self, header: Option<EntryHeader>, singles: &Singles) {
         let Some(header) = header else {
-            self.unknown.extend(record::KINDS.filter(|kind| record::is_single(*kind)));
+            self.unknown
+                .extend(record::KINDS.filter(|kind| record::is_single(*kind)));
             (self.is_bound_open, self.lost_bodies) = (true, None);
             return;
         };
-        let (kind, has_body) = (header.kind, record::has_body(header.kind, header.payload_bytes()));
+        let (kind, has_body) = (
+            header.kind,
+            record::has_body(header.kind, header.payload_bytes()),
+        );
         if !header.is_record() || kind == record::SEEN_VOTES {
             return;
         }
@@ -136,7 +140,8 @@ impl Damage<'_> {
         if self.unknown.is_empty() {
             return;
         }
-        self.unknown.retain(|unknown| kind.is_some_and(|kind| kind != *unknown));
+        self.unknown
+            .retain(|unknown| kind.is_some_and(|kind| kind != *unknown));
         self.close_bound(singles);
         if self.unknown.is_empty() {
             self.detours.restated = Some((next, singles.clone()));
@@ -151,7 +156,11 @@ impl Damage<'_> {
 
     /// Fails with the first damage if a promise that matters may be lost. Bodies up to `pruned` may be
     /// missing for other reasons.
-    pub fn judge(mut self, singles: &Singles, pruned: Decree) -> Result<Option<(JournalError, Detours)>, JournalError> {
+    pub fn judge(
+        mut self,
+        singles: &Singles,
+        pruned: Decree,
+    ) -> Result<Option<(JournalError, Detours)>, JournalError> {
         let Some(error) = self.error.take() else {
             return Ok(None);
         };

@@ -168,7 +168,8 @@ impl EntryHeader {
     /// The same if one byte of the header is wrong. Its check proves the correction.
     pub(super) fn corrected(bytes: &[u8], salt: u64, offset: usize) -> Option<EntryHeader> {
         let found = *bytes.first_chunk::<ENTRY_HEADER_BYTES>()?;
-        let mut changes = (0..ENTRY_HEADER_BYTES).flat_map(|at| (0..=u8::MAX).map(move |by| (at, by)));
+        let mut changes =
+            (0..ENTRY_HEADER_BYTES).flat_map(|at| (0..=u8::MAX).map(move |by| (at, by)));
         changes.find_map(|(at, by)| {
             let mut header = found;
             header[at] ^= by;

@@ -99,7 +99,9 @@ impl Records {
                 Some(_) => (u64::MAX, 0),
             };
             let detours = self.detours.as_mut();
-            if let Some((_, singles)) = detours.and_then(|it| it.restated.take_if(|it| it.0 <= position)) {
+            if let Some((_, singles)) =
+                detours.and_then(|it| it.restated.take_if(|it| it.0 <= position))
+            {
                 self.repeated = (singles, 0);
                 continue;
             }
@@ -140,7 +142,9 @@ impl Records {
 
     /// Whether only learned decrees count so far, because other records are damaged.
     fn awaits_singles(&self) -> bool {
-        self.detours.as_ref().is_some_and(|it| it.restated.is_some())
+        self.detours
+            .as_ref()
+            .is_some_and(|it| it.restated.is_some())
     }
 
     /// The record at `place`; none if the entry holds none, or one that does not count.

@@ -109,7 +109,9 @@ pub(super) fn scan_for(
     };
     let mends = |number| tolerance.is_some() && mend_header(folder, owner, number);
     let manifest = match Manifest::open(folder, owner) {
-        Err(JournalError::Damaged { offset: 0, .. }) if mends(MANIFEST) => Manifest::open(folder, owner),
+        Err(JournalError::Damaged { offset: 0, .. }) if mends(MANIFEST) => {
+            Manifest::open(folder, owner)
+        }
         manifest => manifest,
     }?;
     let named = manifest.span();
@@ -179,7 +181,10 @@ pub(super) fn scan_for(
         return Err(segment::damaged(folder, *first, HEADER_BYTES, what));
     };
     let pruned = scan.preamble.pruned.max(skipped.up_to);
-    let judged = scan.damage.take().map(|it| it.judge(&scan.preamble.singles, pruned));
+    let judged = scan
+        .damage
+        .take()
+        .map(|it| it.judge(&scan.preamble.singles, pruned));
     let detours = judged.transpose()?.flatten().map(|(error, detours)| {
         if let JournalError::Damaged { path, offset, .. } = error {
             let path = path.display();
@@ -364,7 +369,11 @@ impl<'a> Scan<'a> {
     }
 
     /// The entry with this header is lost, or any number of records.
-    fn lose(&mut self, header: Option<EntryHeader>, error: JournalError) -> Result<(), JournalError> {
+    fn lose(
+        &mut self,
+        header: Option<EntryHeader>,
+        error: JournalError,
+    ) -> Result<(), JournalError> {
         let Some(damage) = &mut self.damage else {
             return Err(error);
         };
@@ -427,7 +436,12 @@ impl<'a> Scan<'a> {
     }
 
     /// Continues at the entry after the damaged bytes at the end of `kept`.
-    fn pass_over(&mut self, bytes: &[u8], kept: &mut UsedSegment, tail: &Tail) -> Result<(), JournalError> {
+    fn pass_over(
+        &mut self,
+        bytes: &[u8],
+        kept: &mut UsedSegment,
+        tail: &Tail,
+    ) -> Result<(), JournalError> {
         let (at, salt) = (kept.end, kept.salt);
         let error = self.damaged(kept.number, at, tail.what());
         let header = EntryHeader::corrected(&bytes[at..], salt, at);

@@ -88,7 +88,9 @@ mod tests {
         let all = all.map(|(span, gap)| Holdings::new(span, &RangeSet::from_iter([gap])));
         assert_eq!(common_floor(&all, 2), 5);
         let ranges = even_ranges(&all, 5..45);
-        let counts = ranges.iter().map(|range| (range.start, copies(&all, range.start)));
+        let counts = ranges
+            .iter()
+            .map(|range| (range.start, copies(&all, range.start)));
         let expected = [(5, 3), (8, 3), (10, 2), (15, 1), (20, 2), (30, 3), (40, 2)];
         assert_eq!(Vec::from_iter(counts), expected);
     }

@@ -39,7 +39,10 @@ impl Inquiry {
     pub fn parse(message: &[u8]) -> Option<(u64, Inquiry)> {
         let rest = &mut message.strip_prefix(&[TAG])?;
         let id = number(rest)?;
-        Some((id, postcard::from_bytes(rest.strip_prefix(&[INQUIRY])?).ok()?))
+        Some((
+            id,
+            postcard::from_bytes(rest.strip_prefix(&[INQUIRY])?).ok()?,
+        ))
     }
 }
 

@@ -9,7 +9,9 @@ use twostep_net::pool::Body;
 use twostep_protocol::certificates::prove_birth;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::frames::{BEGIN, BIRTH, BODY, CERTIFICATE, CLUSTER, MAGIC, NOTE, SUMMARY, VALUE, read_frame};
+use super::frames::{
+    BEGIN, BIRTH, BODY, CERTIFICATE, CLUSTER, MAGIC, NOTE, SUMMARY, VALUE, read_frame,
+};
 use super::marks::Marks;
 use super::refuted::Refuted;
 use crate::configuration::Configuration;
@@ -97,11 +99,15 @@ pub fn check(
         let epoch = epoch_of(&epochs, decree).unwrap_or(&epochs[0]);
         let follows = proven.last == Decree::NONE || proven.last.0 == decree.0 - 1;
         let value = match kind {
-            VALUE => bytes.try_into().ok().map(|value| (Value(Digest(value)), None)),
+            VALUE => bytes
+                .try_into()
+                .ok()
+                .map(|value| (Value(Digest(value)), None)),
             BODY if follows => parse(bytes, epoch).map(|batch| (batch.value(), Some(batch))),
             _ => None,
         };
-        let (value, batch) = value.ok_or(Refuted::Altered("a decree is malformed or out of place"))?;
+        let (value, batch) =
+            value.ok_or(Refuted::Altered("a decree is malformed or out of place"))?;
         let note = marks.on_decree(decree, value)?;
         if let Some(batch) = batch {
             proven.add(decree, (&batch, note.as_ref()), &mut each);
@@ -183,7 +189,12 @@ fn parse(body: Vec<u8>, epoch: &Configuration) -> Option<Batch> {
 }
 
 impl Proven {
-    fn add(&mut self, decree: Decree, (batch, note): (&Batch, Option<&Note>), each: &mut impl FnMut(ProvenRequest<'_>)) {
+    fn add(
+        &mut self,
+        decree: Decree,
+        (batch, note): (&Batch, Option<&Note>),
+        each: &mut impl FnMut(ProvenRequest<'_>),
+    ) {
         if self.last == Decree::NONE {
             self.first = decree;
         }

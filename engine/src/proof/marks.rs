@@ -24,11 +24,15 @@ impl Marks {
             before.is_some() && self.results.is_none_or(|last| Some(last) == before)
         };
         let summary = Summary::parse(bytes).filter(follows).ok_or(UNLINKED)?;
-        self.summary.replace(summary).map_or(Ok(()), |_| Err(UNLINKED))
+        self.summary
+            .replace(summary)
+            .map_or(Ok(()), |_| Err(UNLINKED))
     }
 
     pub fn on_note(&mut self, bytes: &[u8]) -> Result<(), Refuted> {
-        let is_named = self.summary.is_some_and(|it| it.note == digest_of_note(bytes));
+        let is_named = self
+            .summary
+            .is_some_and(|it| it.note == digest_of_note(bytes));
         let note = Note::parse(bytes).filter(|_| is_named).ok_or(UNLINKED)?;
         self.note.replace(note).map_or(Ok(()), |_| Err(UNLINKED))
     }
@@ -55,7 +59,11 @@ impl Marks {
 /// The results that `quorum` signatures of a certificate have.
 pub(super) fn signed_results(certificate: &Certificate, quorum: usize) -> Option<Digest> {
     let signed = certificate.signatures.iter().map(|one| one.results);
-    let is_agreed = |results: &Digest| signed.clone().filter(|one| one == results).count() >= quorum;
+    let is_agreed =
+        |results: &Digest| signed.clone().filter(|one| one == results).count() >= quorum;
     // A learner without a state signs zeros.
-    signed.clone().filter(|one| *one != Digest::ZERO).find(is_agreed)
+    signed
+        .clone()
+        .filter(|one| *one != Digest::ZERO)
+        .find(is_agreed)
 }

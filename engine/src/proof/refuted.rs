@@ -14,7 +14,9 @@ pub enum Refuted {
     NoProof,
     #[error("the proof is cut short")]
     Cut,
-    #[error("the proof is of the cluster {0}, not of the one with the given id. For an anchor, it must also reach into the epoch of that anchor")]
+    #[error(
+        "the proof is of the cluster {0}, not of the one with the given id. For an anchor, it must also reach into the epoch of that anchor"
+    )]
     OtherCluster(ClusterId),
     #[error("the proof was altered: {0}")]
     Altered(&'static str),

@@ -15,11 +15,11 @@ use crate::client::{Client, FollowError, ReadError, StreamStart};
 use crate::configuration::Configuration;
 use crate::discovery::pages::encode_birth;
 use crate::execution::link::Summary;
-use crate::order::summaries::{Summaries, summaries_below};
-use crate::order::messages::DECREES_MAX;
 use crate::message::{Birth, Certificate};
 use crate::node::client_folder::ClientFolderError;
 use crate::node::{ClientFolder, ClusterFile};
+use crate::order::messages::DECREES_MAX;
+use crate::order::summaries::{Summaries, summaries_below};
 use crate::order::{Learners, certificate_from, epoch_of, write_certificate};
 use crate::quorum::FaultModel;
 use crate::types::{Decree, Digest};
@@ -46,7 +46,9 @@ pub enum ProofError {
     NoBeginning(Decree),
     #[error("the learners certify no checkpoint after decree {0}; see `twostep status`")]
     NoEnd(Decree),
-    #[error("too few learners agree on the results of decree {0}; begin after it, or see `twostep status`")]
+    #[error(
+        "too few learners agree on the results of decree {0}; begin after it, or see `twostep status`"
+    )]
     Unlinked(Decree),
     #[error("cannot write the proof: {0}")]
     Io(#[from] io::Error),
@@ -110,7 +112,11 @@ pub async fn write(
         .beginning(first, start == StreamStart::Oldest)
         .await?;
     if begin >= until || begin >= first && start != StreamStart::Oldest {
-        return Err(ProofError::NoBeginning(if begin >= until { until } else { first }));
+        return Err(ProofError::NoBeginning(if begin >= until {
+            until
+        } else {
+            first
+        }));
     }
     let text = ClusterFile::load(&folder.cluster.path)
         .map_err(ClientFolderError::from)?
@@ -130,7 +136,9 @@ pub async fn write(
     }
     write_frame(out, BEGIN, &[&begin.0.to_le_bytes(), &chain.0[..]].concat())?;
     // The decrees around the range give only their values, so they may have expired.
-    let mut follower = client.follow_wanting(StreamStart::At(begin.next()), None).await?;
+    let mut follower = client
+        .follow_wanting(StreamStart::At(begin.next()), None)
+        .await?;
     let (mut summaries, mut results) = (Vec::new(), None);
     loop {
         for one in follower.read().await? {
@@ -139,8 +147,14 @@ pub async fn write(
                 if summaries.is_empty() {
                     summaries = prover.summaries(decree, end.decree).await?;
                 }
-                let follows = |it: &Summary| it.link.is_some_and(|link| results.is_none_or(|last| last == link.before));
-                let summary = summaries.pop().filter(follows).ok_or(ProofError::Unlinked(decree))?;
+                let follows = |it: &Summary| {
+                    it.link
+                        .is_some_and(|link| results.is_none_or(|last| last == link.before))
+                };
+                let summary = summaries
+                    .pop()
+                    .filter(follows)
+                    .ok_or(ProofError::Unlinked(decree))?;
                 results = summary.results();
                 write_frame(out, SUMMARY, &summary.to_bytes())?;
                 if decree <= until {
@@ -181,7 +195,8 @@ impl Prover<'_> {
     }
 
     fn is_linked(&self, decree: Decree) -> bool {
-        epoch_of(&self.epochs, decree).is_some_and(|epoch| Rule::LinkedNotes.holds_in(epoch.version()))
+        epoch_of(&self.epochs, decree)
+            .is_some_and(|epoch| Rule::LinkedNotes.holds_in(epoch.version()))
     }
 
     fn results_in(&self, certificate: &Certificate) -> Option<Digest> {
@@ -191,7 +206,10 @@ impl Prover<'_> {
 
     /// The summaries from `first` on, the newest first. It asks for none beyond `last`.
     async fn summaries(&self, first: Decree, last: Decree) -> Result<Vec<Summary>, ProofError> {
-        let (mut below, mut all) = (last.next().0.min(first.0 + DECREES_MAX), Vec::<Summary>::new());
+        let (mut below, mut all) = (
+            last.next().0.min(first.0 + DECREES_MAX),
+            Vec::<Summary>::new(),
+        );
         for _ in 0..ATTEMPTS_MAX + DECREES_MAX as usize {
             let results = all.last().and_then(|later| Some(later.link?.before));
             let learners = self.client.view().0.learners();
@@ -223,7 +241,10 @@ impl Prover<'_> {
             let shown = certificate_from(self.client, &self.epochs, until).await;
             let births = self.births.iter().map(|birth| &birth.certificate);
             let all = shown.iter().filter(|one| self.is_signed(one)).chain(births);
-            match all.filter(|one| one.decree >= until).min_by_key(|one| one.decree) {
+            match all
+                .filter(|one| one.decree >= until)
+                .min_by_key(|one| one.decree)
+            {
                 // Its signers lacked the state, or lie. A later one has other signatures.
                 Some(found) if self.is_linked(found.decree) && self.results_in(found).is_none() => {
                     until = found.decree.next();

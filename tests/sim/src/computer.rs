@@ -22,6 +22,10 @@ static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
 /// The number under which the node's loop is woken.
 pub(crate) const LOOP: usize = usize::MAX;
 
+/// The tasks that save, repair and scrub.
+const PACED: [&str; 3] = ["keeper", "upkeep", "state"];
+const SECOND: Duration = Duration::from_secs(1);
+
 pub(crate) fn instant(time: Time) -> Instant {
     *ORIGIN + Duration::from_nanos(time.0)
 }
@@ -36,6 +40,7 @@ pub(crate) enum Work {
     Journal,
     Execution,
     Followers,
+    Upkeep,
     Other,
 }
 
@@ -46,6 +51,10 @@ pub(crate) struct Computer {
     pub clock_ahead: Cell<u64>,
     /// Whether the journal hangs in its disk.
     pub is_stuck: Cell<bool>,
+    /// How long a second lasts for the tasks in [`PACED`]. Their pauses then shrink with T0, as all others do.
+    pub second: Cell<Duration>,
+    /// What the clock shows to such a task, during its turn.
+    paced_now: Cell<Option<Time>>,
     is_dead: Cell<bool>,
     random: RefCell<Random>,
     tasks: RefCell<Vec<Slot>>,
@@ -54,6 +63,8 @@ pub(crate) struct Computer {
 
 struct Slot {
     work: Work,
+    /// When it began, if it is in [`PACED`].
+    paced_since: Option<Time>,
     waker: WakeUp,
     /// None during a turn, and after the end.
     turn: Option<Box<dyn FnMut() -> Next>>,
@@ -68,6 +79,8 @@ impl Computer {
             now: Cell::default(),
             clock_ahead: Cell::default(),
             is_stuck: Cell::default(),
+            second: Cell::new(SECOND),
+            paced_now: Cell::default(),
             is_dead: Cell::default(),
             random: RefCell::new(random),
             tasks: RefCell::default(),
@@ -133,16 +146,25 @@ impl Computer {
 
     /// Gives a task a turn, unless it hangs. [`Next::Now`] also if it was woken meanwhile.
     pub fn turn(&self, number: usize) -> Next {
-        let (mut turn, waker) = {
+        let (mut turn, waker, since) = {
             let slot = &mut self.tasks.borrow_mut()[number];
             let hangs = slot.work == Work::Journal && self.is_stuck.get();
             let Some(turn) = slot.turn.take_if(|_| !hangs) else {
                 return Next::WhenWoken;
             };
-            (turn, slot.waker.clone())
+            (turn, slot.waker.clone(), slot.paced_since)
         };
         waker.woke();
-        let next = turn();
+        let second = self.second.get();
+        let paced = since.map(|since| stretched(self.now.get(), since, (SECOND, second)));
+        let outer = self.paced_now.replace(paced);
+        let next = match (turn(), since) {
+            (Next::At(at), Some(since)) => {
+                Next::At(instant(stretched(time_of(at), since, (second, SECOND))))
+            }
+            (next, _) => next,
+        };
+        self.paced_now.set(outer);
         if next == Next::Never {
             return next;
         }
@@ -215,9 +237,15 @@ impl Computer {
     }
 }
 
+/// Stretches the time after `since` by a ratio, and rounds up.
+fn stretched(time: Time, since: Time, (times, over): (Duration, Duration)) -> Time {
+    let nanos = (time.since(since).as_nanos() * times.as_nanos()).div_ceil(over.as_nanos());
+    since + Duration::from_nanos_u128(nanos)
+}
+
 impl Platform for Computer {
     fn now(&self) -> Instant {
-        instant(self.now.get())
+        instant(self.paced_now.get().unwrap_or(self.now.get()))
     }
 
     fn wall_clock(&self) -> SystemTime {
@@ -238,8 +266,10 @@ impl Platform for Computer {
                 "journal" | "journal segments" => Work::Journal,
                 "execution" => Work::Execution,
                 "followers" => Work::Followers,
+                "upkeep" => Work::Upkeep,
                 _ => Work::Other,
             },
+            paced_since: PACED.contains(&name).then(|| self.now.get()),
             waker: waker.clone(),
             turn: None,
             due: None,

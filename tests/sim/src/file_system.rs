@@ -9,6 +9,7 @@
 //! | `AllLost` | an empty disk |
 
 mod content;
+mod rot;
 #[cfg(test)]
 mod tests;
 mod tree;
@@ -23,6 +24,7 @@ use twostep_engine::__private::{Access, FileSystem, Metadata};
 use twostep_engine::disk::folder::{File, Folder};
 
 use self::content::Content;
+pub(crate) use self::rot::Bit;
 use self::tree::{Inode, Tree};
 use crate::disk::DiskFate;
 use crate::random::Random;

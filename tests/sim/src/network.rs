@@ -140,6 +140,20 @@ impl Network {
         copies.map(move |at| Time(at.0 + slow_ns))
     }
 
+    /// When a message about the order arrives. It draws from `random`, and waits in no queue.
+    pub(crate) fn side_arrival(
+        &self,
+        now: Time,
+        (from, to): (End, End),
+        random: &mut Random,
+    ) -> Option<Time> {
+        let profile = self.profile;
+        let delay =
+            random.between(profile.delay_min_ns, profile.delay_max_ns) + self.slow_ns(now, from);
+        let is_lost = self.is_cut(now, from, to) || random.chance(profile.loss_per_mille);
+        (!is_lost).then(|| Time(now.0 + delay) + self.region_delay(from, to))
+    }
+
     /// When the last byte of a message leaves its sender. None if too much waits there.
     fn departure(&mut self, now: Time, from: End, len: usize) -> Option<Time> {
         let uplink = self.uplinks.entry(from).or_default();

@@ -488,6 +488,7 @@ fn run_phases(world: &mut World<'_>, seed: u64, on_step: OnStep<'_>) -> Result<R
 }
 
 fn run_endings(world: &mut World<'_>, seed: u64) -> Result<(), Failure> {
+    world.judge_copies()?;
     if !world.distant_follower_begins()? {
         return Err(Failure::Stall("a distant follower never begins".to_owned()));
     }

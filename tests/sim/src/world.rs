@@ -9,10 +9,12 @@
 //! It runs in one thread, and a run depends only on its scenario and seed. Two runs are equal if
 //! their [`World::trace_hash`] is.
 
+mod about_order;
 mod admin;
 mod archive;
 mod clients;
 mod clocks;
+mod copies;
 mod distant;
 mod epochs;
 mod external;
@@ -29,6 +31,7 @@ mod promptness;
 mod queue;
 mod restoring;
 mod retried;
+mod rot;
 mod scale;
 mod situations;
 mod standstill;
@@ -111,6 +114,10 @@ pub struct World<'f> {
     network: Network,
     execution_random: Random,
     snapshot_random: Random,
+    /// For the messages about the order between nodes. Only a world with an operator carries them.
+    order_random: Option<Random>,
+    /// The decrees whose last copy a fault or a change has taken before any repair.
+    forfeited: BTreeSet<u64>,
     faults: Vec<Fault>,
     intercepts: Vec<Intercept>,
     /// Nodes that are down and will restart.
@@ -272,6 +279,8 @@ impl<'f> World<'f> {
             network: Network::new(scenario.links, Random::fork(seed, "network")),
             execution_random: Random::fork(seed, "execution"),
             snapshot_random: Random::fork(seed, "keeping"),
+            order_random: has_operator.then(|| Random::fork(seed, "about the order")),
+            forfeited: BTreeSet::new(),
             faults: scenario.faults.clone(),
             intercepts: Vec::new(),
             restarting: 0,
@@ -410,6 +419,7 @@ impl<'f> World<'f> {
                 NodeEvent::Received(from, epoch, bytes) => {
                     self.arrive_at_node(from, node, (epoch, &bytes))
                 }
+                NodeEvent::AboutOrder(from, bytes) => self.receive_about_order(from, node, &bytes),
                 NodeEvent::Begin => self.begin(node, true),
                 NodeEvent::Tick => self.tick(node),
                 NodeEvent::Task(task) => self.run_task(node, task),

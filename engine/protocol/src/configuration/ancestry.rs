@@ -32,7 +32,9 @@ impl Ancestry {
 
     /// That of a cluster that continues `cluster` after the decree of `origin`.
     pub fn after(cluster: &Configuration, origin: Origin) -> Ancestry {
-        let earlier = Ancestry::of(cluster).into_iter().flat_map(|own| &own.ancestors);
+        let earlier = Ancestry::of(cluster)
+            .into_iter()
+            .flat_map(|own| &own.ancestors);
         let parent = Ancestor {
             cluster: Ancestry::short_id(cluster),
             last: origin.decree,

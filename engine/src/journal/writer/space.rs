@@ -101,7 +101,11 @@ impl Writer {
             // The scrub asks again.
             self.appender.index().ask_for_segment(0);
             let has_room = self.room() >= (1 + RESERVED_SEGMENTS) * self.appender.next().1;
-            if has_room { self.ask_for_segment() } else { Ok(()) }
+            if has_room {
+                self.ask_for_segment()
+            } else {
+                Ok(())
+            }
         }
     }
 
@@ -185,7 +189,9 @@ impl Writer {
             quota > 0 && used.saturating_mul(100) > quota.saturating_mul(QUOTA_WARNING_PERCENT);
         let is_low = is_near_quota || self.shared.on_reserve.load(Ordering::Relaxed);
         if !self.shared.low_space.swap(is_low, Ordering::Relaxed) && is_near_quota {
-            warn!("little room is left for the journal: it takes {used} bytes, and its quota is {quota}");
+            warn!(
+                "little room is left for the journal: it takes {used} bytes, and its quota is {quota}"
+            );
         }
         let mut stats = self.shared.stats();
         stats.bytes = used + self.maker.retired_bytes();

@@ -28,8 +28,8 @@ use crate::machine::{ArchiveAnswer, ArchiveTask, Input, SnapshotOutcome, Snapsho
 use crate::message::SnapshotCertificate;
 use crate::node::NodeError;
 use crate::node::order::EpochHistory;
-use crate::types::Decree;
 use crate::platform::{Background, Next, Task, Worker};
+use crate::types::Decree;
 
 /// Tasks that may wait, and outcomes that may wait.
 const WORK_MAX: usize = 256;

@@ -167,7 +167,10 @@ impl Start {
         }
         let responder = executor.machine_mut().responder();
         adopt_order(&self.config.folder, &self.config.clusters[0])?;
-        let (node, stream) = ((&self.config, &self.options), (executor.stream(), responder));
+        let (node, stream) = (
+            (&self.config, &self.options),
+            (executor.stream(), responder),
+        );
         let order = OrderThreads::start(node, stream, around.waker.clone())?;
         let (durable, needless_epochs) = self.open_state(&mut executor, &order.order)?;
         let (config, options, configuration) =
@@ -183,7 +186,8 @@ impl Start {
                 around.first_start,
             )?,
         };
-        let (machine, durable) = self.restore(durable, (&mut executor, &order.order), around.machines)?;
+        let (machine, durable) =
+            self.restore(durable, (&mut executor, &order.order), around.machines)?;
         let report = machine.replica().map(Replica::report);
         let executed = executor.executed();
         // A node also counts as diverged if it lacks a state, or lacked one at its last checkpoint.
@@ -201,7 +205,12 @@ impl Start {
         executor.inform(Arc::clone(&self.setup.verifier));
 
         let (waker, pool) = (around.waker, self.setup.pool.clone());
-        let (snapshots, recorder) = open_stores(durable, (configuration, options, &order.order), &pool, &waker)?;
+        let (snapshots, recorder) = open_stores(
+            durable,
+            (configuration, options, &order.order),
+            &pool,
+            &waker,
+        )?;
         let timeline = Timeline::new(
             configuration,
             report.map_or(Regency(0), |report| report.regency),
@@ -320,25 +329,30 @@ impl Start {
             }
             return Ok((None, Vec::new()));
         }
-        let (mut durable, needless) =
-            match kept_state::resume(epochs, me, options, self.disk_faults.clone(), (executor, order))? {
-                Some(durable) => (durable, Vec::new()),
-                None => {
-                    let durable = Durable::open_for(
-                        &epochs.newest(),
-                        me,
-                        options,
-                        self.disk_faults.clone(),
-                        Need::All,
-                    )?;
-                    begin_with_backup(executor)?;
-                    let (identity, configured) = (&self.config.identity, &self.config.options);
-                    (
-                        durable,
-                        epochs.replay(clusters, identity, configured, (executor, order))?,
-                    )
-                }
-            };
+        let (mut durable, needless) = match kept_state::resume(
+            epochs,
+            me,
+            options,
+            self.disk_faults.clone(),
+            (executor, order),
+        )? {
+            Some(durable) => (durable, Vec::new()),
+            None => {
+                let durable = Durable::open_for(
+                    &epochs.newest(),
+                    me,
+                    options,
+                    self.disk_faults.clone(),
+                    Need::All,
+                )?;
+                begin_with_backup(executor)?;
+                let (identity, configured) = (&self.config.identity, &self.config.options);
+                (
+                    durable,
+                    epochs.replay(clusters, identity, configured, (executor, order))?,
+                )
+            }
+        };
         durable.halted_at = self.stall.halt();
         durable.attach(order, &self.setup.configuration);
         executor.begin_keeping();
@@ -374,7 +388,12 @@ impl Start {
             Machines::Real(wrap) => from.replica().map(wrap).map(HostedMachine::Real),
             Machines::Simulated(simulator) => simulator.restore(from).map(HostedMachine::Simulated),
         };
-        let machine = durable.restore(setup, (executor, &mut manager), (&cluster.path, order), make)?;
+        let machine = durable.restore(
+            setup,
+            (executor, &mut manager),
+            (&cluster.path, order),
+            make,
+        )?;
         Ok((machine, Some((durable, manager))))
     }
 }
@@ -388,7 +407,9 @@ pub(super) fn open_stores(
 ) -> Result<(Snapshots, Option<Recorder>), NodeError> {
     let history = EpochHistory {
         history: History::new(order),
-        archive: durable.as_ref().map(|it| it.0.journal.archive(pool.clone())),
+        archive: durable
+            .as_ref()
+            .map(|it| it.0.journal.archive(pool.clone())),
         epoch: Arc::clone(configuration),
     };
     let Some((durable, manager)) = durable else {

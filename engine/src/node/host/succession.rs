@@ -114,6 +114,7 @@ impl Host {
             birth,
             setup.disk_history == DiskHistory::Fresh,
         )?;
+        self.outbox.order.guard_births(&self.epochs);
         // Only now is the birth durable. Before, a restart would need the old keys.
         destroy_old_keys(self.resources.identity_path.as_deref(), &identity);
         if let Some(discovery) = &mut self.discovery {
@@ -199,7 +200,8 @@ impl Host {
         let mut durable = None;
         if options.durability == Durability::Sync {
             let faults = self.control.disk_faults.clone();
-            let opened = Durable::open_for(&folder, (configuration, node), options, faults, Need::All)?;
+            let opened =
+                Durable::open_for(&folder, (configuration, node), options, faults, Need::All)?;
             opened.attach(&self.outbox.order, configuration);
             let manager = opened.snapshot_manager(configuration)?;
             durable = Some((opened, manager));

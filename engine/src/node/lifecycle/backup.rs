@@ -105,7 +105,12 @@ impl Backup {
                     epochs.forget_newest();
                     clusters.pop();
                 }
-                found => return found.map(|backup| Backup { is_node: true, ..backup }),
+                found => {
+                    return found.map(|backup| Backup {
+                        is_node: true,
+                        ..backup
+                    });
+                }
             }
         }
     }
@@ -138,7 +143,8 @@ impl Backup {
         {
             Ok(sealed) => Ok(Backup {
                 record: MachineRecord::load(&epochs.folder_of(0))?,
-                order: Some(epochs.folder_of(0).join(ORDER_FOLDER)).filter(|it| file_system::exists(it)),
+                order: Some(epochs.folder_of(0).join(ORDER_FOLDER))
+                    .filter(|it| file_system::exists(it)),
                 previous: None,
                 is_node: false,
                 path,
@@ -222,11 +228,16 @@ impl Backup {
     pub(crate) fn ancestry(&self) -> Option<Ancestry> {
         let Snapshot { decree, chain, .. } = self.snapshot();
         let (cluster, origin) = (&self.cluster().configuration, Origin { decree, chain });
-        self.order.as_ref().map(|_| Ancestry::after(cluster, origin))
+        self.order
+            .as_ref()
+            .map(|_| Ancestry::after(cluster, origin))
     }
 
     pub(crate) fn without_order(self) -> Backup {
-        Backup { order: None, ..self }
+        Backup {
+            order: None,
+            ..self
+        }
     }
 
     /// Makes a checked and durable copy in a new folder. After an error there is no such folder.
@@ -248,7 +259,8 @@ impl Backup {
             .map_err(cannot(folder, "copy the snapshot"))?;
         if let Some(order) = &self.order {
             let (previous, copy) = (self.previous.as_deref(), folder.join(ORDER_FOLDER));
-            backed_up::copy(order, previous, &copy, decree).map_err(cannot(folder, "copy the order"))?;
+            backed_up::copy(order, previous, &copy, decree)
+                .map_err(cannot(folder, "copy the order"))?;
         }
         if let Some(record) = self.record {
             MachineRecord::new(record.profile(), None).save(folder)?;
@@ -268,13 +280,17 @@ impl Backup {
 pub(crate) fn adopt_order(folder: &Path, first: &ClusterFile) -> Result<(), BackupError> {
     let (backup, own) = (folder.join(BACKUP_FOLDER), folder.join(ORDER_FOLDER));
     let old = backup.join(ORDER_FOLDER);
-    if Ancestry::of(&first.configuration).is_none() || file_system::exists(&own) || !file_system::exists(&old) {
+    if Ancestry::of(&first.configuration).is_none()
+        || file_system::exists(&own)
+        || !file_system::exists(&old)
+    {
         return Ok(());
     }
     if Some(Backup::open(&backup)?.snapshot().root) != first.backup {
         return Err(BackupError::Missing(backup));
     }
-    let moved = file_system::rename_durably(&old, &own).and_then(|()| file_system::sync_folder(&backup));
+    let moved =
+        file_system::rename_durably(&old, &own).and_then(|()| file_system::sync_folder(&backup));
     Ok(moved.map_err(cannot(&old, "move it into the node's folder"))?)
 }
 

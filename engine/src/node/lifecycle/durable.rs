@@ -90,7 +90,13 @@ impl Durable {
         options: &NodeOptions,
     ) -> Result<Durable, JournalError> {
         let faults = disk_faults(options);
-        Durable::open_for(folder, (configuration, node), options, faults, Need::Decrees)
+        Durable::open_for(
+            folder,
+            (configuration, node),
+            options,
+            faults,
+            Need::Decrees,
+        )
     }
 
     /// Opens the journal in a node's folder. If there is none, makes one that says that the node
@@ -225,7 +231,8 @@ impl Durable {
         let lacks_state = Cell::new(executor.executed() < setup.configuration.base());
         // Where damage explains a gap, the node needs no snapshot to close it.
         let is_damaged = self.journal.is_damaged();
-        let is_empty = executor.executed() == Decree::NONE && (!is_damaged || self.journal.is_pruned());
+        let is_empty =
+            executor.executed() == Decree::NONE && (!is_damaged || self.journal.is_pruned());
         let sound = &mut std::iter::from_fn(|| {
             loop {
                 if let Some(Ok(Record::Learned { decree, .. })) = records.peek()

@@ -170,9 +170,12 @@ impl Epochs {
             let (fitted, pool) = (options.fitted(configuration), Pool::new(options.pool_bytes));
             let mut setup = replica_setup::of(cluster, (node, identity), &fitted, &pool)?;
             setup.disk_history = durable.disk_history;
-            durable.restore(setup, (executor, &mut manager), (&cluster.path, order), |from| {
-                from.replica()
-            })?;
+            durable.restore(
+                setup,
+                (executor, &mut manager),
+                (&cluster.path, order),
+                |from| from.replica(),
+            )?;
         }
         if present > 0 {
             executor.enter(&clusters[present].configuration, None);

@@ -23,8 +23,8 @@ use twostep_crypto::{Identity, KeyError, PublicIdentity};
 use twostep_net::{Address, Carrier};
 
 use super::backup::Backup;
-use super::heritage::Heritage;
 use super::durable;
+use super::heritage::Heritage;
 use crate::clients::{Admins, ClientDirectory, ClientEntry};
 use crate::configuration::{
     Admission, Configuration, ConfigurationError, Limits, Member, PROTOCOL_VERSION, Roles,

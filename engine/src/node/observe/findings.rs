@@ -68,7 +68,10 @@ const FEW_COPIES: Remedy = Remedy(
     "Too few copies",
     "Let the repair end. Replace, remove or wipe no other node until then.",
 );
-const ORDER_LOST: Remedy = Remedy("Too few copies", "Bring back a node that has them, with its old folder.");
+const ORDER_LOST: Remedy = Remedy(
+    "Too few copies",
+    "Bring back a node that has them, with its old folder.",
+);
 const SLOW: Remedy = Remedy("Overload", "Look for other users of its disk.");
 const ASK_IT: Remedy = Remedy("First look", "Run `twostep status` for that node.");
 
@@ -132,7 +135,9 @@ pub fn findings(known: &[&NodeStatus], witness: &NodeStatus, orders: bool) -> Ve
     let others = StorageStatus::of(witness).map_or(0, |storage| storage.repairing_peers);
     if others > 0 && known.len() == 1 {
         let by = witness.node;
-        found.push(FEW_COPIES.of(format!("Node {by} reports that {others} other nodes repair their files.")));
+        found.push(FEW_COPIES.of(format!(
+            "Node {by} reports that {others} other nodes repair their files."
+        )));
     }
     found
 }
@@ -191,14 +196,31 @@ fn lies(known: &[&NodeStatus]) -> impl Iterator<Item = Finding> {
 
 fn storage_troubles(status: &NodeStatus) -> impl Iterator<Item = Finding> {
     let (node, storage) = (status.node, StorageStatus::of(status).unwrap_or_default());
-    let StorageStatus { lacking, lost, repaired, damaged_files, .. } = storage;
-    let lost = (lost > 0).then(|| ORDER_LOST.of(format!("Node {node} finds {lost} DECREES LOST: too few learners have them.")));
-    let lacking = (lacking > 0).then(|| {
-        FEW_COPIES.of(format!("Node {node} lacks {lacking} decrees of the order. It has repaired {repaired}."))
+    let StorageStatus {
+        lacking,
+        lost,
+        repaired,
+        damaged_files,
+        ..
+    } = storage;
+    let lost = (lost > 0).then(|| {
+        ORDER_LOST.of(format!(
+            "Node {node} finds {lost} DECREES LOST: too few learners have them."
+        ))
     });
-    let damaged = (damaged_files > 0)
-        .then(|| FEW_COPIES.of(format!("Node {node} repairs {damaged_files} damaged files. Its log names them.")));
-    let unsaved = storage.is_unsaved.then(|| DISK_FULL.of(format!("Node {node} cannot save the order.")));
+    let lacking = (lacking > 0).then(|| {
+        FEW_COPIES.of(format!(
+            "Node {node} lacks {lacking} decrees of the order. It has repaired {repaired}."
+        ))
+    });
+    let damaged = (damaged_files > 0).then(|| {
+        FEW_COPIES.of(format!(
+            "Node {node} repairs {damaged_files} damaged files. Its log names them."
+        ))
+    });
+    let unsaved = storage
+        .is_unsaved
+        .then(|| DISK_FULL.of(format!("Node {node} cannot save the order.")));
     [lost, lacking, damaged, unsaved].into_iter().flatten()
 }
 

@@ -83,11 +83,24 @@ impl<'a> Overview<'a> {
         else {
             return lines;
         };
-        lines.push(format!("mode {mode}, f = {f}, epoch {epoch}, regency {regency}"));
-        let copies = self.witness.and_then(|witness| StorageStatus::of(witness)?.copies);
-        let learners = self.nodes.iter().filter(|row| row.roles.contains("learner")).count();
-        lines.extend(copies.map(|copies| format!("copies of the order: at least {copies} of {learners}")));
-        lines.last_mut().into_iter().for_each(|last| last.push('\n'));
+        lines.push(format!(
+            "mode {mode}, f = {f}, epoch {epoch}, regency {regency}"
+        ));
+        let copies = self
+            .witness
+            .and_then(|witness| StorageStatus::of(witness)?.copies);
+        let learners = self
+            .nodes
+            .iter()
+            .filter(|row| row.roles.contains("learner"))
+            .count();
+        lines.extend(
+            copies.map(|copies| format!("copies of the order: at least {copies} of {learners}")),
+        );
+        lines
+            .last_mut()
+            .into_iter()
+            .for_each(|last| last.push('\n'));
         lines.push("NODE  STATE     LEADS      LEARNED  ROUND TRIP  ROLES".to_owned());
         lines.extend(self.nodes.iter().map(Row::line));
         for Finding { what, advice, page } in &self.findings {
@@ -114,7 +127,9 @@ impl<'a> Row<'a> {
             _ if is_missing || own.is_some_and(|own| own.why_not_serving().is_some()) => {
                 Condition::Troubled
             }
-            Some(own) if StorageStatus::of(own).is_some_and(|it| it.is_repairing()) => Condition::Troubled,
+            Some(own) if StorageStatus::of(own).is_some_and(|it| it.is_repairing()) => {
+                Condition::Troubled
+            }
             _ => Condition::Ready,
         };
         let roles = peer.map_or(&witness.roles, |peer| &peer.roles);

@@ -49,7 +49,9 @@ impl StorageStatus {
     pub(crate) fn counters(mut self) -> impl Iterator<Item = (&'static str, u64)> {
         let figures = self.figures().map(|(name, figure)| (name, *figure));
         let copies = self.copies.map(|copies| (COPIES, copies));
-        let others = copies.into_iter().chain([(UNSAVED, self.is_unsaved.into())]);
+        let others = copies
+            .into_iter()
+            .chain([(UNSAVED, self.is_unsaved.into())]);
         figures.into_iter().chain(others)
     }
 

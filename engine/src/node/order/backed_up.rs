@@ -37,11 +37,19 @@ pub struct BackedUpOrder {
 
 /// Copies the order of a node, which may be running, or of a backup. The parts of a `previous` backup get
 /// second names in place of copies.
-pub(crate) fn copy(from: &Path, previous: Option<&Path>, to: &Path, last: Decree) -> io::Result<()> {
+pub(crate) fn copy(
+    from: &Path,
+    previous: Option<&Path>,
+    to: &Path,
+    last: Decree,
+) -> io::Result<()> {
     let found = Found::read(from).map_err(io::Error::other)?;
     let source = Arc::new(Shelf::open(from, found.parts, found.last + 1, false));
     let end = last.0 + 1;
-    let (floor, target) = (source.lock().floor.min(end), Shelf::open(to, BTreeSet::new(), end, false));
+    let (floor, target) = (
+        source.lock().floor.min(end),
+        Shelf::open(to, BTreeSet::new(), end, false),
+    );
     target.lock().raise_floor(floor);
     target.lock().add_gap(floor..end);
     file_system::create_folder_all(to)?;
@@ -59,7 +67,12 @@ pub(crate) fn copy(from: &Path, previous: Option<&Path>, to: &Path, last: Decree
         }
     }
     // The node's retention may have overtaken the copy.
-    let now = Shelf::open(from, super::part::list(from).unwrap_or_default(), end, false);
+    let now = Shelf::open(
+        from,
+        super::part::list(from).unwrap_or_default(),
+        end,
+        false,
+    );
     let mut contents = target.lock();
     let kept_from = now.lock().floor;
     let removed = contents.gaps.iter().rfind(|gap| gap.start < kept_from);
@@ -75,13 +88,22 @@ fn share(previous: &Path, target: &Shelf) -> io::Result<()> {
     let earlier = Shelf::open_exactly(previous, found.last + 1)?;
     let (earlier, mut contents) = (earlier.lock(), target.lock());
     for &first in earlier.parts.keys() {
-        let held = earlier.gaps.gaps(&earlier.extent(first)).next().unwrap_or_default();
+        let held = earlier
+            .gaps
+            .gaps(&earlier.extent(first))
+            .next()
+            .unwrap_or_default();
         if held.end <= contents.floor || held.end > contents.end {
             continue;
         }
-        let mut names = paths(previous, first).into_iter().zip(paths(&target.folder, first));
+        let mut names = paths(previous, first)
+            .into_iter()
+            .zip(paths(&target.folder, first));
         // Without links, as on another file system, the decrees come from the node.
-        if names.try_for_each(|(old, new)| file_system::link(&old, &new)).is_ok() {
+        if names
+            .try_for_each(|(old, new)| file_system::link(&old, &new))
+            .is_ok()
+        {
             contents.parts.insert(first, None);
             contents.fill_gap(held);
         }
@@ -126,7 +148,9 @@ pub(crate) fn verify(
     let is_at_end = !contents.gaps.contains(&snapshot.decree.0);
     if is_at_end && check.chain.is_some_and(|chain| chain != snapshot.chain) {
         let folder = folder.display();
-        return Err(wrong(format!("{folder}: this is not the order that the snapshot's certificate names")));
+        return Err(wrong(format!(
+            "{folder}: this is not the order that the snapshot's certificate names"
+        )));
     }
     if !is_at_end || check.results != Some(snapshot.results) {
         check.order.linked_from = decrees.end;
@@ -145,29 +169,42 @@ struct Check<'a> {
 impl Check<'_> {
     fn take(&mut self, part: &mut Part, decree: u64) -> io::Result<()> {
         let damaged = || wrong(format!("decree {decree} is damaged or missing"));
-        let (stored, body) = part.whole(decree).map_err(|error| match is_damage(&error) {
-            true => damaged(),
-            false => error,
-        })?;
-        let note = Note::parse(stored.note).filter(|note| note.decree == decree).ok_or_else(damaged)?;
+        let (stored, body) = part
+            .whole(decree)
+            .map_err(|error| match is_damage(&error) {
+                true => damaged(),
+                false => error,
+            })?;
+        let note = Note::parse(stored.note)
+            .filter(|note| note.decree == decree)
+            .ok_or_else(damaged)?;
         let limits = self.epochs[self.epochs.len() - 1].limits();
         batch_of(&note, body.to_vec(), limits).ok_or_else(damaged)?;
         self.order.bytes += (stored.note.len() + body.len()) as u64;
-        if stored.link.is_none_or(|link| Some(link.before) != self.results) {
+        if stored
+            .link
+            .is_none_or(|link| Some(link.before) != self.results)
+        {
             self.order.linked_from = decree + u64::from(stored.link.is_none());
         }
         self.results = Summary::of(&note, stored.note, stored.link).results();
-        self.chain = self.chain.map(|before| chain(&note.scope(), before, Decree(decree), note.value()));
+        self.chain = self
+            .chain
+            .map(|before| chain(&note.scope(), before, Decree(decree), note.value()));
         // The snapshot covers all later decrees. Only before a gap does it take a certificate of its own.
         let is_checkpoint = epoch_of(self.epochs, Decree(decree))
             .is_some_and(|epoch| decree.is_multiple_of(epoch.limits().checkpoint_every));
-        if is_checkpoint && (self.chain.is_none() || self.order.gaps.iter().any(|gap| gap.start > decree)) {
+        if is_checkpoint
+            && (self.chain.is_none() || self.order.gaps.iter().any(|gap| gap.start > decree))
+        {
             let stored = part.certificates().find(|(at, _)| *at == decree);
             let certified = stored.and_then(|(_, bytes)| read_certificate(self.epochs, bytes));
             if let Some(certified) = certified.filter(|it| it.decree.0 == decree)
                 && *self.chain.get_or_insert(certified.chain) != certified.chain
             {
-                return Err(wrong(format!("the decrees up to {decree} are not those that were certified")));
+                return Err(wrong(format!(
+                    "the decrees up to {decree} are not those that were certified"
+                )));
             }
         }
         Ok(())

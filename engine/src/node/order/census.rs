@@ -13,7 +13,6 @@ use super::upkeep::Upkeep;
 use crate::disk::lock;
 use crate::order::epoch_of;
 use crate::order::holdings::{Holdings, common_floor, copies, even_ranges};
-use crate::platform;
 use crate::types::{Decree, NodeId, NodeSet};
 
 const EVERY: Duration = Duration::from_secs(1);
@@ -34,9 +33,8 @@ impl Upkeep {
     fn fresh_bulletins(&self) -> Vec<(NodeId, Bulletin)> {
         let epoch = self.order.configuration().epoch().0;
         let peers = self.order.peers.lock();
-        let fresh = peers.heard.iter().filter(|(_, (at, bulletin))| {
-            platform::since(*at) <= EVERY * FRESH_ROUNDS && bulletin.epoch == epoch
-        });
+        let is_fresh = |(age, it): &(u32, Bulletin)| *age <= FRESH_ROUNDS && it.epoch == epoch;
+        let fresh = peers.heard.iter().filter(|(_, heard)| is_fresh(heard));
         fresh.map(|(node, it)| (*node, it.1.clone())).collect()
     }
 
@@ -49,9 +47,21 @@ impl Upkeep {
             is_repairing: order.storage().is_some_and(|it| it.is_repairing()),
             wants_window: self.wants_window.load(Ordering::Relaxed),
         };
-        order.peers.is_window_wanted.fetch_or(bulletin.wants_window, Ordering::AcqRel);
-        let unheard = if to_all { NodeSet::EMPTY } else { self.unheard() };
-        for node in now.nodes().minus(unheard).minus(NodeSet::one(order.me)).iter() {
+        order
+            .peers
+            .is_window_wanted
+            .fetch_or(bulletin.wants_window, Ordering::AcqRel);
+        let unheard = if to_all {
+            NodeSet::EMPTY
+        } else {
+            self.unheard()
+        };
+        for node in now
+            .nodes()
+            .minus(unheard)
+            .minus(NodeSet::one(order.me))
+            .iter()
+        {
             order.peers.tell(node, &bulletin);
         }
     }
@@ -71,6 +81,9 @@ pub(super) async fn run(upkeep: &Upkeep) {
     // How far the order was in the last rounds. Fresh bulletins are newer than the first of these.
     let (mut ends, mut epoch) = (VecDeque::new(), None);
     for round in 0_u64.. {
+        for (age, _) in upkeep.order.peers.lock().heard.values_mut() {
+            *age = age.saturating_add(1);
+        }
         upkeep.tell_peers(round.is_power_of_two() || round.is_multiple_of(UNHEARD_ROUNDS));
         let now = upkeep.order.configuration();
         if epoch.replace(now.epoch()) != Some(now.epoch()) {
@@ -83,15 +96,26 @@ pub(super) async fn run(upkeep: &Upkeep) {
         let mut reached = Vec::from_iter(all.iter().map(|one| one.end));
         reached.sort_unstable();
         let quorum = now.quorums().reply;
-        ends.push_back(reached.iter().rev().nth(quorum - 1).map_or(own.end, |end| *end));
+        ends.push_back(
+            reached
+                .iter()
+                .rev()
+                .nth(quorum - 1)
+                .map_or(own.end, |end| *end),
+        );
 
         let span = common_floor(all.iter().copied(), quorum)..ends[0];
         let ranges = even_ranges(all.iter().copied(), span).into_iter();
-        let least = ranges.map(|range| copies(all.iter().copied(), range.start)).min();
+        let least = ranges
+            .map(|range| copies(all.iter().copied(), range.start))
+            .min();
         let is_known = ends.len() > FRESH_ROUNDS as usize
             && ends.pop_front().is_some()
             && now.learners().minus(upkeep.unheard()) == now.learners();
-        let repairing = upkeep.fresh_bulletins().into_iter().filter(|it| it.1.is_repairing);
+        let repairing = upkeep
+            .fresh_bulletins()
+            .into_iter()
+            .filter(|it| it.1.is_repairing);
         let repairing_peers = repairing.count() as u64;
         {
             let mut figures = upkeep.order.health.figures();
@@ -110,7 +134,10 @@ fn note_lost(upkeep: &Upkeep, own: &Holdings, all: &[&Holdings]) {
     let epochs = lock(&upkeep.order.configurations).clone();
     let quorum = epochs[epochs.len() - 1].quorums().reply;
     let mut lost = RangeSet::new();
-    for range in even_ranges(all.iter().copied(), own.floor..own.end).into_iter().rev() {
+    for range in even_ranges(all.iter().copied(), own.floor..own.end)
+        .into_iter()
+        .rev()
+    {
         let epoch = epoch_of(&epochs, Decree(range.start));
         // One copy proves itself by the links of the decrees after it.
         let is_linked = epoch.is_none_or(|epoch| Rule::LinkedNotes.holds_in(epoch.version()))

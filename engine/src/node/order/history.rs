@@ -33,7 +33,9 @@ impl History {
 
     fn note(&mut self, decree: u64) -> Option<(Note, Option<Link>)> {
         let recent = self.order.recent.lock();
-        let in_memory = recent.get(decree).map(|(one, link)| (one.note.clone(), *link));
+        let in_memory = recent
+            .get(decree)
+            .map(|(one, link)| (one.note.clone(), *link));
         drop(recent);
         in_memory.or_else(|| {
             let stored = self.shelf.as_mut()?.decree(decree)?;
@@ -48,7 +50,12 @@ impl History {
 
     /// A decree of the epoch with these limits, or of an earlier one.
     pub fn decree(&mut self, decree: u64, limits: &Limits) -> Option<ExecutedDecree> {
-        let in_memory = self.order.recent.lock().get(decree).map(|one| one.0.clone());
+        let in_memory = self
+            .order
+            .recent
+            .lock()
+            .get(decree)
+            .map(|one| one.0.clone());
         in_memory.or_else(|| {
             let (stored, body) = self.shelf.as_mut()?.whole(decree).ok()?;
             let note = Note::parse(stored.note)?;
@@ -136,7 +143,11 @@ impl EpochHistory {
                 value,
             } => {
                 note(decree).filter(|note| note.value() == value)?;
-                let body = history.decree(decree.0, epoch.limits())?.batch.body().clone();
+                let body = history
+                    .decree(decree.0, epoch.limits())?
+                    .batch
+                    .body()
+                    .clone();
                 ArchiveAnswer::Body {
                     asker,
                     decree,

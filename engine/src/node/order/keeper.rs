@@ -175,7 +175,11 @@ impl Keeper {
             let Some((note, link)) = self.order.recent.lock().take_linked(is_due) else {
                 return false;
             };
-            if self.holes.as_ref().is_some_and(|it| it.contains(&note.decree)) {
+            if self
+                .holes
+                .as_ref()
+                .is_some_and(|it| it.contains(&note.decree))
+            {
                 // The next part takes the place of the rest of this one.
                 self.synced.decree = note.decree - 1;
                 self.written = self.synced;
@@ -200,7 +204,8 @@ impl Keeper {
         let mut to_link = None;
         if note.length >= LINKED_BYTES_MIN && number > self.linked {
             self.linked = number;
-            to_link = segment().filter(|it| file_system::metadata(it).is_ok_and(|it| it.links == 1));
+            to_link =
+                segment().filter(|it| file_system::metadata(it).is_ok_and(|it| it.links == 1));
         }
         let salt = place.map(|place| place.salt);
         let fits = |(part, _): &(PartWriter, _)| {
@@ -300,7 +305,10 @@ impl Keeper {
             self.shelf.save()?;
         }
         (self.synced, self.synced_at) = (self.written, platform::now());
-        let last = self.unsynced.drain(..std::mem::take(&mut self.added)).next_back();
+        let last = self
+            .unsynced
+            .drain(..std::mem::take(&mut self.added))
+            .next_back();
         if let Some((note, _)) = last {
             self.order.forget_epochs_before(note.epoch);
         }

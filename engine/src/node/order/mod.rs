@@ -46,8 +46,8 @@ pub use self::in_memory::{FollowerLink, OrderView};
 use self::keeper::Keeper;
 use self::opening::Found;
 pub(crate) use self::opening::has_requests_after;
-pub use self::peers::PeerMessage;
 use self::peers::Peers;
+pub use self::peers::{Bulletin, PeerMessage};
 pub(crate) use self::port::OrderPort;
 use self::retention::PartLimits;
 use self::server::Server;
@@ -83,11 +83,17 @@ impl OrderThreads {
     ) -> Result<OrderThreads, NodeError> {
         let (folder, clusters) = (config.folder.join(ORDER_FOLDER), &config.clusters);
         let has_disk = options.durability == Durability::Sync;
-        let found = has_disk.then(|| Found::open(&folder, clusters)).transpose()?;
+        let found = has_disk
+            .then(|| Found::open(&folder, clusters))
+            .transpose()?;
         let keeps_all = options.order_bytes == 0 && options.order_age_s == 0;
         let disk = found.map(|found| {
             let shelf = Shelf::open(&folder, found.parts, found.last + 1, keeps_all);
-            (Arc::new(shelf), found.holes, Background::new("upkeep").nice(NICENESS))
+            (
+                Arc::new(shelf),
+                found.holes,
+                Background::new("upkeep").nice(NICENESS),
+            )
         });
         let serving = Background::new("followers").nice(NICENESS);
         let (jobs, waiting) = queue::bounded(QUESTIONS_MAX, serving.waker());
@@ -100,6 +106,7 @@ impl OrderThreads {
             me: config.node,
             configurations: Mutex::new(configurations.collect()),
             epochs: Mutex::default(),
+            births: Mutex::new(config.epochs.files()),
             certificates: Mutex::default(),
             low: 0.into(),
             has_started: false.into(),

@@ -64,7 +64,12 @@ impl Found {
             let what = "this is the order of another cluster; move it away";
             return Err(FileError::whole(folder, what));
         }
-        for path in found.parts.last().into_iter().flat_map(|last| paths(folder, *last)) {
+        for path in found
+            .parts
+            .last()
+            .into_iter()
+            .flat_map(|last| paths(folder, *last))
+        {
             // A process that was killed leaves bytes that only the page cache has. They count as saved now.
             let synced = file_system::open(&path, Access::Read).and_then(|file| file.sync());
             if let Err(why) = synced {

@@ -333,7 +333,10 @@ impl Bodies {
         let mut window = std::mem::take(&mut self.window.0);
         let file = self.file()?;
         let left = file.size()?.saturating_sub(offset as u64);
-        window.resize(usize::try_from(left).unwrap_or(usize::MAX).min(bytes_max), 0);
+        window.resize(
+            usize::try_from(left).unwrap_or(usize::MAX).min(bytes_max),
+            0,
+        );
         file.read_at(&mut window, offset as u64)?;
         self.window = (window, offset);
         Ok(())

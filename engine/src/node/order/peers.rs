@@ -11,7 +11,6 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::time::Instant;
 
 use serde::{Deserialize, Serialize};
 use twostep_net::{Body, WakeUp};
@@ -20,7 +19,6 @@ use super::shared::{Asked, Job, KeptOrder};
 use crate::disk::lock;
 use crate::order::holdings::Holdings;
 use crate::order::messages::{Answer, TAG};
-use crate::platform;
 use crate::types::{ClientId, NodeId};
 
 const QUESTION: u8 = 0;
@@ -33,7 +31,7 @@ const OUTGOING_MAX: usize = 1024;
 
 /// What each node with a disk tells the others once a second.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Bulletin {
+pub struct Bulletin {
     pub epoch: u32,
     pub holdings: Holdings,
     /// Whether it has gaps or damage that it can repair.
@@ -65,7 +63,8 @@ pub(super) struct State {
     awaited: BTreeMap<u64, (NodeId, Option<Answer>)>,
     asked: u64,
     served: BTreeMap<NodeId, usize>,
-    pub heard: BTreeMap<NodeId, (Instant, Bulletin)>,
+    /// With the rounds of the census since each came.
+    pub heard: BTreeMap<NodeId, (u32, Bulletin)>,
 }
 
 /// An own question. An answer that comes after this is dropped finds no room.
@@ -151,8 +150,10 @@ impl KeptOrder {
             (&BULLETIN, bulletin) => {
                 let bulletin = postcard::from_bytes::<Bulletin>(bulletin).ok();
                 let bulletin = bulletin.filter(|it| it.holdings.is_bounded())?;
-                peers.is_window_wanted.fetch_or(bulletin.wants_window, Ordering::AcqRel);
-                peers.lock().heard.insert(from, (platform::now(), bulletin));
+                peers
+                    .is_window_wanted
+                    .fetch_or(bulletin.wants_window, Ordering::AcqRel);
+                peers.lock().heard.insert(from, (0, bulletin));
             }
             _ => return None,
         }
@@ -187,7 +188,10 @@ impl KeptOrder {
         self.peers.has_outgoing.store(false, Ordering::Release);
         let messages = std::mem::take(&mut state.outgoing);
         for answer in messages.iter().filter(|one| one.head[1] == ANSWER) {
-            state.served.entry(answer.to).and_modify(|served| *served -= 1);
+            state
+                .served
+                .entry(answer.to)
+                .and_modify(|served| *served -= 1);
         }
         messages
     }

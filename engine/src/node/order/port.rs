@@ -116,12 +116,7 @@ impl<L: Copy + PartialEq + Send + 'static> OrderPort<L> {
     }
 
     /// None if the answer comes later.
-    fn ask(
-        &self,
-        net: &impl ClientLinks<L>,
-        asker: Asker<L>,
-        asked: Asked,
-    ) -> Option<Content> {
+    fn ask(&self, net: &impl ClientLinks<L>, asker: Asker<L>, asked: Asked) -> Option<Content> {
         let job = Job {
             client: asker.client,
             asked,

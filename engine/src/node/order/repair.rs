@@ -72,7 +72,9 @@ pub(super) async fn run(upkeep: &Upkeep) {
                 && !is_failing
             {
                 let folder = upkeep.shelf.folder.display();
-                warn!("{folder}: cannot repair the order: {error}; the node retries until it works");
+                warn!(
+                    "{folder}: cannot repair the order: {error}; the node retries until it works"
+                );
             }
             is_failing = filled.is_err();
         }
@@ -109,7 +111,8 @@ impl Repair<'_> {
         let offers = |gap: &Range<u64>| {
             peers.iter().any(|(_, it)| {
                 let kept = gap.start.max(it.floor)..gap.end.min(it.end);
-                let covers = |lacking: &Range<u64>| lacking.start <= kept.start && kept.end <= lacking.end;
+                let covers =
+                    |lacking: &Range<u64>| lacking.start <= kept.start && kept.end <= lacking.end;
                 !kept.is_empty() && !it.gaps.iter().any(covers)
             })
         };
@@ -237,12 +240,20 @@ impl Repair<'_> {
         let (from, below) = (decrees.start, decrees.end);
         let asked = (self.peers, Inquiry::Certificates { from, below });
         let quorum = self.upkeep.order.configuration().quorums().reply;
-        let is_enough = |answers: &EqualAnswers<_>| answers.count() >= quorum.min(self.peers.len() - 1);
+        let is_enough =
+            |answers: &EqualAnswers<_>| answers.count() >= quorum.min(self.peers.len() - 1);
         let answers = inquire_all(self.upkeep, asked, is_enough).await;
-        let (epochs, mut valid) = (lock(&self.upkeep.order.configurations).clone(), BTreeMap::new());
+        let (epochs, mut valid) = (
+            lock(&self.upkeep.order.configurations).clone(),
+            BTreeMap::new(),
+        );
         for answer in answers.iter() {
-            let Content::Bytes(list) = answer else { continue };
-            for (decree, bytes) in postcard::from_bytes::<Vec<(u64, Vec<u8>)>>(list).unwrap_or_default() {
+            let Content::Bytes(list) = answer else {
+                continue;
+            };
+            for (decree, bytes) in
+                postcard::from_bytes::<Vec<(u64, Vec<u8>)>>(list).unwrap_or_default()
+            {
                 if !decrees.contains(&decree) || valid.contains_key(&decree) {
                     continue;
                 }

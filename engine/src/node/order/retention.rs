@@ -77,7 +77,9 @@ impl Retention {
     pub async fn run(upkeep: &Upkeep) {
         loop {
             let is_measured = Retention::apply(upkeep).is_some();
-            upkeep.sleep(if is_measured { EVERY } else { Duration::ZERO }).await;
+            upkeep
+                .sleep(if is_measured { EVERY } else { Duration::ZERO })
+                .await;
         }
     }
 
@@ -91,12 +93,18 @@ impl Retention {
             shelf.lock().raise_floor(floor);
         }
         // What the others have removed, no repair can fetch.
-        let (peers, quorum) = (upkeep.peer_holdings(), upkeep.order.configuration().quorums().reply);
+        let (peers, quorum) = (
+            upkeep.peer_holdings(),
+            upkeep.order.configuration().quorums().reply,
+        );
         let common = common_floor(peers.iter().map(|(_, holdings)| holdings), quorum);
         let mut contents = shelf.lock();
         let floor = common.min(contents.next_held(1));
         contents.raise_floor(floor);
-        let closed = contents.parts.keys().filter(|first| !contents.is_open(**first));
+        let closed = contents
+            .parts
+            .keys()
+            .filter(|first| !contents.is_open(**first));
         let old = closed.take_while(|first| contents.extent(**first).is_empty());
         let old: Vec<u64> = old.copied().collect();
         drop(contents);
@@ -117,7 +125,9 @@ impl Retention {
         if !order.configuration().learners().contains(order.me) {
             return u64::MAX;
         }
-        let folder = order.files().and_then(|it| DiskFolder::open_to_read(&it.snapshots).ok());
+        let folder = order
+            .files()
+            .and_then(|it| DiskFolder::open_to_read(&it.snapshots).ok());
         let sealed = folder.and_then(|folder| FolderStore::new(folder, 0).sealed().ok()?.pop());
         self.snapshot = self.snapshot.max(sealed.unwrap_or_default().0);
         self.snapshot + 1
@@ -152,7 +162,8 @@ impl Retention {
     /// The last decree with an expired operation, or 0.
     fn floor_by_age(&mut self, shelf: &Shelf) -> u64 {
         let oldest = self.age_max.and_then(|age| wall_clock().checked_sub(age));
-        let Some(Ok(oldest)) = oldest.map(|time| time.duration_since(SystemTime::UNIX_EPOCH)) else {
+        let Some(Ok(oldest)) = oldest.map(|time| time.duration_since(SystemTime::UNIX_EPOCH))
+        else {
             return 0;
         };
         let (before, mut step) = (self.young.max(shelf.lock().floor), 1);
@@ -168,7 +179,9 @@ impl Retention {
             }
         }
         let searched = self.young.saturating_sub(SEARCHED_MAX).max(before);
-        let last = (searched..self.young).rev().find(|decree| self.may_have_operations(*decree));
+        let last = (searched..self.young)
+            .rev()
+            .find(|decree| self.may_have_operations(*decree));
         let unsearched = (searched > before).then(|| searched - 1);
         let mut contents = shelf.lock();
         contents.expired = contents.expired.max(last.or(unsearched).unwrap_or(0));
@@ -196,6 +209,10 @@ fn measure(shelf: &Shelf, first: u64) -> u64 {
         let stored = (first..end.min(part.end())).filter_map(|decree| part.decree(decree));
         stored.map(|one| counted_bytes(one.note, one.length)).sum()
     });
-    shelf.lock().parts.entry(first).and_modify(|known| *known = Some(bytes));
+    shelf
+        .lock()
+        .parts
+        .entry(first)
+        .and_modify(|known| *known = Some(bytes));
     bytes
 }

@@ -19,6 +19,7 @@ use crate::execution::responder::Responder;
 use crate::journal::archive::Index;
 use crate::message::Certificate;
 use crate::message::batch::Batch;
+use crate::node::setup::epochs::Epochs;
 use crate::order::holdings::Holdings;
 use crate::order::inquiry::Inquiry;
 use crate::order::messages::{Answer, Question};
@@ -39,6 +40,8 @@ pub(crate) struct KeptOrder {
     pub(super) configurations: Mutex<Vec<Arc<Configuration>>>,
     /// A change replaces the map, so the keeper reads it without the lock.
     pub(super) epochs: Mutex<Arc<BTreeMap<u32, EpochFiles>>>,
+    /// The files that define the epochs, with their bytes.
+    pub(super) births: Mutex<Vec<(PathBuf, Vec<u8>)>>,
     /// Ascending by decree.
     pub(super) certificates: Mutex<VecDeque<(u64, Vec<u8>)>>,
     /// The decree of the newest certified checkpoint.
@@ -117,6 +120,11 @@ impl KeptOrder {
         Arc::make_mut(&mut lock(&self.epochs)).insert(epoch, files);
     }
 
+    /// The scrub compares the files of these epochs from now on.
+    pub fn guard_births(&self, epochs: &Epochs) {
+        *lock(&self.births) = epochs.files();
+    }
+
     pub(super) fn forget_epochs_before(&self, oldest: u32) {
         let mut epochs = lock(&self.epochs);
         if epochs.range(..oldest).next().is_some() {
@@ -130,7 +138,11 @@ impl KeptOrder {
     }
 
     pub(super) fn configuration(&self) -> Arc<Configuration> {
-        Arc::clone(lock(&self.configurations).last().expect("there is a first epoch"))
+        Arc::clone(
+            lock(&self.configurations)
+                .last()
+                .expect("there is a first epoch"),
+        )
     }
 
     /// The epoch and the decree up to which the journals are durable.

@@ -201,7 +201,12 @@ impl Shelf {
         let covered = Vec::from_iter(self.lock().parts.range(decrees.clone()).map(|it| *it.0));
         covered.into_iter().for_each(|first| self.remove(first));
         // The notes come last, because they make the part.
-        for (from, to) in part.paths.iter().zip(paths(&self.folder, decrees.start)).rev() {
+        for (from, to) in part
+            .paths
+            .iter()
+            .zip(paths(&self.folder, decrees.start))
+            .rev()
+        {
             file_system::rename_durably(from, &to)?;
         }
         let mut contents = self.lock();

@@ -68,7 +68,10 @@ impl ShelfReader {
         look: impl FnOnce(&'a mut Part) -> io::Result<T>,
     ) -> io::Result<T> {
         let first = self.shelf.lock().part_of(decree);
-        let (first, shelf) = (first.ok_or(io::ErrorKind::NotFound)?, Arc::clone(&self.shelf));
+        let (first, shelf) = (
+            first.ok_or(io::ErrorKind::NotFound)?,
+            Arc::clone(&self.shelf),
+        );
         let found = self.part(first, decree).and_then(look);
         if found.is_err() {
             shelf.lock().suspects.insert(first);
@@ -116,7 +119,12 @@ impl ShelfReader {
 
     /// Copies decrees from the beginning of this range into one incoming part of `to`, with their
     /// certificates. Returns it when it is full, or before the first decree that cannot be read.
-    pub fn copy(&mut self, decrees: Range<u64>, to: &Shelf, bytes_max: u64) -> io::Result<PartWriter> {
+    pub fn copy(
+        &mut self,
+        decrees: Range<u64>,
+        to: &Shelf,
+        bytes_max: u64,
+    ) -> io::Result<PartWriter> {
         let mut copy = PartWriter::incoming(&to.folder, decrees.start)?;
         for decree in decrees {
             match self.whole(decree) {

@@ -29,14 +29,18 @@ pub(super) async fn watch(upkeep: &Upkeep, segment_bytes_max: u64) {
         if let Some(files) = upkeep.order.files() {
             let active = files.index.segments().0.last().map_or(0, |it| it.length);
             let segment = (2 * active).min(segment_bytes_max).max(active);
-            let reserve = FREE_SEGMENTS_MIN * segment + snapshot_bytes(&files.snapshots).unwrap_or(0);
+            let reserve =
+                FREE_SEGMENTS_MIN * segment + snapshot_bytes(&files.snapshots).unwrap_or(0);
             // Operators may have moved a folder to another disk.
             let folders = [&files.journal, &files.snapshots, &upkeep.shelf.folder];
             let free = |path: &Path| DiskFolder::open_to_read(path).ok()?.free_bytes().ok();
             let free = folders.into_iter().filter_map(|path| free(path)).min();
             let mut figures = upkeep.order.health.figures();
             (figures.free_bytes, figures.reserve_bytes) = free.map_or((0, 0), |it| (it, reserve));
-            match (std::mem::replace(&mut was_low, figures.is_low_on_space()), was_low) {
+            match (
+                std::mem::replace(&mut was_low, figures.is_low_on_space()),
+                was_low,
+            ) {
                 (false, true) => warn!(
                     "little room is left on the disk: {} bytes are free, and the journal and the next snapshot need {reserve}",
                     figures.free_bytes

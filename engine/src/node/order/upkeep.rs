@@ -67,7 +67,8 @@ impl UpkeepTask {
         let (own, segment_bytes) = (Arc::clone(&upkeep), space::segment_bytes(options));
         let jobs = Box::pin(async move {
             let own = &*own;
-            own.until(|| own.order.has_started.load(Ordering::Acquire)).await;
+            own.until(|| own.order.has_started.load(Ordering::Acquire))
+                .await;
             own.shelf.sweep(true);
             let scrub = join3(scrub::order(own), scrub::suspects(own), scrub::state(own));
             let (space, census) = (space::watch(own, segment_bytes), census::run(own));
@@ -83,7 +84,9 @@ impl Task for UpkeepTask {
         if is_stopping || self.jobs.as_mut().poll(context).is_ready() {
             return Next::Never;
         }
-        lock(&self.upkeep.due).take().map_or(Next::WhenWoken, Next::At)
+        lock(&self.upkeep.due)
+            .take()
+            .map_or(Next::WhenWoken, Next::At)
     }
 }
 
@@ -103,7 +106,14 @@ impl Upkeep {
 
     /// Whoever makes `holds` true must wake the thread.
     pub async fn until(&self, holds: impl Fn() -> bool) {
-        poll_fn(|_| if holds() { Poll::Ready(()) } else { Poll::Pending }).await;
+        poll_fn(|_| {
+            if holds() {
+                Poll::Ready(())
+            } else {
+                Poll::Pending
+            }
+        })
+        .await;
     }
 
     fn wake_at(&self, at: Instant) {

@@ -62,7 +62,7 @@ impl Epochs {
             };
             let present = clusters.last().expect("there is the first one");
             let Some(birth) = decode_birth(&bytes, &present.configuration) else {
-                let what = "this is no birth of an epoch; restore the folder from its backup";
+                let what = "this is no birth of an epoch; copy this file from another node, or from a backup";
                 return Err(FileError::whole(&path, what));
             };
             let clients = Arc::clone(present.configuration.clients());
@@ -93,6 +93,12 @@ impl Epochs {
         folder::write_atomically(&folder, BIRTH_FILE, &encode_birth(&birth))?;
         self.births.push(birth);
         Ok(())
+    }
+
+    /// The files of the births, with their bytes.
+    pub fn files(&self) -> Vec<(PathBuf, Vec<u8>)> {
+        let file = |(epoch, birth)| (self.folder_of(epoch).join(BIRTH_FILE), encode_birth(birth));
+        (1..).zip(&self.births).map(file).collect()
     }
 
     /// Looks at the epoch before. The files stay.

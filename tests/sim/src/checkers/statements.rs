@@ -174,10 +174,11 @@ impl StatementChecker {
     }
 
     /// A node restarts after `base` with these records. Fails if its disk has lost what was durable.
+    /// Rot may take learned decrees, but no vote that still matters.
     pub(crate) fn restarted(
         &mut self,
         node: NodeId,
-        base: Decree,
+        (base, has_rot): (Decree, bool),
         records: &[Record],
     ) -> Result<(), Finding> {
         let has_vote = |place: (Regency, Decree)| {
@@ -206,7 +207,7 @@ impl StatementChecker {
             Some((regency, decree)) => {
                 format!("n{id} has lost its vote for decree {decree} in regency {regency}")
             }
-            None if learned < state.learned => format!(
+            None if learned < state.learned && !has_rot => format!(
                 "n{id} had durably learned up to decree {}, and restarts with {learned}",
                 state.learned
             ),

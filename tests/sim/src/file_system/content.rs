@@ -61,6 +61,17 @@ impl Content {
         }
     }
 
+    pub fn byte(&self, offset: usize) -> Option<u8> {
+        let mut byte = [0];
+        self.read(&mut byte, offset);
+        (offset < self.len).then_some(byte[0])
+    }
+
+    /// All bytes after these are zeros.
+    pub fn written_bytes(&self) -> usize {
+        self.stored(&(0..self.len))
+    }
+
     pub fn write(&mut self, bytes: &[u8], offset: usize) {
         if !bytes.is_empty() {
             self.log(offset..offset + bytes.len(), true);
@@ -130,7 +141,8 @@ impl Content {
         self.modified = wall_clock();
     }
 
-    fn store(&mut self, bytes: &[u8], offset: usize) {
+    /// Changes the bytes for good: no power cut undoes that.
+    pub fn store(&mut self, bytes: &[u8], offset: usize) {
         for piece in pieces(offset..offset + bytes.len(), PAGE_BYTES) {
             let number = piece.start / PAGE_BYTES;
             if self.pages.len() <= number {

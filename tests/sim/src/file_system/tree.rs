@@ -113,6 +113,15 @@ impl Tree {
         all.filter(|other| *other == inode).count() as u64
     }
 
+    pub fn written_bytes(&self) -> u64 {
+        let all = self.folders.iter().flat_map(|names| names.present.values());
+        let bytes = all.map(|inode| match inode {
+            Inode::File(content) => lock(content).written_bytes() as u64,
+            Inode::Folder(_) => 0,
+        });
+        bytes.sum()
+    }
+
     pub fn new_file(&mut self) -> Inode {
         self.files_created += 1;
         Inode::File(Arc::new(Mutex::new(Content::new(self.files_created))))

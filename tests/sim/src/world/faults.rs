@@ -251,7 +251,7 @@ impl World<'_> {
 
     /// Whether fewer than f other nodes are faulty now. During a change that must hold for both
     /// epochs, and f+1 other correct learners must bring the state into the next one.
-    fn tolerates_one_more(&self, node: NodeId) -> bool {
+    pub(super) fn tolerates_one_more(&self, node: NodeId) -> bool {
         let correct = |nodes: NodeSet| {
             nodes
                 .iter()

@@ -47,11 +47,11 @@ impl World<'_> {
         if !random.chance(if is_mortal { PER_MILLE.0 } else { PER_MILLE.1 }) {
             return Ok(());
         }
-        let needed = self.decrees().next();
+        let needed = Decree(self.promised_from());
         self.write_and_die(random)?;
         let until = self.now + self.progress_bound() + self.rest_bound();
         self.read_afresh(until)?;
-        self.follow_afresh(needed, until, random)
+        self.follow_afresh(needed, until + self.repair_bound(), random)
     }
 
     fn nodes_up(&self) -> NodeSet {
@@ -150,7 +150,7 @@ impl World<'_> {
         Ok(())
     }
 
-    /// It begins at decree 1. Learners may lack the decrees before their snapshots, but none from `needed` on.
+    /// It begins at decree 1. From `needed` on, only retention may remove a decree.
     fn follow_afresh(
         &mut self,
         needed: Decree,
@@ -159,7 +159,7 @@ impl World<'_> {
     ) -> Result<(), Unread> {
         let (mut reader, mut attempts) = (Reader::new(1, random.count(0, 9)), 0);
         while reader.next_decree() <= self.answered.0 {
-            let next = reader.next_decree();
+            let (next, needed) = (reader.next_decree(), needed.max(Decree(self.floor())));
             let decrees = match self.read_order(&mut reader, random) {
                 Ok(decrees) => decrees,
                 Err(Missing::Gone { kept_from }) if next < needed.0 => {
@@ -184,7 +184,7 @@ impl World<'_> {
             }
             attempts = 0;
             if next < needed.0 {
-                // A learner that is down may have the only other copy.
+                // Too few learners have it for a follower.
                 reader.go_to(needed.0);
                 continue;
             }

@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
+use twostep_engine::__private::Holdings;
 use twostep_engine::__private::host::{
     self, Beginning, Machines, NodeExecutor, Restoration, Start, Surroundings,
 };
@@ -16,7 +17,7 @@ use twostep_engine::node::{NodeConfig, NodeError, NodeOptions};
 use twostep_engine::protocol::{DiskHistory, RestoreError, Setup};
 use twostep_engine::quorum::FaultModel;
 use twostep_engine::store::key_value::DiskKeyValue;
-use twostep_engine::types::{Decree, Digest, NodeId, Party, Time};
+use twostep_engine::types::{Decree, Digest, NodeId, NodeSet, Party, Time};
 
 use super::World;
 use super::archive::WithoutArchive;
@@ -68,6 +69,9 @@ impl World<'_> {
             options.state = StateForm::Memory;
         }
         let computer = Computer::new(SimFileSystem::new(fork("files")), fork("platform"));
+        if self.operator.is_some() {
+            computer.second.set(self.second());
+        }
         Node::new(
             computer,
             options,
@@ -262,7 +266,10 @@ impl World<'_> {
             // It ended after it had stored the birth.
             *finding = self.on_entered(node, history, true).err();
         }
-        let kept = self.statements.restarted(node, begins_at, &records);
+        let has_rot = self.nodes[node].has_rot;
+        let kept = self
+            .statements
+            .restarted(node, (begins_at, has_rot), &records);
         *finding = finding
             .take()
             .or(kept.err().filter(|_| !self.nodes[node].has_old_disk));
@@ -325,7 +332,7 @@ impl World<'_> {
                 self.on_entered(node, DiskHistory::Fresh, true)
             }
             // Its supervisor starts it again.
-            Err(why) if self.nodes[node].has_disk_fault => {
+            Err(why) if self.nodes[node].has_disk_fault || self.has_rotten_database(node, &why) => {
                 self.trace.line(|| format!("n{} ends: {why}", node.0));
                 self.reached.note("node ended for its disk");
                 self.crash_and_restart(node, DiskFate::Kept, Some(self.scenario.tuning.t0));
@@ -366,7 +373,9 @@ impl World<'_> {
         own.has_old_disk |= fate == DiskFate::SyncedLost;
         if matches!(fate, DiskFate::AllLost | DiskFate::SyncedLost) {
             own.application = Application::default();
+            self.forfeit(self.configuration.learners().minus(NodeSet::one(node)));
         }
+        let own = &mut self.nodes[node];
         own.computer.disk.crash(fate);
         own.computer.disk.set_failing(None);
         if fate == DiskFate::AllLost {
@@ -374,6 +383,7 @@ impl World<'_> {
             let first = self.epochs.first_of(node);
             let cluster = &self.epochs.clusters[first];
             (own.epoch, own.records, own.disk_history) = (first, 0, DiskHistory::LostDisk);
+            own.last_holdings = Holdings::default();
             own.lacks_state = cluster.learners().contains(node) && first > 0;
             self.statements.lost_disk(node);
             self.statements.joined(node, first, cluster.base());

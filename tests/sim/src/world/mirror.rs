@@ -121,7 +121,7 @@ impl Learners for Asked<'_, '_> {
 }
 
 /// Nothing here waits, so each future ends by polls alone.
-fn complete<T>(future: impl Future<Output = T>) -> T {
+pub(super) fn complete<T>(future: impl Future<Output = T>) -> T {
     let mut future = pin!(future);
     loop {
         if let Poll::Ready(done) = future
@@ -208,7 +208,7 @@ impl World<'_> {
         self.mirror.as_ref().map_or(0, |_| STREAM_BYTES)
     }
 
-    fn ask_about_order(&self, node: NodeId, question: Question) -> Option<Answer> {
+    pub(super) fn ask_about_order(&self, node: NodeId, question: Question) -> Option<Answer> {
         let (_entered, own) = (self.enter(node), &self.nodes[node]);
         let mut link = own.followers.as_ref()?.borrow_mut();
         assert!(

@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::Duration;
 
+use twostep_engine::__private::Holdings;
 use twostep_engine::__private::host::{FollowerLink, Host};
 use twostep_engine::execution::recent::SharedDecrees;
 use twostep_engine::machine::JournalState;
@@ -38,6 +39,10 @@ pub(super) struct Node {
     pub has_disk_fault: bool,
     /// Whether its disk has ever lost what was synced.
     pub has_old_disk: bool,
+    /// Whether a bit of its disk has ever flipped.
+    pub has_rot: bool,
+    /// What it had of the order when it ended.
+    pub last_holdings: Holdings,
     /// The records that it has stored in this epoch.
     pub records: usize,
     /// The decree of its state, and the changes of the clients up to there.
@@ -91,6 +96,8 @@ impl Node {
             settled_at: Time(0),
             has_disk_fault: false,
             has_old_disk: false,
+            has_rot: false,
+            last_holdings: Holdings::default(),
             records: 0,
             executed: Decree::NONE,
             changes: 0,
@@ -122,8 +129,19 @@ impl Node {
         Time(now.0 + self.random.between(syncs.delay_min_ns, syncs.delay_max_ns))
     }
 
+    pub fn holdings(&self) -> Holdings {
+        let host = self.host.as_ref();
+        host.map_or_else(
+            || self.last_holdings.clone(),
+            |host| host.order().holdings(),
+        )
+    }
+
     /// Ends its process at once. Events for it are void from now on.
     pub fn kill(&mut self) {
+        if !std::thread::panicking() {
+            self.last_holdings = self.holdings();
+        }
         self.computer
             .kill((self.host.take(), self.followers.take()));
         self.backlog.clear();

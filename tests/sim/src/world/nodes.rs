@@ -234,7 +234,7 @@ impl<'f> World<'f> {
             Work::Execution => {
                 Time(self.executed_at(node).0 + self.execution_random.below(delay_max + 1))
             }
-            Work::Followers => from,
+            Work::Followers | Work::Upkeep => from,
             Work::Other => Time(from.0 + self.snapshot_random.below(delay_max + 1)),
         };
         if self.nodes[node].computer.plan(task, at) {

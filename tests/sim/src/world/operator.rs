@@ -2,7 +2,6 @@
 //! clients call. After each step the cluster must serve again.
 
 use std::sync::mpsc::Receiver;
-use std::time::Duration;
 
 use twostep_engine::machine::JournalState;
 use twostep_engine::node::NodeOptions;
@@ -37,6 +36,7 @@ enum Step {
     PowerCut,
     LoseDisk,
     FillDisk,
+    Rot,
     WrongProgram,
     BackUp,
     /// It replaces, adds or removes nodes, and may switch the protocol version.
@@ -48,11 +48,15 @@ enum Step {
     ForceLead,
 }
 
-const ALL_STEPS: [Step; 13] = [
+const ALL_STEPS: [Step; 17] = [
     Step::Restart,
     Step::PowerCut,
     Step::LoseDisk,
     Step::FillDisk,
+    Step::Rot,
+    Step::Rot,
+    Step::Rot,
+    Step::Rot,
     Step::WrongProgram,
     Step::WrongProgram,
     Step::BackUp,
@@ -72,6 +76,22 @@ pub(super) fn draw_options(options: &mut NodeOptions, seed: u64, random: &mut Ra
         1 => (16 << 20, 0),
         _ => (*random.pick(&[0, 16 << 10]), 0),
     };
+    // Most operators give all nodes the same retention.
+    let (mut common, is_common) = (
+        Random::fork(seed, "retention"),
+        Random::fork(seed, "retentions").chance(800),
+    );
+    let retention = if is_common {
+        &mut common
+    } else {
+        &mut random.clone()
+    };
+    match retention.below(8) {
+        0 | 1 => options.order_bytes = *retention.pick(&[32 << 10, 128 << 10]),
+        2 => options.order_age_s = 86_400,
+        3..=6 => options.order_bytes = 0,
+        _ => {}
+    }
     // A database costs much time, so few seeds have any.
     if Random::fork(seed, "databases").chance(150) && random.chance(500) {
         (options.state, options.state_cache_bytes) = (StateForm::Disk, 1 << 20);
@@ -112,6 +132,8 @@ impl World<'_> {
         if let Some(node) = operator.outdated.iter().next() {
             operator.outdated.remove(node);
             self.operator = Some(operator);
+            self.while_idle(World::await_repair)
+                .map_err(|finding| self.violation(finding))?;
             self.replace_node(node);
             return Ok(true);
         }
@@ -137,6 +159,9 @@ impl World<'_> {
         self.trace
             .line(|| format!("the operator: {step:?}, n{}", node.0));
         self.reached.note("step of an operator");
+        if matches!(step, Step::LoseDisk | Step::Change | Step::Rot) {
+            self.while_idle(World::await_repair)?;
+        }
         let what = match step {
             Step::Restart => FaultKind::Crash {
                 node,
@@ -144,10 +169,8 @@ impl World<'_> {
                 rejoin_after: Some(after),
             },
             Step::PowerCut => FaultKind::Blackout { fate, after },
-            // A later epoch may have a liar, and drawn changes only know the victims of the scenario.
-            Step::LoseDisk if self.scenario.spares == 0 && !self.trusts_a_liar() => {
-                FaultKind::Loss { node, after }
-            }
+            Step::LoseDisk if self.may_lose_disk() => FaultKind::Loss { node, after },
+            Step::Rot => return self.while_idle(|world| world.rot(node, random)),
             Step::FillDisk => FaultKind::Journal {
                 node,
                 state: JournalState::Full,
@@ -161,7 +184,7 @@ impl World<'_> {
             }
             Step::LoseDisk | Step::Change | Step::ReplaceAll => return Ok(()),
             Step::Idle => {
-                self.stay_idle(t0 * 20)?;
+                self.while_idle(|world| world.run_for(t0 * 20, |_| false))?;
                 let by_ns = DAY_NS * i64::try_from(random.between(1, 30)).expect("few days");
                 FaultKind::Clocks { by_ns }
             }
@@ -197,17 +220,20 @@ impl World<'_> {
         liars.any(|liar| liar.strategy == BAD_SIGNATURE.name)
     }
 
+    /// A later epoch may have a liar, and drawn changes only know the victims of the scenario.
+    pub(super) fn may_lose_disk(&self) -> bool {
+        self.scenario.spares == 0 && !self.trusts_a_liar()
+    }
+
     fn has_admin(&self) -> bool {
         !self.configuration.admins().identities.is_empty()
     }
 
-    fn stay_idle(&mut self, lasting: Duration) -> Result<(), Finding> {
+    fn while_idle<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> T {
         self.set_clients_busy(false);
-        let idled = self.run(lasting, |_| false);
+        let done = work(self);
         self.set_clients_busy(true);
-        idled
-            .map(drop)
-            .map_err(|found| (found.property, found.what))
+        done
     }
 
     fn ask_node(&mut self, node: NodeId, request: Request) -> Result<Receiver<Answer>, Finding> {

@@ -130,7 +130,7 @@ impl<'f> World<'f> {
     }
 
     /// Whether a node with strategies is or was a member.
-    fn had_liars(&self) -> bool {
+    pub(super) fn had_liars(&self) -> bool {
         let mut liars = self.scenario.byzantine_nodes.iter();
         liars.any(|one| self.epochs.members.contains(one.node))
     }

@@ -88,6 +88,8 @@ pub(super) enum ScheduledEvent {
 pub(super) enum NodeEvent {
     /// The node's core has read a message of this epoch.
     Received(End, usize, Body),
+    /// A message about the order arrives from this node.
+    AboutOrder(NodeId, Vec<u8>),
     Begin,
     Tick,
     /// A turn of the background task with this number.

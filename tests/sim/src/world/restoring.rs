@@ -2,10 +2,10 @@
 
 use std::error::Error;
 use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
 use twostep_engine::__private::host::{self, Machines, NodeExecutor, Start, Surroundings};
+use twostep_engine::__private::{Heritage, Holdings, verify_backup};
 use twostep_engine::disk::folder::DiskFolder;
 use twostep_engine::execution::executor::Executor;
 use twostep_engine::execution::state_machine::StateMachine;
@@ -49,16 +49,25 @@ impl World<'_> {
             Err(BackupError::External) if self.is_external => return Ok(()),
             backup => backup?,
         };
-        let snapshot = backup.snapshot();
+        let (snapshot, holdings) = (backup.snapshot(), self.nodes[node].holdings());
         DiskFolder::create(folder)?;
         backup.write(&copy)?;
         self.crash_and_restart(node, DiskFate::TailLost, Some(after));
         let backup = Backup::open(&copy)?;
-        let (version, is_same) = (
-            backup.cluster().configuration.version(),
-            backup.snapshot() == snapshot,
-        );
-        backup.verify()?;
+        let heritage = Heritage::of(&backup, backup.cluster().configuration.version());
+        let is_same = backup.snapshot() == snapshot;
+        let saved = verify_backup(backup)?.1.ok_or("it has no order")?;
+        let lacks = |decree: &u64| {
+            !saved.decrees.contains(decree) || saved.gaps.iter().any(|gap| gap.contains(decree))
+        };
+        let kept = Vec::from_iter((1..=snapshot.decree.0).filter(|decree| holdings.has(*decree)));
+        if let Some(decree) = kept
+            .iter()
+            .find(|decree| lacks(decree))
+            .filter(|_| !self.nodes[node].has_old_disk)
+        {
+            return Err(format!("it lacks decree {decree}").into());
+        }
         self.reached.note("backup");
         if !is_same {
             return Err("it opens as another snapshot".into());
@@ -71,11 +80,10 @@ impl World<'_> {
             return Ok(());
         };
         let first = &self.epochs.first;
-        let cluster = ClusterFile {
-            configuration: Arc::new((*first.configuration).clone().with_version(version)),
+        let cluster = heritage.given_to(ClusterFile {
             backup: Some(snapshot.root),
             ..first.clone()
-        };
+        });
         let learner = cluster
             .configuration
             .learners()
@@ -90,8 +98,17 @@ impl World<'_> {
         )?;
         // Its second start has no snapshot of its own either.
         for first_start in [true, false] {
-            let digest = self.first_state(node, (folder, &cluster, learner), first_start)?;
+            let (digest, holdings) =
+                self.first_state(node, (folder, &cluster, learner), first_start)?;
             self.nodes[node].computer.disk.crash(DiskFate::TailLost);
+            if heritage.continues_order()
+                && saved
+                    .decrees
+                    .clone()
+                    .any(|it| !lacks(&it) && !holdings.has(it))
+            {
+                return Err(format!("a new cluster has {holdings:?} of {saved:?}").into());
+            }
             if *expected != digest {
                 return Err(format!(
                     "a new cluster begins with another state than that of decree {}",
@@ -110,7 +127,7 @@ impl World<'_> {
         node: NodeId,
         (folder, cluster, learner): (&Path, &ClusterFile, NodeId),
         first_start: bool,
-    ) -> Result<Digest, NodeError> {
+    ) -> Result<(Digest, Holdings), NodeError> {
         let identity = node_identity(usize::from(learner.0));
         let config = host::config(folder, cluster.clone(), &identity, NodeOptions::default())?;
         let (start, mut store) = (Start::new(config, None, |_| None)?, KeyValue::new());
@@ -126,7 +143,8 @@ impl World<'_> {
         };
         let host = start.host(executor, &checked, around)?;
         let digest = host.with_executor(|executor| executor.machine().digest());
+        let holdings = host.order().holdings();
         computer.kill(host);
-        Ok(digest)
+        Ok((digest, holdings))
     }
 }

@@ -2,7 +2,7 @@
 //! delivers.
 
 use twostep_engine::__private::host::{
-    Beginning, Links, NextEpoch, NodeExecutor, Restoration, Simulator,
+    Beginning, Links, NextEpoch, NodeExecutor, PeerMessage, Restoration, Simulator,
 };
 use twostep_engine::machine::{
     ArchiveAnswer, Asker, Event, Input, JournalState, Machine, Question, Record, Refusal,
@@ -85,6 +85,10 @@ impl Links for Watcher<'_, '_> {
     fn send_to_asker(&mut self, client: ClientId, asker: Asker, message: &Message<'_>) {
         let bytes = self.encode(To::Client(client), message);
         self.world.send_to_asker(self.node, client, asker, &bytes);
+    }
+
+    fn send_about_order(&mut self, message: PeerMessage) {
+        self.world.send_about_order(self.node, &message);
     }
 
     fn clients(&self) -> Vec<ClientId> {

@@ -27,8 +27,8 @@ use super::backup::BACKUP_FOLDER;
 use super::first_state::{self, FirstStateWriter};
 use super::format2_requests;
 use super::testnet::{self, TestnetError, TestnetPlan};
-use crate::node::lifecycle::heritage::Heritage;
 use crate::configuration::{Configuration, PROTOCOL_VERSION};
+use crate::node::lifecycle::heritage::Heritage;
 use crate::node::setup::folder::{FolderError, cannot};
 use crate::types::{Decree, Digest};
 

@@ -46,13 +46,20 @@ impl JournalScrub {
             begin_segment(upkeep, files, active.number).await;
             health.on_mended(&path, "the node has written it again");
         }
-        let ends = segments.iter().skip(1).map(|next| next.base).chain([durable]);
+        let ends = segments
+            .iter()
+            .skip(1)
+            .map(|next| next.base)
+            .chain([durable]);
         for (segment, last) in segments.iter().zip(ends) {
             if self.obsolete.contains(&(epoch.0, segment.number)) {
                 continue;
             }
             let checked = read(&folder, owner, (segment, last), pace).await;
-            if let Some(error) = checked.err().filter(|it| is_rot(it) && is_kept(upkeep, files, segment.number)) {
+            if let Some(error) = checked
+                .err()
+                .filter(|it| is_rot(it) && is_kept(upkeep, files, segment.number))
+            {
                 let path = files.journal.join(file_name(segment.number));
                 health.on_damage(&path, error);
                 make_obsolete(upkeep, files, segment.number).await;
@@ -80,15 +87,30 @@ async fn read(
 /// Whether a start would still read this segment.
 fn is_kept(upkeep: &Upkeep, files: &EpochFiles, number: u64) -> bool {
     upkeep.order.configuration().epoch() == files.configuration.epoch()
-        && files.index.segments().0.iter().any(|one| one.number == number)
+        && files
+            .index
+            .segments()
+            .0
+            .iter()
+            .any(|one| one.number == number)
 }
 
 /// Waits until a later segment repeats all promises besides the votes.
 async fn begin_segment(upkeep: &Upkeep, files: &EpochFiles, after: u64) {
-    let is_active = || files.index.segments().0.last().is_some_and(|it| it.number == after);
+    let is_active = || {
+        files
+            .index
+            .segments()
+            .0
+            .last()
+            .is_some_and(|it| it.number == after)
+    };
     while is_active() && is_kept(upkeep, files, after) {
         files.index.ask_for_segment(after);
-        upkeep.order.is_segment_wanted.store(true, Ordering::Release);
+        upkeep
+            .order
+            .is_segment_wanted
+            .store(true, Ordering::Release);
         upkeep.order.peers.wake_loop();
         upkeep.sleep(LOOK_EVERY).await;
     }

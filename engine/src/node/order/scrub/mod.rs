@@ -5,6 +5,7 @@
 //! | the order | copies the sound decrees out of the part, and leaves the others to the repair |
 //! | a snapshot | fetches the piece from other learners, and writes it in place |
 //! | the journal | begins another segment, and lets the cluster order until the old votes are obsolete |
+//! | the birth of an epoch | writes it again from its memory |
 //!
 //! The database has a scrub of its own (`store/key_value/disk/`).
 
@@ -16,7 +17,9 @@ use std::time::Duration;
 
 pub(super) use self::order::{order, suspects};
 use super::upkeep::Upkeep;
-use crate::disk::file_system;
+use crate::disk::aside::is_rot;
+use crate::disk::{file_system, lock};
+use crate::node::setup::epochs::BIRTH_FILE;
 
 /// For the order, and again for the journal and the snapshots together.
 const BYTES_PER_SECOND: u64 = 2 << 20;
@@ -52,7 +55,11 @@ impl Pace<'_> {
         let bytes = std::mem::take(&mut self.read);
         self.upkeep.order.health.figures().scrubbed_bytes += bytes;
         let earned = Duration::from_micros(bytes * 1_000_000 / BYTES_PER_SECOND);
-        let earned = if self.is_hurried { Duration::ZERO } else { earned };
+        let earned = if self.is_hurried {
+            Duration::ZERO
+        } else {
+            earned
+        };
         self.upkeep.sleep(earned + rest).await;
     }
 }
@@ -71,6 +78,26 @@ pub(super) async fn state(upkeep: &Upkeep) {
             journal.check(&files, &mut pace).await;
             snapshots::check(&files, &mut pace).await;
         }
+        check_births(&mut pace).await;
         pace.pause(REST).await;
+    }
+}
+
+async fn check_births(pace: &mut Pace<'_>) {
+    let order = &pace.upkeep.order;
+    let births = lock(&order.births).clone();
+    for (path, bytes) in births {
+        pace.on_read(bytes.len()).await;
+        if file_system::read(&path).map_or_else(|error| is_rot(&error), |found| found != bytes) {
+            order
+                .health
+                .on_damage(&path, "it is not the birth that the node has read");
+            let folder = path.parent().expect("it is in a folder");
+            if file_system::replace_shared(folder, BIRTH_FILE, &bytes).is_ok() {
+                order
+                    .health
+                    .on_mended(&path, "the node has written it again");
+            }
+        }
     }
 }

@@ -50,7 +50,9 @@ pub(in crate::node::order) async fn order(upkeep: &Upkeep) {
 pub(in crate::node::order) async fn suspects(upkeep: &Upkeep) {
     let mut pace = Pace::new(upkeep, true);
     loop {
-        upkeep.until(|| !upkeep.shelf.lock().suspects.is_empty()).await;
+        upkeep
+            .until(|| !upkeep.shelf.lock().suspects.is_empty())
+            .await;
         let first = upkeep.shelf.lock().suspects.pop_first();
         if let Some(first) = first {
             check(first, &mut pace).await;
@@ -86,7 +88,9 @@ async fn check(first: u64, pace: &mut Pace<'_>) {
     }
     let extent = extent.start.max(contents.floor)..extent.end;
     let unsound = checked.sound.gaps(&extent);
-    let missed = unsound.flat_map(|range| Vec::from_iter(contents.gaps.gaps(&range))).next();
+    let missed = unsound
+        .flat_map(|range| Vec::from_iter(contents.gaps.gaps(&range)))
+        .next();
     let is_damaged = missed.is_some() || checked.damaged_from.is_some();
     if contents.generation != generation || is_damaged && contents.is_open(first) {
         contents.suspects.extend(is_damaged.then_some(first));
@@ -96,7 +100,10 @@ async fn check(first: u64, pace: &mut Pace<'_>) {
         return;
     }
     if !is_damaged {
-        return checked.sound.into_iter().for_each(|run| contents.fill_gap(run));
+        return checked
+            .sound
+            .into_iter()
+            .for_each(|run| contents.fill_gap(run));
     }
     drop(contents);
     let what = match missed {
@@ -105,7 +112,10 @@ async fn check(first: u64, pace: &mut Pace<'_>) {
     };
     upkeep.order.health.on_damage(&path, what);
     match split(shelf, first, extent, &checked) {
-        Ok(()) => upkeep.order.health.on_mended(&path, "the node has kept its sound decrees"),
+        Ok(()) => upkeep
+            .order
+            .health
+            .on_mended(&path, "the node has kept its sound decrees"),
         Err(error) => warn!("{}: cannot mend it: {error}", path.display()),
     }
 }
@@ -159,9 +169,14 @@ fn split(shelf: &Arc<Shelf>, first: u64, extent: Range<u64>, checked: &Checked) 
                 rest.start = copy.decrees.end;
                 copies.push(copy);
             }
-            copies.into_iter().rev().try_for_each(|copy| shelf.take(copy))?;
+            copies
+                .into_iter()
+                .rev()
+                .try_for_each(|copy| shelf.take(copy))?;
             let mut contents = shelf.lock();
-            unsound.extract_if(.., |gap| gap.start >= run.end).for_each(|gap| contents.add_gap(gap));
+            unsound
+                .extract_if(.., |gap| gap.start >= run.end)
+                .for_each(|gap| contents.add_gap(gap));
         }
         if checked.is_unreadable {
             Shelf::set_aside(&shelf.folder, first)?;

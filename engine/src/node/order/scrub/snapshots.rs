@@ -50,12 +50,16 @@ impl SnapshotScrub<'_, '_> {
         let agreed = self.unsigned_snapshot().await;
         let root_in = |bytes: &[u8]| {
             let own = certified(epoch, bytes).filter(|own| own.decree == decree)?;
-            agreed.is_none_or(|agreed| agreed == own).then_some(own.root)
+            agreed
+                .is_none_or(|agreed| agreed == own)
+                .then_some(own.root)
         };
         let whole = (0, PIECE_BYTES_MAX);
         let root = self.sound(FileKind::Certificate, whole, root_in).await?;
         let parse = |bytes: &[u8]| Manifest::parse(scope, root, bytes);
-        let manifest = self.sound(FileKind::Manifest, (0, MANIFEST_BYTES_MAX), parse).await?;
+        let manifest = self
+            .sound(FileKind::Manifest, (0, MANIFEST_BYTES_MAX), parse)
+            .await?;
         for place in 0..manifest.len() {
             let proves = |chunk: &[u8]| manifest.proves(scope, place, chunk).then_some(());
             let range = (place * chunk_bytes, chunk_bytes);
@@ -71,11 +75,15 @@ impl SnapshotScrub<'_, '_> {
         if epoch.model() != FaultModel::Crash {
             return None;
         }
-        let own = self.store.read_sealed(self.decree, FileKind::Certificate, (0, PIECE_BYTES_MAX));
+        let own = self
+            .store
+            .read_sealed(self.decree, FileKind::Certificate, (0, PIECE_BYTES_MAX));
         let own = own.ok().and_then(|bytes| certified(epoch, &bytes));
         let mut all = EqualAnswers::from_iter([(upkeep.order.me, own)]);
         for (node, _) in upkeep.peer_holdings() {
-            let answer = upkeep.ask(node, Question::about(Topic::Snapshot, self.decree.0)).await;
+            let answer = upkeep
+                .ask(node, Question::about(Topic::Snapshot, self.decree.0))
+                .await;
             if let Some(Content::Bytes(bytes)) = answer.map(|answer| answer.content) {
                 all.add(node, certified(epoch, &bytes));
             }
@@ -107,8 +115,14 @@ impl SnapshotScrub<'_, '_> {
             false => Err(io::ErrorKind::NotFound.into()),
         };
         is_sealed()?;
-        let (health, path) = (&upkeep.order.health, self.files.snapshots.join(kind.name(decree)));
-        health.on_damage(&path, format_args!("the piece at byte {offset} has the wrong digest"));
+        let (health, path) = (
+            &upkeep.order.health,
+            self.files.snapshots.join(kind.name(decree)),
+        );
+        health.on_damage(
+            &path,
+            format_args!("the piece at byte {offset} has the wrong digest"),
+        );
         let mut fetch = SnapshotFetch {
             learners: upkeep,
             decree: decree.0,
@@ -120,10 +134,15 @@ impl SnapshotScrub<'_, '_> {
             FileKind::Part | FileKind::Chunks => Topic::Chunks,
         };
         let with_bytes = |bytes: Vec<u8>| Some((check(&bytes)?, bytes));
-        let (sound, bytes) = fetch.checked(topic, (offset, bytes_max), with_bytes).await?;
+        let (sound, bytes) = fetch
+            .checked(topic, (offset, bytes_max), with_bytes)
+            .await?;
         is_sealed()?;
         self.store.mend(decree, kind, range, &bytes)?;
-        health.on_mended(&path, "the node has written the sound piece of another learner");
+        health.on_mended(
+            &path,
+            "the node has written the sound piece of another learner",
+        );
         Ok(sound)
     }
 }

@@ -174,13 +174,20 @@ impl CheckedFile {
         let (mut block, count) = ([0; BLOCK_BYTES], self.blocks_of(0, 0)?.sums.len());
         let end = count.min(first + SCRUBBED_BYTES / BLOCK_BYTES);
         for number in first.max(1)..end {
-            let sum = self.blocks_of(0, 0)?.sums.get(number).map(|it| it.load(Ordering::Acquire));
+            let sum = self
+                .blocks_of(0, 0)?
+                .sums
+                .get(number)
+                .map(|it| it.load(Ordering::Acquire));
             let is_sound = sum.is_none_or(|sum| {
                 let offset = number as u64 * BLOCK_BYTES as u64;
-                sum == NEVER || self.file.read_at(&mut block, offset).is_ok() && checksum(number, &block) == sum
+                sum == NEVER
+                    || self.file.read_at(&mut block, offset).is_ok()
+                        && checksum(number, &block) == sum
             });
             // Another thread may have been writing it.
-            let blocks = (!is_sound).then(|| self.blocks.write().unwrap_or_else(PoisonError::into_inner));
+            let blocks =
+                (!is_sound).then(|| self.blocks.write().unwrap_or_else(PoisonError::into_inner));
             if let Some(blocks) = blocks.filter(|blocks| number < blocks.sums.len()) {
                 self.read_block(&blocks, number, &mut block)?;
             }

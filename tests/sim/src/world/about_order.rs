@@ -1,0 +1,120 @@
+//! Carries the messages with which nodes count and repair the order. Liars lie in these, too.
+
+use std::ops::Range;
+
+use twostep_engine::__private::host::{Bulletin, PeerMessage};
+use twostep_engine::order::messages::{Answer, Content};
+use twostep_engine::types::{NodeId, Party};
+
+use super::World;
+use super::queue::NodeEvent;
+use crate::checkers::Finding;
+use crate::network::End;
+use crate::random::Random;
+use crate::trace::TraceEvent;
+
+/// The second byte of a message tells its kind.
+const KINDS: [&str; 3] = ["question", "answer", "bulletin"];
+
+impl World<'_> {
+    pub(super) fn send_about_order(&mut self, from: NodeId, message: &PeerMessage) {
+        let Some(random) = &mut self.order_random else {
+            return;
+        };
+        let (mut bytes, to) = ([&message.head[..], &message.rest].concat(), message.to);
+        let cluster = &self.epochs.clusters[self.nodes[to].epoch];
+        let liars = cluster
+            .learners()
+            .iter()
+            .filter(|node| self.byzantine.contains(*node));
+        if liars.take(cluster.f()).any(|liar| liar == from) && random.chance(700) {
+            let body = bytes.split_off(2);
+            let lie = match KINDS[usize::from(bytes[1])] {
+                "answer" => false_answer(&body, random),
+                "bulletin" => false_bulletin(&body, random),
+                _ => Some(body),
+            };
+            let Some(lie) = lie else { return };
+            bytes.extend(lie);
+            self.reached.note_times(
+                "lie during a repair",
+                (KINDS[usize::from(bytes[1])] == "answer").into(),
+            );
+        }
+        let ends = (End::Node(from), End::Node(to));
+        if let Some(at) = self.network.side_arrival(self.now, ends, random) {
+            self.schedule(to, at, NodeEvent::AboutOrder(from, bytes));
+        }
+    }
+
+    pub(super) fn receive_about_order(
+        &mut self,
+        from: NodeId,
+        node: NodeId,
+        bytes: &[u8],
+    ) -> Result<(), Finding> {
+        if !self.cluster_of(node).nodes().contains(from) {
+            return Ok(());
+        }
+        self.trace.event(TraceEvent::Arrived, node, bytes);
+        self.trace.line(|| {
+            let (kind, body) = (KINDS[usize::from(bytes[1])], &bytes[2..]);
+            let what = match postcard::from_bytes::<Bulletin>(body) {
+                Ok(bulletin) if kind == "bulletin" => format!("{bulletin:?}"),
+                _ => format!("{kind} about the order, {} B", body.len()),
+            };
+            format!("n{} → n{}: {what}", from.0, node.0)
+        });
+        let (now, sender) = (self.now, (Party::Node(from), self.asker));
+        self.call_before_turn(node, |host, links| {
+            host.on_message(links, now, sender, bytes)
+        })
+    }
+}
+
+/// None: the liar stays silent.
+fn false_answer(bytes: &[u8], random: &mut Random) -> Option<Vec<u8>> {
+    let (id, mut told) = Answer::parse(bytes).expect("a correct host wrote it");
+    match (random.below(8), &mut told.content) {
+        (0..=2, Content::Bytes(bytes)) if !bytes.is_empty() => {
+            let place = random.count(0, bytes.len() - 1);
+            bytes[place] ^= 1;
+        }
+        // All liars tell this one alike.
+        (3, Content::Bytes(bytes)) if !bytes.is_empty() => bytes[0] ^= 1,
+        (4, Content::Bytes(bytes)) => bytes.truncate(random.count(0, bytes.len())),
+        (5, content) => *content = Content::Lacks(*random.pick(&[0, 1, u64::MAX])),
+        (6, content) => *content = Content::Withheld,
+        _ => return None,
+    }
+    let (head, rest) = told.into_parts(id);
+    Some([head, rest].concat())
+}
+
+fn false_bulletin(bytes: &[u8], random: &mut Random) -> Option<Vec<u8>> {
+    let mut told: Bulletin = postcard::from_bytes(bytes).expect("a correct host wrote it");
+    let holdings = &mut told.holdings;
+    match random.below(6) {
+        0 => (holdings.floor, holdings.end, holdings.gaps) = (0, u64::MAX, Vec::new()),
+        1 => holdings.floor = *random.pick(&[holdings.end, u64::MAX]),
+        2 => {
+            holdings.gaps = vec![Range {
+                start: 1,
+                end: holdings.end,
+            }]
+        }
+        3 => {
+            holdings.gaps = vec![
+                Range {
+                    start: u64::MAX,
+                    end: 0,
+                },
+                5..9,
+                2..7,
+            ]
+        }
+        4 => holdings.end = 0,
+        _ => return None,
+    }
+    Some(postcard::to_stdvec(&told).expect("memory takes any bulletin"))
+}
