@@ -126,6 +126,16 @@ class Runbook(unittest.TestCase):
         self.follow(2, *steps("Disk lost"))
         self.recovered()
 
+    def test_too_few_copies(self):
+        cluster = self.cluster
+        self.load()
+        notes = min(cluster.path.glob("node-2/order/*.notes"))
+        with open(notes, "r+b") as file:
+            os.pwrite(file.fileno(), b"rot", 200)
+        self.alert("FewCopies")
+        self.assertIn("at least 4 of 4", self.follow(2, *steps("Too few copies")))
+        self.recovered()
+
     def test_restored_from_a_vm_snapshot(self):
         cluster = self.cluster
         cluster.stop("node-2")

@@ -1,9 +1,14 @@
 //! Backups, and clusters that begin with one.
 
 use std::fs;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+use serde_json::Value;
+
+use crate::lasting::{files, flip};
 use crate::members::change;
+use crate::order::{SMALL, executed, fill, follow, lines};
 use crate::support::{Testnet, base_port, edit, run, twostep};
 
 fn flip_a_bit(file: &Path) {
@@ -69,4 +74,44 @@ fn a_backup_from_a_later_epoch_is_checked_and_gives_a_new_cluster_its_state() {
     (0..4).for_each(|node| new.kill(node));
     new.restart(0..4);
     assert_eq!(new.answer("incr n"), "22\n");
+}
+
+#[test]
+fn consumers_continue_from_their_cursors_after_a_restore() {
+    let old = Testnet::running(4, &format!("{SMALL} --order-bytes 0"));
+    let in_old = |arguments: &str| {
+        let mut command = twostep(arguments);
+        command.current_dir(old.dir.path());
+        run(command)
+    };
+    let back_up = |arguments: &str| {
+        fill(&old);
+        let decree = in_old("cluster snapshot --cluster admin-0").ok().stdout.clone();
+        in_old(&format!("backup {arguments} --dir node-1 --decree {decree}")).ok();
+    };
+    back_up("first");
+    back_up("second --previous first");
+    let oldest = |backup: &str| files(&old.dir.path().join(backup).join("order"), ".bodies").remove(0);
+    let inode = |backup| oldest(backup).metadata().unwrap().ino();
+    assert_eq!(inode("first"), inode("second"));
+    fs::remove_dir_all(old.dir.path().join("first")).unwrap();
+    flip(&oldest("second"), 1000);
+    in_old("backup second").refused("is damaged or missing");
+    flip(&oldest("second"), 1000);
+    old.answer("put lost 1");
+    let mut order = lines(&follow(&old, &format!("--from 1 --until {}", executed(&old, 1))));
+    let lost = order.pop().unwrap();
+
+    let mut new = Testnet::open(tempfile::tempdir().unwrap(), 4);
+    let (dir, port) = (new.dir.path().display(), base_port(4));
+    in_old(&format!("restore second --dir {dir} --base-port {port} --t0-ms 200")).ok();
+    new.restart(0..4);
+    (0..3).for_each(|_| drop(new.answer("put new 1")));
+    let after = |one: &Value| {
+        let (cursor, end) = (one["cursor"].as_str().unwrap(), executed(&new, 1));
+        follow(&new, &format!("--from {cursor} --until {end}"))
+    };
+    let rest = lines(&after(&order[9]));
+    assert!(rest.len() == 113 && rest[..110] == order[10..]);
+    after(&lost).refused("beyond the backup");
 }

@@ -22,6 +22,7 @@ mod full_disks;
 mod greedy;
 mod jobs;
 mod lanes;
+mod lasting;
 mod lies;
 mod limits;
 mod links;

@@ -24,11 +24,11 @@ pub fn executed(testnet: &Testnet, node: usize) -> u64 {
     testnet.wait_equal(node)["executed"].as_u64().unwrap()
 }
 
-fn follow(testnet: &Testnet, arguments: &str) -> Ended {
+pub fn follow(testnet: &Testnet, arguments: &str) -> Ended {
     testnet.call(&testnet.client(0), &format!("follow --json {arguments}"))
 }
 
-fn lines(ended: &Ended) -> Vec<Value> {
+pub fn lines(ended: &Ended) -> Vec<Value> {
     ended
         .ok()
         .stdout

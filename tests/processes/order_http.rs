@@ -41,7 +41,7 @@ pub fn request(port: u16, line: &str, headers: &str, body: &[u8]) -> Option<(u16
 }
 
 /// Returns the number of its process in the testnet, and its port.
-fn gateway(testnet: &mut Testnet) -> (usize, u16) {
+pub fn gateway(testnet: &mut Testnet) -> (usize, u16) {
     let (port, client) = (base_port(1), testnet.client(0));
     let command = format!(
         "gateway --cluster {} --http 127.0.0.1:{port}",
@@ -54,7 +54,7 @@ fn gateway(testnet: &mut Testnet) -> (usize, u16) {
     (process, port)
 }
 
-fn append(port: u16, key: &str, body: &[u8]) -> Value {
+pub fn append(port: u16, key: &str, body: &[u8]) -> Value {
     let (status, text) = request(
         port,
         "POST /order",

@@ -6,8 +6,10 @@ use twostep_crypto::ClusterId;
 use twostep_engine::{ClientFolder, proof};
 use twostep_sim::random::Random;
 
+use crate::clients::administer;
 use crate::members::change;
 use crate::order::{SMALL, executed};
+use crate::order_http::{append, gateway};
 use crate::support::{Testnet, run, twostep};
 
 fn id(testnet: &Testnet) -> ClusterId {
@@ -114,4 +116,23 @@ fn in_mode_crash_a_proof_reaches_to_the_end_of_an_epoch() {
     change(&testnet, "set sessions_per_client_max=100");
     let proven = proof::check(&prove(&testnet, "--until 5")[..], id(&testnet), |_| {}).unwrap();
     assert_eq!((proven.last.0, proven.operations), (5, 1));
+}
+
+#[test]
+fn a_proof_marks_a_repeat_and_an_anchor_refuses_one_that_ends_before_it() {
+    let mut testnet = Testnet::running(4, &format!("{SMALL} --state-machine null"));
+    let (_, port) = gateway(&mut testnet);
+    (0..2).for_each(|_| drop(append(port, "key", b"once")));
+    let early = prove(&testnet, "");
+    change(&testnet, "set sessions_per_client_max=100");
+    let shown = administer(&testnet, 0, "show --json").ok().json();
+    let anchor = shown["anchor"].as_str().unwrap();
+    prove(&testnet, "");
+    let file = testnet.dir.path().join("proof");
+    let listed = run(twostep(&format!("check {} --id {anchor} --list", file.display())));
+    let copies = listed.ok().stdout.lines().filter(|line| line.contains("once"));
+    let marks = Vec::from_iter(copies.map(|line| line.contains("NOT EXECUTED")));
+    assert_eq!(marks, [false, true]);
+    assert!(proof::check(&early[..], id(&testnet), |_| {}).is_ok());
+    assert!(proof::check(&early[..], anchor.parse().unwrap(), |_| {}).is_err());
 }

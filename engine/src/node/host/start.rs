@@ -202,6 +202,7 @@ impl Start {
             .on_restored(checked.profile, executed, (is_compared, has_diverged))?;
         remove_epochs(needless_epochs);
         order.order.on_started();
+        self.stall.on_started();
         executor.inform(Arc::clone(&self.setup.verifier));
 
         let (waker, pool) = (around.waker, self.setup.pool.clone());

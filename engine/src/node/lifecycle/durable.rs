@@ -23,6 +23,7 @@ use tracing::{info, warn};
 use twostep_net::pool::Pool;
 
 use super::restoration::Restoration;
+use super::patient_folder::PatientFolder;
 use crate::configuration::Configuration;
 use crate::disk::faults::{DiskFaultHandle, FaultyFolder};
 use crate::disk::file_system;
@@ -435,14 +436,17 @@ impl StatePlace {
     }
 
     /// Opens the folder, and makes it if it does not exist. Its files need not survive the process:
-    /// the node restores the state from snapshots and the journal.
+    /// the node restores the state from snapshots and the journal. While the node runs, a write to a
+    /// full disk waits for room.
     pub fn folder(&self) -> Result<Arc<dyn Folder>, StateTrouble> {
         let folder = open_folder(&self.path, self.faults.as_ref());
-        folder.map_err(|why| StateTrouble {
+        let below = folder.map_err(|why| StateTrouble {
             kind: TroubleKind::Failing,
             what: "cannot open the folder of the state".to_owned(),
             why: why.to_string(),
-        })
+        })?;
+        let stall = self.stall.clone();
+        Ok(Arc::new(PatientFolder { below, stall }))
     }
 }
 

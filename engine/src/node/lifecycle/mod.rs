@@ -14,5 +14,6 @@ pub mod migration;
 pub mod newcomer;
 pub mod newcomer_port;
 pub(crate) mod replica_setup;
+mod patient_folder;
 pub(crate) mod restoration;
 pub mod testnet;

@@ -20,6 +20,7 @@ const SKIPS_MAX: usize = 1024;
 pub struct Stall {
     reason: Arc<Mutex<Option<String>>>,
     pub(crate) stopping: Arc<AtomicBool>,
+    has_started: Arc<AtomicBool>,
     /// The height that each names, and the last decree that ordered it.
     skips: Arc<Mutex<VecDeque<(u64, Decree)>>>,
     halted_at: Arc<OnceLock<Decree>>,
@@ -74,6 +75,15 @@ impl Stall {
                 skips.push_front((height, decree));
             }
         }
+    }
+
+    pub(crate) fn on_started(&self) {
+        self.has_started.store(true, Ordering::Release);
+    }
+
+    /// Whether the start has succeeded, and the node does not end yet.
+    pub(crate) fn is_running(&self) -> bool {
+        self.has_started.load(Ordering::Acquire) && !self.is_interrupted()
     }
 
     /// Says that the host ends.
