@@ -86,12 +86,19 @@ fn consumers_continue_from_their_cursors_after_a_restore() {
     };
     let back_up = |arguments: &str| {
         fill(&old);
-        let decree = in_old("cluster snapshot --cluster admin-0").ok().stdout.clone();
-        in_old(&format!("backup {arguments} --dir node-1 --decree {decree}")).ok();
+        let decree = in_old("cluster snapshot --cluster admin-0")
+            .ok()
+            .stdout
+            .clone();
+        in_old(&format!(
+            "backup {arguments} --dir node-1 --decree {decree}"
+        ))
+        .ok();
     };
     back_up("first");
     back_up("second --previous first");
-    let oldest = |backup: &str| files(&old.dir.path().join(backup).join("order"), ".bodies").remove(0);
+    let oldest =
+        |backup: &str| files(&old.dir.path().join(backup).join("order"), ".bodies").remove(0);
     let inode = |backup| oldest(backup).metadata().unwrap().ino();
     assert_eq!(inode("first"), inode("second"));
     fs::remove_dir_all(old.dir.path().join("first")).unwrap();
@@ -99,12 +106,18 @@ fn consumers_continue_from_their_cursors_after_a_restore() {
     in_old("backup second").refused("is damaged or missing");
     flip(&oldest("second"), 1000);
     old.answer("put lost 1");
-    let mut order = lines(&follow(&old, &format!("--from 1 --until {}", executed(&old, 1))));
+    let mut order = lines(&follow(
+        &old,
+        &format!("--from 1 --until {}", executed(&old, 1)),
+    ));
     let lost = order.pop().unwrap();
 
     let mut new = Testnet::open(tempfile::tempdir().unwrap(), 4);
     let (dir, port) = (new.dir.path().display(), base_port(4));
-    in_old(&format!("restore second --dir {dir} --base-port {port} --t0-ms 200")).ok();
+    in_old(&format!(
+        "restore second --dir {dir} --base-port {port} --t0-ms 200"
+    ))
+    .ok();
     new.restart(0..4);
     (0..3).for_each(|_| drop(new.answer("put new 1")));
     let after = |one: &Value| {

@@ -16,23 +16,37 @@ fn figure(status: &Value, name: &str) -> Option<u64> {
 }
 
 fn status(testnet: &Testnet) -> Ended {
-    run(twostep(&format!("status --dir {}", testnet.node(0).display())))
+    run(twostep(&format!(
+        "status --dir {}",
+        testnet.node(0).display()
+    )))
 }
 
 fn wait_copies(testnet: &Testnet, node: usize, copies: u64) {
-    testnet.wait_until(node, "has counted the copies", |status| figure(status, "copies") == Some(copies));
+    testnet.wait_until(node, "has counted the copies", |status| {
+        figure(status, "copies") == Some(copies)
+    });
 }
 
 /// The files of a folder whose names contain this, ascending.
 pub fn files(folder: &Path, part: &str) -> Vec<PathBuf> {
     let paths = folder.read_dir().unwrap().map(|file| file.unwrap().path());
-    let mut paths: Vec<_> = paths.filter(|path| path.file_name().unwrap().to_str().unwrap().contains(part)).collect();
+    let mut paths: Vec<_> = paths
+        .filter(|path| path.file_name().unwrap().to_str().unwrap().contains(part))
+        .collect();
     paths.sort();
     paths
 }
 
 pub fn flip(file: &Path, offset: u64) {
-    let (file, mut byte) = (fs::File::options().read(true).write(true).open(file).unwrap(), [0]);
+    let (file, mut byte) = (
+        fs::File::options()
+            .read(true)
+            .write(true)
+            .open(file)
+            .unwrap(),
+        [0],
+    );
     file.read_exact_at(&mut byte, offset).unwrap();
     file.write_all_at(&[byte[0] ^ 1], offset).unwrap();
 }
@@ -59,7 +73,14 @@ fn the_last_copy_may_not_leave_and_refills_all_nodes() {
     let replace = format!("replace 3 {member}");
     administer(&testnet, 0, &format!("{replace} --yes --timeout 2s")).refused("have only 0 copies");
     let shown = status(&testnet);
-    assert!(!shown.status.success() && shown.stdout.contains("copies of the order: at least 0 of 4"), "{}", shown.stdout);
+    assert!(
+        !shown.status.success()
+            && shown
+                .stdout
+                .contains("copies of the order: at least 0 of 4"),
+        "{}",
+        shown.stdout
+    );
 
     testnet.start(3, "");
     change(&testnet, &replace);
@@ -75,7 +96,9 @@ fn a_forced_change_loses_the_last_copy_and_status_says_so() {
     let (new, member) = testnet.newcomer();
     change(&testnet, &format!("replace 3 {member} --force"));
     for node in [0, 1, 2, new] {
-        testnet.wait_until(node, "knows the loss", |status| figure(status, "lost") > Some(0));
+        testnet.wait_until(node, "knows the loss", |status| {
+            figure(status, "lost") > Some(0)
+        });
     }
     let shown = status(&testnet);
     assert!(shown.stdout.contains("DECREES LOST"), "{}", shown.stdout);
@@ -97,7 +120,10 @@ fn a_quiet_cluster_mends_each_kind_of_file_and_then_survives_a_power_cut() {
     ];
     for (node, folder, part, offset) in damage {
         let all = files(&testnet.node(node).join(folder), part);
-        flip(&all[if folder == "order" { 0 } else { all.len() - 1 }], offset);
+        flip(
+            &all[if folder == "order" { 0 } else { all.len() - 1 }],
+            offset,
+        );
     }
     // The entries of the segment that is being written begin with its preamble.
     let segments = files(&testnet.node(3).join("epoch-1/journal"), "0");
@@ -113,7 +139,9 @@ fn a_quiet_cluster_mends_each_kind_of_file_and_then_survives_a_power_cut() {
     ] {
         testnet.wait_log(node, text);
     }
-    testnet.wait_until(3, "has mended all", |status| figure(status, "damaged_files") == Some(0));
+    testnet.wait_until(3, "has mended all", |status| {
+        figure(status, "damaged_files") == Some(0)
+    });
     (0..4).for_each(|node| testnet.kill(node));
     testnet.restart(0..4);
     wait_copies(&testnet, 1, 4);

@@ -129,8 +129,15 @@ fn a_proof_marks_a_repeat_and_an_anchor_refuses_one_that_ends_before_it() {
     let anchor = shown["anchor"].as_str().unwrap();
     prove(&testnet, "");
     let file = testnet.dir.path().join("proof");
-    let listed = run(twostep(&format!("check {} --id {anchor} --list", file.display())));
-    let copies = listed.ok().stdout.lines().filter(|line| line.contains("once"));
+    let listed = run(twostep(&format!(
+        "check {} --id {anchor} --list",
+        file.display()
+    )));
+    let copies = listed
+        .ok()
+        .stdout
+        .lines()
+        .filter(|line| line.contains("once"));
     let marks = Vec::from_iter(copies.map(|line| line.contains("NOT EXECUTED")));
     assert_eq!(marks, [false, true]);
     assert!(proof::check(&early[..], id(&testnet), |_| {}).is_ok());

@@ -72,6 +72,7 @@ pub struct Recent {
     saved: u64,
     /// A snapshot waits for the notes up to this decree.
     awaited: u64,
+    waiting: Option<WakeUp>,
 }
 
 /// What a decree costs beside its body. Bytes.
@@ -245,7 +246,7 @@ impl Recent {
     }
 
     /// Whether the notes up to this decree are durable, or nobody saves any.
-    pub(crate) fn has_saved(&self, decree: u64) -> bool {
+    fn has_saved(&self, decree: u64) -> bool {
         self.unsaved.is_none() || self.saved >= decree
     }
 
@@ -281,23 +282,33 @@ impl SharedDecrees {
         lock(&self.0.saver).iter().for_each(WakeUp::wake);
     }
 
-    /// Hurries the notes up to this decree, and blocks for a while. Returns whether they are durable.
-    pub(crate) fn await_saved(&self, decree: u64) -> bool {
-        let waits = |recent: &mut Recent| !recent.has_saved(decree);
-        if waits(&mut self.lock()) {
-            self.lock().awaited = decree;
-            self.wake();
-            let changed = &self.0.changed;
-            let block = || drop(changed.wait_timeout_while(self.lock(), SAVED_WITHIN, waits));
-            wait_until(|| !waits(&mut self.lock()), block);
-            self.lock().awaited = 0;
+    /// Whether the notes up to this decree are durable. If not, it hurries them, and wakes `waker` afterwards.
+    pub(crate) fn hurry(&self, decree: u64, waker: Option<&WakeUp>) -> bool {
+        let mut recent = self.lock();
+        if recent.has_saved(decree) {
+            return true;
         }
-        !waits(&mut self.lock())
+        if decree < recent.awaited {
+            // The thread of an ended epoch must not displace that of the next one.
+            return false;
+        }
+        recent.waiting = waker.cloned();
+        let is_new = std::mem::replace(&mut recent.awaited, decree) != decree;
+        drop(recent);
+        if is_new {
+            self.wake();
+        }
+        false
     }
 
     /// The notes up to this decree are synced.
     pub fn on_saved(&self, decree: u64) {
-        self.lock().saved = decree;
+        let mut recent = self.lock();
+        recent.saved = decree;
+        let is_due = !recent.is_awaited();
+        let waiting = recent.waiting.take_if(|_| is_due);
+        drop(recent);
+        waiting.iter().for_each(WakeUp::wake);
         self.0.saved.store(decree, Ordering::Release);
         self.0.changed.notify_all();
     }
@@ -314,8 +325,15 @@ struct AfterNotes {
 
 impl SnapshotReader for AfterNotes {
     fn next(&mut self, chunk: &mut Vec<u8>) -> io::Result<bool> {
-        if let Some((shared, decree)) = self.awaited.take() {
-            shared.await_saved(decree);
+        if let Some((shared, decree)) = self.awaited.take()
+            && !shared.hurry(decree, None)
+        {
+            let (waits, changed) = (
+                |recent: &mut Recent| !recent.has_saved(decree),
+                &shared.0.changed,
+            );
+            let block = || drop(changed.wait_timeout_while(shared.lock(), SAVED_WITHIN, waits));
+            wait_until(|| !waits(&mut shared.lock()), block);
         }
         self.state.next(chunk)
     }

@@ -293,14 +293,8 @@ impl<S: StateMachine> Executor<S> {
     fn image_with(&self, state: Box<dyn SnapshotReader>) -> Image {
         let (chunk_bytes, clients) = (chunk_bytes(&self.limits), self.registry.to_bytes());
         let (after, sessions) = ((self.executed, self.time), self.sessions.image());
-        Image::new(
-            after,
-            chunk_bytes,
-            clients,
-            sessions,
-            self.recent.after_notes(state),
-        )
-        .with_transactions(&self.transactions)
+        Image::new(after, chunk_bytes, clients, sessions, state)
+            .with_transactions(&self.transactions)
     }
 
     fn executed_last(&mut self) -> Executed<'_> {

@@ -127,14 +127,8 @@ impl SnapshotManager {
         self.imaging.is_some() || self.waiting.is_some()
     }
 
-    /// The decree of the image that [`work`](Self::work) would begin.
-    pub(crate) fn next_image(&self) -> Option<Decree> {
-        let next = self.waiting.as_ref().filter(|_| self.imaging.is_none());
-        next.map(Image::decree)
-    }
-
-    /// Reads, hashes and stores one chunk of an image.
-    pub fn work(&mut self) {
+    /// The decree of the image that [`work`](Self::work) reads. No later one replaces it from now on.
+    pub(crate) fn begin_image(&mut self) -> Option<Decree> {
         if self.imaging.is_none()
             && let Some(image) = self.waiting.take()
         {
@@ -144,6 +138,12 @@ impl SnapshotManager {
                 manifest: Manifest::default(),
             });
         }
+        Some(self.imaging.as_ref()?.image.decree())
+    }
+
+    /// Reads, hashes and stores one chunk of an image.
+    pub fn work(&mut self) {
+        self.begin_image();
         let Some(mut imaging) = self.imaging.take() else {
             return;
         };

@@ -15,7 +15,7 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use tracing::error;
 use twostep_net::{WakeUp, queue};
@@ -29,14 +29,11 @@ use crate::message::SnapshotCertificate;
 use crate::node::NodeError;
 use crate::node::order::EpochHistory;
 use crate::platform::{Background, Next, Task, Worker};
-use crate::types::Decree;
 
 /// Tasks that may wait, and outcomes that may wait.
 const WORK_MAX: usize = 256;
 /// The thread reads no more of the archive while this many bytes wait for the replica.
 const ARCHIVED_BYTES_MAX: usize = 16 << 20;
-/// How often an image looks whether the order can be saved again.
-const NOTES_AWAITED_EVERY: Duration = Duration::from_millis(100);
 /// The thread gives way to the node's loops, but keeps a quarter of a busy core.
 const NICENESS: i32 = 5;
 
@@ -86,10 +83,11 @@ impl Snapshots {
         let (work, tasks) = queue::bounded(WORK_MAX, background.waker());
         let (sender, outcomes) = queue::bounded_both(WORK_MAX, waker, background.waker());
         let archived = Arc::new(AtomicUsize::new(0));
+        let own_waker = background.waker();
         let worker = background.start(SnapshotsTask {
             manager,
             history,
-            awaited: None,
+            own_waker,
             archived: Arc::clone(&archived),
             tasks,
             outcomes: sender,
@@ -236,8 +234,7 @@ fn body_bytes(answer: &ArchiveAnswer) -> usize {
 struct SnapshotsTask {
     manager: SnapshotManager,
     history: EpochHistory,
-    /// The image for whose notes it has blocked last.
-    awaited: Option<Decree>,
+    own_waker: WakeUp,
     archived: Arc<AtomicUsize>,
     tasks: queue::Receiver<SnapshotWork>,
     outcomes: queue::Sender<WorkOutcome>,
@@ -249,7 +246,7 @@ struct SnapshotsTask {
 }
 
 impl Task for SnapshotsTask {
-    fn turn(&mut self, now: Instant, is_stopping: bool) -> Next {
+    fn turn(&mut self, _: Instant, is_stopping: bool) -> Next {
         if is_stopping {
             return Next::Never;
         }
@@ -267,7 +264,6 @@ impl Task for SnapshotsTask {
                 Some(SnapshotWork::Task(task)) => self.manager.perform(task),
                 _ if self.may_image() => self.manager.work(),
                 _ if let Some(task) = self.questions.take() => self.read_archive(task),
-                _ if self.manager.has_work() => return Next::At(now + NOTES_AWAITED_EVERY),
                 _ => return Next::WhenWoken,
             }
         }
@@ -280,11 +276,8 @@ impl SnapshotsTask {
     /// Whether an image can be read. A start from it could not make the notes before it again, so it
     /// waits until the order has saved them.
     fn may_image(&mut self) -> bool {
-        let Some(decree) = self.manager.next_image() else {
-            return self.manager.has_work();
-        };
-        let is_new = self.awaited.replace(decree) != Some(decree);
-        self.history.has_saved(decree, is_new)
+        let decree = self.manager.begin_image();
+        decree.is_some_and(|decree| self.history.has_saved(decree, &self.own_waker))
     }
 
     /// Sorts out the questions for the archive, and returns the first other work.

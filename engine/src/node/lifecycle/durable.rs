@@ -22,8 +22,8 @@ use std::time::Duration;
 use tracing::{info, warn};
 use twostep_net::pool::Pool;
 
-use super::restoration::Restoration;
 use super::patient_folder::PatientFolder;
+use super::restoration::Restoration;
 use crate::configuration::Configuration;
 use crate::disk::faults::{DiskFaultHandle, FaultyFolder};
 use crate::disk::file_system;

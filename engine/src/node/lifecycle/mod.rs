@@ -13,7 +13,7 @@ pub(crate) mod machine_check;
 pub mod migration;
 pub mod newcomer;
 pub mod newcomer_port;
-pub(crate) mod replica_setup;
 mod patient_folder;
+pub(crate) mod replica_setup;
 pub(crate) mod restoration;
 pub mod testnet;

@@ -32,7 +32,10 @@ impl PatientFolder {
         loop {
             let written = write();
             let kind = written.as_ref().err().map(io::Error::kind);
-            let is_full = matches!(kind, Some(ErrorKind::StorageFull | ErrorKind::QuotaExceeded));
+            let is_full = matches!(
+                kind,
+                Some(ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
+            );
             // No task of the simulator can block.
             if !is_full || !self.stall.is_running() || is_mounted() {
                 if has_waited && written.is_ok() {
@@ -109,7 +112,8 @@ impl File for PatientFile {
     }
 
     fn write_uncached(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
-        self.folder.with_room(|| self.below.write_uncached(bytes, offset))
+        self.folder
+            .with_room(|| self.below.write_uncached(bytes, offset))
     }
 
     fn durable_handle(&self) -> Option<Arc<std::fs::File>> {

@@ -4,7 +4,8 @@
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+
+use twostep_net::WakeUp;
 
 use super::shared::KeptOrder;
 use super::shelf_reader::ShelfReader;
@@ -158,13 +159,9 @@ impl EpochHistory {
         })
     }
 
-    /// Whether the order has all decrees up to this one, so that a snapshot may pass them. If it `may_block`,
-    /// it waits for a while.
-    pub fn has_saved(&self, decree: Decree, may_block: bool) -> bool {
-        let order = &self.history.order;
-        match may_block && !order.is_failing.load(Ordering::Acquire) {
-            true => order.recent.await_saved(decree.0),
-            false => order.recent.lock().has_saved(decree.0),
-        }
+    /// Whether the order has all decrees up to this one, so that a snapshot may pass them. If not, it hurries
+    /// them, and wakes `waker` afterwards.
+    pub fn has_saved(&self, decree: Decree, waker: &WakeUp) -> bool {
+        self.history.order.recent.hurry(decree.0, Some(waker))
     }
 }

@@ -21,6 +21,11 @@ impl OrderView {
         self.0.holdings()
     }
 
+    /// The newest decree on its disk.
+    pub fn saved(&self) -> u64 {
+        self.0.saved().0
+    }
+
     pub fn storage(&self) -> Option<StorageStatus> {
         self.0.storage()
     }

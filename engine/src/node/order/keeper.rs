@@ -29,7 +29,7 @@ use crate::platform::{self, Next, Task};
 use crate::types::Decree;
 
 const SAVE_EVERY: Duration = Duration::from_millis(200);
-/// While a snapshot waits for notes.
+/// The first pause while a snapshot waits for notes. It grows, because the journal may hang.
 const HURRIED_EVERY: Duration = Duration::from_millis(2);
 const SYNC_EVERY: Duration = Duration::from_secs(1);
 /// It also syncs once it holds this many notes.
@@ -53,6 +53,7 @@ pub(super) struct Keeper {
     /// The epoch and the number of the newest segment that may have a second name.
     linked: (u32, u64),
     synced_at: Instant,
+    hurried: Duration,
     /// The bytes of one note, and of one entry.
     scratch: [Vec<u8>; 2],
 }
@@ -71,10 +72,16 @@ impl Task for Keeper {
         let saved = self.save(now, syncs);
         let is_hurried = saved.is_ok() && self.order.recent.lock().is_awaited();
         self.note_outcome(saved);
-        match (is_stopping, is_hurried) {
-            (true, _) => Next::Never,
-            (false, true) => Next::At(platform::now() + HURRIED_EVERY),
-            (false, false) => Next::At(platform::now() + SAVE_EVERY),
+        let pause = if is_hurried { self.hurried } else { SAVE_EVERY };
+        self.hurried = if is_hurried {
+            SAVE_EVERY.min(pause + pause / 4)
+        } else {
+            HURRIED_EVERY
+        };
+        if is_stopping {
+            Next::Never
+        } else {
+            Next::At(platform::now() + pause)
         }
     }
 }
@@ -109,6 +116,7 @@ impl Keeper {
             part: None,
             linked: (0, 0),
             synced_at: platform::now(),
+            hurried: HURRIED_EVERY,
             scratch: Default::default(),
         }
     }

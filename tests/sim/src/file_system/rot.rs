@@ -10,7 +10,7 @@ const DRAWS_MAX: usize = 64;
 
 #[derive(Debug)]
 pub(crate) struct Bit {
-    file: PathBuf,
+    pub file: PathBuf,
     inode: u64,
     offset: usize,
     /// The byte with the flipped bit.

@@ -215,7 +215,13 @@ impl World<'_> {
                 .max(usize::try_from(holdings.end).expect("few decrees")),
             None,
         );
-        while let Some(first) = (next..holdings.end).find(|decree| holdings.has(*decree)) {
+        let saved = self.nodes[node]
+            .host
+            .as_ref()
+            .map_or(0, |host| host.order().saved());
+        while let Some(first) =
+            (next..holdings.end.min(saved + 1)).find(|decree| holdings.has(*decree))
+        {
             let read = complete(Reader::new(first, 0).read(&Alone(self, node), false));
             let Some(decrees) = read.ok().filter(|decrees| !decrees.is_empty()) else {
                 let what = format!("n{id} claims to have decree {first}, and cannot read it");

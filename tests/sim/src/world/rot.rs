@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use twostep_engine::__private::FileSystem;
 use twostep_engine::node::NodeError;
 use twostep_engine::types::{NodeId, NodeSet};
 
@@ -69,6 +70,12 @@ impl World<'_> {
         );
         let Some(bit) = disk.draw_bit(random.pick(&files).as_path(), random) else {
             return Ok(());
+        };
+        // A part of the order may be a segment of the journal, too.
+        let store = if disk.metadata(&bit.file).is_ok_and(|it| it.links > 1) {
+            Store::Journal
+        } else {
+            store
         };
         // Without its journal or its snapshot a node counts among the f.
         let may_restart = match store {
