@@ -138,6 +138,8 @@ pub struct World<'f> {
     pub snapshot: Decree,
     /// A disk may have refused the snapshots up to here. No node writes one a second time.
     pub(crate) unwritten: Decree,
+    /// By then each journal has tried its disk again. That pause does not shrink with T0.
+    disks_retried_at: Time,
     regencies: BTreeSet<Regency>,
     retried: RetriedRequests,
     /// The newest checkpoint that any node knows to be certified.
@@ -291,6 +293,7 @@ impl<'f> World<'f> {
             archived: 0,
             snapshot: Decree::NONE,
             unwritten: Decree::NONE,
+            disks_retried_at: Time(0),
             regencies: BTreeSet::new(),
             retried: RetriedRequests::default(),
             certified: Decree::NONE,

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use twostep_engine::types::{Time, Timestamp};
+use twostep_engine::types::{NodeId, NodeSet, Time, Timestamp};
 
 use super::{Fault, FaultKind, LeaderFault, OPERATIONS_MIN, Scenario};
 use crate::random::Random;
@@ -72,6 +72,17 @@ impl Scenario {
             self.faults.push(Fault { at, what });
         }
         self.faults.sort_by_key(|fault| fault.at);
+    }
+
+    /// The other liars become correct nodes, so they get a right clock.
+    pub(super) fn keep_liars(&mut self, stays: impl Fn(NodeId) -> bool) {
+        let liars: NodeSet = self.byzantine_nodes.iter().map(|one| one.node).collect();
+        let correct = (0..self.roles().len()).find(|place| !liars.contains(node_id(*place)));
+        let right = self.clocks[correct.expect("most nodes are correct")];
+        for node in liars.iter().filter(|node| !stays(*node)) {
+            self.clocks[usize::from(node.0)] = right;
+        }
+        self.byzantine_nodes.retain(|one| stays(one.node));
     }
 
     /// The longest time that a message between nodes takes.

@@ -2,7 +2,6 @@
 
 use twostep_engine::configuration::Roles;
 use twostep_engine::quorum::FaultModel;
-use twostep_engine::types::NodeSet;
 
 use super::{Fault, FaultKind, OPERATIONS_MIN, Scenario};
 use crate::byzantine::RARE_STRATEGIES;
@@ -46,16 +45,7 @@ impl Scenario {
         if !self.victims().is_empty() {
             return;
         }
-        let freed = |node| is_member(node) && node != liar;
-        let liars: NodeSet = self.byzantine_nodes.iter().map(|one| one.node).collect();
-        let correct = (0..members)
-            .map(node_id)
-            .find(|node| !liars.contains(*node));
-        let right = self.clocks[usize::from(correct.expect("most nodes are correct").0)];
-        for node in liars.iter().filter(|node| freed(*node)) {
-            self.clocks[usize::from(node.0)] = right;
-        }
-        self.byzantine_nodes.retain(|one| !freed(one.node));
+        self.keep_liars(|node| node == liar || !is_member(node));
         for _ in 0..random.between(1, 3) {
             let node = node_id(random.count(0, members - 1));
             let after = random.times(self.tuning.t0, 0, 4);

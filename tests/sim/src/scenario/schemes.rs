@@ -71,7 +71,7 @@ impl Scenario {
     /// The first leader is slow and nothing else, and no fault takes the lead from it.
     fn hold_calls(&mut self, random: &mut Random) {
         let strategy = *random.pick(&["call-holder", "call-hoarder"]);
-        self.byzantine_nodes.retain(|one| one.node == NodeId(0));
+        self.keep_liars(|node| node == NodeId(0));
         self.byzantine_nodes[0].strategies = vec![strategy];
         self.byzantine_clients.clear();
         self.faults.clear();
@@ -114,7 +114,7 @@ impl Scenario {
     }
 
     fn remove_faulty_nodes(&mut self) {
-        self.byzantine_nodes.clear();
+        self.keep_liars(|_| false);
         self.faults.retain(|fault| match fault.what {
             FaultKind::Crash { .. } => is_restart(fault),
             FaultKind::Loss { .. } | FaultKind::Corrupt { .. } => false,

@@ -4,6 +4,7 @@
 use std::io::ErrorKind;
 use std::time::Duration;
 
+use twostep_engine::journal::writer::RETRY;
 use twostep_engine::machine::{Input, JournalState};
 use twostep_engine::message::batch::Bundle;
 use twostep_engine::message::{Message, wire};
@@ -242,6 +243,7 @@ impl World<'_> {
         }
         host.has_disk_fault = false;
         self.unwritten = self.unwritten.max(host.executed);
+        self.disks_retried_at = self.now + RETRY;
         host.computer.disk.set_failing(None);
         host.computer.release();
         self.schedule_woken(node);

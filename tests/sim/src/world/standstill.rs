@@ -63,6 +63,7 @@ impl World<'_> {
     /// Whether the milestones must have changed in this time. Each leader that fails may also take
     /// what the time-outs of the moment allow.
     pub fn is_too_long(&self, standstill: Duration) -> bool {
+        let standstill = standstill.min(self.now.since(self.disks_retried_at));
         let repairs = self.scenario.t0_max() * STANDSTILL_T0_MAX;
         standstill > repairs
             && (self.correct_proposers().is_empty() || standstill > repairs + self.progress_bound())
