@@ -72,7 +72,12 @@ pub fn backup(args: &BackupArgs) -> Result<ExitCode> {
         };
         telling(backup, "copying".to_owned()).write(&args.backup)?;
     }
-    verify(&args.backup)?;
+    let verified = verify(&args.backup);
+    if verified.is_err() && args.dir.is_some() {
+        // Nobody must take it for a backup. The error says what is wrong.
+        let _ = std::fs::remove_dir_all(&args.backup);
+    }
+    verified?;
     Ok(ExitCode::SUCCESS)
 }
 
@@ -164,7 +169,9 @@ fn tell_order(order: Option<BackedUpOrder>) {
     }
     if order.linked_from > first {
         let last = order.linked_from - 1;
-        print_notice!("Up to decree {last}, only checksums cover which operations were executed.");
+        print_notice!(
+            "Up to decree {last}, certificates cover the order only in part, and checksums the rest."
+        );
     }
 }
 

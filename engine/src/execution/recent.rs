@@ -241,6 +241,10 @@ impl Recent {
         Some((note, link))
     }
 
+    pub(crate) fn is_half_full(&self) -> bool {
+        self.unsaved_bytes > UNSAVED_BYTES_MAX / 2
+    }
+
     pub(crate) fn has_unsaved(&self) -> bool {
         self.unsaved.as_ref().is_some_and(|notes| !notes.is_empty())
     }

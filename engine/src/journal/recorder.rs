@@ -54,6 +54,8 @@ pub struct Recorder {
     /// The last record that the node knows to be durable.
     told: RecordSeq,
     state: JournalState,
+    /// Another store of the node has no room.
+    pub(crate) counts_as_full: bool,
     writer: Worker,
     maker: Worker,
     /// How long the end waits for a segment that is being made.
@@ -112,6 +114,7 @@ impl Recorder {
             shared,
             told: RecordSeq(0),
             state: JournalState::Ok,
+            counts_as_full: false,
             writer: writing.map_err(JournalError::Thread)?,
             maker: making,
             maker_patience: ENDS_WITHIN,
@@ -229,7 +232,10 @@ impl Recorder {
         if self.writer.has_ended() {
             return JournalState::Failed;
         }
-        self.shared.state(platform::now())
+        match self.shared.state(platform::now()) {
+            JournalState::Ok | JournalState::Slow if self.counts_as_full => JournalState::Full,
+            state => state,
+        }
     }
 
     /// Whether the host may take input that can lead to records.

@@ -124,6 +124,11 @@ impl Records {
 
     fn begin(&mut self, kept: UsedSegment, first: bool) -> Result<(), JournalError> {
         segment::read(&*self.folder, self.owner, kept.number, &mut self.bytes)?;
+        if !first {
+            let offset = HEADER_BYTES;
+            self.at = Some(ReadPosition { kept, offset });
+            return Ok(());
+        }
         let entry = Entry::read(&self.bytes, kept.salt, HEADER_BYTES)
             .filter(|entry| entry.header.kind == PREAMBLE);
         let preamble = entry.and_then(|entry| Preamble::read(entry.payload));
@@ -134,7 +139,7 @@ impl Records {
             kept,
             offset: HEADER_BYTES + entry.bytes(),
         });
-        if first && !self.awaits_singles() {
+        if !self.awaits_singles() {
             self.repeated.0 = preamble.singles;
         }
         Ok(())

@@ -41,6 +41,7 @@ use super::record;
 pub use super::segment::UsedSegment;
 use super::segment::{self, MANIFEST, RetiredSegment, Segment, file_name};
 use super::skipped::{Resumption, Skipped};
+use crate::disk::aside::is_rot;
 use crate::disk::folder::Folder;
 use crate::message::Checkpoint;
 use crate::message::record::Record;
@@ -115,14 +116,16 @@ pub(super) fn scan_for(
         manifest => manifest,
     }?;
     let named = manifest.span();
-    let missing = [
-        (named.oldest, *first > named.oldest),
-        (named.newest, *last < named.newest),
-    ];
-    if let Some((number, _)) = missing.into_iter().find(|(_, missing)| *missing) {
-        return Err(JournalError::Missing {
-            path: folder.path().join(file_name(number)),
-        });
+    let missing = |number| JournalError::Missing {
+        path: folder.path().join(file_name(number)),
+    };
+    // The newer entry of the manifest, which is damaged, may have let the oldest segments go.
+    let lacks_oldest = *first > named.oldest;
+    if lacks_oldest && !(tolerance.is_some() && Manifest::has_damaged_entry(folder, owner)) {
+        return Err(missing(named.oldest));
+    }
+    if *last < named.newest {
+        return Err(missing(named.newest));
     }
     let retired = numbers.partition_point(|number| *number < named.oldest);
     let (retired, numbers) = numbers.split_at(retired);
@@ -135,6 +138,9 @@ pub(super) fn scan_for(
     let numbers = &numbers[skipped.segments.len()..];
     let mut scan = Scan::new(folder, places, resumption);
     scan.damage = tolerance.map(Damage::new);
+    if lacks_oldest && skipped.segments.is_empty() {
+        scan.lose(None, missing(named.oldest))?;
+    }
     let mut spare = None;
     let mut cut = None;
     for (place, number) in numbers.iter().enumerate() {
@@ -151,13 +157,13 @@ pub(super) fn scan_for(
         };
         let is_old = *number < named.newest;
         let segment = match read {
-            Err(error @ JournalError::Damaged { .. }) if is_old => {
+            Err(error) if is_old && is_lost(&error) => {
                 scan.lose_segment(*number, error)?;
                 continue;
             }
             read => read?,
         };
-        if scan.begins(segment.header)? {
+        if scan.begins(segment.header)? || scan.continues(segment.header) {
             scan.walk(segment)?;
         } else {
             // Without a durable entry, this must be the spare.
@@ -231,6 +237,14 @@ pub(super) fn scan_for(
             detours,
         },
     )))
+}
+
+/// Whether the bytes of a segment are wrong, or the disk cannot read a sector.
+fn is_lost(error: &JournalError) -> bool {
+    match error {
+        JournalError::Io { source, .. } => is_rot(source),
+        error => matches!(error, JournalError::Damaged { .. }),
+    }
 }
 
 /// The learned decrees in these segments, up to about `last`. It writes nothing, and leaves out the
@@ -366,6 +380,17 @@ impl<'a> Scan<'a> {
             damage.on_single(None, &self.preamble.singles, (number, HEADER_BYTES));
         }
         Ok(true)
+    }
+
+    /// Whether only the preamble of the current segment is damaged. It repeats what the scan knows already.
+    fn continues(&self, Header { salt, .. }: Header) -> bool {
+        let knows_all = self.damage.as_ref().is_some_and(|it| !it.lacks_singles());
+        let header = || EntryHeader::corrected(&self.bytes[HEADER_BYTES..], salt, HEADER_BYTES);
+        knows_all
+            && !self.kept.is_empty()
+            && header().is_some_and(|it| it.kind == format::PREAMBLE && it.seq == self.seq)
+            && Tail::find(&self.bytes, salt, HEADER_BYTES, self.seq)
+                .is_some_and(|it| it.known_durable)
     }
 
     /// The entry with this header is lost, or any number of records.

@@ -22,8 +22,7 @@ const INQUIRY: u8 = 0x40;
 pub(crate) enum Inquiry {
     /// Which decrees the learner has.
     Holdings,
-    /// The summaries of consecutive decrees below this one, the newest first. A learner that lacks the
-    /// first of them names the next one below that it has, or 0.
+    /// The summaries of consecutive decrees below this one, the newest first, as far as the learner has them.
     Summaries { below: u64 },
     /// The checkpoint certificates of these decrees, ascending: pairs of decree and bytes, in postcard's format.
     Certificates { from: u64, below: u64 },

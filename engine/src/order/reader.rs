@@ -29,7 +29,7 @@ const SURVEYS_MAX: u32 = 500;
 /// Why a reader cannot go on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Missing {
-    /// The retention of f+1 learners has removed the next decree, or no copy is left. f+1 of them go on at this one, or earlier.
+    /// The retention of f+1 learners has removed the next decree, or no copy is left. The order may go on at this one.
     Gone {
         kept_from: u64,
     },
@@ -156,7 +156,9 @@ impl Reader {
         if lacking < quorum || is_patient && !is_hopeless && self.fruitless < SURVEYS_MAX {
             return Ok(());
         }
-        let kept_from = kept_from[quorum - 1].max(next + 1);
+        // A liar must not choose how far the reader skips.
+        let vouched = kept_from[kept_from.len() - quorum];
+        let kept_from = kept_from[quorum - 1].min(vouched).max(next + 1);
         Err(Missing::Gone { kept_from })
     }
 }

@@ -9,19 +9,13 @@ use crate::equal_answers::EqualAnswers;
 use crate::execution::link::Summary;
 use crate::types::{Digest, NodeSet};
 
-pub(crate) enum Summaries {
-    /// The newest first, and never none. Each comes with the learners that say they have its decree.
-    Found(Vec<(Summary, NodeSet)>),
-    /// Nothing proves the first decree. f+1 learners may have this earlier one, unless it is 0.
-    Unproven { next: u64 },
-}
-
 /// Asks `nodes` for the decrees below `below`. `results`: those of the first of them, if they are known.
+/// Returns the true ones, the newest first, each with the learners that say they have its decree.
 pub(crate) async fn summaries_below(
     holders: &impl Holders,
     nodes: NodeSet,
     (below, results): (u64, Option<Digest>),
-) -> Summaries {
+) -> Vec<(Summary, NodeSet)> {
     let quorum = holders.view().0.quorums().reply;
     let is_proven = |answers: &_| proven(answers, 0, (quorum, results)).is_some();
     let answers = inquire_all(holders, (nodes, Inquiry::Summaries { below }), is_proven).await;
@@ -30,19 +24,7 @@ pub(crate) async fn summaries_below(
         results = summary.link.map(|link| link.before);
         found.push((summary, senders));
     }
-    if !found.is_empty() {
-        return Summaries::Found(found);
-    }
-    let newest = below.saturating_sub(2);
-    let held = answers.iter().filter_map(|answer| match answer {
-        Content::Lacks(next) => Some(newest.min(*next)),
-        Content::Bytes(_) => Some(newest),
-        _ => None,
-    });
-    let mut held: Vec<u64> = held.collect();
-    held.sort_unstable();
-    let next = held.iter().rev().nth(quorum - 1).copied().unwrap_or(0);
-    Summaries::Unproven { next }
+    found
 }
 
 fn proven(

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use twostep_crypto::ClusterId;
 use twostep_net::pool::Body;
+use twostep_protocol::__private::Rule;
 use twostep_protocol::certificates::prove_birth;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -110,6 +111,9 @@ pub fn check(
             value.ok_or(Refuted::Altered("a decree is malformed or out of place"))?;
         let note = marks.on_decree(decree, value)?;
         if let Some(batch) = batch {
+            if note.is_none() && Rule::LinkedNotes.holds_in(epoch.version()) {
+                return Err(Refuted::Altered("it does not say what was executed"));
+            }
             proven.add(decree, (&batch, note.as_ref()), &mut each);
         }
         digest = chain(&epoch.scope(), digest, decree, value);

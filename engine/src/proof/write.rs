@@ -19,7 +19,7 @@ use crate::message::{Birth, Certificate};
 use crate::node::client_folder::ClientFolderError;
 use crate::node::{ClientFolder, ClusterFile};
 use crate::order::messages::DECREES_MAX;
-use crate::order::summaries::{Summaries, summaries_below};
+use crate::order::summaries::summaries_below;
 use crate::order::{Learners, certificate_from, epoch_of, write_certificate};
 use crate::quorum::FaultModel;
 use crate::types::{Decree, Digest};
@@ -213,14 +213,13 @@ impl Prover<'_> {
         for _ in 0..ATTEMPTS_MAX + DECREES_MAX as usize {
             let results = all.last().and_then(|later| Some(later.link?.before));
             let learners = self.client.view().0.learners();
-            match summaries_below(self.client, learners, (below, results)).await {
-                Summaries::Found(found) => {
-                    let found = found.into_iter().zip(first.0..below);
-                    let count = all.len();
-                    all.extend(found.map(|((summary, _), _)| summary));
-                    below -= (all.len() - count) as u64;
-                }
-                Summaries::Unproven { .. } => self.client.pause().await,
+            let found = summaries_below(self.client, learners, (below, results)).await;
+            if found.is_empty() {
+                self.client.pause().await;
+            }
+            for ((summary, _), _) in found.into_iter().zip(first.0..below) {
+                all.push(summary);
+                below -= 1;
             }
             if below == first.0 {
                 return Ok(all);

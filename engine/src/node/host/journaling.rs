@@ -1,5 +1,7 @@
 //! What the host of a replica does with its journal in each turn.
 
+use std::sync::atomic::Ordering;
+
 use tracing::{info, warn};
 
 use super::ports::Links;
@@ -18,6 +20,7 @@ impl Host {
         if let Some(net) = links.own_loop() {
             recorder.collect(net);
         }
+        recorder.counts_as_full = self.outbox.order.is_overflowing.load(Ordering::Relaxed);
         let (stored, changed) = (recorder.stored(), recorder.changed());
         if let Some(state) = changed {
             match state {

@@ -105,8 +105,6 @@ pub struct Host {
     pub(super) told: BTreeMap<Party, Time>,
     /// The readiness that was logged last, and when to check again.
     pub(super) readiness: (Option<bool>, Instant),
-    /// When the replica may next fill a window for a damaged journal.
-    pub(super) fills_from: Time,
     pub(super) refused: RefusedTime,
     pub(super) pauses: ClientPauses,
     pub(super) wall_clock: WallClock,

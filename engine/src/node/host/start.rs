@@ -47,7 +47,7 @@ use crate::node::setup::tunables::{Durability, NodeOptions};
 use crate::node::{NodeConfig, NodeError};
 use crate::platform;
 use crate::protocol::{DiskHistory, Replica, Setup};
-use crate::types::{NodeId, Regency, Time};
+use crate::types::{NodeId, Regency};
 use crate::wall_clock::WallClock;
 
 /// A node that has checked its folder. Its owner may listen now, and then makes the host.
@@ -249,7 +249,6 @@ impl Start {
             told: BTreeMap::new(),
             // Peers need a moment to connect.
             readiness: (None, now + 4 * READINESS_EVERY),
-            fills_from: Time(0),
             refused: RefusedTime::default(),
             pauses: ClientPauses::default(),
             wall_clock: WallClock::new(self.clock.clone()),

@@ -18,9 +18,6 @@ use crate::node::order::{FollowerLink, OrderView};
 use crate::platform;
 use crate::types::{Party, Time};
 
-/// A liar that always wants a window of decrees gets one this often.
-const FILL_EVERY: Duration = Duration::from_secs(5);
-
 impl Host {
     /// Tells the machine what the restored state says about the end of the epoch. A loop calls this first.
     pub fn begin(&mut self, links: &mut impl Links, now: Instant) {
@@ -65,8 +62,7 @@ impl Host {
         for message in self.outbox.order.take_peer_messages() {
             links.send_about_order(message);
         }
-        if self.outbox.order.take_wish_for_window() && now >= self.fills_from {
-            self.fills_from = now + FILL_EVERY;
+        if self.outbox.order.take_wish_for_window() {
             self.machine.replica().into_iter().for_each(fill_window);
             self.tick(links, now);
         }

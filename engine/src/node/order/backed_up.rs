@@ -93,7 +93,9 @@ fn share(previous: &Path, target: &Shelf) -> io::Result<()> {
             .gaps(&earlier.extent(first))
             .next()
             .unwrap_or_default();
-        if held.end <= contents.floor || held.end > contents.end {
+        // Older decrees from the node would hide such a part.
+        let is_cut = first < earlier.floor && contents.floor < earlier.floor;
+        if is_cut || held.end <= contents.floor || held.end > contents.end {
             continue;
         }
         let mut names = paths(previous, first)
@@ -178,6 +180,9 @@ impl Check<'_> {
         let note = Note::parse(stored.note)
             .filter(|note| note.decree == decree)
             .ok_or_else(damaged)?;
+        if epoch_of(self.epochs, Decree(decree)).is_some_and(|it| it.cluster().0 != note.cluster) {
+            return Err(wrong(format!("decree {decree} is of another cluster")));
+        }
         let limits = self.epochs[self.epochs.len() - 1].limits();
         batch_of(&note, body.to_vec(), limits).ok_or_else(damaged)?;
         self.order.bytes += (stored.note.len() + body.len()) as u64;

@@ -1,18 +1,20 @@
 //! Tells the other nodes what this one has, and counts the copies of the order.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use rangemap::RangeSet;
 use tracing::warn;
 use twostep_protocol::__private::Rule;
 
 use super::peers::Bulletin;
+use super::shared::KeptOrder;
 use super::upkeep::Upkeep;
 use crate::disk::lock;
 use crate::order::epoch_of;
 use crate::order::holdings::{Holdings, common_floor, copies, even_ranges};
+use crate::platform::wall_clock;
 use crate::types::{Decree, NodeId, NodeSet};
 
 const EVERY: Duration = Duration::from_secs(1);
@@ -20,6 +22,8 @@ const EVERY: Duration = Duration::from_secs(1);
 const FRESH_ROUNDS: u32 = 3;
 /// A node that may run an earlier release gets a bulletin once in this many rounds.
 const UNHEARD_ROUNDS: u64 = 32;
+/// The least and the most rounds between two windows of empty decrees for one node.
+const WINDOW_PAUSES: (u64, u64) = (2, 3600);
 
 impl Upkeep {
     /// What the other learners have said lately.
@@ -46,15 +50,12 @@ impl Upkeep {
             holdings: order.holdings(),
             is_repairing: order.storage().is_some_and(|it| it.is_repairing()),
             wants_window: self.wants_window.load(Ordering::Relaxed),
+            clock: own_clock(),
         };
-        order
-            .peers
-            .is_window_wanted
-            .fetch_or(bulletin.wants_window, Ordering::AcqRel);
         let unheard = if to_all {
             NodeSet::EMPTY
         } else {
-            self.unheard()
+            order.unheard()
         };
         for node in now
             .nodes()
@@ -66,25 +67,80 @@ impl Upkeep {
         }
     }
 
+    /// A time that this node's clock and f others have passed. One wrong clock must expire nothing.
+    pub fn shared_clock(&self) -> Option<Duration> {
+        let mut clocks = Vec::from_iter(self.fresh_bulletins().iter().map(|it| it.1.clock));
+        let own = own_clock();
+        clocks.push(own);
+        clocks.sort_unstable();
+        Some(own.min(*clocks.iter().rev().nth(self.order.configuration().f())?))
+    }
+}
+
+fn own_clock() -> Duration {
+    wall_clock()
+        .duration_since(SystemTime::UNIX_EPOCH)
+        .unwrap_or_default()
+}
+
+impl KeptOrder {
     /// The nodes that may run a release without bulletins.
-    fn unheard(&self) -> NodeSet {
-        let now = self.order.configuration();
+    pub(super) fn unheard(&self) -> NodeSet {
+        let now = self.configuration();
         if Rule::LinkedNotes.holds_in(now.version()) {
             return NodeSet::EMPTY;
         }
-        let heard: NodeSet = self.order.peers.lock().heard.keys().copied().collect();
-        now.nodes().minus(heard).minus(NodeSet::one(self.order.me))
+        let heard: NodeSet = self.peers.lock().heard.keys().copied().collect();
+        now.nodes().minus(heard).minus(NodeSet::one(self.me))
+    }
+}
+
+/// By node: the round in which it last got a window of decrees, and the pause until the next one.
+#[derive(Default)]
+struct Windows(BTreeMap<NodeId, (u64, u64)>);
+
+impl Windows {
+    /// Empty decrees take room, so a node that keeps wanting them gets ever fewer.
+    fn grants(&mut self, node: NodeId, round: u64) -> bool {
+        let pause = match self.0.get(&node) {
+            Some((last, pause)) if round < last + pause => return false,
+            Some((last, pause)) if round < last + pause + WINDOW_PAUSES.1 => 2 * pause,
+            _ => WINDOW_PAUSES.0,
+        };
+        self.0.insert(node, (round, pause.min(WINDOW_PAUSES.1)));
+        true
     }
 }
 
 pub(super) async fn run(upkeep: &Upkeep) {
     // How far the order was in the last rounds. Fresh bulletins are newer than the first of these.
     let (mut ends, mut epoch) = (VecDeque::new(), None);
+    let mut windows = Windows::default();
     for round in 0_u64.. {
         for (age, _) in upkeep.order.peers.lock().heard.values_mut() {
             *age = age.saturating_add(1);
         }
         upkeep.tell_peers(round.is_power_of_two() || round.is_multiple_of(UNHEARD_ROUNDS));
+        let wishes = upkeep
+            .fresh_bulletins()
+            .into_iter()
+            .filter(|it| it.1.wants_window)
+            .map(|it| it.0);
+        let own_wish = upkeep
+            .wants_window
+            .load(Ordering::Relaxed)
+            .then_some(upkeep.order.me);
+        for _ in wishes
+            .chain(own_wish)
+            .filter(|node| windows.grants(*node, round))
+        {
+            upkeep
+                .order
+                .peers
+                .is_window_wanted
+                .store(true, Ordering::Release);
+            upkeep.order.peers.wake_loop();
+        }
         let now = upkeep.order.configuration();
         if epoch.replace(now.epoch()) != Some(now.epoch()) {
             ends.clear();
@@ -111,7 +167,7 @@ pub(super) async fn run(upkeep: &Upkeep) {
             .min();
         let is_known = ends.len() > FRESH_ROUNDS as usize
             && ends.pop_front().is_some()
-            && now.learners().minus(upkeep.unheard()) == now.learners();
+            && now.learners().minus(upkeep.order.unheard()) == now.learners();
         let repairing = upkeep
             .fresh_bulletins()
             .into_iter()
@@ -162,4 +218,17 @@ fn note_lost(upkeep: &Upkeep, own: &Holdings, all: &[&Holdings]) {
         warn!("DECREES {first} TO {last} ARE LOST: too few learners have them for a repair");
     }
     contents.lost = lost.intersection(&contents.gaps).collect();
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_that_always_wants_a_window_gets_one_an_hour_and_holds_up_no_other() {
+        let (mut windows, day) = (Windows::default(), 86_400);
+        let granted = (0..day).filter(|round| windows.grants(NodeId(0), *round));
+        assert!((24..36).contains(&granted.count()));
+        assert!(windows.grants(NodeId(1), day));
+    }
 }

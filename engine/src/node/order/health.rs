@@ -50,11 +50,18 @@ impl KeptOrder {
         let count = |ranges: &mut dyn Iterator<Item = &std::ops::Range<u64>>| -> u64 {
             ranges.map(|range| range.end - range.start).sum()
         };
-        let lost = count(&mut self.shelf.as_ref()?.lock().lost.iter());
-        let is_learner = self.configuration().learners().contains(self.me);
+        let contents = self.shelf.as_ref()?.lock();
+        let (lost, is_inherited) = (count(&mut contents.lost.iter()), contents.is_inherited);
+        drop(contents);
+        let now = self.configuration();
+        let heard = now.learners().minus(self.unheard());
+        // During an upgrade, no repair can end before the other learners have been upgraded, too.
+        let may_repair =
+            heard == now.learners() || heard.len() > now.quorums().reply && !is_inherited;
+        let repairs = may_repair && now.learners().contains(self.me);
         let damaged_files = lock(&self.health.damaged).len() as u64;
         Some(StorageStatus {
-            lacking: count(&mut gaps.iter()).saturating_sub(lost) * u64::from(is_learner),
+            lacking: count(&mut gaps.iter()).saturating_sub(lost) * u64::from(repairs),
             lost,
             damaged_files,
             is_unsaved: self.is_failing.load(Ordering::Acquire),

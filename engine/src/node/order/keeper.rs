@@ -2,6 +2,7 @@
 //!
 //! It holds each note until that is synced. After an error it begins another part with the first of
 //! them, again and again. Meanwhile the journal keeps their bodies, and no snapshot passes them.
+//! If too many notes wait, the journal counts as full.
 
 use std::collections::VecDeque;
 use std::io;
@@ -71,6 +72,15 @@ impl Task for Keeper {
         let syncs = is_stopping || is_awaited || now >= self.synced_at + SYNC_EVERY;
         let saved = self.save(now, syncs);
         let is_hurried = saved.is_ok() && self.order.recent.lock().is_awaited();
+        let is_overflowing = saved.is_err() && self.order.recent.lock().is_half_full();
+        if self
+            .order
+            .is_overflowing
+            .swap(is_overflowing, Ordering::AcqRel)
+            != is_overflowing
+        {
+            self.order.peers.wake_loop();
+        }
         self.note_outcome(saved);
         let pause = if is_hurried { self.hurried } else { SAVE_EVERY };
         self.hurried = if is_hurried {
@@ -100,7 +110,9 @@ impl Keeper {
             certified: 0,
         };
         // The scrub leaves that part alone until the holes are settled.
-        contents.open = contents.parts.last_key_value().map(|last| (*last.0, false));
+        let last = contents.parts.keys().next_back().copied();
+        contents.open = last.map(|last| (last, false));
+        contents.suspects.extend(last.filter(|_| !holes.is_empty()));
         drop(contents);
         let first_hole = holes.first().map_or(u64::MAX, |hole| hole.start);
         order.recent.on_saved(start.decree.min(first_hole - 1));
@@ -302,7 +314,10 @@ impl Keeper {
                 }
             }
             part.write(syncs)?;
-            self.shelf.lock().end = self.written.decree + 1;
+            let mut contents = self.shelf.lock();
+            contents.end = self.written.decree + 1;
+            // An attempt that failed may have left a gap here.
+            contents.fill_gap(part.decrees.clone());
         }
         Ok(())
     }

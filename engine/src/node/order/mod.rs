@@ -86,9 +86,8 @@ impl OrderThreads {
         let found = has_disk
             .then(|| Found::open(&folder, clusters))
             .transpose()?;
-        let keeps_all = options.order_bytes == 0 && options.order_age_s == 0;
         let disk = found.map(|found| {
-            let shelf = Shelf::open(&folder, found.parts, found.last + 1, keeps_all);
+            let shelf = Shelf::open(&folder, found.parts, found.last + 1, true);
             (
                 Arc::new(shelf),
                 found.holes,
@@ -111,6 +110,7 @@ impl OrderThreads {
             low: 0.into(),
             has_started: false.into(),
             is_failing: false.into(),
+            is_overflowing: false.into(),
             is_segment_wanted: false.into(),
             peers: Peers::new(waker, disk.as_ref().map(|(.., upkeep)| upkeep.waker())),
             health: health::Health::default(),

@@ -11,6 +11,7 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use twostep_net::{Body, WakeUp};
@@ -38,6 +39,8 @@ pub struct Bulletin {
     pub is_repairing: bool,
     /// Its journal is damaged, so it needs a checkpoint a window above its votes.
     pub wants_window: bool,
+    /// Its wall clock, since 1970.
+    pub clock: Duration,
 }
 
 /// A message for another node: `head`, and then `rest`.
@@ -150,9 +153,6 @@ impl KeptOrder {
             (&BULLETIN, bulletin) => {
                 let bulletin = postcard::from_bytes::<Bulletin>(bulletin).ok();
                 let bulletin = bulletin.filter(|it| it.holdings.is_bounded())?;
-                peers
-                    .is_window_wanted
-                    .fetch_or(bulletin.wants_window, Ordering::AcqRel);
                 peers.lock().heard.insert(from, (0, bulletin));
             }
             _ => return None,

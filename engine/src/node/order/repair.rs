@@ -25,10 +25,11 @@ use crate::disk::lock;
 use crate::equal_answers::EqualAnswers;
 use crate::execution::link::Summary;
 use crate::order::fetcher::Fetcher;
+use crate::order::holdings::even_ranges;
 use crate::order::inquiry::{Inquiry, inquire_all};
 use crate::order::messages::Content;
 use crate::order::read_certificate;
-use crate::order::summaries::{Summaries, summaries_below};
+use crate::order::summaries::summaries_below;
 use crate::platform;
 use crate::types::{Digest, NodeId, NodeSet};
 
@@ -122,7 +123,7 @@ impl Repair<'_> {
 
     async fn fill(&mut self, range: Range<u64>) -> io::Result<()> {
         let is_extra = range.end <= self.upkeep.shelf.lock().floor;
-        let mut below = range.end;
+        let (mut below, mut unproven) = (range.end, Vec::new());
         loop {
             let has_room = Retention::apply(self.upkeep);
             let oldest = match has_room {
@@ -134,12 +135,40 @@ impl Repair<'_> {
             if below <= oldest {
                 return Ok(());
             }
-            below = match self.agree(oldest..below).await {
-                Ok(span) => self.fetch(&span, is_extra).await.map(|()| span.first)?,
-                Err(_) if is_extra => return Ok(()),
-                Err(next) => next + 1,
-            };
+            let span = self.agree(oldest..below).await;
+            if !span.decrees.is_empty() {
+                self.fetch(&span, is_extra).await?;
+                (below, unproven) = (span.first, Vec::new());
+            } else if is_extra {
+                return Ok(());
+            } else {
+                below = self.skip(oldest..below, &mut unproven);
+            }
         }
+    }
+
+    /// Nothing proves the last decree of this range. Returns the end of the next decrees that other learners
+    /// claim to have than those that proved nothing. So a liar costs few questions.
+    fn skip(&self, range: Range<u64>, unproven: &mut Vec<NodeSet>) -> u64 {
+        let peers = self.upkeep.peer_holdings();
+        let holders = |decree| -> NodeSet {
+            peers
+                .iter()
+                .filter(|it| it.1.has(decree))
+                .map(|it| it.0)
+                .collect()
+        };
+        unproven.push(holders(range.end - 1));
+        let is_new = |holders: NodeSet| {
+            unproven
+                .iter()
+                .all(|tried| !holders.minus(*tried).is_empty())
+        };
+        let mut ranges =
+            even_ranges(peers.iter().map(|it| &it.1), range.start..range.end - 1).into_iter();
+        ranges
+            .rfind(|one| is_new(holders(one.start)))
+            .map_or(range.start, |one| one.end)
     }
 
     /// The results of this decree, if the node knows them.
@@ -150,17 +179,16 @@ impl Repair<'_> {
         own.or_else(|| Some(self.history.summary(decree + 1)?.link?.before))
     }
 
-    /// The last decrees of this range, at most those of one part. The error names an earlier one to try.
-    async fn agree(&mut self, range: Range<u64>) -> Result<Span, u64> {
+    /// The last decrees of this range, as far as they are proven, and at most those of one part.
+    async fn agree(&mut self, range: Range<u64>) -> Span {
         let bytes_max = lock(&self.upkeep.retention).part_limits.bytes;
         let (mut first, mut results) = (range.end, self.results(range.end - 1));
         let (mut decrees, mut bytes, mut notes) = (Vec::new(), 0, 0);
         'span: while first > range.start {
-            let found = match summaries_below(self.upkeep, self.peers, (first, results)).await {
-                Summaries::Found(found) => found,
-                Summaries::Unproven { next } if decrees.is_empty() => return Err(next),
-                Summaries::Unproven { .. } => break,
-            };
+            let found = summaries_below(self.upkeep, self.peers, (first, results)).await;
+            if found.is_empty() {
+                break;
+            }
             for (summary, holders) in found {
                 (first, results) = (first - 1, summary.link.map(|link| link.before));
                 bytes += summary.bytes();
@@ -172,7 +200,7 @@ impl Repair<'_> {
             }
         }
         decrees.reverse();
-        Ok(Span { first, decrees })
+        Span { first, decrees }
     }
 
     /// Writes one part, or one for each run of decrees that somebody sends.
@@ -183,7 +211,14 @@ impl Repair<'_> {
         let mut failed = NodeSet::EMPTY;
         while !fetcher.agreed.is_empty() && missed < MISSED_MAX {
             let rest = &span.decrees[span.decrees.len() - fetcher.agreed.len()..];
-            let holders = rest[0].1.minus(failed).iter();
+            // Holders that answered late are not among those of the span.
+            let mut choices = [rest[0].1, self.peers]
+                .map(|nodes| nodes.minus(failed))
+                .into_iter();
+            let holders = choices
+                .find(|nodes| !nodes.is_empty())
+                .unwrap_or(NodeSet::EMPTY)
+                .iter();
             let Some(source) = holders.min_by_key(|node| self.slowness.get(node)) else {
                 self.keep(part, is_extra).await?;
                 fetcher.agreed.pop_front();
@@ -221,6 +256,10 @@ impl Repair<'_> {
                 part.add_certificate(decree, &bytes);
             }
         }
+        if !decrees.is_empty() && !shelf.lock().makes_room_for(&decrees) {
+            self.upkeep.order.peers.wake_upkeep();
+            return Ok(());
+        }
         shelf.take(part)?;
         let mut contents = shelf.lock();
         if is_extra && !decrees.is_empty() && decrees.start < contents.floor {
@@ -240,8 +279,8 @@ impl Repair<'_> {
         let (from, below) = (decrees.start, decrees.end);
         let asked = (self.peers, Inquiry::Certificates { from, below });
         let quorum = self.upkeep.order.configuration().quorums().reply;
-        let is_enough =
-            |answers: &EqualAnswers<_>| answers.count() >= quorum.min(self.peers.len() - 1);
+        let has_any = |answer: &Content| matches!(answer, Content::Bytes(list) if list.len() > 1);
+        let is_enough = |answers: &EqualAnswers<_>| answers.senders(has_any).len() >= quorum;
         let answers = inquire_all(self.upkeep, asked, is_enough).await;
         let (epochs, mut valid) = (
             lock(&self.upkeep.order.configurations).clone(),

@@ -5,7 +5,7 @@
 //! that has missed nothing names it. Followers get no expired operation of either.
 
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use super::history::History;
 use super::part::{Part, counted_bytes};
@@ -19,7 +19,6 @@ use crate::execution::snapshot::folder_store::FolderStore;
 use crate::message::batch::Batch;
 use crate::node::setup::tunables::NodeOptions;
 use crate::order::holdings::common_floor;
-use crate::platform::wall_clock;
 
 const EVERY: Duration = Duration::from_secs(1);
 /// The most parts that one turn reads to find their size.
@@ -86,7 +85,10 @@ impl Retention {
     /// Returns whether the node would keep decrees below its floor. None until it has measured its parts.
     pub fn apply(upkeep: &Upkeep) -> Option<bool> {
         let (mut own, shelf) = (lock(&upkeep.retention), &*upkeep.shelf);
-        let (by_size, by_age) = (own.floor_by_size(shelf)?, own.floor_by_age(shelf));
+        let (by_size, by_age) = (
+            own.floor_by_size(shelf)?,
+            own.floor_by_age(shelf, upkeep.shared_clock()),
+        );
         let (before, wanted) = (shelf.lock().floor, by_size.max(by_age));
         if wanted > before {
             let floor = wanted.min(own.needed_from());
@@ -160,11 +162,9 @@ impl Retention {
     }
 
     /// The last decree with an expired operation, or 0.
-    fn floor_by_age(&mut self, shelf: &Shelf) -> u64 {
-        let oldest = self.age_max.and_then(|age| wall_clock().checked_sub(age));
-        let Some(Ok(oldest)) = oldest.map(|time| time.duration_since(SystemTime::UNIX_EPOCH))
-        else {
-            return 0;
+    fn floor_by_age(&mut self, shelf: &Shelf, now: Option<Duration>) -> u64 {
+        let Some(oldest) = self.age_max.and_then(|age| now?.checked_sub(age)) else {
+            return shelf.lock().expired;
         };
         let (before, mut step) = (self.young.max(shelf.lock().floor), 1);
         self.young = before;

@@ -82,14 +82,7 @@ impl Server {
             hashed += summary.bytes() - u64::from(summary.body_bytes);
             bytes.extend(summary.to_bytes());
         }
-        if !bytes.is_empty() {
-            return Content::Bytes(bytes);
-        }
-        let own = self.history.order.holdings();
-        let newest = below.saturating_sub(2).min(own.end - 1);
-        let gap = own.gaps.iter().find(|gap| gap.contains(&newest));
-        let next = gap.map_or(newest, |gap| gap.start - 1);
-        Content::Lacks(if next < own.floor { 0 } else { next })
+        Content::Bytes(bytes)
     }
 }
 

@@ -50,6 +50,8 @@ pub(crate) struct KeptOrder {
     pub(super) has_started: AtomicBool,
     /// Whether the keeper cannot write.
     pub(super) is_failing: AtomicBool,
+    /// Whether it has so many notes meanwhile that the node must learn no more.
+    pub is_overflowing: AtomicBool,
     /// Whether the scrub has asked the journal for another segment.
     pub(super) is_segment_wanted: AtomicBool,
     pub(super) peers: Peers,

@@ -48,6 +48,8 @@ pub(super) struct Contents {
     pub lost: RangeSet<u64>,
     /// Nobody knows whether retention has made the first gap: the folder had no file `holdings`.
     pub is_inherited: bool,
+    /// Nor has anybody looked for gaps between its parts yet.
+    pub is_unsurveyed: bool,
     /// The newest decree with an operation that is older than `order_age_s`.
     pub expired: u64,
     /// The part that the keeper writes, and whether the scrub needs it closed.
@@ -99,6 +101,24 @@ impl Contents {
         self.floor = self.floor.max(floor);
     }
 
+    /// Whether a new part with these decrees would hide no others. If it would, the gap was out of date, and
+    /// the scrub must look at it.
+    pub fn makes_room_for(&mut self, decrees: &Range<u64>) -> bool {
+        let first = decrees.start.max(self.floor);
+        let end = match self.gaps.get(&first) {
+            _ if decrees.end <= self.floor => return true,
+            Some(gap) if decrees.end <= gap.end => gap.end,
+            _ => return false,
+        };
+        let is_open = self
+            .open
+            .is_some_and(|(open, _)| (first..end).contains(&open));
+        let has_room = !is_open && (end == self.end || self.parts.contains_key(&end));
+        let hidden = self.parts.range(..end).next_back().filter(|_| !has_room);
+        self.suspects.extend(hidden.map(|(first, _)| *first));
+        has_room
+    }
+
     pub fn is_open(&self, first: u64) -> bool {
         self.open.is_some_and(|(open, _)| open == first)
     }
@@ -123,16 +143,19 @@ fn read_saved(folder: &Path) -> io::Result<Saved> {
 }
 
 impl Shelf {
-    /// `end` follows the last sound decree of the `parts`. `keeps_all`: whether no retention applies.
-    pub fn open(folder: &Path, parts: BTreeSet<u64>, end: u64, keeps_all: bool) -> Shelf {
+    /// `end` follows the last sound decree of the `parts`. Without the file `holdings`, the decrees before the
+    /// first part are a gap if the node `may_lack` them.
+    pub fn open(folder: &Path, parts: BTreeSet<u64>, end: u64, may_lack: bool) -> Shelf {
         let oldest = parts.first().copied().unwrap_or(1);
-        let unknown = || match keeps_all {
+        let unknown = || match may_lack {
             true => (FORMAT, 1, Vec::new(), oldest > 1, 0),
             false => (FORMAT, oldest, Vec::new(), false, 0),
         };
-        let saved = read_saved(folder).unwrap_or_else(|_| unknown());
-        let shelf = Shelf::of(folder, parts, end, saved);
+        let saved = read_saved(folder);
+        let is_unsurveyed = saved.is_err();
+        let shelf = Shelf::of(folder, parts, end, saved.unwrap_or_else(|_| unknown()));
         let mut contents = shelf.lock();
+        contents.is_unsurveyed = is_unsurveyed;
         let floor = contents.floor;
         contents.add_gap(floor..oldest);
         drop(contents);

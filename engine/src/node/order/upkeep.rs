@@ -70,6 +70,7 @@ impl UpkeepTask {
             own.until(|| own.order.has_started.load(Ordering::Acquire))
                 .await;
             own.shelf.sweep(true);
+            scrub::survey(own).await;
             let scrub = join3(scrub::order(own), scrub::suspects(own), scrub::state(own));
             let (space, census) = (space::watch(own, segment_bytes), census::run(own));
             join5(space, Retention::run(own), census, repair::run(own), scrub).await;

@@ -1,6 +1,7 @@
 //! Carries the messages with which nodes count and repair the order. Liars lie in these, too.
 
 use std::ops::Range;
+use std::time::Duration;
 
 use twostep_engine::__private::host::{Bulletin, PeerMessage};
 use twostep_engine::order::messages::{Answer, Content};
@@ -113,7 +114,7 @@ fn false_bulletin(bytes: &[u8], random: &mut Random) -> Option<Vec<u8>> {
                 2..7,
             ]
         }
-        4 => holdings.end = 0,
+        4 => (holdings.end, told.clock) = (0, Duration::MAX),
         _ => return None,
     }
     Some(postcard::to_stdvec(&told).expect("memory takes any bulletin"))

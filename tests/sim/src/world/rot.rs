@@ -188,3 +188,47 @@ impl World<'_> {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use twostep_engine::quorum::FaultModel;
+
+    use super::*;
+    use crate::factory::Honest;
+    use crate::scenario::Scenario;
+    use crate::topology::Topology;
+
+    /// How many starts refuse a bit that was written `calls` before the end. None may lose a vote.
+    fn refusals(calls: u64) -> usize {
+        let refuses = |seed: &u64| {
+            let mut scenario = Scenario::unit(FaultModel::Lean, 1, Topology::Shared, 1_000_000);
+            (scenario.limits.window, scenario.limits.checkpoint_every) = (16, 8);
+            let (mut world, node) = (World::new(scenario, *seed, &Honest, false), NodeId(1));
+            world.serve(1).unwrap();
+            let disk = world.nodes[node].computer.disk.clone();
+            let segment = world.files_of(node, Store::Journal).remove(1);
+            let bit = disk.draw_bit(&segment, &mut Random::new(*seed)).unwrap();
+            world.serve(calls).unwrap();
+            world.crash(node, DiskFate::TailLost);
+            disk.flip(&bit);
+            world.nodes[node].has_rot = true;
+            let started = world.start(node);
+            assert!(
+                started
+                    .as_ref()
+                    .err()
+                    .is_none_or(|it| it.1.contains("damaged at byte")),
+                "{started:?}"
+            );
+            started.is_err()
+        };
+        (0..20).filter(refuses).count()
+    }
+
+    #[test]
+    fn a_start_passes_over_obsolete_votes_and_guesses_none_that_matters() {
+        let (recent, old) = (refusals(0), refusals(100));
+        // Some records are never replaced, such as the first one.
+        assert!(recent > old && old <= 4, "{recent} and {old} of 20");
+    }
+}

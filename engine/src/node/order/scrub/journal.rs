@@ -61,6 +61,12 @@ impl JournalScrub {
                 .filter(|it| is_rot(it) && is_kept(upkeep, files, segment.number))
             {
                 let path = files.journal.join(file_name(segment.number));
+                if error.kind() == std::io::ErrorKind::NotFound {
+                    // A start takes a missing file for an old copy, and an empty one for damage.
+                    let _ = folder
+                        .create(&file_name(segment.number))
+                        .and_then(|_| folder.sync());
+                }
                 health.on_damage(&path, error);
                 make_obsolete(upkeep, files, segment.number).await;
                 health.on_mended(&path, "no start needs its damaged records any more");

@@ -15,7 +15,7 @@ mod snapshots;
 
 use std::time::Duration;
 
-pub(super) use self::order::{order, suspects};
+pub(super) use self::order::{order, survey, suspects};
 use super::upkeep::Upkeep;
 use crate::disk::aside::is_rot;
 use crate::disk::{file_system, lock};

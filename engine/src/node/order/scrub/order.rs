@@ -46,6 +46,22 @@ pub(in crate::node::order) async fn order(upkeep: &Upkeep) {
     }
 }
 
+/// Finds the gaps between the parts of a folder that did not name them. It reads only notes.
+pub(in crate::node::order) async fn survey(upkeep: &Upkeep) {
+    let shelf = &upkeep.shelf;
+    if !std::mem::take(&mut shelf.lock().is_unsurveyed) {
+        return;
+    }
+    let firsts = Vec::from_iter(shelf.lock().parts.keys().copied());
+    for pair in firsts.windows(2) {
+        // The scrub judges a part that it cannot read.
+        if let Ok(part) = Part::open(&shelf.folder, pair[0]) {
+            shelf.lock().add_gap(part.end()..pair[1]);
+        }
+        upkeep.sleep(Duration::ZERO).await;
+    }
+}
+
 /// Checks at once the parts in which a reader has missed a decree.
 pub(in crate::node::order) async fn suspects(upkeep: &Upkeep) {
     let mut pace = Pace::new(upkeep, true);
@@ -67,8 +83,8 @@ struct Checked {
     sound: RangeSet<u64>,
     /// The first decree that is damaged, or stands behind damage, and the length of the notes before it.
     damaged_from: Option<(u64, usize)>,
-    /// Whether the disk refuses its notes.
-    is_unreadable: bool,
+    /// Whether the disk has refused to read something. That may pass.
+    has_read_error: bool,
 }
 
 async fn check(first: u64, pace: &mut Pace<'_>) {
@@ -78,7 +94,12 @@ async fn check(first: u64, pace: &mut Pace<'_>) {
         let contents = shelf.lock();
         (contents.extent(first), contents.generation)
     };
-    let checked = match read(first, extent.clone(), pace).await {
+    let mut checked = read(first, extent.clone(), pace).await;
+    if checked.as_ref().is_ok_and(|it| it.has_read_error) {
+        pace.pause(REST).await;
+        checked = read(first, extent.clone(), pace).await;
+    }
+    let checked = match checked {
         Ok(checked) => checked,
         Err(error) => return warn!("{}: cannot check it: {error}", path.display()),
     };
@@ -100,10 +121,12 @@ async fn check(first: u64, pace: &mut Pace<'_>) {
         return;
     }
     if !is_damaged {
-        return checked
+        checked
             .sound
             .into_iter()
             .for_each(|run| contents.fill_gap(run));
+        drop(contents);
+        return upkeep.order.health.on_mended(&path, "it is sound again");
     }
     drop(contents);
     let what = match missed {
@@ -124,7 +147,7 @@ async fn read(first: u64, extent: Range<u64>, pace: &mut Pace<'_>) -> io::Result
     let mut checked = Checked::default();
     let mut part = match Part::open(&pace.upkeep.shelf.folder, first) {
         Err(error) if is_rot(&error) => {
-            (checked.damaged_from, checked.is_unreadable) = (Some((first, 0)), !is_damage(&error));
+            (checked.damaged_from, checked.has_read_error) = (Some((first, 0)), !is_damage(&error));
             return Ok(checked);
         }
         part => part?,
@@ -142,6 +165,7 @@ async fn read(first: u64, extent: Range<u64>, pace: &mut Pace<'_>) -> io::Result
                 pace.on_read(bytes).await;
             }
             Err(error) if is_rot(&error) => {
+                checked.has_read_error |= !is_damage(&error);
                 damaged_from = Some(damaged_from.map_or(decree, |from| from.min(decree)));
             }
             Err(error) => return Err(error),
@@ -178,10 +202,10 @@ fn split(shelf: &Arc<Shelf>, first: u64, extent: Range<u64>, checked: &Checked) 
                 .extract_if(.., |gap| gap.start >= run.end)
                 .for_each(|gap| contents.add_gap(gap));
         }
-        if checked.is_unreadable {
-            Shelf::set_aside(&shelf.folder, first)?;
-        }
         if from == first && !checked.sound.contains(&first) {
+            if checked.has_read_error {
+                Shelf::set_aside(&shelf.folder, first)?;
+            }
             shelf.remove(first);
         } else if from > first {
             let notes = file_system::open(&notes_path(&shelf.folder, first), Access::Write)?;

@@ -18,7 +18,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, RwLockReadGuard};
 use redb::StorageBackend;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::disk::aside::{aside_name, naming, set_aside};
+use crate::disk::aside::{aside_name, is_damage, is_rot, naming, set_aside};
 use crate::disk::file_system::replace;
 use crate::disk::folder::{File, Folder};
 use crate::disk::lock;
@@ -157,16 +157,20 @@ impl CheckedFile {
         // A file that ends too early was damaged, too.
         let cut = matches!(&read, Err(why) if why.kind() == io::ErrorKind::UnexpectedEof);
         if cut || (read.is_ok() && checksum(number, block) != sum) {
-            if let Some(folder) = &self.folder {
-                // The next start must make the database anew. If this fails, it finds the damage again.
-                let _ = folder.remove_if_present(&aside_name(DATABASE_FILE));
-                let _ = set_aside(&**folder, SUMS_FILE);
-            }
+            self.give_up();
             let what =
                 format!("the {BLOCK_BYTES} bytes at byte {offset} are not those that were written");
             return Err(self.fail(io::Error::new(io::ErrorKind::InvalidData, what)));
         }
         read.map_err(|why| self.fail(why))
+    }
+
+    /// The next start must make the database anew. If this fails, it finds the damage again.
+    fn give_up(&self) {
+        if let Some(folder) = &self.folder {
+            let _ = folder.remove_if_present(&aside_name(DATABASE_FILE));
+            let _ = set_aside(&**folder, SUMS_FILE);
+        }
     }
 
     /// Checks some blocks from this one on. Returns the next one, which is 0 at the end of the file.
@@ -189,7 +193,14 @@ impl CheckedFile {
             let blocks =
                 (!is_sound).then(|| self.blocks.write().unwrap_or_else(PoisonError::into_inner));
             if let Some(blocks) = blocks.filter(|blocks| number < blocks.sums.len()) {
-                self.read_block(&blocks, number, &mut block)?;
+                let read = self.read_block(&blocks, number, &mut block);
+                if read
+                    .as_ref()
+                    .is_err_and(|why| is_rot(why) && !is_damage(why))
+                {
+                    self.give_up();
+                }
+                read?;
             }
         }
         Ok(if end < count { end } else { 0 })
