@@ -284,7 +284,7 @@ fn learners_that_fetch_at_once_get_their_states_before_the_epoch_ends() {
 fn only_liars_begin_with_a_wrong_clock() {
     for seed in 53_001_000..53_002_000 {
         let scenario = Mix::default().scenario(seed);
-        let right = 0..scenario.limits.clock_error_max_us as i64 * 1000;
+        let right = 0..scenario.limits.clock_error_max_us.cast_signed() * 1000;
         for (place, offset) in scenario.clocks.iter().enumerate() {
             let mut liars = scenario.byzantine_nodes.iter();
             let lies = liars.any(|one| usize::from(one.node.0) == place);
