@@ -248,11 +248,11 @@ mod tests {
 
     #[test]
     fn a_forced_lead_lengthens_no_time_out() {
-        force_leads(FaultModel::Lean, [3, 2, 1]);
-        force_leads(FaultModel::Crash, [2, 1, 2]);
+        force_leads(FaultModel::Lean, 4, [3, 2, 1]);
+        force_leads(FaultModel::Crash, 3, [2, 1, 2]);
     }
 
-    fn force_leads(model: FaultModel, leaders: [u16; 3]) {
+    fn force_leads(model: FaultModel, nodes: usize, leaders: [u16; 3]) {
         let scenario = Scenario::unit(model, 1, Topology::Shared, 1_000_000);
         let (t0, mut world) = (scenario.tuning.t0, World::new(scenario, 1, &Honest, false));
         world.set_clients_busy(false);
@@ -270,6 +270,6 @@ mod tests {
         }
         world.run(t0, |_| false).unwrap();
         let timeouts = Vec::from_iter(world.nodes.0.iter().map(|node| node.timeout));
-        assert_eq!(timeouts, vec![t0; timeouts.len()], "{model}");
+        assert_eq!(timeouts, vec![t0; nodes], "{model}");
     }
 }
