@@ -243,7 +243,10 @@ impl World<'_> {
         }
         host.has_disk_fault = false;
         self.unwritten = self.unwritten.max(host.executed);
-        self.disks_retried_at = self.now + RETRY;
+        // A journal that only hung continues at once.
+        if !host.computer.is_stuck.get() {
+            self.disks_retried_at = self.now + RETRY;
+        }
         host.computer.disk.set_failing(None);
         host.computer.release();
         self.schedule_woken(node);
