@@ -7,9 +7,9 @@
 //! ```
 //!
 //! *Bounds.* At most [`WORK_MAX`] tasks and as many outcomes wait, with about
-//! [`ARCHIVED_BYTES_MAX`] of bodies from the archive. [`ArchiveQuestions`] has its own bound. If there is no room, the node drops the
-//! questions of other learners, which ask again. It keeps the tasks of its own replica until there
-//! is room: a few tasks, and the chunks that the replica has requested.
+//! [`ARCHIVED_BYTES_MAX`] of bodies from the archive. [`ArchiveQuestions`] has its own bound. If there
+//! is no room, the node drops the questions of other learners, which ask again. It keeps the tasks of
+//! its own replica until there is room: a few tasks, and the chunks that the replica has requested.
 
 use std::collections::VecDeque;
 use std::fmt;
