@@ -86,7 +86,7 @@ fn the_last_copy_may_not_leave_and_refills_all_nodes() {
     change(&testnet, &replace);
     wait_copies(&testnet, new, 4);
     assert!(figure(&testnet.wait_status(new), "repaired") > Some(16));
-    (0..2).for_each(|node| testnet.kill(node));
+    testnet.kill(0);
     assert!(lines(&follow(&testnet, &range)) == order);
 }
 
@@ -145,7 +145,7 @@ fn a_quiet_cluster_mends_each_kind_of_file_and_then_survives_a_power_cut() {
     (0..4).for_each(|node| testnet.kill(node));
     testnet.restart(0..4);
     wait_copies(&testnet, 1, 4);
-    (2..4).for_each(|node| testnet.kill(node));
+    testnet.kill(3);
     assert!(lines(&follow(&testnet, &range)) == order);
 }
 

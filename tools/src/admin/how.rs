@@ -16,6 +16,11 @@ pub struct How {
     /// Do not ask before the change
     #[arg(long)]
     pub yes: bool,
+}
+
+/// For the changes that may take a learner away.
+#[derive(Args)]
+pub struct Force {
     /// Change the nodes even if that loses the last copies of a part of the order
     #[arg(long)]
     pub force: bool,

@@ -32,7 +32,7 @@ use twostep_net::Address;
 
 use self::change_file::{read, write};
 use self::clients::ClientsCommand;
-use self::how::How;
+use self::how::{Force, How};
 use self::members::{Edit, NewNode};
 pub use self::members::{confirm, in_words};
 use self::new::NewArgs;
@@ -66,6 +66,8 @@ enum ClusterCommand {
         nodes: Vec<NewNode>,
         #[command(flatten)]
         how: How,
+        #[command(flatten)]
+        force: Force,
     },
     /// Remove nodes. Others take their roles over
     Remove {
@@ -73,6 +75,8 @@ enum ClusterCommand {
         nodes: Vec<u16>,
         #[command(flatten)]
         how: How,
+        #[command(flatten)]
+        force: Force,
     },
     /// Let a new node take the place of another one, which may be dead
     Replace {
@@ -81,6 +85,8 @@ enum ClusterCommand {
         new: NewNode,
         #[command(flatten)]
         how: How,
+        #[command(flatten)]
+        force: Force,
     },
     /// Give a node new keys
     Rekey {
@@ -89,6 +95,8 @@ enum ClusterCommand {
         keys: PublicIdentity,
         #[command(flatten)]
         how: How,
+        #[command(flatten)]
+        force: Force,
     },
     /// Write down another address of a node for good. `node --advertise` needs no admin
     Move {
@@ -111,6 +119,8 @@ enum ClusterCommand {
         add: Vec<NewNode>,
         #[command(flatten)]
         how: How,
+        #[command(flatten)]
+        force: Force,
     },
     /// Take the last change of the nodes back, while it waits for new ones
     Withdraw {
@@ -139,15 +149,14 @@ enum ClusterCommand {
     /// Let the cluster make a change that enough admins have signed
     Submit {
         change: PathBuf,
-        /// Change the nodes even if that loses the last copies of a part of the order
-        #[arg(long)]
-        force: bool,
+        #[command(flatten)]
+        force: Force,
     },
 }
 
 pub fn run(args: &ClusterArgs) -> Result<ExitCode> {
     let connection = &args.connection;
-    let (edit, how) = match &args.what {
+    let (edit, how, is_forced) = match &args.what {
         ClusterCommand::New(args) => return new::run(args),
         ClusterCommand::Show { json } => {
             return connection.with_session(async |client, session| {
@@ -180,21 +189,29 @@ pub fn run(args: &ClusterArgs) -> Result<ExitCode> {
             if let Some(decision) = skip::read(change, &connection.folder()?)? {
                 return skip::submit(connection, &decision);
             }
-            return ordering::submit(connection, read(change, &connection.folder()?)?, *force);
+            return ordering::submit(
+                connection,
+                read(change, &connection.folder()?)?,
+                force.force,
+            );
         }
         ClusterCommand::Withdraw { how } => {
             print_notice!("this takes back the change that waits for its new nodes");
             how.ask_at_terminal()?;
             return ordering::propose(connection, Change::Withdraw, how);
         }
-        ClusterCommand::Add { nodes, how } => (Edit::Add(nodes.clone()), how),
-        ClusterCommand::Remove { nodes, how } => (
+        ClusterCommand::Add { nodes, how, force } => (Edit::Add(nodes.clone()), how, force.force),
+        ClusterCommand::Remove { nodes, how, force } => (
             Edit::Remove(nodes.iter().copied().map(NodeId).collect()),
             how,
+            force.force,
         ),
-        ClusterCommand::Replace { node, new, how } => {
-            (Edit::Replace(NodeId(*node), new.clone()), how)
-        }
+        ClusterCommand::Replace {
+            node,
+            new,
+            how,
+            force,
+        } => (Edit::Replace(NodeId(*node), new.clone()), how, force.force),
         ClusterCommand::Admins {
             add,
             remove,
@@ -210,18 +227,29 @@ pub fn run(args: &ClusterArgs) -> Result<ExitCode> {
                     needed,
                 },
                 how,
+                false,
             )
         }
         ClusterCommand::Move { node, address, how } => {
-            (Edit::Move(NodeId(*node), address.clone()), how)
+            (Edit::Move(NodeId(*node), address.clone()), how, false)
         }
-        ClusterCommand::Rekey { node, keys, how } => (Edit::Rekey(NodeId(*node), *keys), how),
-        ClusterCommand::Set { settings, add, how } => {
+        ClusterCommand::Rekey {
+            node,
+            keys,
+            how,
+            force,
+        } => (Edit::Rekey(NodeId(*node), *keys), how, force.force),
+        ClusterCommand::Set {
+            settings,
+            add,
+            how,
+            force,
+        } => {
             if let ([Setting::SkipBlock(height)], []) = (&settings[..], &add[..]) {
                 return skip::propose(connection, *height, how);
             }
-            (Edit::Set(settings.clone(), add.clone()), how)
+            (Edit::Set(settings.clone(), add.clone()), how, force.force)
         }
     };
-    ordering::edit(connection, &edit, how)
+    ordering::edit(connection, &edit, how, is_forced)
 }

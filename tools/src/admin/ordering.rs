@@ -44,7 +44,7 @@ struct View<'a> {
 }
 
 /// Changes the nodes, the admins or the settings.
-pub fn edit(connection: &Connection, edit: &Edit, how: &How) -> Result<ExitCode> {
+pub fn edit(connection: &Connection, edit: &Edit, how: &How, is_forced: bool) -> Result<ExitCode> {
     connection.follow()?;
     let folder = connection.folder()?;
     let rest;
@@ -77,7 +77,7 @@ pub fn edit(connection: &Connection, edit: &Edit, how: &How) -> Result<ExitCode>
         return Ok(show_done(&folder));
     }
     members::wait_for_state(connection, |cluster| members::successor(cluster, edit))?;
-    if !how.force {
+    if !is_forced {
         wait_for_copies(connection, |cluster| members::successor(cluster, edit))?;
     }
     with_view(connection, &folder, async |view| {

@@ -12,6 +12,7 @@ use super::peers::Bulletin;
 use super::shared::KeptOrder;
 use super::upkeep::Upkeep;
 use crate::disk::lock;
+use crate::node::observe::storage::StorageStatus;
 use crate::order::epoch_of;
 use crate::order::holdings::{Holdings, common_floor, copies, even_ranges};
 use crate::platform::wall_clock;
@@ -84,8 +85,33 @@ fn own_clock() -> Duration {
 }
 
 impl KeptOrder {
+    /// None without a disk.
+    pub fn storage(&self) -> Option<StorageStatus> {
+        let gaps = self.holdings().gaps;
+        let count = |ranges: &mut dyn Iterator<Item = &std::ops::Range<u64>>| -> u64 {
+            ranges.map(|range| range.end - range.start).sum()
+        };
+        let contents = self.shelf.as_ref()?.lock();
+        let (lost, is_inherited) = (count(&mut contents.lost.iter()), contents.is_inherited);
+        drop(contents);
+        let now = self.configuration();
+        let heard = now.learners().minus(self.unheard());
+        // During an upgrade, no repair can end before the other learners have been upgraded, too.
+        let may_repair =
+            heard == now.learners() || heard.len() > now.quorums().reply && !is_inherited;
+        let repairs = may_repair && now.learners().contains(self.me);
+        let damaged_files = self.health.damaged_files();
+        Some(StorageStatus {
+            lacking: count(&mut gaps.iter()).saturating_sub(lost) * u64::from(repairs),
+            lost,
+            damaged_files,
+            is_unsaved: self.is_failing.load(Ordering::Acquire),
+            ..*self.health.figures()
+        })
+    }
+
     /// The nodes that may run a release without bulletins.
-    pub(super) fn unheard(&self) -> NodeSet {
+    fn unheard(&self) -> NodeSet {
         let now = self.configuration();
         if Rule::LinkedNotes.holds_in(now.version()) {
             return NodeSet::EMPTY;

@@ -21,6 +21,7 @@ mod exchanges;
 mod health;
 mod history;
 mod in_memory;
+mod job;
 mod keeper;
 mod opening;
 mod part;
@@ -36,6 +37,7 @@ mod shelf;
 mod shelf_reader;
 mod space;
 mod upkeep;
+mod upkeep_task;
 
 use std::sync::{Arc, Mutex};
 
@@ -54,7 +56,8 @@ use self::server::Server;
 pub(crate) use self::shared::KeptOrder;
 pub(crate) use self::shelf::ORDER_FOLDER;
 use self::shelf::Shelf;
-use self::upkeep::UpkeepTask;
+use self::upkeep::Upkeep;
+use self::upkeep_task::UpkeepTask;
 use super::NodeError;
 use super::setup::config::NodeConfig;
 use super::setup::tunables::{Durability, NodeOptions};
@@ -112,7 +115,10 @@ impl OrderThreads {
             is_failing: false.into(),
             is_overflowing: false.into(),
             is_segment_wanted: false.into(),
-            peers: Peers::new(waker, disk.as_ref().map(|(.., upkeep)| upkeep.waker())),
+            peers: Arc::new(Peers::new(
+                waker,
+                disk.as_ref().map(|(.., upkeep)| upkeep.waker()),
+            )),
             health: health::Health::default(),
         });
         let mut workers = vec![serving.start(Server::new(&order, waiting))];
@@ -122,7 +128,8 @@ impl OrderThreads {
             let limits = PartLimits::of(options);
             let keeper = Keeper::new(Arc::clone(&order), Arc::clone(&shelf), holes, limits);
             workers.push(keeping.start(keeper));
-            workers.push(upkeep.start(UpkeepTask::new(Arc::clone(&order), shelf, options)));
+            let task = UpkeepTask::new(Upkeep::new(Arc::clone(&order), shelf), options);
+            workers.push(upkeep.start(task));
         }
         let workers = workers.into_iter().collect::<Result<_, _>>();
         Ok(OrderThreads {

@@ -14,9 +14,10 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use twostep_net::queue::Sender;
 use twostep_net::{Body, WakeUp};
 
-use super::shared::{Asked, Job, KeptOrder};
+use super::job::{Asked, Job};
 use crate::disk::lock;
 use crate::order::holdings::Holdings;
 use crate::order::messages::{Answer, TAG};
@@ -135,25 +136,27 @@ impl Peers {
         let bytes = postcard::to_stdvec(bulletin).expect("memory takes any bulletin");
         self.send(node, BULLETIN, (bytes, Vec::new()));
     }
-}
 
-impl KeptOrder {
-    /// Takes a message about the order from another node. None if it is malformed.
-    pub fn on_peer_message(self: &Arc<Self>, from: NodeId, message: &[u8]) -> Option<()> {
-        let peers = &self.peers;
+    /// None if the message is malformed. Questions go to `jobs`.
+    pub fn on_message(
+        self: &Arc<Self>,
+        from: NodeId,
+        message: &[u8],
+        jobs: &Sender<Job>,
+    ) -> Option<()> {
         match message.strip_prefix(&[TAG])?.split_first()? {
-            (&QUESTION, question) => self.serve(from, Asked::parse(question)?),
+            (&QUESTION, question) => self.serve(from, Asked::parse(question)?, jobs),
             (&ANSWER, answer) => {
                 let (id, answer) = Answer::parse(answer)?;
-                if let Some(awaited) = peers.lock().awaited.get_mut(&id).filter(|it| it.0 == from) {
+                if let Some(awaited) = self.lock().awaited.get_mut(&id).filter(|it| it.0 == from) {
                     awaited.1 = Some(answer);
                 }
-                peers.wake_upkeep();
+                self.wake_upkeep();
             }
             (&BULLETIN, bulletin) => {
                 let bulletin = postcard::from_bytes::<Bulletin>(bulletin).ok();
                 let bulletin = bulletin.filter(|it| it.holdings.is_bounded())?;
-                peers.lock().heard.insert(from, (0, bulletin));
+                self.lock().heard.insert(from, (0, bulletin));
             }
             _ => return None,
         }
@@ -161,11 +164,11 @@ impl KeptOrder {
     }
 
     /// Without room the question is lost, and the node asks again.
-    fn serve(self: &Arc<Self>, node: NodeId, (id, asked): (u64, Asked)) {
-        let order = Arc::downgrade(self);
+    fn serve(self: &Arc<Self>, node: NodeId, (id, asked): (u64, Asked), jobs: &Sender<Job>) {
+        let peers = Arc::downgrade(self);
         let reply = move |answer: Answer| {
-            if let Some(order) = order.upgrade() {
-                order.peers.send(node, ANSWER, answer.into_parts(id));
+            if let Some(peers) = peers.upgrade() {
+                peers.send(node, ANSWER, answer.into_parts(id));
             }
         };
         let job = Job {
@@ -174,18 +177,17 @@ impl KeptOrder {
             asked,
             reply: Box::new(reply),
         };
-        let mut state = self.peers.lock();
+        let mut state = self.lock();
         let served = state.served.entry(node).or_default();
-        *served += usize::from(*served < SERVED_MAX && self.jobs.send(job).is_ok());
+        *served += usize::from(*served < SERVED_MAX && jobs.send(job).is_ok());
     }
 
-    /// What the host must send now.
-    pub fn take_peer_messages(&self) -> Vec<PeerMessage> {
-        if !self.peers.has_outgoing.load(Ordering::Acquire) {
+    pub fn take_messages(&self) -> Vec<PeerMessage> {
+        if !self.has_outgoing.load(Ordering::Acquire) {
             return Vec::new();
         }
-        let mut state = self.peers.lock();
-        self.peers.has_outgoing.store(false, Ordering::Release);
+        let mut state = self.lock();
+        self.has_outgoing.store(false, Ordering::Release);
         let messages = std::mem::take(&mut state.outgoing);
         for answer in messages.iter().filter(|one| one.head[1] == ANSWER) {
             state
@@ -194,11 +196,5 @@ impl KeptOrder {
                 .and_modify(|served| *served -= 1);
         }
         messages
-    }
-
-    /// Whether a node has wanted a window of decrees since the last call.
-    pub fn take_wish_for_window(&self) -> bool {
-        let wanted = &self.peers.is_window_wanted;
-        wanted.load(Ordering::Relaxed) && wanted.swap(false, Ordering::AcqRel)
     }
 }

@@ -7,7 +7,8 @@ use std::sync::Arc;
 use twostep_net::{Body, LinkId, Net, WakeUp, queue};
 
 use super::exchanges::Exchanges;
-use super::shared::{Asked, Job, KeptOrder};
+use super::job::{Asked, Job};
+use super::shared::KeptOrder;
 use crate::execution::responder::{DIRECT_BYTES_MAX, Reply};
 use crate::order::direct::{Piece, Step};
 use crate::order::messages::{Answer, Content, PIECE_BYTES_MAX, is_about_order};

@@ -12,6 +12,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
+use std::sync::Mutex;
 use std::time::Duration;
 
 use tracing::{info, warn};
@@ -49,6 +50,7 @@ struct Span {
 
 struct Repair<'a> {
     upkeep: &'a Upkeep,
+    retention: &'a Mutex<Retention>,
     history: History,
     /// The learners that are up.
     peers: NodeSet,
@@ -56,9 +58,10 @@ struct Repair<'a> {
     slowness: BTreeMap<NodeId, u128>,
 }
 
-pub(super) async fn run(upkeep: &Upkeep) {
+pub(super) async fn run(upkeep: &Upkeep, retention: &Mutex<Retention>) {
     let mut repair = Repair {
         upkeep,
+        retention,
         history: History::new(&upkeep.order),
         peers: NodeSet::EMPTY,
         slowness: BTreeMap::new(),
@@ -125,7 +128,7 @@ impl Repair<'_> {
         let is_extra = range.end <= self.upkeep.shelf.lock().floor;
         let (mut below, mut unproven) = (range.end, Vec::new());
         loop {
-            let has_room = Retention::apply(self.upkeep);
+            let has_room = lock(self.retention).apply(self.upkeep);
             let oldest = match has_room {
                 _ if self.upkeep.order.health.figures().is_low_on_space() => return Ok(()),
                 Some(true) if is_extra => range.start,
@@ -181,7 +184,7 @@ impl Repair<'_> {
 
     /// The last decrees of this range, as far as they are proven, and at most those of one part.
     async fn agree(&mut self, range: Range<u64>) -> Span {
-        let bytes_max = lock(&self.upkeep.retention).part_limits.bytes;
+        let bytes_max = lock(self.retention).part_limits.bytes;
         let (mut first, mut results) = (range.end, self.results(range.end - 1));
         let (mut decrees, mut bytes, mut notes) = (Vec::new(), 0, 0);
         'span: while first > range.start {

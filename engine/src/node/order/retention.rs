@@ -4,7 +4,7 @@
 //! bodies anyway. So does the last decree with an expired operation, because the cursor of a consumer
 //! that has missed nothing names it. Followers get no expired operation of either.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use super::history::History;
@@ -61,6 +61,15 @@ pub(super) struct Retention {
     snapshot: u64,
 }
 
+pub(super) async fn run(upkeep: &Upkeep, retention: &Mutex<Retention>) {
+    loop {
+        let is_measured = lock(retention).apply(upkeep).is_some();
+        upkeep
+            .sleep(if is_measured { EVERY } else { Duration::ZERO })
+            .await;
+    }
+}
+
 impl Retention {
     pub fn new(order: &Arc<KeptOrder>, options: &NodeOptions) -> Retention {
         Retention {
@@ -73,25 +82,16 @@ impl Retention {
         }
     }
 
-    pub async fn run(upkeep: &Upkeep) {
-        loop {
-            let is_measured = Retention::apply(upkeep).is_some();
-            upkeep
-                .sleep(if is_measured { EVERY } else { Duration::ZERO })
-                .await;
-        }
-    }
-
     /// Returns whether the node would keep decrees below its floor. None until it has measured its parts.
-    pub fn apply(upkeep: &Upkeep) -> Option<bool> {
-        let (mut own, shelf) = (lock(&upkeep.retention), &*upkeep.shelf);
+    pub fn apply(&mut self, upkeep: &Upkeep) -> Option<bool> {
+        let shelf = &*upkeep.shelf;
         let (by_size, by_age) = (
-            own.floor_by_size(shelf)?,
-            own.floor_by_age(shelf, upkeep.shared_clock()),
+            self.floor_by_size(shelf)?,
+            self.floor_by_age(shelf, upkeep.shared_clock()),
         );
         let (before, wanted) = (shelf.lock().floor, by_size.max(by_age));
         if wanted > before {
-            let floor = wanted.min(own.needed_from());
+            let floor = wanted.min(self.needed_from());
             shelf.lock().raise_floor(floor);
         }
         // What the others have removed, no repair can fetch.
@@ -117,7 +117,7 @@ impl Retention {
         }
         // The next turn tries again.
         let _ = shelf.save();
-        own.history.release();
+        self.history.release();
         Some(wanted < before)
     }
 

@@ -6,7 +6,8 @@ use std::time::Instant;
 use twostep_net::queue::Receiver;
 
 use super::history::History;
-use super::shared::{Asked, Job, KeptOrder};
+use super::job::{Asked, Job};
+use super::shared::KeptOrder;
 use crate::disk::folder::DiskFolder;
 use crate::execution::snapshot::folder_store::{FileKind, FolderStore};
 use crate::order::answers::{Saved, answer};

@@ -9,7 +9,8 @@ use std::sync::{Arc, Mutex};
 use twostep_net::queue;
 
 use super::health::Health;
-use super::peers::Peers;
+use super::job::Job;
+use super::peers::{PeerMessage, Peers};
 use super::shelf::Shelf;
 use crate::configuration::Configuration;
 use crate::disk::lock;
@@ -21,10 +22,8 @@ use crate::message::Certificate;
 use crate::message::batch::Batch;
 use crate::node::setup::epochs::Epochs;
 use crate::order::holdings::Holdings;
-use crate::order::inquiry::Inquiry;
-use crate::order::messages::{Answer, Question};
 use crate::order::write_certificate;
-use crate::types::{ClientId, Decree, NodeId};
+use crate::types::{Decree, NodeId};
 
 /// The newest certificates in memory.
 const CERTIFICATES_MAX: usize = 256;
@@ -54,7 +53,7 @@ pub(crate) struct KeptOrder {
     pub is_overflowing: AtomicBool,
     /// Whether the scrub has asked the journal for another segment.
     pub(super) is_segment_wanted: AtomicBool,
-    pub(super) peers: Peers,
+    pub(super) peers: Arc<Peers>,
     pub(super) health: Health,
 }
 
@@ -64,27 +63,6 @@ pub(super) struct EpochFiles {
     pub journal: PathBuf,
     pub snapshots: PathBuf,
     pub index: Arc<Index>,
-}
-
-/// A question of a follower, or of another node.
-pub(super) struct Job {
-    pub client: ClientId,
-    pub asked: Asked,
-    pub reply: Box<dyn FnOnce(Answer) + Send>,
-}
-
-#[derive(Clone, Copy)]
-pub(super) enum Asked {
-    Question(Question),
-    Inquiry(Inquiry),
-}
-
-impl Asked {
-    /// Returns its id, too.
-    pub fn parse(message: &[u8]) -> Option<(u64, Asked)> {
-        let question = Question::parse(message).map(|(id, it)| (id, Asked::Question(it)));
-        question.or_else(|| Inquiry::parse(message).map(|(id, it)| (id, Asked::Inquiry(it))))
-    }
 }
 
 impl fmt::Debug for KeptOrder {
@@ -178,8 +156,22 @@ impl KeptOrder {
     }
 
     pub fn take_wish_for_segment(&self) -> bool {
-        let wanted = &self.is_segment_wanted;
-        wanted.load(Ordering::Relaxed) && wanted.swap(false, Ordering::AcqRel)
+        take(&self.is_segment_wanted)
+    }
+
+    /// Takes a message about the order from another node. None if it is malformed.
+    pub fn on_peer_message(&self, from: NodeId, message: &[u8]) -> Option<()> {
+        self.peers.on_message(from, message, &self.jobs)
+    }
+
+    /// What the host must send now.
+    pub fn take_peer_messages(&self) -> Vec<PeerMessage> {
+        self.peers.take_messages()
+    }
+
+    /// Whether a node has wanted a window of decrees since the last call.
+    pub fn take_wish_for_window(&self) -> bool {
+        take(&self.peers.is_window_wanted)
     }
 
     /// The order needs nothing more of the decrees up to this one.
@@ -210,4 +202,8 @@ impl KeptOrder {
         gaps.extend((contents.end <= resumed).then(|| contents.end..resumed + 1));
         Holdings::new(contents.floor..end, &gaps)
     }
+}
+
+fn take(flag: &AtomicBool) -> bool {
+    flag.load(Ordering::Relaxed) && flag.swap(false, Ordering::AcqRel)
 }

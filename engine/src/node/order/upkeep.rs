@@ -1,35 +1,19 @@
-//! The thread that looks after a node's files. Its jobs are futures, which take turns.
-//!
-//! | job | what it does |
-//! |---|---|
-//! | `census` | tells the other nodes what this one has, and counts the copies |
-//! | `space` | compares the free space with what all stores need next |
-//! | `retention` | removes old decrees |
-//! | `repair` | fetches the decrees that the shelf lacks |
-//! | `scrub` | reads the order, the journal and the snapshots, and mends what is damaged |
-//!
-//! Each turn polls all jobs, so nothing here needs a waker.
+//! What the jobs of the upkeep share: the files, a way to wait, and a way to ask other nodes.
 
 use std::future::poll_fn;
-use std::pin::Pin;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
-use std::task::{Context, Poll, Waker};
+use std::task::Poll;
 use std::time::{Duration, Instant};
 
-use futures_util::future::{join3, join5};
-
-use super::retention::Retention;
 use super::shared::KeptOrder;
 use super::shelf::Shelf;
-use super::{census, repair, scrub, space};
 use crate::configuration::Configuration;
 use crate::disk::lock;
-use crate::node::setup::tunables::NodeOptions;
 use crate::order::Learners;
 use crate::order::inquiry::{Holders, Inquiry};
 use crate::order::messages::{Answer, Question};
-use crate::platform::{self, Next, Task};
+use crate::platform;
 use crate::types::NodeId;
 
 /// How long a node waits for an answer, unless the last ones came too late. That may double thrice.
@@ -37,11 +21,9 @@ const PATIENCE: Duration = Duration::from_secs(3);
 const DOUBLINGS_MAX: u32 = 3;
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// What the jobs share.
 pub(super) struct Upkeep {
     pub order: Arc<KeptOrder>,
     pub shelf: Arc<Shelf>,
-    pub retention: Mutex<Retention>,
     /// Whether the scrub of the journal needs a window of decrees.
     pub wants_window: AtomicBool,
     /// The earliest time for which a job waits.
@@ -49,49 +31,22 @@ pub(super) struct Upkeep {
     doublings: Mutex<u32>,
 }
 
-pub(super) struct UpkeepTask {
-    upkeep: Arc<Upkeep>,
-    jobs: Pin<Box<dyn Future<Output = ()> + Send>>,
-}
-
-impl UpkeepTask {
-    pub fn new(order: Arc<KeptOrder>, shelf: Arc<Shelf>, options: &NodeOptions) -> UpkeepTask {
-        let upkeep = Arc::new(Upkeep {
-            retention: Mutex::new(Retention::new(&order, options)),
+impl Upkeep {
+    pub fn new(order: Arc<KeptOrder>, shelf: Arc<Shelf>) -> Upkeep {
+        Upkeep {
             order,
             shelf,
             wants_window: AtomicBool::new(false),
             due: Mutex::default(),
             doublings: Mutex::default(),
-        });
-        let (own, segment_bytes) = (Arc::clone(&upkeep), space::segment_bytes(options));
-        let jobs = Box::pin(async move {
-            let own = &*own;
-            own.until(|| own.order.has_started.load(Ordering::Acquire))
-                .await;
-            own.shelf.sweep(true);
-            scrub::survey(own).await;
-            let scrub = join3(scrub::order(own), scrub::suspects(own), scrub::state(own));
-            let (space, census) = (space::watch(own, segment_bytes), census::run(own));
-            join5(space, Retention::run(own), census, repair::run(own), scrub).await;
-        });
-        UpkeepTask { upkeep, jobs }
-    }
-}
-
-impl Task for UpkeepTask {
-    fn turn(&mut self, _: Instant, is_stopping: bool) -> Next {
-        let context = &mut Context::from_waker(Waker::noop());
-        if is_stopping || self.jobs.as_mut().poll(context).is_ready() {
-            return Next::Never;
         }
-        lock(&self.upkeep.due)
-            .take()
-            .map_or(Next::WhenWoken, Next::At)
     }
-}
 
-impl Upkeep {
+    /// When the next turn is due, if a job waits for a time.
+    pub fn take_due(&self) -> Option<Instant> {
+        lock(&self.due).take()
+    }
+
     /// Waits for this long, and at least until the other jobs have had a turn.
     pub async fn sleep(&self, time: Duration) {
         let (until, mut has_waited) = (platform::now() + time, false);

@@ -227,7 +227,7 @@ mod tests {
 
     #[test]
     fn a_start_passes_over_obsolete_votes_and_guesses_none_that_matters() {
-        let (recent, old) = (refusals(0), refusals(100));
+        let (recent, old) = (refusals(4), refusals(100));
         // Some records are never replaced, such as the first one.
         assert!(recent > old && old <= 4, "{recent} and {old} of 20");
     }

@@ -18,6 +18,7 @@ use twostep_net::pool::{Body, Pool};
 use super::*;
 use crate::configuration::testing::cluster;
 use crate::configuration::{Admission, Limits};
+use crate::execution::link::{Link, Summary};
 use crate::execution::state_machine::Context;
 use crate::execution::state_machine::{ChunkSource, SnapshotReader, TroubleKind};
 use crate::message::batch::{Bundle, BundleWriter, Request, RequestKind};
@@ -404,23 +405,43 @@ impl ChunkSource for Chunks {
 
 #[test]
 fn the_results_digest_covers_all_earlier_replies() {
-    let (configuration, mut executor) = counting(small());
-    let scope = configuration.scope();
-    let mut chain = Digest::ZERO;
-    let batches = [
-        batch(&configuration, &[(ALICE, &[open(7)]), (BOB, &[open(7)])]),
-        batch(&configuration, &[]),
-    ];
-    for (decree, batch) in (1..).zip(&batches) {
-        let executed = executor.execute(Decree(decree), batch);
-        let digests = (executed.replies.groups()).flat_map(|(_, entries)| entries.digest(&scope).0);
-        let mut bytes = [&chain.0, decree.to_le_bytes().as_slice()].concat();
-        bytes.extend(digests);
-        chain = configuration.scope().digest(DigestContext::Results, &bytes);
-        assert_eq!(executed.results, chain);
+    for version in [2, 3] {
+        let (configuration, mut executor) = counting(small().with_version(version));
+        executor.stream().lock().keep_bytes(1 << 20);
+        let scope = configuration.scope();
+        let mut chain = Digest::ZERO;
+        let batches = [
+            batch(&configuration, &[(ALICE, &[open(7)]), (BOB, &[open(7)])]),
+            batch(&configuration, &[]),
+        ];
+        for (decree, batch) in (1..).zip(&batches) {
+            let executed = executor.execute(Decree(decree), batch);
+            let digests =
+                (executed.replies.groups()).flat_map(|(_, entries)| entries.digest(&scope).0);
+            let mut bytes = [&chain.0, decree.to_le_bytes().as_slice()].concat();
+            bytes.extend(digests);
+            let (results, outcome) = (
+                executed.results,
+                scope.digest(DigestContext::Results, &bytes),
+            );
+            let link = Some(Link {
+                before: chain,
+                outcome,
+            });
+            chain = match version {
+                2 => outcome,
+                _ => {
+                    let note = executor.stream().lock().get(decree).unwrap().0.note.clone();
+                    Summary::of(&note, &note.to_bytes(), link)
+                        .results()
+                        .unwrap()
+                }
+            };
+            assert_eq!(results, chain);
+        }
+        assert_eq!(executor.executed(), Decree(2));
+        assert_eq!(executor.results(), chain);
     }
-    assert_eq!(executor.executed(), Decree(2));
-    assert_eq!(executor.results(), chain);
 }
 
 #[test]
