@@ -1,5 +1,6 @@
 //! Bits that flip on a simulated disk, without any sign.
 
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use super::{SimFileSystem, lock};
@@ -34,14 +35,21 @@ impl SimFileSystem {
 
     /// A bit in a byte that is not zero, because most zeros were never written.
     pub fn draw_bit(&self, file: &Path, random: &mut Random) -> Option<Bit> {
+        self.draw_bit_among(file, 0..usize::MAX, random)
+    }
+
+    pub fn draw_bit_among(
+        &self,
+        file: &Path,
+        offsets: Range<usize>,
+        random: &mut Random,
+    ) -> Option<Bit> {
         let content = lock(&self.disk).tree.file(file).ok()?;
         let content = lock(&content);
-        let (last, mask) = (
-            content.written_bytes().checked_sub(1)?,
-            1 << random.below(8),
-        );
+        let last = content.written_bytes().min(offsets.end).checked_sub(1)?;
+        let mask = 1 << random.below(8);
         (0..DRAWS_MAX).find_map(|_| {
-            let offset = random.count(0, last);
+            let offset = random.count(offsets.start, last);
             Some(Bit {
                 file: file.to_owned(),
                 inode: content.inode,
@@ -50,6 +58,14 @@ impl SimFileSystem {
                 mask,
             })
         })
+    }
+
+    /// The offset of the last one that is not zero.
+    #[cfg(test)]
+    pub fn last_byte(&self, file: &Path) -> Option<usize> {
+        let content = lock(&self.disk).tree.file(file).ok()?;
+        let content = lock(&content);
+        (0..content.written_bytes()).rfind(|offset| content.byte(*offset) > Some(0))
     }
 
     /// Does nothing if the byte has changed since it was drawn.

@@ -191,6 +191,8 @@ impl World<'_> {
 
 #[cfg(test)]
 mod tests {
+    use std::ops::Range;
+
     use twostep_engine::quorum::FaultModel;
 
     use super::*;
@@ -198,18 +200,21 @@ mod tests {
     use crate::scenario::Scenario;
     use crate::topology::Topology;
 
-    /// How many starts refuse a bit that was written `calls` before the end. None may lose a vote.
-    fn refusals(calls: u64) -> usize {
+    /// How many starts refuse a bit that lies so many bytes before the end. None may lose a vote.
+    fn refusals(before_end: Range<usize>) -> usize {
         let refuses = |seed: &u64| {
             let mut scenario = Scenario::unit(FaultModel::Lean, 1, Topology::Shared, 1_000_000);
             (scenario.limits.window, scenario.limits.checkpoint_every) = (16, 8);
             let (mut world, node) = (World::new(scenario, *seed, &Honest, false), NodeId(1));
-            world.serve(1).unwrap();
+            world.serve(1000).unwrap();
+            world.crash(node, DiskFate::TailLost);
             let disk = world.nodes[node].computer.disk.clone();
             let segment = world.files_of(node, Store::Journal).remove(1);
-            let bit = disk.draw_bit(&segment, &mut Random::new(*seed)).unwrap();
-            world.serve(calls).unwrap();
-            world.crash(node, DiskFate::TailLost);
+            let end = disk.last_byte(&segment).unwrap();
+            let offsets = end - before_end.end..end - before_end.start;
+            let bit = disk
+                .draw_bit_among(&segment, offsets, &mut Random::new(*seed))
+                .unwrap();
             disk.flip(&bit);
             world.nodes[node].has_rot = true;
             let started = world.start(node);
@@ -222,13 +227,12 @@ mod tests {
             );
             started.is_err()
         };
-        (0..20).filter(refuses).count()
+        (0..10).filter(refuses).count()
     }
 
     #[test]
     fn a_start_passes_over_obsolete_votes_and_guesses_none_that_matters() {
-        let (recent, old) = (refusals(4), refusals(100));
-        // Some records are never replaced, such as the first one.
-        assert!(recent > old && old <= 4, "{recent} and {old} of 20");
+        let (recent, old) = (refusals(600..1200), refusals(20_000..60_000));
+        assert!(recent > 0 && old == 0, "{recent} and {old} of 10");
     }
 }
