@@ -11,8 +11,8 @@ import unittest
 
 from support import Cluster, eventually, free_port, isolated
 
-DISK = "96m"
-OPTIONS = "--journal-segment-bytes 1048576 --journal-quota-bytes 33554432 --stream-bytes 0"
+DISK = "160m"
+OPTIONS = "--journal-segment-bytes 1048576 --journal-quota-bytes 67108864 --stream-bytes 0"
 PRODUCERS = 4
 
 
@@ -90,8 +90,7 @@ class Lasting(unittest.TestCase):
         cluster, new = self.cluster, next(self.numbers)
         keys = cluster.run(f"twostep keygen node-{new} --node --cluster client-0/cluster.toml {OPTIONS}").strip()
         self.give_small_disk(new)
-        cluster.run(f"twostep join node-{new} --from {self.status(old)['listen']}")
-        cluster.start_node(new)
+        cluster.start(f"node-{new}", f"twostep join . --from {self.status(old)['listen']}")
         member = f"127.0.0.1:{free_port()},{keys}"
         cluster.run(f"twostep cluster replace {self.status(old)['node']} {member} --cluster admin-0 --yes --timeout 50s")
         cluster.stop(f"node-{old}")

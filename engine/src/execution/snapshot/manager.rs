@@ -49,6 +49,8 @@ pub struct SnapshotManager {
     /// Certificates whose image may still be read; at most [`AWAITED_MAX`].
     awaited: VecDeque<SnapshotCertificate>,
     receiving: Option<Receiving>,
+    /// Whether that transfer is one of an earlier run, for which the replica has not asked again.
+    is_left_over: bool,
     outcomes: VecDeque<SnapshotManagerOutcome>,
     /// Why the store has something that is not damaged, and yet of no use to this node.
     unreadable: Option<io::Error>,
@@ -96,6 +98,7 @@ impl SnapshotManager {
             kept: Vec::new(),
             awaited: VecDeque::new(),
             receiving: None,
+            is_left_over: true,
             outcomes: VecDeque::new(),
             unreadable: None,
         };
@@ -278,6 +281,10 @@ impl SnapshotManager {
     /// Removes uncertified snapshots that are older than a certified one: nobody will certify them.
     /// The replica decides when certified ones go.
     fn forget_uncertified(&mut self) {
+        let newest = self.newest_decree().filter(|_| self.is_left_over);
+        if let Some(old) = self.receiving.take_if(|it| Some(it.decree()) < newest) {
+            self.store.remove(old.decree());
+        }
         let newest = self.kept.iter().rposition(KeptSnapshot::is_certified);
         let old = self.kept[..newest.unwrap_or(0)].iter();
         let old = old.filter(|kept| !kept.is_certified());
@@ -316,6 +323,7 @@ impl SnapshotManager {
         let snapshot = certificate.snapshot;
         let decree = snapshot.decree;
         let same = |receiving: &Receiving| receiving.certificate.snapshot == snapshot;
+        self.is_left_over = false;
         if self.receiving.as_ref().is_some_and(same) {
             return self.report_receiving();
         }

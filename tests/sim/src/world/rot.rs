@@ -53,7 +53,7 @@ impl World<'_> {
         let all = files.clone();
         files.retain(|file| match store {
             Store::Birth => file.ends_with("birth"),
-            Store::Snapshots => all.contains(&file.with_extension("certificate")),
+            Store::Snapshots => all.contains(&file.with_extension("chunks")),
             _ => true,
         });
         files

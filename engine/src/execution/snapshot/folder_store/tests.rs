@@ -93,6 +93,16 @@ pub(crate) fn with_a_snapshot(configuration: &Configuration) -> (Arc<MemoryFolde
 }
 
 fn with_keys(configuration: &Configuration, keys: u8) -> (Arc<MemoryFolder>, Digest) {
+    let folder = MemoryFolder::new();
+    let state = add_snapshot(&folder, configuration, (keys, 4));
+    (folder, state)
+}
+
+fn add_snapshot(
+    folder: &Arc<MemoryFolder>,
+    configuration: &Configuration,
+    (keys, last): (u8, u64),
+) -> Digest {
     let mut store = KeyValue::new();
     for key in 0..keys {
         let (key, value) = (&[key], &[key; 100]);
@@ -100,11 +110,10 @@ fn with_keys(configuration: &Configuration, keys: u8) -> (Arc<MemoryFolder>, Dig
     }
     let mut executor = Executor::new(configuration, store);
     let noop = Batch::noop(&configuration.scope());
-    for decree in 1..=4 {
+    for decree in 1..=last {
         executor.execute(Decree(decree), &noop);
     }
-    let folder = MemoryFolder::new();
-    let mut manager = manager(&folder, configuration);
+    let mut manager = manager(folder, configuration);
     manager.image(executor.take_image().expect("a multiple of S"));
     while manager.has_work() {
         manager.work();
@@ -129,7 +138,18 @@ fn with_keys(configuration: &Configuration, keys: u8) -> (Arc<MemoryFolder>, Dig
         signatures: vec![voice(0), voice(2)],
     };
     manager.perform(SnapshotTask::Certified(Box::new(certificate)));
-    (folder, executor.state_digest())
+    executor.state_digest()
+}
+
+#[test]
+fn a_transfer_of_an_earlier_run_goes_with_the_next_snapshot() {
+    let configuration = configuration();
+    let (folder, _) = with_a_snapshot(&configuration);
+    let [part, chunks] = [FileKind::Part, FileKind::Chunks].map(|kind| kind.name(Decree(4)));
+    folder.rename(&chunks, &part).unwrap();
+    add_snapshot(&folder, &configuration, (1, 8));
+    let left = store(&folder).stored().into_iter().map(|one| one.decree);
+    assert_eq!(Vec::from_iter(left), [Decree(8)]);
 }
 
 /// Learners that read at different speeds all end up with the newest image.
