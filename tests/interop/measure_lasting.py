@@ -26,7 +26,9 @@ def fill(cluster: Cluster, size: float) -> None:
     """Orders this many more bytes, and a snapshot that covers them."""
     while size > 0:
         size -= bench(cluster, f"{LARGE} --for 1s")["operations"] * 4096
-    cluster.run("twostep cluster snapshot --cluster admin-0")
+    decree = int(cluster.run("twostep cluster snapshot --cluster admin-0"))
+    sealed = cluster.path / f"node-{NODE}/snapshots/snapshot-{decree:020}.chunks"
+    eventually("the node has the snapshot", sealed.exists)
 
 
 def heap_mib(cluster: Cluster) -> int:

@@ -132,6 +132,23 @@ class Upgrade:
                 self.assertEqual(status["counters"].get("refused.messages", 0), 0)
                 self.assertNotEqual(status["leader"], 0)
 
+    def test_what_the_release_did_not_keep_is_not_missed(self):
+        with Cluster(f"--snapshot-every 256 {self.short_retention}", program=self.old) as cluster:
+            for node in range(4):
+                cluster.start(f"node-{node}", f"{self.old} node --config config.toml --first-start")
+            cluster.wait_ready()
+            while cluster.status(0)["status"]["executed"] < 1500:
+                cluster.run(f"{self.old} bench --cluster client-0 --for 1s --rate 1000")
+            for node in range(4):
+                self.replace(cluster, node, "twostep")
+                last = cluster.status(node)["status"]["executed"]
+                status = ["twostep", "status", "--dir", cluster.path / f"node-{node}"]
+                eventually("it is healthy", lambda status=status: subprocess.run(status, capture_output=True, check=False).returncode == 0)
+                cluster.run(f"twostep client follow --from oldest --until {last} --cluster client-0")
+            for node in range(4):
+                eventually("it has counted", lambda node=node: cluster.status(node)["status"]["counters"].get("storage.copies") == 4)
+                self.assertNotIn("LOST", cluster.log(f"node-{node}"))
+
     def old_recipes_work(self, cluster):
         fences = [int(cluster.run(f"{program} lock job --cluster admin-0 -- printenv FENCING_NUMBER")) for program in self.programs.values()]
         self.assertLess(*fences)
@@ -141,11 +158,11 @@ class Upgrade:
 
 
 class FromFirstRelease(Upgrade, unittest.TestCase):
-    release = "0.1.0"
+    release, short_retention = "0.1.0", ""
 
 
 class FromSecondRelease(Upgrade, unittest.TestCase):
-    release = "0.2.0"
+    release, short_retention = "0.2.0", "--order-bytes 65536"
 
     def begin_readers(self, cluster):
         port = free_port()

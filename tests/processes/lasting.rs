@@ -173,3 +173,17 @@ fn operations_expire_on_a_quiet_cluster() {
     });
     assert_eq!(testnet.answer("get secret"), "1\n");
 }
+
+#[test]
+fn a_node_that_is_no_learner_removes_its_ended_epochs() {
+    let mut testnet = Testnet::running(4, &format!("{SMALL} --learners 3"));
+    change(&testnet, "set sessions_per_client_max=100");
+    fill(&testnet);
+    eventually("all have removed the first journal", || {
+        let is_gone = |node| !testnet.node(node).join("journal").exists();
+        (0..4).all(is_gone).then_some(())
+    });
+    (0..4).for_each(|node| testnet.kill(node));
+    testnet.restart(0..4);
+    testnet.answer("put later 1");
+}

@@ -77,7 +77,13 @@ pub fn backup(args: &BackupArgs) -> Result<ExitCode> {
         // Nobody must take it for a backup. The error says what is wrong.
         let _ = std::fs::remove_dir_all(&args.backup);
     }
-    verified?;
+    match (verified, &args.previous) {
+        (Err(error), Some(previous)) => bail!(
+            "{error:#}. The damage may be in {}: check that backup, or leave --previous out",
+            previous.display()
+        ),
+        (verified, _) => verified?,
+    };
     Ok(ExitCode::SUCCESS)
 }
 

@@ -192,15 +192,31 @@ pub(super) fn scan_for(
         .take()
         .map(|it| it.judge(&scan.preamble.singles, pruned));
     let detours = judged.transpose()?.flatten().map(|(error, detours)| {
-        if let JournalError::Damaged { path, offset, .. } = error {
-            let path = path.display();
-            warn!("{path}: damaged at byte {offset}. No promise that still matters was lost, so the node continues");
-        }
+        let what = match error {
+            JournalError::Damaged { path, offset, .. } => {
+                format!("{}: damaged at byte {offset}", path.display())
+            }
+            JournalError::Missing { path } => format!("{}: missing", path.display()),
+            error => error.to_string(),
+        };
+        warn!("{what}. No promise that still matters was lost, so the node continues");
         // Nobody knows the decrees of the lost records, and later ones may refer to them.
-        let top = scan.kept.iter().map(|kept| kept.newest).max().unwrap_or_default();
+        let top = scan
+            .kept
+            .iter()
+            .map(|kept| kept.newest)
+            .max()
+            .unwrap_or_default();
         for kept in &mut scan.kept {
-            let has_hole = detours.holes.iter().any(|((number, _), _)| *number == kept.number);
-            kept.newest = if has_hole || scan.cut_short.contains(&kept.number) { top } else { kept.newest };
+            let has_hole = detours
+                .holes
+                .iter()
+                .any(|((number, _), _)| *number == kept.number);
+            kept.newest = if has_hole || scan.cut_short.contains(&kept.number) {
+                top
+            } else {
+                kept.newest
+            };
         }
         detours
     });

@@ -17,7 +17,7 @@ pub(crate) async fn summaries_below(
     (below, results): (u64, Option<Digest>),
 ) -> Vec<(Summary, NodeSet)> {
     let quorum = holders.view().0.quorums().reply;
-    let is_proven = |answers: &_| proven(answers, 0, (quorum, results)).is_some();
+    let is_proven = |answers: &_| is_settled(answers, (quorum, results));
     let answers = inquire_all(holders, (nodes, Inquiry::Summaries { below }), is_proven).await;
     let (mut found, mut results) = (Vec::new(), results);
     while let Some((summary, senders)) = proven(&answers, found.len(), (quorum, results)) {
@@ -27,15 +27,27 @@ pub(crate) async fn summaries_below(
     found
 }
 
+/// A liar that answers first must not take the link away, which the others would agree on.
+fn is_settled(answers: &EqualAnswers<Content>, known: (usize, Option<Digest>)) -> bool {
+    proven(answers, 0, known).is_some_and(|(summary, _)| {
+        let sent = |answer: &Content| summary_at(answer, 0) == Some(summary);
+        summary.link.is_some() || answers.senders(sent).len() >= known.0
+    })
+}
+
+fn summary_at(answer: &Content, place: usize) -> Option<Summary> {
+    match answer {
+        Content::Bytes(bytes) => Summary::parse(bytes.chunks(Summary::BYTES).nth(place)?),
+        _ => None,
+    }
+}
+
 fn proven(
     answers: &EqualAnswers<Content>,
     place: usize,
     (quorum, results): (usize, Option<Digest>),
 ) -> Option<(Summary, NodeSet)> {
-    let at = |answer: &Content| match answer {
-        Content::Bytes(bytes) => Summary::parse(bytes.chunks(Summary::BYTES).nth(place)?),
-        _ => None,
-    };
+    let at = |answer: &Content| summary_at(answer, place);
     let mut sent = answers.iter().filter_map(at);
     let linked = results.and_then(|known| sent.find(|one| one.results() == Some(known)));
     // A learner that had diverged has the right notes, but other links.
@@ -67,10 +79,13 @@ mod tests {
         }
     }
 
-    fn judge(sent: &[Summary], results: Option<Digest>) -> Option<(Summary, usize)> {
+    fn answers(sent: &[Summary]) -> EqualAnswers<Content> {
         let answers = sent.iter().map(|one| Content::Bytes(one.to_bytes().into()));
-        let answers = (0..).map(NodeId).zip(answers).collect();
-        proven(&answers, 0, (2, results)).map(|(one, senders)| (one, senders.len()))
+        (0..).map(NodeId).zip(answers).collect()
+    }
+
+    fn judge(sent: &[Summary], results: Option<Digest>) -> Option<(Summary, usize)> {
+        proven(&answers(sent), 0, (2, results)).map(|(one, senders)| (one, senders.len()))
     }
 
     #[test]
@@ -87,5 +102,7 @@ mod tests {
         assert_eq!(judge(&[diverged, truth, truth], None), Some((truth, 3)));
         let (agreed, _) = judge(&[diverged, truth], None).unwrap();
         assert_eq!((agreed.note, agreed.link), (truth.note, None));
+        assert!(!is_settled(&answers(&[diverged, truth]), (2, None)));
+        assert!(is_settled(&answers(&[diverged, truth, truth]), (2, None)));
     }
 }

@@ -135,8 +135,8 @@ pub(super) struct EpochResources {
     /// Those of the epoch before. They end by themselves, so the loop need not wait while they free an image.
     pub old_snapshots: Option<Snapshots>,
     pub removal: EpochRemoval,
-    /// Whether the node has got a certified snapshot since the last removal.
-    pub has_new_snapshot: bool,
+    /// Whether the node has got a certified snapshot since the last removal, or an epoch that needs none.
+    pub may_remove_epochs: bool,
 }
 
 /// What the control socket can reach in the loop that runs the replica.

@@ -280,7 +280,7 @@ impl Start {
                 release,
                 old_snapshots: None,
                 removal: EpochRemoval::default(),
-                has_new_snapshot: false,
+                may_remove_epochs: false,
             },
         })
     }

@@ -212,7 +212,7 @@ impl Host {
             &self.pool,
             &resources.waker,
         )?;
-        resources.has_new_snapshot = false;
+        resources.may_remove_epochs = !configuration.learners().contains(node);
         self.snapshots.stop();
         resources.old_snapshots = Some(std::mem::replace(&mut self.snapshots, snapshots));
         self.outbox.recorder = recorder;
@@ -220,15 +220,22 @@ impl Host {
     }
 
     /// Removes the files of the ended epochs, once this one has a snapshot and the order needs them no more.
+    /// A node that is no learner waits only for a checkpoint.
     pub(super) fn remove_ended_epochs(&mut self) {
+        if !self.resources.may_remove_epochs {
+            return;
+        }
         let now = &self.identification.cluster.configuration;
-        if self.resources.has_new_snapshot && self.outbox.order.saved() >= now.base() {
-            self.resources.has_new_snapshot = false;
-            if !self.epochs.is_first() && self.outbox.recorder.is_some() {
-                let older = self.epochs.folders_before(now.epoch().0 as usize);
-                let (removal, present) = (&mut self.resources.removal, self.epochs.newest());
-                removal.begin(older, present, Arc::clone(now));
-            }
+        let is_learner = now.learners().contains(self.identification.node);
+        let is_due = match is_learner {
+            true => self.outbox.order.saved() >= now.base(),
+            false => (self.machine.replica()).is_some_and(|it| it.horizon().low > now.base()),
+        };
+        self.resources.may_remove_epochs = !is_due;
+        if is_due && !self.epochs.is_first() && self.outbox.recorder.is_some() {
+            let older = self.epochs.folders_before(now.epoch().0 as usize);
+            let present = is_learner.then(|| (self.epochs.newest(), Arc::clone(now)));
+            self.resources.removal.begin(older, present);
         }
     }
 

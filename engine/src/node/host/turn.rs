@@ -94,7 +94,7 @@ impl Host {
             match outcome {
                 FromSnapshots::Input(input) => {
                     let is_held = matches!(input, Input::Snapshot(SnapshotOutcome::Held(_)));
-                    self.resources.has_new_snapshot |= is_held;
+                    self.resources.may_remove_epochs |= is_held;
                     self.step(links, now, input);
                 }
                 FromSnapshots::Install(install) => self.execution.install(install),

@@ -146,14 +146,17 @@ impl Epochs {
                 options,
             )
         };
-        // The epoch with the newest snapshot. A node that joined later has no journals from before.
+        // The epoch with the newest snapshot. A node that became a learner later has no state from before.
         let (mut first, mut needless) = (present, Vec::new());
+        let learns = |epoch: usize| clusters[epoch].configuration.learners().contains(node);
         while first > 0 {
-            if durable::has_snapshot(&self.folder_of(first), &clusters[first].configuration)? {
+            if !learns(first)
+                || durable::has_snapshot(&self.folder_of(first), &clusters[first].configuration)?
+            {
                 needless = self.folders_before(first);
                 break;
             }
-            if !clusters[first].configuration.stayed().contains(node) {
+            if !clusters[first].configuration.stayed().contains(node) || !learns(first - 1) {
                 first = present;
                 break;
             }

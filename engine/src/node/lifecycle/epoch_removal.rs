@@ -34,13 +34,13 @@ pub(crate) struct EpochRemoval {
 
 struct Removal {
     older: Vec<PathBuf>,
-    present: PathBuf,
-    of: Arc<Configuration>,
+    present: Option<(PathBuf, Arc<Configuration>)>,
 }
 
 impl EpochRemoval {
     /// Removes the journals and snapshots in `older`, if the folder of the `present` epoch has a sound snapshot.
-    pub fn begin(&mut self, older: Vec<PathBuf>, present: PathBuf, of: Arc<Configuration>) {
+    /// A node that is no learner needs none.
+    pub fn begin(&mut self, older: Vec<PathBuf>, present: Option<(PathBuf, Arc<Configuration>)>) {
         if self.queue.is_none() {
             let started = self.start();
             self.queue = started
@@ -51,7 +51,7 @@ impl EpochRemoval {
         }
         if let Some((queue, worker)) = &self.queue {
             // If the thread panicked, the panic was logged.
-            let _ = queue.send(Removal { older, present, of });
+            let _ = queue.send(Removal { older, present });
             worker.wake();
         }
     }
@@ -88,8 +88,11 @@ impl Removal {
         {
             return;
         }
-        let snapshots = DiskFolder::open_to_read(&self.present.join(SNAPSHOTS_FOLDER));
-        match snapshots.and_then(|files| SealedSnapshot::newest(files, &self.of)?.verify()) {
+        let Some((present, of)) = self.present else {
+            return remove_files(self.older, hurries);
+        };
+        let snapshots = DiskFolder::open_to_read(&present.join(SNAPSHOTS_FOLDER));
+        match snapshots.and_then(|files| SealedSnapshot::newest(files, &of)?.verify()) {
             Ok(_) => remove_files(self.older, hurries),
             Err(error) => warn!("the files of older epochs stay: {error}"),
         }

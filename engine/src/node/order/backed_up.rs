@@ -6,6 +6,8 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
+use twostep_protocol::__private::Rule;
+
 use super::opening::Found;
 use super::part::{Part, notes_path};
 use super::part_writer::paths;
@@ -44,11 +46,11 @@ pub(crate) fn copy(
     last: Decree,
 ) -> io::Result<()> {
     let found = Found::read(from).map_err(io::Error::other)?;
-    let source = Arc::new(Shelf::open(from, found.parts, found.last + 1, false));
+    let source = Arc::new(Shelf::open(from, found.parts, found.last + 1));
     let end = last.0 + 1;
     let (floor, target) = (
         source.lock().floor.min(end),
-        Shelf::open(to, BTreeSet::new(), end, false),
+        Shelf::open(to, BTreeSet::new(), end),
     );
     target.lock().raise_floor(floor);
     target.lock().add_gap(floor..end);
@@ -67,12 +69,7 @@ pub(crate) fn copy(
         }
     }
     // The node's retention may have overtaken the copy.
-    let now = Shelf::open(
-        from,
-        super::part::list(from).unwrap_or_default(),
-        end,
-        false,
-    );
+    let now = Shelf::open(from, super::part::list(from).unwrap_or_default(), end);
     let mut contents = target.lock();
     let kept_from = now.lock().floor;
     let removed = contents.gaps.iter().rfind(|gap| gap.start < kept_from);
@@ -148,7 +145,11 @@ pub(crate) fn verify(
         }
     }
     let is_at_end = !contents.gaps.contains(&snapshot.decree.0);
-    if is_at_end && check.chain.is_some_and(|chain| chain != snapshot.chain) {
+    let differs = check.chain.is_some_and(|chain| chain != snapshot.chain)
+        || check
+            .results
+            .is_some_and(|results| results != snapshot.results);
+    if is_at_end && differs {
         let folder = folder.display();
         return Err(wrong(format!(
             "{folder}: this is not the order that the snapshot's certificate names"
@@ -186,19 +187,24 @@ impl Check<'_> {
         let limits = self.epochs[self.epochs.len() - 1].limits();
         batch_of(&note, body.to_vec(), limits).ok_or_else(damaged)?;
         self.order.bytes += (stored.note.len() + body.len()) as u64;
-        if stored
-            .link
-            .is_none_or(|link| Some(link.before) != self.results)
-        {
-            self.order.linked_from = decree + u64::from(stored.link.is_none());
+        let epoch = epoch_of(self.epochs, Decree(decree));
+        let before = stored.link.map(|link| link.before);
+        let needs_link = epoch.is_some_and(|it| Rule::LinkedNotes.holds_in(it.version()));
+        if needs_link && before.is_none() || self.results.is_some() && self.results != before {
+            return Err(wrong(format!(
+                "decree {decree} does not follow from the decrees before it"
+            )));
+        }
+        if self.results.is_none() {
+            self.order.linked_from = decree + u64::from(before.is_none());
         }
         self.results = Summary::of(&note, stored.note, stored.link).results();
         self.chain = self
             .chain
             .map(|before| chain(&note.scope(), before, Decree(decree), note.value()));
         // The snapshot covers all later decrees. Only before a gap does it take a certificate of its own.
-        let is_checkpoint = epoch_of(self.epochs, Decree(decree))
-            .is_some_and(|epoch| decree.is_multiple_of(epoch.limits().checkpoint_every));
+        let is_checkpoint =
+            epoch.is_some_and(|epoch| decree.is_multiple_of(epoch.limits().checkpoint_every));
         if is_checkpoint
             && (self.chain.is_none() || self.order.gaps.iter().any(|gap| gap.start > decree))
         {

@@ -92,13 +92,12 @@ impl KeptOrder {
             ranges.map(|range| range.end - range.start).sum()
         };
         let contents = self.shelf.as_ref()?.lock();
-        let (lost, is_inherited) = (count(&mut contents.lost.iter()), contents.is_inherited);
+        let lost = count(&mut contents.lost.iter());
         drop(contents);
         let now = self.configuration();
         let heard = now.learners().minus(self.unheard());
         // During an upgrade, no repair can end before the other learners have been upgraded, too.
-        let may_repair =
-            heard == now.learners() || heard.len() > now.quorums().reply && !is_inherited;
+        let may_repair = heard == now.learners() || heard.len() > now.quorums().reply;
         let repairs = may_repair && now.learners().contains(self.me);
         let damaged_files = self.health.damaged_files();
         Some(StorageStatus {
@@ -232,13 +231,6 @@ fn note_lost(upkeep: &Upkeep, own: &Holdings, all: &[&Holdings]) {
         }
     }
     let mut contents = upkeep.shelf.lock();
-    if contents.is_inherited
-        && let Some(first) = lost.get(&contents.floor).cloned()
-    {
-        lost.remove(first.clone());
-        contents.raise_floor(first.end);
-    }
-    contents.is_inherited &= contents.gaps.contains(&contents.floor);
     for range in lost.iter().filter(|range| !contents.lost.overlaps(range)) {
         let (first, last) = (range.start, range.end - 1);
         warn!("DECREES {first} TO {last} ARE LOST: too few learners have them for a repair");

@@ -90,7 +90,7 @@ impl OrderThreads {
             .then(|| Found::open(&folder, clusters))
             .transpose()?;
         let disk = found.map(|found| {
-            let shelf = Shelf::open(&folder, found.parts, found.last + 1, true);
+            let shelf = Shelf::open(&folder, found.parts, found.last + 1);
             (
                 Arc::new(shelf),
                 found.holes,

@@ -26,7 +26,7 @@ use crate::disk::lock;
 use crate::equal_answers::EqualAnswers;
 use crate::execution::link::Summary;
 use crate::order::fetcher::Fetcher;
-use crate::order::holdings::even_ranges;
+use crate::order::holdings::{Holdings, even_ranges};
 use crate::order::inquiry::{Inquiry, inquire_all};
 use crate::order::messages::Content;
 use crate::order::read_certificate;
@@ -39,7 +39,7 @@ const PAUSES: (Duration, Duration) = (Duration::from_millis(250), Duration::from
 const REST_MAX: Duration = Duration::from_millis(50);
 /// What a record has beside its note. Bytes.
 const RECORD_BYTES: u64 = 128;
-/// It leaves a span for the next round once nobody has sent this many of its decrees.
+/// Once nobody has sent this many decrees of a span, it asks only for those that others claim to have.
 const MISSED_MAX: u32 = 4;
 
 /// Consecutive decrees with their true summaries, and the learners that say they have each.
@@ -154,13 +154,7 @@ impl Repair<'_> {
     /// claim to have than those that proved nothing. So a liar costs few questions.
     fn skip(&self, range: Range<u64>, unproven: &mut Vec<NodeSet>) -> u64 {
         let peers = self.upkeep.peer_holdings();
-        let holders = |decree| -> NodeSet {
-            peers
-                .iter()
-                .filter(|it| it.1.has(decree))
-                .map(|it| it.0)
-                .collect()
-        };
+        let holders = |decree| holders_of(&peers, decree);
         unproven.push(holders(range.end - 1));
         let is_new = |holders: NodeSet| {
             unproven
@@ -211,8 +205,8 @@ impl Repair<'_> {
         let (folder, mut fetcher) = (&self.upkeep.shelf.folder, Fetcher::new(span.first));
         fetcher.agreed = span.decrees.iter().map(|(one, _)| one.note).collect();
         let (mut part, mut missed) = (PartWriter::incoming(folder, span.first)?, 0);
-        let mut failed = NodeSet::EMPTY;
-        while !fetcher.agreed.is_empty() && missed < MISSED_MAX {
+        let (mut failed, mut withholding) = (NodeSet::EMPTY, NodeSet::EMPTY);
+        while !fetcher.agreed.is_empty() {
             let rest = &span.decrees[span.decrees.len() - fetcher.agreed.len()..];
             // Holders that answered late are not among those of the span.
             let mut choices = [rest[0].1, self.peers]
@@ -224,8 +218,17 @@ impl Repair<'_> {
                 .iter();
             let Some(source) = holders.min_by_key(|node| self.slowness.get(node)) else {
                 self.keep(part, is_extra).await?;
-                fetcher.agreed.pop_front();
-                (fetcher.next, missed, failed) = (fetcher.next + 1, missed + 1, NodeSet::EMPTY);
+                let (peers, next) = (self.upkeep.peer_holdings(), fetcher.next);
+                withholding = withholding.union(holders_of(&peers, next));
+                (missed, failed) = (missed + 1, NodeSet::EMPTY);
+                let is_hopeless = |decree: &u64| {
+                    missed >= MISSED_MAX
+                        && holders_of(&peers, *decree).minus(withholding).is_empty()
+                };
+                let later = next + 1..next + rest.len() as u64;
+                let skipped = 1 + later.take_while(is_hopeless).count();
+                fetcher.agreed.drain(..skipped);
+                fetcher.next += skipped as u64;
                 part = PartWriter::incoming(folder, fetcher.next)?;
                 continue;
             };
@@ -265,9 +268,9 @@ impl Repair<'_> {
         }
         shelf.take(part)?;
         let mut contents = shelf.lock();
-        if is_extra && !decrees.is_empty() && decrees.start < contents.floor {
-            let floor = std::mem::replace(&mut contents.floor, decrees.start);
-            contents.add_gap(decrees.end..floor);
+        if is_extra && !decrees.is_empty() {
+            contents.lower_floor(decrees.start);
+            contents.fill_gap(decrees.clone());
         }
         drop(contents);
         let mut figures = self.upkeep.order.health.figures();
@@ -308,4 +311,10 @@ impl Repair<'_> {
         }
         valid
     }
+}
+
+/// Those that claim to have the decree.
+fn holders_of(peers: &[(NodeId, Holdings)], decree: u64) -> NodeSet {
+    let holders = peers.iter().filter(|(_, holdings)| holdings.has(decree));
+    holders.map(|(node, _)| *node).collect()
 }

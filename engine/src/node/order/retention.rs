@@ -103,6 +103,16 @@ impl Retention {
         let mut contents = shelf.lock();
         let floor = common.min(contents.next_held(1));
         contents.raise_floor(floor);
+        let has_room = wanted < before;
+        // A floor that retention has not made gives way to what f+1 others keep.
+        let mut floors = Vec::from_iter(peers.iter().map(|(_, holdings)| holdings.floor));
+        floors.sort_unstable();
+        if let Some(kept) = floors.get(quorum - 1)
+            && has_room
+            && contents.parts.keys().next() == Some(&contents.floor)
+        {
+            contents.lower_floor(common.max(*kept).max(wanted));
+        }
         let closed = contents
             .parts
             .keys()
@@ -118,7 +128,7 @@ impl Retention {
         // The next turn tries again.
         let _ = shelf.save();
         self.history.release();
-        Some(wanted < before)
+        Some(has_room)
     }
 
     /// The first decree that must stay.

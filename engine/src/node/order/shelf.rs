@@ -1,7 +1,7 @@
 //! The parts of the order in one folder, and the decrees that they lack.
 //!
 //! The file `holdings` spares a start from reading the parts. It is one frame:
-//! `1 | floor | gaps | is inherited | scrubbed`, in postcard's format. A gap is in that file before a
+//! `1 | floor | gaps | scrubbed`, in postcard's format. A gap is in that file before a
 //! part stands behind it. The scrub corrects all else.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,7 +24,7 @@ pub(super) const HOLDINGS_FILE: &str = "holdings";
 const FRAME: FrameCodec = FrameCodec::plain(64 << 20).with_checksum(0);
 const FORMAT: u8 = 1;
 
-type Saved = (u8, u64, Vec<Range<u64>>, bool, u64);
+type Saved = (u8, u64, Vec<Range<u64>>, u64);
 
 #[derive(Debug)]
 pub(super) struct Shelf {
@@ -46,9 +46,7 @@ pub(super) struct Contents {
     pub gaps: RangeSet<u64>,
     /// The gaps that no learner can fill.
     pub lost: RangeSet<u64>,
-    /// Nobody knows whether retention has made the first gap: the folder had no file `holdings`.
-    pub is_inherited: bool,
-    /// Nor has anybody looked for gaps between its parts yet.
+    /// The folder had no file `holdings`, and nobody has looked for gaps between its parts yet.
     pub is_unsurveyed: bool,
     /// The newest decree with an operation that is older than `order_age_s`.
     pub expired: u64,
@@ -101,6 +99,13 @@ impl Contents {
         self.floor = self.floor.max(floor);
     }
 
+    /// The node keeps older decrees, and lacks them.
+    pub fn lower_floor(&mut self, floor: u64) {
+        let before = self.floor;
+        self.floor = before.min(floor);
+        self.add_gap(floor..before);
+    }
+
     /// Whether a new part with these decrees would hide no others. If it would, the gap was out of date, and
     /// the scrub must look at it.
     pub fn makes_room_for(&mut self, decrees: &Range<u64>) -> bool {
@@ -125,7 +130,7 @@ impl Contents {
 
     fn to_saved(&self) -> Saved {
         let gaps = self.gaps.iter().cloned().collect();
-        (FORMAT, self.floor, gaps, self.is_inherited, self.scrubbed)
+        (FORMAT, self.floor, gaps, self.scrubbed)
     }
 }
 
@@ -143,17 +148,18 @@ fn read_saved(folder: &Path) -> io::Result<Saved> {
 }
 
 impl Shelf {
-    /// `end` follows the last sound decree of the `parts`. Without the file `holdings`, the decrees before the
-    /// first part are a gap if the node `may_lack` them.
-    pub fn open(folder: &Path, parts: BTreeSet<u64>, end: u64, may_lack: bool) -> Shelf {
+    /// `end` follows the last sound decree of the `parts`. Without the file `holdings`, the first part
+    /// is the floor.
+    pub fn open(folder: &Path, parts: BTreeSet<u64>, end: u64) -> Shelf {
         let oldest = parts.first().copied().unwrap_or(1);
-        let unknown = || match may_lack {
-            true => (FORMAT, 1, Vec::new(), oldest > 1, 0),
-            false => (FORMAT, oldest, Vec::new(), false, 0),
-        };
         let saved = read_saved(folder);
         let is_unsurveyed = saved.is_err();
-        let shelf = Shelf::of(folder, parts, end, saved.unwrap_or_else(|_| unknown()));
+        let shelf = Shelf::of(
+            folder,
+            parts,
+            end,
+            saved.unwrap_or((FORMAT, oldest, Vec::new(), 0)),
+        );
         let mut contents = shelf.lock();
         contents.is_unsurveyed = is_unsurveyed;
         let floor = contents.floor;
@@ -169,14 +175,13 @@ impl Shelf {
     }
 
     fn of(folder: &Path, parts: BTreeSet<u64>, end: u64, saved: Saved) -> Shelf {
-        let (_, floor, gaps, is_inherited, scrubbed) = saved.clone();
+        let (_, floor, gaps, scrubbed) = saved.clone();
         let gaps: RangeSet<u64> = gaps.into_iter().filter(|gap| !gap.is_empty()).collect();
         let contents = Contents {
             parts: parts.into_iter().map(|first| (first, None)).collect(),
             end: end.max(floor).max(gaps.last().map_or(0, |gap| gap.end)),
             floor,
             gaps,
-            is_inherited,
             scrubbed,
             ..Contents::default()
         };
