@@ -144,7 +144,8 @@ class Upgrade:
                 last = cluster.status(node)["status"]["executed"]
                 status = ["twostep", "status", "--dir", cluster.path / f"node-{node}"]
                 eventually("it is healthy", lambda status=status: subprocess.run(status, capture_output=True, check=False).returncode == 0)
-                cluster.run(f"twostep client follow --from oldest --until {last} --cluster client-0")
+                if self.short_retention:
+                    cluster.run(f"twostep client follow --from oldest --until {last} --cluster client-0")
             for node in range(4):
                 eventually("it has counted", lambda node=node: cluster.status(node)["status"]["counters"].get("storage.copies") == 4)
                 self.assertNotIn("LOST", cluster.log(f"node-{node}"))

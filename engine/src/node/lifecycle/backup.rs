@@ -41,6 +41,7 @@ use crate::node::setup::file::FileError;
 use crate::node::setup::folder::{FolderError, cannot, write_atomically};
 use crate::node::setup::machine_record::MachineRecord;
 use crate::node::setup::tunables::NodeOptions;
+use twostep_protocol::__private::Rule;
 
 /// Where a node keeps the backup that its cluster began with, in its folder.
 pub const BACKUP_FOLDER: &str = "backup";
@@ -106,8 +107,14 @@ impl Backup {
                     clusters.pop();
                 }
                 found => {
+                    // A new learner may lack the folder. Then the backup says which decrees it lacks.
+                    let version = clusters[clusters.len() - 1].configuration.version();
+                    let order = Rule::OrderOnDisk
+                        .holds_in(version)
+                        .then(|| epochs.folder_of(0).join(ORDER_FOLDER));
                     return found.map(|backup| Backup {
                         is_node: true,
+                        order: order.or(backup.order),
                         ..backup
                     });
                 }
