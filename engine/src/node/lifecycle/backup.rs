@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use thiserror::Error;
-use twostep_protocol::__private::Ancestry;
+use twostep_protocol::__private::{Ancestry, Rule};
 use twostep_protocol::certificates::prove_birth;
 
 use super::durable::SNAPSHOTS_FOLDER;
@@ -41,7 +41,6 @@ use crate::node::setup::file::FileError;
 use crate::node::setup::folder::{FolderError, cannot, write_atomically};
 use crate::node::setup::machine_record::MachineRecord;
 use crate::node::setup::tunables::NodeOptions;
-use twostep_protocol::__private::Rule;
 
 /// Where a node keeps the backup that its cluster began with, in its folder.
 pub const BACKUP_FOLDER: &str = "backup";
