@@ -9,9 +9,10 @@ use clap::Args;
 use twostep_adapters::abci::{AbciMachine, AbciOptions};
 use twostep_engine::__private::run_command;
 use twostep_engine::execution::null::Null;
+use twostep_engine::execution::state_machine::TroubleKind;
 use twostep_engine::node::tunables::{StateForm, StateMachineKind};
 use twostep_engine::store::key_value::{DiskKeyValue, KeyValue};
-use twostep_engine::{Node, NodeBuilder};
+use twostep_engine::{Node, NodeBuilder, NodeError};
 
 /// In the folder of a node or mirror that has run an ABCI application.
 pub const BLOCKS_FILE: &str = "blocks.redb";
@@ -75,9 +76,7 @@ fn build(builder: NodeBuilder) -> Result<Node, Box<dyn Error + Send + Sync>> {
     }
     Ok(match (options.state_machine, options.state) {
         (StateMachineKind::KeyValue, StateForm::Memory) => builder.build(KeyValue::new()),
-        (StateMachineKind::KeyValue, StateForm::Disk) => {
-            builder.build_with(|place| DiskKeyValue::open(&place.folder()?, place.cache_bytes))
-        }
+        (StateMachineKind::KeyValue, StateForm::Disk) => build_on_disk(builder),
         #[cfg(feature = "abci")]
         (StateMachineKind::Abci, _) => {
             let options = AbciOptions::of(builder.config())?;
@@ -85,7 +84,7 @@ fn build(builder: NodeBuilder) -> Result<Node, Box<dyn Error + Send + Sync>> {
             let builder = builder.lanes_min(2);
             let new_files = NewAbciFiles::of(&builder.config().folder);
             let built = builder.build_with(|place| AbciMachine::open(options, place.stall.clone()));
-            if matches!(built, Err(twostep_engine::NodeError::Address(_))) {
+            if matches!(built, Err(NodeError::Address(_))) {
                 new_files.remove();
             }
             built
@@ -96,4 +95,20 @@ fn build(builder: NodeBuilder) -> Result<Node, Box<dyn Error + Send + Sync>> {
         }
         (StateMachineKind::Null, _) => builder.build(Null),
     }?)
+}
+
+/// The journal may lead a start to a damaged block. The database has then given up, so the second
+/// attempt makes it anew.
+fn build_on_disk(builder: NodeBuilder) -> Result<Node, NodeError> {
+    let build = |builder: NodeBuilder| {
+        builder.build_with(|place| DiskKeyValue::open(&place.folder()?, place.cache_bytes))
+    };
+    let config = builder.config().clone();
+    match build(builder) {
+        Err(NodeError::State(trouble)) if trouble.kind == TroubleKind::Damaged => {
+            tracing::warn!("{}: {}; the node makes it anew", trouble.what, trouble.why);
+            build(Node::builder(config))
+        }
+        built => built,
+    }
 }

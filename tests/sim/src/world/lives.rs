@@ -105,7 +105,12 @@ impl World<'_> {
     /// Makes the host of a node, which has not had a step yet.
     pub(super) fn load(&mut self, node: NodeId) -> Result<(), Finding> {
         let mut finding = None;
-        let started = self.make_host(node, &mut finding);
+        let mut started = self.make_host(node, &mut finding);
+        let is_rotten = |why: &NodeError| self.has_rotten_database(node, why);
+        if finding.is_none() && started.as_ref().is_err_and(is_rotten) {
+            // As `twostep node` does.
+            started = self.make_host(node, &mut finding);
+        }
         if let Some(finding) = finding {
             return Err(finding);
         }

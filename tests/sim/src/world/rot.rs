@@ -16,6 +16,8 @@ use crate::random::Random;
 /// The scrub rests for five seconds between two passes, and reads 2 MiB a second.
 const REST_SECONDS: u64 = 5;
 const BYTES_PER_SECOND: u64 = 2 << 20;
+/// Its longest wait for another node.
+const PATIENCE_SECONDS: u64 = 24;
 /// The calls after which the journal knows that a record was durable.
 const CALLS: u64 = 20;
 
@@ -174,9 +176,11 @@ impl World<'_> {
         self.await_repair()
     }
 
-    fn judge_scrub(&self, node: NodeId, store: Store, bit: &Bit) -> Result<(), Finding> {
-        let own = &self.nodes[node];
-        if matches!(store, Store::Snapshots | Store::Birth) && own.computer.disk.is_flipped(bit) {
+    fn judge_scrub(&mut self, node: NodeId, store: Store, bit: &Bit) -> Result<(), Finding> {
+        let is_sound = |world: &Self| !world.nodes[node].computer.disk.is_flipped(bit);
+        // The scrub may still wait for an answer that was lost before the links healed.
+        let patience = self.second() * u32::try_from(PATIENCE_SECONDS + REST_SECONDS).expect("few");
+        if matches!(store, Store::Snapshots | Store::Birth) && !self.run_for(patience, is_sound)? {
             return found(
                 Property::Durability,
                 format!("n{} has not found {bit:?}", node.0),

@@ -84,6 +84,11 @@ impl DiskKeyValue {
             |_, _| Ok(()),
             |entry| store.deadlines.restore(entry),
         )?;
+        // Damage in the note must show now, while the database can still be made anew.
+        let (mut note, mut chunk) = (store.database.kept(Part::Note)?, Vec::new());
+        while note.next(&mut chunk)? {
+            chunk.clear();
+        }
         store.keeps = true;
         Ok(Some(store))
     }
