@@ -63,13 +63,13 @@ def repair(cluster: Cluster, load: str) -> tuple[float, list[dict[str, Any]]]:
 
 
 def memory_of_repair(cluster: Cluster) -> int:
-    """The most MiB of the node. There is no load, which would fill its caches."""
+    """The MiB that the node gains. There is no load, which would fill its caches."""
     restart(cluster, "order")
-    most = 0
+    most = before = heap_mib(cluster)
     while figure(cluster, "lacking") or not figure(cluster, "repaired"):
         most = max(most, heap_mib(cluster))
         time.sleep(0.05)
-    return most
+    return most - before
 
 
 def repair_figures() -> dict[str, float]:

@@ -9,7 +9,7 @@ use serde_json::Value;
 use crate::clients::administer;
 use crate::members::change;
 use crate::order::{SMALL, executed, fill, follow, lines};
-use crate::support::{Ended, Testnet, eventually, run, twostep};
+use crate::support::{Ended, PATIENCE, Testnet, end_of, eventually, run, twostep};
 
 fn figure(status: &Value, name: &str) -> Option<u64> {
     status["counters"][format!("storage.{name}")].as_u64()
@@ -186,4 +186,22 @@ fn a_node_that_is_no_learner_removes_its_ended_epochs() {
     (0..4).for_each(|node| testnet.kill(node));
     testnet.restart(0..4);
     testnet.answer("put later 1");
+}
+
+#[test]
+fn the_scrub_of_a_database_needs_no_log_and_no_damage_stops_a_start() {
+    let mut testnet = Testnet::running(4, &format!("{SMALL} --state disk --log-filter off"));
+    fill(&testnet);
+    testnet.wait_learners_equal();
+    let damage = |node, testnet: &Testnet| {
+        let path = testnet.node(node).join("state/key-value.redb");
+        let blocks = path.metadata().unwrap().len() / 4096;
+        (1..blocks).for_each(|block| flip(&path, 4096 * block + 100));
+    };
+    damage(1, &testnet);
+    assert!(!end_of(testnet.take(1), PATIENCE).status.success());
+    testnet.kill(2);
+    damage(2, &testnet);
+    testnet.restart(1..3);
+    testnet.wait_learners_equal();
 }

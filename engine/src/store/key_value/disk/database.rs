@@ -90,7 +90,8 @@ impl Database {
                     Ok(0) => (0, now + SCRUB_REST),
                     Ok(next) => (next, now + SCRUB_EVERY),
                     Err(why) => {
-                        error!("{}", trouble.note("read it", &why));
+                        let noted = trouble.note("read it", &why);
+                        error!("{noted}");
                         return Next::Never;
                     }
                 };
