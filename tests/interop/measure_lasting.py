@@ -53,7 +53,8 @@ def repair(cluster: Cluster, load: str) -> tuple[float, list[dict[str, Any]]]:
     """Returns bytes a second, and the reports of the load meanwhile."""
     restart(cluster, "order")
     eventually("the repair begins", lambda: figure(cluster, "repaired_bytes"))
-    begun, marks, loads = time.monotonic(), [(0.0, figure(cluster, "repaired_bytes"))], []
+    begun, marks = time.monotonic(), [(0.0, figure(cluster, "repaired_bytes"))]
+    loads: list[dict[str, Any]] = []
     while True:
         report = bench(cluster, load)
         if loads and not figure(cluster, "lacking"):

@@ -25,7 +25,7 @@ use crate::quorum::FaultModel;
 use crate::types::{Decree, Digest};
 
 /// How often it asks for a certificate that should exist.
-const ATTEMPTS_MAX: usize = 500;
+const ATTEMPTS_MAX: u64 = 500;
 
 /// Why there is no proof.
 #[derive(Debug, Error)]
@@ -210,7 +210,7 @@ impl Prover<'_> {
             last.next().0.min(first.0 + DECREES_MAX),
             Vec::<Summary>::new(),
         );
-        for _ in 0..ATTEMPTS_MAX + DECREES_MAX as usize {
+        for _ in 0..ATTEMPTS_MAX + DECREES_MAX {
             let results = all.last().and_then(|later| Some(later.link?.before));
             let learners = self.client.view().0.learners();
             let found = summaries_below(self.client, learners, (below, results)).await;

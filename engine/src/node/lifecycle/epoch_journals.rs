@@ -173,12 +173,15 @@ impl Epochs {
             let (fitted, pool) = (options.fitted(configuration), Pool::new(options.pool_bytes));
             let mut setup = replica_setup::of(cluster, (node, identity), &fitted, &pool)?;
             setup.disk_history = durable.disk_history;
-            durable.restore(
-                setup,
-                (executor, &mut manager),
-                (&cluster.path, order),
-                |from| from.replica(),
-            )?;
+            let (state, place) = (
+                (&mut *executor, &mut manager),
+                (cluster.path.as_path(), order),
+            );
+            #[expect(
+                clippy::redundant_closure_for_method_calls,
+                reason = "the method has one lifetime"
+            )]
+            durable.restore(setup, state, place, |from| from.replica())?;
         }
         if present > 0 {
             executor.enter(&clusters[present].configuration, None);

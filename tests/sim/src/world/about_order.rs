@@ -68,7 +68,7 @@ impl World<'_> {
         });
         let (now, sender) = (self.now, (Party::Node(from), self.asker));
         self.call_before_turn(node, |host, links| {
-            host.on_message(links, now, sender, bytes)
+            host.on_message(links, now, sender, bytes);
         })
     }
 }
@@ -102,7 +102,7 @@ fn false_bulletin(bytes: &[u8], random: &mut Random) -> Option<Vec<u8>> {
             holdings.gaps = vec![Range {
                 start: 1,
                 end: holdings.end,
-            }]
+            }];
         }
         3 => {
             holdings.gaps = vec![
@@ -112,7 +112,7 @@ fn false_bulletin(bytes: &[u8], random: &mut Random) -> Option<Vec<u8>> {
                 },
                 5..9,
                 2..7,
-            ]
+            ];
         }
         4 => (holdings.end, told.clock) = (0, Duration::MAX),
         _ => return None,

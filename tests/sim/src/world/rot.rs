@@ -159,15 +159,12 @@ impl World<'_> {
         let is_mended = |world: &Self| world.storage(node).damaged_files == 0;
         // A lying leader fills no window, and only calls bring a snapshot that nobody else has.
         let needs_calls = self.had_liars() || store == Store::Snapshots;
-        if !self.run_for(
-            if needs_calls {
-                passes
-            } else {
-                self.repair_bound()
-            },
-            is_mended,
-        )? && !(needs_calls && self.serve_until(is_mended)?)
-        {
+        let idle = if needs_calls {
+            passes
+        } else {
+            self.repair_bound()
+        };
+        if !(self.run_for(idle, is_mended)? || needs_calls && self.serve_until(is_mended)?) {
             return found(
                 Property::Durability,
                 format!("n{} does not mend its damage", node.0),
