@@ -113,7 +113,10 @@ async fn check(first: u64, pace: &mut Pace<'_>) {
         .flat_map(|range| Vec::from_iter(contents.gaps.gaps(&range)))
         .next();
     let is_damaged = missed.is_some() || checked.damaged_from.is_some();
-    if contents.generation != generation || is_damaged && contents.is_open(first) {
+    // The keeper may have continued this part meanwhile, or begun one in the place of its end.
+    let end = contents.extent(first).end;
+    let is_outdated = contents.generation != generation || end < extent.end;
+    if is_outdated || is_damaged && (end > extent.end || contents.is_open(first)) {
         contents.suspects.extend(is_damaged.then_some(first));
         if let Some((_, is_wanted)) = contents.open.as_mut().filter(|open| open.0 == first) {
             *is_wanted |= is_damaged;
