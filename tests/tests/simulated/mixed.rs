@@ -279,6 +279,18 @@ fn learners_that_fetch_at_once_get_their_states_before_the_epoch_ends() {
     );
 }
 
+/// The scrub split a torn part while the keeper began another one in its place, and so hid that one.
+#[test]
+#[ignore = "slow"]
+fn the_scrub_hides_no_part_that_the_keeper_writes() {
+    let seed = 55_001_054;
+    let report = run_byzantine(Mix::default().scenario(seed), seed);
+    assert!(
+        report.is_clean() && report.reached.times("rot in a snapshot") > 0,
+        "{report:?}"
+    );
+}
+
 /// A node with a wrong clock counts among the f.
 #[test]
 fn only_liars_begin_with_a_wrong_clock() {
