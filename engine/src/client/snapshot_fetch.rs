@@ -7,9 +7,10 @@ use twostep_protocol::snapshot::{DIGEST_BYTES, HEADER_BYTES};
 
 use super::facade::Client;
 use super::saved_state::{Head, SavedState, StateWriter};
+use crate::execution::snapshot::certificate_file::certified;
 use crate::execution::snapshot::{Manifest, chunk_bytes, chunks_max};
 use crate::order::messages::{Question, Topic};
-use crate::order::snapshot_pieces::{SnapshotFetch, certified};
+use crate::order::snapshot_pieces::SnapshotFetch;
 use crate::order::{Learners, ask_most};
 use crate::types::{Decree, NodeId};
 

@@ -2,25 +2,12 @@
 
 use std::io;
 
-use twostep_protocol::snapshot::certification;
-
 use super::Learners;
 use super::messages::{Content, PIECE_BYTES_MAX, Question, Topic};
-use crate::configuration::Configuration;
-use crate::message::Snapshot;
-use crate::message::wire::{self, Bounds};
 use crate::types::NodeId;
 
 /// How often it asks each learner for a piece.
 const ROUNDS_MAX: usize = 3;
-
-/// None unless these bytes are a valid certificate of a snapshot.
-pub(crate) fn certified(epoch: &Configuration, bytes: &[u8]) -> Option<Snapshot> {
-    let certificate = wire::read_snapshot_certificate(bytes, &Bounds::of(epoch)).ok()?;
-    let claims: Vec<_> = certificate.claims().collect();
-    certification::verifier(epoch).prove(&claims).ok()?;
-    Some(certificate.snapshot)
-}
 
 pub(crate) struct SnapshotFetch<'a, L> {
     pub learners: &'a L,

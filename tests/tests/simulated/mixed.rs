@@ -291,6 +291,18 @@ fn the_scrub_hides_no_part_that_the_keeper_writes() {
     );
 }
 
+/// A node spread a rotten certificate, which has no signatures, and another one thought it had diverged.
+#[test]
+#[ignore = "slow"]
+fn a_rotten_certificate_of_mode_crash_is_not_believed() {
+    let seed = 55_001_845;
+    let report = run_byzantine(Mix::default().scenario(seed), seed);
+    assert!(
+        report.is_clean() && report.reached.times("start with rot") > 0,
+        "{report:?}"
+    );
+}
+
 /// A node with a wrong clock counts among the f.
 #[test]
 fn only_liars_begin_with_a_wrong_clock() {

@@ -10,6 +10,7 @@ use twostep_net::pool::Body;
 use twostep_protocol::certificates::CertificateVerifier;
 use twostep_protocol::snapshot::certification;
 
+use super::certificate_file::encode;
 use super::image::Image;
 use super::manifest::{self, CheckedChunks, Manifest};
 use super::receiving::Receiving;
@@ -19,7 +20,7 @@ use crate::configuration::Configuration;
 use crate::disk::aside::is_damage;
 use crate::execution::state_machine::ChunkSource;
 use crate::machine::{SnapshotOutcome, SnapshotTask};
-use crate::message::wire::{self, Bounds};
+use crate::message::wire::Bounds;
 use crate::message::{SignedSnapshot, SnapshotCertificate};
 use crate::quorum::FaultModel;
 use crate::types::{Decree, Digest, NodeId};
@@ -270,7 +271,12 @@ impl SnapshotManager {
         }
         // Another root means that the state of this node has diverged.
         let same = self.kept[at].root == snapshot.root;
-        if !same || self.store.seal(decree, &encode(&certificate)).is_err() {
+        if !same
+            || self
+                .store
+                .seal(decree, &encode(&certificate, self.is_signed))
+                .is_err()
+        {
             return self.remove(decree);
         }
         self.kept[at].certificate = Some(certificate.clone());
@@ -337,7 +343,11 @@ impl SnapshotManager {
         let manifest = own.map(|own| own.manifest.clone());
         if manifest.is_none() {
             self.remove(decree);
-            if self.store.begin(decree, &encode(&certificate)).is_err() {
+            if self
+                .store
+                .begin(decree, &encode(&certificate, self.is_signed))
+                .is_err()
+            {
                 return self.report(SnapshotOutcome::NotInstalled { decree });
             }
         }
@@ -388,7 +398,9 @@ impl SnapshotManager {
         };
         let certificate = receiving.certificate;
         let was_held = self.newest_decree() == Some(decree);
-        let sealed = self.store.seal(decree, &encode(&certificate));
+        let sealed = self
+            .store
+            .seal(decree, &encode(&certificate, self.is_signed));
         self.kept.retain(|kept| kept.decree != decree);
         self.insert(KeptSnapshot {
             decree,
@@ -501,12 +513,6 @@ impl fmt::Debug for SnapshotManagerOutcome {
             }
         }
     }
-}
-
-fn encode(certificate: &SnapshotCertificate) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    wire::write_snapshot_certificate(certificate, &mut bytes);
-    bytes
 }
 
 fn place(count: usize) -> u32 {

@@ -29,6 +29,7 @@
 //! the newest one wait, and drops others. It stores at most two certified snapshots, one more for each
 //! other learner, `apart_max` uncertified snapshots, and one that it is receiving.
 
+pub(crate) mod certificate_file;
 pub mod folder_store;
 mod image;
 mod manager;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use tracing::info;
 use twostep_net::pool::Body;
-use twostep_protocol::snapshot::certification;
 
+use super::certificate_file::certified;
 use super::chunk_bytes;
 use super::folder_store::FolderStore;
 use super::image::ImageReader;
@@ -17,7 +17,6 @@ use crate::disk::folder::Folder;
 use crate::execution::session::SessionReader;
 use crate::execution::state_machine::{ChunkSource, StateMachine};
 use crate::message::Snapshot;
-use crate::message::wire::{self, Bounds};
 use crate::types::Timestamp;
 
 /// A snapshot with a valid certificate. Its chunks are checked while they are read, and stay
@@ -39,13 +38,8 @@ impl SealedSnapshot {
         let (scope, limits) = (configuration.scope(), *configuration.limits());
         let mut store = FolderStore::new(folder, chunk_bytes(&limits));
         let stored = store.newest_sealed()?;
-        let verifier = certification::verifier(configuration);
-        let snapshot =
-            wire::read_snapshot_certificate(&stored.certificate, &Bounds::of(configuration))
-                .ok()
-                .filter(|read| verifier.prove(&read.claims().collect::<Vec<_>>()).is_ok())
-                .ok_or_else(|| invalid("the certificate of the snapshot does not verify"))?
-                .snapshot;
+        let snapshot = certified(configuration, &stored.certificate)
+            .ok_or_else(|| invalid("the certificate of the snapshot does not verify"))?;
         let manifest = Manifest::parse(&scope, snapshot.root, &store.get(stored.decree, 0)?)
             .ok_or_else(|| invalid("the manifest of the snapshot is damaged"))?;
         Ok(SealedSnapshot {

@@ -16,8 +16,6 @@ use crate::random::Random;
 /// The scrub rests for five seconds between two passes, and reads 2 MiB a second.
 const REST_SECONDS: u64 = 5;
 const BYTES_PER_SECOND: u64 = 2 << 20;
-/// Its longest wait for another node.
-const PATIENCE_SECONDS: u64 = 24;
 /// The calls after which the journal knows that a record was durable.
 const CALLS: u64 = 20;
 
@@ -173,11 +171,9 @@ impl World<'_> {
         self.await_repair()
     }
 
-    fn judge_scrub(&mut self, node: NodeId, store: Store, bit: &Bit) -> Result<(), Finding> {
-        let is_sound = |world: &Self| !world.nodes[node].computer.disk.is_flipped(bit);
-        // The scrub may still wait for an answer that was lost before the links healed.
-        let patience = self.second() * u32::try_from(PATIENCE_SECONDS + REST_SECONDS).expect("few");
-        if matches!(store, Store::Snapshots | Store::Birth) && !self.run_for(patience, is_sound)? {
+    fn judge_scrub(&self, node: NodeId, store: Store, bit: &Bit) -> Result<(), Finding> {
+        let disk = &self.nodes[node].computer.disk;
+        if matches!(store, Store::Snapshots | Store::Birth) && disk.is_flipped(bit) {
             return found(
                 Property::Durability,
                 format!("n{} has not found {bit:?}", node.0),

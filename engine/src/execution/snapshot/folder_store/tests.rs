@@ -7,6 +7,7 @@ use crate::configuration::testing::cluster;
 use crate::configuration::{Admission, Configuration, Limits};
 use crate::disk::memory::MemoryFolder;
 use crate::execution::executor::Executor;
+use crate::execution::snapshot::certificate_file::certified;
 use crate::execution::snapshot::{SnapshotManager, SnapshotManagerOutcome, chunk_bytes};
 use crate::machine::{SnapshotOutcome, SnapshotTask};
 use crate::message::batch::Batch;
@@ -338,4 +339,18 @@ fn a_transfer_continues_after_a_restart_with_the_sound_chunks_on_the_disk() {
     let installed = executor.install(&certificate.snapshot, &mut *source);
     installed.expect("a sound snapshot can be installed");
     assert_eq!(executor.state_digest(), state);
+}
+
+#[test]
+fn each_bit_of_a_certificate_without_signatures_is_checked() {
+    let configuration = configuration();
+    let (folder, _) = with_a_snapshot(&configuration);
+    let mut bytes = store(&folder).stored().remove(0).certificate;
+    let is_valid = |bytes: &[u8]| certified(&configuration, bytes).is_some();
+    assert!(is_valid(&bytes));
+    for bit in 0..8 * bytes.len() {
+        bytes[bit / 8] ^= 1 << (bit % 8);
+        assert!(!is_valid(&bytes), "bit {bit}");
+        bytes[bit / 8] ^= 1 << (bit % 8);
+    }
 }

@@ -6,12 +6,12 @@ use twostep_net::pool::Body;
 
 use super::{KeptSnapshot, SnapshotManager, place};
 use crate::disk::aside::is_damage;
+use crate::execution::snapshot::certificate_file;
 use crate::execution::snapshot::manifest::Manifest;
 use crate::execution::snapshot::receiving::Receiving;
 use crate::execution::snapshot::store::StoredSnapshot;
 use crate::execution::state_machine::ChunkSource;
 use crate::machine::SnapshotOutcome;
-use crate::message::wire;
 use crate::message::{SignedSnapshot, SnapshotCertificate};
 use crate::types::{Decree, Digest};
 
@@ -62,7 +62,8 @@ impl SnapshotManager {
     /// Returns false if the snapshot is sealed and damaged.
     fn load(&mut self, stored: &StoredSnapshot) -> io::Result<bool> {
         let decree = stored.decree;
-        let certificate = wire::read_snapshot_certificate(&stored.certificate, &self.bounds).ok();
+        let certificate =
+            certificate_file::parse(&stored.certificate, &self.bounds, self.is_signed);
         let certificate = certificate.filter(|certificate| {
             let claims: Vec<SignedSnapshot> = certificate.claims().collect();
             certificate.snapshot.decree == decree && self.verifier.prove(&claims).is_ok()

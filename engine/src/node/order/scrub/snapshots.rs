@@ -5,15 +5,12 @@ use std::io;
 use super::Pace;
 use crate::disk::aside::is_rot;
 use crate::disk::folder::DiskFolder;
-use crate::equal_answers::EqualAnswers;
+use crate::execution::snapshot::certificate_file::certified;
 use crate::execution::snapshot::folder_store::{FileKind, FolderStore};
 use crate::execution::snapshot::{Manifest, chunk_bytes};
-use crate::message::Snapshot;
 use crate::node::order::shared::EpochFiles;
-use crate::order::Learners;
-use crate::order::messages::{Content, PIECE_BYTES_MAX, Question, Topic};
-use crate::order::snapshot_pieces::{SnapshotFetch, certified};
-use crate::quorum::FaultModel;
+use crate::order::messages::{PIECE_BYTES_MAX, Topic};
+use crate::order::snapshot_pieces::SnapshotFetch;
 use crate::types::Decree;
 
 /// No manifest is longer than a body may be. Bytes.
@@ -47,12 +44,12 @@ impl SnapshotScrub<'_, '_> {
     async fn check(&mut self) -> io::Result<()> {
         let (epoch, decree) = (&*self.files.configuration, self.decree);
         let (scope, chunk_bytes) = (&epoch.scope(), chunk_bytes(epoch.limits()));
-        let agreed = self.unsigned_snapshot().await;
         let root_in = |bytes: &[u8]| {
-            let own = certified(epoch, bytes).filter(|own| own.decree == decree)?;
-            agreed
-                .is_none_or(|agreed| agreed == own)
-                .then_some(own.root)
+            Some(
+                certified(epoch, bytes)
+                    .filter(|it| it.decree == decree)?
+                    .root,
+            )
         };
         let whole = (0, PIECE_BYTES_MAX);
         let root = self.sound(FileKind::Certificate, whole, root_in).await?;
@@ -66,32 +63,6 @@ impl SnapshotScrub<'_, '_> {
             self.sound(FileKind::Chunks, range, proves).await?;
         }
         Ok(())
-    }
-
-    /// In mode `crash` nobody signs, so nothing in a certificate shows damage. Returns what most learners
-    /// have there, if any two have the same.
-    async fn unsigned_snapshot(&self) -> Option<Snapshot> {
-        let (upkeep, epoch) = (self.pace.upkeep, &self.files.configuration);
-        if epoch.model() != FaultModel::Crash {
-            return None;
-        }
-        let own = self
-            .store
-            .read_sealed(self.decree, FileKind::Certificate, (0, PIECE_BYTES_MAX));
-        let own = own.ok().and_then(|bytes| certified(epoch, &bytes));
-        let mut all = EqualAnswers::from_iter([(upkeep.order.me, own)]);
-        for (node, _) in upkeep.peer_holdings() {
-            let answer = upkeep
-                .ask(node, Question::about(Topic::Snapshot, self.decree.0))
-                .await;
-            if let Some(Content::Bytes(bytes)) = answer.map(|answer| answer.content) {
-                all.add(node, certified(epoch, &bytes));
-            }
-            if let Some((agreed, _)) = all.agreed(2, |one| *one) {
-                return Some(agreed);
-            }
-        }
-        None
     }
 
     /// What `check` makes of a piece of a file: as it is, or after other learners have sent it.
