@@ -12,13 +12,26 @@ pub fn allocations() -> u64 {
 
 static ALLOCATIONS: AtomicU64 = AtomicU64::new(0);
 
+unsafe extern "C" {
+    safe fn pthread_self() -> usize;
+    fn pthread_getname_np(thread: usize, name: *mut u8, length: usize) -> i32;
+}
+
+/// It spares the upkeep of a node's files, which works by the clock and not for each operation.
+fn count() {
+    let mut name = [0; 16];
+    // SAFETY: the call writes at most so many bytes, and allocates nothing for the own thread.
+    unsafe { pthread_getname_np(pthread_self(), name.as_mut_ptr(), name.len()) };
+    ALLOCATIONS.fetch_add(u64::from(!name.starts_with(b"upkeep")), Ordering::SeqCst);
+}
+
 struct Counting;
 
 // SAFETY: every call goes to the system's allocator unchanged. Counting touches no memory that it
 // manages.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        ALLOCATIONS.fetch_add(1, Ordering::SeqCst);
+        count();
         // SAFETY: the caller's promises are passed on.
         unsafe { System.alloc(layout) }
     }
@@ -29,7 +42,7 @@ unsafe impl GlobalAlloc for Counting {
     }
 
     unsafe fn realloc(&self, memory: *mut u8, layout: Layout, size: usize) -> *mut u8 {
-        ALLOCATIONS.fetch_add(1, Ordering::SeqCst);
+        count();
         // SAFETY: the caller's promises are passed on.
         unsafe { System.realloc(memory, layout, size) }
     }
