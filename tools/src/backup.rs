@@ -52,6 +52,7 @@ pub struct RestoreArgs {
 }
 
 pub fn backup(args: &BackupArgs) -> Result<ExitCode> {
+    args.previous.as_deref().map(check_folder).transpose()?;
     if let Some(dir) = &args.dir {
         ensure!(
             !args.backup.exists(),
@@ -85,6 +86,12 @@ pub fn backup(args: &BackupArgs) -> Result<ExitCode> {
         (verified, _) => verified?,
     };
     Ok(ExitCode::SUCCESS)
+}
+
+fn check_folder(backup: &Path) -> Result<()> {
+    let is_missing = matches!(backup.try_exists(), Ok(false));
+    ensure!(!is_missing, "{}: there is no such backup", backup.display());
+    Ok(())
 }
 
 fn telling(backup: Backup, doing: String) -> Backup {
@@ -139,6 +146,7 @@ pub async fn order_snapshot(client: &Client, session: &Session) -> Result<ExitCo
 
 /// Reads all of a backup and says what it is. Returns it, opened again.
 pub fn verify(folder: &Path) -> Result<Backup> {
+    check_folder(folder)?;
     let (bytes, order) = verify_backup(telling(Backup::open(folder)?, "checking".to_owned()))?;
     let backup = Backup::open(folder)?;
     let configuration = &backup.cluster().configuration;

@@ -17,6 +17,8 @@ pub struct Holdings {
     pub end: u64,
     /// What it lacks between the two, ascending.
     pub gaps: Vec<Range<u64>>,
+    /// Whether its retention would keep decrees below the floor. Release 0.2.0 has left such floors.
+    pub has_room: bool,
 }
 
 impl Holdings {
@@ -30,6 +32,7 @@ impl Holdings {
             floor: span.start,
             end: span.end,
             gaps,
+            has_room: false,
         }
     }
 

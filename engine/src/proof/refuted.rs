@@ -15,7 +15,7 @@ pub enum Refuted {
     #[error("the proof is cut short")]
     Cut,
     #[error(
-        "the proof is of the cluster {0}, not of the one with the given id. For an anchor, it must also reach into the epoch of that anchor"
+        "the proof is of the cluster {0}, not of the one with the given id; or that id is the anchor of an epoch that the proof does not reach"
     )]
     OtherCluster(ClusterId),
     #[error("the proof was altered: {0}")]

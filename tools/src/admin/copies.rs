@@ -14,9 +14,11 @@ use crate::connection::Connection;
 
 const ASK_EVERY: Duration = Duration::from_millis(200);
 
-/// Waits until the learners that stay have enough copies of each decree: f+1, since f may lie.
+/// Waits until the learners that stay have enough copies of each decree: f+1, since f may lie. If the
+/// change `is_forced`, it only warns.
 pub fn wait_for_copies(
     connection: &Connection,
+    is_forced: bool,
     next: impl Fn(&Cluster) -> Result<Successor>,
 ) -> Result<()> {
     connection.with_client(async |client| {
@@ -29,6 +31,10 @@ pub fn wait_for_copies(
         let mut end = None;
         while let Some((range, found)) = endangered(client, staying, &mut end).await {
             let (first, last) = (range.start, range.end - 1);
+            if is_forced {
+                print_notice!("DECREES {first} TO {last} MAY BE LOST: they have only {found} copies on the learners that stay");
+                break;
+            }
             if Instant::now() > until {
                 bail!(
                     "decrees {first} to {last} of the order have only {found} copies on the learners that stay. Wait until \
@@ -91,9 +97,12 @@ fn first_endangered(
             .map(|it| &it.1)
     };
     let all = of(staying.union(leaving));
-    let ranges = even_ranges(all.clone(), common_floor(all, quorum)..end);
+    let floors = of(leaving).map(|holdings| holdings.floor);
+    let oldest = floors.fold(common_floor(all.clone(), quorum), u64::min);
+    let ranges = even_ranges(all, oldest.max(1)..end);
     ranges.into_iter().find_map(|range| {
-        let found = copies(of(staying), range.start);
+        let would_keep = |one: &&Holdings| one.has_room && range.start < one.floor;
+        let found = copies(of(staying).filter(|one| !would_keep(one)), range.start);
         // A learner that is silent may have it.
         let lacking = of(leaving).filter(|holdings| !holdings.has(range.start));
         (found < quorum.min(staying.len()) && lacking.count() < leaving.len())
@@ -106,11 +115,32 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_floor_counts_as_a_copy_only_if_retention_has_made_it() {
+        let without_first = |has_room| {
+            let one = |floor| Holdings {
+                floor,
+                end: 100,
+                gaps: Vec::new(),
+                has_room,
+            };
+            let told = Vec::from_iter((0..).map(NodeId).zip([1, 50, 50, 50].map(one)));
+            let nodes = (
+                NodeSet::from_iter((1..4).map(NodeId)),
+                NodeSet::one(NodeId(0)),
+            );
+            first_endangered(&told, nodes, 2, 100)
+        };
+        assert_eq!(without_first(false), None);
+        assert_eq!(without_first(true), Some((1..50, 0)));
+    }
+
+    #[test]
     fn a_learner_may_leave_unless_it_may_have_one_of_the_last_copies() {
         let has_from = |first| Holdings {
             floor: 1,
             end: 100,
             gaps: Vec::from_iter((first > 1).then_some(1..first)),
+            has_room: false,
         };
         let told: Vec<_> = (0..)
             .map(NodeId)

@@ -77,9 +77,9 @@ pub fn edit(connection: &Connection, edit: &Edit, how: &How, is_forced: bool) ->
         return Ok(show_done(&folder));
     }
     members::wait_for_state(connection, |cluster| members::successor(cluster, edit))?;
-    if !is_forced {
-        wait_for_copies(connection, |cluster| members::successor(cluster, edit))?;
-    }
+    wait_for_copies(connection, is_forced, |cluster| {
+        members::successor(cluster, edit)
+    })?;
     with_view(connection, &folder, async |view| {
         let survey = survey(connection, view.client)?;
         if let Some(waiting) = &view.waiting {
@@ -116,9 +116,7 @@ pub fn submit(connection: &Connection, signed: SignedChange, is_forced: bool) ->
         }
         let next = |_: &Cluster| Successor::parse(bytes).map_err(|why| anyhow!(why));
         members::wait_for_state(connection, next)?;
-        if !is_forced {
-            wait_for_copies(connection, next)?;
-        }
+        wait_for_copies(connection, is_forced, next)?;
     }
     with_view(connection, &connection.folder()?, async |view| {
         match (&change, &view.waiting) {

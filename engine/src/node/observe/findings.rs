@@ -199,13 +199,14 @@ fn storage_troubles(status: &NodeStatus) -> impl Iterator<Item = Finding> {
     let StorageStatus {
         lacking,
         lost,
+        last_lost,
         repaired,
         damaged_files,
         ..
     } = storage;
     let lost = (lost > 0).then(|| {
         ORDER_LOST.of(format!(
-            "Node {node} finds {lost} DECREES LOST: too few learners have them."
+            "Node {node} finds {lost} DECREES LOST: too few learners have them. The last one is {last_lost}."
         ))
     });
     let lacking = (lacking > 0).then(|| {

@@ -12,6 +12,7 @@ pub struct StorageStatus {
     /// The decrees that this node still has to fetch, and those that no learner can give it.
     pub lacking: u64,
     pub lost: u64,
+    pub last_lost: u64,
     /// What this process has fetched.
     pub repaired: u64,
     pub repaired_bytes: u64,
@@ -55,11 +56,12 @@ impl StorageStatus {
         figures.into_iter().chain(others)
     }
 
-    fn figures(&mut self) -> [(&'static str, &mut u64); 10] {
+    fn figures(&mut self) -> [(&'static str, &mut u64); 11] {
         [
             ("storage.repairing_peers", &mut self.repairing_peers),
             ("storage.lacking", &mut self.lacking),
             ("storage.lost", &mut self.lost),
+            ("storage.last_lost", &mut self.last_lost),
             ("storage.repaired", &mut self.repaired),
             ("storage.repaired_bytes", &mut self.repaired_bytes),
             ("storage.damaged_files", &mut self.damaged_files),

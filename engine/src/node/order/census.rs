@@ -93,6 +93,7 @@ impl KeptOrder {
         };
         let contents = self.shelf.as_ref()?.lock();
         let lost = count(&mut contents.lost.iter());
+        let last_lost = contents.lost.last().map_or(0, |range| range.end - 1);
         drop(contents);
         let now = self.configuration();
         let heard = now.learners().minus(self.unheard());
@@ -103,6 +104,7 @@ impl KeptOrder {
         Some(StorageStatus {
             lacking: count(&mut gaps.iter()).saturating_sub(lost) * u64::from(repairs),
             lost,
+            last_lost,
             damaged_files,
             is_unsaved: self.is_failing.load(Ordering::Acquire),
             ..*self.health.figures()

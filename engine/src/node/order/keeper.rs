@@ -13,7 +13,6 @@ use std::time::{Duration, Instant};
 
 use rangemap::RangeSet;
 use tracing::{info, warn};
-use twostep_protocol::__private::Rule;
 
 use super::part::{Place, Stored};
 use super::part_writer::{PartWriter, paths};
@@ -27,7 +26,6 @@ use crate::execution::link::Link;
 use crate::execution::notes::Note;
 use crate::journal::archive::{EntryLocation, body_in};
 use crate::journal::segment::file_name;
-use crate::order::epoch_of;
 use crate::platform::{self, Next, Task};
 use crate::types::Decree;
 
@@ -271,14 +269,7 @@ impl Keeper {
     fn leave_gap(&mut self, up_to: u64) -> io::Result<()> {
         if up_to > self.written.decree {
             self.close_part()?;
-            let epochs = lock(&self.order.configurations).clone();
-            let is_promised = epoch_of(&epochs, Decree(up_to))
-                .is_none_or(|epoch| Rule::OrderOnDisk.holds_in(epoch.version()));
             let mut contents = self.shelf.lock();
-            if !is_promised && contents.parts.is_empty() {
-                // Release 0.1.0 has saved no order, so that is no loss.
-                contents.raise_floor(up_to + 1);
-            }
             contents.add_gap(self.written.decree + 1..up_to + 1);
             (self.written.decree, contents.end) = (up_to, up_to + 1);
         }

@@ -100,10 +100,12 @@ impl Retention {
             upkeep.order.configuration().quorums().reply,
         );
         let common = common_floor(peers.iter().map(|(_, holdings)| holdings), quorum);
+        let is_promised = upkeep.order.is_promised(before.saturating_sub(1));
         let mut contents = shelf.lock();
         let floor = common.min(contents.next_held(1));
         contents.raise_floor(floor);
         let has_room = wanted < before;
+        contents.has_room = has_room && is_promised;
         // A floor that retention has not made gives way to what f+1 others keep.
         let mut floors = Vec::from_iter(peers.iter().map(|(_, holdings)| holdings.floor));
         floors.sort_unstable();

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use twostep_net::queue;
+use twostep_protocol::__private::Rule;
 
 use super::health::Health;
 use super::job::Job;
@@ -22,7 +23,7 @@ use crate::message::Certificate;
 use crate::message::batch::Batch;
 use crate::node::setup::epochs::Epochs;
 use crate::order::holdings::Holdings;
-use crate::order::write_certificate;
+use crate::order::{epoch_of, write_certificate};
 use crate::types::{Decree, NodeId};
 
 /// The newest certificates in memory.
@@ -75,8 +76,22 @@ impl fmt::Debug for KeptOrder {
 impl KeptOrder {
     /// The start has succeeded, so retention, repair and scrub begin.
     pub fn on_started(&self) {
+        let resumed = self.recent.lock().resumed;
+        if let Some(shelf) = self.shelf.as_ref().filter(|_| !self.is_promised(resumed)) {
+            // Release 0.1.0 has saved no order, so what lies before its snapshot is no loss.
+            let mut contents = shelf.lock();
+            if contents.is_unsurveyed && contents.parts.range(..=resumed).next().is_none() {
+                contents.raise_floor(resumed + 1);
+            }
+        }
         self.has_started.store(true, Ordering::Release);
         self.peers.wake_upkeep();
+    }
+
+    /// Whether learners had to save this decree.
+    pub(super) fn is_promised(&self, decree: u64) -> bool {
+        epoch_of(&lock(&self.configurations), Decree(decree))
+            .is_none_or(|epoch| Rule::OrderOnDisk.holds_in(epoch.version()))
     }
 
     /// The node has opened the journal and the snapshots of an epoch. The journal before is closed.
@@ -199,8 +214,12 @@ impl KeptOrder {
         };
         let mut gaps = contents.gaps.clone();
         // The keeper has not seen this snapshot yet.
-        gaps.extend((contents.end <= resumed).then(|| contents.end..resumed + 1));
-        Holdings::new(contents.floor..end, &gaps)
+        let unseen = contents.end.max(contents.floor)..resumed + 1;
+        gaps.extend(Some(unseen).filter(|gap| !gap.is_empty()));
+        Holdings {
+            has_room: contents.has_room,
+            ..Holdings::new(contents.floor..end, &gaps)
+        }
     }
 }
 

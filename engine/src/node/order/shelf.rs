@@ -40,6 +40,8 @@ pub(super) struct Contents {
     pub parts: BTreeMap<u64, Option<u64>>,
     /// Retention has removed the decrees below this one.
     pub floor: u64,
+    /// Whether it would keep older ones that some learner had to save.
+    pub has_room: bool,
     /// The decree that the keeper writes next.
     pub end: u64,
     /// What the parts lack between the two. A gap ends where a part begins, or at `end`.

@@ -133,7 +133,9 @@ async fn check(first: u64, pace: &mut Pace<'_>) {
     }
     drop(contents);
     let what = match missed {
-        Some(Range { start, end }) => format!("it lacks decrees {start} to {}", end - 1),
+        Some(Range { start, end }) => {
+            format!("it or its `.bodies` lacks decrees {start} to {}", end - 1)
+        }
         None => "a record has the wrong checksum".to_owned(),
     };
     upkeep.order.health.on_damage(&path, what);
