@@ -21,10 +21,11 @@ use super::shared::KeptOrder;
 use super::shelf::Shelf;
 use crate::disk::aside::is_rot;
 use crate::disk::file_system::{self, Access};
+use crate::disk::folder::File;
 use crate::disk::lock;
 use crate::execution::link::Link;
 use crate::execution::notes::Note;
-use crate::journal::archive::{EntryLocation, body_in};
+use crate::journal::archive::body_in;
 use crate::journal::segment::file_name;
 use crate::platform::{self, Next, Task};
 use crate::types::Decree;
@@ -53,6 +54,8 @@ pub(super) struct Keeper {
     part: Option<(PartWriter, Instant)>,
     /// The epoch and the number of the newest segment that may have a second name.
     linked: (u32, u64),
+    /// The segment of the last decree, if it has copied a body from there.
+    source: Option<((u32, u64), Box<dyn File>)>,
     synced_at: Instant,
     hurried: Duration,
     /// The bytes of one note, and of one entry.
@@ -127,6 +130,7 @@ impl Keeper {
             holes: Some(holes),
             part: None,
             linked: (0, 0),
+            source: None,
             synced_at: platform::now(),
             hurried: HURRIED_EVERY,
             scratch: Default::default(),
@@ -221,6 +225,7 @@ impl Keeper {
         let place = files.and_then(|it| it.index.find(Decree(note.decree), note.value()));
         let segment = || Some(files?.journal.join(file_name(place?.segment)));
         let number = (note.epoch, place.map_or(0, |place| place.segment));
+        self.source.take_if(|(open, _)| *open != number);
         let mut to_link = None;
         if note.length >= LINKED_BYTES_MIN && number > self.linked {
             self.linked = number;
@@ -245,10 +250,21 @@ impl Keeper {
                 bytes: place.bytes,
             }),
             (Some(Some(batch)), _) => Some(Place::Here(batch.body())),
-            _ => match segment().zip(place) {
-                Some((path, place)) => read_body(&path, place, entry)?.map(Place::Here),
-                None => None,
-            },
+            (_, None) => None,
+            (_, Some(place)) => {
+                if self.source.is_none() {
+                    let path = segment().expect("the index of its epoch has the place");
+                    let file = unless_rotten(file_system::open(&path, Access::Read))?;
+                    self.source = file.map(|file| (number, file));
+                }
+                entry.resize(place.bytes, 0);
+                let read =
+                    |(_, file): &(_, Box<dyn File>)| file.read_at(entry, place.offset as u64);
+                let read = unless_rotten(self.source.as_ref().map(read).transpose())?;
+                read.flatten()
+                    .and_then(|()| body_in(entry, place))
+                    .map(|(_, body)| Place::Here(body))
+            }
         };
         let Some(body) = body else {
             return self.leave_gap(note.decree);
@@ -342,17 +358,9 @@ impl Keeper {
     }
 }
 
-/// The body that an entry of a segment holds. None if it is damaged.
-fn read_body<'a>(
-    segment: &Path,
-    place: EntryLocation,
-    entry: &'a mut Vec<u8>,
-) -> io::Result<Option<&'a [u8]>> {
-    entry.resize(place.bytes, 0);
-    let file = file_system::open(segment, Access::Read);
-    match file.and_then(|file| file.read_at(entry, place.offset as u64)) {
-        Ok(()) => Ok(body_in(entry, place).map(|(_, body)| body)),
+fn unless_rotten<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
         Err(error) if is_rot(&error) => Ok(None),
-        Err(error) => Err(error),
+        result => result.map(Some),
     }
 }
