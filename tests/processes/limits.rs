@@ -75,9 +75,11 @@ fn a_running_node_removes_the_epochs_that_a_snapshot_includes() {
         status["snapshot"].as_u64() >= Some(decree)
     });
     let first = testnet.node(1).join("journal");
-    assert!(first.exists());
-    change(&testnet, "set window=768");
     eventually("the first journal goes", || (!first.exists()).then_some(()));
+    let second = testnet.node(1).join("epoch-1/journal");
+    assert!(second.exists());
+    change(&testnet, "set window=768");
+    eventually("the second one goes", || (!second.exists()).then_some(()));
     (0..4).for_each(|node| testnet.kill(node));
     testnet.restart(0..4);
     assert_eq!(testnet.answer("get kept"), "always\n");
