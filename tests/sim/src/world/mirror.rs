@@ -313,10 +313,13 @@ impl World<'_> {
     fn judge_gone(&mut self, mirror: &mut SimMirror) -> Result<(), Finding> {
         let decree = mirror.reader.next_decree();
         let has_it = |node: &NodeId| {
+            let own = &self.nodes[*node];
+            let has_expired = own.options.order_age_s > 0 && decree < own.holdings().floor;
             let recent = self.stream(*node).lock();
-            recent
-                .since(decree)
-                .is_some_and(|mut all| all.next().is_some())
+            !has_expired
+                && recent
+                    .since(decree)
+                    .is_some_and(|mut all| all.next().is_some())
         };
         let holders = self.live_learners().iter().filter(has_it).count();
         if holders >= self.configuration.quorums().reply {
