@@ -54,7 +54,7 @@ SCRIPT = r"""
 0 - twostep client follow --proof proof
 0 { twostep check proof --json --id $(twostep cluster show | sed -n 's/^cluster //p')
 1 - twostep check nothing
-0 # twostep cluster show
+0 # twostep cluster show > shown && grep -v '^anchor ' shown
 0 { twostep cluster show --json
 0 # twostep cluster clients list --cluster admin-0 | wc -l
 0 { twostep cluster clients list --json --cluster admin-0

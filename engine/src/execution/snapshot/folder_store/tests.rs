@@ -354,3 +354,14 @@ fn each_bit_of_a_certificate_without_signatures_is_checked() {
         bytes[bit / 8] ^= 1 << (bit % 8);
     }
 }
+
+#[test]
+fn a_damaged_snapshot_without_a_certificate_is_not_taken_for_a_foreign_one() {
+    let configuration = configuration();
+    let (folder, _) = with_keys(&configuration, 1);
+    folder
+        .remove(&FileKind::Certificate.name(Decree(4)))
+        .unwrap();
+    folder.damage(&FileKind::Chunks.name(Decree(4)), |bytes| bytes[0] ^= 1);
+    assert!(manager(&folder, &configuration).checked().is_ok());
+}

@@ -84,6 +84,8 @@ impl SnapshotManager {
             }
             // In mode crash nobody signs, so there a certificate says nothing of whose it is.
             (Some(_), None) if stored.sealed && self.is_signed => return Ok(false),
+            // A power cut may undo a part of a removal.
+            _ if stored.sealed && stored.certificate.is_empty() => return Ok(false),
             (certificate, _) if stored.sealed => {
                 let root = certificate.map(|certificate| certificate.snapshot.root);
                 self.check_own(decree, listed.as_deref(), root)?;
