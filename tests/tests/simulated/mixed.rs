@@ -303,6 +303,17 @@ fn a_rotten_certificate_of_mode_crash_is_not_believed() {
     );
 }
 
+/// A wrong program had executed only an ended epoch, whose results nobody compared, and was recorded.
+#[test]
+fn a_start_by_mistake_in_a_new_epoch_binds_nobody() {
+    let seed = 55_007_021;
+    let report = run_byzantine(Mix::default().scenario(seed), seed);
+    assert!(
+        report.is_clean() && report.reached.times("epoch began") > 0,
+        "{report:?}"
+    );
+}
+
 /// A node with a wrong clock counts among the f.
 #[test]
 fn only_liars_begin_with_a_wrong_clock() {

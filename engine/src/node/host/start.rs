@@ -195,8 +195,10 @@ impl Start {
         let had_results = durable.as_ref().is_some_and(|it| it.0.signed_results.get());
         let has_diverged = had_results
             && diverged.is_some_and(|decree| configuration.base() < decree && decree <= executed);
-        let first_checkpoint = config.clusters[0].configuration.base();
-        let first_checkpoint = first_checkpoint.plus(configuration.limits().checkpoint_every);
+        // The replicas of ended epochs are gone, with what they have found.
+        let first_checkpoint = configuration
+            .base()
+            .plus(configuration.limits().checkpoint_every);
         let is_compared = diverged.is_none() && executed >= first_checkpoint;
         self.expected
             .on_restored(checked.profile, executed, (is_compared, has_diverged))?;
