@@ -40,6 +40,12 @@ impl Holdings {
         self.gaps.len() <= GAPS_MAX
     }
 
+    /// The oldest decree that it has. A new learner has a floor before it has any.
+    pub(crate) fn oldest(&self) -> Option<u64> {
+        let gap = self.gaps.iter().find(|gap| gap.contains(&self.floor));
+        Some(gap.map_or(self.floor, |gap| gap.end)).filter(|oldest| *oldest < self.end)
+    }
+
     pub fn has(&self, decree: u64) -> bool {
         decree >= self.floor && !self.lacks(decree)
     }

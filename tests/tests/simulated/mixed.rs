@@ -314,6 +314,18 @@ fn a_start_by_mistake_in_a_new_epoch_binds_nobody() {
     );
 }
 
+/// The floor of a new learner made the others miss decrees that retention had removed.
+#[test]
+#[ignore = "slow"]
+fn a_learner_without_decrees_lowers_no_floor() {
+    let seed = 55_007_404;
+    let report = run_byzantine(Mix::default().scenario(seed), seed);
+    assert!(
+        report.is_clean() && report.reached.times("order removed by retention") > 0,
+        "{report:?}"
+    );
+}
+
 /// A node with a wrong clock counts among the f.
 #[test]
 fn only_liars_begin_with_a_wrong_clock() {

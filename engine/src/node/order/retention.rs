@@ -107,9 +107,9 @@ impl Retention {
         let has_room = wanted < before;
         contents.has_room = has_room && is_promised;
         // A floor that retention has not made gives way to what f+1 others keep.
-        let mut floors = Vec::from_iter(peers.iter().map(|(_, holdings)| holdings.floor));
-        floors.sort_unstable();
-        if let Some(kept) = floors.get(quorum - 1)
+        let mut oldest = Vec::from_iter(peers.iter().filter_map(|(_, it)| it.oldest()));
+        oldest.sort_unstable();
+        if let Some(kept) = oldest.get(quorum - 1)
             && has_room
             && contents.parts.keys().next() == Some(&contents.floor)
         {
