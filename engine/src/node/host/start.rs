@@ -203,6 +203,10 @@ impl Start {
         self.expected
             .on_restored(checked.profile, executed, (is_compared, has_diverged))?;
         remove_epochs(needless_epochs);
+        if let Some(replica) = machine.replica() {
+            // The scrub bounds the votes of a damaged segment by it, and may run before the first turn.
+            order.order.on_low(replica.horizon().low);
+        }
         order.order.on_started();
         self.stall.on_started();
         executor.inform(Arc::clone(&self.setup.verifier));
