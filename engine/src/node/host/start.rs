@@ -190,6 +190,7 @@ impl Start {
             self.restore(durable, (&mut executor, &order.order), around.machines)?;
         let report = machine.replica().map(Replica::report);
         let executed = executor.executed();
+        let is_learner = configuration.learners().contains(config.node);
         // A node also counts as diverged if it lacks a state, or lacked one at its last checkpoint.
         let diverged = report.as_ref().and_then(|report| report.diverged);
         let had_results = durable.as_ref().is_some_and(|it| it.0.signed_results.get());
@@ -286,7 +287,7 @@ impl Start {
                 release,
                 old_snapshots: None,
                 removal: EpochRemoval::default(),
-                may_remove_epochs: false,
+                may_remove_epochs: !is_learner,
             },
         })
     }

@@ -149,10 +149,8 @@ impl Epochs {
         // The epoch with the newest snapshot. A node that became a learner later has no state from before.
         let (mut first, mut needless) = (present, Vec::new());
         let learns = |epoch: usize| clusters[epoch].configuration.learners().contains(node);
-        while first > 0 {
-            if !learns(first)
-                || durable::has_snapshot(&self.folder_of(first), &clusters[first].configuration)?
-            {
+        while first > 0 && learns(first) {
+            if durable::has_snapshot(&self.folder_of(first), &clusters[first].configuration)? {
                 needless = self.folders_before(first);
                 break;
             }
