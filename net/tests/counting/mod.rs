@@ -20,7 +20,7 @@ unsafe extern "C" {
 /// It spares the upkeep of a node's files, which works by the clock and not for each operation.
 fn count() {
     let mut name = [0; 16];
-    // SAFETY: the call writes at most so many bytes, and allocates nothing for the own thread.
+    // SAFETY: the call writes at most `name.len()` bytes. For the calling thread it allocates nothing.
     unsafe { pthread_getname_np(pthread_self(), name.as_mut_ptr(), name.len()) };
     ALLOCATIONS.fetch_add(u64::from(!name.starts_with(b"upkeep")), Ordering::SeqCst);
 }

@@ -197,7 +197,8 @@ mod tests {
     use crate::scenario::Scenario;
     use crate::topology::Topology;
 
-    /// How many starts refuse a bit that lies so many bytes before the end. None may lose a vote.
+    /// Flips a bit at this distance from the journal's end, and counts the starts that refuse the journal.
+    /// No start may lose a vote.
     fn refusals(before_end: Range<usize>) -> usize {
         let refuses = |seed: &u64| {
             let mut scenario = Scenario::unit(FaultModel::Lean, 1, Topology::Shared, 1_000_000);
