@@ -115,6 +115,12 @@ pub fn run_command(
     args.run_as(crate::node::Program::Command { speaks_abci }, 0, build)
 }
 
+/// A builder with the same settings, but without a hook.
+#[cfg(feature = "program")]
+pub fn builder_like(builder: &crate::NodeBuilder) -> crate::NodeBuilder {
+    builder.again()
+}
+
 /// The host of a node, for the simulator and for clusters in memory.
 pub mod host {
     use std::path::Path;

@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use clap::Args;
 #[cfg(feature = "abci")]
 use twostep_adapters::abci::{AbciMachine, AbciOptions};
-use twostep_engine::__private::run_command;
+use twostep_engine::__private::{builder_like, run_command};
 use twostep_engine::execution::null::Null;
 use twostep_engine::execution::state_machine::TroubleKind;
 use twostep_engine::node::tunables::{StateForm, StateMachineKind};
@@ -40,10 +40,22 @@ impl NodeArgs {
 
 /// Runs the node until a signal or the end of its parent.
 pub fn run(args: &NodeArgs) -> ExitCode {
-    run_command(&args.node, cfg!(feature = "abci"), |builder| {
+    let attempt = |builder: NodeBuilder| {
         #[cfg(feature = "lab")]
         let builder = args.lies.allow(builder)?;
         build(builder)
+    };
+    run_command(&args.node, cfg!(feature = "abci"), |builder| {
+        let has_database = builder.config().options.state == StateForm::Disk;
+        let again = builder_like(&builder);
+        attempt(builder).or_else(|error| match error.downcast_ref() {
+            // The journal may lead a start to a damaged block. The database has then given up.
+            Some(NodeError::State(it)) if has_database && it.kind == TroubleKind::Damaged => {
+                tracing::warn!("{}: {}; the node makes it anew", it.what, it.why);
+                attempt(again)
+            }
+            _ => Err(error),
+        })
     })
 }
 
@@ -76,7 +88,9 @@ fn build(builder: NodeBuilder) -> Result<Node, Box<dyn Error + Send + Sync>> {
     }
     Ok(match (options.state_machine, options.state) {
         (StateMachineKind::KeyValue, StateForm::Memory) => builder.build(KeyValue::new()),
-        (StateMachineKind::KeyValue, StateForm::Disk) => build_on_disk(builder),
+        (StateMachineKind::KeyValue, StateForm::Disk) => {
+            builder.build_with(|place| DiskKeyValue::open(&place.folder()?, place.cache_bytes))
+        }
         #[cfg(feature = "abci")]
         (StateMachineKind::Abci, _) => {
             let options = AbciOptions::of(builder.config())?;
@@ -95,20 +109,4 @@ fn build(builder: NodeBuilder) -> Result<Node, Box<dyn Error + Send + Sync>> {
         }
         (StateMachineKind::Null, _) => builder.build(Null),
     }?)
-}
-
-/// The journal may lead a start to a damaged block. The database has then given up, so the second
-/// attempt makes it anew.
-fn build_on_disk(builder: NodeBuilder) -> Result<Node, NodeError> {
-    let build = |builder: NodeBuilder| {
-        builder.build_with(|place| DiskKeyValue::open(&place.folder()?, place.cache_bytes))
-    };
-    let config = builder.config().clone();
-    match build(builder) {
-        Err(NodeError::State(trouble)) if trouble.kind == TroubleKind::Damaged => {
-            tracing::warn!("{}: {}; the node makes it anew", trouble.what, trouble.why);
-            build(Node::builder(config))
-        }
-        built => built,
-    }
 }

@@ -41,6 +41,16 @@ impl NodeBuilder {
         }
     }
 
+    /// A builder for another attempt. It has no hook.
+    #[cfg(feature = "program")]
+    pub(crate) fn again(&self) -> NodeBuilder {
+        NodeBuilder {
+            first_start: self.first_start,
+            kind: self.kind,
+            ..NodeBuilder::new(self.config.clone())
+        }
+    }
+
     /// The configuration with which the node will start.
     pub fn config(&self) -> &NodeConfig {
         &self.config

@@ -119,11 +119,12 @@ impl Epochs {
                 Durability::Sync => durable::has_snapshot(&self.folder_of(epoch), configuration)?,
                 Durability::Memory => epoch > 0,
             };
-            if begins_later || epoch > 0 && !configuration.stayed().contains(node) {
+            let is_new = epoch > 0 && !configuration.stayed().contains(node);
+            if begins_later || is_new || !configuration.learners().contains(node) {
                 return Ok(false);
             }
         }
-        Ok(clusters[0].configuration.learners().contains(node))
+        Ok(true)
     }
 
     /// Brings an executor to the beginning of the present epoch: it executes the journals of earlier ones again,

@@ -7,6 +7,8 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use twostep_protocol::__private::Rule;
+
 use super::history::History;
 use super::part::{Part, counted_bytes};
 use super::shared::KeptOrder;
@@ -18,7 +20,8 @@ use crate::execution::notes::Note;
 use crate::execution::snapshot::folder_store::FolderStore;
 use crate::message::batch::Batch;
 use crate::node::setup::tunables::NodeOptions;
-use crate::order::holdings::common_floor;
+use crate::order::holdings::{Holdings, common_floor};
+use crate::types::NodeId;
 
 const EVERY: Duration = Duration::from_secs(1);
 /// The most parts that one turn reads to find their size.
@@ -70,6 +73,16 @@ pub(super) async fn run(upkeep: &Upkeep, retention: &Mutex<Retention>) {
     }
 }
 
+/// The oldest decree that a repair can fetch, whoever lies. It needs one correct holder of a decree with
+/// links, and f+1 of an older one.
+fn kept_by_others(order: &KeptOrder, peers: &[(NodeId, Holdings)], quorum: usize) -> Option<u64> {
+    let mut oldest = Vec::from_iter(peers.iter().filter_map(|(_, it)| it.oldest()));
+    oldest.sort_unstable();
+    let is_linked = |decree: &&u64| order.had_rule(Rule::LinkedNotes, **decree);
+    let linked = oldest.get(quorum - 1).filter(is_linked);
+    linked.or(oldest.get(2 * (quorum - 1))).copied()
+}
+
 impl Retention {
     pub fn new(order: &Arc<KeptOrder>, options: &NodeOptions) -> Retention {
         Retention {
@@ -101,19 +114,20 @@ impl Retention {
         );
         let common = common_floor(peers.iter().map(|(_, holdings)| holdings), quorum);
         let is_promised = upkeep.order.is_promised(before.saturating_sub(1));
+        let kept = kept_by_others(&upkeep.order, &peers, quorum);
         let mut contents = shelf.lock();
         let floor = common.min(contents.next_held(1));
         contents.raise_floor(floor);
         let has_room = wanted < before;
-        contents.has_room = has_room && is_promised;
-        // A floor that retention has not made gives way to what f+1 others keep.
-        let mut oldest = Vec::from_iter(peers.iter().filter_map(|(_, it)| it.oldest()));
-        oldest.sort_unstable();
-        if let Some(kept) = oldest.get(quorum - 1)
+        // A floor inside a part stays, since a repair adds only whole parts.
+        let is_inside = contents.parts.range(..contents.floor).next().is_some();
+        contents.has_room = has_room && is_promised && !is_inside;
+        // A floor that retention has not made gives way to what others keep.
+        if let Some(kept) = kept
             && has_room
             && contents.parts.keys().next() == Some(&contents.floor)
         {
-            contents.lower_floor(common.max(*kept).max(wanted));
+            contents.lower_floor(common.max(kept).max(wanted));
         }
         let closed = contents
             .parts

@@ -90,8 +90,12 @@ impl KeptOrder {
 
     /// Whether learners had to save this decree.
     pub(super) fn is_promised(&self, decree: u64) -> bool {
+        self.had_rule(Rule::OrderOnDisk, decree)
+    }
+
+    pub(super) fn had_rule(&self, rule: Rule, decree: u64) -> bool {
         epoch_of(&lock(&self.configurations), Decree(decree))
-            .is_none_or(|epoch| Rule::OrderOnDisk.holds_in(epoch.version()))
+            .is_none_or(|epoch| rule.holds_in(epoch.version()))
     }
 
     /// The node has opened the journal and the snapshots of an epoch. The journal before is closed.

@@ -8,7 +8,7 @@
 //! of the database, is only there. The database overwrites no other block that its last synced header
 //! refers to. So after a crash the two files are the database as of that sync.
 //!
-//! *Cost.* 2 MiB of memory for each GiB, and one fast hash (xxh3) of every block that is read or
+//! *Cost.* 2.25 MiB of memory for each GiB, and one fast hash (xxh3) of every block that is read or
 //! written. The file does not shrink, but the database reuses its free space.
 
 use std::io;
@@ -29,7 +29,7 @@ pub(super) const SUMS_FILE: &str = "key-value.sums";
 /// The length of a block. Database pages are one or more whole blocks. Bytes.
 const BLOCK_BYTES: usize = 4096;
 /// What the scrub reads in one step. Bytes.
-const SCRUBBED_BYTES: usize = 256 << 10;
+pub(super) const SCRUBBED_BYTES: usize = 256 << 10;
 /// The checksum of a block that was never written. It reads as zeros.
 const NEVER: u64 = 0;
 
@@ -56,6 +56,21 @@ struct Blocks {
     len: u64,
     /// The checksum of each block.
     sums: Vec<AtomicU64>,
+    /// For each block of an earlier run: whether this run has neither written it nor found it sound.
+    /// That run may have overwritten it after its last sync, if it was free.
+    unconfirmed: Vec<AtomicBool>,
+}
+
+impl Blocks {
+    fn is_unconfirmed(&self, number: usize) -> bool {
+        (self.unconfirmed.get(number)).is_some_and(|it| it.load(Ordering::Acquire))
+    }
+
+    fn confirm(&self, number: usize) {
+        if let Some(unconfirmed) = self.unconfirmed.get(number) {
+            unconfirmed.store(false, Ordering::Release);
+        }
+    }
 }
 
 impl CheckedFile {
@@ -96,6 +111,7 @@ impl CheckedFile {
         Ok(CheckedFile {
             blocks: RwLock::new(Blocks {
                 len: u64::from_le_bytes(*len),
+                unconfirmed: sums.clone().map(|_| AtomicBool::new(true)).collect(),
                 sums: sums.map(AtomicU64::new).collect(),
             }),
             first: Mutex::new(first.into()),
@@ -162,7 +178,9 @@ impl CheckedFile {
                 format!("the {BLOCK_BYTES} bytes at byte {offset} are not those that were written");
             return Err(self.fail(io::Error::new(io::ErrorKind::InvalidData, what)));
         }
-        read.map_err(|why| self.fail(why))
+        read.map_err(|why| self.fail(why))?;
+        blocks.confirm(number);
+        Ok(())
     }
 
     /// The next start must make the database anew. If this fails, it finds the damage again.
@@ -174,36 +192,41 @@ impl CheckedFile {
     }
 
     /// Checks some blocks from this one on. Returns the next one, which is 0 at the end of the file.
-    pub(super) fn scrub(&self, first: usize) -> io::Result<usize> {
+    /// Also returns whether an unconfirmed block differs. That is damage only if the database uses it.
+    pub(super) fn scrub(&self, first: usize) -> io::Result<(usize, bool)> {
         let (mut block, count) = ([0; BLOCK_BYTES], self.blocks_of(0, 0)?.sums.len());
         let end = count.min(first + SCRUBBED_BYTES / BLOCK_BYTES);
+        let mut has_doubt = false;
         for number in first.max(1)..end {
-            let sum = self
-                .blocks_of(0, 0)?
-                .sums
-                .get(number)
-                .map(|it| it.load(Ordering::Acquire));
-            let is_sound = sum.is_none_or(|sum| {
-                let offset = number as u64 * BLOCK_BYTES as u64;
-                sum == NEVER
-                    || self.file.read_at(&mut block, offset).is_ok()
-                        && checksum(number, &block) == sum
-            });
-            // Another thread may have been writing it.
-            let blocks =
-                (!is_sound).then(|| self.blocks.write().unwrap_or_else(PoisonError::into_inner));
-            if let Some(blocks) = blocks.filter(|blocks| number < blocks.sums.len()) {
-                let read = self.read_block(&blocks, number, &mut block);
-                if read
-                    .as_ref()
-                    .is_err_and(|why| is_rot(why) && !is_damage(why))
-                {
-                    self.give_up();
-                }
-                read?;
+            let blocks = self.blocks_of(0, 0)?;
+            let sum = blocks.sums.get(number).map(|it| it.load(Ordering::Acquire));
+            let Some(sum) = sum.filter(|sum| *sum != NEVER) else {
+                continue;
+            };
+            let read = (self.file).read_at(&mut block, number as u64 * BLOCK_BYTES as u64);
+            if read.is_ok() && checksum(number, &block) == sum {
+                blocks.confirm(number);
+            } else if read.is_ok() && blocks.is_unconfirmed(number) {
+                has_doubt = true;
+            } else {
+                drop(blocks);
+                self.scrub_alone(number, &mut block)?;
             }
         }
-        Ok(if end < count { end } else { 0 })
+        Ok((if end < count { end } else { 0 }, has_doubt))
+    }
+
+    /// Checks a block again while no other thread can write it.
+    fn scrub_alone(&self, number: usize, block: &mut [u8]) -> io::Result<()> {
+        let blocks = self.blocks.write().unwrap_or_else(PoisonError::into_inner);
+        if number >= blocks.sums.len() {
+            return Ok(());
+        }
+        self.read_block(&blocks, number, block).inspect_err(|why| {
+            if is_rot(why) && !is_damage(why) {
+                self.give_up();
+            }
+        })
     }
 
     fn write_block(&self, blocks: &Blocks, number: usize, block: &[u8]) -> io::Result<()> {
@@ -220,6 +243,7 @@ impl CheckedFile {
             .write_at(block, offset)
             .map_err(|why| self.fail(why))?;
         blocks.sums[number].store(checksum(number, block), Ordering::Release);
+        blocks.confirm(number);
         Ok(())
     }
 }

@@ -22,6 +22,7 @@ use redb::{Builder, Durability, ReadOnlyTable, ReadableDatabase, TableDefinition
 use tracing::error;
 
 use super::checked_file::{CheckedFile, DATABASE_FILE, SUMS_FILE, SharedFile};
+use super::scrub::Scrub;
 use super::trouble::{Trouble, io_error};
 use super::waiting::Waiting;
 use crate::disk::aside::aside_name;
@@ -37,8 +38,8 @@ pub(super) type Committed = Arc<ReadOnlyTable<Bytes, Bytes>>;
 const SCRUB_EVERY: Duration = Duration::from_millis(125);
 const SCRUB_REST: Duration = Duration::from_secs(5);
 
-const KEYS: TableDefinition<'static, Bytes, Bytes> = TableDefinition::new("key-value");
-const KEPT: TableDefinition<'static, (u8, u64), Bytes> = TableDefinition::new("kept");
+pub(super) const KEYS: TableDefinition<'static, Bytes, Bytes> = TableDefinition::new("key-value");
+pub(super) const KEPT: TableDefinition<'static, (u8, u64), Bytes> = TableDefinition::new("kept");
 
 #[derive(Clone, Copy)]
 pub(super) enum Part {
@@ -80,15 +81,14 @@ impl Database {
         let file = Arc::new(file);
         let tables = builder.create_with_backend(SharedFile(Arc::clone(&file)));
         let tables = Arc::new(tables.map_err(io_error)?);
-        // The next block to check, and when.
-        let mut scrub = (0, platform::now() + SCRUB_REST);
+        let (mut scrub, mut scrub_at) = (Scrub::default(), platform::now() + SCRUB_REST);
         let ((commits, waiting), (results, done)) = (mpsc::channel::<Commit>(), mpsc::channel());
         let own = Arc::clone(&tables);
         let work = move |now: Instant, is_stopping: bool| {
-            if folder.is_some() && now >= scrub.1 && !is_stopping {
-                scrub = match file.scrub(scrub.0) {
-                    Ok(0) => (0, now + SCRUB_REST),
-                    Ok(next) => (next, now + SCRUB_EVERY),
+            if folder.is_some() && now >= scrub_at && !is_stopping {
+                scrub_at = match scrub.step(&file, &own) {
+                    Ok(true) => now + SCRUB_REST,
+                    Ok(false) => now + SCRUB_EVERY,
                     Err(why) => {
                         let noted = trouble.note("read it", &why);
                         error!("{noted}");
@@ -99,7 +99,7 @@ impl Database {
             let Ok(one) = waiting.try_recv() else {
                 return match (is_stopping, &folder) {
                     (true, _) => Next::Never,
-                    (false, Some(_)) => Next::At(scrub.1),
+                    (false, Some(_)) => Next::At(scrub_at),
                     (false, None) => Next::WhenWoken,
                 };
             };

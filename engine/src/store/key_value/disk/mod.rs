@@ -28,6 +28,7 @@ mod checked_file;
 mod database;
 mod keeping;
 mod merged;
+mod scrub;
 mod trouble;
 mod waiting;
 

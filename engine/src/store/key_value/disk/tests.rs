@@ -341,7 +341,7 @@ fn an_image_reports_damage_to_its_store() {
 
 /// A store that has kept 1,000 keys and a deadline with a note, and has committed more since. Also
 /// returns the digest of what it kept.
-fn kept(folder: &Arc<dyn Folder>) -> (DiskKeyValue, Digest) {
+pub(super) fn kept(folder: &Arc<dyn Folder>) -> (DiskKeyValue, Digest) {
     let mut store = DiskKeyValue::open(folder, 0).unwrap();
     store.waiting_bytes_max = 50_000;
     fill(&mut store, 1000);

@@ -1,0 +1,118 @@
+//! Reads a kept database slowly, so that damage is found while other copies are sound.
+//!
+//! A pass compares each block with its checksum. An earlier run may have overwritten free blocks after
+//! its last sync, and only the database knows which blocks are free. So after the first such difference,
+//! the scrub reads all tables once. That fails if they use a block that differs.
+
+use std::io;
+use std::ops::Bound;
+
+use redb::{ReadableDatabase, ReadableTable, TableError};
+
+use super::checked_file::{CheckedFile, SCRUBBED_BYTES};
+use super::database::{KEPT, KEYS};
+use super::trouble::io_error;
+
+#[derive(Default)]
+pub(super) struct Scrub {
+    next_block: usize,
+    tables: Tables,
+}
+
+/// How far the scrub has read the tables.
+#[derive(Default)]
+enum Tables {
+    #[default]
+    NoDoubt,
+    KeptAfter(Bound<(u8, u64)>),
+    KeysAfter(Bound<Vec<u8>>),
+    Read,
+}
+
+impl Scrub {
+    /// Reads a little. Returns whether that ends a pass.
+    pub fn step(&mut self, file: &CheckedFile, database: &redb::Database) -> io::Result<bool> {
+        self.tables = match &self.tables {
+            Tables::KeptAfter(after) => read_kept(database, *after)?,
+            Tables::KeysAfter(after) => read_keys(database, after.as_ref().map(Vec::as_slice))?,
+            Tables::NoDoubt | Tables::Read => {
+                let has_doubt;
+                (self.next_block, has_doubt) = file.scrub(self.next_block)?;
+                if !has_doubt || matches!(self.tables, Tables::Read) {
+                    return Ok(self.next_block == 0);
+                }
+                Tables::KeptAfter(Bound::Unbounded)
+            }
+        };
+        Ok(false)
+    }
+}
+
+fn read_kept(database: &redb::Database, after: Bound<(u8, u64)>) -> io::Result<Tables> {
+    let transaction = database.begin_read().map_err(io_error)?;
+    let table = match transaction.open_table(KEPT) {
+        Err(TableError::TableDoesNotExist(_)) => return Ok(Tables::KeysAfter(Bound::Unbounded)),
+        table => table.map_err(io_error)?,
+    };
+    let mut chunks = table.range((after, Bound::Unbounded)).map_err(io_error)?;
+    Ok(match chunks.next().transpose().map_err(io_error)? {
+        Some((key, _)) => Tables::KeptAfter(Bound::Excluded(key.value())),
+        None => Tables::KeysAfter(Bound::Unbounded),
+    })
+}
+
+fn read_keys(database: &redb::Database, after: Bound<&[u8]>) -> io::Result<Tables> {
+    let transaction = database.begin_read().map_err(io_error)?;
+    let table = transaction.open_table(KEYS).map_err(io_error)?;
+    let mut bytes = 0;
+    for entry in (table.range::<&[u8]>((after, Bound::Unbounded))).map_err(io_error)? {
+        let (key, value) = entry.map_err(io_error)?;
+        bytes += key.value().len() + value.value().len();
+        if bytes >= SCRUBBED_BYTES {
+            return Ok(Tables::KeysAfter(Bound::Excluded(key.value().to_vec())));
+        }
+    }
+    Ok(Tables::Read)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::super::checked_file::{DATABASE_FILE, SharedFile};
+    use super::super::tests::kept;
+    use super::*;
+    use crate::disk::folder::Folder;
+    use crate::disk::memory::MemoryFolder;
+
+    /// Scrubs the database of a run that wrote more after its last sync. Returns whether it had doubts.
+    fn scrub_after(damage: impl FnOnce(&dyn Folder)) -> io::Result<bool> {
+        let folder: Arc<dyn Folder> = MemoryFolder::new();
+        drop(kept(&folder));
+        damage(&*folder);
+        let file = Arc::new(CheckedFile::open(folder.open(DATABASE_FILE)?, &folder)?);
+        let database = redb::Builder::new().create_with_backend(SharedFile(Arc::clone(&file)));
+        let (database, mut scrub) = (database.expect("a start reads no keys"), Scrub::default());
+        while !scrub.step(&file, &database)? {}
+        Ok(matches!(scrub.tables, Tables::Read))
+    }
+
+    #[test]
+    fn free_blocks_that_an_earlier_run_overwrote_are_no_damage() {
+        assert!(scrub_after(|_| {}).unwrap());
+    }
+
+    #[test]
+    fn a_key_that_changed_between_two_runs_is_damage() {
+        let scrubbed = scrub_after(|folder| {
+            let file = folder.open(DATABASE_FILE).unwrap();
+            let mut bytes = vec![0; usize::try_from(file.size().unwrap()).unwrap()];
+            file.read_at(&mut bytes, 0).unwrap();
+            let keys = [700_u32, 701].map(u32::to_be_bytes).concat();
+            for (at, _) in bytes.windows(8).enumerate().filter(|it| it.1 == keys) {
+                file.write_at(&[0xff], at as u64).unwrap();
+            }
+        });
+        assert!(scrubbed.unwrap_err().to_string().contains("are not those"));
+    }
+}
