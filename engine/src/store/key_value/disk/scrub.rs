@@ -7,7 +7,7 @@
 use std::io;
 use std::ops::Bound;
 
-use redb::{ReadableDatabase, ReadableTable, TableError};
+use redb::{ReadableDatabase, TableError};
 
 use super::checked_file::{CheckedFile, SCRUBBED_BYTES};
 use super::database::{KEPT, KEYS};
