@@ -339,3 +339,15 @@ fn only_liars_begin_with_a_wrong_clock() {
         }
     }
 }
+
+/// The order had mended its side of a shared file, and the status called the journal sound, too.
+#[test]
+#[ignore = "slow"]
+fn damage_in_a_shared_file_counts_until_the_journal_is_scrubbed() {
+    let seed = 59_000_348;
+    let report = run_byzantine(Mix::default().scenario(seed), seed);
+    assert!(
+        report.is_clean() && report.reached.times("scrub found damage") > 0,
+        "{report:?}"
+    );
+}

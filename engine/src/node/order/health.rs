@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard};
 
 use tracing::{info, warn};
@@ -14,6 +15,9 @@ use crate::node::observe::storage::StorageStatus;
 pub(super) struct Health {
     figures: Mutex<StorageStatus>,
     damaged: Mutex<BTreeSet<PathBuf>>,
+    /// Damage of the order in files that the journal may share. It counts until the scrub has read the
+    /// whole journal again.
+    pub journal_doubts: AtomicU64,
 }
 
 impl Health {
@@ -41,6 +45,7 @@ impl Health {
     }
 
     pub fn damaged_files(&self) -> u64 {
-        lock(&self.damaged).len() as u64
+        let doubts = self.journal_doubts.load(Ordering::Relaxed);
+        (lock(&self.damaged).len() as u64).max(doubts.min(1))
     }
 }

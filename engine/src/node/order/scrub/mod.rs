@@ -13,6 +13,7 @@ mod journal;
 mod order;
 mod snapshots;
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 pub(super) use self::order::{order, survey, suspects};
@@ -75,7 +76,10 @@ pub(super) async fn state(upkeep: &Upkeep) {
                 let is_present = folders.iter().any(|it| path.parent() == Some(it));
                 is_present && file_system::exists(path)
             });
+            let doubts = &upkeep.order.health.journal_doubts;
+            let before = doubts.load(Ordering::Relaxed);
             journal.check(&files, &mut pace).await;
+            doubts.fetch_sub(before, Ordering::Relaxed);
             snapshots::check(&files, &mut pace).await;
         }
         check_births(&mut pace).await;

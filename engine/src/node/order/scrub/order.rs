@@ -3,6 +3,7 @@
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use rangemap::RangeSet;
@@ -11,7 +12,7 @@ use tracing::warn;
 use super::{Pace, REST};
 use crate::disk::aside::{is_damage, is_rot};
 use crate::disk::file_system::{self, Access};
-use crate::node::order::part::{Part, notes_path};
+use crate::node::order::part::{Part, bodies_path, notes_path};
 use crate::node::order::retention::PART_BYTES_MAX;
 use crate::node::order::shelf::Shelf;
 use crate::node::order::shelf_reader::ShelfReader;
@@ -139,6 +140,10 @@ async fn check(first: u64, pace: &mut Pace<'_>) {
         None => "a record has the wrong checksum".to_owned(),
     };
     upkeep.order.health.on_damage(&path, what);
+    if file_system::metadata(&bodies_path(&shelf.folder, first)).is_ok_and(|it| it.links > 1) {
+        let doubts = &upkeep.order.health.journal_doubts;
+        doubts.fetch_add(1, Ordering::Relaxed);
+    }
     match split(shelf, first, extent, &checked) {
         Ok(()) => upkeep
             .order
