@@ -351,3 +351,12 @@ fn damage_in_a_shared_file_counts_until_the_journal_is_scrubbed() {
         "{report:?}"
     );
 }
+
+#[test]
+#[ignore = "slow"]
+fn the_check_refuses_a_backup_with_wrong_results() {
+    let seed = 59_005_336;
+    let report = run_byzantine(Mix::default().scenario(seed), seed);
+    let refusals = report.reached.times("backup of a diverged node refused");
+    assert!(report.is_clean() && refusals > 0, "{report:?}");
+}

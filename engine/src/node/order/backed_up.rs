@@ -192,7 +192,7 @@ impl Check<'_> {
         let needs_link = epoch.is_some_and(|it| Rule::LinkedNotes.holds_in(it.version()));
         if needs_link && before.is_none() || self.results.is_some() && self.results != before {
             return Err(wrong(format!(
-                "decree {decree} does not follow from the decrees before it"
+                "decree {decree} does not follow from the decrees before it: the file was changed, or its node had diverged"
             )));
         }
         if self.results.is_none() {

@@ -29,12 +29,18 @@ impl World<'_> {
         after: Duration,
     ) -> Result<(), Finding> {
         let restored = self.restore(node, Path::new(folder), after);
-        restored.or_else(|why| {
-            found(
-                Property::Durability,
-                format!("the backup of n{}: {why}", node.0),
-            )
-        })
+        let Err(why) = restored.map_err(|why| why.to_string()) else {
+            return Ok(());
+        };
+        // Such a node is faulty, and its order has the digests of its wrong results.
+        if self.corrupted.contains(node) && why.contains("its node had diverged") {
+            self.reached.note("backup of a diverged node refused");
+            return Ok(());
+        }
+        found(
+            Property::Durability,
+            format!("the backup of n{}: {why}", node.0),
+        )
     }
 
     fn restore(
