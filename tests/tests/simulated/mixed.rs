@@ -360,3 +360,21 @@ fn the_check_refuses_a_backup_with_wrong_results() {
     let refusals = report.reached.times("backup of a diverged node refused");
     assert!(report.is_clean() && refusals > 0, "{report:?}");
 }
+
+#[test]
+#[ignore = "slow"]
+fn a_wrong_program_that_passes_a_checkpoint_first_binds_no_folder() {
+    let seed = 59_008_469;
+    let report = run_byzantine(Mix::default().scenario(seed), seed);
+    let starts = report.reached.times("wrong program started");
+    assert!(report.is_clean() && starts > 0, "{report:?}");
+}
+
+#[test]
+#[ignore = "slow"]
+fn an_installation_on_a_full_disk_is_no_divergence() {
+    let seed = 59_008_842;
+    let report = run_byzantine(Mix::default().scenario(seed), seed);
+    let failures = report.reached.times("snapshot not installed");
+    assert!(report.is_clean() && failures > 0, "{report:?}");
+}

@@ -200,7 +200,10 @@ impl Start {
         let first_checkpoint = configuration
             .base()
             .plus(configuration.limits().checkpoint_every);
-        let is_compared = diverged.is_none() && executed >= first_checkpoint;
+        // A node whose execution lagged may have signed no results yet.
+        let has_reference =
+            had_results || executor.stream().lock().resumed > configuration.base().0;
+        let is_compared = has_reference && diverged.is_none() && executed >= first_checkpoint;
         self.expected
             .on_restored(checked.profile, executed, (is_compared, has_diverged))?;
         remove_epochs(needless_epochs);

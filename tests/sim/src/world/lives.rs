@@ -315,7 +315,9 @@ impl World<'_> {
             self.on_ordered(decree, batch)?;
         }
         // A database that the node has kept may include the decree.
-        if results == Digest::ZERO {
+        let own = &self.nodes[node];
+        // It also keeps a corrupt state, until the node finds that again.
+        if results == Digest::ZERO || own.corrupt && own.options.state == StateForm::Disk {
             return Ok(());
         }
         self.history.executed(node, decree, results)

@@ -152,6 +152,9 @@ impl Simulator for Watcher<'_, '_> {
                 world.on_installed(node, decree);
                 self.change = Some(StateChange::Installed(decree));
             }
+            Input::Snapshot(SnapshotOutcome::NotInstalled { .. }) => {
+                world.reached.note("snapshot not installed");
+            }
             Input::Archive(ref answer) if world.scenario.archives => {
                 world.archived += 1;
                 if matches!(answer, ArchiveAnswer::Body { asker, .. } if *asker == node) {

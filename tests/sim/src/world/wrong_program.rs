@@ -42,8 +42,10 @@ impl World<'_> {
         self.nodes[node].computer.disk.crash(DiskFate::Kept);
         self.trace
             .line(|| format!("n{} with the wrong program: {started:?}", node.0));
-        self.reached
-            .note_times("wrong program refused", started.is_err().into());
+        self.reached.note(match started {
+            Ok(()) => "wrong program started",
+            Err(_) => "wrong program refused",
+        });
         let after = self.sealed_snapshots(node);
         if !before.is_empty() && !before.iter().any(|name| after.contains(name)) {
             let what = format!("the wrong program at n{} removed {before:?}", node.0);

@@ -283,9 +283,9 @@ impl StateTransfer {
             return;
         }
         self.snapshots.discard(decree, turn);
-        if began {
-            // The state may be half replaced.
-            ordering.diverge(decree, turn);
+        if began && ordering.execution.diverged.is_none() {
+            // The state may be half replaced. That is no divergence: the disk may just be full.
+            ordering.give_up_state(decree, turn);
         }
         self.snapshots.ask_at = Some(turn.now + turn.member.t0());
     }

@@ -1,9 +1,4 @@
-//! The tables of a store on disk, and the thread that commits to them and scrubs them.
-//!
-//! | table | holds |
-//! |---|---|
-//! | `key-value` | the keys |
-//! | `kept` | by part and number, the chunks of what the last durable commit kept besides the keys |
+//! The database of a store on disk, and the thread that commits to it and scrubs it.
 //!
 //! Only a commit that keeps something, or replaces all keys, is durable. A crash undoes all later
 //! ones, so a start finds the keys that belong to `kept`.
@@ -18,11 +13,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, mpsc};
 use std::time::{Duration, Instant};
 
-use redb::{Builder, Durability, ReadOnlyTable, ReadableDatabase, TableDefinition};
+use redb::{Builder, Durability, ReadOnlyTable, ReadableDatabase};
 use tracing::error;
 
 use super::checked_file::{CheckedFile, DATABASE_FILE, SUMS_FILE, SharedFile};
 use super::scrub::Scrub;
+use super::tables::{Bytes, KEPT, KEYS};
 use super::trouble::{Trouble, io_error};
 use super::waiting::Waiting;
 use crate::disk::aside::aside_name;
@@ -30,16 +26,12 @@ use crate::disk::folder::Folder;
 use crate::execution::state_machine::{ChunkSource, SnapshotReader};
 use crate::platform::{self, Background, Next, Worker};
 
-pub(super) type Bytes = &'static [u8];
 /// The keys after one commit.
 pub(super) type Committed = Arc<ReadOnlyTable<Bytes, Bytes>>;
 
 /// The scrub of a kept database reads 2 MiB a second, and rests between two passes.
 const SCRUB_EVERY: Duration = Duration::from_millis(125);
 const SCRUB_REST: Duration = Duration::from_secs(5);
-
-pub(super) const KEYS: TableDefinition<'static, Bytes, Bytes> = TableDefinition::new("key-value");
-pub(super) const KEPT: TableDefinition<'static, (u8, u64), Bytes> = TableDefinition::new("kept");
 
 #[derive(Clone, Copy)]
 pub(super) enum Part {

@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use redb::{OwnedAccessGuard, OwnedRange};
 
-use super::database::{Bytes, Committed};
+use super::database::Committed;
+use super::tables::Bytes;
 use super::trouble::io_error;
 use super::waiting::{Changes, Waiting};
 use crate::store::key_value::image::Entries;

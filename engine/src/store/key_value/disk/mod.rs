@@ -29,6 +29,7 @@ mod database;
 mod keeping;
 mod merged;
 mod scrub;
+mod tables;
 mod trouble;
 mod waiting;
 
@@ -41,8 +42,9 @@ use redb::OwnedAccessGuard;
 
 pub use self::checked_file::DATABASE_FILE;
 use self::checked_file::{CheckedFile, SUMS_FILE};
-use self::database::{Bytes, Commit, Committed, Database, Part};
+use self::database::{Commit, Committed, Database, Part};
 use self::merged::{Merged, next_of};
+use self::tables::Bytes;
 use self::trouble::{Trouble, io_error};
 use self::waiting::Waiting;
 use super::deadlines::{Deadlines, WithDeadlines};

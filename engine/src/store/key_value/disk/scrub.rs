@@ -10,7 +10,7 @@ use std::ops::Bound;
 use redb::{ReadableDatabase, TableError};
 
 use super::checked_file::{CheckedFile, SCRUBBED_BYTES};
-use super::database::{KEPT, KEYS};
+use super::tables::{KEPT, KEYS};
 use super::trouble::io_error;
 
 #[derive(Default)]
