@@ -363,7 +363,7 @@ fn the_check_refuses_a_backup_with_wrong_results() {
 
 #[test]
 #[ignore = "slow"]
-fn a_wrong_program_that_passes_a_checkpoint_first_binds_no_folder() {
+fn a_wrong_program_with_equal_first_results_binds_no_folder() {
     let seed = 59_008_469;
     let report = run_byzantine(Mix::default().scenario(seed), seed);
     let starts = report.reached.times("wrong program started");

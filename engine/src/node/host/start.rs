@@ -196,16 +196,12 @@ impl Start {
         let had_results = durable.as_ref().is_some_and(|it| it.0.signed_results.get());
         let has_diverged = had_results
             && diverged.is_some_and(|decree| configuration.base() < decree && decree <= executed);
-        // The replicas of ended epochs are gone, with what they have found.
-        let first_checkpoint = configuration
-            .base()
-            .plus(configuration.limits().checkpoint_every);
-        // A node whose execution lagged may have signed no results yet.
-        let has_reference =
-            had_results || executor.stream().lock().resumed > configuration.base().0;
-        let is_compared = has_reference && diverged.is_none() && executed >= first_checkpoint;
+        // Equal results prove nothing: two programs may agree on the first decrees. Nor does a state of an
+        // ended epoch, whose replica is gone with what it has found.
+        let resumed = executor.stream().lock().resumed;
+        let has_read_state = diverged.is_none() && resumed > configuration.base().0;
         self.expected
-            .on_restored(checked.profile, executed, (is_compared, has_diverged))?;
+            .on_restored(checked.profile, executed, (has_read_state, has_diverged))?;
         remove_epochs(needless_epochs);
         if let Some(replica) = machine.replica() {
             // The scrub bounds the votes of a damaged segment by it, and may run before the first turn.

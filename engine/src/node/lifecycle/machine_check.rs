@@ -92,12 +92,12 @@ impl Expected {
     }
 
     /// The node has read its files, and executed them up to this decree. `has_diverged`: with other
-    /// results than it had signed. `is_compared`: there were such results, or a snapshot.
+    /// results than it had signed. `has_read_state`: it began with a snapshot or a database.
     pub fn on_restored(
         &self,
         profile: Profile,
         executed: Decree,
-        (is_compared, has_diverged): (bool, bool),
+        (has_read_state, has_diverged): (bool, bool),
     ) -> Result<(), NodeError> {
         let is_own = |own: &MachineRecord| own.state_machine == profile.state_machine;
         let own = self.own.filter(is_own);
@@ -112,7 +112,7 @@ impl Expected {
             return Err(FileError::whole(&self.folder, what).into());
         }
         // Learners that start together may all have the wrong program, so their word proves nothing.
-        let is_proved = is_compared || matches!(self.kind, Some((_, Some(_))));
+        let is_proved = has_read_state || matches!(self.kind, Some((_, Some(_))));
         let record = MachineRecord::new(profile, (!is_proved).then_some(executed.0));
         if self.records && self.own != Some(record) {
             let saved = record.save(&self.folder);
