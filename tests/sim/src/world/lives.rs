@@ -301,6 +301,10 @@ impl World<'_> {
             execute,
             lacks_state,
         })?;
+        // A start from a database leaves decrees above the newest snapshot to the journal alone.
+        if self.nodes[node].options.state == StateForm::Disk {
+            return Ok(machine);
+        }
         Ok(self.with_archives(machine))
     }
 
