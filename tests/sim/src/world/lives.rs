@@ -301,8 +301,10 @@ impl World<'_> {
             execute,
             lacks_state,
         })?;
-        // A start from a database leaves decrees above the newest snapshot to the journal alone.
+        // A start from a database leaves decrees above the newest snapshot to the journal alone. It makes
+        // no regular snapshot again that the database has passed.
         if self.nodes[node].options.state == StateForm::Disk {
+            self.unwritten = self.unwritten.max(begins_at);
             return Ok(machine);
         }
         Ok(self.with_archives(machine))
