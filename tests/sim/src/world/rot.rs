@@ -101,6 +101,12 @@ impl World<'_> {
             self.serve(CALLS)?;
         }
         self.await_scrub(node, store, found_before)?;
+        let found = self.storage(node).damage_found;
+        let must_be_mended = matches!(store, Store::Snapshots | Store::Birth);
+        if must_be_mended && disk.is_flipped(&bit) && found > found_before {
+            // That was the damage of an earlier step: each run finds what its journal still has.
+            self.await_scrub(node, store, found)?;
+        }
         self.judge_scrub(node, store, &bit)?;
         self.crash_and_restart(node, DiskFate::TailLost, Some(self.scenario.tuning.t0));
         Ok(())
