@@ -283,47 +283,27 @@ fn learners_that_fetch_at_once_get_their_states_before_the_epoch_ends() {
 #[test]
 #[ignore = "slow"]
 fn the_scrub_hides_no_part_that_the_keeper_writes() {
-    let seed = 55_001_054;
-    let report = run_byzantine(Mix::default().scenario(seed), seed);
-    assert!(
-        report.is_clean() && report.reached.times("rot in a snapshot") > 0,
-        "{report:?}"
-    );
+    is_clean_and_reaches(55_001_054, "rot in a snapshot");
 }
 
 /// A node spread a rotten certificate, which has no signatures, and another one thought it had diverged.
 #[test]
 #[ignore = "slow"]
 fn a_rotten_certificate_of_mode_crash_is_not_believed() {
-    let seed = 55_001_845;
-    let report = run_byzantine(Mix::default().scenario(seed), seed);
-    assert!(
-        report.is_clean() && report.reached.times("start with rot") > 0,
-        "{report:?}"
-    );
+    is_clean_and_reaches(55_001_845, "start with rot");
 }
 
 /// A wrong program had executed only an ended epoch, whose results nobody compared, and was recorded.
 #[test]
 fn a_start_by_mistake_in_a_new_epoch_binds_nobody() {
-    let seed = 55_007_021;
-    let report = run_byzantine(Mix::default().scenario(seed), seed);
-    assert!(
-        report.is_clean() && report.reached.times("epoch began") > 0,
-        "{report:?}"
-    );
+    is_clean_and_reaches(55_007_021, "epoch began");
 }
 
 /// The floor of a new learner made the others miss decrees that retention had removed.
 #[test]
 #[ignore = "slow"]
 fn a_learner_without_decrees_lowers_no_floor() {
-    let seed = 55_007_404;
-    let report = run_byzantine(Mix::default().scenario(seed), seed);
-    assert!(
-        report.is_clean() && report.reached.times("order removed by retention") > 0,
-        "{report:?}"
-    );
+    is_clean_and_reaches(55_007_404, "order removed by retention");
 }
 
 /// A node with a wrong clock counts among the f.
@@ -344,37 +324,30 @@ fn only_liars_begin_with_a_wrong_clock() {
 #[test]
 #[ignore = "slow"]
 fn damage_in_a_shared_file_counts_until_the_journal_is_scrubbed() {
-    let seed = 59_000_348;
-    let report = run_byzantine(Mix::default().scenario(seed), seed);
-    assert!(
-        report.is_clean() && report.reached.times("scrub found damage") > 0,
-        "{report:?}"
-    );
+    is_clean_and_reaches(59_000_348, "scrub found damage");
 }
 
 #[test]
 #[ignore = "slow"]
 fn the_check_refuses_a_backup_with_wrong_results() {
-    let seed = 59_005_336;
-    let report = run_byzantine(Mix::default().scenario(seed), seed);
-    let refusals = report.reached.times("backup of a diverged node refused");
-    assert!(report.is_clean() && refusals > 0, "{report:?}");
+    is_clean_and_reaches(59_005_336, "backup of a diverged node refused");
 }
 
 #[test]
 #[ignore = "slow"]
 fn a_wrong_program_with_equal_first_results_binds_no_folder() {
-    let seed = 59_008_469;
-    let report = run_byzantine(Mix::default().scenario(seed), seed);
-    let starts = report.reached.times("wrong program started");
-    assert!(report.is_clean() && starts > 0, "{report:?}");
+    is_clean_and_reaches(59_008_469, "wrong program started");
 }
 
 #[test]
 #[ignore = "slow"]
 fn an_installation_on_a_full_disk_is_no_divergence() {
-    let seed = 59_008_842;
+    is_clean_and_reaches(59_008_842, "snapshot not installed");
+}
+
+#[track_caller]
+fn is_clean_and_reaches(seed: u64, situation: &'static str) {
     let report = run_byzantine(Mix::default().scenario(seed), seed);
-    let failures = report.reached.times("snapshot not installed");
-    assert!(report.is_clean() && failures > 0, "{report:?}");
+    let times = report.reached.times(situation);
+    assert!(report.is_clean() && times > 0, "{report:?}");
 }
