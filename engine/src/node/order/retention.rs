@@ -73,8 +73,8 @@ pub(super) async fn run(upkeep: &Upkeep, retention: &Mutex<Retention>) {
     }
 }
 
-/// The oldest decree that a repair can fetch, whoever lies. It needs one correct holder of a decree with
-/// links, and f+1 of an older one.
+/// The oldest decree that a repair can fetch, even if f learners lie. A repair needs one correct holder
+/// for a decree of version 3 or later, and f+1 correct holders for an older decree.
 fn kept_by_others(order: &KeptOrder, peers: &[(NodeId, Holdings)], quorum: usize) -> Option<u64> {
     let mut oldest = Vec::from_iter(peers.iter().filter_map(|(_, it)| it.oldest()));
     oldest.sort_unstable();
