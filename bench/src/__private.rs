@@ -7,6 +7,7 @@ use twostep_engine::types::Decree;
 
 use crate::in_memory::{InMemoryCluster, configuration_with};
 pub use crate::launcher::{Process, command, end_all, free_ports, kill_all, log_to, run_node};
+pub use crate::stages::{ClientStages, run_in_stages};
 
 /// [`InMemoryCluster::new`] for f = 1, with other limits and tuning.
 pub fn cluster_in_memory<S: StateMachine>(

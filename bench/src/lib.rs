@@ -44,6 +44,7 @@ pub mod mixed_load;
 pub mod page;
 pub mod pending_calls;
 pub mod report;
+mod stages;
 
 pub use config::LoadConfig;
 pub use keys::KeySpace;

@@ -15,6 +15,7 @@ use crate::driver::workload::Workload;
 use crate::keys::{KeySpace, Steps};
 use crate::load_error::LoadError;
 use crate::report::{LoadReport, Sample};
+use crate::stages::ClientStages;
 
 /// Makes the load in the calling thread, which also calls `on_second` once a second.
 ///
@@ -30,7 +31,7 @@ pub fn run_as(
     hook: Option<Box<dyn OutgoingHook>>,
     mut on_second: impl FnMut(&Sample),
 ) -> Result<LoadReport, LoadError> {
-    run_all(vec![config], hook, None, &mut on_second)
+    Ok(run_all(vec![config], hook, None, &mut on_second)?.0)
 }
 
 /// Makes one load for each of `configs`, all in the calling thread. Each has its own identity and
@@ -43,12 +44,13 @@ pub fn run_many(
     space: Option<KeySpace>,
     mut on_second: impl FnMut(&Sample),
 ) -> Result<LoadReport, LoadError> {
-    run_all(
+    Ok(run_all(
         configs,
         None,
         space.map(|space| (space, false)),
         &mut on_second,
-    )
+    )?
+    .0)
 }
 
 /// Puts each key once, as fast as it can, and ignores the rate and the ends that `config` names. It
@@ -63,7 +65,7 @@ pub fn fill(
 ) -> Result<LoadReport, LoadError> {
     (config.rate, config.duration, config.operations) = (None, None, None);
     (config.sessions, config.pipeline) = (config.sessions.max(32), 32);
-    run_all(vec![config], None, Some((space, true)), &mut on_second)
+    Ok(run_all(vec![config], None, Some((space, true)), &mut on_second)?.0)
 }
 
 /// Makes a load on keys that were [filled](fill). It checks each reply, but not that each put was
@@ -100,12 +102,12 @@ fn steps(config: &LoadConfig, space: KeySpace, fills: bool) -> Result<Steps, Loa
 
 /// `keys`: those of a load on many keys, and whether it fills them. This is not generic, so the driver
 /// is compiled with the optimisations of this crate.
-fn run_all(
+pub(crate) fn run_all(
     configs: Vec<LoadConfig>,
     hook: Option<Box<dyn OutgoingHook>>,
     keys: Option<(KeySpace, bool)>,
     on_second: &mut dyn FnMut(&Sample),
-) -> Result<LoadReport, LoadError> {
+) -> Result<(LoadReport, ClientStages), LoadError> {
     let Some((space, fills)) = keys else {
         return drive(
             configs,
@@ -123,7 +125,7 @@ fn drive<W: Workload>(
     mut hook: Option<Box<dyn OutgoingHook>>,
     workload: impl Fn(&LoadConfig, usize) -> Result<W, LoadError>,
     on_second: impl FnMut(&Sample),
-) -> Result<LoadReport, LoadError> {
+) -> Result<(LoadReport, ClientStages), LoadError> {
     let (team, mut loads) = (Team::of(configs.len(), on_second), Vec::new());
     for (place, config) in configs.into_iter().enumerate() {
         config.check().map_err(LoadError::Config)?;
@@ -145,5 +147,8 @@ fn drive<W: Workload>(
     // A load that fails stops the others, and its error names the cause.
     reports.sort_by_key(|report| matches!(report, Err(LoadError::Stopped)));
     let reports = reports.into_iter().collect::<Result<Vec<_>, _>>()?;
-    Ok(team.borrow_mut().finish(&reports))
+    let mut team = team.borrow_mut();
+    let report = team.finish(&reports);
+    let clients = loads.iter().map(|(client, _)| client.core());
+    Ok((report, ClientStages::of(team.latencies.mean_us(), clients)))
 }

@@ -190,6 +190,11 @@ impl Latencies {
         (count, p50, p99)
     }
 
+    /// Of all ended seconds.
+    pub(crate) fn mean_us(&self) -> f64 {
+        self.total.mean()
+    }
+
     /// Writes count and percentiles of all calls into the report.
     pub(crate) fn finish(&mut self, report: &mut LoadReport) {
         self.end_second();

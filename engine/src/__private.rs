@@ -39,6 +39,11 @@ pub fn ask_machine(
     told.map(|profile| profile.state_machine)
 }
 
+/// How many calls of a client were executed, and the sum of their times from sending to the answer.
+pub fn flights(core: &crate::client::ClientCore) -> (u64, Duration) {
+    core.flights
+}
+
 /// The learners for which a change has to wait, if only `ready` are up and have the state.
 pub fn awaited_learners(
     now: &Configuration,

@@ -10,6 +10,7 @@ use std::time::Duration;
 use anyhow::{Result, anyhow, bail};
 use clap::{Args, value_parser};
 use serde_json::{Value, json};
+use twostep_bench::__private::run_in_stages;
 use twostep_bench::config::StopFlag;
 use twostep_bench::{LoadConfig, LoadReport, Sample};
 use twostep_engine::client::host::OutgoingHook;
@@ -29,6 +30,8 @@ use super::laggard;
 use super::load::{LoadDefaults, LoadFlags, Rate, report_lines, sample_line, share_of};
 use super::measure::{Cost, NodeSums, rounded};
 use super::pages;
+use super::stages::Stages;
+use super::sweep::Sweep;
 use crate::arguments::duration;
 use crate::exit_code;
 use crate::interrupt::Interrupt;
@@ -47,6 +50,10 @@ const LOAD_FOR: Duration = Duration::from_secs(10);
 const SLICE: Duration = Duration::from_secs(1);
 /// The default of `--for` with `--laggard` and `--growth`.
 const AROUND: Duration = Duration::from_secs(5);
+/// The default of `--for` with `--sweep`.
+const EACH_RATE: Duration = Duration::from_secs(2);
+/// With `--sweep`, no call waits for a session below the peak.
+const SWEEP_DEFAULTS: (u32, usize) = (128, 64);
 const CATCHES_UP_WITHIN: Duration = Duration::from_secs(120);
 
 #[derive(Args)]
@@ -93,6 +100,11 @@ pub struct BenchArgs {
     #[arg(long, value_name = "MB", requires = "growth",
         value_parser = value_parser!(u64).range(30..=30_000))]
     largest_state: Option<u64>,
+    /// Measure the peak, then make calls on time at 5 % to 120 % of it, and plot p50 and p99. Use it to
+    /// find the load that your latency allows. --for sets how long each rate lasts [default: 2s, with
+    /// 128 sessions of 64 calls]
+    #[arg(long, conflicts_with_all = ["misbehave", "baseline", "laggard", "growth", "history", "rate"])]
+    sweep: bool,
     /// Print the report as a last line of JSON
     #[arg(long)]
     json: bool,
@@ -126,6 +138,9 @@ impl BenchArgs {
         if self.identities.is_some() {
             load.signed = true;
             (load.clients, load.pipeline) = (load.clients.or(Some(1)), load.pipeline.or(Some(1)));
+        } else if self.sweep {
+            load.clients = load.clients.or(Some(SWEEP_DEFAULTS.0));
+            load.pipeline = load.pipeline.or(Some(SWEEP_DEFAULTS.1));
         }
         load
     }
@@ -154,7 +169,19 @@ pub fn run(args: &BenchArgs) -> Result<ExitCode> {
         }
         let mut own = json!({ "cluster": cluster.configuration.cluster() });
         let config = config(args, folder, true, &interrupt, &mut own);
-        let loaded = config.and_then(|config| under_load(args, folder, config));
+        let about = [("cluster", folder.display().to_string())];
+        let ended = config.and_then(|config| {
+            if args.sweep {
+                return sweep(args, folder, &config, &about, own);
+            }
+            let (report, samples, stages) = under_load(args, folder, config, &mut own)?;
+            if let Some(file) = &args.report {
+                let settings = settings(args, &report, &about);
+                let page = pages::of_load(&settings, &report, (&samples, &stages), None);
+                pages::write(&page, file)?;
+            }
+            print(args, &report, &merged(own, &stages.to_json()))
+        });
         remove_keys(
             args,
             args.keys
@@ -162,13 +189,7 @@ pub fn run(args: &BenchArgs) -> Result<ExitCode> {
                 .into_iter()
                 .flat_map(twostep_bench::KeySpace::all),
         );
-        let (report, samples, lies) = loaded?;
-        report_lies(args, lies, &mut own);
-        if let Some(file) = &args.report {
-            let settings = settings(args, &report, &[("cluster", folder.display().to_string())]);
-            pages::write(&pages::of_load(&settings, &report, &samples, None), file)?;
-        }
-        return print(args, &report, &own);
+        return ended;
     }
     let mut new_cluster = args.new_cluster.config(NodeOptions {
         durability: args.keys.durability(),
@@ -216,11 +237,16 @@ pub fn run(args: &BenchArgs) -> Result<ExitCode> {
         print(args, &outcome.report, &own)?;
         return Ok(exit_code(outcome.is_clean()));
     }
+    let folder = cluster.client(0);
+    if args.sweep {
+        return sweep(args, &folder, &config, &cluster_settings(args), own);
+    }
     let before = NodeSums::of_cluster(&mut cluster)?;
-    let (report, samples, lies) = under_load(args, &cluster.client(0), config)?;
+    let (report, samples, mut stages) = under_load(args, &folder, config, &mut own)?;
     let after = NodeSums::of_cluster(&mut cluster)?;
     let cost = Cost::new(&report, &before, &after);
-    own = merged(own, &cost.to_json());
+    after.add_stages(&before, report.seconds, &mut stages);
+    own = merged(merged(own, &cost.to_json()), &stages.to_json());
     let (messages, expected) = (
         cost.messages_per_decree,
         messages_of_a_decree(mode, f, args.new_cluster.learners()?),
@@ -228,7 +254,6 @@ pub fn run(args: &BenchArgs) -> Result<ExitCode> {
     own["messages_per_decree"] = json!(rounded(messages));
     own["expected_messages_per_decree"] = json!(expected);
     own["operations_per_decree"] = json!(rounded(cost.operations_per_decree));
-    report_lies(args, lies, &mut own);
     let summary = format!(
         "mode {mode}, f = {f}: {nodes} processes on this machine; {messages:.1} messages of the nodes per decree, \
          {expected} by the formula"
@@ -237,10 +262,34 @@ pub fn run(args: &BenchArgs) -> Result<ExitCode> {
     print_lines(args, args.keys.space().map(summary_line));
     if let Some(file) = &args.report {
         let settings = settings(args, &report, &cluster_settings(args));
-        let page = pages::of_load(&settings, &report, &samples, Some(&cost));
+        let page = pages::of_load(&settings, &report, (&samples, &stages), Some(&cost));
         pages::write(&page, file)?;
     }
     print(args, &report, &own)
+}
+
+/// Its report is that of the peak.
+fn sweep(
+    args: &BenchArgs,
+    folder: &Path,
+    config: &LoadConfig,
+    about: &[(&str, String)],
+    own: Value,
+) -> Result<ExitCode> {
+    let load = |rate| {
+        let mut config = config.clone();
+        (config.rate, config.duration) = (rate, Some(args.duration.unwrap_or(EACH_RATE)));
+        let load = (!config.stop.is_set()).then(|| make_calls(args, folder, config, None, |_| {}));
+        Ok(load.transpose()?.map(|(report, _)| report))
+    };
+    let sweep = Sweep::run(load, |line| print_lines(args, [line]))?;
+    if let Some(file) = &args.report {
+        pages::write(&sweep.page(&settings(args, &sweep.peak, about)), file)?;
+    }
+    if args.json {
+        print(args, &sweep.peak, &merged(own, &sweep.to_json()))?;
+    }
+    Ok(exit_code(sweep.peak.is_clean() && sweep.is_clean()))
 }
 
 /// Prints for people, not for programs.
@@ -384,7 +433,7 @@ fn config(
         let mut peak = load.peak(folder, &stop, LOAD_DEFAULTS)?;
         peak.checked &= checked;
         peak.tuning = config.tuning;
-        let peak = make_calls(args, folder, peak, None, |_| {})?;
+        let (peak, _) = make_calls(args, folder, peak, None, |_| {})?;
         let rate = grouped_rate(peak.ops_per_s);
         print_lines(args, [format!("the peak: {rate} ops/s in a closed loop")]);
         fields["peak_ops_per_s"] = json!(rounded(peak.ops_per_s));
@@ -393,12 +442,13 @@ fn config(
     Ok(config)
 }
 
-/// The report, its samples, and how often the client lied.
+/// Adds to `fields` how often the client lied.
 fn under_load(
     args: &BenchArgs,
     folder: &Path,
     config: LoadConfig,
-) -> Result<(LoadReport, Vec<Sample>, u64)> {
+    fields: &mut Value,
+) -> Result<(LoadReport, Vec<Sample>, Stages)> {
     let mut samples = Vec::new();
     let each = |sample: &Sample| {
         samples.push(*sample);
@@ -411,8 +461,9 @@ fn under_load(
     let hook = hook
         .transpose()
         .map_err(|why| anyhow!("--misbehave: {why}"))?;
-    let report = make_calls(args, folder, config, hook, each)?;
-    Ok((report, samples, lies.load(Ordering::Relaxed)))
+    let (report, stages) = make_calls(args, folder, config, hook, each)?;
+    report_lies(args, lies.load(Ordering::Relaxed), fields);
+    Ok((report, samples, stages))
 }
 
 fn make_calls(
@@ -420,17 +471,15 @@ fn make_calls(
     folder: &Path,
     config: LoadConfig,
     hook: Option<Box<dyn OutgoingHook>>,
-    each: impl FnMut(&Sample),
-) -> Result<LoadReport> {
-    let report = match (args.identities, args.keys.space()) {
-        (Some(count), space) => {
-            twostep_bench::run_many(identities::configs(&config, folder, count)?, space, each)?
-        }
-        (None, Some(space)) => twostep_bench::run_on_keys(config, space, each)?,
-        (None, None) => twostep_bench::run_as(config, hook, each)?,
+    mut each: impl FnMut(&Sample),
+) -> Result<(LoadReport, Stages)> {
+    let configs = match args.identities {
+        Some(count) => identities::configs(&config, folder, count)?,
+        None => vec![config],
     };
+    let (report, stages) = run_in_stages(configs, hook, args.keys.space(), &mut each)?;
     remove_keys(args, report.counter_keys.iter().cloned());
-    Ok(report)
+    Ok((report, Stages::of_client(stages)))
 }
 
 /// Only a cluster of the user outlasts the command.

@@ -8,6 +8,7 @@ use twostep_bench::LoadReport;
 use twostep_bench::baseline::NodeCounters;
 
 use super::cluster::LocalCluster;
+use super::stages::{StageSums, Stages};
 
 /// The counters of all nodes, added up.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -17,6 +18,7 @@ pub struct NodeSums {
     messages: u64,
     packets: u64,
     decrees: u64,
+    stages: StageSums,
 }
 
 impl NodeSums {
@@ -34,6 +36,7 @@ impl NodeSums {
             sums.messages += count("net.messages_out");
             sums.packets += count("net.packets_out");
             sums.decrees = sums.decrees.max(status.learned);
+            sums.stages.add(&status.stages);
         }
         Ok(sums)
     }
@@ -49,6 +52,12 @@ impl NodeSums {
         sums
     }
 
+    /// Adds the stages of the nodes during a load that took this long.
+    pub fn add_stages(&self, before: &NodeSums, seconds: f64, stages: &mut Stages) {
+        let decrees_per_s = (self.decrees - before.decrees) as f64 / seconds.max(f64::EPSILON);
+        stages.add_nodes(&before.stages, &self.stages, decrees_per_s);
+    }
+
     fn since(&self, before: &NodeSums) -> NodeSums {
         NodeSums {
             cpu_s: self.cpu_s - before.cpu_s,
@@ -56,6 +65,7 @@ impl NodeSums {
             messages: self.messages - before.messages,
             packets: self.packets - before.packets,
             decrees: self.decrees - before.decrees,
+            stages: StageSums::default(),
         }
     }
 }
@@ -183,6 +193,7 @@ mod tests {
             messages,
             packets,
             decrees,
+            stages: StageSums::default(),
         };
         let before = sums(1.0, 100, 1000, 500, 10);
         let after = sums(2.0, 300, 5000, 1500, 60);

@@ -23,3 +23,5 @@ mod process;
 mod process_fault;
 mod second_client;
 pub mod sim;
+mod stages;
+mod sweep;

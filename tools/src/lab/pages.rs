@@ -11,6 +11,7 @@ use twostep_bench::{LoadReport, Sample};
 use super::compare::{Comparison, SliceKind, times};
 use super::load::time;
 use super::measure::Cost;
+use super::stages::Stages;
 use crate::numbers::{grouped, grouped_rate};
 
 pub type Settings<'a> = [(&'a str, String)];
@@ -31,7 +32,7 @@ pub fn write(page: &Page, file: &Path) -> Result<()> {
 pub fn of_load(
     settings: &Settings<'_>,
     report: &LoadReport,
-    samples: &[Sample],
+    (samples, stages): (&[Sample], &Stages),
     cost: Option<&Cost>,
 ) -> Page {
     let by_second = |figure: fn(&Sample) -> f64| {
@@ -43,6 +44,7 @@ pub fn of_load(
         points,
     };
     let mut tables = vec![Table::of_pairs("Settings", settings), outcome(report)];
+    tables.push(stages.table());
     tables.extend(cost.map(|cost| costs(&[("real", cost)])));
     Page {
         title: format!("twostep: {} operations a second", grouped_rate(report.ops_per_s)),

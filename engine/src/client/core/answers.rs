@@ -300,6 +300,7 @@ impl ClientCore {
         let committed = |reply| CallOutcome::Committed { decree, reply };
         match reply.outcome {
             Outcome::Executed(bytes) => {
+                self.flights = (self.flights.0 + 1, self.flights.1 + now.since(call.since));
                 fx.done(handle, call.token, committed(Some(bytes)));
                 self.resolve(at, true);
             }

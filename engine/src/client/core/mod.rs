@@ -161,6 +161,8 @@ pub struct ClientCore {
     retry_time: RetryTime,
     hurry: Hurry,
     counters: ClientCounters,
+    /// Of all executed calls: their number, and their time from the first copy to the answer.
+    pub(crate) flights: (u64, Duration),
 }
 
 impl ClientCore {
@@ -229,6 +231,7 @@ impl ClientCore {
             retry_time: RetryTime::new(tuning.retry, tuning.retry, tuning.retry_max),
             hurry: Hurry::new(tuning.retry),
             counters: ClientCounters::default(),
+            flights: (0, Duration::ZERO),
             sender: Sender::new(configuration, identity, keys, client, &tuning),
         }
     }
