@@ -253,6 +253,9 @@ impl<'f> World<'f> {
         for client in &mut clients {
             client.orders_questions = !is_external;
         }
+        let mut statements =
+            StatementChecker::new(&first, nodes, scenario.limits.window, byzantine);
+        statements.set_version(configuration.version());
         let mut history = HistoryChecker::new(&scenario.limits);
         for (operation, counter) in clients.iter().flat_map(SimClient::operations) {
             history.counts(&operation, counter);
@@ -291,7 +294,7 @@ impl<'f> World<'f> {
             trace: Trace::new(keep_lines),
             reached: Reached::default(),
             order: OrderChecker::new(nodes),
-            statements: StatementChecker::new(&first, nodes, scenario.limits.window, byzantine),
+            statements,
             history,
             images: ImageChecker::default(),
             states: BTreeMap::new(),

@@ -78,6 +78,8 @@ rules! {
     LinkedNotes = 3,
     /// A restored cluster continues the order of its backup.
     ContinuedOrder = 3,
+    /// A tentative answer names the decrees before it, so they need not be decided yet.
+    TentativeChains = 3,
 }
 
 /// An epoch needs a newer program.

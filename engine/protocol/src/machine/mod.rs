@@ -126,8 +126,8 @@ pub enum Question {
         /// The names. A decree (u64) may follow: then what was executed after it is not settled.
         names: Vec<u8>,
     },
-    /// What are the replies to this batch, if it is decided as the next decree? The host must be able
-    /// to undo what it executes for this.
+    /// What are the replies to this batch, if it is decided, and so are those that the host has
+    /// executed tentatively before it? The host must be able to undo what it executes for this.
     Tentative { decree: Decree, batch: Batch },
     /// The epoch is over: begin the next one, with another machine.
     Succeed(Box<EpochEnd>),

@@ -215,7 +215,8 @@ pub enum Message<'a> {
         entries: ReplyEntries<'a>,
     },
     /// A vote with the replies that one client gets if the vote decides
-    /// ([`crate::protocol::ordering::tentative`]).
+    /// ([`crate::protocol::ordering::tentative`]). From protocol version 3 on, `value` also names the
+    /// values before it.
     Tentative {
         regency: Regency,
         decree: Decree,

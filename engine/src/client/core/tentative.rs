@@ -3,8 +3,8 @@
 //!
 //! | event | the client |
 //! |---|---|
-//! | n − f acceptors sent `Tentative` with the same (r, d, v) | knows that v is decided in d |
-//! | f+1 learners sent it with the same replies | knows the replies, if v is decided |
+//! | n − f acceptors sent `Tentative` with the same (r, d, v) | knows that all values of the chain v are decided, up to d |
+//! | f+1 learners sent it with the same replies | knows the replies, if these are decided |
 //! | both | ends the calls |
 //! | `Replies` to the same decree | finds the calls ended, or ends them as always |
 

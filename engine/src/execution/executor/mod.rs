@@ -59,7 +59,7 @@ use self::reply_budget::ReplyBudget;
 use self::resumption::Keeping;
 pub(crate) use self::resumption::KeptState;
 use self::schedule::Schedule;
-use self::tentative::Tentative;
+use self::tentative::Chain;
 use crate::clients::ClientDirectory;
 use crate::configuration::{Configuration, Limits};
 use crate::execution::epoch_plan::PlannedSuccessor;
@@ -140,8 +140,8 @@ pub struct Executor<S: StateMachine> {
     operations: u64,
     /// The newest image, until [`Executor::take_image`] takes it.
     image: Option<Image>,
-    /// The next decree, if the state machine executed it before it was decided.
-    tentative: Option<Tentative>,
+    /// The decrees that the state machine executed before they were decided.
+    chain: Chain,
     recent: RecentDecrees,
     /// These four buffers are reused.
     replies: Replies,
@@ -192,7 +192,7 @@ impl<S: StateMachine> Executor<S> {
             body_length: BodyLength::new(configuration),
             operations: 0,
             image: None,
-            tentative: None,
+            chain: Chain::default(),
             recent,
             replies: Replies::default(),
             found: Replies::default(),
@@ -250,7 +250,7 @@ impl<S: StateMachine> Executor<S> {
         self.replies.begin(self.replies_bytes_max);
         self.sessions.begin(decree);
         self.budget.begin();
-        let time = self.next_time(batch);
+        let time = time_after(self.time, batch);
         if !self.transactions.is_empty() {
             self.transactions.expire(time);
         }
@@ -304,11 +304,6 @@ impl<S: StateMachine> Executor<S> {
             results: self.results,
             imaged: self.schedule.imaged == self.executed,
         }
-    }
-
-    /// The agreed time of the next decree: it rises, even if clocks were set back.
-    fn next_time(&self, batch: &Batch) -> Timestamp {
-        Timestamp(self.time.0.saturating_add(1)).max(batch.time())
     }
 
     /// Keeps about this many bytes of the newest decrees, for clients that follow the order.
@@ -435,7 +430,7 @@ impl<S: StateMachine> Executor<S> {
                 self.guard(*decree, |executor| {
                     executor.execute_tentatively(*decree, batch);
                 });
-                self.tentative_replies()
+                self.tentative_replies(*decree)
                     .filter(|_| self.trouble().is_none())
             }
             Question::Query {
@@ -551,6 +546,11 @@ impl<S: StateMachine> Executor<S> {
     pub fn results(&self) -> Digest {
         self.results
     }
+}
+
+/// The agreed time of the next decree: it rises, even if clocks were set back.
+fn time_after(time: Timestamp, batch: &Batch) -> Timestamp {
+    Timestamp(time.0.saturating_add(1)).max(batch.time())
 }
 
 fn broken_registry() -> io::Error {

@@ -163,7 +163,7 @@ impl<S: StateMachine> Executor<S> {
         if self.executed.0.is_multiple_of(self.limits.checkpoint_every) {
             keeping.checkpoint = Some((self.executed, self.results));
         }
-        let is_due = keeping.bytes >= KEEP_EVERY_BYTES;
+        let is_due = keeping.bytes >= KEEP_EVERY_BYTES && self.chain.is_empty();
         let Some(checkpoint) = keeping.checkpoint.filter(|_| is_due) else {
             return;
         };

@@ -51,6 +51,13 @@ impl Schedule {
         self.extra = Some(Decree(decree.0.next_multiple_of(every)));
     }
 
+    /// Whether an image may follow this decree, whatever the decrees up to it hold.
+    pub fn may_be_due(&self, decree: Decree) -> bool {
+        let limits = &self.limits;
+        let every = [limits.checkpoint_every, limits.snapshot_every];
+        every.iter().any(|every| decree.0.is_multiple_of(*every))
+    }
+
     /// Counts a decree with a body of this length. Returns whether an image follows it.
     pub fn is_due(&mut self, decree: Decree, length: u64, state_bytes: impl Fn() -> u64) -> bool {
         let limits = &self.limits;

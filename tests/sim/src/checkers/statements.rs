@@ -44,6 +44,8 @@ pub struct StatementChecker {
     electorates: Vec<Electorate>,
     /// By epoch: whether new leaders show vouchers.
     vouches: Vec<bool>,
+    /// The first epoch in which tentative answers name chains.
+    chains_from: usize,
     /// By epoch and node.
     roles: Vec<Vec<Roles>>,
     pub endings: EndingChecker,
@@ -74,6 +76,7 @@ impl StatementChecker {
             byzantine,
             electorates: Vec::new(),
             vouches: Vec::new(),
+            chains_from: usize::MAX,
             roles: Vec::new(),
             endings: EndingChecker::default(),
             votes: BTreeMap::new(),
@@ -91,6 +94,13 @@ impl StatementChecker {
 
     pub(crate) fn nodes(&self) -> usize {
         self.nodes.0.len()
+    }
+
+    /// The newest epoch has this protocol version.
+    pub(crate) fn set_version(&mut self, version: u32) {
+        if version >= 3 {
+            self.chains_from = self.chains_from.min(self.roles.len() - 1);
+        }
     }
 
     /// Each epoch has its own acceptors and its own quorum.
@@ -274,6 +284,10 @@ impl StatementChecker {
         state.learned_above.retain(|above| *above > decree);
     }
 
+    fn names_chain(&self, sender: &NodeState, message: &Message<'_>) -> bool {
+        matches!(message, Message::Tentative { .. }) && sender.epoch >= self.chains_from
+    }
+
     pub fn sent(&mut self, node: NodeId, message: &Message<'_>) -> Result<(), Finding> {
         if self.byzantine.contains(node) {
             return Ok(());
@@ -303,8 +317,10 @@ impl StatementChecker {
                 decree,
                 value,
                 ..
-            } if sender.votes.get(&(*regency, *decree)) != Some(value)
-                || sender.lost_disk
+            } if !sender.votes.get(&(*regency, *decree)).is_some_and(|voted| {
+                // The history of the clients judges a chain.
+                voted == value || self.names_chain(sender, message)
+            }) || sender.lost_disk
                 || !sender.roles.acceptor =>
             {
                 format!(

@@ -237,6 +237,7 @@ impl World<'_> {
         let next = now.succeed(&birth.successor, birth.origin(), Arc::clone(now.clients()));
         let next = Arc::new(next.expect("the admin asks for consistent epochs"));
         self.statements.add_epoch(&Membership::of(&next));
+        self.statements.set_version(next.version());
         self.forfeit(next.learners());
         self.scenario.members = Some(next.nodes().len());
         self.regencies.clear();

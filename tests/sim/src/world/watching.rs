@@ -196,7 +196,12 @@ impl Simulator for Watcher<'_, '_> {
             Question::Succeed(ended) => {
                 self.check(|world, node| world.on_birth(node, &ended.birth));
             }
-            Question::Tentative { .. } => self.world.reached.note("tentative execution"),
+            Question::Tentative { decree, .. } => {
+                self.world.reached.note("tentative execution");
+                if *decree > self.world.nodes[self.node].executed.next() {
+                    self.world.reached.note("tentative chain");
+                }
+            }
             _ => {}
         }
     }

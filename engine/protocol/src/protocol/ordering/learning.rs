@@ -188,6 +188,7 @@ impl Ordering {
                 self.execution.chains.push_back((decree, chain));
             }
             self.execution.delivered = decree;
+            self.vote_chain.on_decided(decree, value);
             turn.fx.deliver(decree, &learned.batch);
         }
     }
@@ -214,6 +215,7 @@ impl Ordering {
                 execution.chains.push_back((decree, execution.chain));
             }
             execution.delivered = decree;
+            self.vote_chain.on_decided(decree, batch.value());
             turn.fx.deliver(decree, batch);
         }
         true

@@ -26,6 +26,7 @@ pub mod proposer;
 mod proposing;
 pub mod rules;
 pub mod tentative;
+mod vote_chain;
 mod voting;
 mod vouching;
 mod waiting_bundles;
@@ -49,7 +50,7 @@ use crate::message::batch::Batch;
 use crate::message::{Message, SeenVotes, Status};
 use crate::protocol::member::Member;
 use crate::protocol::turn::Turn;
-use crate::protocol::vote::{ReceivedProposal, Vote};
+use crate::protocol::vote::ReceivedProposal;
 use crate::protocol::window::Window;
 use crate::types::{Decree, NodeId, Regency, Time, Timestamp, Value, earlier};
 
@@ -92,8 +93,8 @@ pub(crate) struct Ordering {
     /// Whether the node has restarted, and asks the learners what they saw of its votes.
     pub restarted: bool,
     pub execution: Execution,
-    /// The newest vote with which this node executed a decree tentatively.
-    tentative: Option<Vote>,
+    tentative: tentative::TentativeProgress,
+    vote_chain: vote_chain::VoteChain,
     /// Whether pings have shown that the other nodes are on a LAN.
     pub is_near: bool,
     pub acks: Acks,
@@ -136,7 +137,8 @@ impl Ordering {
             witness: Witness::new(configuration.members().len()),
             restarted: false,
             execution: Execution::new(base),
-            tentative: None,
+            tentative: tentative::TentativeProgress::default(),
+            vote_chain: vote_chain::VoteChain::new(configuration),
             is_near: false,
             acks: Acks::new(member.learners(), base),
             ack_progress: AckProgress::default(),

@@ -8,14 +8,15 @@
 //!
 //! | event | rule |
 //! |---|---|
-//! | this node's vote (r, d, v) is durable, and it has executed all decrees below d | the host executes d on state that can be undone |
-//! | the host has the replies | send `Tentative(r, d, v, replies)` to the clients of the batch |
-//! | the vote of an acceptor that is no learner is durable | send `Tentative(r, d, v)` without replies |
-//! | a client has n − f equal votes, and f+1 equal replies with them | its calls in d end with these replies |
+//! | this node's vote (r, d, v) is durable, and it has executed each decree below d: the decided value, or its own vote of regency r | the host executes d on state that can be undone |
+//! | the host has the replies | send `Tentative(r, d, chain, replies)` to the clients of the batch. `chain` names v and the values before it (`vote_chain.rs`) |
+//! | the vote of an acceptor that is not a learner is durable, and so are its votes of regency r before it | send `Tentative(r, d, chain)` without replies |
+//! | a client has n − f equal (r, d, chain), and f+1 equal replies with them | its calls in d end with these replies |
 //!
-//! *Why the client may believe it.* It counts votes as a learner does: n − f equal ones decide d, now
-//! and for ever. One of the f+1 learners is correct. It executed the decided decrees below d, then
-//! v, so the replies are those that each learner will compute.
+//! *Why the client may believe it.* Take any decree of the chain. Either a correct sender knows that
+//! its value is decided, or all n − f senders vote for that value in regency r, which decides it. One of
+//! the f+1 learners is correct. It executed exactly these values, so the replies are those that each
+//! learner will compute. `tests/tests/model/tentative.rs` searches the rule.
 //!
 //! *Where we deviate.* In the paper each learner executes what the leader sends. Here only one that
 //! has voted does, so no state machine sees a request that no client made.
@@ -39,16 +40,27 @@ use crate::types::Decree;
 /// The most requests of a decree that is executed tentatively.
 const REQUESTS_MAX: usize = 32;
 
+/// What a learner has executed tentatively. It tries each decree once.
+#[derive(Debug, Default)]
+pub(super) struct TentativeProgress {
+    /// The newest decree that it has tried.
+    tried: Decree,
+    /// The newest vote that the host was asked to execute, with its chain in place of the value.
+    asked: Option<Vote>,
+    /// The newest decree that the host has executed.
+    answered: Decree,
+}
+
 impl Ordering {
-    /// Lets the host execute the next decree, if this node has voted for it. Does so once for each
-    /// decree.
+    /// Lets the host execute the next decree, if this node has voted for it.
     pub fn execute_tentatively(&mut self, turn: &mut Turn<'_>) {
         if !turn.member.executes_tentatively() {
             return;
         }
-        let decree = self.execution.executed.next();
-        let asked = self.tentative.is_some_and(|vote| vote.decree >= decree);
-        if asked || self.learned() >= decree {
+        let executed = self.execution.executed;
+        let decree = executed.max(self.tentative.answered).next();
+        let is_covered = decree.since(executed) <= self.vote_chain.depth();
+        if self.tentative.tried.max(self.learned()) >= decree || !is_covered {
             return;
         }
         let acceptor = self.acceptor.as_ref();
@@ -56,8 +68,11 @@ impl Ordering {
             && let Some(vote) = acceptor.vote_for(decree)
             && let Some(batch) = acceptor.body(decree, vote.value)
         {
-            self.tentative = Some(vote);
-            if self.pays_off(decree, batch) {
+            self.tentative.tried = decree;
+            if self.pays_off(decree, batch)
+                && let Some(chained) = self.vote_chain.extend(vote, &turn.member.scope)
+            {
+                self.tentative.asked = Some(chained);
                 let batch = batch.clone();
                 turn.ask(Question::Tentative { decree, batch });
             }
@@ -65,17 +80,20 @@ impl Ordering {
     }
 
     /// An acceptor that executes nothing sends its vote to the clients of the batch.
-    pub(super) fn show_vote(&self, vote: Vote, turn: &mut Turn<'_>) {
+    pub(super) fn show_vote(&mut self, vote: Vote, turn: &mut Turn<'_>) {
         if self.learner.is_some() || !turn.member.answers_tentatively() {
             return;
         }
+        let Some(chained) = self.vote_chain.extend(vote, &turn.member.scope) else {
+            return;
+        };
         let acceptor = self.acceptor.as_ref();
         let batch = acceptor.and_then(|acceptor| acceptor.body(vote.decree, vote.value));
         let batch = batch.filter(|batch| self.pays_off(vote.decree, batch));
         let mut last = None;
         for bundle in batch.into_iter().flat_map(Batch::bundles) {
             if last.replace(bundle.client) != Some(bundle.client) {
-                let message = message(vote, ReplyEntries::new(&[]));
+                let message = message(chained, ReplyEntries::new(&[]));
                 turn.fx.send(To::Client(bundle.client), &message);
             }
         }
@@ -88,14 +106,17 @@ impl Ordering {
     }
 
     /// The host executed a decree that this node has voted for.
-    pub fn on_tentative(&self, decree: Decree, replies: &Replies, turn: &mut Turn<'_>) {
-        let vote = self.tentative.filter(|vote| vote.decree == decree);
-        let Some(vote) = vote.filter(|_| self.execution.diverged.is_none()) else {
+    pub fn on_tentative(&mut self, decree: Decree, replies: &Replies, turn: &mut Turn<'_>) {
+        let chained = self.tentative.asked.filter(|vote| vote.decree == decree);
+        let Some(chained) = chained.filter(|_| self.execution.diverged.is_none()) else {
             return;
         };
         for (client, entries) in replies.groups() {
-            turn.fx.send(To::Client(client), &message(vote, entries));
+            turn.fx.send(To::Client(client), &message(chained, entries));
         }
+        self.tentative.answered = decree;
+        // The next decree may have its vote already.
+        turn.agenda.learn = true;
     }
 }
 

@@ -13,7 +13,7 @@ enum Guess {
 }
 
 fn guess() -> impl Strategy<Value = Guess> {
-    prop_oneof![Just(Guess::None), Just(Guess::Right), Just(Guess::Wrong)]
+    prop_oneof![1 => Just(Guess::None), 6 => Just(Guess::Right), 1 => Just(Guess::Wrong)]
 }
 
 /// Requests of one decree: (alice, how far its seq is above the one before, key).
@@ -51,6 +51,12 @@ fn ask(executor: &mut Executor<KeyValue>, decree: u64, batch: &Batch) -> Option<
     }
 }
 
+fn bytes_of(mut image: Image) -> Vec<u8> {
+    let mut chunk = Vec::new();
+    assert!(image.next(&mut chunk).unwrap() && !image.next(&mut Vec::new()).unwrap());
+    chunk
+}
+
 /// Alice and Bob each have a session.
 fn opened(configuration: &Configuration) -> Executor<KeyValue> {
     let mut executor = Executor::new(configuration, KeyValue::new());
@@ -63,12 +69,14 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(128))]
     #[test]
     fn a_learner_that_guesses_has_the_same_results(
-        decrees in prop::collection::vec((requests(), guess(), any::<bool>()), 1..30),
+        decrees in prop::collection::vec((requests(), guess(), 0..4_usize, prop::bool::weighted(0.2)), 1..30),
     ) {
-        let configuration = small();
+        let limits = Limits { checkpoint_every: 4, snapshot_every: 8, window: 8, ..*small().limits() };
+        let configuration = configuration(limits);
         let (mut patient, mut guessing) = (opened(&configuration), opened(&configuration));
         let mut seqs = [0, 0];
-        for (decree, (requests, guess, looks)) in (2..).zip(decrees) {
+        // The decided batch of each decree, and another one.
+        let batches: Vec<[Batch; 2]> = decrees.iter().map(|(requests, ..)| {
             let operations: Vec<Vec<u8>> = requests.iter().map(|(_, _, key)| increment(*key)).collect();
             let calls: Vec<(ClientId, [Request<'_>; 1])> = requests.iter().zip(&operations).map(|(request, operation)| {
                 let (alice, step, _) = *request;
@@ -79,26 +87,65 @@ proptest! {
             }).collect();
             let views: Vec<(ClientId, &[Request<'_>])> =
                 calls.iter().map(|(client, requests)| (*client, requests.as_slice())).collect();
-            let decided = batch(&configuration, &views);
-            let early = match guess {
-                Guess::None => None,
-                Guess::Right => ask(&mut guessing, decree, &decided),
-                Guess::Wrong => {
-                    ask(&mut guessing, decree, &batch(&configuration, &views[..views.len() / 2]));
-                    None
-                }
-            };
-            if looks {
+            [&views[..], &views[..views.len() / 2]].map(|views| batch(&configuration, views))
+        }).collect();
+        // The early replies, unless they rest on a wrong guess.
+        let (mut early, mut wrong) = (Vec::new(), None);
+        for (place, (_, _, ahead, looks)) in decrees.iter().enumerate() {
+            wrong.take_if(|wrong| *wrong < place);
+            for next in early.len()..decrees.len().min(place + ahead + 1) {
+                let (decree, [right, other]) = (next as u64 + 2, &batches[next]);
+                early.push(match decrees[next].1 {
+                    Guess::None => None,
+                    Guess::Right => ask(&mut guessing, decree, right).filter(|_| wrong.is_none()),
+                    Guess::Wrong => {
+                        wrong = ask(&mut guessing, decree, other).map(|_| next).or(wrong);
+                        None
+                    }
+                });
+            }
+            if *looks {
                 prop_assert_eq!(guessing.state_digest(), patient.state_digest(), "nobody sees it");
             }
-            let executed = patient.execute(Decree(decree), &decided);
+            let (decree, decided) = (Decree(place as u64 + 2), &batches[place][0]);
+            let executed = patient.execute(decree, decided);
             let (replies, results) = (executed.replies.clone(), executed.results);
-            let executed = guessing.execute(Decree(decree), &decided);
+            let executed = guessing.execute(decree, decided);
             prop_assert_eq!((&replies, results), (executed.replies, executed.results));
-            prop_assert!(early.is_none_or(|early| early == lines(&replies)));
-            prop_assert_eq!(guessing.state_digest(), patient.state_digest());
+            prop_assert!(early[place].take().is_none_or(|early| early == lines(&replies)));
+            let images = [&mut guessing, &mut patient]
+                .map(|it| it.take_image().map(bytes_of));
+            prop_assert_eq!(&images[0], &images[1]);
+        }
+        prop_assert_eq!(guessing.state_digest(), patient.state_digest());
+    }
+}
+
+#[test]
+fn a_chain_grows_while_its_first_decrees_are_decided_and_a_read_sees_only_those() {
+    let configuration = configuration(Limits::default());
+    let (mut executor, mut patient) = (opened(&configuration), opened(&configuration));
+    let operation = increment(1);
+    let of = |decree| {
+        batch(
+            &configuration,
+            &[(ALICE, &[call(id(1, 0), decree, &operation)])],
+        )
+    };
+    for decree in 2..=20 {
+        assert!(
+            ask(&mut executor, decree, &of(decree)).is_some(),
+            "{decree}"
+        );
+        if let Some(decided @ 2..) = decree.checked_sub(5) {
+            executor.execute(Decree(decided), &of(decided));
+            patient.execute(Decree(decided), &of(decided));
         }
     }
+    assert_eq!(executor.machine().get(&[1]), Some(&b"19"[..]));
+    assert_eq!(executor.state_digest(), patient.state_digest());
+    assert_eq!(executor.machine().get(&[1]), Some(&b"14"[..]));
+    assert_eq!(ask(&mut executor, 21, &of(21)), None, "its chain is gone");
 }
 
 #[test]
@@ -112,7 +159,8 @@ fn only_requests_that_will_surely_be_executed_are_executed_early() {
     };
     let call = |seq| call(alice, seq, &operation);
     assert_eq!(early(2, &[call(1), call(2), call(64)]), Some(3));
-    assert_eq!(early(3, &[call(1)]), None, "decree 2 comes first");
+    assert_eq!(early(3, &[call(3)]), None, "not in order along the chain");
+    assert_eq!(early(4, &[call(3)]), None, "decree 3 comes first");
     assert_eq!(early(2, &[call(1), call(1)]), None, "a repeat");
     assert_eq!(early(2, &[call(2), call(1)]), None, "not in order");
     assert_eq!(early(2, &[call(65)]), None, "too far");
