@@ -251,6 +251,11 @@ impl Acceptor {
         self.endorsed = Some(Arc::new(endorsed));
     }
 
+    /// The highest decree that the plan of its regency names.
+    pub(super) fn plan_top(&self) -> Decree {
+        self.plan.as_ref().map_or(Decree::NONE, |plan| plan.top)
+    }
+
     /// Stores the plan of the promised regency, unless the acceptor already has one.
     pub fn adopt(&mut self, plan: Plan) {
         self.plan.get_or_insert(plan);

@@ -33,6 +33,7 @@ use crate::machine::{Question, Replies, To};
 use crate::message::batch::Batch;
 use crate::message::{Message, ReplyEntries};
 use crate::protocol::ordering::Ordering;
+use crate::protocol::ordering::acceptor::Acceptor;
 use crate::protocol::turn::Turn;
 use crate::protocol::vote::Vote;
 use crate::types::Decree;
@@ -59,7 +60,8 @@ impl Ordering {
         }
         let executed = self.execution.executed;
         let decree = executed.max(self.tentative.answered).next();
-        let is_covered = decree.since(executed) <= self.vote_chain.depth();
+        let inherited = self.inherited();
+        let is_covered = self.vote_chain.before(decree, inherited) <= executed;
         if self.tentative.tried.max(self.learned()) >= decree || !is_covered {
             return;
         }
@@ -70,7 +72,7 @@ impl Ordering {
         {
             self.tentative.tried = decree;
             if self.pays_off(decree, batch)
-                && let Some(chained) = self.vote_chain.extend(vote, &turn.member.scope)
+                && let Some(chained) = self.vote_chain.extend(vote, inherited, &turn.member.scope)
             {
                 self.tentative.asked = Some(chained);
                 let batch = batch.clone();
@@ -84,7 +86,10 @@ impl Ordering {
         if self.learner.is_some() || !turn.member.answers_tentatively() {
             return;
         }
-        let Some(chained) = self.vote_chain.extend(vote, &turn.member.scope) else {
+        let Some(chained) = self
+            .vote_chain
+            .extend(vote, self.inherited(), &turn.member.scope)
+        else {
             return;
         };
         let acceptor = self.acceptor.as_ref();
@@ -97,6 +102,12 @@ impl Ordering {
                 turn.fx.send(To::Client(bundle.client), &message);
             }
         }
+    }
+
+    fn inherited(&self) -> Decree {
+        self.acceptor
+            .as_ref()
+            .map_or(Decree::NONE, Acceptor::plan_top)
     }
 
     fn pays_off(&self, decree: Decree, batch: &Batch) -> bool {

@@ -1,8 +1,9 @@
 //! The values that a tentative answer rests on, named by one digest (`tentative.rs`).
 //!
 //! The digest covers a fixed number of decrees, whether they are decided or not. So nodes that have
-//! learned more or fewer of them still name the same chain. A node that lacks one of these values names
-//! none, and its clients wait for the decision.
+//! learned more or fewer of them still name the same chain. It covers none from before the present leader,
+//! because an acceptor that is not a learner cannot know their values. A node that lacks a value of the
+//! chain names none, and its clients wait for the decision.
 
 use twostep_crypto::{Context, Scope};
 
@@ -42,9 +43,11 @@ impl VoteChain {
         }
     }
 
-    /// How many decrees a learner may execute before they are decided.
-    pub fn depth(&self) -> u64 {
-        self.depth
+    /// The last decree before the chain of `decree`. A learner must have executed it as decided.
+    /// `inherited`: the last decree that the leader took over from earlier ones.
+    pub fn before(&self, decree: Decree, inherited: Decree) -> Decree {
+        let earliest = Decree(decree.0.saturating_sub(self.depth)).max(self.base);
+        earliest.max(inherited.min(Decree(decree.0 - 1)))
     }
 
     /// The host executes this decided value next.
@@ -54,14 +57,13 @@ impl VoteChain {
 
     /// Adds a durable vote. Returns it with the name of its chain in place of the value, if each decree
     /// before it is decided or has a vote of the same regency.
-    pub fn extend(&mut self, vote: Vote, scope: &Scope) -> Option<Vote> {
+    pub fn extend(&mut self, vote: Vote, inherited: Decree, scope: &Scope) -> Option<Vote> {
         self.put(vote.decree, vote.value, Some(vote.regency));
         if self.depth == 1 {
             return Some(vote);
         }
         let mut hasher = scope.hasher(Context::Tentative);
-        let before = vote.decree.0.saturating_sub(self.depth).max(self.base.0);
-        for decree in (before + 1..=vote.decree.0).map(Decree) {
+        for decree in (self.before(vote.decree, inherited).0 + 1..=vote.decree.0).map(Decree) {
             let link = self.links[place(decree)].filter(|link| link.decree == decree)?;
             if link.voted_in.is_some_and(|regency| regency != vote.regency) {
                 return None;
@@ -102,7 +104,11 @@ mod tests {
             chain.put(Decree(decree), value(byte), voted_in.map(Regency));
         }
         let vote = Vote::new(Regency(1), Decree(3), value(3));
-        Some(chain.extend(vote, &configuration.scope())?.value)
+        Some(
+            chain
+                .extend(vote, Decree::NONE, &configuration.scope())?
+                .value,
+        )
     }
 
     #[test]
@@ -114,5 +120,13 @@ mod tests {
         assert_eq!(name(&[(1, 1, None), (2, 2, Some(0))]), None);
         assert_eq!(name(&[(2, 2, None)]), None);
         assert_eq!(name(&[(33, 1, None), (2, 2, None)]), None);
+    }
+
+    #[test]
+    fn a_chain_is_bounded_and_begins_after_what_the_leader_took_over() {
+        let chain = VoteChain::new(&six(Admission::Mac));
+        let before = |decree, inherited| chain.before(Decree(decree), Decree(inherited)).0;
+        assert_eq!([before(5, 0), before(100, 0)], [0, 68]);
+        assert_eq!([before(100, 90), before(100, 120)], [90, 99]);
     }
 }
