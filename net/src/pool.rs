@@ -18,6 +18,10 @@ use std::sync::{Arc, Weak};
 
 use crossbeam_queue::ArrayQueue;
 
+#[doc(hidden)]
+#[path = "prefetch.rs"]
+pub mod __private;
+
 const CLASS_BYTES_MIN: usize = 256;
 const CLASS_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// Classes per doubling of the size.

@@ -151,6 +151,10 @@ fn printed(outcome: io::Result<()>) {
     }
 }
 
+/// It keeps the store's values in huge pages, and frees those of other threads without a lock.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() -> ExitCode {
     let matches = help::arranged(Command::command()).get_matches();
     let what = Command::from_arg_matches(&matches)

@@ -67,6 +67,7 @@ use crate::execution::open_transactions::OpenTransactions;
 use crate::execution::recent::{RecentDecrees, SharedDecrees};
 use crate::execution::registry::Registry;
 use crate::execution::session::{SessionReader, SessionTable};
+use crate::execution::snapshot::resting::OrderedSince;
 use crate::execution::snapshot::{Image, ImageReader, SealedSnapshot, chunk_bytes};
 use crate::execution::state_machine::{ChunkSource, SnapshotReader, StateMachine, StateTrouble};
 use crate::machine::{Input, Question, Replies};
@@ -131,6 +132,7 @@ pub struct Executor<S: StateMachine> {
     time: Timestamp,
     results: Digest,
     schedule: Schedule,
+    ordered_since: OrderedSince,
     /// None unless the state machine keeps its state across restarts.
     keeping: Option<Keeping>,
     read_back: ReadBack,
@@ -185,6 +187,7 @@ impl<S: StateMachine> Executor<S> {
             executed: Decree::NONE,
             time: Timestamp::NONE,
             results: Digest::ZERO,
+            ordered_since: OrderedSince::default(),
             schedule: Schedule::new(configuration),
             keeping: None,
             read_back: ReadBack::Never,
@@ -284,8 +287,14 @@ impl<S: StateMachine> Executor<S> {
         let state_bytes = || self.machine.snapshot_bytes();
         if self.schedule.is_due(decree, length as u64, state_bytes) {
             let state = self.checked_snapshot();
-            self.image = Some(self.image_with(state));
+            let mut image = self.image_with(state);
+            self.ordered_since.restart();
+            // A database grows while an image holds its pages, and a start does not make that image again.
+            let may_rest = self.schedule.has_time() && self.machine.keeper().is_none();
+            image.ordered_since = may_rest.then(|| self.ordered_since.clone());
+            self.image = Some(image);
         }
+        self.ordered_since.set(self.schedule.bytes);
         self.keep_if_due(length as u64);
     }
 

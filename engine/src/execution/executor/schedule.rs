@@ -51,6 +51,11 @@ impl Schedule {
         self.extra = Some(Decree(decree.0.next_multiple_of(every)));
     }
 
+    /// Whether nobody waits for the newest image, and the state spaces the next one.
+    pub fn has_time(&self) -> bool {
+        self.by_state && self.extra != Some(self.imaged)
+    }
+
     /// Whether an image may follow this decree, whatever the decrees up to it hold.
     pub fn may_be_due(&self, decree: Decree) -> bool {
         let limits = &self.limits;

@@ -4,6 +4,7 @@ use std::fmt;
 use std::io;
 
 use super::CHUNK_BYTES_MAX;
+use super::resting::OrderedSince;
 use crate::disk::frame::FrameCodec;
 use crate::execution::open_transactions::{OpenTransactions, TransactionImage};
 use crate::execution::session::SessionImage;
@@ -27,10 +28,13 @@ pub struct Image {
     state: Box<dyn SnapshotReader>,
     transactions: TransactionImage,
     stage: Stage,
-    /// The current frame, with its length in front, or first the agreed time. Its first `cut` bytes are in chunks already.
+    /// The length of the current frame, or first the agreed time, and then its content. The first `cut`
+    /// bytes of both are in chunks already.
     frame: Vec<u8>,
-    cut: usize,
     chunk: Vec<u8>,
+    cut: usize,
+    /// None if somebody waits for the image.
+    pub(crate) ordered_since: Option<OrderedSince>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,6 +65,7 @@ impl Image {
             frame: time.0.to_le_bytes().to_vec(),
             cut: 0,
             chunk: Vec::new(),
+            ordered_since: None,
         }
     }
 
@@ -79,10 +84,13 @@ impl Image {
     /// Appends the next chunk to `chunk`, which must be empty; false at the end.
     pub fn next(&mut self, chunk: &mut Vec<u8>) -> io::Result<bool> {
         while chunk.len() < self.chunk_bytes {
-            if self.cut == self.frame.len() && !self.next_frame()? {
+            if self.cut == self.frame.len() + self.chunk.len() && !self.next_frame()? {
                 break;
             }
-            let rest = &self.frame[self.cut..];
+            let rest = match self.cut.checked_sub(self.frame.len()) {
+                None => &self.frame[self.cut..],
+                Some(cut) => &self.chunk[cut..],
+            };
             let fits = rest.len().min(self.chunk_bytes - chunk.len());
             chunk.extend_from_slice(&rest[..fits]);
             self.cut += fits;
@@ -92,7 +100,9 @@ impl Image {
 
     /// Builds the next frame; false at the end.
     fn next_frame(&mut self) -> io::Result<bool> {
+        self.frame.clear();
         self.chunk.clear();
+        self.cut = 0;
         match self.stage {
             Stage::Clients => {
                 let len = self.clients.len().min(SESSION_FRAME_BYTES);
@@ -129,10 +139,7 @@ impl Image {
             }
         }
         let header = FrameCodec::plain(usize::MAX).header(0, &self.chunk)?;
-        self.frame.clear();
         self.frame.extend_from_slice(&header);
-        self.frame.extend_from_slice(&self.chunk);
-        self.cut = 0;
         Ok(true)
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::fmt;
 use std::io;
+use std::time::Duration;
 
 use tracing::{info, warn};
 use twostep_crypto::Scope;
@@ -161,6 +162,16 @@ impl SnapshotManager {
                 self.report(SnapshotOutcome::Failed { decree });
             }
         }
+    }
+
+    /// How long to rest before the next chunk of an image.
+    pub(crate) fn rest(&self) -> Duration {
+        let rest = self.imaging.as_ref().and_then(|imaging| {
+            let written = (imaging.manifest.len() * self.chunk_bytes) as u64;
+            let ordered = imaging.image.ordered_since.as_ref()?;
+            Some(ordered.rest(written, self.chunk_bytes))
+        });
+        rest.unwrap_or_default()
     }
 
     pub fn perform(&mut self, task: SnapshotTask) {

@@ -35,6 +35,7 @@ mod image;
 mod manager;
 mod manifest;
 mod receiving;
+pub(crate) mod resting;
 mod sealed;
 mod store;
 

@@ -304,7 +304,7 @@ impl State {
     pub(super) fn hand_over_image(&mut self) {
         if let Some(image) = self.executor.take_image() {
             // If there is no room, this learner signs no snapshot of this state.
-            let _ = self.images.send(SnapshotWork::Image(image));
+            let _ = self.images.send(SnapshotWork::Image(Box::new(image)));
         }
     }
 }

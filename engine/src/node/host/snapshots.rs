@@ -39,7 +39,7 @@ const NICENESS: i32 = 5;
 
 #[derive(Debug)]
 pub(crate) enum SnapshotWork {
-    Image(Image),
+    Image(Box<Image>),
     Task(SnapshotTask),
     Archive(ArchiveTask),
 }
@@ -94,6 +94,7 @@ impl Snapshots {
             unsent: None,
             questions: ArchiveQuestions::default(),
             has_read: false,
+            rests_until: None,
         });
         Ok(Snapshots {
             work,
@@ -243,10 +244,12 @@ struct SnapshotsTask {
     questions: ArchiveQuestions,
     /// Whether the last turn read the archive. Then any other work comes next.
     has_read: bool,
+    /// The image goes on at this time.
+    rests_until: Option<Instant>,
 }
 
 impl Task for SnapshotsTask {
-    fn turn(&mut self, _: Instant, is_stopping: bool) -> Next {
+    fn turn(&mut self, now: Instant, is_stopping: bool) -> Next {
         if is_stopping {
             return Next::Never;
         }
@@ -254,17 +257,21 @@ impl Task for SnapshotsTask {
         if !self.send_outcomes() {
             return Next::WhenWoken;
         }
+        self.rests_until.take_if(|until| *until <= now);
         if !std::mem::take(&mut self.has_read)
             && let Some(task) = self.questions.take()
         {
             self.read_archive(task);
         } else {
             match self.next_work() {
-                Some(SnapshotWork::Image(image)) => self.manager.image(image),
+                Some(SnapshotWork::Image(image)) => self.manager.image(*image),
                 Some(SnapshotWork::Task(task)) => self.manager.perform(task),
-                _ if self.may_image() => self.manager.work(),
+                _ if self.rests_until.is_none() && self.may_image() => {
+                    self.manager.work();
+                    self.rests_until = Some(now + self.manager.rest());
+                }
                 _ if let Some(task) = self.questions.take() => self.read_archive(task),
-                _ => return Next::WhenWoken,
+                _ => return self.rests_until.map_or(Next::WhenWoken, Next::At),
             }
         }
         self.send_outcomes();

@@ -8,6 +8,10 @@
 use std::ops::{Deref, Range};
 use std::sync::Arc;
 
+use twostep_net::pool::__private::prefetch_at;
+
+/// An `Arc` keeps its counts before its content, and each write reads them.
+pub(super) const COUNTS_BYTES: usize = 2 * size_of::<usize>();
 /// With its length and the tag, this many bytes take as much room as the other variants.
 const INLINE_BYTES_MAX: usize = 22;
 /// A shorter value is copied at once.
@@ -54,6 +58,26 @@ impl Bytes {
         match own {
             Some(own) if own.len() == bytes.len() => own.copy_from_slice(bytes),
             _ => *self = Bytes::new(bytes),
+        }
+    }
+
+    /// Begins to load the bytes into the processor's caches.
+    #[inline]
+    pub fn load(&self) {
+        self.load_first(usize::MAX);
+    }
+
+    /// The same for what a clone changes.
+    #[inline]
+    pub fn load_counts(&self) {
+        self.load_first(0);
+    }
+
+    #[inline]
+    fn load_first(&self, len: usize) {
+        if let Bytes::Shared(bytes) = self {
+            let start = bytes.as_ptr().wrapping_sub(COUNTS_BYTES);
+            prefetch_at(start, COUNTS_BYTES + bytes.len().min(len));
         }
     }
 

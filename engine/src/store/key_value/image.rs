@@ -35,7 +35,7 @@ pub(super) enum TimedEntry<'a> {
 
 pub(super) struct Image<E> {
     entries: E,
-    /// The current header or entry, and how much of it was written.
+    /// The header, or the rest of an entry that did not fit its chunk; and how much of that was written.
     part: Vec<u8>,
     written: usize,
 }
@@ -52,22 +52,19 @@ impl<E: Entries> Image<E> {
 
 impl<E: Entries> SnapshotReader for Image<E> {
     fn next(&mut self, chunk: &mut Vec<u8>) -> io::Result<bool> {
+        let rest = &self.part[self.written..];
+        let fits = rest.len().min(CHUNK_BYTES.saturating_sub(chunk.len()));
+        chunk.extend_from_slice(&rest[..fits]);
+        self.written += fits;
         while chunk.len() < CHUNK_BYTES {
-            let rest = &self.part[self.written..];
-            let fits = rest.len().min(CHUNK_BYTES - chunk.len());
-            chunk.extend_from_slice(&rest[..fits]);
-            self.written += fits;
-            if self.written < self.part.len() {
+            let write = |key: &[u8], value: &[u8]| {
+                write_entry(key, value, |bytes| chunk.extend_from_slice(bytes));
+            };
+            if !self.entries.next(write)? {
                 break;
             }
-            self.part.clear();
-            self.written = 0;
-            let part = &mut self.part;
-            let more = self.entries.next(|key, value| {
-                write_entry(key, value, |bytes| part.extend_from_slice(bytes));
-            })?;
-            if !more {
-                break;
+            if chunk.len() > CHUNK_BYTES {
+                (self.part, self.written) = (chunk.split_off(CHUNK_BYTES), 0);
             }
         }
         Ok(!chunk.is_empty())

@@ -7,6 +7,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use arrayvec::ArrayVec;
+use twostep_net::pool::__private::prefetch;
 
 use super::bytes::Bytes;
 
@@ -87,22 +88,14 @@ impl<T> Page<T> {
         }
     }
 
-    /// Likely the place of the last key that is not above `key`, by the heads alone.
+    /// Begins to load the entry that a search for `key` will likely find, and returns its place.
     #[inline]
-    pub fn guess(&self, key: &[u8]) -> usize {
+    pub fn load_entry(&self, key: &[u8]) -> usize {
         let head = head(key.get(self.prefix..).unwrap_or_default());
         let not_above: u32 = self.heads.iter().map(|one| u32::from(*one <= head)).sum();
-        (not_above as usize).saturating_sub(1)
-    }
-
-    /// Reads each cache line that a search begins with. The result means nothing.
-    #[inline]
-    pub fn load_heads(&self) -> usize {
-        let lines = [0, 16, 32, 48].map(|at| self.heads.get(at).copied().unwrap_or(0) as usize);
-        let first = self.entries.first().map_or(0, |(key, _)| key.len());
-        lines
-            .into_iter()
-            .fold(first + self.prefix, usize::wrapping_add)
+        let place = (not_above as usize).saturating_sub(1);
+        prefetch(&self.entries[place]);
+        place
     }
 
     /// The place of the last key that is not above `key`.

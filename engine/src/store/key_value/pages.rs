@@ -8,6 +8,9 @@ use super::bytes::Bytes;
 use super::image::{Entries, entry_bytes};
 use super::tree::Tree;
 
+/// An image loads this many values before it needs them.
+const VALUES_AHEAD: usize = 6;
+
 #[derive(Clone, Default)]
 pub(super) struct Pages {
     /// None while the map is empty.
@@ -24,33 +27,35 @@ struct Loan {
     keys: Vec<Bytes>,
 }
 
-/// The entries of a map as they once were, ascending.
+/// The entries of a map as they once were, ascending. It lets go of each page that it has read. So the map
+/// need not copy that page any more, and the reader frees the values that were replaced.
 pub(super) struct PageEntries {
-    tree: Option<Tree>,
-    /// How many entries were read.
-    read: usize,
-    /// The leaf of the last entry, and the place after it.
-    leaf: Option<(Tree, usize)>,
+    /// The subtrees that are left, the next one last.
+    unread: Vec<Tree>,
+    /// The next place in that one, if it is a leaf.
+    place: usize,
 }
 
 impl Entries for PageEntries {
     fn next(&mut self, mut sink: impl FnMut(&[u8], &[u8])) -> io::Result<bool> {
-        if self
-            .leaf
-            .as_ref()
-            .is_none_or(|(leaf, at)| *at == leaf.len())
-        {
-            let next = self.tree.as_ref().and_then(|tree| tree.leaf_at(self.read));
-            self.leaf = next.map(|(leaf, place)| (leaf.clone(), place));
+        while let Some(tree) = self.unread.last() {
+            if let Some((key, value)) = tree.leaf_entries().get(self.place) {
+                let ahead = tree.leaf_entries().get(self.place + VALUES_AHEAD);
+                ahead.into_iter().for_each(|(_, value)| value.load());
+                sink(key, value);
+                self.place += 1;
+                return Ok(true);
+            }
+            let tree = self.unread.pop().expect("it was the last one");
+            self.unread.extend(tree.subtrees().rev().cloned());
+            self.place = 0;
+            if let [.., after, next] = &self.unread[..] {
+                let first = next.leaf_entries().iter().take(VALUES_AHEAD);
+                first.for_each(|(_, value)| value.load());
+                after.load_root();
+            }
         }
-        let Some((leaf, place)) = &mut self.leaf else {
-            return Ok(false);
-        };
-        let (key, value) = leaf.at(*place).expect("the place is in the leaf");
-        sink(key, value);
-        *place += 1;
-        self.read += 1;
-        Ok(true)
+        Ok(false)
     }
 }
 
@@ -150,9 +155,8 @@ impl Pages {
     /// The number of entries, and all entries as they are now.
     pub(super) fn entries(&self) -> (u64, PageEntries) {
         let entries = PageEntries {
-            tree: self.tree.clone(),
-            read: 0,
-            leaf: None,
+            unread: Vec::from_iter(self.tree.clone()),
+            place: 0,
         };
         (self.len() as u64, entries)
     }

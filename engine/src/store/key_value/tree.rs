@@ -3,19 +3,20 @@
 //! No page is empty. In a branch, the key of an entry is not above any key of its subtree, and is
 //! above all keys of the subtree before. It was a key of the tree once, and may have been removed.
 
-use std::hint::black_box;
 use std::sync::Arc;
 
 use arrayvec::ArrayVec;
+use twostep_net::pool::__private::{prefetch, prefetch_at};
 
-use super::bytes::Bytes;
+use super::bytes::{Bytes, COUNTS_BYTES};
 use super::page::{ENTRIES_MAX, Page};
 
 /// A page with fewer entries joins a neighbour that has room for them.
 const ENTRIES_FEW: usize = ENTRIES_MAX / 4;
 /// The most keys of one [`Tree::load`].
-pub(super) const AHEAD_MAX: usize = 16;
-const CACHE_LINE_BYTES: usize = 64;
+pub(super) const AHEAD_MAX: usize = 32;
+/// A search begins with the counts, the heads and the first key of a node.
+const NODE_START_BYTES: usize = COUNTS_BYTES + ENTRIES_MAX * size_of::<u32>() + 64;
 
 #[derive(Clone)]
 pub(super) struct Tree {
@@ -23,11 +24,23 @@ pub(super) struct Tree {
     len: usize,
 }
 
-#[derive(Clone)]
 #[expect(clippy::large_enum_variant, reason = "a box would add a cache miss")]
 enum Node {
     Leaf(Page<Bytes>),
     Branch(Page<Tree>),
+}
+
+impl Clone for Node {
+    fn clone(&self) -> Node {
+        match self {
+            Node::Leaf(page) => {
+                // Each value has a count, and no other load overlaps with its change.
+                page.entries().iter().for_each(|it| it.1.load_counts());
+                Node::Leaf(page.clone())
+            }
+            Node::Branch(page) => Node::Branch(page.clone()),
+        }
+    }
 }
 
 impl Tree {
@@ -60,46 +73,63 @@ impl Tree {
         }
     }
 
-    /// Reads what lookups of these keys will read. Each loop has no load that waits for another one.
+    /// Begins to load what lookups of these keys will read, one level at a time.
     pub fn load(&self, keys: &[&[u8]]) {
         let mut trees: ArrayVec<&Tree, AHEAD_MAX> = keys.iter().map(|_| self).collect();
-        while trees
-            .first()
-            .is_some_and(|tree| matches!(*tree.root, Node::Branch(_)))
-        {
-            for (tree, key) in trees.iter_mut().zip(keys) {
-                if let Node::Branch(page) = &*tree.root {
-                    *tree = &page.entries()[page.guess(key)].1;
+        let mut places = [0; AHEAD_MAX];
+        loop {
+            for ((tree, key), place) in trees.iter().zip(keys).zip(&mut places) {
+                *place = match &*tree.root {
+                    Node::Leaf(page) => page.load_entry(key),
+                    Node::Branch(page) => page.load_entry(key),
+                };
+            }
+            let mut is_deeper = false;
+            for (tree, place) in trees.iter_mut().zip(places) {
+                match &*tree.root {
+                    Node::Leaf(page) => {
+                        let (key, value) = &page.entries()[place];
+                        key.load();
+                        value.load();
+                    }
+                    Node::Branch(page) => {
+                        (*tree, is_deeper) = (&page.entries()[place].1, true);
+                        let start = Arc::as_ptr(&tree.root).cast::<u8>();
+                        prefetch_at(start.wrapping_sub(COUNTS_BYTES), NODE_START_BYTES);
+                    }
                 }
             }
-            let loaded = trees.iter().map(|tree| match &*tree.root {
-                Node::Leaf(page) => page.load_heads(),
-                Node::Branch(page) => page.load_heads(),
-            });
-            black_box(loaded.fold(0, usize::wrapping_add));
-        }
-        let entries = trees
-            .iter()
-            .zip(keys)
-            .filter_map(|(tree, key)| match &*tree.root {
-                Node::Leaf(page) => page.entries().get(page.guess(key)),
-                Node::Branch(_) => None,
-            });
-        let entries: ArrayVec<_, AHEAD_MAX> = entries.collect();
-        let lengths = entries.iter().map(|(key, value)| key.len() + value.len());
-        black_box(lengths.sum::<usize>());
-        for (key, value) in entries {
-            let lines = value
-                .iter()
-                .step_by(CACHE_LINE_BYTES)
-                .take(8)
-                .chain(key.first());
-            black_box(lines.fold(0, |sum, byte| sum ^ byte));
+            if !is_deeper {
+                return;
+            }
         }
     }
 
+    /// Empty for a branch.
+    #[inline]
+    pub fn leaf_entries(&self) -> &[(Bytes, Bytes)] {
+        match &*self.root {
+            Node::Leaf(page) => page.entries(),
+            Node::Branch(_) => &[],
+        }
+    }
+
+    /// None for a leaf.
+    pub fn subtrees(&self) -> impl DoubleEndedIterator<Item = &Tree> {
+        let entries = match &*self.root {
+            Node::Leaf(_) => &[],
+            Node::Branch(page) => page.entries(),
+        };
+        entries.iter().map(|(_, subtree)| subtree)
+    }
+
+    /// Begins to load the start of the root.
+    pub fn load_root(&self) {
+        prefetch(&*self.root);
+    }
+
     /// The leaf with the key that has `rank` smaller ones, and the key's place in it.
-    pub fn leaf_at(&self, mut rank: usize) -> Option<(&Tree, usize)> {
+    fn leaf_at(&self, mut rank: usize) -> Option<(&Tree, usize)> {
         let mut tree = self;
         while let Node::Branch(page) = &*tree.root {
             let mut subtrees = page.entries().iter().map(|(_, subtree)| subtree);

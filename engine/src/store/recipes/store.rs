@@ -43,8 +43,8 @@ pub enum RecipeError {
 }
 
 impl Store {
-    /// A write waits at most `timeout` for caches and for a busy cluster. Choose it above the time
-    /// to live of the caches.
+    /// A write waits at most `timeout` for caches. Choose it above their time to live. For a busy cluster
+    /// it waits as long, or until the deadline of the client if that is later.
     pub fn new(client: Client, timeout: Duration) -> Store {
         Store(Arc::new(SessionPool::new(client, timeout)))
     }

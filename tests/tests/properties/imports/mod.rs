@@ -99,6 +99,7 @@ fn the_protocol_depends_on_no_crate_that_does_io_except_for_its_buffers() {
         .filter_map(|line| line.split('.').next())
         .collect();
     let pure = [
+        "arrayvec",
         "reed-solomon-simd",
         "serde",
         "serde_json",
