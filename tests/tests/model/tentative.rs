@@ -23,7 +23,8 @@ use super::search::{Searchable, holds, must_find};
 
 const FINAL: &str = "no other value is chosen than the one that an accepted answer rests on";
 /// The check is not empty.
-const OVERLAPS: &str = "a client accepts an answer whose senders had not learned the first decree";
+const OVERLAPS: &str =
+    "a client accepts an answer, and its senders had learned only what it does not name";
 
 /// The model leaves one out to show that it is needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,11 +39,15 @@ enum Condition {
     Named,
     /// It needs n − f equal answers.
     Quorum,
+    /// A node has learned each decree that its chain does not name.
+    Covered,
 }
 
 #[derive(Clone)]
 struct TwoDecrees<M> {
     first: M,
+    /// Whether the first decree is part of the chain.
+    is_named: bool,
     left_out: Option<Condition>,
 }
 
@@ -106,10 +111,10 @@ impl<M: First> TwoDecrees<M> {
                     is_learned,
                 });
             };
-            if node.has_voted(state.regency, named)
+            let has_voted = node.has_voted(state.regency, named)
                 || self.lacks(Condition::SameRegency) && ever_voted(named)
-                || self.lacks(Condition::Voted)
-            {
+                || self.lacks(Condition::Voted);
+            if has_voted && (self.is_named || self.lacks(Condition::Covered)) {
                 add(named, false);
             }
             if chosen.contains(&named) {
@@ -130,8 +135,8 @@ impl<M: First> TwoDecrees<M> {
         };
         let answers = || state.nodes.iter().filter_map(|(_, answer)| *answer);
         answers().filter(move |one| {
-            let is_equal =
-                |other: &Answer| other.named == one.named || self.lacks(Condition::Named);
+            let is_compared = self.is_named && !self.lacks(Condition::Named);
+            let is_equal = |other: &Answer| other.named == one.named || !is_compared;
             answers().filter(is_equal).count() + learners.liars >= needed
         })
     }
@@ -199,7 +204,8 @@ impl<M: First> Model for TwoDecrees<M> {
             }),
             Property::sometimes(OVERLAPS, |model: &Self, state: &StateOf<M>| {
                 let mut accepted = model.accepted(state).peekable();
-                accepted.peek().is_some() && accepted.all(|answer| !answer.is_learned)
+                accepted.peek().is_some()
+                    && accepted.all(|answer| answer.is_learned != model.is_named)
             }),
         ]
     }
@@ -232,18 +238,33 @@ impl<M: First> Searchable for TwoDecrees<M> {
 
 fn in_lean(regencies: usize, left_out: Option<Condition>) -> TwoDecrees<lean_decree::OneDecree> {
     let first = lean_decree::OneDecree::new(lean(1), &vec![Leader::Lying; regencies]);
-    TwoDecrees { first, left_out }
+    let is_named = left_out != Some(Condition::Covered);
+    TwoDecrees {
+        first,
+        is_named,
+        left_out,
+    }
 }
 
 fn in_fab(left_out: Option<Condition>) -> TwoDecrees<decree::OneDecree> {
     let first = decree::OneDecree::new(fab(1), RIGHT, 2);
-    TwoDecrees { first, left_out }
+    let is_named = left_out != Some(Condition::Covered);
+    TwoDecrees {
+        first,
+        is_named,
+        left_out,
+    }
 }
 
 #[test]
 fn no_answer_is_taken_back() {
     let regencies = if full() { 3 } else { 2 };
     holds("mode lean, tentative chains", in_lean(regencies, None));
+    let before_the_chain = TwoDecrees {
+        is_named: false,
+        ..in_lean(2, None)
+    };
+    holds("mode lean, a decree before the chain", before_the_chain);
     if full() {
         holds("mode fab, tentative chains", in_fab(None));
     }
@@ -251,8 +272,8 @@ fn no_answer_is_taken_back() {
 
 #[test]
 fn each_condition_is_needed() {
-    use Condition::{Named, Quorum, SameRegency, Undone, Voted};
-    for condition in [Voted, SameRegency, Undone, Named, Quorum] {
+    use Condition::{Covered, Named, Quorum, SameRegency, Undone, Voted};
+    for condition in [Voted, SameRegency, Undone, Named, Quorum, Covered] {
         let name = format!("tentative chains without {condition:?}");
         must_find(&name, &in_lean(2, Some(condition)), FINAL);
         if full() {
