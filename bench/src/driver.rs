@@ -192,6 +192,7 @@ impl<W: Workload, F: FnMut(&Sample)> Driver<W, F> {
         if self.overdue() || self.config.stop.is_set() || self.made >= most || is_over {
             self.phase = Phase::Draining;
             self.until = Some(self.now + self.config.drain);
+            twostep_engine::__private::bound_waiting(core, self.now + self.config.drain);
             return self.drain(core);
         }
         if self.workload.is_paused() {

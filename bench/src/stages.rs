@@ -4,13 +4,6 @@ use std::time::Duration;
 
 use twostep_engine::__private::flights;
 use twostep_engine::client::ClientCore;
-use twostep_engine::client::host::OutgoingHook;
-
-use crate::config::LoadConfig;
-use crate::keys::KeySpace;
-use crate::load::run_all;
-use crate::load_error::LoadError;
-use crate::report::{LoadReport, Sample};
 
 /// Means over all calls. Microseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -34,17 +27,4 @@ impl ClientStages {
             in_flight_us,
         }
     }
-}
-
-/// [`run_many`](crate::run_many), which also tells where the calls spent their time. `hook` sends for the first client.
-///
-/// # Errors
-/// As [`run`](crate::run).
-pub fn run_in_stages(
-    configs: Vec<LoadConfig>,
-    hook: Option<Box<dyn OutgoingHook>>,
-    space: Option<KeySpace>,
-    on_second: &mut dyn FnMut(&Sample),
-) -> Result<(LoadReport, ClientStages), LoadError> {
-    run_all(configs, hook, space.map(|space| (space, false)), on_second)
 }

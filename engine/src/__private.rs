@@ -171,3 +171,8 @@ pub mod host {
         Epochs::found(folder, cluster, node, options)
     }
 }
+
+/// Calls that still wait for room before this time end as busy.
+pub fn bound_waiting(client: &mut crate::client::ClientCore, deadline: crate::types::Time) {
+    client.bound_waiting(deadline);
+}

@@ -77,7 +77,7 @@
 //! | [`Committed`] | once | use the reply |
 //! | [`CallError::ReplyGone`] | once | the replicas do not have the reply any more: read the state |
 //! | [`CallError::Refused`], [`CallError::Rejected`] | never | remove the cause that the error names |
-//! | [`CallError::Busy`] | never | wait, and call again |
+//! | [`CallError::Busy`] | never | it found no room on the links before its deadline: call less, or again |
 //! | [`CallError::Unknown`] | perhaps | [`Session::call_again`] repeats it under its number. A new call could execute it twice |
 //! | [`CallError::Stopped`] | perhaps | the thread of the client has ended: connect again |
 //!

@@ -26,3 +26,8 @@ pub fn grouped_rate(rate: f64) -> String {
 pub fn whole(rate: f64) -> u64 {
     rate as u64
 }
+
+/// To three decimals.
+pub fn rounded(figure: f64) -> f64 {
+    (figure * 1000.0).round() / 1000.0
+}

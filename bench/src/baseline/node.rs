@@ -180,8 +180,6 @@ impl LoadedNode {
             {
                 links.send(*node, kind, number, &[], bytes);
             }
-            // Its acknowledgement travels with the vote.
-            self.ack_to_leader(links);
         }
         self.update(links, number, |decree| {
             decree.operations = Some(operations);
@@ -221,10 +219,7 @@ impl LoadedNode {
         if self.me == self.pattern.leader {
             self.propose(links);
         }
-        // The leader gets it with the next vote, or at once before it runs out of slots.
-        if !self.accepts || self.learned - self.acked_to_leader >= self.pattern.in_flight / 2 {
-            self.ack_to_leader(links);
-        }
+        self.ack_to_leader(links);
         // One acknowledgement to the others stands for all decrees of some time.
         let (acked, at) = self.acked_to_others;
         if self.learned > acked && at.is_none_or(|at| now - at >= self.pattern.ack_delay) {

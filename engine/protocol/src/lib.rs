@@ -34,5 +34,7 @@ pub mod types;
 pub mod __private {
     pub use crate::configuration::ancestry::{Ancestor, Ancestry};
     pub use crate::configuration::version::Rule;
+    pub use crate::protocol::ordering::reply_routes::claims;
     pub use crate::protocol::restart::rejoin::fill_window;
+    pub use crate::timing::pacer::{Pacer, Room};
 }

@@ -58,8 +58,8 @@ pub trait Application {
 
     /// The end of a turn: the place to make calls. The loop sends them after this returns.
     fn turn(&mut self, client: &mut ClientTurn<'_>);
-    /// The latest time of the next turn. The client sends no new calls before
-    /// [`ClientCore::gathers_until`].
+    /// The latest time of the next turn. The client sends a few new calls no sooner than
+    /// [`ClientCore::gathers_until`], unless an answer comes.
     fn deadline(&self, core: &ClientCore) -> Option<Time>;
     /// Whether the loop has to end.
     fn stopping(&self) -> bool;

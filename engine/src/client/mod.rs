@@ -21,7 +21,8 @@
 
 mod appending;
 mod belief;
-pub mod bundling;
+/// Has no items. Programs of earlier releases may name it.
+pub mod bundling {}
 pub mod call_history;
 mod core;
 mod cursor;

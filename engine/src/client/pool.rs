@@ -60,7 +60,8 @@ impl From<CallError> for PoolError {
 }
 
 impl SessionPool {
-    /// `timeout`: how long the pool repeats what has had no effect.
+    /// `timeout`: how long the pool repeats what has had no effect. Each try waits for room on the links
+    /// for as long as the deadline of the client allows.
     pub fn new(client: Client, timeout: Duration) -> SessionPool {
         SessionPool {
             idle: Mutex::default(),
@@ -107,12 +108,16 @@ impl SessionPool {
                 Some(session) => session,
                 None => self.client.session().await?,
             };
+            let tried = Instant::now();
             match session.make_call(kind, operation.to_vec()).await {
                 Ok(committed) => {
                     self.idle().push(session);
                     return Ok(committed);
                 }
-                Err(CallError::Busy { retry_after }) if Instant::now() < deadline => {
+                // The next try may wait as long as this one.
+                Err(CallError::Busy { retry_after })
+                    if Instant::now() + tried.elapsed() < deadline =>
+                {
                     self.idle().push(session);
                     timer::sleep(retry_after).await;
                 }

@@ -15,7 +15,8 @@ use crate::message::part::{PART_HEADER_BYTES, Part, TRANSACTION_BYTES_MAX};
 
 /// A part has this size for each started millisecond of the shortest round trip.
 const BYTES_PER_MS: usize = 16 << 10;
-const BUSY_TIME_MAX: Duration = Duration::from_secs(30);
+/// After this time without room, a part gets no further try.
+const BUSY_TIME_MAX: Duration = Duration::from_secs(20);
 
 /// One operation of up to 128 MiB, or 10 MiB for an application in another process. The cluster
 /// executes all of it or nothing. Dropping it aborts it, and so does a minute without a part.

@@ -164,6 +164,7 @@ pub fn message(message: &Message<'_>) -> String {
             promises.voted,
             promises.low.as_ref().map_or(0, |low| low.decree.0)
         ),
+        Message::Query { number: 0, .. } => "Claim".to_owned(),
         Message::Query {
             number,
             floor,

@@ -152,7 +152,10 @@ fn a_learner_that_delivers_another_order_is_found() {
         topology: Some(Topology::Shared),
         ..SimOptions::of(FaultModel::Crash, 1)
     };
-    let violation = run_scenario(Scenario::draw(&options, 1), 1, &cast).violation;
+    let mut scenario = Scenario::draw(&options, 1);
+    // A crash could end n2 before it delivers the decree.
+    scenario.faults.clear();
+    let violation = run_scenario(scenario, 1, &cast).violation;
     let violation = violation.expect("it is found");
     // If another learner delivers decree 2 first, the two disagree; otherwise no quorum voted for
     // what n2 delivers.

@@ -161,10 +161,10 @@ fn a_dead_leader_is_suspected_after_ten_round_trips() {
     }
 }
 
-/// Far more is called than the links carry. What does not fit ends as busy, and nothing waits for long.
+/// Far more is called than the links carry. The calls wait for room, and the links stay full.
 #[test]
 #[ignore = "slow"]
-fn surplus_calls_end_as_busy_and_all_others_soon() {
+fn overload_keeps_the_throughput() {
     // Without shards the gain is 1 with six nodes, and 5/3 with four.
     let cases = [(FaultModel::Fab, 3), (FaultModel::Lean, 2)];
     let delays = [10, 40].map(Duration::from_millis);
@@ -177,7 +177,6 @@ fn surplus_calls_end_as_busy_and_all_others_soon() {
         scenario.clients.put_per_mille = 1000;
         let mut world = World::new(scenario, 1, &Honest, false);
         world.run(Duration::from_secs(4), |_| false).expect("clean");
-        world.keep_observed();
         let before = world.committed;
         let lasting = Duration::from_secs(10);
         world.run(lasting, |_| false).expect("clean");
@@ -188,10 +187,7 @@ fn surplus_calls_end_as_busy_and_all_others_soon() {
             served > leader_alone * gain,
             "{model}, {delay:?}: {served}, {leader_alone}"
         );
-        let mut times = world.take_times();
-        times.sort_unstable();
-        let p99 = times[times.len() * 99 / 100];
-        assert!(p99 < delay * 2 * 10, "{model}, {delay:?}: {p99:?}");
+        assert_eq!(world.regency_changes(), 0);
     }
 }
 

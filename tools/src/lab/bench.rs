@@ -28,14 +28,14 @@ use super::identities::{self, IDENTITIES_MAX};
 use super::key_flags::{KeyFlags, fill, in_words, summary_line};
 use super::laggard;
 use super::load::{LoadDefaults, LoadFlags, Rate, report_lines, sample_line, share_of};
-use super::measure::{Cost, NodeSums, rounded};
+use super::measure::{Cost, NodeSums};
 use super::pages;
 use super::stages::Stages;
 use super::sweep::Sweep;
 use crate::arguments::duration;
 use crate::exit_code;
 use crate::interrupt::Interrupt;
-use crate::numbers::{grouped, grouped_rate};
+use crate::numbers::{grouped, grouped_rate, rounded};
 use crate::old_names::with_old_names;
 
 const LOAD_DEFAULTS: LoadDefaults = LoadDefaults {
@@ -276,8 +276,10 @@ fn sweep(
     about: &[(&str, String)],
     own: Value,
 ) -> Result<ExitCode> {
-    let load = |rate| {
+    let load = |rate: Option<u64>| {
         let mut config = config.clone();
+        // Each client makes at least one call a second.
+        let rate = rate.map(|rate| rate.max(args.identities.map_or(1, u64::from)));
         (config.rate, config.duration) = (rate, Some(args.duration.unwrap_or(EACH_RATE)));
         let load = (!config.stop.is_set()).then(|| make_calls(args, folder, config, None, |_| {}));
         Ok(load.transpose()?.map(|(report, _)| report))
@@ -479,7 +481,16 @@ fn make_calls(
     };
     let (report, stages) = run_in_stages(configs, hook, args.keys.space(), &mut each)?;
     remove_keys(args, report.counter_keys.iter().cloned());
-    Ok((report, Stages::of_client(stages)))
+    // Reads count for the latency, but have no stages.
+    let has_reads = args.keys.space().is_some_and(|it| it.reads_per_cent > 0);
+    Ok((
+        report,
+        if has_reads {
+            Stages::default()
+        } else {
+            Stages::of_client(stages)
+        },
+    ))
 }
 
 /// Only a cluster of the user outlasts the command.

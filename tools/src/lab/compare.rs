@@ -16,9 +16,9 @@ use twostep_net::Transport;
 
 use super::baseline::BaselineCluster;
 use super::cluster::{LocalCluster, LocalClusterConfig};
-use super::measure::{Cost, NodeSums, rounded};
+use super::measure::{Cost, NodeSums};
 use crate::interrupt::Interrupt;
-use crate::numbers::grouped_rate;
+use crate::numbers::{grouped_rate, rounded};
 
 pub struct ComparisonConfig {
     /// The comparison chooses the state machine.

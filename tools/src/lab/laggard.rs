@@ -22,9 +22,8 @@ use twostep_engine::types::NodeId;
 
 use super::cluster::LocalCluster;
 use super::load::{LoadThread, sample_line};
-use super::measure::rounded;
 use crate::interrupt::Interrupt;
-use crate::numbers::{grouped, grouped_rate};
+use crate::numbers::{grouped, grouped_rate, rounded};
 
 const CHECK_EVERY: Duration = Duration::from_millis(100);
 

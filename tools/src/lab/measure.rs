@@ -9,6 +9,7 @@ use twostep_bench::baseline::NodeCounters;
 
 use super::cluster::LocalCluster;
 use super::stages::{StageSums, Stages};
+use crate::numbers::rounded;
 
 /// The counters of all nodes, added up.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -175,10 +176,6 @@ impl Cost {
         fields["p99_us"] = json!(self.p99_us);
         fields
     }
-}
-
-pub fn rounded(figure: f64) -> f64 {
-    (figure * 1000.0).round() / 1000.0
 }
 
 #[cfg(test)]

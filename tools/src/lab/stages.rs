@@ -8,14 +8,13 @@ use twostep_bench::page::Table;
 use twostep_engine::node::status::StageStatus;
 
 use super::load::time;
-use super::measure::rounded;
-use crate::numbers::whole;
+use crate::numbers::{rounded, whole};
 
 /// The stages of the nodes in the order of a call, and what happens in each.
 const OF_NODES: [(&str, &str); 7] = [
     ("receive", "a node opens the packets of one turn"),
     ("check", "it checks a bundle or a proposal"),
-    ("batch", "a bundle waits at the leader"),
+    ("batch", "the first bundle of a decree waits at the leader"),
     ("quorum", "from a proposal to its decision, with the sync"),
     ("sync", "a journal makes records durable"),
     ("execute", "the state machine executes a decree"),
@@ -67,6 +66,7 @@ struct Stage {
     p99_below_us: Option<u64>,
 }
 
+#[derive(Default)]
 pub struct Stages {
     all: Vec<Stage>,
     /// The mean number of decrees between proposal and decision.

@@ -5,10 +5,9 @@ use serde_json::{Value, json};
 use twostep_bench::LoadReport;
 use twostep_bench::page::{Axis, Chart, Page, Series, Table};
 
-use super::load::{share_of, time};
-use super::measure::rounded;
+use super::load::{report_lines, share_of, time};
 use super::pages::Settings;
-use crate::numbers::{grouped, grouped_rate, whole};
+use crate::numbers::{grouped, grouped_rate, rounded, whole};
 
 const PERCENTS: [u32; 12] = [5, 10, 15, 20, 30, 40, 50, 65, 80, 90, 100, 120];
 const COLUMNS: [&str; 5] = ["of peak", "ops/s", "p50", "p99", "busy"];
@@ -31,6 +30,9 @@ impl Sweep {
         let (peak, mut steps) = (load(None)?.unwrap_or_default(), Vec::new());
         let rate = grouped_rate(peak.ops_per_s);
         print(format!("the peak: {rate} ops/s in a closed loop"));
+        if !peak.is_clean() {
+            report_lines(&peak).into_iter().for_each(&mut print);
+        }
         let scale = "     1ms   10ms  100ms 1s";
         print(format!("{}  {scale}", line(&COLUMNS.map(str::to_owned))));
         for percent in PERCENTS {
@@ -42,6 +44,9 @@ impl Sweep {
                 line(&row(percent, &report)),
                 plot(&report)
             ));
+            if !report.is_clean() {
+                report_lines(&report).into_iter().for_each(&mut print);
+            }
             steps.push((percent, report));
         }
         print("the bar ends at p50, and the dots at p99".to_owned());
@@ -62,6 +67,8 @@ impl Sweep {
                 "p50_us": report.p50_us,
                 "p99_us": report.p99_us,
                 "busy": report.busy,
+                "unknown": report.unknown,
+                "errors": report.errors + report.gaps + report.duplicates,
             })
         };
         json!({ "sweep": Value::from_iter(self.steps.iter().map(step)) })

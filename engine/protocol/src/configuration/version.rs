@@ -80,6 +80,8 @@ rules! {
     ContinuedOrder = 3,
     /// A tentative answer names the decrees before it, so they need not be decided yet.
     TentativeChains = 3,
+    /// A process claims its sessions, so that others with its identity get no replies to them.
+    ClaimedSessions = 3,
 }
 
 /// An epoch needs a newer program.

@@ -223,7 +223,8 @@ pub enum Message<'a> {
         value: Value,
         entries: ReplyEntries<'a>,
     },
-    /// How much a client may have in flight, so that all clients together just fill the links.
+    /// How much a client may have in flight, so that all clients together just fill the links. `u32::MAX`
+    /// lifts the grant.
     Grant {
         regency: Regency,
         /// It may always have one bundle in flight.

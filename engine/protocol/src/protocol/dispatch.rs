@@ -45,6 +45,15 @@ impl SubProtocols {
                 self.round_trips.on_client_pong(number, turn.now);
                 Ok(())
             }
+            (Party::Client(client), Message::Query { question, .. })
+                if self.ordering.routes.on_question(
+                    (client, turn.fx.asker()),
+                    question,
+                    turn.member.configuration.limits(),
+                ) =>
+            {
+                Ok(())
+            }
             (
                 Party::Client(client),
                 message @ (Message::Query { .. } | Message::AskFrontier { .. }),

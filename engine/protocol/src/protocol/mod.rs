@@ -659,7 +659,7 @@ impl Machine for Replica {
         let suspicion = protocols.regency_change.suspicion.as_ref();
         let patience = suspicion.map(|suspicion| suspicion.pacemaker.timeout() / 2);
         [
-            protocols.ordering.deadline(&self.member),
+            protocols.ordering.deadline(),
             protocols
                 .regency_change
                 .deadline(protocols.ordering.regency),

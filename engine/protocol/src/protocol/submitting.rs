@@ -107,10 +107,13 @@ impl SubProtocols {
             if turn.is_in_trouble() {
                 Err(Refusal::Full)
             } else {
-                if self.round_trips.is_distant() {
-                    share_links(proposer, client, regency, turn);
+                let taken = proposer.submit(bundle, turn.now, &turn.member.tuning);
+                let listed = || turn.member.verifier.directory().len();
+                if let Some(bytes) = proposer.grant_among(client, listed, turn.now) {
+                    turn.fx
+                        .send(To::Client(client), &Message::Grant { regency, bytes });
                 }
-                proposer.submit(bundle, turn.now, &turn.member.tuning)
+                taken
             }
         } else if retry {
             // Clients send retries to every node, so this is no mistake.
@@ -136,15 +139,6 @@ impl SubProtocols {
         let decided = |proposer: &Proposer| ordering.progress(turn.member) > proposer.began_above();
         let leads = self.regency_change.is_leading();
         ordering.regency == Regency(0) || leads && ordering.proposer.as_ref().is_some_and(decided)
-    }
-}
-
-/// Far from each other, links may be the limit of the nodes. Tells a client how much it may have in
-/// flight.
-fn share_links(proposer: &mut Proposer, client: ClientId, regency: Regency, turn: &mut Turn<'_>) {
-    if let Some(bytes) = proposer.grant(client, turn.now) {
-        let grant = Message::Grant { regency, bytes };
-        turn.fx.send(To::Client(client), &grant);
     }
 }
 

@@ -1,4 +1,5 @@
-//! Decides whether it pays to wait for something that usually comes soon.
+//! Decides whether it pays to wait for something that usually comes soon. Only programs of earlier
+//! releases use it.
 //!
 //! After a wait that paid off, the next time waits, too. After a wait that timed out, the next 64
 //! times do not wait, then the next 128, and so on up to 4,096. Each wait that pays off shortens

@@ -26,43 +26,27 @@
 //! more is in flight than is acknowledged. If the rate grows, the next probe follows at once, and the
 //! window takes the longer time into account.
 //!
-//! At first, and on a longer route, the window is twice what the links seem to carry. So it
+//! At first, and on a longer route, the window is two or three times what the links seem to carry. So it
 //! doubles in each round trip until batches begin to queue.
 //!
 //! A client shares the leader with others. Their bundles delay its own, even if these travel alone.
 //! So the leader also tells each client how much it may have in flight. The client's own measure then
 //! only bounds how fast that grows.
 //!
-//! On a LAN round trips are short, and processors are often the limit. So the round trip has a
-//! lower bound, and nothing waits for a timer.
-//!
-//! A batch also has a *fixed cost*: votes, signatures, syncs. It is at most what a lone batch takes
-//! longer than twice its way. If the fixed costs of the batches in flight filled the time of the window, each
-//! round would shrink the next. So the window then holds fewer, larger batches, and lasts longer.
+//! Among near nodes, processors and disks are often the limit, and each batch has a *fixed cost*: votes,
+//! signatures, syncs. If these costs filled the time of the window, each round would shrink the next. So the
+//! round trip has a lower bound, and the window lasts three of them and holds few, large batches.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use crate::types::Time;
 
-/// The window has room for this many of the largest batches, unless they have a high fixed cost.
+/// On a long route the window has room for this many of the largest batches.
 const BATCHES: u64 = 12;
-/// So many keep processors busy.
-const BATCHES_NEAR: u64 = 3;
-/// The window lasts at least as long as this many fixed costs.
-const COSTS_MIN: u32 = 12;
-/// It always has room for this many of the smallest batches, and at first for more.
-const BATCHES_MIN: u64 = 2;
-const BATCHES_AT_START: u64 = 8;
-/// Once the links are full, the queue takes half a round trip, within these bounds, and never more than a
-/// whole one. A probe doubles it, and many routers drop what would wait for more than 100 ms.
-const QUEUE_MIN: Duration = Duration::from_millis(15);
+/// Once the links are full, the queue takes half a round trip, up to this. A probe doubles it, and many
+/// routers drop what would wait for more than 100 ms.
 const QUEUE_MAX: Duration = Duration::from_millis(40);
-/// The queue grows up to this for the sake of fixed costs, or up to that of two batches.
-const QUEUE_FOR_COST_MAX: Duration = Duration::from_millis(80);
-/// On a longer way the window lasts long enough for any fixed cost. A slow lone batch there has waited
-/// for a link.
-const WAY_LONG: Duration = Duration::from_millis(15);
 /// A measured rate counts for one to two periods of this many round trips.
 const PERIOD_ROUNDS: u32 = 8;
 const PROBE_ROUNDS: u32 = 2;
@@ -77,6 +61,8 @@ const SECOND: u128 = 1_000_000_000;
 pub struct CongestionWindow {
     /// A batch may always have this many bytes.
     batch_min: u64,
+    /// Until batches have queued, this many bytes may be in flight.
+    pub(crate) first: u64,
     /// A shorter round trip counts as this one.
     round_trip_min: Duration,
     /// Ascending by number.
@@ -92,16 +78,14 @@ pub struct CongestionWindow {
     /// Each period begins with one.
     probe: Probe,
     round_trip: Duration,
-    /// What a lone batch took last, and its bytes. Probes may have raised the round trip since.
-    lone: (Duration, u64),
-    /// How long a round trip takes on empty links, if nobody works on it. A client does not know.
-    way: Option<Duration>,
+    /// Whether the receivers are near. A client does not know.
+    pub(crate) is_near: Option<bool>,
     /// How long recent batches took on average.
     usual: Duration,
     /// The time of the quickest recent batches. It rises slowly.
     quickest: Duration,
-    /// The first of two measured round trips with its bytes, until the second one is there.
-    first_round_trip: Option<(Duration, u64)>,
+    /// The first of two measured round trips, until the second one is there.
+    first_round_trip: Option<Duration>,
     /// When to measure the round trip again.
     measure_at: Time,
     /// Whether no batches have queued yet.
@@ -144,6 +128,7 @@ impl CongestionWindow {
     pub fn new(batch_min: u64, round_trip_min: Duration) -> CongestionWindow {
         CongestionWindow {
             batch_min,
+            first: 0,
             round_trip_min,
             in_flight: VecDeque::new(),
             in_flight_bytes: 0,
@@ -153,8 +138,7 @@ impl CongestionWindow {
             period_ends: Time(0),
             probe: Probe::default(),
             round_trip: Duration::ZERO,
-            lone: (Duration::ZERO, 0),
-            way: None,
+            is_near: None,
             usual: Duration::ZERO,
             quickest: Duration::ZERO,
             first_round_trip: None,
@@ -172,55 +156,35 @@ impl CongestionWindow {
         let own = self.granted == u64::MAX;
         let measures = self.busy && own && measured && now >= self.measure_at;
         let window = if measures { 0 } else { self.window(now) };
-        let batches = self.batches();
-        let batch = (window / batches).max(self.batch_min);
-        // Many small batches take longer than the window explains.
-        let crowded =
-            batches < BATCHES && self.in_flight.len() as u64 > batches && self.usual > self.lasts();
-        let fits = self.in_flight_bytes + batch <= window && self.next_at <= now && !crowded;
+        let batch = (window / self.batches()).max(self.batch_min);
+        let fits = self.in_flight_bytes + batch <= window && self.next_at <= now;
         let batch = usize::try_from(batch).unwrap_or(usize::MAX);
         (fits || self.in_flight.is_empty()).then_some(batch)
     }
 
-    /// How many bytes a batch may have if no other one follows for at least this long.
-    pub(crate) fn room_alone(&self, time: Duration) -> usize {
-        usize::try_from(self.carried_in(time)).unwrap_or(usize::MAX)
-    }
-
-    /// How many batches share the window. Their fixed costs should take an eighth of its time.
+    /// How many of the largest batches share the window.
     fn batches(&self) -> u64 {
-        if self.way.is_none() {
-            let near = self.granted == u64::MAX;
-            return if near { BATCHES_NEAR } else { BATCHES };
+        match self.is_near {
+            Some(true) if self.round_trip * 2 > self.round_trip_min => 2,
+            Some(true) => 3,
+            None if self.granted == u64::MAX => 3,
+            _ => BATCHES,
         }
-        let costs = self.lasts().as_nanos() / self.fixed_cost().as_nanos().max(1);
-        match u64::try_from(costs).unwrap_or(u64::MAX) {
-            ..6 => BATCHES_MIN,
-            costs => (costs / 8).clamp(BATCHES_NEAR, BATCHES),
-        }
-    }
-
-    /// At most how long each batch takes, however short it is.
-    fn fixed_cost(&self) -> Duration {
-        let Some(way) = self.way.filter(|way| *way < WAY_LONG) else {
-            return Duration::ZERO;
-        };
-        let (took, bytes) = self.lone;
-        let carried = time_for(bytes.saturating_sub(self.batch_min), self.rate());
-        // Shards take another delay.
-        let own = took.min(self.round_trip).saturating_sub(way * 2);
-        own.saturating_sub(carried)
-    }
-
-    /// Says how long a round trip takes on empty links, without any work on the batch.
-    pub(crate) fn set_way(&mut self, way: Option<Duration>) {
-        self.way = way.or(self.way);
     }
 
     /// Whether batches wait on the links: even quick ones take clearly longer than a lone one.
     pub fn queues(&self) -> bool {
         let queue = (self.round_trip / 4).min(QUEUE_MAX / 2);
         !self.round_trip.is_zero() && self.quickest > self.round_trip + queue
+    }
+
+    /// How much longer than a lone batch the last ones took.
+    pub(crate) fn queued(&self) -> Duration {
+        self.quickest.saturating_sub(self.round_trip)
+    }
+
+    pub(crate) fn in_flight_bytes(&self) -> usize {
+        usize::try_from(self.in_flight_bytes).unwrap_or(usize::MAX)
     }
 
     /// All bytes acknowledged so far.
@@ -304,41 +268,46 @@ impl CongestionWindow {
         self.carried_in(self.expected() * 4 / 3 + self.queue()) + unused
     }
 
+    /// How many of these bytes may be in flight before the links have shown their rate.
+    pub(crate) fn at_start(&self, bytes: u64) -> u64 {
+        if self.starts { bytes } else { 0 }
+    }
+
     /// How long the last batch in flight may wait for those before it.
     fn queue(&self) -> Duration {
         let expected = self.expected();
-        let for_links = if self.granted < u64::MAX {
+        // On a long route each round of the start is costly.
+        if self.is_wide() || self.starts && expected > QUEUE_MAX * 2 {
             expected * 2
         } else if self.starts {
             expected
         } else {
-            (expected / 2).clamp(QUEUE_MIN, QUEUE_MAX).min(expected)
-        };
-        let cost = self.fixed_cost();
-        let for_cost = (cost * COSTS_MIN).saturating_sub(expected);
-        for_links.max(for_cost.min(QUEUE_FOR_COST_MAX.max(cost * 2)))
+            (expected / 2).min(QUEUE_MAX)
+        }
     }
 
-    /// Whether the window grows fast: at the start, or while a grant bounds it.
+    /// Whether the window lasts three round trips: among near nodes, or while a grant bounds it.
+    fn is_wide(&self) -> bool {
+        self.granted < u64::MAX || self.is_near == Some(true)
+    }
+
+    /// Whether it grows fast, and needs no probes.
     fn opens(&self) -> bool {
-        self.starts || self.granted < u64::MAX
+        self.starts || self.is_wide()
     }
 
     /// What the links carry in this time, within the bounds.
-    fn carried_in(&self, time: Duration) -> u64 {
-        let window = u128::from(self.rate()) * time.as_nanos() / SECOND;
-        let window = u64::try_from(window).unwrap_or(u64::MAX);
-        let measured = !self.round_trip.is_zero();
-        let least = if measured {
-            BATCHES_MIN
-        } else {
-            BATCHES_AT_START
-        };
+    pub(crate) fn carried_in(&self, time: Duration) -> u64 {
+        let shown = u128::from(self.rate()) * time.as_nanos() / SECOND;
+        let window = u64::try_from(shown)
+            .unwrap_or(u64::MAX)
+            .max(self.at_start(self.first));
+        let least = if self.round_trip.is_zero() { 8 } else { 2 };
         window.min(self.granted).max(self.batch_min * least)
     }
 
     /// The round trip that counts.
-    fn expected(&self) -> Duration {
+    pub(crate) fn expected(&self) -> Duration {
         self.round_trip.max(self.round_trip_min)
     }
 
@@ -369,7 +338,7 @@ impl CongestionWindow {
         // More may wait elsewhere: the senders of these batches may have a window as well.
         let window = self.bytes();
         let half = self.in_flight_bytes * 2 >= window;
-        self.busy = busy || half && window > self.batch_min * BATCHES_MIN;
+        self.busy = busy || half && window > self.batch_min * 2;
         self.in_flight.push_back(SentBatch {
             number,
             bytes,
@@ -436,7 +405,12 @@ impl CongestionWindow {
         self.usual = (self.usual * 15 + took) / 16;
         self.measure_round_trip(batch, took, now);
         // Lone batches may have been slow by chance.
-        self.round_trip = self.round_trip.min(self.usual);
+        let most = if self.starts {
+            took * 5 / 4
+        } else {
+            self.usual
+        };
+        self.round_trip = self.round_trip.min(self.usual).min(most);
         self.acknowledged_sent_at = at;
         // After a stall many acknowledgements come at once, but the links carried no more than was sent.
         let span = took.max(batch.sending).as_nanos();
@@ -471,16 +445,14 @@ impl CongestionWindow {
         if self.round_trip.is_zero() {
             // It may be long by chance. So the next lone batches count as well.
             (self.round_trip, self.usual, self.measure_at) = (took, took, now + MEASURE_EVERY);
-            self.lone = (took, batch.bytes);
         } else if batch.alone && (self.starts || now >= self.measure_at) {
             match self.first_round_trip.take() {
                 Some(first) => {
-                    self.lone = first.max((took, batch.bytes));
-                    (self.round_trip, self.measure_at) = (self.lone.0, now + MEASURE_EVERY);
+                    (self.round_trip, self.measure_at) = (first.max(took), now + MEASURE_EVERY);
                     self.usual = self.round_trip;
                     self.starts |= self.expected() > expected * 2;
                 }
-                None => self.first_round_trip = Some((took, batch.bytes)),
+                None => self.first_round_trip = Some(took),
             }
         } else {
             // The start ends when even quick batches queue.

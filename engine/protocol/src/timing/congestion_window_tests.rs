@@ -2,7 +2,7 @@ use super::*;
 
 const MS: u64 = 1_000_000;
 const BATCH_MIN: u64 = 16 << 10;
-const ROUND_TRIP_MIN: Duration = Duration::from_millis(5);
+const ROUND_TRIP_MIN: Duration = Duration::from_millis(25);
 
 /// A link that carries this many bytes per millisecond, and answers after these times in turn, in
 /// order. More waits all the time. Returns the bytes carried in the last second, and the longest
@@ -14,7 +14,7 @@ fn busy_link(rate: u64, ways: &[Duration], seconds: u64) -> (u64, Duration) {
         Time(0),
         0,
     );
-    window.set_way(ways.iter().max().copied());
+    window.is_near = Some(ways.iter().all(|way| way.as_millis() < 15));
     let (mut answers, mut answered_at) = (VecDeque::new(), Time(0));
     let (mut carried, mut longest) = (0, Duration::ZERO);
     let end = Time(seconds * 1000 * MS);
@@ -57,8 +57,7 @@ fn a_link_is_kept_busy_and_its_queue_short() {
             let (carried, longest) = busy_link(rate, &[way], seconds);
             assert!(carried > rate * 950, "{rate} {way:?}: {carried}");
             // The smallest batches take a while on a slow link.
-            let least =
-                Duration::from_nanos(BATCH_MIN * BATCHES * MS / rate).max(ROUND_TRIP_MIN * 2);
+            let least = Duration::from_nanos(BATCH_MIN * BATCHES * MS / rate).max(ROUND_TRIP_MIN);
             assert!(longest < (way + least) * 3, "{rate} {way:?}: {longest:?}");
         }
     }
@@ -170,7 +169,7 @@ fn batches_grow_until_their_fixed_cost_is_the_smaller_part() {
         (100_000, 30),
     ] {
         let mut window = CongestionWindow::new(2 << 10, ROUND_TRIP_MIN);
-        window.set_way(Some(Duration::from_micros(100)));
+        window.is_near = Some(true);
         let (mut now, mut free_at, mut number) = (Time(0), Time(0), 0);
         let (mut answers, mut carried) = (VecDeque::new(), 0);
         while now < Time(15_000 * MS) {

@@ -2,5 +2,6 @@
 
 pub mod adaptive_delay;
 pub mod congestion_window;
+pub(crate) mod pacer;
 pub mod retransmission;
 pub mod round_trip;

@@ -14,9 +14,6 @@ use crate::message::{Message, Outcome, Reply, ReplyEntries, TOO_EARLY};
 use crate::protocol::vote::Vote;
 use crate::types::{Digest, NodeId, NodeSet, Regency, SessionId, Time};
 
-/// A leader on a long route renews what it grants in each round trip.
-const GRANT_LASTS: Duration = Duration::from_secs(2);
-
 impl ClientCore {
     /// Handles a message from the link to `from`.
     pub fn on_message(
@@ -81,9 +78,9 @@ impl ClientCore {
                 self.on_regency(now, from, *regency);
                 if from == self.leader() {
                     let asked = Duration::from_millis(u64::from(*retry_after_ms));
-                    self.hold_until = now + asked.min(self.tuning.retry);
+                    self.pacer.hold_until(now + asked.min(self.tuning.retry));
                     self.counters.busy += 1;
-                    let is_new = *regency > Regency(0) && self.served_at.is_none();
+                    let is_new = *regency > Regency(0) && !self.is_served;
                     if is_new || *regency != self.belief.get() {
                         // It does not lead yet, or no longer. Nodes keep a retry for whichever node leads next.
                         self.retransmit_where(now, |call| call.sent == 1);
@@ -93,9 +90,8 @@ impl ClientCore {
             Message::Grant { regency, bytes } => {
                 self.on_regency(now, from, *regency);
                 if from == self.leader() {
-                    self.in_flight.limit(Some(u64::from(*bytes)));
-                    self.granted_until = now + GRANT_LASTS;
-                    self.blocked = false;
+                    self.pacer.on_grant(u64::from(*bytes), now);
+                    self.room_at = Some(Time(0));
                 }
             }
             Message::WantSignature { regency, bundle } => {
@@ -131,13 +127,11 @@ impl ClientCore {
             return;
         }
         // The new leader has none of the old one's bundles, and the old one's wishes are void.
-        self.hold_until = Time(0);
+        self.pacer.on_new_leader();
         self.retry_time.forget();
         self.hurry = Hurry::new(self.tuning.retry);
-        self.bundling.forget();
-        self.in_flight.limit(None);
-        self.served_at = None;
-        self.blocked = false;
+        self.ended_bundle = self.next_bundle - 1;
+        (self.is_served, self.room_at) = (false, Some(Time(0)));
         self.sender.sign_for_now(false);
         self.retransmit_all(now);
     }
@@ -288,10 +282,8 @@ impl ClientCore {
             self.measured = (call.bundle, decree);
             let (bundle, took) = (call.bundle, now.since(call.since));
             self.retry_time.answered(took);
-            self.on_served(now);
-            let freed = self.in_flight.on_acknowledged(bundle, now);
-            self.bundling
-                .on_answer(bundle, decree, self.in_flight.round_trip());
+            self.is_served = true;
+            let freed = self.pacer.window.on_acknowledged(bundle, now);
             self.make_room(freed);
         }
         let session = &mut self.sessions[at.session as usize];
@@ -343,6 +335,7 @@ impl ClientCore {
         self.resolve(at, false);
         self.by_nonce.remove(&nonce);
         self.by_id.insert(id, at.session);
+        self.claims.sessions.push(id);
         self.sessions[at.session as usize].state = State::Open(id);
         fx.opened(handle, token, Ok(id));
     }
@@ -353,7 +346,8 @@ impl ClientCore {
         let nonce = self.nonce();
         let session = &mut self.sessions[at.session as usize];
         let call = &mut session.calls[at.place];
-        self.blocked &= !self.in_flight.forget(call.bundle);
+        self.pacer.window.forget(call.bundle);
+        self.room_at = Some(Time(0));
         self.by_nonce.remove(&call.seq);
         self.by_nonce.insert(nonce, at.session);
         (call.seq, call.sent, call.looked_up) = (nonce, 0, false);

@@ -61,7 +61,7 @@ impl ClientCore {
         }
         // Only mode C has leases. Elsewhere the answer of the leader alone is never enough.
         self.tuning.read_lease &= reply_quorum == 1;
-        self.served_at = None;
+        self.is_served = false;
         self.reads.begin_again();
         self.retransmit_all(now);
         Ok(())

@@ -2,7 +2,7 @@
 //!
 //! | event | the client |
 //! |---|---|
-//! | flush | puts new calls into bundles with one proof each, and sends them to the leader, unless enough are in flight (`bundling.rs`, `timing/congestion_window.rs`) |
+//! | flush | puts new calls into bundles with one proof each, and sends them to the leader, as the pacer allows (`timing/pacer.rs`) |
 //! | replies of a learner to a decree, or their digest | ends the calls once f+1 learners agree |
 //! | votes with replies, before a decree is decided | ends the calls once n − f acceptors agree (`tentative.rs`) |
 //! | reply of a learner to a retry | ends the call once f+1 learners agree |
@@ -15,9 +15,8 @@
 //! | `WantSignature` for a bundle sent with tags | sends the signature. If the leader asks, it signs all bundles until the leader changes, and retransmits what it had sent with tags |
 //! | time-out of a call | retransmits it, *signed*, to all proposers and learners, at growing intervals |
 //! | a slow answer | retries some of the next calls early, so that the nodes judge the leader (`hurry.rs`) |
-//! | a call waits too long for room on the links | ends it as `Busy`. It was never sent |
 //! | the link to the leader ends | retransmits all calls at once |
-//! | deadline of a call | ends it as `Unknown`, or as `Busy` if it was never sent |
+//! | deadline of a call | ends it as `Unknown`. One that waits for room ends as `Busy` once its answer would be too late |
 //!
 //! This file has sessions, calls and flushes. `sending.rs` sends new calls, and `answers.rs` handles messages; `retries.rs` has
 //! retries and ends without an answer, `epochs.rs` follows the cluster into its next epoch, `reading.rs` has
@@ -27,6 +26,7 @@
 //! its reply is read once. There is no allocation, hash or signature per call.
 
 mod answers;
+mod claiming;
 mod epochs;
 mod reading;
 mod retries;
@@ -38,11 +38,12 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use twostep_crypto::Scope;
+use twostep_protocol::__private::Pacer;
 
+use self::claiming::DueClaims;
 use self::reading::Reads;
 use self::tentative::TentativeAnswers;
 use super::belief::Belief;
-use super::bundling::Bundling;
 use super::dates::Dates;
 use super::hurry::Hurry;
 use super::matching::Matching;
@@ -50,9 +51,8 @@ use super::sender::Sender;
 use super::session::{Session, State};
 use super::setup::{ClientSetup, ClientTuning};
 use super::{CallRefused, ClientEffects, SessionHandle};
-use crate::message::batch::{Request, RequestKind};
+use crate::message::batch::{Request, RequestKind, request_bytes};
 use crate::message::wire::Bounds;
-use crate::timing::congestion_window::CongestionWindow;
 use crate::timing::round_trip::RetryTime;
 use crate::types::{
     ClientId, Decree, NodeId, NodeSet, Regency, Seq, SessionId, Time, Timestamp, earlier,
@@ -60,12 +60,6 @@ use crate::types::{
 
 /// How many messages of the largest size the client keeps for each learner until others agree.
 const KEPT_MESSAGES: usize = 4;
-/// A bundle may have this many bytes, however slow the answers are. It is little, because there may
-/// be many clients on a slow link.
-const BUNDLE_MIN: u64 = 512;
-/// The shortest round trip that counts for what may be in flight. Under load, answers take longer
-/// than for a lone call, because the leader proposes many bundles at once.
-const ROUND_TRIP_MIN: Duration = Duration::from_millis(50);
 
 /// The counters of a client since its start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -129,18 +123,18 @@ pub struct ClientCore {
     fresh: VecDeque<u32>,
     /// Requests to close sessions, for the next flush.
     closing: Vec<Request<'static>>,
+    claims: DueClaims,
     unresolved: usize,
     /// The earliest time at which a call is due or reaches its deadline.
     sweep_at: Option<Time>,
-    /// The leader asked the client to send nothing before this time.
-    hold_until: Time,
-    bundling: Bundling,
-    in_flight: CongestionWindow,
-    /// When the limit ends that the leader set for `in_flight`.
-    granted_until: Time,
-    /// Whether calls wait because enough are in flight, and when there will be room at the latest.
-    blocked: bool,
+    pacer: Pacer,
+    /// About how many bytes the calls in `fresh` have.
+    fresh_bytes: usize,
+    /// When they may leave at the latest. None if they wait for an answer.
     room_at: Option<Time>,
+    /// The number of the next bundle, and of the newest one with a call that has ended.
+    next_bundle: u64,
+    ended_bundle: u64,
     /// Whether calls that the leader does not serve wait for the same reason.
     held: bool,
     /// The session with which the next sweep begins. Sessions take turns while room is short.
@@ -149,10 +143,8 @@ pub struct ClientCore {
     answered_at: Option<Time>,
     /// The bundle whose time was measured last, and its decree.
     measured: (u64, Decree),
-    /// When the leader last served a call that only it got. None if it has not.
-    served_at: Option<Time>,
-    /// Since when it does so without a pause.
-    served_since: Time,
+    /// Whether this leader has served a call that only it got.
+    is_served: bool,
     matching: Matching,
     tentative: TentativeAnswers,
     /// Whether learners have answered tentatively, in any epoch.
@@ -206,20 +198,19 @@ impl ClientCore {
             last: (SessionId::NONE, 0),
             fresh: VecDeque::new(),
             closing: Vec::new(),
+            claims: DueClaims::default(),
             unresolved: 0,
             sweep_at: None,
-            hold_until: Time(0),
-            bundling: Bundling::new(),
-            in_flight: CongestionWindow::new(BUNDLE_MIN, ROUND_TRIP_MIN),
-            granted_until: Time(0),
-            blocked: false,
+            pacer: Pacer::of_client(nodes),
+            fresh_bytes: 0,
             room_at: None,
+            next_bundle: 1,
+            ended_bundle: 0,
             held: false,
             first_swept: 0,
             answered_at: None,
             measured: (0, Decree::NONE),
-            served_at: None,
-            served_since: Time(0),
+            is_served: false,
             matching: Matching::new(
                 configuration.learners(),
                 quorums.reply,
@@ -302,6 +293,7 @@ impl ClientCore {
     /// The host has a link to `node` now.
     pub fn link_up(&mut self, node: NodeId) {
         self.links.insert(node);
+        self.claims.nodes.insert(node);
     }
 
     /// The host has lost its link to `node`. If that leads, it may be dead: the client sends its calls to
@@ -447,26 +439,20 @@ impl ClientCore {
         if self.sweep_at.is_some_and(|at| at <= now) {
             self.sweep(now, fx);
         }
+        self.send_claims(fx);
         if self.reads.len() > 0 {
             self.flush_reads(now, fx);
         }
-        let due = !self.fresh.is_empty() && self.gathers_until() <= now;
-        if (due || !self.closing.is_empty()) && self.links.contains(self.leader()) {
-            self.send_new(due, now, fx);
+        let has_new = !self.fresh.is_empty() || !self.closing.is_empty();
+        if has_new && self.links.contains(self.leader()) {
+            self.send_new(now, fx);
         }
     }
 
     /// The next time at which [`flush`](Self::flush) has work, if nothing happens before.
     pub fn deadline(&self) -> Option<Time> {
         let sends = !self.fresh.is_empty() && self.links.contains(self.leader());
-        let room_at = if self.blocked {
-            self.room_at
-        } else {
-            Some(Time(0))
-        };
-        let fresh = room_at
-            .filter(|_| sends)
-            .map(|at| at.max(self.gathers_until()));
+        let fresh = self.room_at.filter(|_| sends);
         let reads = self.reads.deadline(!self.linked(self.learners).is_empty());
         earlier(earlier(fresh, reads), self.sweep_at)
     }
@@ -474,7 +460,7 @@ impl ClientCore {
     /// Until when the client collects calls, unless an answer comes before. A host may delay its
     /// calls until then, or until the turn after an answer.
     pub fn gathers_until(&self) -> Time {
-        self.hold_until.max(self.bundling.gathers_until())
+        self.pacer.gathers_until()
     }
 
     fn call_with(
@@ -519,6 +505,7 @@ impl ClientCore {
         let call = &mut session.calls[place];
         (call.token, call.since, call.due, call.deadline) = (token, now, due, deadline);
         (call.begun, call.is_hurried, call.looked_up) = (now, is_hurried, false);
+        self.fresh_bytes += request_bytes(call.operation.len());
         self.list(index);
         self.unresolved += 1;
         self.sweep_at = earlier(self.sweep_at, Some(due.min(deadline)));
@@ -526,6 +513,7 @@ impl ClientCore {
 
     /// Lists a session for the next flush.
     fn list(&mut self, index: u32) {
+        self.room_at = Some(Time(0));
         let session = &mut self.sessions[index as usize];
         if !session.listed {
             session.listed = true;

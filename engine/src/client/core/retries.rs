@@ -4,8 +4,6 @@
 //! One walk over all unresolved calls finds those that are due, and the time of the next walk.
 //! While all answers come in time and no call waits for room on the links, there is no walk.
 
-use std::time::Duration;
-
 use super::{CallPlace, ClientCore};
 use crate::client::session::{Call, Session, State};
 use crate::client::{CallOutcome, ClientEffects, OpenError, Rejection};
@@ -16,31 +14,29 @@ use crate::types::{SessionId, Time, earlier};
 /// lie. One that answers none for as many time-outs does not hold back calls that were never sent.
 const TIMEOUTS_MAX: u32 = 4;
 
-/// Answers usually take at least this long: a disk or a processor may be busy for a moment.
-const ANSWER_MIN: Duration = Duration::from_millis(100);
-
 impl ClientCore {
     /// Ends the calls past their deadline, and retransmits those that are due.
     pub(super) fn sweep(&mut self, now: Time, fx: &mut dyn ClientEffects) {
         let targets = self.contacts.minus(self.contacts.minus(self.links));
         let serves = self.links.contains(self.leader())
-            && !self.in_flight.is_empty()
+            && !self.pacer.window.is_empty()
             && self.retry_time.timeouts() < TIMEOUTS_MAX;
         self.sweep_at = None;
         // Calls that were never sent have to fit on the links, as in a flush.
-        let (room, mut fresh) = (self.in_flight.room(now), 0);
+        let (room, mut fresh) = (self.pacer.window.room(now), 0);
         let (start, mut next) = (self.first_swept, self.first_swept);
         for index in (start..self.sessions.len()).chain(0..start) {
             let session = u32::try_from(index).expect("below sessions_max");
             for place in self.sessions[index].in_order(self.sessions[index].active) {
                 let call = &self.sessions[index].calls[place];
-                if call.deadline <= now || serves && self.is_surplus(index, call, now) {
+                let end = self.end_of(call);
+                if end <= now {
                     self.give_up(CallPlace { session, place }, false, fx);
                     continue;
                 }
                 let due = self.due(call, serves, now);
                 if due > now {
-                    self.sweep_at = earlier(self.sweep_at, Some(due.min(call.deadline)));
+                    self.sweep_at = earlier(self.sweep_at, Some(due.min(end)));
                     continue;
                 }
                 let len = request_bytes(call.operation.len());
@@ -52,7 +48,7 @@ impl ClientCore {
                 } else if call.sent == 0 && !fits {
                     // The next answer makes room.
                     (self.held, self.first_swept) = (true, next);
-                    self.sweep_at = earlier(self.sweep_at, Some(call.deadline));
+                    self.sweep_at = earlier(self.sweep_at, Some(end));
                     continue;
                 } else {
                     if call.sent == 1 && !call.looked_up && !call.is_hurried {
@@ -65,61 +61,37 @@ impl ClientCore {
                     if first {
                         let call = &mut self.sessions[index].calls[place];
                         // Several nodes get it, so its answer will say nothing about the leader.
-                        (call.sent, call.bundle) = (2, self.bundling.filling());
+                        (call.sent, call.bundle, call.since) = (2, self.next_bundle, now);
+                        self.fresh_bytes = self.fresh_bytes.saturating_sub(len);
                         (fresh, next) = (fresh + len, index + 1);
                     }
                     let proof = self.sender.proof(RequestKind::Open);
                     let request = self.sessions[index].request(place);
                     self.counters.retries += self.sender.add(&request, proof, true, targets, fx);
+                    if let State::Open(id) = self.sessions[index].state
+                        && self.claims.sessions.last() != Some(&id)
+                    {
+                        self.claims.sessions.push(id);
+                    }
                 }
                 let call = &self.sessions[index].calls[place];
                 self.sweep_at = earlier(self.sweep_at, Some(call.due.min(call.deadline)));
             }
         }
-        if serves && !self.fresh.is_empty() {
-            self.sweep_at = earlier(self.sweep_at, Some(now + self.patience(now) / 4));
-        }
         if fresh > 0 {
-            let number = self.bundling.filling();
-            self.in_flight.on_sent(number, fresh, self.held, now);
-            self.bundling.sent(now);
+            self.on_bundle_sent(fresh, self.held, now);
         }
         self.counters.retries += self.sender.send_all(true, targets, fx);
     }
 
-    /// Whether a call was not sent for too long although the leader serves others: more is called than
-    /// fits on the links. It would wait until its deadline, and delay later ones.
-    fn is_surplus(&self, session: usize, call: &Call, now: Time) -> bool {
-        let open = matches!(self.sessions[session].state, State::Open(_));
-        let since = call.since.max(self.served_since);
-        // Not if the leader stopped in the meantime.
-        let pause = self.usual_answer() / 2;
-        let serves = self.served_at.is_some_and(|at| now.since(at) <= pause);
-        call.sent == 0 && open && serves && now.since(since) >= self.patience(now)
-    }
-
-    /// The leader served a call that only it got.
-    pub(super) fn on_served(&mut self, now: Time) {
-        if self.served_at == Some(now) {
-            return;
+    /// When a call ends without an answer. One that was never sent ends while it is sure to have had no
+    /// effect: as soon as its answer would come too late.
+    fn end_of(&self, call: &Call) -> Time {
+        let needed = self.retry_time.expected().min(self.tuning.deadline / 2);
+        match call.sent {
+            0 => call.begun + call.deadline.since(call.begun).saturating_sub(needed),
+            _ => call.deadline,
         }
-        let pause = self.usual_answer() * 2;
-        if self.served_at.is_none_or(|at| now.since(at) > pause) {
-            self.served_since = now;
-        }
-        self.served_at = Some(now);
-    }
-
-    fn usual_answer(&self) -> Duration {
-        self.retry_time.usual().max(ANSWER_MIN)
-    }
-
-    /// How long calls wait for room: on full links a quarter of the usual time of an answer, so that the
-    /// answer to a call that is sent takes hardly longer than that. On a LAN as long as an answer.
-    fn patience(&self, now: Time) -> Duration {
-        let usual = self.usual_answer();
-        let distant = self.granted_until > now;
-        if distant { usual / 4 } else { usual }
     }
 
     /// When to retransmit a call: at its time-out, or later if the leader seems to serve. `serves`:
@@ -127,7 +99,7 @@ impl ClientCore {
     fn due(&self, call: &Call, serves: bool, now: Time) -> Time {
         let retry = self.tuning.retry;
         // The client obeys a busy leader for at most one time-out, because the leader may lie.
-        let due = call.due.max(self.hold_until.min(call.due + retry));
+        let due = call.due.max(self.pacer.held_until().min(call.due + retry));
         if call.sent == 0 && serves {
             // The calls in flight show whether the leader serves.
             return due.max(now + retry);
@@ -137,7 +109,7 @@ impl ClientCore {
         }
         if call.sent == 1
             && !call.looked_up
-            && !self.bundling.is_overtaken(call.bundle)
+            && call.bundle >= self.ended_bundle
             && let Some(answered_at) = self.answered_at
         {
             // Answers come, and its own is next.
@@ -145,6 +117,17 @@ impl ClientCore {
             return due.max((answered_at + wait).min(call.due + wait * TIMEOUTS_MAX));
         }
         due
+    }
+
+    /// The calls that wait for room get no later deadline than this.
+    pub(crate) fn bound_waiting(&mut self, deadline: Time) {
+        for session in &mut self.sessions {
+            for place in session.in_order(session.unsent) {
+                let call = &mut session.calls[place];
+                call.deadline = call.deadline.min(deadline);
+                self.sweep_at = Some(Time(0));
+            }
+        }
     }
 
     /// Makes all sent calls due.
@@ -172,6 +155,10 @@ impl ClientCore {
         let handle = session.handle(at.session);
         let call = &session.calls[at.place];
         let (token, seq, sent) = (call.token, call.seq, call.sent > 0);
+        if !sent {
+            let len = request_bytes(call.operation.len());
+            self.fresh_bytes = self.fresh_bytes.saturating_sub(len);
+        }
         match session.state {
             State::Opening(_) => {
                 let why = if sent {
@@ -208,18 +195,20 @@ impl ClientCore {
 
     /// `freed`: whether a bundle left the links. Then the calls that wait for room can be sent.
     pub(super) fn make_room(&mut self, freed: bool) {
-        self.blocked &= !freed;
-        if freed && std::mem::take(&mut self.held) {
-            self.sweep_at = Some(Time(0));
+        if freed {
+            self.room_at = Some(Time(0));
+            if std::mem::take(&mut self.held) {
+                self.sweep_at = Some(Time(0));
+            }
         }
     }
 
     pub(super) fn resolve(&mut self, at: CallPlace, committed: bool) {
         let session = &mut self.sessions[at.session as usize];
         let bundle = session.calls[at.place].bundle;
-        self.bundling.ended(bundle);
+        self.ended_bundle = self.ended_bundle.max(bundle);
         session.resolve(at.place, committed);
-        let freed = self.in_flight.forget(bundle);
+        let freed = self.pacer.window.forget(bundle);
         self.make_room(freed);
         self.unresolved -= 1;
         if self.unresolved == 0 {

@@ -1,40 +1,43 @@
 //! Sends new calls to the leader, as far as the links have room.
 
+use twostep_protocol::__private::Room;
+
 use super::ClientCore;
 use crate::client::ClientEffects;
 use crate::message::batch::request_bytes;
 use crate::types::{NodeSet, Time};
 
 impl ClientCore {
-    /// Closes sessions. If calls are due, also sends bundles of them while there is room on the way
-    /// to the leader.
-    pub(super) fn send_new(&mut self, due: bool, now: Time, fx: &mut dyn ClientEffects) {
-        if self.granted_until <= now {
-            self.in_flight.limit(None);
-        }
+    /// Closes sessions, and sends bundles of calls while the pacer allows it.
+    pub(super) fn send_new(&mut self, now: Time, fx: &mut dyn ClientEffects) {
         let leader = NodeSet::one(self.leader());
         for request in self.closing.drain(..) {
             let proof = self.sender.proof(request.kind);
             let sent = self.sender.add(&(request, false), proof, false, leader, fx);
             self.counters.bundles += sent;
         }
-        while due
-            && !self.fresh.is_empty()
-            && let Some(room) = self.in_flight.room(now)
-        {
-            let bytes = self.fill_bundle(room, leader, now, fx);
-            if bytes == 0 {
-                // The calls of the listed sessions have ended, or all nodes got them as retries.
-                break;
+        while !self.fresh.is_empty() {
+            let bytes = match self.pacer.room(self.fresh_bytes, now) {
+                Room::Bytes(room) => self.fill_bundle(room, leader, now, fx),
+                Room::Until(at) => {
+                    self.room_at = at;
+                    break;
+                }
+            };
+            let is_busy = !self.fresh.is_empty();
+            self.fresh_bytes = self.fresh_bytes.saturating_sub(bytes) * usize::from(is_busy);
+            // The calls of the listed sessions may have ended, or all nodes got them as retries.
+            if bytes > 0 {
+                self.on_bundle_sent(bytes, is_busy, now);
+                self.counters.bundles += self.sender.send_all(false, leader, fx);
             }
-            let (number, busy) = (self.bundling.filling(), !self.fresh.is_empty());
-            self.in_flight.on_sent(number, bytes, busy, now);
-            self.counters.bundles += self.sender.send_all(false, leader, fx);
-            self.bundling.sent(now);
         }
         self.counters.bundles += self.sender.send_all(false, leader, fx);
-        self.blocked = due && !self.fresh.is_empty();
-        self.room_at = self.in_flight.room_at(now).filter(|_| self.blocked);
+    }
+
+    pub(super) fn on_bundle_sent(&mut self, bytes: usize, is_busy: bool, now: Time) {
+        self.pacer.on_sent(self.next_bundle, bytes, is_busy, now);
+        self.next_bundle += 1;
     }
 
     /// Puts new calls into the next bundle, up to `room` bytes but at least one. Returns their bytes.
@@ -64,7 +67,7 @@ impl ClientCore {
                 let proof = self.sender.proof(request.0.kind);
                 self.counters.bundles += self.sender.add(&request, proof, false, leader, fx);
                 let call = &mut session.calls[place];
-                (call.bundle, call.since) = (self.bundling.filling(), now);
+                (call.bundle, call.since) = (self.next_bundle, now);
                 call.due = if call.is_hurried { call.due } else { due };
             }
             session.listed = false;

@@ -42,6 +42,10 @@ pub(super) enum End {
 
 impl ClientEffects for Collector {
     fn send(&mut self, to: NodeSet, message: &Message<'_>) {
+        // A claim has the number 0, and old clients make none.
+        if self.old_numbers.is_some() && matches!(message, Message::Query { number: 0, .. }) {
+            return;
+        }
         let renumbered = self
             .old_numbers
             .as_mut()

@@ -149,7 +149,7 @@ impl Case {
     fn loaded(&self, idle: Duration, near: Duration) -> Scenario {
         let mut scenario = self.scenario(near);
         let weight = self.ceiling().div_ceil(SIMULATED_MAX);
-        // On a LAN, the windows allow for 10 ms, and for the fixed costs of some decrees.
+        // On a LAN, some decrees are in flight, each with its fixed cost.
         let lan = if self.regions { idle } else { idle * 3 };
         let answer = lan.max(Duration::from_millis(10)).as_nanos();
         let calls = u128::from(self.ceiling() / weight) * answer * 2 / 1_000_000_000;

@@ -5,8 +5,7 @@ use std::fmt;
 use serde_json::{Value, json};
 use twostep_bench::page::{Axis, Chart, Series, Table};
 
-use crate::lab::measure::rounded;
-use crate::numbers::grouped_rate;
+use crate::numbers::{grouped_rate, rounded};
 
 /// A column: its key in JSON, and its name for people.
 pub type Column = (&'static str, &'static str);

@@ -338,7 +338,7 @@ impl Ordering {
     }
 
     /// Replies to clients: with a digest if that is shorter and enough others reply in full.
-    fn reply(&self, decree: Decree, replies: &Replies, turn: &mut Turn<'_>) {
+    fn reply(&mut self, decree: Decree, replies: &Replies, turn: &mut Turn<'_>) {
         let (regency, member) = (self.regency, turn.member);
         let full = member.quorums().full_replies;
         let in_full = replies_in_full(member.learners(), member.me, decree, full);
@@ -348,7 +348,7 @@ impl Ordering {
             } else {
                 Message::RepliesDigest { regency, digest }
             };
-            turn.fx.send(To::Client(client), &message);
+            self.routes.send((client, entries), &message, turn);
         }
     }
 

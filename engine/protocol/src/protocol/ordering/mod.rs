@@ -24,6 +24,7 @@ mod learning;
 pub mod log;
 pub mod proposer;
 mod proposing;
+pub(crate) mod reply_routes;
 pub mod rules;
 pub mod tentative;
 mod vote_chain;
@@ -95,6 +96,7 @@ pub(crate) struct Ordering {
     pub execution: Execution,
     tentative: tentative::TentativeProgress,
     vote_chain: vote_chain::VoteChain,
+    pub routes: reply_routes::ReplyRoutes,
     /// Whether pings have shown that the other nodes are on a LAN.
     pub is_near: bool,
     pub acks: Acks,
@@ -139,6 +141,7 @@ impl Ordering {
             execution: Execution::new(base),
             tentative: tentative::TentativeProgress::default(),
             vote_chain: vote_chain::VoteChain::new(configuration),
+            routes: reply_routes::ReplyRoutes::default(),
             is_near: false,
             acks: Acks::new(member.learners(), base),
             ack_progress: AckProgress::default(),
@@ -300,12 +303,12 @@ impl Ordering {
         early && self.rules.looks_at_clock(model, bound) || !self.agreed_time.is_readable(batch)
     }
 
-    pub fn deadline(&self, member: &Member) -> Option<Time> {
+    pub fn deadline(&self) -> Option<Time> {
         let deadlines = [
             self.proposer.as_ref().and_then(Proposer::deadline),
             self.acceptor.as_ref().and_then(Acceptor::deadline),
             self.checkpoints.deadline(),
-            self.ack_progress.deadline(member.t0_min()),
+            self.ack_progress.due,
         ];
         deadlines.into_iter().fold(None, earlier)
     }

@@ -7,10 +7,9 @@
 //! | acknowledgements are overdue, after T0/4 to T0 | retransmit `Propose` until n_l − f learners have acknowledged it |
 //! | f+1 learners acknowledge | slots become free |
 //!
-//! No timer waits for a batch to fill: a lone bundle leaves at the end of its turn, and batches
-//! grow only while no slot is free. A slot is free while the decree is open and fewer than
-//! `in_flight_max` proposals wait for f+1 acknowledgements, and the links are not full
-//! ([`CongestionWindow`]).
+//! A lone bundle leaves at the end of its turn. Batches grow while no slot is free, and while the pacer
+//! holds them back (`timing/pacer.rs`). A slot is free while the decree is open and fewer than
+//! `in_flight_max` proposals wait for f+1 acknowledgements.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -22,21 +21,11 @@ use crate::protocol::dispersal::benefit::ShardBenefit;
 use crate::protocol::member::Member;
 use crate::protocol::ordering::waiting_bundles::{Waiting, WaitingBundles};
 use crate::protocol::window::Window;
-use crate::timing::congestion_window::CongestionWindow;
+use crate::timing::pacer::{BATCHES_MAX, Pacer, Room};
 use crate::timing::retransmission::{Earliest, Pace, Resend};
 use crate::types::{ClientId, Decree, Digest, Time, Timestamp, Value, earlier};
 
 const SEEN_MAX: usize = 16_384;
-/// A decree may have this many bytes, however slow the links are. Among many nodes it may have this
-/// many for each of them: about what a node sends to another one for each decree, besides the body.
-const BATCH_MIN: u64 = 2 << 10;
-const BATCH_MIN_PER_NODE: u64 = 256;
-/// The shortest round trip that counts for what may be in flight.
-const ROUND_TRIP_MIN: Duration = Duration::from_millis(5);
-/// On long routes there are more slots than `in_flight_max`: one for each 2 ms of a round trip, so that
-/// a lone bundle hardly waits for one.
-const EACH: Duration = Duration::from_millis(2);
-const DISTANT_MAX: u64 = 64;
 /// All copies that are retransmitted at once have no more bytes than the window, or than this.
 const REPEATED_MIN: u64 = 64 << 10;
 /// The leader waits T0/4 before it repeats a proposal whose copies would fill this many windows.
@@ -63,7 +52,7 @@ pub struct Proposer {
     /// What n_l − f learners acknowledged, as far as `pace` knows.
     acknowledged: Decree,
     acknowledged_at: Time,
-    in_flight: CongestionWindow,
+    pacer: Pacer,
     shards: ShardBenefit,
     /// When there will be room on the links.
     next_at: Option<Time>,
@@ -87,7 +76,6 @@ impl Proposer {
 
     /// A proposer in a cluster of this many nodes.
     pub(crate) fn among(nodes: usize, window: u64, t0: Duration) -> Proposer {
-        let batch_min = BATCH_MIN.max(BATCH_MIN_PER_NODE * nodes as u64);
         Proposer {
             waiting: WaitingBundles::default(),
             next: VecDeque::new(),
@@ -101,7 +89,7 @@ impl Proposer {
             nodes: nodes as u64,
             acknowledged: Decree::NONE,
             acknowledged_at: Time(0),
-            in_flight: CongestionWindow::new(batch_min, ROUND_TRIP_MIN),
+            pacer: Pacer::of_leader(nodes),
             shards: ShardBenefit::default(),
             next_at: None,
             seen: BTreeSet::new(),
@@ -159,9 +147,9 @@ impl Proposer {
     /// The next decree, if a slot is free. `progress` is what f+1 learners acknowledged.
     fn free_decree(&self, progress: Decree, in_flight_max: u64) -> Option<Decree> {
         let decree = self.proposed.next();
-        let distant = self.in_flight.round_trip().as_nanos() / EACH.as_nanos();
-        let distant = u64::try_from(distant).unwrap_or(u64::MAX);
-        let in_flight_max = in_flight_max.max(distant.min(DISTANT_MAX));
+        // On long routes there is a slot for each millisecond of a round trip.
+        let distant = u32::try_from(self.pacer.window.round_trip().as_millis()).unwrap_or(u32::MAX);
+        let in_flight_max = in_flight_max.max(distant.min(BATCHES_MAX).into());
         let free = self.proposed.since(progress) < in_flight_max;
         (free && self.proposals.contains(decree)).then_some(decree)
     }
@@ -169,7 +157,7 @@ impl Proposer {
     /// f+1 learners acknowledged everything up to `progress`. This makes room for more.
     pub fn on_progress(&mut self, progress: Decree, now: Time) {
         self.waiting.on_progress(progress, now);
-        self.in_flight.on_acknowledged_up_to(progress.0, now);
+        self.pacer.window.on_acknowledged_up_to(progress.0, now);
     }
 
     /// Makes the next batch with this time, if bundles wait and a slot is free. Also returns since when its first
@@ -184,15 +172,24 @@ impl Proposer {
         self.rest();
         let bytes_max = member.configuration.limits().body_bytes_max as usize;
         let decree = self.free_decree(progress, member.tuning.in_flight_max)?;
-        let Some(room) = self.in_flight.room(now) else {
-            if self.waiting.has_turns() {
-                self.next_at = self.in_flight.room_at(now);
-                self.shards.on_wait(&self.in_flight, now);
-            }
+        if !self.waiting.has_turns() {
             return None;
+        }
+        let room = match self.pacer.room(self.waiting.bytes(), now) {
+            Room::Bytes(room) => room,
+            Room::Until(at) => {
+                self.next_at = at;
+                if self.pacer.window.room(now).is_none() {
+                    self.shards.on_wait(&self.pacer.window, now);
+                }
+                return None;
+            }
         };
-        let alone = self.alone_for.map(|time| self.in_flight.room_alone(time));
-        let bytes = bytes_max.min(room.max(alone.unwrap_or(0))) - Batch::HEADER_BYTES;
+        let alone = self
+            .alone_for
+            .map_or(0, |time| self.pacer.window.carried_in(time));
+        let alone = usize::try_from(alone).unwrap_or(usize::MAX);
+        let bytes = bytes_max.min(room.max(alone)) - Batch::HEADER_BYTES;
         self.waiting.take(decree, now, bytes, &mut self.next);
         let since = self.next.front()?.since;
         let (pool, scope) = (&member.pool, &member.scope);
@@ -201,15 +198,13 @@ impl Proposer {
         self.proposed = decree;
         self.recover(decree, batch.clone());
         let busy = self.waiting() > 0;
-        self.in_flight
-            .on_sent(decree.0, batch.bundles_len(), busy, now);
+        self.pacer.on_sent(decree.0, batch.bundles_len(), busy, now);
         Some((decree, batch, since))
     }
 
     /// Pings have measured this round trip to a quorum.
     pub(crate) fn on_round_trip(&mut self, round_trip: Option<Duration>, distant: bool) {
-        // A proposal, the votes and the acknowledgements are three delays.
-        self.in_flight.set_way(round_trip.map(|two| two * 3 / 2));
+        self.pacer.on_pings(round_trip, !distant);
         self.shards.near = !distant;
     }
 
@@ -221,7 +216,7 @@ impl Proposer {
     /// Whether to send a new proposal in shards. What others may hold already is sent whole, since
     /// they would not pass it on.
     pub fn sends_shards(&mut self, decree: Decree, now: Time) -> bool {
-        self.is_new(decree) && self.shards.choose(&mut self.in_flight, now)
+        self.is_new(decree) && self.shards.choose(&mut self.pacer.window, now)
     }
 
     /// Whether no earlier leader may have proposed the same.
@@ -236,12 +231,27 @@ impl Proposer {
 
     /// How much a client may have in flight, if it is time to tell it.
     pub fn grant(&mut self, client: ClientId, now: Time) -> Option<u32> {
-        let every = self.in_flight.round_trip();
-        if every.is_zero() || !self.waiting.grants(client, every, now) {
+        self.grant_among(client, || 1, now)
+    }
+
+    /// The same in a cluster that lists this many clients. On a LAN bandwidth is seldom the limit, so a
+    /// grant from before the first pings is lifted.
+    pub(crate) fn grant_among(
+        &mut self,
+        client: ClientId,
+        listed: impl Fn() -> usize,
+        now: Time,
+    ) -> Option<u32> {
+        if self.pacer.is_on_lan == Some(true) {
+            return self.waiting.ends_grant(client).then_some(u32::MAX);
+        }
+        let every = self.pacer.window.expected();
+        if !self.waiting.grants(client, every, now) {
             return None;
         }
-        let clients = self.waiting.active(every, now) as u64;
-        let bytes = self.in_flight.bytes_of_clients(self.waiting.bytes() as u64) / clients;
+        let bytes = self
+            .pacer
+            .share(self.waiting.bytes(), self.waiting.active(), listed());
         Some(u32::try_from(bytes).unwrap_or(u32::MAX))
     }
 
@@ -254,7 +264,9 @@ impl Proposer {
 
     /// As a new leader, proposes again what an earlier one may have decided.
     pub fn propose_again(&mut self, decree: Decree, batch: Batch) {
-        self.in_flight.on_sent_again(decree.0, batch.bundles_len());
+        self.pacer
+            .window
+            .on_sent_again(decree.0, batch.bundles_len());
         self.recover(decree, batch);
         if let Some(open) = self.proposals.entry_mut(decree) {
             open.again = true;
@@ -274,7 +286,7 @@ impl Proposer {
         self.waiting = WaitingBundles::default();
         self.seen.clear();
         self.resend = Earliest::default();
-        self.in_flight.clear();
+        self.pacer.window.clear();
         self.shards.step_down();
     }
 
@@ -367,7 +379,7 @@ impl Proposer {
 
     /// How many bytes it may repeat at once, to all nodes together.
     pub fn room_to_repeat(&self) -> u64 {
-        self.in_flight.bytes().max(REPEATED_MIN)
+        self.pacer.window.bytes().max(REPEATED_MIN)
     }
 
     /// What it has proposed for an open decree, once that was sent.

@@ -123,7 +123,8 @@ impl Ordering {
             return;
         };
         for (client, entries) in replies.groups() {
-            turn.fx.send(To::Client(client), &message(chained, entries));
+            let message = message(chained, entries);
+            self.routes.send((client, entries), &message, turn);
         }
         self.tentative.answered = decree;
         // The next decree may have its vote already.

@@ -218,7 +218,6 @@ impl Ordering {
     /// A vote is durable: sends it to all learners, that of this node too.
     pub fn send_vote(&mut self, vote: Vote, turn: &mut Turn<'_>) {
         turn.send(turn.member.learners(), &vote.message());
-        self.acknowledge_with_vote(turn);
         if let Some(acceptor) = &mut self.acceptor {
             acceptor.mark_sent(vote, turn.now, turn.member.t0());
         }

@@ -86,8 +86,7 @@ pub struct WaitingBundles {
     /// The shortest time from a proposal to its acknowledgement.
     fastest: Option<Duration>,
     newest: Option<ClientId>,
-    /// How many clients were served at this time.
-    active: (usize, Time),
+    active: usize,
     /// When the newest bundle came from another client than the one before.
     shared_at: Option<Time>,
 }
@@ -171,6 +170,7 @@ impl WaitingBundles {
         if queue.size.bundles >= free || queue.size.bytes + len > free_bytes {
             return Err(Refusal::Full);
         }
+        self.active += usize::from(client.taken == client.done);
         client.taken += 1;
         queue.size.add(&bundle);
         all.add(&bundle);
@@ -243,6 +243,7 @@ impl WaitingBundles {
             }
             client.in_flight -= done.cost;
             client.done += 1;
+            self.active -= usize::from(client.taken == client.done);
             self.line_up(done.client, now);
         }
     }
@@ -257,16 +258,15 @@ impl WaitingBundles {
         due
     }
 
-    /// How many clients have bundles that wait or are in flight, at least one. Counts them at most
-    /// once in this time.
-    pub fn active(&mut self, every: Duration, now: Time) -> usize {
-        let (count, at) = self.active;
-        if count == 0 || now.since(at) >= every {
-            let active = |client: &&Client| client.taken > client.done;
-            let count = self.clients.values().filter(active).count();
-            self.active = (count.max(1), now);
-        }
-        self.active.0
+    /// Forgets the grant of a client. Returns whether it had one.
+    pub fn ends_grant(&mut self, id: ClientId) -> bool {
+        let client = self.clients.get_mut(&id);
+        client.is_some_and(|client| client.granted_at.take().is_some())
+    }
+
+    /// How many clients have bundles that wait or are in flight.
+    pub fn active(&self) -> usize {
+        self.active
     }
 
     /// How many bundles of a client were taken so far.
@@ -295,6 +295,7 @@ impl WaitingBundles {
                 let dropped = drops(&waiting.bundle);
                 if dropped {
                     client.done += 1;
+                    self.active -= usize::from(client.taken == client.done);
                     queue.size.remove(&waiting.bundle);
                     all.remove(&waiting.bundle);
                 }

@@ -14,7 +14,7 @@ fn a_flush_makes_one_bundle_and_more_only_when_a_body_is_full() {
     for token in 0..20 {
         client.call(&[7; 1024], token);
     }
-    let seqs: Vec<u64> = client.flush().iter().map(|sent| sent.seq).collect();
+    let seqs: Vec<u64> = client.gathered().iter().map(|sent| sent.seq).collect();
     // All of them, in order; each bundle fits a body (the sink checks).
     assert_eq!(seqs, (11..=30).collect::<Vec<_>>());
     assert_eq!(client.sink.bundles, 1 + 3);
@@ -159,21 +159,21 @@ fn malformed_messages_change_nothing() {
 }
 
 #[test]
-fn calls_are_collected_while_an_answer_is_due_if_bundles_share_decrees() {
+fn calls_are_collected_while_an_answer_is_due_if_bundles_queue() {
     let mut client = TestClient::open();
     let ms = Duration::from_millis(1);
     let answered = |client: &mut TestClient, seq: u64, decree: u64| {
         client.replies(&[1, 2], seq, decree, Outcome::Executed(b"1"));
     };
-    // Again and again, two bundles end in one decree.
-    for decree in 10..1_000 {
+    // A lone bundle takes a millisecond, and a second one waits for the first.
+    for decree in (10..100).step_by(2) {
         let pair = [1, 2].map(|token| {
             let seq = client.call(b"incr", token);
-            client.pass();
+            assert_eq!(client.gathered().len(), 1);
             seq
         });
-        client.now = client.now + ms;
-        for seq in pair {
+        for (seq, decree) in pair.into_iter().zip(decree..) {
+            client.now = client.now + ms;
             answered(&mut client, seq, decree);
         }
     }
@@ -196,21 +196,22 @@ fn calls_are_collected_while_an_answer_is_due_if_bundles_share_decrees() {
     assert_eq!(client.core.unresolved(), others.len() + 1);
 }
 
-/// 60 calls are always open, but the cluster answers only one in 40 ms. The others end soon, instead of
-/// after many seconds. Nobody sent them, so their numbers are used again.
-#[test]
-fn calls_that_do_not_fit_on_the_links_end_as_busy() {
+/// 60 calls are always open, but the cluster answers only one in 40 ms. Returns how many of them are
+/// committed and busy within 8 s.
+fn overloaded(deadline: Duration) -> (usize, usize) {
     let (mut client, mut sent) = (TestClient::new(), VecDeque::new());
+    client.core.tuning.deadline = deadline;
     client.session = client.core.open_session(1, client.now).unwrap();
     let nonce = client.flush()[0].seq;
     client.now = client.now + Duration::from_millis(40);
     client.answers_open(&[0, 1], nonce, 3, Outcome::Opened(SESSION));
     client.ended();
-    let (start, mut busy, mut committed) = (client.now, 0, 0);
-    for token in 0.. {
+    let (mut busy, mut committed) = (0, 0);
+    for token in 0..200 {
         while client.core.room(client.session) > 4 {
             client.call(&[7; 1024], token);
         }
+        client.core.pacer.on_grant(2048, client.now);
         sent.extend(client.flush());
         client.now = client.now + Duration::from_millis(40);
         let first: SentRequest = sent.pop_front().expect("some calls fit");
@@ -223,9 +224,13 @@ fn calls_that_do_not_fit_on_the_links_end_as_busy() {
                 other => panic!("{other:?}"),
             }
         }
-        if client.now > start + Duration::from_secs(4) {
-            break;
-        }
     }
-    assert!(committed > 90 && busy > 500, "{committed} {busy}");
+    (committed, busy)
+}
+
+#[test]
+fn a_call_waits_for_room_and_is_busy_only_if_its_answer_would_be_late() {
+    assert_eq!(overloaded(Duration::from_secs(30)), (200, 0));
+    let (committed, busy) = overloaded(Duration::from_secs(1));
+    assert!(committed == 200 && busy > 200, "{committed} {busy}");
 }

@@ -62,6 +62,8 @@ struct Sink {
     /// The signatures for single bundles, with their receivers.
     signed: Vec<(Vec<u16>, Digest)>,
     queries: Vec<SentQuery>,
+    /// The receivers of each claim of the session.
+    claims: Vec<Vec<u16>>,
     ended: Vec<(u64, Ended)>,
 }
 
@@ -92,7 +94,11 @@ impl ClientEffects for Sink {
             return;
         }
         let nodes = || to.iter().map(|node| node.0).collect();
+        let claim = twostep_protocol::__private::claims(&[SESSION], 64).next();
         match message {
+            Message::Query { question, .. } if claim.as_deref() == Some(question) => {
+                return self.claims.push(nodes());
+            }
             Message::Query { floor, fresh, .. } => {
                 return self.queries.push((nodes(), Some((floor.0, *fresh))));
             }
@@ -209,6 +215,7 @@ impl TestClient {
             digest: Digest::ZERO,
             signed: Vec::new(),
             queries: Vec::new(),
+            claims: Vec::new(),
             ended: Vec::new(),
         };
         TestClient {
@@ -260,6 +267,12 @@ impl TestClient {
     fn flush(&mut self) -> Vec<SentRequest> {
         self.core.flush(self.now, &mut self.sink);
         std::mem::take(&mut self.sink.sent)
+    }
+
+    /// Flushes once a small bundle may follow those in flight.
+    fn gathered(&mut self) -> Vec<SentRequest> {
+        self.now = self.now.max(self.core.gathers_until());
+        self.flush()
     }
 
     /// Moves the time to the core's deadline and flushes.

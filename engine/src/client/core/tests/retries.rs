@@ -80,7 +80,7 @@ fn a_client_signs_what_it_sent_and_nothing_else() {
     client.wants_signature(3, 0, sent);
     assert_eq!(client.sink.signed, [(vec![3], sent)]);
     client.call(b"incr", 6);
-    assert_eq!(client.flush()[0].proof, "tags");
+    assert_eq!(client.gathered()[0].proof, "tags");
 }
 
 #[test]
@@ -98,13 +98,13 @@ fn the_leader_can_make_a_client_sign_until_another_one_leads() {
         ("signature", true, 1)
     );
     client.call(b"incr", 6);
-    assert_eq!(client.flush()[0].proof, "signature");
+    assert_eq!(client.gathered()[0].proof, "signature");
     for from in [1, 2] {
         client.busy(from, 1, 0);
     }
     client.flush();
     client.call(b"incr", 7);
-    let sent = client.flush();
+    let sent = client.gathered();
     assert_eq!((sent[0].proof, &sent[0].to), ("tags", &vec![1]));
 }
 
@@ -216,6 +216,7 @@ fn learners_that_no_longer_know_a_session_leave_the_outcome_unknown() {
 #[test]
 fn a_busy_leader_delays_calls_and_ends_none() {
     let (mut client, _) = TestClient::with_sent_call();
+    client.now = client.core.gathers_until();
     client.busy(1, 0, 40);
     client.call(b"two", 6);
     assert_eq!(client.flush().len(), 1, "only the leader can delay calls");
@@ -260,7 +261,7 @@ fn the_client_believes_in_a_new_leader_once_two_replicas_do() {
     // The client retransmits at once what the old leader got.
     assert_eq!((sent[0].seq, sent[0].retry), (1, true));
     client.call(b"two", 6);
-    let sent = client.flush();
+    let sent = client.gathered();
     assert_eq!((sent[0].seq, &sent[0].to[..]), (2, &[1][..]));
 }
 
@@ -304,7 +305,7 @@ fn a_replaced_open_is_not_in_flight() {
     let opened = entry(new.session, new.seq, 70_002, Outcome::Opened(SESSION));
     client.receive_replies(&[1, 2], &opened);
     assert_eq!(client.ended(), [(1, Ended::Opened(Ok(SESSION)))]);
-    assert!(client.core.in_flight.is_empty());
+    assert!(client.core.pacer.window.is_empty());
 }
 
 #[test]
@@ -380,4 +381,17 @@ fn a_new_epoch_gets_unanswered_calls_without_a_timeout() {
         .iter()
         .for_each(|node| client.core.link_up(node));
     assert_eq!(client.flush().first().map(|sent| sent.seq), Some(seq));
+}
+
+#[test]
+fn a_session_is_claimed_when_it_opens_on_a_new_link_and_with_a_retry() {
+    let (mut client, _) = TestClient::with_sent_call();
+    let learners = Vec::from_iter(client.core.learners.iter().map(|node| node.0));
+    assert_eq!(std::mem::take(&mut client.sink.claims), [&learners[..]]);
+    client.call(b"incr", 6);
+    client.core.link_up(NodeId(2));
+    client.flush();
+    assert_eq!(std::mem::take(&mut client.sink.claims), [[2]]);
+    while !client.pass().iter().any(|sent| sent.retry) {}
+    assert_eq!(client.sink.claims, [learners]);
 }

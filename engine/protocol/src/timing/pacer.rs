@@ -1,0 +1,167 @@
+//! How many bytes a client or a leader sends now, or when it sends next (protocol.md section 3, *In
+//! flight*). A *batch* is a bundle of the client, or a decree of the leader.
+//!
+//! | what waits | it leaves |
+//! |---|---|
+//! | anything, while nothing is in flight | at once |
+//! | more than the [`CongestionWindow`] has room for | with an answer |
+//! | half a *full* batch or more | at once, so that client, links, disks and execution overlap |
+//! | less, on a LAN | when nothing is in flight: it would only queue for processors and disks |
+//! | less, on a longer route | a *gap* after the last batch, which is short while no batches queue |
+
+use std::time::Duration;
+
+use crate::timing::congestion_window::CongestionWindow;
+use crate::types::Time;
+
+/// So many full batches share what a sender has.
+const PARTS: usize = 8;
+/// A full batch has at least this many bytes for each node, because each node adds to the fixed cost. A new
+/// client may send as many at once.
+const FULL_BYTES_PER_NODE: usize = 48 << 10;
+/// At most this many small batches leave in one round trip.
+pub(crate) const BATCHES_MAX: u32 = 64;
+/// A client with a shorter round trip is on the LAN of its nodes.
+const LAN: Duration = Duration::from_millis(5);
+/// The shortest round trip that counts for a leader's window.
+const ROUND_TRIP_MIN: Duration = Duration::from_millis(25);
+/// A leader on a long route renews its grant in each round trip.
+const GRANT_LASTS: Duration = Duration::from_secs(2);
+
+/// What may be sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Room {
+    /// A batch of this many bytes, or of one item.
+    Bytes(usize),
+    /// Nothing until an answer comes, or until this time.
+    Until(Option<Time>),
+}
+
+#[derive(Debug)]
+pub struct Pacer {
+    pub window: CongestionWindow,
+    /// A leader knows this from its pings.
+    pub(crate) is_on_lan: Option<bool>,
+    nodes: usize,
+    sent_at: Time,
+    /// The leader has asked its client to send nothing before this time.
+    held_until: Time,
+    granted_until: Option<Time>,
+}
+
+impl Pacer {
+    pub fn of_client(nodes: usize) -> Pacer {
+        // Its leader may have many other clients. Answers that are slow because of them must not close
+        // the window.
+        let mut window = CongestionWindow::new(512, ROUND_TRIP_MIN * 2);
+        window.first = FULL_BYTES_PER_NODE as u64;
+        Pacer::new(window, nodes)
+    }
+
+    pub(crate) fn of_leader(nodes: usize) -> Pacer {
+        // The smallest batch has about what a node sends to another one for each decree, besides the body.
+        let batch_min = 256 * nodes.max(8) as u64;
+        let mut window = CongestionWindow::new(batch_min, ROUND_TRIP_MIN);
+        window.first = batch_min * 8;
+        Pacer::new(window, nodes)
+    }
+
+    fn new(window: CongestionWindow, nodes: usize) -> Pacer {
+        Pacer {
+            window,
+            is_on_lan: None,
+            nodes,
+            sent_at: Time(0),
+            held_until: Time(0),
+            granted_until: None,
+        }
+    }
+
+    /// `waiting`: the bytes that are ready to leave.
+    pub fn room(&mut self, waiting: usize, now: Time) -> Room {
+        if self.granted_until.take_if(|until| *until <= now).is_some() {
+            self.window.limit(None);
+        }
+        if now < self.held_until {
+            return Room::Until(Some(self.held_until));
+        }
+        let Some(most) = self.window.room(now) else {
+            return Room::Until(self.window.room_at(now));
+        };
+        let part = (self.window.in_flight_bytes() + waiting) / PARTS;
+        let full = most.min(part.max(FULL_BYTES_PER_NODE * self.nodes));
+        // Half will do, or a leader would hold back the full bundle of a client.
+        if waiting >= full / 2 || self.window.is_empty() || self.sent_at + self.gap() <= now {
+            Room::Bytes(full)
+        } else {
+            Room::Until(Some(self.gathers_until()))
+        }
+    }
+
+    /// When a small batch leaves at the latest, unless the links are full.
+    pub fn gathers_until(&self) -> Time {
+        if self.window.is_empty() {
+            return self.held_until;
+        }
+        self.held_until.max(self.sent_at + self.gap())
+    }
+
+    fn gap(&self) -> Duration {
+        let (round_trip, is_granted) = (self.window.round_trip(), self.granted_until.is_some());
+        let is_short = !round_trip.is_zero() && round_trip < LAN && !is_granted;
+        if self.is_on_lan.unwrap_or(is_short) {
+            // The answer comes first, unless it is lost.
+            return LAN.max(round_trip * 4);
+        }
+        let (gap, least) = (self.window.queued() * 2, round_trip / BATCHES_MAX);
+        // Among distant nodes, a call that is not answered tentatively looks like one that was queued.
+        if is_granted { gap.min(least * 4) } else { gap }.max(least)
+    }
+
+    /// A batch has left. `is_busy`: whether more waits.
+    pub fn on_sent(&mut self, number: u64, bytes: usize, is_busy: bool, now: Time) {
+        self.window.on_sent(number, bytes, is_busy, now);
+        self.sent_at = now;
+    }
+
+    /// A leader's pings have measured this round trip to a quorum.
+    pub(crate) fn on_pings(&mut self, round_trip: Option<Duration>, is_on_lan: bool) {
+        if let Some(took) = round_trip {
+            self.is_on_lan = Some(is_on_lan);
+            self.window.is_near = Some(is_on_lan || took * 2 < ROUND_TRIP_MIN);
+        }
+    }
+
+    /// What a leader allows one of its `active` clients, if `waiting` bytes wait. At first all `listed`
+    /// clients may begin together.
+    pub(crate) fn share(&self, waiting: usize, active: usize, listed: usize) -> u64 {
+        let first = self
+            .window
+            .at_start((FULL_BYTES_PER_NODE / listed.max(1)) as u64);
+        first.max(self.window.bytes_of_clients(waiting as u64) / active.max(1) as u64)
+    }
+
+    /// The leader allows its client this many bytes in flight. `u32::MAX` ends its grant.
+    pub fn on_grant(&mut self, bytes: u64, now: Time) {
+        // This outlasts the grant, which full links may fail to renew.
+        self.window.first = bytes.min(FULL_BYTES_PER_NODE as u64);
+        let bytes = Some(bytes).filter(|bytes| *bytes < u32::MAX.into());
+        self.window.limit(bytes);
+        self.granted_until = bytes.map(|_| now + GRANT_LASTS);
+    }
+
+    /// The leader has refused a bundle.
+    pub fn hold_until(&mut self, until: Time) {
+        self.held_until = until;
+    }
+
+    pub fn held_until(&self) -> Time {
+        self.held_until
+    }
+
+    /// The wishes of the old leader are void.
+    pub fn on_new_leader(&mut self) {
+        (self.held_until, self.granted_until, self.sent_at) = (Time(0), None, Time(0));
+        self.window.limit(None);
+    }
+}
