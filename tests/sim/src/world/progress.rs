@@ -180,7 +180,13 @@ impl<'f> World<'f> {
         let starves = self.scenario.few_learners && self.had_liars();
         let window = u32::try_from(self.scenario.limits.window).expect("a small window");
         let starved = timeout * if starves { window } else { 0 };
-        (timeout * 2 + self.hop() * 12) * self.leaders_max() + starved + self.archive_bound()
+        // A learner with an external state pulls for 8·T0 before it takes a snapshot, also if no journal can answer.
+        let pulls_in_vain = self.scenario.tuning.snapshots_may_differ && !self.scenario.archives;
+        let patience = self.scenario.t0_max() * if pulls_in_vain { 8 } else { 0 };
+        (timeout * 2 + self.hop() * 12) * self.leaders_max()
+            + starved
+            + patience
+            + self.archive_bound()
     }
 
     fn timeout_max(&self) -> Duration {
