@@ -19,7 +19,6 @@ use std::sync::{Arc, Weak};
 use crossbeam_queue::ArrayQueue;
 
 #[doc(hidden)]
-#[path = "prefetch.rs"]
 pub mod __private;
 
 const CLASS_BYTES_MIN: usize = 256;

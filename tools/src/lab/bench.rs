@@ -286,7 +286,9 @@ fn sweep(
     };
     let sweep = Sweep::run(load, |line| print_lines(args, [line]))?;
     if let Some(file) = &args.report {
-        pages::write(&sweep.page(&settings(args, &sweep.peak, about)), file)?;
+        let mut settings = settings(args, &sweep.peak, about);
+        settings.retain(|(name, _)| *name != "load");
+        pages::write(&sweep.page(&settings), file)?;
     }
     if args.json {
         print(args, &sweep.peak, &merged(own, &sweep.to_json()))?;

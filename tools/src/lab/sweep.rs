@@ -37,6 +37,7 @@ impl Sweep {
         print(format!("{}  {scale}", line(&COLUMNS.map(str::to_owned))));
         for percent in PERCENTS {
             let Some(report) = load(Some(share_of(&peak, percent)))? else {
+                print("interrupted".to_owned());
                 break;
             };
             print(format!(

@@ -195,7 +195,7 @@ impl SubProtocols {
                 trips.on_pong(from, number, turn.now);
                 ordering.is_near = !trips.is_distant();
                 if let Some(proposer) = &mut ordering.proposer {
-                    proposer.on_round_trip(trips.to_quorum(), trips.is_distant());
+                    proposer.on_round_trip(trips);
                 }
                 Ok(())
             }

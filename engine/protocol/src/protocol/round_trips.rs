@@ -125,7 +125,7 @@ impl RoundTrips {
         for newest in &mut self.newest {
             newest.take_if(|(ping, _)| *ping < oldest);
         }
-        self.newest_to_quorum = self.nearest_quorum(|node| self.newest_of(node));
+        self.newest_to_quorum = self.newest_to_quorum();
         self.clients.sent = 0;
         now.0
     }
@@ -188,6 +188,11 @@ impl RoundTrips {
     /// The round trip to the nearest n − f acceptors, this node among them if it is one.
     pub fn to_quorum(&self) -> Option<Duration> {
         self.nearest_quorum(|node| self.of(node))
+    }
+
+    /// The same by the newest answer of each node.
+    pub fn newest_to_quorum(&self) -> Option<Duration> {
+        self.nearest_quorum(|node| self.newest_of(node))
     }
 
     pub fn recent(&self, leader: NodeId) -> RecentRoundTrips {

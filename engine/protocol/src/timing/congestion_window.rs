@@ -152,12 +152,18 @@ impl CongestionWindow {
 
     /// How many bytes the next batch may have, or one item. None while the links are full.
     pub fn room(&self, now: Time) -> Option<usize> {
+        self.room_for(usize::MAX, now)
+    }
+
+    /// The same if no more than `waiting` bytes will leave.
+    pub(crate) fn room_for(&self, waiting: usize, now: Time) -> Option<usize> {
         let measured = !self.round_trip.is_zero();
         let own = self.granted == u64::MAX;
         let measures = self.busy && own && measured && now >= self.measure_at;
         let window = if measures { 0 } else { self.window(now) };
         let batch = (window / self.batches()).max(self.batch_min);
-        let fits = self.in_flight_bytes + batch <= window && self.next_at <= now;
+        let fits =
+            self.in_flight_bytes + batch.min(waiting as u64) <= window && self.next_at <= now;
         let batch = usize::try_from(batch).unwrap_or(usize::MAX);
         (fits || self.in_flight.is_empty()).then_some(batch)
     }

@@ -85,7 +85,7 @@ impl Pacer {
         if now < self.held_until {
             return Room::Until(Some(self.held_until));
         }
-        let Some(most) = self.window.room(now) else {
+        let Some(most) = self.window.room_for(waiting, now) else {
             return Room::Until(self.window.room_at(now));
         };
         let part = (self.window.in_flight_bytes() + waiting) / PARTS;
@@ -124,12 +124,15 @@ impl Pacer {
         self.sent_at = now;
     }
 
-    /// A leader's pings have measured this round trip to a quorum.
-    pub(crate) fn on_pings(&mut self, round_trip: Option<Duration>, is_on_lan: bool) {
-        if let Some(took) = round_trip {
-            self.is_on_lan = Some(is_on_lan);
-            self.window.is_near = Some(is_on_lan || took * 2 < ROUND_TRIP_MIN);
-        }
+    /// A leader's pings have measured these round trips to a quorum: the shortest recent one, and the newest.
+    /// `was_on_lan`: whether one of the last minutes showed a LAN.
+    pub(crate) fn on_pings(&mut self, [shortest, newest]: [Duration; 2], was_on_lan: bool) {
+        let is_short = |took| took * 2 < ROUND_TRIP_MIN;
+        self.window.is_near = Some(is_short(shortest));
+        // A ping that waits behind batches says nothing about the route.
+        let is_loaded = self.window.in_flight_bytes() > FULL_BYTES_PER_NODE;
+        let stays = is_loaded && is_short(shortest) && self.is_on_lan == Some(true);
+        self.is_on_lan = Some(was_on_lan && (is_short(newest) || stays));
     }
 
     /// What a leader allows one of its `active` clients, if `waiting` bytes wait. At first all `listed`
@@ -163,5 +166,31 @@ impl Pacer {
     pub fn on_new_leader(&mut self) {
         (self.held_until, self.granted_until, self.sent_at) = (Time(0), None, Time(0));
         self.window.limit(None);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MS: Duration = Duration::from_millis(1);
+
+    /// Whether a small batch follows one that has been in flight for a round trip of 1 ms.
+    fn overlaps(in_flight: usize, newest_ping: Duration) -> bool {
+        let mut pacer = Pacer::of_leader(4);
+        pacer.on_pings([MS / 2; 2], true);
+        pacer.on_sent(1, 1 << 20, false, Time(0));
+        let now = Time(0) + MS;
+        pacer.window.on_acknowledged(1, now);
+        pacer.on_sent(2, in_flight, false, now);
+        pacer.on_pings([MS / 2, newest_ping], true);
+        matches!(pacer.room(100, now + MS), Room::Bytes(_))
+    }
+
+    #[test]
+    fn a_longer_route_ends_the_lan_and_a_queue_does_not() {
+        assert!(!overlaps(100, MS));
+        assert!(overlaps(100, MS * 40));
+        assert!(!overlaps(1 << 20, MS * 40));
     }
 }

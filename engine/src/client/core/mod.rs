@@ -132,6 +132,8 @@ pub struct ClientCore {
     fresh_bytes: usize,
     /// When they may leave at the latest. None if they wait for an answer.
     room_at: Option<Time>,
+    /// When the leader alone got a bundle last.
+    tried_at: Time,
     /// The number of the next bundle, and of the newest one with a call that has ended.
     next_bundle: u64,
     ended_bundle: u64,
@@ -207,6 +209,7 @@ impl ClientCore {
             next_bundle: 1,
             ended_bundle: 0,
             held: false,
+            tried_at: Time(0),
             first_swept: 0,
             answered_at: None,
             measured: (0, Decree::NONE),

@@ -12,7 +12,7 @@ use crate::types::{SessionId, Time, earlier};
 
 /// A leader that answers other calls delays a retry by at most this many time-outs, because it may
 /// lie. One that answers none for as many time-outs does not hold back calls that were never sent.
-const TIMEOUTS_MAX: u32 = 4;
+pub(super) const TIMEOUTS_MAX: u32 = 4;
 
 impl ClientCore {
     /// Ends the calls past their deadline, and retransmits those that are due.

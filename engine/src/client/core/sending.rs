@@ -3,6 +3,7 @@
 use twostep_protocol::__private::Room;
 
 use super::ClientCore;
+use super::retries::TIMEOUTS_MAX;
 use crate::client::ClientEffects;
 use crate::message::batch::request_bytes;
 use crate::types::{NodeSet, Time};
@@ -16,7 +17,15 @@ impl ClientCore {
             let sent = self.sender.add(&(request, false), proof, false, leader, fx);
             self.counters.bundles += sent;
         }
+        // First copies that the leader ignores would take the room of the retries. So only one bundle in each
+        // time-out tries it.
+        let is_ignored = self.held && self.retry_time.timeouts() >= TIMEOUTS_MAX;
         while !self.fresh.is_empty() {
+            let tries_at = self.tried_at + self.retry_time.wait();
+            if is_ignored && now < tries_at {
+                self.room_at = Some(tries_at);
+                break;
+            }
             let bytes = match self.pacer.room(self.fresh_bytes, now) {
                 Room::Bytes(room) => self.fill_bundle(room, leader, now, fx),
                 Room::Until(at) => {
@@ -28,6 +37,7 @@ impl ClientCore {
             self.fresh_bytes = self.fresh_bytes.saturating_sub(bytes) * usize::from(is_busy);
             // The calls of the listed sessions may have ended, or all nodes got them as retries.
             if bytes > 0 {
+                self.tried_at = now;
                 self.on_bundle_sent(bytes, is_busy, now);
                 self.counters.bundles += self.sender.send_all(false, leader, fx);
             }

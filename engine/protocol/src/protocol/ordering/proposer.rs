@@ -20,6 +20,7 @@ use crate::message::batch::{Authenticator, Batch, Bundle};
 use crate::protocol::dispersal::benefit::ShardBenefit;
 use crate::protocol::member::Member;
 use crate::protocol::ordering::waiting_bundles::{Waiting, WaitingBundles};
+use crate::protocol::round_trips::RoundTrips;
 use crate::protocol::window::Window;
 use crate::timing::pacer::{BATCHES_MAX, Pacer, Room};
 use crate::timing::retransmission::{Earliest, Pace, Resend};
@@ -179,7 +180,12 @@ impl Proposer {
             Room::Bytes(room) => room,
             Room::Until(at) => {
                 self.next_at = at;
-                if self.pacer.window.room(now).is_none() {
+                if self
+                    .pacer
+                    .window
+                    .room_for(self.waiting.bytes(), now)
+                    .is_none()
+                {
                     self.shards.on_wait(&self.pacer.window, now);
                 }
                 return None;
@@ -202,10 +208,12 @@ impl Proposer {
         Some((decree, batch, since))
     }
 
-    /// Pings have measured this round trip to a quorum.
-    pub(crate) fn on_round_trip(&mut self, round_trip: Option<Duration>, distant: bool) {
-        self.pacer.on_pings(round_trip, !distant);
-        self.shards.near = !distant;
+    /// A ping was answered.
+    pub(crate) fn on_round_trip(&mut self, trips: &RoundTrips) {
+        self.shards.near = !trips.is_distant();
+        if let Some(took) = trips.to_quorum().zip(trips.newest_to_quorum()) {
+            self.pacer.on_pings(took.into(), self.shards.near);
+        }
     }
 
     /// It waits for no timer to propose more.

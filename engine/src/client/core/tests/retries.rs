@@ -216,6 +216,7 @@ fn learners_that_no_longer_know_a_session_leave_the_outcome_unknown() {
 #[test]
 fn a_busy_leader_delays_calls_and_ends_none() {
     let (mut client, _) = TestClient::with_sent_call();
+    let first = client.now;
     client.now = client.core.gathers_until();
     client.busy(1, 0, 40);
     client.call(b"two", 6);
@@ -233,9 +234,9 @@ fn a_busy_leader_delays_calls_and_ends_none() {
             break;
         }
         // A lying leader must not silence the client.
-        assert!((client.now - asked).as_millis() <= 200);
+        assert!((client.now - first).as_millis() <= 200);
     }
-    assert_eq!((client.now - asked).as_millis(), 200);
+    assert_eq!((client.now - first).as_millis(), 200);
     assert_eq!(client.ended(), []);
 }
 
