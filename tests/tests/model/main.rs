@@ -14,7 +14,7 @@
 //!
 //! Mode L has a model of its own in `model/lean/`, described in `model/lean/decree.rs`. Another one,
 //! `model/boundary/`, has many decrees and two epochs; `two_epochs.rs` there describes it.
-//! `model/clocks.rs` has the clocks of mode L, and `model/tentative.rs` chains of tentative answers.
+//! `model/clocks.rs` has the clocks of mode L. `model/tentative.rs` searches chains of tentative answers.
 //! The rest of this page is about one decree in modes F and C.
 //!
 //! # What a state is
