@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use twostep_engine::client::call_history::End;
 use twostep_engine::configuration::Tuning;
+use twostep_engine::machine::Event;
 use twostep_engine::message::batch::request_bytes;
 use twostep_engine::quorum::FaultModel;
 use twostep_engine::types::NodeId;
@@ -14,7 +15,7 @@ use twostep_sim::network::LinkProfile;
 use twostep_sim::scenario::Scenario;
 use twostep_sim::topology::Topology;
 use twostep_sim::workload;
-use twostep_sim::world::World;
+use twostep_sim::world::{Observation, Observed, World};
 
 const MBIT: u64 = 1_000_000 / 8;
 const CLIENTS: usize = 4;
@@ -161,7 +162,7 @@ fn a_dead_leader_is_suspected_after_ten_round_trips() {
     }
 }
 
-/// Far more is called than the links carry. The calls wait for room, and the links stay full.
+/// Far more is called than the links carry. The calls wait for room, the links stay full, and their queues short.
 #[test]
 #[ignore = "slow"]
 fn overload_keeps_the_throughput() {
@@ -177,6 +178,7 @@ fn overload_keeps_the_throughput() {
         scenario.clients.put_per_mille = 1000;
         let mut world = World::new(scenario, 1, &Honest, false);
         world.run(Duration::from_secs(4), |_| false).expect("clean");
+        world.keep_observed();
         let before = world.committed;
         let lasting = Duration::from_secs(10);
         world.run(lasting, |_| false).expect("clean");
@@ -188,7 +190,28 @@ fn overload_keeps_the_throughput() {
             "{model}, {delay:?}: {served}, {leader_alone}"
         );
         assert_eq!(world.regency_changes(), 0);
+        let times = times_from_proposal_to_answer(&mut world);
+        let p99 = times[times.len() * 99 / 100];
+        assert!(p99 < delay * 2 * 10, "{model}, {delay:?}: {p99:?}");
     }
+}
+
+/// Ascending.
+fn times_from_proposal_to_answer(world: &mut World<'_>) -> Vec<Duration> {
+    let (mut proposed, mut times) = (BTreeMap::new(), Vec::new());
+    for Observed { at, what } in world.take_observed() {
+        match what {
+            Observation::Event(_, Event::Proposed { decree, .. }) => {
+                proposed.insert(decree, at);
+            }
+            Observation::Committed { decree, .. } => {
+                times.extend(proposed.get(&decree).map(|since| at.since(*since)));
+            }
+            Observation::Event(..) => {}
+        }
+    }
+    times.sort_unstable();
+    times
 }
 
 /// Nobody waits for the shards of an acceptor that is down, and those that return help again.

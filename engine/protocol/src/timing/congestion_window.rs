@@ -84,6 +84,8 @@ pub struct CongestionWindow {
     usual: Duration,
     /// The time of the quickest recent batches. It rises slowly.
     quickest: Duration,
+    /// The time of the last one.
+    pub(crate) newest: Option<Duration>,
     /// The first of two measured round trips, until the second one is there.
     first_round_trip: Option<Duration>,
     /// When to measure the round trip again.
@@ -141,6 +143,7 @@ impl CongestionWindow {
             is_near: None,
             usual: Duration::ZERO,
             quickest: Duration::ZERO,
+            newest: None,
             first_round_trip: None,
             measure_at: Time(0),
             starts: true,
@@ -407,7 +410,7 @@ impl CongestionWindow {
         };
         let took = now.since(at).max(Duration::from_nanos(1));
         let slower = self.quickest + self.quickest / 16 + Duration::from_millis(1);
-        self.quickest = took.min(slower);
+        (self.quickest, self.newest) = (took.min(slower), Some(took));
         self.usual = (self.usual * 15 + took) / 16;
         self.measure_round_trip(batch, took, now);
         // Lone batches may have been slow by chance.

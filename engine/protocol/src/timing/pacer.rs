@@ -25,8 +25,8 @@ pub(crate) const BATCHES_MAX: u32 = 64;
 const LAN: Duration = Duration::from_millis(5);
 /// The shortest round trip that counts for a leader's window.
 const ROUND_TRIP_MIN: Duration = Duration::from_millis(25);
-/// A leader on a long route renews its grant in each round trip.
-const GRANT_LASTS: Duration = Duration::from_secs(2);
+/// How long a grant or a quick answer counts. While their cause lasts, new ones come much sooner.
+const SIGN_LASTS: Duration = Duration::from_secs(2);
 
 /// What may be sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,6 +47,9 @@ pub struct Pacer {
     /// The leader has asked its client to send nothing before this time.
     held_until: Time,
     granted_until: Option<Time>,
+    /// A quick answer has shown a LAN. The round trip may have been measured while processors were busy, and
+    /// overlapping batches would keep them busy.
+    quick_until: Option<Time>,
 }
 
 impl Pacer {
@@ -74,6 +77,7 @@ impl Pacer {
             sent_at: Time(0),
             held_until: Time(0),
             granted_until: None,
+            quick_until: None,
         }
     }
 
@@ -81,6 +85,10 @@ impl Pacer {
     pub fn room(&mut self, waiting: usize, now: Time) -> Room {
         if self.granted_until.take_if(|until| *until <= now).is_some() {
             self.window.limit(None);
+        }
+        self.quick_until.take_if(|until| *until <= now);
+        if self.window.newest.take().is_some_and(|took| took < LAN) {
+            self.quick_until = Some(now + SIGN_LASTS);
         }
         if now < self.held_until {
             return Room::Until(Some(self.held_until));
@@ -108,8 +116,8 @@ impl Pacer {
 
     fn gap(&self) -> Duration {
         let (round_trip, is_granted) = (self.window.round_trip(), self.granted_until.is_some());
-        let is_short = !round_trip.is_zero() && round_trip < LAN && !is_granted;
-        if self.is_on_lan.unwrap_or(is_short) {
+        let is_short = !round_trip.is_zero() && round_trip < LAN || self.quick_until.is_some();
+        if self.is_on_lan.unwrap_or(is_short && !is_granted) {
             // The answer comes first, unless it is lost.
             return LAN.max(round_trip * 4);
         }
@@ -150,7 +158,7 @@ impl Pacer {
         self.window.first = bytes.min(FULL_BYTES_PER_NODE as u64);
         let bytes = Some(bytes).filter(|bytes| *bytes < u32::MAX.into());
         self.window.limit(bytes);
-        self.granted_until = bytes.map(|_| now + GRANT_LASTS);
+        self.granted_until = bytes.map(|_| now + SIGN_LASTS);
     }
 
     /// The leader has refused a bundle.
@@ -185,6 +193,25 @@ mod tests {
         pacer.on_sent(2, in_flight, false, now);
         pacer.on_pings([MS / 2, newest_ping], true);
         matches!(pacer.room(100, now + MS), Room::Bytes(_))
+    }
+
+    #[test]
+    fn one_quick_answer_shows_a_client_its_lan_for_a_while() {
+        let (mut pacer, mut now, mut number) = (Pacer::of_client(4), Time(0), 0);
+        let mut overlaps_after = |took: Duration| {
+            number += 2;
+            pacer.on_sent(number, 100, false, now);
+            pacer.on_sent(number + 1, 100, false, now);
+            now = now + took;
+            pacer.window.on_acknowledged(number, now);
+            let room = pacer.room(100, now);
+            pacer.window.forget(number + 1);
+            matches!(room, Room::Bytes(_))
+        };
+        assert!((0..10).all(|_| overlaps_after(MS * 8)));
+        assert!(!overlaps_after(MS * 9 / 2));
+        assert!(!(0..200).any(|_| overlaps_after(MS * 8)));
+        assert!((0..100).any(|_| overlaps_after(MS * 8)));
     }
 
     #[test]
