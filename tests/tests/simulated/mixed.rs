@@ -345,6 +345,12 @@ fn an_installation_on_a_full_disk_is_no_divergence() {
     is_clean_and_reaches(59_008_842, "snapshot not installed");
 }
 
+#[test]
+#[ignore = "slow"]
+fn damage_in_a_segment_is_sought_in_the_order_that_shares_it() {
+    is_clean_and_reaches(61_000_001, "rot in a journal");
+}
+
 #[track_caller]
 fn is_clean_and_reaches(seed: u64, situation: &'static str) {
     let report = run_byzantine(Mix::default().scenario(seed), seed);

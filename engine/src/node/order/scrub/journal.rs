@@ -2,16 +2,19 @@
 //! damaged records. It makes them obsolete, and the next start passes over them.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::Pace;
 use crate::disk::aside::is_rot;
+use crate::disk::file_system::metadata;
 use crate::disk::folder::{DiskFolder, Folder};
 use crate::journal::checking::{SegmentCheck, is_manifest_sound, mend_header};
 use crate::journal::format::Owner;
 use crate::journal::segment::{MANIFEST, UsedSegment, file_name};
+use crate::node::order::part::bodies_path;
 use crate::node::order::shared::EpochFiles;
 use crate::node::order::upkeep::Upkeep;
 
@@ -68,6 +71,7 @@ impl JournalScrub {
                         .and_then(|_| folder.sync());
                 }
                 health.on_damage(&path, error);
+                suspect_second_name(upkeep, &path);
                 make_obsolete(upkeep, files, segment.number).await;
                 health.on_mended(&path, "no start needs its damaged records any more");
                 self.obsolete.insert((epoch.0, segment.number));
@@ -88,6 +92,22 @@ async fn read(
         pace.on_read(bytes).await;
     }
     Ok(())
+}
+
+/// A part of the order may have its bodies in this segment, and a pass over the order may take days.
+fn suspect_second_name(upkeep: &Upkeep, segment: &Path) {
+    let Some(segment) = metadata(segment).ok().filter(|it| it.links > 1) else {
+        return;
+    };
+    let shelf = &upkeep.shelf;
+    let is_same = |first: &u64| {
+        metadata(&bodies_path(&shelf.folder, *first)).is_ok_and(|it| it.inode == segment.inode)
+    };
+    let newest_first = Vec::from_iter(shelf.lock().parts.keys().rev().copied());
+    if let Some(first) = newest_first.into_iter().find(is_same) {
+        shelf.lock().suspects.insert(first);
+        upkeep.order.peers.wake_upkeep();
+    }
 }
 
 /// Whether a start would still read this segment.
