@@ -1,15 +1,17 @@
 //! The HTTP port of a gateway, with bounds on what idle and stalled clients can hold.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
+use futures_util::future::{Either, select};
 use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use rustix::net::sockopt;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 
 use crate::metered::{BUFFER_BYTES_MAX, Metered, refuse};
 use crate::raw_quotes::RawQuotes;
@@ -20,6 +22,25 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Serves `routes` for ever.
 pub async fn serve(listener: TcpListener, routes: Router) {
+    serve_until(listener, routes, &watch::Sender::new(false)).await;
+}
+
+/// Once `is_ending`, it takes no further request, and waits for the answers to the others.
+pub(crate) async fn serve_until(
+    listener: TcpListener,
+    routes: Router,
+    is_ending: &watch::Sender<bool>,
+) {
+    // Each connection has a receiver.
+    let is_closing = watch::Sender::new(());
+    let mut is_ending = is_ending.subscribe();
+    let ends = async { drop(is_ending.wait_for(|ends| *ends).await) };
+    select(pin!(accept(listener, routes, &is_closing)), pin!(ends)).await;
+    is_closing.send_replace(());
+    is_closing.closed().await;
+}
+
+async fn accept(listener: TcpListener, routes: Router, is_closing: &watch::Sender<()>) {
     let room = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     loop {
         let Ok((stream, _)) = listener.accept().await else {
@@ -42,7 +63,18 @@ pub async fn serve(listener: TcpListener, routes: Router) {
                 TowerToHyperService::new(routes.clone()),
             )
             .with_upgrades();
-        tokio::spawn(connection);
+        let mut is_closing = is_closing.subscribe();
+        tokio::spawn(async move {
+            let mut connection = pin!(connection);
+            let closes = matches!(
+                select(&mut connection, pin!(is_closing.changed())).await,
+                Either::Right(_)
+            );
+            if closes {
+                connection.as_mut().graceful_shutdown();
+                let _ = connection.await;
+            }
+        });
     }
 }
 

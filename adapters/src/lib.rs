@@ -13,12 +13,20 @@
 
 #![deny(missing_docs)]
 
+/// For the other crates of twostep only. It may change in any release.
+#[doc(hidden)]
+pub mod __private {
+    #[cfg(feature = "order")]
+    pub use crate::http_service::HttpService;
+}
 #[cfg(feature = "abci")]
 pub mod abci;
 #[cfg(any(feature = "order", feature = "redis"))]
 pub mod budget;
 #[cfg(feature = "order")]
 pub mod http_server;
+#[cfg(feature = "order")]
+mod http_service;
 #[cfg(feature = "order")]
 mod metered;
 #[cfg(feature = "s3")]

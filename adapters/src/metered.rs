@@ -5,10 +5,12 @@
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::{Instant, Sleep, sleep};
 
 use crate::budget::{Account, USED_UP};
 
@@ -16,6 +18,9 @@ use crate::budget::{Account, USED_UP};
 pub(crate) const BUFFER_BYTES_MAX: usize = 400 << 10;
 /// A request is there as it came, parsed, and decoded.
 const COPIES: usize = 3;
+/// A connection that closes drops what still comes, until a pause of the first time, or for the second one.
+/// Otherwise a reset would keep an early answer, such as 413, from a sender that is still writing.
+const LINGERS: [Duration; 2] = [Duration::from_millis(500), Duration::from_secs(30)];
 
 pub(crate) struct Metered {
     stream: TcpStream,
@@ -27,6 +32,8 @@ pub(crate) struct Metered {
     largest_write: usize,
     /// After an upgrade.
     frames: Option<Frames>,
+    /// Once it closes: when it stops reading, and when at the latest.
+    lingers: Option<(Pin<Box<Sleep>>, Instant)>,
     _connection: OwnedSemaphorePermit,
 }
 
@@ -86,6 +93,7 @@ impl Metered {
             largest_request: 0,
             largest_write: 0,
             frames: None,
+            lingers: None,
             _connection: connection,
         }
     }
@@ -182,8 +190,24 @@ impl AsyncWrite for Metered {
         Pin::new(&mut self.stream).poll_flush(cx)
     }
 
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(cx)
+    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let (this, [pause, most]) = (self.get_mut(), LINGERS);
+        if this.lingers.is_none() {
+            ready!(Pin::new(&mut this.stream).poll_shutdown(cx))?;
+        }
+        let (timer, latest) = this
+            .lingers
+            .get_or_insert_with(|| (Box::pin(sleep(pause)), Instant::now() + most));
+        let mut bytes = [0; 16 << 10];
+        while timer.as_mut().poll(cx).is_pending() {
+            let mut dropped = ReadBuf::new(&mut bytes);
+            let read = ready!(Pin::new(&mut this.stream).poll_read(cx, &mut dropped));
+            if read.is_err() || dropped.filled().is_empty() {
+                break;
+            }
+            timer.as_mut().reset((Instant::now() + pause).min(*latest));
+        }
+        Poll::Ready(Ok(()))
     }
 }
 

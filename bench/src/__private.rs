@@ -7,6 +7,7 @@ use twostep_engine::quorum::FaultModel;
 use twostep_engine::types::Decree;
 
 use crate::config::LoadConfig;
+pub use crate::following::{FollowerReport, run_with_follower};
 use crate::in_memory::{InMemoryCluster, configuration_with};
 use crate::keys::KeySpace;
 pub use crate::launcher::{Process, command, end_all, free_ports, kill_all, log_to, run_node};

@@ -34,6 +34,7 @@ pub mod baseline;
 pub mod config;
 mod driver;
 pub mod exactly_once;
+mod following;
 pub mod history;
 pub mod in_memory;
 pub mod keys;

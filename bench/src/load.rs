@@ -120,7 +120,7 @@ pub(crate) fn run_all(
     drive(configs, hook, workload, on_second)
 }
 
-fn drive<W: Workload>(
+pub(crate) fn drive<W: Workload>(
     configs: Vec<LoadConfig>,
     mut hook: Option<Box<dyn OutgoingHook>>,
     workload: impl Fn(&LoadConfig, usize) -> Result<W, LoadError>,

@@ -19,6 +19,7 @@ use crate::node::backup::{Backup, BackupError};
 pub use crate::node::lifecycle::heritage::Heritage;
 pub use crate::node::observe::storage::StorageStatus;
 pub use crate::node::order::backed_up::BackedUpOrder;
+pub use crate::node::setup::bearer_token::BearerToken;
 use crate::node::testnet::{self, TestnetError, TestnetPlan};
 pub use crate::order::holdings::{Holdings, common_floor, copies, even_ranges};
 use crate::order::inquiry::{Holders, Inquiry};
@@ -175,4 +176,80 @@ pub mod host {
 /// Calls that still wait for room before this time end as busy.
 pub fn bound_waiting(client: &mut crate::client::ClientCore, deadline: crate::types::Time) {
     client.bound_waiting(deadline);
+}
+
+/// The order, for the gateway and the simulator.
+pub mod order {
+    use crate::client::{Client, Cursor, FollowError, Follower, OrderedOperation};
+    pub use crate::execution::append_batch::{BatchHead, encode_call};
+    use crate::execution::changes::Keys;
+    pub use crate::order::awaited_change::{AwaitedChange, ChangeStep};
+    pub use crate::order::held::Held;
+    pub use crate::order::tail::{Tail, TailStep};
+    #[cfg(feature = "store")]
+    pub use crate::store::key_value::changes::keys_of;
+    use crate::types::Decree;
+
+    /// No call that has ended has a later decree. It waits while too few learners answer.
+    ///
+    /// # Errors
+    /// [`FollowError`].
+    pub async fn newest_decree(client: &Client) -> Result<Decree, FollowError> {
+        client.newest_decree().await
+    }
+
+    /// Waits until a decree after this one may have changed the state. False if the caller must poll.
+    pub async fn await_change(client: &Client, since: Decree) -> bool {
+        client.await_change(Keys::default(), since).await.is_some()
+    }
+
+    /// As [`Follower::next`], but it also returns after decrees without operations.
+    ///
+    /// # Errors
+    /// [`FollowError`].
+    pub async fn advance(
+        follower: &mut Follower<'_>,
+    ) -> Result<Vec<OrderedOperation>, FollowError> {
+        follower.advance().await
+    }
+
+    /// The follower has given all operations up to this decree.
+    pub fn passed(follower: &Follower<'_>) -> Decree {
+        Decree(follower.next_decree().0 - 1)
+    }
+
+    /// # Errors
+    /// Unless the cursor is of this cluster.
+    pub fn check_cursor(client: &Client, cursor: Cursor) -> Result<(), FollowError> {
+        client.check_cursor(cursor)
+    }
+}
+
+/// Waits for the calls of a pool that are under way. No later one begins.
+pub async fn drain(sessions: &crate::SessionPool) {
+    sessions.drain().await;
+}
+
+/// Waits until the next look of a watch may find something.
+#[cfg(feature = "store")]
+pub async fn await_look(watch: &mut crate::store::recipes::Watch) {
+    watch.wait().await;
+}
+
+/// [`MirrorHandle::serve`](crate::MirrorHandle::serve) with a token for `/query`.
+///
+/// # Errors
+/// The same.
+#[cfg(feature = "ops")]
+pub fn serve_mirror<S: StateMachine + 'static>(
+    mirror: &crate::MirrorHandle<S>,
+    address: std::net::SocketAddr,
+    token: Option<BearerToken>,
+) -> anyhow::Result<std::net::SocketAddr> {
+    mirror.serve_with(address, token)
+}
+
+/// The memory of this process.
+pub fn resident_bytes() -> u64 {
+    crate::node::resident_bytes()
 }

@@ -145,10 +145,10 @@ pub use twostep_protocol::{
 
 #[doc(inline)]
 pub use self::client::{
-    Answer, AppendError, Appended, BadCursor, CallError, CallRefused, Client, ClientOptions,
-    ClientSetup, ClientTuning, Committed, ConnectError, Cursor, FollowError, Follower, Freshness,
-    OpenError, OrderedDecree, OrderedOperation, PoolError, ReadError, Rejection, SavedState,
-    Session, SessionError, SessionPool, StreamStart, Transaction,
+    Answer, AppendError, Appended, AppendedBatch, BadCursor, BatchError, CallError, CallRefused,
+    Client, ClientOptions, ClientSetup, ClientTuning, Committed, ConnectError, Cursor, FollowError,
+    Follower, Freshness, OpenError, OrderedDecree, OrderedOperation, PoolError, ReadError,
+    Rejection, SavedState, Session, SessionError, SessionPool, StreamStart, Transaction,
 };
 #[doc(inline)]
 pub use self::execution::{

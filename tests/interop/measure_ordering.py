@@ -1,5 +1,7 @@
 """Figures for bench/measurements.md: `tests/interop/run measure_ordering`. It needs `ab` of Apache."""
 
+import base64
+import http.client
 import json
 import os
 import re
@@ -75,9 +77,57 @@ class Measure(unittest.TestCase):
 
             pairs = [{count: cost(count) for count in [0, 16][::way]} for way in [1, -1] * (PAIRS // 2)]
             print("the leader's CPU with 16 followers:", summary([one[16] / one[0] for one in pairs]))
-            # Followers on the same cores make batches larger, which hides their cost.
+
+    def test_idle_followers(self) -> None:
+        with keeping_all() as cluster:
+            bench(cluster, "--keep-keys --keys 20000 --op-bytes 200 --for 100ms")
             nodes = [cluster.processes[f"node-{node}"].pid for node in range(4)]
-            print("share of the thread that serves them:", [f"{cpu_s(pid, 'followers') / cpu_s(pid):.1%}" for pid in nodes])
+
+            def cores(commands: list[str]) -> float:
+                idle = [quietly(cluster, command) for command in commands]
+                time.sleep(4)
+                before = sum(map(cpu_s, nodes))
+                time.sleep(6)
+                spent = sum(map(cpu_s, nodes)) - before
+                for process in idle:
+                    self.assertIsNone(process.poll())
+                    process.kill()
+                    process.wait()
+                return 100 * spent / 6
+
+            loads = [[], ["twostep watch bench/ --cluster client-0"], [f"{FOLLOW} client-0"] * 64]
+            rounds = [[cores(commands) for commands in loads] for _ in range(PAIRS)]
+            for place, name in (1, "a watch"), (2, "64 followers"):
+                print(f"% of a core that {name} adds:", summary([one[place] - one[0] for one in rounds]))
+
+    def test_lone_operation(self) -> None:
+        with keeping_all() as cluster:
+            cluster.start_gateway()
+            producer, replica = (http.client.HTTPConnection("127.0.0.1", cluster.http_port) for _ in range(2))
+            replica.request("GET", "/order")
+            stream, lags = replica.getresponse(), []
+            for _ in range(100):
+                time.sleep(0.2)
+                producer.request("POST", "/order", b"x" * 512)
+                producer.getresponse().read()
+                answered = time.monotonic()
+                stream.readline()
+                lags.append(1000 * (time.monotonic() - answered))
+            print("ms from the producer's answer to the replica:", summary(lags))
+
+    def test_batches(self) -> None:
+        with Cluster("--state-machine null") as cluster:
+            cluster.start_nodes()
+            cluster.start_gateway()
+            line = json.dumps({"operation_base64": base64.b64encode(b"x" * 512).decode()})
+            (cluster.path / "body").write_text(f"{line}\n" * 256)
+            ratios = []
+            for _ in range(PAIRS):
+                posted = cluster.run(f"ab -q -k -l -c 32 -n 1000 -p body {cluster.url}/order/batch")
+                self.assertNotIn("Non-2xx", posted)
+                rate = 256 * float(re.findall(r"Requests per second: +(\S+)", posted)[0])
+                ratios.append(rate / bench(cluster, "--unchecked --op-bytes 512 --clients 128 --pipeline 64 --for 2s")["ops_per_s"])
+            print(f"batches, last {rate:.0f}/s, to the native client:", summary(ratios))
 
     def test_appends(self) -> None:
         with keeping_all() as cluster:
@@ -85,9 +135,9 @@ class Measure(unittest.TestCase):
             (cluster.path / "body").write_bytes(b"x" * 64)
             ratios = []
             for _ in range(PAIRS):
-                http = cluster.run(f"ab -q -k -l -c 64 -n 20000 -p body {cluster.url}/order")
-                self.assertNotIn("Non-2xx", http)
-                posts = float(re.findall(r"Requests per second: +(\S+)", http)[0])
+                posted = cluster.run(f"ab -q -k -l -c 64 -n 20000 -p body {cluster.url}/order")
+                self.assertNotIn("Non-2xx", posted)
+                posts = float(re.findall(r"Requests per second: +(\S+)", posted)[0])
                 redis = cluster.run(f"redis-benchmark -p {cluster.redis_port} -c 64 -d 64 -t set -n 20000 --csv")
                 ratios.append(posts / float(redis.splitlines()[1].split('"')[3]))
             print(f"POST /order, last {posts:.0f}/s, to SET:", summary(ratios))

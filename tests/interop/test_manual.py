@@ -45,9 +45,11 @@ NOT_RUN = [
     ("docs/measuring.md", "go run", "builds; .ci/long runs Porcupine"),
     ("docs/scale.md", "cargo run", "builds, and simulates for ten minutes"),
     ("deploy/README.md", "install target/dist", "needs a machine with systemd"),
+    ("deploy/README.md", "install -m 644 deploy/twostep-gateway", "needs a machine with systemd"),
     ("deploy/README.md", "twostep man /usr", "writes into the system's folders"),
     ("deploy/README.md", "kubectl apply", "needs Kubernetes"),
-    ("deploy/README.md", "kubectl create", "needs Kubernetes"),
+    ("deploy/README.md", "kubectl create secret generic twostep-client", "needs Kubernetes"),
+    ("deploy/README.md", "kubectl create secret generic twostep-token", "needs Kubernetes"),
     ("deploy/README.md", "namespace=", "needs Kubernetes"),
 ]
 # The blocks of these pages need a fault first. The file named here asks for them by their headings.
@@ -55,6 +57,7 @@ RUN_BY = {
     "docs/runbook.md": "test_runbook.py",
     "docs/abci.md#A chain of the Cosmos SDK": "test_cosmos.py",
     "docs/abci.md#Skip a block": "test_abci.py",
+    # In the manual of 0.2.0.
     "docs/ordering.md#A consumer in Python": "test_ordering.py",
 }
 # A page with one of these links continues after the first block of that section.

@@ -99,13 +99,13 @@ class Operations(unittest.TestCase):
 
     def test_the_files_for_deployment(self):
         deploy, folder = ROOT / "deploy", Path(self.enterContext(tempfile.TemporaryDirectory()))
-        unit = folder / "twostep.service"
-        unit.write_text((deploy / unit.name).read_text().replace("/usr/local/bin/twostep", shutil.which("twostep")))
-        self.assertNotIn(unit.name, self.check(f"systemd-analyze verify {unit}"))
-        self.check(f"systemd-analyze security --offline=true --threshold=20 {unit}")
+        for unit in folder / "twostep.service", folder / "twostep-gateway.service":
+            unit.write_text((deploy / unit.name).read_text().replace("/usr/local/bin/twostep", shutil.which("twostep")))
+            self.assertNotIn(unit.name, self.check(f"systemd-analyze verify {unit}"))
+            self.check(f"systemd-analyze security --offline=true --threshold=20 {unit}")
         self.check(f"systemd-sysusers --dry-run {deploy}/sysusers.conf")
         self.check(f"promtool check rules {deploy}/alerts.yml")
-        self.check(f"kubernetes-validate --strict {deploy}/kubernetes.yaml")
+        self.check(f"kubernetes-validate --strict {deploy}/kubernetes.yaml {deploy}/kubernetes-gateway.yaml")
         self.check("bash -n", input=self.check("twostep completions bash"))
         self.check(f"twostep man {folder}")
         self.assertIn("operations port", (folder / "twostep-node.1").read_text())

@@ -1,8 +1,8 @@
-"""The consumer of the manual and two mirrors follow a cluster through `twostep chaos`.
-
-CHAOS_FOR says for how long, such as 10m.
+"""The examples, a stock client of events and two mirrors follow a cluster through `twostep chaos`. All but the
+mirrors go through nginx. CHAOS_FOR says for how long, such as 10m.
 """
 
+import base64
 import json
 import os
 import random
@@ -11,9 +11,14 @@ import subprocess
 import sys
 import time
 import unittest
+import urllib.request
+from unittest import mock
 
-import pages
-from support import Cluster, eventually, free_port, get
+from proxy import start_nginx
+from support import HERE, ROOT, Cluster, eventually, free_port, get, released
+
+EXAMPLES = ROOT / "examples/order"
+BATCH = 5
 
 
 def answer(port, path):
@@ -21,13 +26,23 @@ def answer(port, path):
     return json.loads(text) if status == 200 else {}
 
 
+def whole_lines(path):
+    return [json.loads(line) for line in path.read_text().split("\n")[:-1]]
+
+
+def of_stream(lines):
+    return [(*map(int, one["cursor"][9:].split(".")), base64.b64decode(one["operation_base64"])) for one in lines]
+
+
 class Followers(unittest.TestCase):
+    def start_piped(self, host, name, command, **pipes):
+        with open(host.path / f"{name}.out", "w") as out, open(host.path / f"{name}.log", "w") as log:
+            host.processes[name] = subprocess.Popen(command.split(), cwd=host.path, stdout=out, stderr=log, **pipes)
+        return host.processes[name]
+
     def test_each_operation_comes_once_although_all_are_killed(self):
-        (block,) = [one for one in pages.blocks("docs/ordering.md", "python") if one.heading == "A consumer in Python"]
-        self.assertLessEqual(len(block.text.splitlines()), 30)
         # Its own nodes stay down. It holds the folders and ends the processes.
         with Cluster() as host:
-            (host.path / "consumer.py").write_text(block.text)
             lasting = os.environ.get("CHAOS_FOR", "40s")
             host.start("chaos", f"env TMPDIR={host.path}/chaos twostep chaos --for {lasting} --json")
             chaos = host.processes["chaos"]
@@ -35,47 +50,116 @@ class Followers(unittest.TestCase):
             eventually("chaos begins", lambda: "READY" in host.log("chaos") or "round" in host.log("chaos"))
             (folder,) = host.path.glob("chaos/*/client-0")
             subprocess.run(["cp", "-r", folder, host.path / "client"], check=True)
-            ports = [free_port(), free_port()]
-            commands = {
-                "gateway": f"twostep gateway --cluster ../client --http 127.0.0.1:{host.http_port}",
-                "consumer": f"{sys.executable} ../consumer.py {host.url} copy.db",
-            }
-            for port in ports:
+            (host.path / "token").write_text("s3cret")
+            mirrors, gateways = [free_port(), free_port()], [free_port(), free_port()]
+            url, certificate = start_nginx(host, gateways), str(host.path / "tls.crt")
+            self.enterContext(mock.patch.dict(os.environ, TWOSTEP_TOKEN="s3cret", SSL_CERT_FILE=certificate, NODE_EXTRA_CA_CERTS=certificate))
+            commands = {"python": f"{sys.executable} {EXAMPLES}/replica.py {url} copy.db", "go": f"go-replica {url} copy.jsonl"}
+            for port in gateways:
+                commands[f"gateway-{port}"] = f"twostep gateway --cluster ../client --http 127.0.0.1:{port} --http-token-file ../token"
+            for port in mirrors:
                 commands[f"mirror-{port}"] = f"twostep mirror --cluster ../client --dir . --ops 127.0.0.1:{port}"
             for name, command in commands.items():
-                host.start(name, command, supervised=name == "gateway")
-            with open(host.path / "reference", "w") as reference:
-                follow = "twostep client follow --from 1 --json --timeout 60s --cluster client"
-                host.processes["reference"] = subprocess.Popen(follow.split(), cwd=host.path, stdout=reference)
-            (host.path / "reference.log").touch()
+                host.start(name, command)
+            steady = {
+                "reference": "twostep client follow --from 1 --json --timeout 60s --cluster client",
+                "events": f"node {HERE}/events.js {url}/order?from=1",
+                "go-producer": f"go-producer {url}",
+                "python-producer": f"{sys.executable} {EXAMPLES}/producer.py {url}",
+            }
+            for name, command in steady.items():
+                self.enterContext(self.start_piped(host, name, command, stdin=subprocess.PIPE).stdin)
 
-            draw, kills = random.Random(1), 0
+            draw, kills, batches = random.Random(1), 0, 0
             until = time.monotonic() + 0.9 * int(lasting[:-1]) * {"s": 1, "m": 60}[lasting[-1]]
             while time.monotonic() < until and chaos.poll() is None:
-                time.sleep(draw.uniform(0, 4))
-                name = draw.choice(list(commands))
-                self.assertTrue(name == "gateway" or host.processes[name].poll() is None, host.log(name)[-2000:])
-                host.stop(name)
-                host.start(name, commands[name], supervised=name == "gateway")
-                kills += 1
+                for _ in range(draw.randrange(40)):
+                    time.sleep(0.1)
+                    name, batches = draw.choice(["go-producer", "python-producer"]), batches + 1
+                    lines = "".join(f"{name} {batches} {place}\n" for place in range(BATCH))
+                    os.write(host.processes[name].stdin.fileno(), f"{lines}\n".encode())
+                chosen = draw.choice([*([name] for name in commands), [f"gateway-{port}" for port in gateways]])
+                for name in chosen:
+                    self.assertIsNone(host.processes[name].poll(), host.log(name)[-2000:])
+                    (host.terminate if draw.random() < 0.3 else host.stop)(name)
+                time.sleep(len(chosen) - 1)
+                for name in chosen:
+                    host.start(name, commands[name])
+                kills += len(chosen)
             self.assertEqual(chaos.wait(), 0)
+            for name in steady:
+                self.assertIsNone(host.processes[name].poll(), host.log(name)[-2000:])
 
-            self.assertIsNone(host.processes["reference"].poll())
-            expected = [json.loads(line) for line in (host.path / "reference").read_text().splitlines()]
-            expected = [(one["decree"], one["index"], bytes.fromhex(one["operation"])) for one in expected]
-            copy = sqlite3.connect(host.path / "consumer/copy.db")
-            rows = copy.execute("select * from operations order by rowid").fetchall()
+            expected = [(one["decree"], one["index"], bytes.fromhex(one["operation"])) for one in whole_lines(host.path / "reference.out")]
+            copy = sqlite3.connect(host.path / "python/copy.db")
+            copies = {
+                "python": copy.execute("select * from operations order by rowid").fetchall(),
+                "go": of_stream(whole_lines(host.path / "go/copy.jsonl")),
+                "events": of_stream(whole_lines(host.path / "events.out")),
+            }
             copy.close()
-            common = min(len(rows), len(expected))
-            self.assertTrue(rows[:common] == expected[:common] and common > 0.9 * len(expected) > 0, (len(rows), len(expected)))
-            places = [row[:2] for row in rows]
-            self.assertTrue(places == sorted(set(places)))
+            for name, rows in copies.items():
+                common = min(len(rows), len(expected))
+                self.assertTrue(rows[:common] == expected[:common] and common > 0.9 * len(expected) > 0, (name, len(rows), len(expected)))
+                places = [row[:2] for row in rows]
+                self.assertTrue(places == sorted(set(places)), name)
+            appended = self.check_batches(host, expected)
+            self.assertGreater(appended, 0.8 * batches)
 
-            statuses = [answer(port, "/status") for port in ports]
-            digests = [answer(port, "/digest") for port in ports]
-            print(f"{kills} kills, {len(rows)} of {len(expected)} operations; {statuses} {digests}")
+            statuses = [answer(port, "/status") for port in mirrors]
+            digests = [answer(port, "/digest") for port in mirrors]
+            print(f"{kills} kills, {appended} batches, {[len(rows) for rows in copies.values()]} of {len(expected)} operations; {statuses} {digests}")
             print(host.log("chaos").splitlines()[-1])
             for status in statuses:
                 self.assertGreater(status["checked"], 0.9 * expected[-1][0])
             if digests[0]["decree"] == digests[1]["decree"]:
                 self.assertEqual(digests[0], digests[1])
+
+    def check_batches(self, host, order):
+        """Each batch stands whole, once, and where its producer was told. Returns their number."""
+        total = 0
+        for name in "go-producer", "python-producer":
+            rows = [(decree, index, *map(int, text.split()[1:])) for decree, index, text in order if text.startswith(name.encode())]
+            firsts = rows[::BATCH]
+            whole = [(decree, index + place, number, place) for decree, index, number, _ in firsts for place in range(BATCH)]
+            self.assertTrue(rows == whole, name)
+            numbers = [first[2] for first in firsts]
+            self.assertEqual(numbers, sorted(set(numbers)))
+            told = [one["first"][9:] for one in whole_lines(host.path / f"{name}.out")]
+            common = min(len(told), len(firsts))
+            self.assertEqual(told[:common], [f"{decree}.{index}" for decree, index, *_ in firsts[:common]])
+            total += len(firsts)
+        return total
+
+
+class Routes(unittest.TestCase):
+    def test_the_gateway_keeps_to_its_description(self):
+        with Cluster("--state-machine null") as cluster:
+            cluster.start_nodes()
+            (cluster.path / "token").write_text("s3cret")
+            cluster.start_gateway("--http-token-file ../token")
+            # Without `until` no stream would end.
+            settings = '[[operations]]\ninclude-operation-id = "stream"\nparameters = { until = "newest" }\n'
+            (cluster.path / "schemathesis.toml").write_text(settings)
+            checks = "not_a_server_error,status_code_conformance,content_type_conformance,response_schema_conformance,unsupported_method"
+            command = [f"{os.environ['INTEROP']}/schemathesis/bin/schemathesis", "run", f"{cluster.url}/openapi.json", "--seed", "1"]
+            command += ["--checks", checks, "--max-examples", "50", "--header", "Authorization: Bearer s3cret"]
+            done = subprocess.run(command, cwd=cluster.path, capture_output=True, text=True, timeout=600)
+            self.assertEqual(done.returncode, 0, done.stdout + done.stderr)
+
+    def test_a_follower_of_the_second_release_gets_the_operations_of_a_batch(self):
+        old = released("0.2.0")
+        with Cluster("--state-machine null", program=old) as cluster:
+            cluster.start_nodes()
+            cluster.run("cp -r client-0 old-client")
+            cluster.run("twostep cluster set version=3 --yes --timeout 30s --cluster admin-0")
+            cluster.start_gateway()
+            lines = b'{"operation_base64":"dGVh"}\n{"operation_base64":"bWlsaw=="}'
+            request = urllib.request.Request(f"{cluster.url}/order/batch", lines, {"Idempotency-Key": "k"})
+            for _ in range(2):
+                with urllib.request.urlopen(request) as response:
+                    places = json.load(response)
+            until = cluster.status(1)["status"]["executed"]
+            followed = cluster.run(f"{old} client follow --from 1 --until {until} --json --cluster old-client").splitlines()
+            followed = [(one["cursor"], bytes.fromhex(one["operation"])) for one in map(json.loads, followed)]
+            self.assertEqual(followed, [(places["first"], b"tea"), (places["last"], b"milk")])

@@ -2,13 +2,19 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
+use std::path::Path;
 
 use serde_json::Value;
 
 use crate::support::{PATIENCE, Testnet, base_port, eventually, twostep};
 
 /// HTTP/1.0 has no chunks. Returns the status, and the connection at the body.
-fn open(port: u16, line: &str, headers: &str, body: &[u8]) -> Option<(u16, BufReader<TcpStream>)> {
+pub fn open(
+    port: u16,
+    line: &str,
+    headers: &str,
+    body: &[u8],
+) -> Option<(u16, BufReader<TcpStream>)> {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).ok()?;
     stream.set_read_timeout(Some(PATIENCE)).ok()?;
     let length = if headers.contains("length") {
@@ -42,9 +48,14 @@ pub fn request(port: u16, line: &str, headers: &str, body: &[u8]) -> Option<(u16
 
 /// Returns the number of its process in the testnet, and its port.
 pub fn gateway(testnet: &mut Testnet) -> (usize, u16) {
-    let (port, client) = (base_port(1), testnet.client(0));
+    let client = testnet.client(0);
+    gateway_of(testnet, &client, "")
+}
+
+pub fn gateway_of(testnet: &mut Testnet, client: &Path, flags: &str) -> (usize, u16) {
+    let port = base_port(1);
     let command = format!(
-        "gateway --cluster {} --http 127.0.0.1:{port}",
+        "gateway --cluster {} --http 127.0.0.1:{port} {flags}",
         client.display()
     );
     let process = testnet.adopt(twostep(&command).spawn().unwrap());
@@ -153,6 +164,12 @@ fn bad_requests_append_nothing_and_stalled_readers_hold_up_nobody() {
         );
     }
     assert_eq!(testnet.wait_equal(1)["operations"], 1);
+    for (bytes, status) in [(256, 422), (257, 400)] {
+        let key = format!("idempotency-key: {}\r\n", "k".repeat(bytes));
+        let [_, second] =
+            [b"a", b"b"].map(|body| request(port, "POST /order", &key, body).unwrap().0);
+        assert_eq!(second, status);
+    }
 
     let (_, stalled) = open(port, "GET /order?from=oldest", "", b"").unwrap();
     (0..60).for_each(|key| drop(append(port, &key.to_string(), &vec![7; 262_127])));

@@ -159,6 +159,10 @@ pub fn snapshot_bytes(text: &str) -> Result<u64, String> {
     }
 }
 
+pub fn token(path: &str) -> Result<twostep_engine::__private::BearerToken, String> {
+    twostep_engine::__private::BearerToken::read(path.as_ref()).map_err(|why| why.to_string())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

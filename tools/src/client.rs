@@ -10,11 +10,13 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use clap::{Args, Subcommand};
 use serde_json::json;
+use twostep_engine::__private::BearerToken;
 use twostep_engine::Decree;
 use twostep_engine::client::Freshness;
 use twostep_engine::store::key_value::{KeyValueError, KeyValueReply, Operation};
 use twostep_engine::store::recipes::{KeyRange, Store};
 
+use crate::append::{self, AppendArgs};
 use crate::arguments::duration;
 use crate::connection::Connection;
 use crate::exit::{Failure, Status};
@@ -54,6 +56,8 @@ enum Command {
         #[arg(default_value_t = 1, allow_negative_numbers = true)]
         by: i64,
     },
+    /// Append each line of the standard input to the order, and print the cursors
+    Append(AppendArgs),
     /// Print each executed operation, in the agreed order
     Follow(FollowArgs),
 }
@@ -90,6 +94,9 @@ struct GetArgs {
     /// Ask the mirror with this operations port in place of the cluster. Its value may be old
     #[arg(long, value_name = "ADDR", conflicts_with_all = ["stale", "fresh"])]
     mirror: Option<SocketAddr>,
+    /// With --mirror: a file with its bearer token
+    #[arg(long, value_name = "FILE", requires = "mirror", value_parser = crate::arguments::token)]
+    http_token_file: Option<BearerToken>,
     /// Print all keys that begin with it, each with its newest value
     #[arg(long, conflicts_with_all = ["stale", "mirror"])]
     prefix: bool,
@@ -127,6 +134,7 @@ pub fn run(args: &ClientArgs) -> Result<ExitCode> {
             }),
             connection,
         ),
+        Command::Append(args) => append::run(args, connection),
         Command::Follow(args) => follow::run(args, connection),
     }
 }
@@ -193,7 +201,11 @@ fn get(args: &GetArgs, connection: &Connection) -> Result<ExitCode> {
     let operation = encoded(&Operation::Get { key });
     let is_ordered = !args.stale && !args.fresh && args.mirror.is_none();
     let (decree, reply) = match args.mirror {
-        Some(address) => crate::mirror::query(address, operation, connection.timeout)?,
+        Some(address) => crate::mirror::query(
+            (address, args.http_token_file.as_ref()),
+            operation,
+            connection.timeout,
+        )?,
         None if is_ordered => connection.with_store(async |store| {
             let committed = store.call(&operation).await?;
             Ok((committed.decree, committed.reply))

@@ -7,7 +7,7 @@ use anyhow::{Context, Result, bail};
 use clap::Args;
 use twostep_engine::__private::{MachineKind, ask_machine};
 use twostep_engine::Freshness;
-use twostep_engine::client::{Client, ClientOptions, Session};
+use twostep_engine::client::{Client, ClientOptions, Session, SessionPool};
 use twostep_engine::configuration::Configuration;
 use twostep_engine::node::ClientFolder;
 use twostep_engine::store::key_value::{KeyValueReply, Operation};
@@ -81,6 +81,11 @@ impl Connection {
     /// present ones next time.
     pub fn with_client<T>(&self, work: impl AsyncFnOnce(&Client) -> Result<T>) -> Result<T> {
         self.connect(async |store, _| work(store.0.client()).await)
+    }
+
+    /// The same for calls that need no session of their own.
+    pub fn with_pool<T>(&self, work: impl AsyncFnOnce(&SessionPool) -> Result<T>) -> Result<T> {
+        self.connect(async |store, _| work(&store.0).await)
     }
 
     /// The same for the key-value store. It orders nothing in a cluster that runs none.

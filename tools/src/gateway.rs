@@ -1,27 +1,42 @@
 //! `twostep gateway`: serves Redis and HTTP clients until a signal ends it.
 
+#[cfg(feature = "order")]
+mod http;
+#[cfg(not(feature = "order"))]
+mod no_http;
+
 use std::io::Write;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::pin::pin;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use clap::{ArgGroup, Args};
+use futures_util::future::{Either, select};
 use tokio::net::{TcpListener, TcpSocket};
+use tokio::time::{sleep, timeout};
 use tracing::warn;
-use twostep_engine::__private::MachineKind;
-use twostep_engine::client::Client;
-use twostep_engine::client::SessionPool;
+use twostep_engine::__private::{BearerToken, MachineKind, drain};
+use twostep_engine::client::{Client, ClientOptions, ConnectError, SessionPool};
 use twostep_engine::node::program::{start_log, wait_for_end_of_input};
-use twostep_engine::node::raise_descriptor_limit;
+use twostep_engine::node::{ClientFolder, raise_descriptor_limit};
 
+#[cfg(feature = "order")]
+use self::http::Http;
+#[cfg(not(feature = "order"))]
+use self::no_http::Http;
 use crate::connection::{self, Connection};
 use crate::interrupt::Interrupt;
 
 /// Connections that wait to be accepted.
 const BACKLOG: u32 = 4096;
+/// How often it looks for a signal.
+const LOOK_EVERY: Duration = Duration::from_millis(200);
+/// The last answers to Redis clients leave within this time.
+const FLUSHED_WITHIN: Duration = Duration::from_millis(50);
 
 #[derive(Args)]
 #[command(group = ArgGroup::new("listen").required(true).multiple(true))]
@@ -35,6 +50,9 @@ pub struct GatewayArgs {
     /// Serve /order, and with the feature abci the RPC of CometBFT, at this address, such as 127.0.0.1:26657
     #[arg(long, value_name = "ADDR", group = "listen")]
     http: Option<SocketAddr>,
+    /// A file with the bearer token that HTTP clients must send. Probes and /metrics need none
+    #[arg(long, value_name = "FILE", requires = "http", value_parser = crate::arguments::token)]
+    http_token_file: Option<BearerToken>,
     /// With an ABCI application: make an empty block when there was none for this long, such as 5s
     /// [default: never]
     #[arg(long, value_name = "TIME", requires = "http", value_parser = crate::arguments::duration)]
@@ -69,10 +87,6 @@ pub fn run(args: &GatewayArgs) -> Result<ExitCode> {
         "--redis: build twostep with `--features redis`"
     );
     ensure!(
-        cfg!(feature = "order") || args.http.is_none(),
-        "--http: build twostep with `--features order`"
-    );
-    ensure!(
         cfg!(feature = "abci") || args.empty_blocks.is_none() && args.cors_origin.is_empty(),
         "--empty-blocks, --cors-origin: build twostep with `--features abci`"
     );
@@ -88,10 +102,6 @@ pub fn run(args: &GatewayArgs) -> Result<ExitCode> {
     ended
 }
 
-#[cfg_attr(
-    not(all(feature = "redis", feature = "order")),
-    allow(unused_variables)
-)]
 async fn serve(args: &GatewayArgs) -> Result<ExitCode> {
     let mut folder = args.connection.folder()?;
     let password = args
@@ -99,10 +109,13 @@ async fn serve(args: &GatewayArgs) -> Result<ExitCode> {
         .as_deref()
         .map(read_password)
         .transpose()?;
-    let (redis, http) = (
-        args.redis.map(listen).transpose()?,
-        args.http.map(listen).transpose()?,
-    );
+    let redis = args
+        .redis
+        .map(|address| listen(address, password.is_some()));
+    let http = args
+        .http
+        .map(|address| listen(address, args.http_token_file.is_some()));
+    let (redis, http) = (redis.transpose()?, http.transpose()?);
     let mut options = args.connection.options(&folder)?;
     // Each call has a session of its own.
     options.setup.tuning.window = 1;
@@ -110,28 +123,6 @@ async fn serve(args: &GatewayArgs) -> Result<ExitCode> {
         // A read waits this long, and an application is slower than the store.
         options.setup.tuning.retry = Duration::from_secs(1);
     }
-    let sessions = Arc::new(SessionPool::new(
-        Client::connect(options).await?,
-        args.connection.timeout,
-    ));
-    let machine = connection::machine(sessions.client(), &folder);
-    if let Some(kind) = machine.filter(|kind| *kind != MachineKind::Abci) {
-        ensure!(
-            args.empty_blocks.is_none(),
-            "--empty-blocks: this needs an ABCI application, but the cluster runs {kind}"
-        );
-    }
-    let has_store = connection::check_store(sessions.client(), machine).await;
-    let redis = match (redis, has_store) {
-        (Some(_), Err(why)) if http.is_none() => return Err(why.context("--redis")),
-        (Some(listener), Err(why)) => {
-            warn!("--redis: {why}");
-            print_line!("READY for Redis clients at {}", listener.local_addr()?);
-            tokio::spawn(refuse_redis(listener, format!("-ERR {why}\r\n")));
-            None
-        }
-        (redis, _) => redis,
-    };
     let interrupt = Interrupt::install()?;
     if args.exit_with_parent {
         let interrupt = interrupt.clone();
@@ -140,46 +131,83 @@ async fn serve(args: &GatewayArgs) -> Result<ExitCode> {
             interrupt.raise();
         })?;
     }
-    #[cfg(feature = "redis")]
+    let mut http = http
+        .map(|listener| Http::start(listener, args.http_token_file.clone()))
+        .transpose()?;
+    let interrupted = async {
+        while !interrupt.is_raised() {
+            sleep(LOOK_EVERY).await;
+        }
+    };
+    let client = match select(pin!(connect(options, http.as_mut())), pin!(interrupted)).await {
+        Either::Left((client, _)) => client?,
+        Either::Right(_) => return Ok(ExitCode::SUCCESS),
+    };
+    let sessions = Arc::new(SessionPool::new(client, args.connection.timeout));
+    let machine = connection::machine(sessions.client(), &folder);
+    if let Some(kind) = machine.filter(|kind| *kind != MachineKind::Abci) {
+        ensure!(
+            args.empty_blocks.is_none(),
+            "--empty-blocks: this needs an ABCI application, but the cluster runs {kind}"
+        );
+    }
     if let Some(listener) = redis {
-        print_line!("READY for Redis clients at {}", listener.local_addr()?);
-        tokio::spawn(twostep_adapters::redis::serve(
-            listener,
-            Arc::clone(&sessions),
-            password,
-        ));
-    }
-    #[cfg(feature = "order")]
-    if let Some(listener) = http {
         let address = listener.local_addr()?;
-        let routes = twostep_adapters::order::routes(Arc::clone(&sessions));
-        #[cfg(feature = "abci")]
-        let routes = {
-            let first =
-                twostep_engine::node::ClusterFile::load(&folder.cluster.path)?.configuration;
-            let mut options = twostep_adapters::rpc::RpcOptions::default();
-            (options.empty_blocks, options.cors_origins) =
-                (args.empty_blocks, args.cors_origin.clone());
-            routes.merge(twostep_adapters::rpc::routes(
+        match connection::check_store(sessions.client(), machine).await {
+            Err(why) if http.is_none() => return Err(why.context("--redis")),
+            Err(why) => {
+                warn!("--redis: {why}");
+                tokio::spawn(refuse_redis(listener, format!("-ERR {why}\r\n")));
+            }
+            #[cfg(feature = "redis")]
+            Ok(()) => drop(tokio::spawn(twostep_adapters::redis::serve(
+                listener,
                 Arc::clone(&sessions),
-                &first,
-                address,
-                &options,
-            ))
-        };
-        print_line!("READY for HTTP clients at {address}");
-        tokio::spawn(twostep_adapters::http_server::serve(listener, routes));
+                password,
+            ))),
+            #[cfg(not(feature = "redis"))]
+            Ok(()) => {}
+        }
+        print_line!("READY for Redis clients at {address}");
     }
+    if let Some(http) = &mut http {
+        http.on_connected(&sessions, &folder, (args.empty_blocks, &args.cors_origin))?;
+    }
+    follow_nodes(&mut folder, &sessions, &interrupt).await;
+    // A call may wait for a session, and then for its answer.
+    let patience = args.connection.timeout * 2;
+    if let Some(http) = http {
+        let _ = timeout(patience, http.end()).await;
+    }
+    let _ = timeout(patience, drain(&sessions)).await;
+    sleep(FLUSHED_WITHIN).await;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// With HTTP it waits for the end of an outage, because its probes tell of that.
+async fn connect(options: ClientOptions, mut http: Option<&mut Http>) -> Result<Client> {
+    loop {
+        match (Client::connect(options.clone()).await, &mut http) {
+            (Err(error @ ConnectError::Unreachable(_)), Some(http)) => {
+                warn!("the gateway waits: {error}");
+                http.on_unreachable();
+            }
+            (connected, _) => return Ok(connected?),
+        }
+    }
+}
+
+/// Keeps the folder up to date until a signal comes.
+async fn follow_nodes(folder: &mut ClientFolder, sessions: &SessionPool, interrupt: &Interrupt) {
     let mut has_warned = false;
     while !interrupt.is_raised() {
-        tokio::time::sleep(Duration::from_millis(200)).await;
+        sleep(LOOK_EVERY).await;
         if let Err(error) = folder.follow(&sessions.client().cluster().births)
             && !std::mem::replace(&mut has_warned, true)
         {
             warn!("cannot note the present nodes: {error}");
         }
     }
-    Ok(ExitCode::SUCCESS)
 }
 
 /// Gives each Redis client this error, and hangs up.
@@ -192,13 +220,17 @@ async fn refuse_redis(listener: TcpListener, error: String) {
                     .into_std()
                     .and_then(|mut it| it.write(error.as_bytes())),
             ),
-            Err(_) => tokio::time::sleep(Duration::from_millis(100)).await,
+            Err(_) => sleep(Duration::from_millis(100)).await,
         }
     }
 }
 
-fn listen(address: SocketAddr) -> Result<TcpListener> {
-    if !address.ip().is_loopback() {
+fn listen(address: SocketAddr, has_secret: bool) -> Result<TcpListener> {
+    if !address.ip().is_loopback() && has_secret {
+        warn!(
+            "clients send their secret to {address} in the clear; put a proxy with TLS in front of it"
+        );
+    } else if !address.ip().is_loopback() {
         warn!("anybody who reaches {address} acts as this client; prefer 127.0.0.1");
     }
     let socket = if address.is_ipv4() {

@@ -25,6 +25,7 @@ macro_rules! print_notice {
 }
 
 mod admin;
+mod append;
 mod arguments;
 mod backup;
 mod check;

@@ -12,10 +12,10 @@ use http_body_util::{BodyExt, Full, Limited};
 use hyper::Request;
 use hyper::body::Bytes;
 use hyper::client::conn::http1;
-use hyper::header::{HOST, RETRY_AFTER};
+use hyper::header::{AUTHORIZATION, HOST, RETRY_AFTER};
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
-use twostep_engine::__private::{MachineKind, let_inherit};
+use twostep_engine::__private::{BearerToken, MachineKind, let_inherit};
 use twostep_engine::execution::null::Null;
 use twostep_engine::node::program::start_log;
 use twostep_engine::store::key_value::KeyValue;
@@ -35,10 +35,13 @@ pub struct MirrorArgs {
     /// The folder for the mirror's snapshots. It is made if it does not exist
     #[arg(long, value_name = "DIR")]
     dir: PathBuf,
-    /// Serve /metrics, /healthz, /readyz, /status, /digest and /query at this address. It asks for no
-    /// password, so use a private one such as 127.0.0.1:27300
+    /// Serve /metrics, /healthz, /readyz, /status, /digest and /query at this address. Use a private
+    /// one such as 127.0.0.1:27300, because /query gives the state to anybody without --http-token-file
     #[arg(long, value_name = "ADDR")]
     ops: Option<SocketAddr>,
+    /// A file with the bearer token that /query demands
+    #[arg(long, value_name = "FILE", requires = "ops", value_parser = crate::arguments::token)]
+    http_token_file: Option<BearerToken>,
     /// Run the ABCI application at this address in place of the store: tcp://HOST:PORT or unix:///PATH.
     /// Put the nodes' genesis.json or app_state.json into the mirror's folder
     #[arg(long, value_name = "URL")]
@@ -112,7 +115,12 @@ fn follow<S: StateMachine + 'static>(
     let (handle, signal) = (mirror.handle(), Interrupt::install()?);
     #[cfg(feature = "ops")]
     if let Some(address) = args.ops {
-        print_line!("the operations port is at {}", handle.serve(address)?);
+        let address = twostep_engine::__private::serve_mirror(
+            &handle,
+            address,
+            args.http_token_file.clone(),
+        )?;
+        print_line!("the operations port is at {address}");
     }
     anyhow::ensure!(
         cfg!(feature = "ops") || args.ops.is_none(),
@@ -135,7 +143,7 @@ fn follow<S: StateMachine + 'static>(
 
 /// Asks the mirror with this operations port. Returns the decree of its state, too.
 pub fn query(
-    address: SocketAddr,
+    (address, token): (SocketAddr, Option<&BearerToken>),
     question: Vec<u8>,
     patience: Duration,
 ) -> Result<(Decree, Vec<u8>)> {
@@ -143,7 +151,10 @@ pub fn query(
         let (mut sender, connection) =
             http1::handshake(TokioIo::new(TcpStream::connect(address).await?)).await?;
         tokio::spawn(connection);
-        let request = Request::post("/query").header(HOST, address.to_string());
+        let mut request = Request::post("/query").header(HOST, address.to_string());
+        if let Some(token) = token {
+            request = request.header(AUTHORIZATION, token.header());
+        }
         let (head, body) = sender
             .send_request(request.body(Full::new(Bytes::from(question)))?)
             .await?

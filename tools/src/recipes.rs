@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, bail, ensure};
 use clap::{Args, Subcommand};
 use tokio::time::{sleep, timeout};
-use twostep_engine::store::recipes::{KeyRange, RecipeError, Store, Watch};
+use twostep_engine::store::recipes::{KeyRange, RecipeError, Store};
 
 use crate::arguments::duration;
 use crate::connection::Connection;
@@ -273,8 +273,6 @@ async fn watch(store: &Store, prefix: &str, as_json: bool) -> Result<ExitCode> {
                 return Ok(ExitCode::SUCCESS);
             }
         }
-        if !watch.has_more() {
-            Watch::pause().await;
-        }
+        twostep_engine::__private::await_look(&mut watch).await;
     }
 }

@@ -1,22 +1,26 @@
-//! `POST /order`.
+//! `POST /order` and `POST /order/batch`.
 
 use std::sync::Arc;
 
 use axum::Json;
-use axum::body::{Body, HttpBody, to_bytes};
+use axum::body::{Body, Bytes, HttpBody, to_bytes};
 use axum::extract::State;
 use axum::http::header::ORIGIN;
 use axum::http::{HeaderMap, StatusCode};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde::Serialize;
-use tokio::time::timeout;
-use twostep_engine::AppendError;
+use tokio::time::{Instant, timeout};
+use twostep_engine::__private::order::BatchHead;
+use twostep_engine::{AppendError, BatchError};
 
-use super::Order;
+use super::batch_lines::operations;
 use super::problem::Problem;
+use super::shared::Order;
 use crate::http_server::PATIENCE;
 
 const KEY_BYTES_MAX: usize = 256;
+/// What a line may have beside its operation. That is enough for a line of the stream.
+const LINE_BYTES: usize = 256;
 
 #[derive(Serialize)]
 pub(super) struct Place {
@@ -27,34 +31,27 @@ pub(super) struct Place {
     repeat: bool,
 }
 
+#[derive(Serialize)]
+pub(super) struct Places {
+    count: usize,
+    first: String,
+    last: String,
+    repeat: bool,
+}
+
 pub(super) async fn append(
     State(order): State<Arc<Order>>,
     headers: HeaderMap,
     body: Body,
 ) -> Result<Json<Place>, Problem> {
-    if headers.contains_key(ORIGIN) {
-        let why = "web pages may not append, because any page could; send no Origin header";
-        return Err(Problem(StatusCode::FORBIDDEN, why.to_owned()));
-    }
     let (key, bytes_max) = (key(&headers)?, order.sessions.append_bytes_max());
-    let announced = body
-        .size_hint()
-        .exact()
-        .map_or(Ok(bytes_max), usize::try_from);
-    let announced = announced.ok().filter(|bytes| *bytes <= bytes_max);
-    announced.ok_or(AppendError::TooLarge(bytes_max))?;
-    let slow = |_| {
-        Problem(
-            StatusCode::REQUEST_TIMEOUT,
-            "not appended: the body came too slowly".to_owned(),
-        )
-    };
-    let operation = timeout(PATIENCE, to_bytes(body, bytes_max))
-        .await
-        .map_err(slow)?;
-    // A sender whose body is cut short reads no answer.
-    let operation = operation.map_err(|_| AppendError::TooLarge(bytes_max))?;
+    let operation = read(body, bytes_max).await?;
+    let (operation, began) = (
+        operation.ok_or(AppendError::TooLarge(bytes_max))?,
+        Instant::now(),
+    );
     let appended = order.sessions.append(&operation, key).await?;
+    count(&order, began, usize::from(!appended.is_repeat));
     Ok(Json(Place {
         decree: appended.cursor.decree.0,
         index: appended.cursor.index,
@@ -64,8 +61,65 @@ pub(super) async fn append(
     }))
 }
 
-/// The key may stand in quotes, as a structured field.
+pub(super) async fn append_batch(
+    State(order): State<Arc<Order>>,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<Json<Places>, Problem> {
+    let (key, bytes_max) = (key(&headers)?, order.sessions.batch_bytes_max());
+    let lines = read(body, 2 * bytes_max + LINE_BYTES * BatchHead::MEMBERS_MAX).await?;
+    let operations = operations(&lines.ok_or(BatchError::TooLarge(bytes_max))?)?;
+    let began = Instant::now();
+    let appended = order.sessions.append_batch(&operations, key).await?;
+    count(
+        &order,
+        began,
+        if appended.is_repeat {
+            0
+        } else {
+            operations.len()
+        },
+    );
+    Ok(Json(Places {
+        count: operations.len(),
+        first: appended.first.to_string(),
+        last: appended.last.to_string(),
+        repeat: appended.is_repeat,
+    }))
+}
+
+fn count(order: &Order, began: Instant, operations: usize) {
+    order.metrics.appended.inc_by(operations as u64);
+    order
+        .metrics
+        .append_seconds
+        .observe(began.elapsed().as_secs_f64());
+}
+
+/// None if it is longer.
+async fn read(body: Body, bytes_max: usize) -> Result<Option<Bytes>, Problem> {
+    if body.size_hint().lower() > bytes_max as u64 {
+        return Ok(None);
+    }
+    let slow = |_| {
+        Problem(
+            StatusCode::REQUEST_TIMEOUT,
+            "not appended: the body came too slowly".to_owned(),
+        )
+    };
+    // A sender whose body is cut short reads no answer.
+    Ok(timeout(PATIENCE, to_bytes(body, bytes_max))
+        .await
+        .map_err(slow)?
+        .ok())
+}
+
+/// Checks the headers. The key may stand in quotes, as a structured field.
 fn key(headers: &HeaderMap) -> Result<Option<&[u8]>, Problem> {
+    if headers.contains_key(ORIGIN) {
+        let why = "web pages may not append, because any page could; send no Origin header";
+        return Err(Problem(StatusCode::FORBIDDEN, why.to_owned()));
+    }
     let mut keys = headers.get_all("idempotency-key").iter().map(|value| {
         let key = value.as_bytes();
         key.strip_prefix(b"\"")

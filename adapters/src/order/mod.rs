@@ -1,43 +1,49 @@
-//! The order over HTTP: `POST /order` appends bytes, and `GET /order` streams what was executed.
-//! `docs/ordering.md` has the fields and the statuses.
+//! The order over HTTP: `POST /order` and `POST /order/batch` append, and `GET /order` streams what was
+//! executed. `docs/ordering.md` has the fields and the statuses.
 
 mod appending;
-mod problem;
+mod batch_lines;
+pub(crate) mod metrics;
+mod newest;
+mod piece;
+pub(crate) mod problem;
+mod shared;
+mod shared_tail;
+mod stream;
 mod streaming;
+mod wish;
 
 use std::sync::Arc;
 
 use axum::Router;
-use axum::http::StatusCode;
-use axum::routing::get;
-use tokio::sync::Semaphore;
+use axum::routing::{get, post};
+use tokio::sync::watch;
 use twostep_engine::client::SessionPool;
 
 use self::problem::Problem;
+pub(crate) use self::shared::Order;
+pub(crate) use self::streaming::refusal_of_stream;
 
-/// Each stream holds a piece of the order in memory.
-const STREAMS_MAX: usize = 64;
-
-struct Order {
-    sessions: Arc<SessionPool>,
-    streams: Arc<Semaphore>,
+/// The routes below `/order`, for [`crate::http_server::serve`].
+pub fn routes(sessions: Arc<SessionPool>) -> Router {
+    routes_of(Order::new(
+        sessions,
+        Arc::default(),
+        watch::Sender::new(false),
+    ))
 }
 
-/// The route `/order`, for [`crate::http_server::serve`].
-pub fn routes(sessions: Arc<SessionPool>) -> Router {
-    let order = Order {
-        sessions,
-        streams: Arc::new(Semaphore::new(STREAMS_MAX)),
-    };
-    let methods = get(streaming::stream)
-        .post(appending::append)
-        .fallback(async || {
-            Problem(
-                StatusCode::METHOD_NOT_ALLOWED,
-                "/order takes GET and POST".to_owned(),
-            )
-        });
+pub(crate) fn routes_of(order: Arc<Order>) -> Router {
+    let single = get(streaming::stream).post(appending::append);
+    let batch = post(appending::append_batch);
     Router::new()
-        .route("/order", methods)
-        .with_state(Arc::new(order))
+        .route(
+            "/order",
+            single.fallback(async || Problem::method("/order takes GET and POST")),
+        )
+        .route(
+            "/order/batch",
+            batch.fallback(async || Problem::method("/order/batch takes POST")),
+        )
+        .with_state(order)
 }

@@ -2,15 +2,48 @@
 
 use axum::Json;
 use axum::http::StatusCode;
+use axum::http::header::RETRY_AFTER;
 use axum::response::{IntoResponse, Response};
 use serde_json::json;
-use twostep_engine::{AppendError, CallError, FollowError, PoolError};
+use twostep_engine::{
+    AppendError, BatchError, CallError, FollowError, OpenError, PoolError, Rejection, SessionError,
+};
 
-pub(super) struct Problem(pub StatusCode, pub String);
+pub(crate) struct Problem(pub StatusCode, pub String);
 
 impl Problem {
     pub fn bad(what: impl Into<String>) -> Problem {
         Problem(StatusCode::BAD_REQUEST, what.into())
+    }
+
+    pub fn not_found() -> Problem {
+        Problem(
+            StatusCode::NOT_FOUND,
+            "no such path; /openapi.json lists them".to_owned(),
+        )
+    }
+
+    pub fn method(what: &str) -> Problem {
+        Problem(StatusCode::METHOD_NOT_ALLOWED, what.to_owned())
+    }
+
+    /// Nothing was done, and a retry may help.
+    pub fn unavailable(why: impl Into<String>) -> Problem {
+        Problem(StatusCode::SERVICE_UNAVAILABLE, why.into())
+    }
+
+    pub fn cut_off() -> Problem {
+        Problem::unavailable(
+            "too few nodes answer this gateway; see `twostep status`, or use another gateway",
+        )
+    }
+
+    pub fn ending() -> Problem {
+        Problem::unavailable("this gateway ends; connect again")
+    }
+
+    pub fn is_passing(&self) -> bool {
+        self.0 == StatusCode::SERVICE_UNAVAILABLE
     }
 
     pub fn to_json(&self) -> serde_json::Value {
@@ -20,7 +53,8 @@ impl Problem {
 
 impl IntoResponse for Problem {
     fn into_response(self) -> Response {
-        (self.0, Json(self.to_json())).into_response()
+        let again = self.is_passing().then_some([(RETRY_AFTER, "1")]);
+        (self.0, again, Json(self.to_json())).into_response()
     }
 }
 
@@ -33,11 +67,28 @@ impl From<AppendError> for Problem {
             AppendError::Pool(
                 PoolError::Unknown | PoolError::Call(CallError::ReplyGone { .. }),
             ) => StatusCode::GATEWAY_TIMEOUT,
-            AppendError::Pool(PoolError::Call(CallError::Rejected(_))) => {
+            AppendError::Pool(
+                PoolError::Call(CallError::Rejected(_))
+                | PoolError::Session(SessionError::Open(OpenError::Rejected(
+                    Rejection::SessionLapsed,
+                ))),
+            ) => {
                 let why = "the cluster has refused this client's operation; the client may be read-only or revoked";
                 return Problem(StatusCode::FORBIDDEN, why.to_owned());
             }
             AppendError::Pool(_) => StatusCode::SERVICE_UNAVAILABLE,
+        };
+        Problem(status, error.to_string())
+    }
+}
+
+impl From<BatchError> for Problem {
+    fn from(error: BatchError) -> Problem {
+        let status = match error {
+            BatchError::Append(error) => return error.into(),
+            BatchError::TooLarge(_) => StatusCode::PAYLOAD_TOO_LARGE,
+            BatchError::Unsupported => StatusCode::NOT_IMPLEMENTED,
+            _ => StatusCode::BAD_REQUEST,
         };
         Problem(status, error.to_string())
     }

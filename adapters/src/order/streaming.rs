@@ -1,157 +1,136 @@
-//! `GET /order`: lines of JSON, or server-sent events. A stream reads the order only as fast as its
-//! reader takes it.
+//! `GET /order`: lines of JSON, or server-sent events.
 
 use std::convert::Infallible;
-use std::io::Write;
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::body::{Body, Bytes};
 use axum::extract::{Query, State};
-use axum::http::header::{ACCEPT, CACHE_CONTROL, CONTENT_TYPE};
+use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
-use base64::display::Base64Display;
-use base64::prelude::BASE64_STANDARD;
-use futures_util::future::select;
+use futures_util::future::{Either, select};
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::{timeout, timeout_at};
-use twostep_engine::{Client, Cursor, Decree, Follower, OrderedOperation, StreamStart};
+use tokio::time::timeout_at;
+use twostep_engine::Cursor;
 
 use super::problem::Problem;
-use super::{Order, STREAMS_MAX};
-
-/// An idle stream of events has a comment this often, so that proxies keep it.
-const COMMENT_EVERY: Duration = Duration::from_secs(15);
-const EVENTS: &str = "text/event-stream";
-
-enum Start {
-    At(StreamStart),
-    After(Cursor),
-}
+use super::shared::{Order, STREAMS_MAX};
+use super::stream::{Stream, last_line};
+use super::wish::{EVENTS, Wish, wants_events};
 
 pub(super) async fn stream(
     State(order): State<Arc<Order>>,
     Query(parameters): Query<Vec<(String, String)>>,
     headers: HeaderMap,
-) -> Result<Response, Problem> {
-    let start = start(&parameters, &headers)?;
-    let accepted = headers.get(ACCEPT).and_then(|value| value.to_str().ok());
-    let has_events = accepted.is_some_and(|accepted| accepted.contains(EVENTS));
-    let busy = |why: String| Problem(StatusCode::SERVICE_UNAVAILABLE, why);
-    let permit = Arc::clone(&order.streams).try_acquire_owned();
-    let permit = permit.map_err(|_| {
-        busy(format!(
+) -> Response {
+    let begun = async {
+        begin(
+            order,
+            Wish::parse(&parameters, &headers)?,
+            last_event_id(&headers),
+        )
+        .await
+    };
+    begun
+        .await
+        .unwrap_or_else(|problem| refusal_of_stream(&headers, problem))
+}
+
+/// A client of events gives up at any status but 200. So it gets that one while a retry may help.
+pub(crate) fn refusal_of_stream(headers: &HeaderMap, problem: Problem) -> Response {
+    if wants_events(headers) && problem.is_passing() {
+        return respond(
+            true,
+            with_id(last_event_id(headers), last_line(&problem, true)).into(),
+        );
+    }
+    problem.into_response()
+}
+
+fn last_event_id(headers: &HeaderMap) -> Option<Cursor> {
+    headers.get("last-event-id")?.to_str().ok()?.parse().ok()
+}
+
+/// By the letter of the standard, a client forgets its id at a first event that has none.
+fn with_id(id: Option<Cursor>, first: Bytes) -> Bytes {
+    match id.filter(|_| !first.starts_with(b"id:")) {
+        Some(id) => [format!("id: {id}\n").as_bytes(), &first].concat().into(),
+        None => first,
+    }
+}
+
+async fn begin(order: Arc<Order>, wish: Wish, id: Option<Cursor>) -> Result<Response, Problem> {
+    let full = |_| {
+        Problem::unavailable(format!(
             "this gateway serves {STREAMS_MAX} streams already; start another one"
         ))
-    })?;
+    };
+    let permit = Arc::clone(&order.streams)
+        .try_acquire_owned()
+        .map_err(full)?;
     let ((report, begun), (sender, mut pieces)) = (oneshot::channel(), mpsc::channel(1));
-    let deadline = order.sessions.deadline();
+    let (deadline, has_events) = (order.sessions.deadline(), wish.has_events);
     tokio::spawn(async move {
+        order.metrics.streams.inc();
         let work = async {
-            let client = order.sessions.client();
-            let follower = match start {
-                Start::At(start) => client.follow(start).await,
-                Start::After(cursor) => client.follow_after(cursor).await,
+            let mut is_ending = order.is_ending.subscribe();
+            let ends = async { drop(is_ending.wait_for(|ends| *ends).await) };
+            // The stream is dropped here. It may be first in line for room in the channel.
+            let ended = match select(pin!(run(&order, &wish, report, &sender)), pin!(ends)).await {
+                Either::Left((ended, _)) => ended,
+                Either::Right(_) => Err(Problem::ending()),
             };
-            let _ = report.send(follower.as_ref().map(drop).map_err(Clone::clone));
-            if let Ok(follower) = follower {
-                send(client, follower, has_events, &sender).await;
+            if let Err(problem) = ended {
+                let _ = sender.send(last_line(&problem, has_events)).await;
             }
         };
         select(pin!(work), pin!(sender.closed())).await;
+        order.metrics.streams.dec();
         drop(permit);
     });
     let begun = timeout_at(deadline.into(), begun)
         .await
-        .ok()
-        .and_then(Result::ok);
-    begun.ok_or_else(|| busy("too few nodes answer; see `twostep status`".to_owned()))??;
-    let pieces = futures_util::stream::poll_fn(move |context| pieces.poll_recv(context));
+        .map_err(|_| Problem::cut_off())?;
+    if !begun.map_err(|_| Problem::ending())?? {
+        return Ok(StatusCode::NO_CONTENT.into_response());
+    }
+    let mut id = id.filter(|_| has_events);
+    let pieces = futures_util::stream::poll_fn(move |context| {
+        pieces
+            .poll_recv(context)
+            .map(|piece| piece.map(|piece| Ok::<_, Infallible>(with_id(id.take(), piece))))
+    });
+    Ok(respond(has_events, Body::from_stream(pieces)))
+}
+
+/// `report` learns whether the stream has a body. A client of events that has got to the end must get none, or it
+/// would come back for ever.
+async fn run(
+    order: &Order,
+    wish: &Wish,
+    report: oneshot::Sender<Result<bool, Problem>>,
+    sender: &mpsc::Sender<Bytes>,
+) -> Result<(), Problem> {
+    match Stream::open(order, wish, sender).await {
+        Ok(stream) => {
+            let _ = report.send(Ok(!(wish.is_resumed && stream.has_ended())));
+            stream.run().await
+        }
+        Err(problem) => {
+            let _ = report.send(Err(problem.into()));
+            Ok(())
+        }
+    }
+}
+
+fn respond(has_events: bool, body: Body) -> Response {
     let kind = if has_events {
         EVENTS
     } else {
         "application/x-ndjson"
     };
-    Ok((
-        [(CONTENT_TYPE, kind), (CACHE_CONTROL, "no-store")],
-        Body::from_stream(pieces),
-    )
-        .into_response())
-}
-
-fn start(parameters: &[(String, String)], headers: &HeaderMap) -> Result<Start, Problem> {
-    let from = match parameters {
-        [] => "newest",
-        [(name, from)] if name == "from" => from,
-        _ => return Err(Problem::bad("the only parameter is `from`")),
-    };
-    if let Some(id) = headers.get("last-event-id").filter(|id| !id.is_empty()) {
-        let cursor = id.to_str().unwrap_or_default().parse();
-        return cursor
-            .map(Start::After)
-            .map_err(|why| Problem::bad(format!("Last-Event-ID: {why}")));
-    }
-    match (from, from.parse(), from.parse()) {
-        ("oldest", ..) => Ok(Start::At(StreamStart::Oldest)),
-        ("newest", ..) => Ok(Start::At(StreamStart::Newest)),
-        (_, Ok(decree), _) => Ok(Start::At(StreamStart::At(Decree(decree)))),
-        (_, _, Ok(cursor)) => Ok(Start::After(cursor)),
-        (_, _, Err(why)) => Err(Problem::bad(format!(
-            "from: {why}, or `oldest`, `newest` or a decree"
-        ))),
-    }
-}
-
-/// Runs until the follower fails. The last line then says why.
-async fn send(
-    client: &Client,
-    mut follower: Follower<'_>,
-    has_events: bool,
-    sender: &mpsc::Sender<Result<Bytes, Infallible>>,
-) {
-    loop {
-        let (mut piece, next) = (Vec::new(), timeout(COMMENT_EVERY, follower.next()).await);
-        let has_failed = matches!(next, Ok(Err(_)));
-        match next {
-            Ok(Ok(operations)) => operations
-                .iter()
-                .for_each(|one| write(client, one, has_events, &mut piece)),
-            Ok(Err(error)) => {
-                let json = Problem::from(error).to_json();
-                let line = if has_events {
-                    format!("event: error\ndata: {json}\n\n")
-                } else {
-                    format!("{json}\n")
-                };
-                piece = line.into();
-            }
-            Err(_) if has_events => piece.extend(b":\n\n"),
-            Err(_) => continue,
-        }
-        if sender.send(Ok(piece.into())).await.is_err() || has_failed {
-            return;
-        }
-    }
-}
-
-/// No field has a character that JSON would escape.
-fn write(client: &Client, one: &OrderedOperation, has_events: bool, out: &mut Vec<u8>) {
-    let (cursor, operation) = (
-        client.cursor(one.decree, one.index),
-        Base64Display::new(&one.operation, &BASE64_STANDARD),
-    );
-    let (decree, index, sender, time) = (one.decree.0, one.index, one.client, one.time.0);
-    let mut write = || {
-        if has_events {
-            write!(out, "id: {cursor}\ndata: ")?;
-        }
-        writeln!(
-            out,
-            r#"{{"cursor":"{cursor}","decree":{decree},"index":{index},"client":"{sender}","time_ns":{time},"operation_base64":"{operation}"}}"#
-        )?;
-        out.write_all(if has_events { b"\n" } else { b"" })
-    };
-    write().expect("memory takes any line");
+    // Without the last header, nginx would hold the lines back.
+    let headers = [(CONTENT_TYPE, kind), (CACHE_CONTROL, "no-store")];
+    (headers, [("x-accel-buffering", "no")], body).into_response()
 }

@@ -1,10 +1,11 @@
 //! The chain as a gateway sees it: its height, its blocks and the application's answers.
 
 use std::collections::VecDeque;
+use std::pin::pin;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use futures_util::future::join;
+use futures_util::future::{join, select};
 use prost::Message;
 use prost::bytes::Bytes;
 use tendermint_proto::v0_38::abci::{
@@ -12,6 +13,7 @@ use tendermint_proto::v0_38::abci::{
 };
 use tokio::sync::{Mutex, OnceCell, Semaphore, watch};
 use twostep_engine::__private::Rule;
+use twostep_engine::__private::order::{await_change, newest_decree};
 use twostep_engine::client::SessionPool;
 
 use super::learners::{agree, decode, unpack};
@@ -20,8 +22,8 @@ use super::request::RpcError;
 use crate::abci::block::{Block, ChainStatus, Header, Question, RecordKind, TxHash};
 use crate::abci::direct::{Ask, Found, Search, Topic};
 
-/// How often subscribers look for a new block.
-pub const POLL_EVERY: Duration = Duration::from_millis(50);
+/// How often subscribers look for a new block, if the learners hold no questions.
+const POLL_EVERY: Duration = Duration::from_millis(50);
 /// The logs of the applications may differ for ever.
 const RESPONSE_ATTEMPTS: u32 = 4;
 const CACHED_BLOCKS_MAX: usize = 16;
@@ -45,7 +47,8 @@ pub struct Chain {
     /// Whether the chain has a `genesis.json`.
     has_file: OnceCell<bool>,
     cache: Mutex<VecDeque<(i64, CacheEntry)>>,
-    polled: Mutex<Option<(Instant, i64)>>,
+    /// The subscriber that holds this asks for all.
+    looking: Mutex<()>,
     records: Semaphore,
     queries: Semaphore,
 }
@@ -58,7 +61,7 @@ impl Chain {
             height: watch::Sender::new(0),
             has_file: OnceCell::new(),
             cache: Mutex::default(),
-            polled: Mutex::default(),
+            looking: Mutex::default(),
             records: Semaphore::new(QUESTIONS_MAX),
             queries: Semaphore::new(QUESTIONS_MAX),
         }
@@ -115,17 +118,21 @@ impl Chain {
         }
     }
 
-    /// A recent height. All subscribers share one question for it.
-    pub async fn polled_height(&self) -> Result<i64, RpcError> {
-        let mut polled = self.polled.lock().await;
-        if let Some((at, height)) = *polled
-            && at.elapsed() < POLL_EVERY
-        {
-            return Ok(height);
-        }
-        let height = self.latest().await?.height;
-        *polled = Some((Instant::now(), height));
-        Ok(height)
+    /// Waits for a higher block than this one. All subscribers share one question for it.
+    pub async fn wait_above(&self, height: i64) {
+        let (client, mut known) = (self.sessions.client(), self.height.subscribe());
+        let look = async {
+            let _turn = self.looking.lock().await;
+            loop {
+                let since = newest_decree(client).await.ok();
+                match since.zip(self.latest().await.ok()) {
+                    Some((since, _)) if await_change(client, since).await => {}
+                    _ => tokio::time::sleep(POLL_EVERY).await,
+                }
+            }
+        };
+        let higher = async { drop(known.wait_for(|known| *known > height).await) };
+        select(pin!(higher), pin!(look)).await;
     }
 
     /// Asks learners with the newest block. See [`agree`].

@@ -38,6 +38,7 @@ use twostep_engine::configuration::Configuration;
 use self::methods::Server;
 use self::request::{Params, Request, RpcError, parse, response};
 use crate::http_server::PATIENCE;
+use crate::order::problem::Problem;
 use twostep_engine::client::SessionPool;
 
 /// The most requests in one POST, as in CometBFT.
@@ -84,7 +85,7 @@ pub fn routes(
     let routes = Router::new()
         .route("/", post(on_post))
         .route("/websocket", get(on_upgrade))
-        .route("/{method}", get(on_get).post(on_post))
+        .route("/{method}", get(on_get).post(on_post_to_path))
         .layer(DefaultBodyLimit::max(MESSAGE_BYTES_MAX))
         .with_state(Arc::new(Server::new(
             sessions,
@@ -109,18 +110,46 @@ async fn on_get(
     State(server): State<Arc<Server>>,
     Path(method): Path<String>,
     Query(params): Query<BTreeMap<String, String>>,
-) -> Json<Value> {
-    Json(response(
-        &json!(-1),
-        server.call(&method, &Params::Uri(params)).await,
-    ))
+) -> (StatusCode, Json<Value>) {
+    let outcome = server.call(&method, &Params::Uri(params)).await;
+    let status = match outcome {
+        Err(RpcError::Method(_)) => StatusCode::NOT_FOUND,
+        _ => StatusCode::OK,
+    };
+    (status, Json(response(&json!(-1), outcome)))
 }
 
-async fn on_post(State(server): State<Arc<Server>>, request: axum::extract::Request) -> Response {
+/// Some clients post to a path of their own. What is no request of JSON-RPC went there by mistake.
+async fn on_post_to_path(
+    State(server): State<Arc<Server>>,
+    request: axum::extract::Request,
+) -> Response {
+    let is_request = |one: &Value| {
+        one.get("method").is_some()
+            && (one.get("jsonrpc").is_some()
+                || one.get("id").is_some() && one.get("params").is_some())
+    };
+    let is_meant = |body: &[u8]| {
+        parse(body).is_ok_and(|it| is_request(&it) || it.get(0).is_some_and(is_request))
+    };
+    match read(request).await {
+        Ok(body) if is_meant(&body) => respond(&server, &body).await.into_response(),
+        Ok(_) => Problem::not_found().into_response(),
+        Err(refusal) => refusal,
+    }
+}
+
+async fn on_post(
+    State(server): State<Arc<Server>>,
+    request: axum::extract::Request,
+) -> Result<Json<Value>, Response> {
+    Ok(respond(&server, &read(request).await?).await)
+}
+
+async fn read(request: axum::extract::Request) -> Result<Bytes, Response> {
     match timeout(PATIENCE, Bytes::from_request(request, &())).await {
-        Ok(Ok(body)) => respond(&server, &body).await.into_response(),
-        Ok(Err(refusal)) => refusal.into_response(),
-        Err(_) => (StatusCode::REQUEST_TIMEOUT, "the body came too slowly\n").into_response(),
+        Ok(body) => body.map_err(IntoResponse::into_response),
+        Err(_) => Err((StatusCode::REQUEST_TIMEOUT, "the body came too slowly\n").into_response()),
     }
 }
 

@@ -2,13 +2,14 @@
 //! client costs one block.
 
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::extract::ws::{Message, WebSocket};
+use futures_util::future::{Either, select};
 use serde_json::{Value, json};
 
-use super::chain::{FullBlock, POLL_EVERY};
+use super::chain::FullBlock;
 use super::events::Event;
 use super::methods::Server;
 use super::request::{Request, RpcError, parse, response};
@@ -44,15 +45,24 @@ pub async fn serve(socket: WebSocket, server: Arc<Server>) {
 impl Subscriber {
     async fn run(mut self) -> Result<(), axum::Error> {
         loop {
-            let wait = if self.subscriptions.is_empty() {
-                Duration::MAX
-            } else {
-                POLL_EVERY
+            let (chain, height, is_subscribed) = (
+                &self.server.chain,
+                self.height,
+                !self.subscriptions.is_empty(),
+            );
+            let block = async move {
+                match is_subscribed {
+                    true => chain.wait_above(height).await,
+                    false => std::future::pending().await,
+                }
             };
-            match tokio::time::timeout(wait, self.socket.recv()).await {
-                Ok(None) => return Ok(()),
-                Ok(Some(message)) => Box::pin(self.on_message(message?)).await?,
-                Err(_) => {}
+            let received = match select(pin!(self.socket.recv()), Box::pin(block)).await {
+                Either::Left((None, _)) => return Ok(()),
+                Either::Left((message, _)) => message,
+                Either::Right(_) => None,
+            };
+            if let Some(message) = received {
+                Box::pin(self.on_message(message?)).await?;
             }
             Box::pin(self.send_events()).await?;
         }
@@ -107,7 +117,8 @@ impl Subscriber {
             return Ok(());
         }
         let chain = &self.server.chain;
-        for height in self.height + 1..=chain.polled_height().await.unwrap_or(0) {
+        let known = *chain.height.borrow();
+        for height in self.height + 1..=known {
             let mut account = Account::default();
             let full = match chain.block(height).await {
                 Ok(full) if account.hold(EVENT_COPIES * bytes_of(&full)) => full,

@@ -7,6 +7,7 @@ use twostep_protocol::__private::Rule;
 use super::cursor::Cursor;
 use super::pool::{PoolError, SessionPool};
 use super::service::CallKind;
+use crate::execution::append_batch::{BatchHead, encode_call, members_bytes};
 use crate::message::part::{Append, AppendFate, AppendReply};
 
 /// An operation that the cluster has executed.
@@ -18,6 +19,38 @@ pub struct Appended {
     pub reply: Option<Vec<u8>>,
     /// Whether it was appended before, under the same key.
     pub is_repeat: bool,
+}
+
+/// Operations that the cluster has executed one after the other, in one decree.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct AppendedBatch {
+    /// The place of the first one.
+    pub first: Cursor,
+    /// The place of the last one.
+    pub last: Cursor,
+    /// Whether they were appended before, under the same key.
+    pub is_repeat: bool,
+}
+
+/// Why a batch has no places.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[non_exhaustive]
+pub enum BatchError {
+    /// It has no operation.
+    #[error("a batch needs at least one operation")]
+    Empty,
+    /// It has more than 10,000 operations, or they and 25 bytes for each exceed this many bytes. Nothing was appended.
+    #[error(
+        "a batch has at most 10,000 operations, and {0} bytes with 25 for each; send less, or raise request_bytes_max"
+    )]
+    TooLarge(usize),
+    /// The cluster has an earlier protocol version. Nothing was appended.
+    #[error("batches need protocol version 3; switch with `twostep cluster set version=3`")]
+    Unsupported,
+    /// As for a single append.
+    #[error(transparent)]
+    Append(#[from] AppendError),
 }
 
 /// Why an append has no place.
@@ -55,21 +88,59 @@ impl SessionPool {
         operation: &[u8],
         key: Option<&[u8]>,
     ) -> Result<Appended, AppendError> {
-        if !Rule::Appends.holds_in(self.client().epoch_and_leader().0.version()) {
+        if !self.has_rule(Rule::Appends).await {
             return Err(AppendError::Unsupported);
         }
         if operation.len() > self.append_bytes_max() {
             return Err(AppendError::TooLarge(self.append_bytes_max()));
         }
-        let key = key.and_then(|key| {
-            digest_unscoped(Context::Request, key)
-                .0
-                .first_chunk()
-                .copied()
-        });
-        let committed = self
-            .request(CallKind::Part, &Append { key, operation }.to_bytes())
-            .await?;
+        let key = key.map(short_key);
+        self.send_append(&Append { key, operation }.to_bytes())
+            .await
+    }
+
+    /// The most bytes of a batch, with 25 for each operation.
+    pub fn batch_bytes_max(&self) -> usize {
+        self.client()
+            .request_bytes_max()
+            .saturating_sub(BatchHead::BYTES_MAX)
+    }
+
+    /// Appends all operations or none, at consecutive places. Followers get them one by one. The answers of
+    /// the state machine are dropped. One `key` stands for all of them, as in [`append`](Self::append).
+    ///
+    /// # Errors
+    /// [`BatchError`].
+    pub async fn append_batch(
+        &self,
+        operations: &[impl AsRef<[u8]>],
+        key: Option<&[u8]>,
+    ) -> Result<AppendedBatch, BatchError> {
+        if !self.has_rule(Rule::BatchedAppends).await {
+            return Err(BatchError::Unsupported);
+        }
+        let bytes_max = self.batch_bytes_max();
+        if operations.len() > BatchHead::MEMBERS_MAX || members_bytes(operations) > bytes_max {
+            return Err(BatchError::TooLarge(bytes_max));
+        }
+        let others = operations.len().checked_sub(1).ok_or(BatchError::Empty)?;
+        let request = encode_call(key.map(short_key), operations);
+        let Appended {
+            cursor: first,
+            is_repeat,
+            ..
+        } = self.send_append(&request).await?;
+        let mut last = first;
+        last.index += u32::try_from(others).expect("they fit a request");
+        Ok(AppendedBatch {
+            first,
+            last,
+            is_repeat,
+        })
+    }
+
+    async fn send_append(&self, request: &[u8]) -> Result<Appended, AppendError> {
+        let committed = self.request(CallKind::Part, request).await?;
         let reply = AppendReply::parse(&committed.reply).ok_or(PoolError::Unknown)?;
         let cursor = self.client().cursor(reply.decree, reply.index);
         if reply.fate == AppendFate::KeyReused {
@@ -82,4 +153,9 @@ impl SessionPool {
             is_repeat,
         })
     }
+}
+
+fn short_key(key: &[u8]) -> [u8; 16] {
+    let digest = digest_unscoped(Context::Request, key);
+    *digest.0.first_chunk().expect("a digest is longer")
 }

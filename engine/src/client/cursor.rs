@@ -22,6 +22,11 @@ pub struct Cursor {
     pub index: u32,
 }
 
+impl Cursor {
+    /// No operation has this index. It names the end of a decree; that of decree 0 is the beginning of the order.
+    pub(crate) const END: u32 = u32::MAX;
+}
+
 /// A text that is no [`Cursor`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("expected a cursor such as 5f3a09c1-17.0")]
@@ -41,7 +46,7 @@ impl Client {
     }
 
     /// Fails unless the cursor names an operation of this cluster's order.
-    pub(super) fn check_cursor(&self, cursor: Cursor) -> Result<(), FollowError> {
+    pub(crate) fn check_cursor(&self, cursor: Cursor) -> Result<(), FollowError> {
         if cursor == self.cursor(cursor.decree, cursor.index) {
             return Ok(());
         }
@@ -76,11 +81,12 @@ impl FromStr for Cursor {
             let (decree, index) = place.split_once('.')?;
             Some(Cursor {
                 cluster: u32::from_str_radix(cluster, 16).ok()?,
-                decree: Decree(decree.parse().ok().filter(|decree| *decree > 0)?),
+                decree: Decree(decree.parse().ok()?),
                 index: index.parse().ok()?,
             })
         };
         parse()
+            .filter(|cursor| cursor.decree > Decree::NONE || cursor.index == Cursor::END)
             .filter(|cursor| cursor.to_string() == text)
             .ok_or(BadCursor)
     }

@@ -23,7 +23,8 @@ use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore, oneshot, watch};
 use twostep_net::queue;
 
 use super::epochs::Cluster;
-use super::order_questions::OrderQuestion;
+use super::inbox::Inbox;
+use super::order_questions::{HOLDS_MAX, Hold, OrderQuestion};
 use super::order_timeout::OrderTimeout;
 use super::service::{
     AdminError, Answer, Call, CallError, CallKind, ClientOptions, Command, Committed, ConnectError,
@@ -32,6 +33,7 @@ use super::service::{
 use super::{Freshness, SessionHandle};
 use crate::configuration::Configuration;
 use crate::message::admin::{AdminReply, AdminRequest};
+use crate::order::held::Held;
 use crate::order::messages;
 use crate::types::{NodeId, Seq, SessionId};
 
@@ -44,6 +46,7 @@ pub struct Client {
     /// The session for questions that the cluster has to order.
     reader: Mutex<Option<Arc<Session>>>,
     pub(super) order_timeout: OrderTimeout,
+    pub(super) holds: Holds,
 }
 
 /// An open session. The cluster executes each of its calls exactly once, in the order in which
@@ -60,6 +63,27 @@ pub struct Session {
 struct Shared {
     commands: queue::Sender<Command>,
     permits: Arc<Semaphore>,
+}
+
+/// The way of held questions to the loop. They wait for no call.
+#[derive(Clone, Debug)]
+pub(super) struct Holds(Shared);
+
+impl Holds {
+    /// The answers go to `inbox`.
+    pub fn send(&self, node: NodeId, (id, question): (u64, Held), inbox: &Arc<Inbox>) {
+        let permit = Arc::clone(&self.0.permits).try_acquire_owned();
+        let hold = permit.map(|permit| Hold {
+            node,
+            id,
+            question,
+            inbox: Arc::downgrade(inbox),
+            _permit: permit,
+        });
+        if !hold.is_ok_and(|hold| self.0.commands.send(Command::Hold(hold)).is_ok()) {
+            inbox.put(node, None);
+        }
+    }
 }
 
 impl Client {
@@ -79,6 +103,10 @@ impl Client {
             .map_err(ConnectError::Thread)?;
         let commands = connected.await.map_err(|_| ConnectError::Stopped)??;
         Ok(Client {
+            holds: Holds(Shared {
+                commands: commands.clone(),
+                permits: Arc::new(Semaphore::new(HOLDS_MAX)),
+            }),
             shared: Shared { commands, permits },
             clusters,
             thread: Some(thread),

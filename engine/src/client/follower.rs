@@ -5,18 +5,13 @@ use twostep_protocol::__private::Rule;
 use super::cursor::Cursor;
 use super::facade::Client;
 use super::follow_error::FollowError;
-use super::learners::POLL_EVERY;
-use super::long_wait::LongWait;
+use super::following::Following;
 use super::page_follower::{PageFollower, newest};
 use super::reads::Freshness;
-use super::timer;
 use crate::execution::notes::ExecutedDecree;
 use crate::execution::stream::OrderedOperation;
-use crate::order::reader::{Missing, Reader};
+use crate::order::reader::Missing;
 use crate::types::{Decree, Timestamp};
-
-/// While nothing is ordered, the pause between two questions grows to this many times its length.
-const PAUSES_MAX: u32 = 5;
 
 /// Where a follower begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,19 +43,15 @@ pub struct OrderedDecree {
 /// Gets each executed operation once, in the agreed order. Nothing in the cluster waits for it.
 #[derive(Debug)]
 pub struct Follower<'a> {
-    client: &'a Client,
-    /// In protocol version 1 it takes the place of `reader`.
+    /// In protocol version 1 it takes the place of `following`.
     pages: Option<PageFollower<'a>>,
-    reader: Reader,
+    following: Following<'a>,
     /// Whether it may skip decrees that are gone: it wants the oldest, and has got none.
     seeks_oldest: bool,
     /// Its owner has the operations up to here.
     after: Option<(Decree, u32)>,
     /// What it has read to see whether it can begin.
     first: Vec<ExecutedDecree>,
-    /// Whether it should pause before it asks again.
-    is_current: bool,
-    wait: LongWait,
 }
 
 impl Client {
@@ -89,16 +80,13 @@ impl Client {
         };
         let has_pages = !Rule::OrderOnDisk.holds_in(self.epoch_and_leader().0.version());
         let mut follower = Follower {
-            client: self,
             pages: has_pages.then(|| PageFollower::new(self, decree, newest.0)),
-            reader: Client::reader(decree.unwrap_or(1)),
+            following: Following::new(self, decree.unwrap_or(1)),
             seeks_oldest: decree.is_none(),
             after: None,
             first: Vec::new(),
-            is_current: false,
-            wait: LongWait::default(),
         };
-        follower.reader.wanted = wanted;
+        follower.following.reader.wanted = wanted;
         if !has_pages {
             follower.first = follower.read_once().await?;
         }
@@ -116,7 +104,7 @@ impl Client {
             return Err(FollowError::Beyond { wanted, newest });
         }
         // The decree of the cursor may have expired.
-        let start = StreamStart::At(wanted);
+        let start = StreamStart::At(wanted.plus((cursor.index == Cursor::END).into()));
         let mut follower = self.follow_wanting(start, Some(wanted.0 + 1)).await?;
         follower.after = Some((wanted, cursor.index));
         Ok(follower)
@@ -136,20 +124,33 @@ impl Follower<'_> {
     /// [`FollowError`].
     pub async fn next(&mut self) -> Result<Vec<OrderedOperation>, FollowError> {
         loop {
-            let mut operations = Vec::new();
-            match &mut self.pages {
-                Some(pages) => operations = pages.next().await?,
-                None => self
-                    .read()
-                    .await?
-                    .iter()
-                    .for_each(|one| add_operations(one, &mut operations)),
-            }
-            operations.retain(|one| self.after < Some((one.decree, one.index)));
+            let operations = self.advance().await?;
             if !operations.is_empty() {
                 return Ok(operations);
             }
         }
+    }
+
+    /// The same, but it also returns after decrees without operations.
+    pub(crate) async fn advance(&mut self) -> Result<Vec<OrderedOperation>, FollowError> {
+        let mut operations = Vec::new();
+        match &mut self.pages {
+            Some(pages) => operations = pages.next().await?,
+            None => {
+                for one in self.read().await? {
+                    add_operations(&one, &mut operations);
+                }
+            }
+        }
+        operations.retain(|one| self.after < Some((one.decree, one.index)));
+        Ok(operations)
+    }
+
+    /// The first decree of which operations may still come.
+    pub(crate) fn next_decree(&self) -> Decree {
+        let read = self.first.first().map(|one| one.note.decree);
+        let read = read.or(self.pages.as_ref().map(PageFollower::next_decree));
+        Decree(read.unwrap_or(self.following.reader.next_decree()))
     }
 
     /// As [`next`](Self::next), but returns whole decrees, also those without operations.
@@ -180,12 +181,8 @@ impl Follower<'_> {
 
     /// Waits for the next decrees, at least one.
     pub(crate) async fn read(&mut self) -> Result<Vec<ExecutedDecree>, FollowError> {
-        let (mut decrees, mut polls) = (std::mem::take(&mut self.first), 0_u32);
+        let mut decrees = std::mem::take(&mut self.first);
         while decrees.is_empty() {
-            if self.is_current {
-                polls = polls.saturating_add(1);
-                timer::sleep(POLL_EVERY * polls.div_ceil(25).min(PAUSES_MAX)).await;
-            }
             decrees = self.read_once().await?;
         }
         Ok(decrees)
@@ -193,17 +190,20 @@ impl Follower<'_> {
 
     async fn read_once(&mut self) -> Result<Vec<ExecutedDecree>, FollowError> {
         loop {
-            match self.reader.read(self.client, !self.seeks_oldest).await {
+            match self.following.read(!self.seeks_oldest).await {
                 Ok(decrees) => {
-                    self.wait.on_read(&self.reader, !decrees.is_empty());
                     self.seeks_oldest &= decrees.is_empty();
-                    self.is_current = decrees.is_empty() || !self.reader.is_behind();
                     return Ok(decrees);
                 }
                 Err(Missing::Gone { kept_from }) if self.seeks_oldest => {
-                    self.reader.go_to(kept_from);
+                    self.following.go_to(kept_from);
                 }
-                Err(missing) => return Err(FollowError::of(missing, self.reader.next_decree())),
+                Err(missing) => {
+                    return Err(FollowError::of(
+                        missing,
+                        self.following.reader.next_decree(),
+                    ));
+                }
             }
         }
     }

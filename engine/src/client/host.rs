@@ -85,10 +85,16 @@ impl ClientTurn<'_> {
         self.core.reachable()
     }
 
-    /// Sends a question about the order. Returns false if the node has no link.
-    pub(super) fn ask_about_order(&mut self, node: NodeId, question: &[u8]) -> bool {
-        let link = self.net.link_to(node);
-        link.map(|link| self.net.send(link, question)).is_some()
+    pub(super) fn link_to(&self, node: NodeId) -> Option<LinkId> {
+        self.net.link_to(node)
+    }
+
+    /// Sends a question about the order over the link to a node, if there is one.
+    pub(super) fn ask_about_order(&mut self, node: NodeId, question: &[u8]) -> Option<LinkId> {
+        let link = self.link_to(node)?;
+        // After a loss the client asks again.
+        let _ = self.net.send(link, question);
+        Some(link)
     }
 
     /// The proposers and learners without a link, with the reasons.

@@ -1,7 +1,6 @@
 //! The learners, as a client reaches them with questions about the order.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use super::facade::Client;
 use super::timer;
@@ -9,11 +8,8 @@ use crate::configuration::Configuration;
 use crate::order::Learners;
 use crate::order::inquiry::{Holders, Inquiry};
 use crate::order::messages::{Answer, Question, Topic};
-use crate::order::reader::Reader;
+use crate::order::tail::PAUSE;
 use crate::types::NodeId;
-
-/// The pause before a follower asks again.
-pub(super) const POLL_EVERY: Duration = Duration::from_millis(20);
 
 impl Learners for Client {
     fn view(&self) -> (Arc<Configuration>, NodeId) {
@@ -22,6 +18,9 @@ impl Learners for Client {
 
     async fn ask(&self, node: NodeId, question: Question) -> Option<Answer> {
         let answer = self.ask_about_order(node, question.to_bytes(0));
+        if question.topic == Topic::Decrees {
+            return self.order_timeout.wait_for_piece(node, answer).await;
+        }
         // These go to all learners, and nobody waits for the slowest. So a liar cannot stretch the time-out.
         let is_measured = matches!(
             question.topic,
@@ -31,7 +30,7 @@ impl Learners for Client {
     }
 
     async fn pause(&self) {
-        timer::sleep(POLL_EVERY).await;
+        timer::sleep(PAUSE).await;
     }
 }
 
@@ -43,8 +42,8 @@ impl Holders for Client {
 }
 
 impl Client {
-    /// A reader that begins at a random learner.
-    pub(crate) fn reader(next: u64) -> Reader {
-        Reader::new(next, getrandom::u32().unwrap_or_default() as usize)
+    /// So that clients do not all begin at the same learner.
+    pub(super) fn random_turn() -> usize {
+        getrandom::u32().unwrap_or_default() as usize
     }
 }

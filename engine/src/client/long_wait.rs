@@ -43,7 +43,7 @@ impl LongWait {
     /// `reader` has asked for the next decrees. It does not wait if the learners have none.
     pub fn on_read(&mut self, reader: &Reader, has_decrees: bool) {
         let next = reader.next_decree();
-        if has_decrees || reader.reached.is_some_and(|reached| reached < next) {
+        if has_decrees || reader.is_at_end() {
             self.on_success();
         } else {
             self.on_failure(format_args!("decree {next}"));

@@ -1,12 +1,21 @@
 //! The questions about the order that wait for their answers on the client's loop.
 
 use std::collections::BTreeMap;
+use std::sync::Weak;
 
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
+use twostep_net::LinkId;
 
 use super::host::ClientTurn;
+use super::inbox::Inbox;
+use crate::order::held::Held;
 use crate::order::messages::{Answer, set_id};
 use crate::types::NodeId;
+
+/// Held questions that may be on their way to the loop.
+pub(super) const HOLDS_MAX: usize = 4096;
+/// The ids of held questions begin here.
+pub(super) const HELD_IDS: u64 = 1 << 63;
 
 pub(super) struct OrderQuestion {
     pub node: NodeId,
@@ -17,11 +26,25 @@ pub(super) struct OrderQuestion {
     pub permit: OwnedSemaphorePermit,
 }
 
+pub(super) struct Hold {
+    pub node: NodeId,
+    pub id: u64,
+    pub question: Held,
+    pub inbox: Weak<Inbox>,
+    pub _permit: OwnedSemaphorePermit,
+}
+
 #[derive(Default)]
 pub(super) struct OrderQuestions {
     /// By id. An answer comes over the link that asked, so no other process has a part in the ids.
     waiting: BTreeMap<u64, OrderQuestion>,
     next: u64,
+    held: BTreeMap<(NodeId, u64), Weak<Inbox>>,
+    sweeps_at: usize,
+    /// Held questions whose answers nobody takes.
+    unwanted: Vec<(NodeId, u64)>,
+    /// The links over which it has asked.
+    links: BTreeMap<NodeId, LinkId>,
 }
 
 impl OrderQuestions {
@@ -29,17 +52,68 @@ impl OrderQuestions {
         self.waiting.retain(|_, one| !one.answer.is_closed());
         self.next += 1;
         set_id(&mut asked.question, self.next);
-        if client.ask_about_order(asked.node, &std::mem::take(&mut asked.question)) {
+        if self.send(client, asked.node, &std::mem::take(&mut asked.question)) {
             self.waiting.insert(self.next, asked);
         }
     }
 
+    pub fn hold(&mut self, client: &mut ClientTurn<'_>, hold: Hold) {
+        if self.held.len() >= self.sweeps_at {
+            // An end may have found no room on its way here.
+            self.held.retain(|_, inbox| inbox.strong_count() > 0);
+            self.sweeps_at = 2 * self.held.len() + 64;
+        }
+        let is_sent = self.send(client, hold.node, &hold.question.to_bytes(hold.id));
+        if hold.question == Held::End {
+            self.held.remove(&(hold.node, hold.id));
+        } else if is_sent {
+            self.held.insert((hold.node, hold.id), hold.inbox);
+        } else if let Some(inbox) = hold.inbox.upgrade() {
+            inbox.put(hold.node, None);
+        }
+    }
+
+    fn send(&mut self, client: &mut ClientTurn<'_>, node: NodeId, question: &[u8]) -> bool {
+        let link = client.ask_about_order(node, question);
+        self.links.extend(link.map(|link| (node, link)));
+        link.is_some()
+    }
+
+    /// Ends the questions whose link is gone. Call it before the questions of a turn.
+    pub fn turn(&mut self, client: &mut ClientTurn<'_>) {
+        let lost = self
+            .links
+            .extract_if(.., |node, link| client.link_to(*node) != Some(*link));
+        for (node, _) in lost {
+            self.waiting.retain(|_, one| one.node != node);
+            let held = self
+                .held
+                .extract_if((node, 0)..=(node, u64::MAX), |_, _| true);
+            for inbox in held.filter_map(|(_, inbox)| inbox.upgrade()) {
+                inbox.put(node, None);
+            }
+        }
+        for (node, id) in self.unwanted.drain(..) {
+            client.ask_about_order(node, &Held::End.to_bytes(id));
+        }
+    }
+
     pub fn on_answer(&mut self, node: NodeId, message: &[u8]) {
-        if let Some((id, answer)) = Answer::parse(message)
-            && self
-                .waiting
-                .get(&id)
-                .is_some_and(|asked| asked.node == node)
+        let Some((id, answer)) = Answer::parse(message) else {
+            return;
+        };
+        if let Some(inbox) = self.held.get(&(node, id)) {
+            if !inbox
+                .upgrade()
+                .is_some_and(|inbox| inbox.put(node, Some(answer)))
+            {
+                self.held.remove(&(node, id));
+                self.unwanted.push((node, id));
+            }
+        } else if self
+            .waiting
+            .get(&id)
+            .is_some_and(|asked| asked.node == node)
             && let Some(asked) = self.waiting.remove(&id)
         {
             // The future may be gone.

@@ -2,11 +2,11 @@
 
 use super::facade::Client;
 use super::follow_error::FollowError;
-use super::learners::POLL_EVERY;
 use super::long_wait::LongWait;
 use super::reads::Freshness;
 use super::timer;
 use crate::execution::stream::{OrderedOperation, Page, PageQuestion, Position, take_operations};
+use crate::order::tail::PAUSE;
 use crate::types::Decree;
 
 #[derive(Debug)]
@@ -33,12 +33,18 @@ impl<'a> PageFollower<'a> {
         }
     }
 
+    /// The first decree of which operations may still come.
+    pub fn next_decree(&self) -> u64 {
+        self.position.decree
+    }
+
+    /// Waits for the next page, which may have no whole operation.
     pub async fn next(&mut self) -> Result<Vec<OrderedOperation>, FollowError> {
         loop {
             while self.position.decree > self.newest {
                 self.newest = newest(self.client, Freshness::Stale).await?;
                 if self.position.decree > self.newest {
-                    timer::sleep(POLL_EVERY).await;
+                    timer::sleep(PAUSE).await;
                 }
             }
             let Some(page) = self.page(self.position, self.newest).await? else {
@@ -50,10 +56,7 @@ impl<'a> PageFollower<'a> {
             };
             (self.position, self.seeks_oldest) = (page.next, false);
             self.unfinished.extend(page.bytes);
-            let operations = take_operations(&mut self.unfinished);
-            if !operations.is_empty() {
-                return Ok(operations);
-            }
+            return Ok(take_operations(&mut self.unfinished));
         }
     }
 
@@ -99,6 +102,6 @@ async fn ask(
             return Ok((answer.decree, page));
         }
         wait.on_failure(format_args!("the newest state of the order"));
-        timer::sleep(POLL_EVERY).await;
+        timer::sleep(PAUSE).await;
     }
 }

@@ -5,19 +5,25 @@
 
 #![expect(clippy::disallowed_types, reason = "it waits by the program's clock")]
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use thiserror::Error;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, SemaphorePermit};
+use twostep_protocol::__private::Rule;
 
 use super::CallRefused;
 use super::facade::{Client, Session};
 use super::service::{CallError, CallKind, Committed, SessionError};
 use super::timer;
+use crate::disk::lock;
 
 /// The most calls under way. Further ones wait.
-const SESSIONS_MAX: usize = 1024;
+const SESSIONS_MAX: u32 = 1024;
+/// Other processes of the client may displace the session of a lone call, but hardly so often in a row.
+const LONE_FAILURES_MAX: u32 = 3;
+/// How long it makes fewer calls at a time, after its sessions have displaced each other.
+const CROWDED_FOR: Duration = Duration::from_secs(60);
 
 /// Opens and replaces sessions by itself.
 #[derive(Debug)]
@@ -25,10 +31,22 @@ pub struct SessionPool {
     /// Declared before `client`, so the sessions drop while it can still close them.
     idle: Mutex<Vec<Session>>,
     call_permits: Semaphore,
+    crowding: Mutex<Crowding>,
     /// One, because large operations share the room of their client.
     large_permit: Semaphore,
     client: Client,
     timeout: Duration,
+}
+
+/// The cluster drops a new session if the client has too many, and also if it may not write. Only the second
+/// happens again and again to a call that is alone.
+#[derive(Debug, Default)]
+struct Crowding {
+    /// The permits that it has taken away, and when.
+    withheld: usize,
+    since: Option<Instant>,
+    /// How many new sessions in a row were dropped under a lone call.
+    lone_failures: u32,
 }
 
 /// Why a call has no reply.
@@ -65,7 +83,8 @@ impl SessionPool {
     pub fn new(client: Client, timeout: Duration) -> SessionPool {
         SessionPool {
             idle: Mutex::default(),
-            call_permits: Semaphore::new(SESSIONS_MAX),
+            call_permits: Semaphore::new(SESSIONS_MAX as usize),
+            crowding: Mutex::default(),
             large_permit: Semaphore::new(1),
             client,
             timeout,
@@ -94,13 +113,22 @@ impl SessionPool {
         self.request(CallKind::Operation, operation).await
     }
 
+    /// A client that has just connected may not know the newest epoch yet. A read shows it.
+    pub(super) async fn has_rule(&self, rule: Rule) -> bool {
+        let holds = || rule.holds_in(self.client.epoch_and_leader().0.version());
+        if !holds() {
+            timer::within(self.timeout, Box::pin(self.client.newest_decree())).await;
+        }
+        holds()
+    }
+
     pub(super) async fn request(
         &self,
         kind: CallKind,
         operation: &[u8],
     ) -> Result<Committed, PoolError> {
         let deadline = self.deadline();
-        let _permit = self.call_permits.acquire().await;
+        let mut permit = self.call_permits.acquire().await;
         loop {
             let pooled = self.idle().pop();
             let was_pooled = pooled.is_some();
@@ -112,6 +140,7 @@ impl SessionPool {
             match session.make_call(kind, operation.to_vec()).await {
                 Ok(committed) => {
                     self.idle().push(session);
+                    self.on_success(tried);
                     return Ok(committed);
                 }
                 // The next try may wait as long as this one.
@@ -127,7 +156,60 @@ impl SessionPool {
                 {
                     self.idle().clear();
                 }
+                Err(CallError::Rejected(why)) => {
+                    drop(session);
+                    if !self.may_be_crowded(permit.ok()) {
+                        return Err(CallError::Rejected(why).into());
+                    }
+                    let left = deadline.checked_duration_since(Instant::now());
+                    let next =
+                        timer::within(left.unwrap_or_default(), self.call_permits.acquire()).await;
+                    let retry_after = tried.elapsed();
+                    permit = left.and(next).ok_or(CallError::Busy { retry_after })?;
+                }
                 Err(error) => return Err(error.into()),
+            }
+        }
+    }
+
+    /// The cluster has dropped a new session. From now on it makes fewer calls at a time, but at least one.
+    fn may_be_crowded(&self, permit: Option<SemaphorePermit<'_>>) -> bool {
+        let mut crowding = lock(&self.crowding);
+        let limit = SESSIONS_MAX as usize - crowding.withheld;
+        let is_alone = self.call_permits.available_permits() + 1 == limit;
+        let mut withheld = self.call_permits.forget_permits(limit / 2);
+        if let Some(permit) = permit.filter(|_| withheld == 0 && !is_alone) {
+            permit.forget();
+            withheld = 1;
+        }
+        (crowding.withheld, crowding.since) = (crowding.withheld + withheld, Some(Instant::now()));
+        crowding.lone_failures += u32::from(is_alone);
+        !is_alone || crowding.lone_failures < LONE_FAILURES_MAX
+    }
+
+    fn on_success(&self, now: Instant) {
+        let mut crowding = lock(&self.crowding);
+        crowding.lone_failures = 0;
+        if crowding
+            .since
+            .take_if(|since| *since + CROWDED_FOR < now)
+            .is_some()
+        {
+            self.call_permits
+                .add_permits(std::mem::take(&mut crowding.withheld));
+        }
+    }
+
+    /// Waits for the calls under way. No later one begins.
+    pub(crate) async fn drain(&self) {
+        loop {
+            let wanted = SESSIONS_MAX as usize - lock(&self.crowding).withheld;
+            let all = self
+                .call_permits
+                .acquire_many(u32::try_from(wanted).expect("few"));
+            // Calls may withhold permits meanwhile.
+            if let Some(all) = timer::within(Duration::from_secs(1), all).await {
+                return all.into_iter().for_each(SemaphorePermit::forget);
             }
         }
     }
@@ -143,6 +225,6 @@ impl SessionPool {
     }
 
     fn idle(&self) -> MutexGuard<'_, Vec<Session>> {
-        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.idle)
     }
 }

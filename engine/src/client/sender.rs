@@ -8,6 +8,7 @@ use super::ClientEffects;
 use super::sent_bundles::SentBundles;
 use super::setup::{AuthenticatorKeys, ClientTuning};
 use crate::configuration::{Admission, Configuration};
+use crate::execution::append_batch::requests_of;
 use crate::message::Message;
 use crate::message::batch::{
     Batch, BundleClaim, BundleWriter, Request, RequestKind, TAG_BYTES, request_bytes,
@@ -119,6 +120,20 @@ impl Sender {
         let bundle_bytes_max = self.bundle_bytes_max;
         let writer = self.writer(proof);
         let room = writer.len() + request_bytes(request.operation.len()) <= bundle_bytes_max;
+        if let Some(batch) = requests_of(request) {
+            let fits = room && writer.count() + batch.len() <= u16::MAX.into();
+            let sent = if fits {
+                0
+            } else {
+                self.send(proof, retry, to, fx)
+            };
+            let writer = self.writer(proof);
+            assert!(
+                batch.iter().all(|one| writer.push(one)),
+                "there is room for all of a batch"
+            );
+            return sent;
+        }
         if room && writer.push_marked(request, *is_first) {
             return 0;
         }

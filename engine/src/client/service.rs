@@ -10,7 +10,7 @@ use twostep_net::{Address, NetError, queue};
 
 use super::epochs::Cluster;
 use super::host::{Application, ClientLoop, ClientTurn, LoopTuning};
-use super::order_questions::{OrderQuestion, OrderQuestions};
+use super::order_questions::{HOLDS_MAX, Hold, OrderQuestion, OrderQuestions};
 use super::{
     CallOutcome, CallRefused, ClientCore, ClientEffects, ClientSetup, Freshness, OpenError,
     ReadOutcome, Rejection, SessionHandle,
@@ -186,6 +186,7 @@ pub(super) enum Command {
     Call(Call),
     Read(Read),
     AskAboutOrder(OrderQuestion),
+    Hold(Hold),
     Close(SessionHandle),
     /// The last command. Closed sessions are told to the cluster before the loop ends.
     Stop,
@@ -227,8 +228,9 @@ pub(super) struct Read {
 
 /// Runs on the client's thread until the client stops.
 pub(super) fn serve(options: ClientOptions, report: Report, clusters: watch::Sender<Cluster>) {
-    // A place for each call under way, one Close per session, and the Stop at the end.
-    let commands_max = options.calls_max + options.setup.tuning.sessions_max as usize + 1;
+    // A place for each call under way and each held question, one Close per session, and the Stop at the end.
+    let commands_max =
+        options.calls_max + HOLDS_MAX + options.setup.tuning.sessions_max as usize + 1;
     let until = Time(0) + options.connect_timeout;
     let mut client = match ClientLoop::new(options.setup, &options.nodes, options.tuning) {
         Ok(client) => client,
@@ -294,6 +296,7 @@ impl Application for ClientService {
 
     fn turn(&mut self, client: &mut ClientTurn<'_>) {
         self.connect(client);
+        self.order_questions.turn(client);
         while let Some(command) = self.commands.receive() {
             self.take(client, command);
         }
@@ -346,6 +349,7 @@ impl ClientService {
         let (core, now) = (&mut *client.core, client.now);
         match command {
             Command::AskAboutOrder(question) => self.order_questions.ask(client, question),
+            Command::Hold(hold) => self.order_questions.hold(client, hold),
             Command::Open { answer, permit } => match core.open_session(self.pending.next, now) {
                 Ok(_) => self.pending.put(Waiter::Open(answer), permit),
                 Err(why) => drop(answer.send(Err(why.into()))),

@@ -191,6 +191,36 @@ mod tests {
     }
 
     #[test]
+    fn a_repeat_gets_a_reply_of_up_to_256_bytes() {
+        let mut keys = AppendKeys::default();
+        let kept = [256, 257].map(|bytes| {
+            let entry = entry(bytes, Timestamp(1));
+            let key = entry.key;
+            keys.add(ALICE, entry);
+            keys.set_reply(ALICE, &key, &vec![7; bytes]);
+            keys.get(ALICE, &key).unwrap().reply.clone()
+        });
+        assert_eq!(kept, [Some(vec![7; 256].into()), None]);
+    }
+
+    #[test]
+    #[ignore = "slow"]
+    fn among_a_million_keys_the_client_with_the_most_loses_its_oldest() {
+        let mut keys = AppendKeys::default();
+        let clients = (1..).map(|id| ClientId([id; 16]));
+        for (client, count) in clients.zip([240_000, 190_000, 190_000, 190_000, 190_000]) {
+            (0..count).for_each(|number| keys.add(client, entry(number, Timestamp(1))));
+        }
+        assert_eq!(decree(&keys, 0), Some(0));
+        keys.add(ClientId([6; 16]), entry(0, Timestamp(1)));
+        assert_eq!(
+            [0, PAGE_KEYS].map(|key| decree(&keys, key).is_some()),
+            [false, true]
+        );
+        assert_eq!(keys.len, 1_000_000 - PAGE_KEYS + 1);
+    }
+
+    #[test]
     fn a_client_keeps_its_newest_keys_also_in_an_image() {
         let (mut keys, all) = (AppendKeys::default(), CLIENT_KEYS_MAX + 3 * PAGE_KEYS + 7);
         (0..all).for_each(|number| keys.add(ALICE, entry(number, Timestamp(1))));

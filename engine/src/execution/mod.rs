@@ -1,6 +1,8 @@
 //! Execution of decided batches: the session table, the state machine, and their snapshots.
 
+pub(crate) mod append_batch;
 mod append_keys;
+pub(crate) mod changes;
 pub(crate) mod epoch_plan;
 pub mod executor;
 pub(crate) mod kind;

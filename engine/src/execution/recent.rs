@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use twostep_net::WakeUp;
 
+use super::changes::{ChangedKeys, Ranges};
 use super::link::{Link, Summary};
 use super::notes::{Assembled, ExecutedDecree, Note};
 use super::state_machine::SnapshotReader;
@@ -35,6 +36,8 @@ pub struct RecentDecrees {
     next: Note,
     /// The bytes of one note.
     scratch: Vec<u8>,
+    /// What that decree has changed.
+    pub(crate) changed: ChangedKeys,
 }
 
 /// The end of the other threads.
@@ -47,6 +50,8 @@ struct Watched {
     changed: Condvar,
     /// [`Recent::saved`], for a loop that takes no lock.
     saved: AtomicU64,
+    /// It rises with each decree, and each snapshot that takes their place.
+    steps: AtomicU64,
     /// Of the task that saves notes.
     saver: Mutex<Option<WakeUp>>,
 }
@@ -73,6 +78,9 @@ pub struct Recent {
     /// A snapshot waits for the notes up to this decree.
     awaited: u64,
     waiting: Option<WakeUp>,
+    pub(crate) ranges: Ranges,
+    /// The loops that hold questions. The next step wakes them once.
+    pub(crate) holding: Vec<WakeUp>,
 }
 
 /// What a decree costs beside its body. Bytes.
@@ -100,6 +108,8 @@ impl RecentDecrees {
         recent.results = None;
         (recent.bytes, recent.executed, recent.resumed) = (0, decree.0, decree.0);
         recent.clients = Arc::clone(clients);
+        recent.ranges.on_decree(decree.0, &ChangedKeys::default());
+        self.shared.on_step(&mut recent);
     }
 
     /// The next decree does not execute this request.
@@ -158,6 +168,8 @@ impl RecentDecrees {
             let batch = batch.clone();
             recent.keep(ExecutedDecree { note, batch }, link);
         }
+        recent.ranges.on_decree(decree.0, &self.changed);
+        self.shared.on_step(&mut recent);
         results
     }
 
@@ -268,6 +280,15 @@ impl Recent {
 impl SharedDecrees {
     pub fn lock(&self) -> MutexGuard<'_, Recent> {
         lock(&self.0.recent)
+    }
+
+    fn on_step(&self, recent: &mut Recent) {
+        self.0.steps.fetch_add(1, Ordering::Release);
+        recent.holding.drain(..).for_each(|waker| waker.wake());
+    }
+
+    pub(crate) fn steps(&self) -> u64 {
+        self.0.steps.load(Ordering::Acquire)
     }
 
     /// From now on the notes wait for the task that `saver` wakes.

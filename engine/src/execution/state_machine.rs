@@ -30,7 +30,7 @@ pub struct Context {
     pub client: ClientId,
     /// The session of the client.
     pub session: SessionId,
-    /// The number of the request in its session.
+    /// The number of the request in its session. The operations of one batch of appends share it.
     pub seq: Seq,
     /// The longest reply that the client can get. Bytes. A state machine should refuse what it
     /// could store and never return.
@@ -161,6 +161,13 @@ pub trait StateMachine: Send {
     #[doc(hidden)]
     fn look_ahead(&self, _operations: &[&[u8]]) {}
 
+    /// Appends the keys that have changed since the last call, as the store of this crate encodes them. False
+    /// if anything may have changed. Clients that wait for keys are woken by this.
+    #[doc(hidden)]
+    fn take_changed_keys(&mut self, _keys: &mut Vec<u8>) -> bool {
+        false
+    }
+
     /// How the state stays on disk across restarts, if it does.
     #[doc(hidden)]
     fn keeper(&mut self) -> Option<&mut dyn Keeper> {
@@ -278,6 +285,9 @@ impl StateMachine for Box<dyn StateMachine> {
     }
     fn look_ahead(&self, operations: &[&[u8]]) {
         (**self).look_ahead(operations);
+    }
+    fn take_changed_keys(&mut self, keys: &mut Vec<u8>) -> bool {
+        (**self).take_changed_keys(keys)
     }
     fn keeper(&mut self) -> Option<&mut dyn Keeper> {
         (**self).keeper()

@@ -32,7 +32,7 @@ use twostep_protocol::__private::Rule;
 pub use self::error::MirrorError;
 pub use self::handle::{MirrorHandle, MirrorStatus};
 use self::saving::Saving;
-use crate::client::long_wait::LongWait;
+use crate::client::following::Following;
 use crate::client::{Client, ConnectError, FollowError, SavedState};
 use crate::configuration::Configuration;
 use crate::disk::folder::DiskFolder;
@@ -42,7 +42,7 @@ use crate::execution::notes::ExecutedDecree;
 use crate::execution::state_machine::{StateMachine, StateTrouble};
 use crate::node::ClientFolder;
 use crate::node::folder::{self, FolderLock};
-use crate::order::reader::{Missing, Reader};
+use crate::order::reader::Missing;
 use crate::order::replay::{Replay, ReplayError};
 use crate::order::{Learners, certificate_from};
 use crate::types::Decree;
@@ -184,9 +184,9 @@ impl<S: StateMachine> Mirror<S> {
             }
             .into());
         }
-        let (mut reader, mut wait) = (Client::reader(executed.0 + 1), LongWait::default());
+        let mut following = Following::new(&client, executed.0 + 1);
         loop {
-            self.step(&client, &mut reader, &mut wait).await?;
+            self.step(&client, &mut following).await?;
         }
     }
 
@@ -202,19 +202,18 @@ impl<S: StateMachine> Mirror<S> {
     async fn step(
         &mut self,
         client: &Client,
-        reader: &mut Reader,
-        wait: &mut LongWait,
+        following: &mut Following<'_>,
     ) -> Result<(), MirrorError> {
-        let read = reader.read(client, true).await;
-        self.handle.on_survey(reader.reached);
+        let read = following.read(true).await;
+        self.handle.on_survey(following.reader.reached);
         let decrees = match read {
             Ok(decrees) => decrees,
             Err(Missing::Withheld) => return Err(FollowError::Withheld.into()),
             Err(Missing::Gone { .. }) => {
                 if self.fetch_snapshot(client).await? {
-                    reader.go_to(self.handle.replay().executor.executed().0 + 1);
+                    following.go_to(self.handle.replay().executor.executed().0 + 1);
                 } else {
-                    let gone = FollowError::Gone(Decree(reader.next_decree()));
+                    let gone = FollowError::Gone(Decree(following.reader.next_decree()));
                     self.handle.waits(&format!(
                         "{gone}. A newer snapshot helps, too: `twostep cluster snapshot`"
                     ));
@@ -223,7 +222,6 @@ impl<S: StateMachine> Mirror<S> {
                 return Ok(());
             }
         };
-        wait.on_read(reader, !decrees.is_empty());
         if let Some(last) = decrees.last() {
             self.await_epoch(client, last.note.epoch).await?;
         }
@@ -239,9 +237,6 @@ impl<S: StateMachine> Mirror<S> {
         self.saving
             .save_if_due(&mut self.handle.replay(), &self.epochs);
         self.handle.publish();
-        if decrees.is_empty() || !reader.is_behind() {
-            client.pause().await;
-        }
         Ok(())
     }
 

@@ -6,8 +6,8 @@ use std::net::SocketAddr;
 
 use axum::body::Bytes;
 use axum::extract::State;
-use axum::http::StatusCode;
-use axum::http::header::{CONTENT_TYPE, RETRY_AFTER};
+use axum::http::header::{AUTHORIZATION, CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
+use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
@@ -22,6 +22,7 @@ use super::handle::{MirrorHandle, MirrorStatus};
 use crate::client::ReadError;
 use crate::execution::state_machine::StateMachine;
 use crate::node::ops::{server, unavailable};
+use crate::node::setup::bearer_token::BearerToken;
 use crate::node::{cpu_seconds, resident_bytes};
 
 /// Requests that may wait for the state machine, also after their senders hung up.
@@ -33,13 +34,36 @@ impl<S: StateMachine + 'static> MirrorHandle<S> {
     /// # Errors
     /// If it cannot listen there.
     pub fn serve(&self, address: SocketAddr) -> anyhow::Result<SocketAddr> {
+        self.serve_with(address, None)
+    }
+
+    pub(crate) fn serve_with(
+        &self,
+        address: SocketAddr,
+        token: Option<BearerToken>,
+    ) -> anyhow::Result<SocketAddr> {
+        let query = async move |mirror, headers: HeaderMap, question| {
+            let shown = headers
+                .get(AUTHORIZATION)
+                .map_or(&[][..], HeaderValue::as_bytes);
+            if token.is_none_or(|token| token.is_in(shown)) {
+                return query::<S>(mirror, question).await;
+            }
+            let why = format!("{}\n", BearerToken::DEMAND);
+            (
+                StatusCode::UNAUTHORIZED,
+                [(WWW_AUTHENTICATE, "Bearer")],
+                why,
+            )
+                .into_response()
+        };
         let routes = Router::new()
             .route("/healthz", get(async || "ok\n"))
             .route("/readyz", get(readiness::<S>))
             .route("/status", get(status::<S>))
             .route("/digest", get(digest::<S>))
             .route("/metrics", get(metrics::<S>))
-            .route("/query", post(query::<S>));
+            .route("/query", post(query));
         server::start(address, routes.with_state(self.clone()))
     }
 }

@@ -79,7 +79,6 @@ pub(crate) mod setup;
 pub use builder::NodeBuilder;
 pub use host::hosted::Hosted;
 pub use host::report::cpu_seconds;
-#[cfg(feature = "ops")]
 pub(crate) use host::report::resident_bytes;
 pub use lifecycle::durable::StatePlace;
 #[cfg(feature = "program")]

@@ -79,12 +79,12 @@ impl Fetcher {
         while let Some(digest) = self.agreed.front()
             && let Some((body, behind)) = rest.split_first_chunk()
         {
-            let note = u32::from_le_bytes(*digest.last_chunk()?) as usize;
+            let note = note_bytes(digest);
             let body = u32::from_le_bytes(*body).min(limits.body_bytes_max) as usize;
             let Some((entry, behind)) = behind.split_at_checked(note + body) else {
                 break;
             };
-            let Some(decree) = check(entry.split_at(note), digest, limits) else {
+            let Some(decree) = check(entry, digest, limits) else {
                 return Some(decrees).filter(|good| !good.is_empty());
             };
             decrees.push(decree);
@@ -105,11 +105,13 @@ impl Fetcher {
     }
 }
 
-fn check(
-    (note, body): (&[u8], &[u8]),
-    digest: &NoteDigest,
-    limits: &Limits,
-) -> Option<ExecutedDecree> {
+fn note_bytes([.., a, b, c, d]: &NoteDigest) -> usize {
+    u32::from_le_bytes([*a, *b, *c, *d]) as usize
+}
+
+/// `entry` is a note and its body.
+pub(super) fn check(entry: &[u8], digest: &NoteDigest, limits: &Limits) -> Option<ExecutedDecree> {
+    let (note, body) = entry.split_at_checked(note_bytes(digest))?;
     let note = Note::parse(note).filter(|_| digest_of_note(note) == *digest)?;
     let batch = batch_of(&note, body.to_vec(), limits)?;
     Some(ExecutedDecree { note, batch })

@@ -7,6 +7,8 @@
 //! | `inquiry`, `holdings` | further questions, for repair and proofs; which decrees a learner has |
 //! | `answers` | what a learner answers |
 //! | `reader`, `fetcher` | digests from f+1 learners; the bytes from one of them |
+//! | `held`, `subscription` | questions that learners hold until something changes; where a client has one |
+//! | `tail`, `awaited_change` | each new decree as it is decided; the next change of some keys |
 //! | `summaries` | the same digests from one learner, if they lead to known results |
 //! | `snapshot_pieces` | the pieces of a certified snapshot, from any learners |
 //! | `replay` | executes what was read, and compares the results with certified checkpoints |
@@ -14,15 +16,19 @@
 //! `node/order/` keeps the order on disk.
 
 pub mod answers;
+pub(crate) mod awaited_change;
 pub mod direct;
 pub(crate) mod fetcher;
+pub(crate) mod held;
 pub(crate) mod holdings;
 pub(crate) mod inquiry;
 pub mod messages;
 pub mod reader;
 pub mod replay;
 pub(crate) mod snapshot_pieces;
+mod subscription;
 pub(crate) mod summaries;
+pub(crate) mod tail;
 
 use std::sync::Arc;
 

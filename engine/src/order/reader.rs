@@ -21,10 +21,12 @@ use super::messages::{Answer, Content, Question, Topic};
 use crate::equal_answers::EqualAnswers;
 use crate::execution::link::NoteDigest;
 use crate::execution::notes::ExecutedDecree;
-use crate::types::NodeId;
+use crate::types::{NodeId, NodeSet};
 
 /// After this many surveys it stops waiting for silent learners that might have a decree.
 const SURVEYS_MAX: u32 = 500;
+/// After this many surveys a learner that has failed gets another chance.
+const FORGIVES_EVERY: usize = 64;
 
 /// Why a reader cannot go on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,7 +45,9 @@ pub struct Reader {
     holders: Vec<NodeId>,
     /// The first decree whose operations its owner gets. None if it may get expired ones, as a mirror must.
     pub(crate) wanted: Option<u64>,
-    turn: usize,
+    pub(super) turn: usize,
+    /// Those that failed to send what they had. It asks them last.
+    failed: NodeSet,
     /// Surveys in a row in which f+1 learners lacked the next decree.
     fruitless: u32,
     /// The newest decree that f+1 learners had executed in the last survey. None if too few answered.
@@ -58,6 +62,7 @@ impl Reader {
             holders: Vec::new(),
             wanted: None,
             turn,
+            failed: NodeSet::EMPTY,
             fruitless: 0,
             reached: None,
         }
@@ -67,12 +72,36 @@ impl Reader {
         *self = Reader {
             reached: self.reached,
             wanted: self.wanted,
+            failed: self.failed,
             ..Reader::new(next, self.turn)
         };
     }
 
     pub fn next_decree(&self) -> u64 {
         self.fetcher.next
+    }
+
+    /// Whether the learners have said that there is no next decree yet.
+    pub(crate) fn is_at_end(&self) -> bool {
+        self.reached
+            .is_some_and(|reached| reached < self.fetcher.next)
+    }
+
+    pub(super) fn is_fetching(&self) -> bool {
+        !self.holders.is_empty()
+    }
+
+    /// These learners have sent the digests of the next decrees, so it needs no survey.
+    pub(super) fn fetch_from(
+        &mut self,
+        holders: NodeSet,
+        digests: VecDeque<NoteDigest>,
+        failed: Option<NodeId>,
+    ) {
+        self.failed = self.failed.union(failed.into_iter().collect());
+        (self.fetcher.agreed, self.holders) = (digests, holders.iter().collect());
+        self.holders
+            .sort_by_key(|node| !self.failed.contains(*node));
     }
 
     /// Whether the next call needs no survey, so that a pause would only cost time.
@@ -104,8 +133,10 @@ impl Reader {
                 if self.fetcher.agreed.is_empty() {
                     self.holders.clear();
                 }
+                self.failed.remove(source);
                 return Ok(decrees);
             }
+            self.failed.insert(source);
             self.holders.pop();
         }
         Ok(Vec::new())
@@ -125,10 +156,14 @@ impl Reader {
         (self.fetcher.agreed, self.holders) = agree(answers, quorum);
         if !self.holders.is_empty() {
             (self.turn, self.fruitless) = (self.turn.wrapping_add(1), 0);
+            if self.turn.is_multiple_of(FORGIVES_EVERY) {
+                self.failed = NodeSet::EMPTY;
+            }
             self.holders.sort_unstable();
             let by = self.turn % self.holders.len();
             self.holders.rotate_left(by);
-            self.holders.sort_by_key(|node| *node != leader);
+            self.holders
+                .sort_by_key(|node| (!self.failed.contains(*node), *node != leader));
             return Ok(());
         }
         if answers

@@ -17,6 +17,7 @@ use super::marks::Marks;
 use super::refuted::Refuted;
 use crate::configuration::Configuration;
 use crate::discovery::pages::decode_birth;
+use crate::execution::append_batch::BatchHead;
 use crate::execution::notes::Note;
 use crate::message::batch::{Authenticator, Batch, BundleView, Malformed, RequestKind};
 use crate::message::part::{Append, Part};
@@ -52,7 +53,7 @@ pub struct ProvenRequest<'a> {
     pub decree: Decree,
     pub index: u32,
     pub client: ClientId,
-    /// Copies of one request have the same session and seq.
+    /// Copies of one request have the same session and seq, and so have the operations of one batch.
     pub session: SessionId,
     pub seq: Seq,
     /// Whether it is a part: `is_last u8 | offset u32 | bytes`.
@@ -211,7 +212,9 @@ impl Proven {
             let (is_part, operation) = match (request.kind, Append::parse(request.operation)) {
                 (RequestKind::Operation, _) => (false, request.operation),
                 (RequestKind::Part, Some(append)) => (false, append.operation),
-                (RequestKind::Part, None) => (true, request.operation),
+                (RequestKind::Part, None) if BatchHead::of(&request).is_none() => {
+                    (true, request.operation)
+                }
                 _ => continue,
             };
             let (session, seq) = (request.session, request.seq);

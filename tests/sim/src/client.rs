@@ -207,7 +207,7 @@ impl SimClient {
             revoked: false,
             link: 0,
             orders_questions: true,
-            store: StoreUser::new(Random::fork(seed, &format!("store of client {place}"))),
+            store: StoreUser::new(seed, place),
             random,
             visit,
             reached: Reached::default(),

@@ -19,6 +19,7 @@ mod distant;
 mod epochs;
 mod external;
 mod faults;
+mod held;
 mod identities;
 mod last_reader;
 mod lives;
@@ -269,7 +270,7 @@ impl<'f> World<'f> {
             admin: Admin::new(&scenario, seed),
             operator: has_operator.then(|| Operator::draw(seed)),
             mirror: None,
-            watch: (mix.store_per_mille > 0).then(SimWatch::default),
+            watch: (mix.store_per_mille > 0).then(|| SimWatch::new(seed)),
             is_external,
             bounds: Bounds::of(&configuration),
             now: Time(0),

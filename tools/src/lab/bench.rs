@@ -7,10 +7,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use anyhow::{Result, anyhow, bail};
+use anyhow::{Result, anyhow, bail, ensure};
 use clap::{Args, value_parser};
 use serde_json::{Value, json};
-use twostep_bench::__private::run_in_stages;
+use twostep_bench::__private::{run_in_stages, run_with_follower};
 use twostep_bench::config::StopFlag;
 use twostep_bench::{LoadConfig, LoadReport, Sample};
 use twostep_engine::client::host::OutgoingHook;
@@ -27,7 +27,7 @@ use super::growth::{self, GrowthConfig};
 use super::identities::{self, IDENTITIES_MAX};
 use super::key_flags::{KeyFlags, fill, in_words, summary_line};
 use super::laggard;
-use super::load::{LoadDefaults, LoadFlags, Rate, report_lines, sample_line, share_of};
+use super::load::{LoadDefaults, LoadFlags, Rate, report_lines, sample_line, share_of, time};
 use super::measure::{Cost, NodeSums};
 use super::pages;
 use super::stages::Stages;
@@ -57,6 +57,7 @@ const SWEEP_DEFAULTS: (u32, usize) = (128, 64);
 const CATCHES_UP_WITHIN: Duration = Duration::from_secs(120);
 
 #[derive(Args)]
+#[command(mut_arg("op_bytes", |arg| arg.default_value_if("order", "true", "512")))]
 pub struct BenchArgs {
     /// The folder of a client of a running cluster [default: start a cluster on this machine]
     #[arg(long, value_name = "DIR/client-K", conflicts_with_all = ["f", "mode", "learners", "tentative"])]
@@ -105,6 +106,11 @@ pub struct BenchArgs {
     /// 128 sessions of 64 calls]
     #[arg(long, conflicts_with_all = ["misbehave", "baseline", "laggard", "growth", "history", "rate"])]
     sweep: bool,
+    /// Measure the order alone, from the producer's call to a follower: no state machine, synced, signed, and
+    /// 512 bytes unless --op-bytes says otherwise
+    #[arg(long, conflicts_with_all = ["misbehave", "baseline", "laggard", "growth", "sweep", "history", "identities",
+        "many_keys"])]
+    order: bool,
     /// Print the report as a last line of JSON
     #[arg(long)]
     json: bool,
@@ -138,6 +144,8 @@ impl BenchArgs {
         if self.identities.is_some() {
             load.signed = true;
             (load.clients, load.pipeline) = (load.clients.or(Some(1)), load.pipeline.or(Some(1)));
+        } else if self.order {
+            load.signed = true;
         } else if self.sweep {
             load.clients = load.clients.or(Some(SWEEP_DEFAULTS.0));
             load.pipeline = load.pipeline.or(Some(SWEEP_DEFAULTS.1));
@@ -191,10 +199,14 @@ pub fn run(args: &BenchArgs) -> Result<ExitCode> {
         );
         return ended;
     }
-    let mut new_cluster = args.new_cluster.config(NodeOptions {
+    let mut defaults = NodeOptions {
         durability: args.keys.durability(),
         ..NodeOptions::default()
-    })?;
+    };
+    if args.order {
+        (defaults.durability, defaults.state_machine) = (Durability::Sync, StateMachineKind::Null);
+    }
+    let mut new_cluster = args.new_cluster.config(defaults)?;
     args.keys.check(&new_cluster.options)?;
     new_cluster.clients = args.identities.map_or(1, usize::from);
     if args.growth {
@@ -419,7 +431,7 @@ fn config(
     let duration = args.duration.unwrap_or(LOAD_FOR);
     let load = args.load();
     let mut config = load.config(folder, Some(duration), &stop, LOAD_DEFAULTS)?;
-    config.checked &= checked;
+    config.checked &= checked && !args.order;
     config.history.clone_from(&args.history);
     let tunables = &args.new_cluster.tunables;
     config.tuning.driver = tunables.apply_to_all(NodeOptions::default())?.driver;
@@ -435,7 +447,7 @@ fn config(
     }
     if let Some(Rate::OfPeak(percent)) = load.rate {
         let mut peak = load.peak(folder, &stop, LOAD_DEFAULTS)?;
-        peak.checked &= checked;
+        peak.checked = config.checked;
         peak.tuning = config.tuning;
         let (peak, _) = make_calls(args, folder, peak, None, |_| {})?;
         let rate = grouped_rate(peak.ops_per_s);
@@ -446,7 +458,7 @@ fn config(
     Ok(config)
 }
 
-/// Adds to `fields` how often the client lied.
+/// Adds to `fields` how often the client lied, or what the follower got.
 fn under_load(
     args: &BenchArgs,
     folder: &Path,
@@ -458,6 +470,26 @@ fn under_load(
         samples.push(*sample);
         print_lines(args, [sample_line(sample)]);
     };
+    if args.order {
+        let (report, stages, follower) = run_with_follower(config, &mut { each })?;
+        let (rate, [p50, p99, max]) = (
+            grouped_rate(follower.ops_per_s),
+            [follower.p50_us, follower.p99_us, follower.max_us].map(time),
+        );
+        print_lines(
+            args,
+            [format!(
+                "from the call to a follower: {rate} ops/s, p50 {p50}, p99 {p99}, at most {max}"
+            )],
+        );
+        ensure!(
+            follower.missing == 0,
+            "the follower lacks {} operations",
+            grouped(follower.missing)
+        );
+        fields["follower"] = serde_json::to_value(follower)?;
+        return Ok((report, samples, Stages::of_client(stages)));
+    }
     let lies = Arc::new(AtomicU64::new(0));
     let strategy = args.misbehave.as_deref();
     let hook =

@@ -82,6 +82,10 @@ rules! {
     TentativeChains = 3,
     /// A process claims its sessions, so that others with its identity get no replies to them.
     ClaimedSessions = 3,
+    /// One append may hold many operations.
+    BatchedAppends = 3,
+    /// Learners hold a question until the order, or a range of keys, has changed.
+    HeldQuestions = 3,
 }
 
 /// An epoch needs a newer program.

@@ -3,6 +3,7 @@
 //! The session table judges each request at its place in the order, and records it without a reply.
 //! The replies follow when the state machine has executed them all.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use super::Executor;
@@ -21,8 +22,17 @@ pub(super) struct Deferred<'a> {
     pub invocations: Vec<Invocation<'a>>,
     /// The operations that came in parts, with their places among the invocations.
     pub assembled: Vec<(usize, Arc<Vec<u8>>)>,
-    /// The appends: their places among the invocations and among the requests, and their keys.
-    pub appends: Vec<(usize, u32, Option<Key>)>,
+    pub appends: Vec<DeferredAppend>,
+}
+
+pub(super) struct DeferredAppend {
+    /// Its places among the invocations.
+    pub invocations: Range<usize>,
+    /// That of its first operation among the requests.
+    pub index: u32,
+    pub key: Option<Key>,
+    /// The replies to the operations of a batch are dropped.
+    pub has_reply: bool,
 }
 
 impl<S: StateMachine> Executor<S> {
@@ -68,23 +78,25 @@ impl<S: StateMachine> Executor<S> {
         }
         let state = self.machine.execute_decree(&mut invocations);
         self.caller = None;
-        for (place, index, key) in deferred.appends {
-            let Invocation { context, reply, .. } = &mut invocations[place];
-            if let Some(key) = key {
-                self.transactions
-                    .keys
-                    .set_reply(context.client, &key, reply);
+        let mut answered = 0;
+        for append in deferred.appends {
+            let first = append.invocations.start;
+            let Invocation { context, reply, .. } = &mut invocations[first];
+            let own = append.has_reply.then_some(&reply[..]);
+            if let Some((key, own)) = append.key.zip(own) {
+                self.transactions.keys.set_reply(context.client, &key, own);
             }
-            let (fate, decree) = (AppendFate::Appended, context.decree);
             *reply = AppendReply {
-                fate,
-                decree,
-                index,
-                reply: Some(reply),
+                fate: AppendFate::Appended,
+                decree: context.decree,
+                index: append.index,
+                reply: own,
             }
             .to_bytes(self.reply_bytes_max);
+            self.answer_deferred(&invocations[answered..=first]);
+            answered = append.invocations.end;
         }
-        self.answer_deferred(&invocations);
+        self.answer_deferred(&invocations[answered..]);
         state
     }
 

@@ -1,6 +1,7 @@
 //! Looks retried requests up in the session table, without executing anything.
 
 use super::Executor;
+use crate::execution::append_batch::{BatchHead, is_member};
 use crate::execution::state_machine::StateMachine;
 use crate::machine::Replies;
 use crate::message::batch::{Bundle, Request, RequestKind};
@@ -14,7 +15,12 @@ impl<S: StateMachine> Executor<S> {
     pub fn lookup(&mut self, bundle: &Bundle) -> Option<&Replies> {
         self.found.begin(self.replies_bytes_max);
         let view = bundle.view();
+        let mut head = None;
         for (request, is_first) in view.marked_requests() {
+            if head.is_some_and(|head| is_member(&head, &request)) {
+                continue;
+            }
+            head = BatchHead::of(&request).map(|_| request);
             let Request { session, seq, .. } = request;
             let found = match request.kind {
                 RequestKind::Open => self

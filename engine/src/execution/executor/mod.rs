@@ -274,6 +274,7 @@ impl<S: StateMachine> Executor<S> {
         if let Some(state) = state {
             hasher.update(&state.0);
         }
+        self.recent.changed.add_those_of(&mut self.machine);
         let is_linked = Rule::LinkedNotes.holds_in(self.version);
         self.results = self.recent.finish(
             (decree, time),
@@ -281,6 +282,10 @@ impl<S: StateMachine> Executor<S> {
             self.registry.shared_clients(),
             (is_linked.then_some(self.results), hasher.finish()),
         );
+        // The keys of tentative decrees count again when these are decided.
+        if self.chain.is_empty() {
+            self.recent.changed.clear();
+        }
         if self.registry.take_snapshot_request() {
             self.schedule.request(decree);
         }

@@ -1,10 +1,12 @@
 //! Executes the requests of one decree, each behind the session table.
 
 use arrayvec::ArrayVec;
+use twostep_protocol::__private::Rule;
 
 use super::external::Deferred;
 use super::reply_budget::shortened;
 use super::{Duplicates, Executor, queries};
+use crate::execution::append_batch::{BatchHead, is_member};
 use crate::execution::session::{Fingerprint, SessionVerdict};
 use crate::execution::state_machine::{Context, StateMachine};
 use crate::message::batch::{Batch, Request, RequestKind};
@@ -95,6 +97,25 @@ impl<S: StateMachine> Executor<S> {
                         if !is_new {
                             self.recent.skip(index);
                         }
+                    }
+                    RequestKind::Part
+                        if let Some(head) = BatchHead::of(&request)
+                            && next.is_some_and(|(next, _)| is_member(&request, &next))
+                            && Rule::BatchedAppends.holds_in(self.version) =>
+                    {
+                        let mut members = Vec::new();
+                        while let Some((member, _)) = next.filter(|one| is_member(&request, &one.0))
+                        {
+                            position.advance(&mut self.machine);
+                            members.push(member.operation);
+                            next = requests.next();
+                        }
+                        self.execute_batch(
+                            &context,
+                            (&request, head, &members),
+                            index,
+                            &mut deferred,
+                        );
                     }
                     RequestKind::Part => {
                         self.execute_part(&context, &request, index, &mut deferred);

@@ -186,8 +186,8 @@ impl Service for SingleLoop {
     }
 
     fn turn(&mut self, net: &mut Net, now: Instant) {
-        self.followers.send_answers(net);
         self.host.turn(&mut self.sending.over(net), now);
+        self.followers.send_answers(net);
     }
 
     fn takes_messages(&self) -> bool {

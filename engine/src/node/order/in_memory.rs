@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
-use twostep_net::WakeUp;
+use twostep_net::{Body, WakeUp};
 
-use super::port::{ClientLinks, OrderPort};
+use super::client_links::ClientLinks;
+use super::port::OrderPort;
 use super::shared::KeptOrder;
 use crate::node::observe::storage::StorageStatus;
 use crate::order::holdings::Holdings;
@@ -43,8 +44,9 @@ impl ClientLinks<()> for Answers {
         self.0.iter().map(Vec::len).sum()
     }
 
-    fn send_answer(&mut self, (): (), head: &[u8], rest: Vec<u8>) {
-        self.0.push([head, &rest].concat());
+    fn send_answer(&mut self, (): (), head: &[u8], rest: &Body) -> bool {
+        self.0.push([head, rest].concat());
+        true
     }
 }
 

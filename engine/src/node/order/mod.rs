@@ -8,7 +8,7 @@
 //! ```
 //!
 //! *Cost.* About 250 bytes on disk for each decree, a copy of each small body, and two syncs a second.
-//! The loops only pass messages on. [`crate::order`] has the questions and the side of the clients.
+//! The loops pass messages on, and hold questions (`held`). [`crate::order`] has the questions and the side of the clients.
 
 #![expect(
     clippy::disallowed_types,
@@ -17,8 +17,10 @@
 
 pub(crate) mod backed_up;
 mod census;
+mod client_links;
 mod exchanges;
 mod health;
+mod held;
 mod history;
 mod in_memory;
 mod job;
@@ -106,6 +108,7 @@ impl OrderThreads {
             responder,
             jobs,
             me: config.node,
+            started: crate::platform::now(),
             configurations: Mutex::new(configurations.collect()),
             epochs: Mutex::default(),
             births: Mutex::new(config.epochs.files()),

@@ -1,42 +1,26 @@
-//! Passes the questions of one loop's links to the server or to the state machine's responder, and the
-//! answers back.
+//! Takes the questions of one loop's links. It holds them, or passes them to the server or to the state
+//! machine's responder, and the answers back.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use twostep_net::{Body, LinkId, Net, WakeUp, queue};
+use twostep_net::{Body, LinkId, WakeUp, queue};
 
+use super::client_links::{ClientLinks, QUEUED_BYTES_MAX};
 use super::exchanges::Exchanges;
+use super::held::HeldQuestions;
 use super::job::{Asked, Job};
 use super::shared::KeptOrder;
 use crate::execution::responder::{DIRECT_BYTES_MAX, Reply};
 use crate::order::direct::{Piece, Step};
-use crate::order::messages::{Answer, Content, PIECE_BYTES_MAX, is_about_order};
-use crate::types::{ClientId, Party};
+use crate::order::held::Held;
+use crate::order::messages::{Answer, Content, is_about_order};
+use crate::platform;
+use crate::types::{ClientId, Party, Time};
 
 /// The most questions under way, of all clients and of one. So pieces of the order take at most 128 MiB.
 const OPEN_MAX: usize = 128;
 const CLIENT_OPEN_MAX: usize = 32;
-/// A link that has more to send gets no piece.
-const QUEUED_BYTES_MAX: usize = 4 * PIECE_BYTES_MAX;
-
-/// The links of a loop to its clients.
-pub(crate) trait ClientLinks<L> {
-    fn queued_bytes(&self, link: L) -> usize;
-    /// Sends `head` and `rest` as one message, unless the link is full or gone.
-    fn send_answer(&mut self, link: L, head: &[u8], rest: Vec<u8>);
-}
-
-impl ClientLinks<LinkId> for Net {
-    fn queued_bytes(&self, link: LinkId) -> usize {
-        Net::queued_bytes(self, link)
-    }
-
-    fn send_answer(&mut self, link: LinkId, head: &[u8], rest: Vec<u8>) {
-        // After a loss the client asks again.
-        let _ = self.send_shared(link, head, &Body::from_vec(rest), &[]);
-    }
-}
 
 /// `L` names a link.
 pub(crate) struct OrderPort<L = LinkId> {
@@ -45,6 +29,7 @@ pub(crate) struct OrderPort<L = LinkId> {
     answers: queue::Receiver<(Asker<L>, Answer)>,
     open: BTreeMap<ClientId, usize>,
     exchanges: Exchanges<L>,
+    held: HeldQuestions<L>,
 }
 
 #[derive(Clone, Copy)]
@@ -56,10 +41,11 @@ struct Asker<L> {
     exchange: Option<u64>,
 }
 
-impl<L: Copy + PartialEq + Send + 'static> OrderPort<L> {
+impl<L: Copy + Ord + Send + 'static> OrderPort<L> {
     pub fn new(order: &Arc<KeptOrder>, waker: WakeUp) -> OrderPort<L> {
-        let (sender, answers) = queue::bounded(OPEN_MAX, waker);
+        let (sender, answers) = queue::bounded(OPEN_MAX, waker.clone());
         OrderPort {
+            held: HeldQuestions::new(order.recent.clone(), waker),
             order: Arc::clone(order),
             sender,
             answers,
@@ -92,6 +78,10 @@ impl<L: Copy + PartialEq + Send + 'static> OrderPort<L> {
         } else if let Some((id, piece)) = Piece::parse(message) {
             let asker = asker(id, Some(piece.exchange));
             (asker, self.on_piece(net, asker, piece))
+        } else if let Some((id, question)) = Held::parse(message) {
+            self.held
+                .on_question(net, (client, link, id), question, self.now());
+            return true;
         } else {
             return false;
         };
@@ -100,6 +90,10 @@ impl<L: Copy + PartialEq + Send + 'static> OrderPort<L> {
             None => *self.open.entry(client).or_default() += 1,
         }
         true
+    }
+
+    fn now(&self) -> Time {
+        Time(0) + platform::since(self.order.started)
     }
 
     fn has_room(&self, net: &impl ClientLinks<L>, asker: Asker<L>) -> bool {
@@ -169,6 +163,9 @@ impl<L: Copy + PartialEq + Send + 'static> OrderPort<L> {
     }
 
     pub fn send_answers(&mut self, net: &mut impl ClientLinks<L>) {
+        if !self.held.is_idle() {
+            self.held.turn(net, self.now());
+        }
         while let Some((asker, mut answer)) = self.answers.receive() {
             let open = self.open.remove(&asker.client).filter(|open| *open > 1);
             self.open.extend(open.map(|open| (asker.client, open - 1)));
@@ -191,5 +188,6 @@ fn answer(content: Content) -> Answer {
 
 fn send<L>(net: &mut impl ClientLinks<L>, asker: Asker<L>, answer: Answer) {
     let (head, bytes) = answer.into_parts(asker.id);
-    net.send_answer(asker.link, &head, bytes);
+    // After a loss the client asks again.
+    net.send_answer(asker.link, &head, &Body::from_vec(bytes));
 }

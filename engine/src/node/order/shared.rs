@@ -5,6 +5,7 @@ use std::fmt;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::Instant;
 
 use twostep_net::queue;
 use twostep_protocol::__private::Rule;
@@ -36,6 +37,7 @@ pub(crate) struct KeptOrder {
     pub(super) responder: Option<Arc<dyn Responder>>,
     pub(super) jobs: queue::Sender<Job>,
     pub(super) me: NodeId,
+    pub(super) started: Instant,
     /// From the first epoch on.
     pub(super) configurations: Mutex<Vec<Arc<Configuration>>>,
     /// A change replaces the map, so the keeper reads it without the lock.

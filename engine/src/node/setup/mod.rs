@@ -1,5 +1,6 @@
 //! The files and options of nodes and clients.
 
+pub(crate) mod bearer_token;
 pub mod client_folder;
 pub mod cluster;
 pub mod config;

@@ -113,7 +113,7 @@ impl Deadlines {
     pub(super) fn restore(&mut self, entry: TimedEntry<'_>) {
         match entry {
             TimedEntry::Deadline(entry) => self.insert(entry),
-            TimedEntry::Lease(key, value) => self.leases.0.put(key, value),
+            TimedEntry::Lease(key, value) => self.leases.entries.put(key, value),
         }
     }
 
@@ -133,7 +133,7 @@ impl Deadlines {
     /// Adds all deadlines and leases, as they are now, behind the entries of a store. Also returns their numbers.
     pub(super) fn behind<E>(&self, (keys, entries): (u64, E)) -> ([u64; 3], WithDeadlines<E>) {
         let (count, deadlines) = self.by_time.entries();
-        let (of_leases, leases) = self.leases.0.entries();
+        let (of_leases, leases) = self.leases.entries.entries();
         (
             [keys, count, of_leases],
             WithDeadlines {

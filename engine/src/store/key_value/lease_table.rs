@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::lease::{KeyRange, LeaseId};
 use super::pages::Pages;
+use crate::execution::changes::ChangedKeys;
 use crate::types::Timestamp;
 
 const CACHE: u8 = b'c';
@@ -29,7 +30,10 @@ const WATCH_US: u64 = 3_600_000_000;
 const FORGOTTEN_MAX: usize = 1000;
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct LeaseTable(pub Pages);
+pub(super) struct LeaseTable {
+    pub entries: Pages,
+    pub changed: ChangedKeys,
+}
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct Lease {
@@ -55,7 +59,7 @@ impl LeaseTable {
     /// Whether there is no lease and no watch. The newest number stays for ever.
     #[inline]
     pub fn is_empty(&self) -> bool {
-        self.0.len() <= 1
+        self.entries.len() <= 1
     }
 
     pub fn get(&self, id: LeaseId) -> Option<Lease> {
@@ -65,7 +69,7 @@ impl LeaseTable {
     /// Adds or replaces a lease.
     pub fn set(&mut self, lease: &Lease) {
         self.remove(lease.id);
-        self.0.put(&deadline_key(lease), &[]);
+        self.entries.put(&deadline_key(lease), &[]);
         self.write(LEASE, lease.id.0, lease);
         if let Some(range) = &lease.cached {
             self.write(CACHE, lease.id.0, range);
@@ -79,7 +83,7 @@ impl LeaseTable {
                 &key(LEASE, id.0),
                 &deadline_key(&lease),
             ] {
-                self.0.remove(key);
+                self.entries.remove(key);
             }
         }
     }
@@ -113,16 +117,18 @@ impl LeaseTable {
         let watch = self.watch_of(watched).unwrap_or(used);
         self.touch(watched);
         let numbers = [watch, used].map(u64::to_be_bytes);
-        self.0
+        self.entries
             .put(&[&[WATCH], watched].concat(), numbers.as_flattened());
-        self.0.put(&key(WATCH_USE, used), watched);
-        if self.0.len() - self.0.count_low(|key| key < [WATCH_USE].as_slice()) > WATCHES_MAX {
+        self.entries.put(&key(WATCH_USE, used), watched);
+        if self.entries.len() - self.entries.count_low(|key| key < [WATCH_USE].as_slice())
+            > WATCHES_MAX
+        {
             self.forget_watch_before(u64::MAX);
         }
     }
 
     pub fn watch_of(&self, watched: &[u8]) -> Option<u64> {
-        number(self.0.get(&[&[WATCH], watched].concat())?.get(..8)?)
+        number(self.entries.get(&[&[WATCH], watched].concat())?.get(..8)?)
     }
 
     /// The key has changed, so its watch ends.
@@ -130,16 +136,20 @@ impl LeaseTable {
     pub fn touch(&mut self, watched: &[u8]) {
         if self.has_watches() {
             let entry = [&[WATCH], watched].concat();
-            if let Some(used) = self.0.get(&entry).and_then(|both| number(both.get(8..)?)) {
-                self.0.remove(&entry);
-                self.0.remove(&key(WATCH_USE, used));
+            if let Some(used) = self
+                .entries
+                .get(&entry)
+                .and_then(|both| number(both.get(8..)?))
+            {
+                self.entries.remove(&entry);
+                self.entries.remove(&key(WATCH_USE, used));
             }
         }
     }
 
     #[inline]
     pub fn has_watches(&self) -> bool {
-        !self.is_empty() && self.0.key_after(&[WATCH]).is_some()
+        !self.is_empty() && self.entries.key_after(&[WATCH]).is_some()
     }
 
     pub fn forget_old_watches(&mut self, now: Timestamp) {
@@ -153,24 +163,26 @@ impl LeaseTable {
 
     fn forget_watch_before(&mut self, before: u64) -> Option<()> {
         let used = number(self.keys(WATCH_USE).next()?).filter(|used| *used < before)?;
-        let watched = self.0.get(&key(WATCH_USE, used))?.to_vec();
+        let watched = self.entries.get(&key(WATCH_USE, used))?.to_vec();
         self.touch(&watched);
         Some(())
     }
 
     /// Ascending, without their first byte.
     fn keys(&self, kind: u8) -> impl Iterator<Item = &[u8]> {
-        std::iter::successors(self.0.key_after(&[kind]), |key| self.0.key_after(key))
-            .map_while(move |key| key.strip_prefix(&[kind]))
+        std::iter::successors(self.entries.key_after(&[kind]), |key| {
+            self.entries.key_after(key)
+        })
+        .map_while(move |key| key.strip_prefix(&[kind]))
     }
 
     fn read<T: DeserializeOwned>(&self, kind: u8, number: u64) -> Option<T> {
-        postcard::from_bytes(self.0.get(&key(kind, number))?).ok()
+        postcard::from_bytes(self.entries.get(&key(kind, number))?).ok()
     }
 
     fn write(&mut self, kind: u8, number: u64, value: &impl Serialize) {
         let value = postcard::to_stdvec(value).expect("memory takes any lease");
-        self.0.put(&key(kind, number), &value);
+        self.entries.put(&key(kind, number), &value);
     }
 }
 

@@ -14,6 +14,7 @@
 
 use std::time::Duration;
 
+use super::changes::add_lease;
 use super::codec::{KEY_BYTES_MAX, KeyValueError, KeyValueReply};
 use super::deadlines::{Deadlines, REMOVED_PER_ADDED};
 use super::lease::{KeyRange, LeaseId, LeaseReply, LeaseRequest, TAG, checksum, ticket_key};
@@ -261,6 +262,7 @@ impl<M: Map> Run<'_, M> {
 
 fn revoke(leases: &mut LeaseTable, lease: Lease) {
     if lease.phase == Phase::Held {
+        add_lease(&mut leases.changed, lease.id);
         leases.set(&Lease {
             phase: Phase::Revoked,
             ..lease
@@ -269,6 +271,7 @@ fn revoke(leases: &mut LeaseTable, lease: Lease) {
 }
 
 fn end(leases: &mut LeaseTable, lease: Lease, now: Timestamp) {
+    add_lease(&mut leases.changed, lease.id);
     if lease.phase == Phase::Revoked && lease.cached.is_some() {
         leases.set(&Lease {
             phase: Phase::WritersTurn,

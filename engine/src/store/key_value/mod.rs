@@ -26,6 +26,7 @@
 //! stores keep the old value of each key that they change.
 
 mod bytes;
+pub(crate) mod changes;
 mod codec;
 mod deadlines;
 pub mod disk;
@@ -47,6 +48,7 @@ use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
 
+use crate::execution::changes::ChangedKeys;
 use crate::execution::executor::image_digest;
 use crate::execution::state_machine::{
     ChunkSource, Context, SnapshotReader, StateMachine, Undo, Unsupported,
@@ -56,6 +58,7 @@ use crate::types::{Digest, Timestamp};
 pub use codec::{BadReply, KEY_BYTES_MAX, KeyValueError, KeyValueReply, Operation};
 pub use disk::{DATABASE_FILE, DiskKeyValue};
 
+use changes::Noted;
 use deadlines::Deadlines;
 use image::Image;
 use living::Living;
@@ -70,6 +73,7 @@ pub struct KeyValue {
     deadlines: Deadlines,
     /// The changes since the savepoint, if there is one.
     undo: Option<UndoLog>,
+    changed: ChangedKeys,
 }
 
 impl KeyValue {
@@ -105,7 +109,14 @@ impl KeyValue {
 impl StateMachine for KeyValue {
     fn execute(&mut self, context: &Context, operation: &[u8], reply: &mut Vec<u8>) {
         let undoable = (&mut self.deadlines, &mut self.undo);
-        let Ok(()) = steps::execute(&mut self.pages, undoable, context, operation, reply);
+        let (map, changed) = (&mut self.pages, &mut self.changed);
+        let Ok(()) = steps::execute(
+            &mut Noted { map, changed },
+            undoable,
+            context,
+            operation,
+            reply,
+        );
     }
 
     fn lend(&mut self, operation: &Arc<Vec<u8>>) {
@@ -126,7 +137,12 @@ impl StateMachine for KeyValue {
     fn begin(&mut self, time: Timestamp) {
         self.pages.copy_one_borrowed();
         let undoable = (&mut self.deadlines, &mut self.undo);
-        let Ok(()) = steps::begin(&mut self.pages, undoable, time);
+        let (map, changed) = (&mut self.pages, &mut self.changed);
+        let Ok(()) = steps::begin(&mut Noted { map, changed }, undoable, time);
+    }
+
+    fn take_changed_keys(&mut self, keys: &mut Vec<u8>) -> bool {
+        self.changed.take(keys) & self.deadlines.leases.changed.take(keys)
     }
 
     fn wake_at(&self) -> Option<Timestamp> {

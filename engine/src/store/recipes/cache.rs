@@ -67,7 +67,7 @@ impl Cache {
                 .returning_value()
                 .encode(&mut question);
             if let [StepReply::Value(value)] =
-                transaction::replies(&self.store.read(question).await?)?[..]
+                transaction::replies(&self.store.read(question).await?.reply)?[..]
             {
                 self.bytes += ENTRY_BYTES + key.len() + value.map_or(0, <[u8]>::len);
                 return Ok(self

@@ -12,9 +12,10 @@ use std::time::{Duration, Instant, SystemTime};
 use tokio::runtime::Handle;
 use tokio::task::AbortHandle;
 
-use super::store::{POLL_EVERY, RecipeError, Store};
-use crate::client::timer::sleep;
+use super::store::{POLL_EVERY, RecipeError, Seen, Store};
+use crate::client::timer::{sleep, within};
 use crate::store::key_value::BadReply;
+use crate::store::key_value::changes::keys_of_lease;
 use crate::store::key_value::lease::{KeyRange, LeaseId, LeaseReply, LeaseRequest};
 use crate::types::Timestamp;
 
@@ -50,12 +51,18 @@ impl Store {
 
     /// Revokes any client's lease, and waits until its holder has released it or it has run out.
     pub async fn revoke(&self, lease: LeaseId) -> Result<(), RecipeError> {
-        let mut request = LeaseRequest::Revoke(lease);
-        while self.request(request).await? != LeaseReply::Ended {
-            sleep(5 * POLL_EVERY).await;
+        let (mut request, mut seen) = (LeaseRequest::Revoke(lease), Seen::default());
+        loop {
+            let (reply, decree) = self.request(request).await?;
+            if reply == LeaseReply::Ended {
+                return Ok(());
+            }
+            seen.answered = Some(decree);
+            seen = self
+                .await_change(keys_of_lease(lease), seen, 5 * POLL_EVERY)
+                .await;
             request = LeaseRequest::Show(lease);
         }
-        Ok(())
     }
 
     pub(super) async fn grant(
@@ -69,7 +76,7 @@ impl Store {
             .filter(|_| ttl >= 3 * clock_error);
         let ttl_ms = ttl_ms.ok_or(RecipeError::Ttl(3 * clock_error))?;
         let asked = Instant::now();
-        let LeaseReply::Lasts { lease, deadline_ns } =
+        let (LeaseReply::Lasts { lease, deadline_ns }, _) =
             self.request(LeaseRequest::Grant { ttl_ms, cached }).await?
         else {
             return Err(BadReply.into());
@@ -145,7 +152,7 @@ impl Lease {
             })
             .await?
         {
-            LeaseReply::Lasts { .. } => Ok(()),
+            (LeaseReply::Lasts { .. }, _) => Ok(()),
             _ => Err(RecipeError::Lost),
         }
     }
@@ -179,13 +186,19 @@ impl Shared {
         self.valid_until_ns.store(until.0, SeqCst);
     }
 
-    /// Writers wait for a cache. So a cache looks for a revocation more often, and acknowledges it at once.
+    /// Writers wait for a cache. So a cache looks for a revocation sooner, and acknowledges it at once.
     async fn keep_alive(self: Arc<Self>, renew_every: Duration, is_cache: bool) {
         let look_every = renew_every.min(POLL_EVERY * if is_cache { 1 } else { 20 });
         // A renewal lasts from its request, so the round trip must not delay the next one.
-        let mut renewed = self.asked;
+        let (mut renewed, mut seen) = (self.asked, Seen::default());
         loop {
             sleep(look_every).await;
+            let revoked = self
+                .store
+                .await_change(keys_of_lease(self.id), seen, Duration::ZERO);
+            seen = within(renew_every.saturating_sub(renewed.elapsed()), revoked)
+                .await
+                .unwrap_or(seen);
             let is_due = renewed.elapsed() >= renew_every;
             let request = if is_due {
                 LeaseRequest::Renew
@@ -194,11 +207,12 @@ impl Shared {
             };
             let asked = Instant::now();
             match self.store.request(request(self.id)).await {
-                Ok(LeaseReply::Lasts { deadline_ns, .. }) if is_due => {
+                Ok((LeaseReply::Lasts { deadline_ns, .. }, decree)) if is_due => {
                     self.extend(deadline_ns, asked);
-                    renewed = asked;
+                    (renewed, seen.answered) = (asked, Some(decree));
                 }
-                Ok(LeaseReply::Lasts { .. }) | Err(_) => {}
+                Ok((LeaseReply::Lasts { .. }, decree)) => seen.answered = Some(decree),
+                Err(_) => {}
                 Ok(_) => break,
             }
         }

@@ -3,15 +3,23 @@
 //! A ticket is the key `locks/NAME/NUMBER` on a lease. The first tickets hold the lock. A new ticket
 //! is always the last one, so a holder stays one while its ticket lives, and nobody starves.
 
+use std::pin::pin;
 use std::time::{Duration, Instant};
 
+use futures_util::future::select;
+
 use super::lease::Lease;
-use super::store::{POLL_EVERY, RecipeError, Store};
-use crate::client::timer::sleep;
+use super::store::{POLL_EVERY, RecipeError, Seen, Store};
+use crate::client::timer::{sleep, within};
+use crate::store::key_value::changes::keys_of;
 use crate::store::key_value::lease::{
     KeyRange, LeaseReply, LeaseRequest, TICKET_DIGITS, ticket_key,
 };
 use crate::store::key_value::transaction::{Action, Step};
+use crate::types::Decree;
+
+/// A waiter that has waited this long also wants to know if its own ticket goes.
+const OWN_TICKET_AFTER: Duration = Duration::from_millis(500);
 
 /// A lock, a permit of a semaphore, or a won election. Dropping it releases it in the background.
 #[derive(Debug)]
@@ -77,7 +85,7 @@ impl Store {
 
     /// The value of the present winner of an election.
     pub async fn leader(&self, name: &str) -> Result<Option<Vec<u8>>, RecipeError> {
-        while let Some(first) = self.tickets(&lock_queue(name)).await?.first() {
+        while let Some(first) = self.tickets(&lock_queue(name)).await?.0.first() {
             if let Some(value) = self.get(first).await? {
                 return Ok(Some(value));
             }
@@ -95,12 +103,18 @@ impl Store {
     ) -> Result<(), RecipeError> {
         let queue = format!("barriers/{name}/").into_bytes();
         let own = self.enqueue(&queue, b"", ttl).await?;
-        while self.get(&queue).await?.is_none() {
-            let waiting = self.tickets(&queue).await?;
-            if waiting.len() >= parties {
+        let (range, mut seen) = (KeyRange::Prefix(queue.clone()), Seen::default());
+        loop {
+            let (keys, decree) = self.list(&range).await?;
+            seen.answered = Some(decree);
+            if keys.contains_key(&queue) {
+                break;
+            } else if keys.keys().filter(|key| is_ticket(key, &queue)).count() >= parties {
                 self.put(&queue, b"open").await?;
-            } else if waiting.contains(&own.ticket) {
-                sleep(5 * POLL_EVERY).await;
+            } else if keys.contains_key(&own.ticket) {
+                seen = self
+                    .await_change(keys_of(&range), seen, 5 * POLL_EVERY)
+                    .await;
             } else {
                 return Err(RecipeError::Lost);
             }
@@ -132,8 +146,9 @@ impl Store {
         let queue = lock_queue(name);
         let own = self.enqueue(&queue, value, ttl).await?;
         let is_over = || until.is_some_and(|until| Instant::now() >= until);
+        let mut seen = Seen::default();
         loop {
-            let tickets = match self.tickets(&queue).await {
+            let (tickets, decree) = match self.tickets(&queue).await {
                 // The ticket keeps its place through an outage that is shorter than its lease.
                 Err(RecipeError::Read(_)) if own.lease.is_valid() && !is_over() => {
                     sleep(10 * POLL_EVERY).await;
@@ -154,13 +169,26 @@ impl Store {
             if is_over() {
                 return own.release().await.map(|()| None);
             }
-            sleep(
-                POLL_EVERY
-                    * u32::try_from(waiting_ahead)
-                        .unwrap_or(u32::MAX)
-                        .clamp(1, 50),
-            )
-            .await;
+            // With one permit, only the ticket before its own one matters. So a release wakes one waiter.
+            let ahead = match permits {
+                1 => KeyRange::Key(tickets[place - 1].clone()),
+                _ => KeyRange::Prefix(queue.clone()),
+            };
+            let polls = u32::try_from(waiting_ahead).map_or(50, |ahead| ahead.clamp(1, 50));
+            seen.answered = Some(decree);
+            let changed = pin!(self.await_change(keys_of(&ahead), seen, POLL_EVERY * polls));
+            let ticket = keys_of(&KeyRange::Key(own.ticket.clone()));
+            let removed = pin!(async move {
+                sleep(OWN_TICKET_AFTER).await;
+                self.await_change(ticket, seen, Duration::ZERO).await
+            });
+            let either = async { select(changed, removed).await.factor_first().0 };
+            seen = match until {
+                Some(until) => within(until.saturating_duration_since(Instant::now()), either)
+                    .await
+                    .unwrap_or(seen),
+                None => either.await,
+            };
         }
     }
 
@@ -179,7 +207,7 @@ impl Store {
             })
             .await?
         {
-            LeaseReply::Ticket(fence) => Ok(Lock {
+            (LeaseReply::Ticket(fence), _) => Ok(Lock {
                 lease,
                 fence,
                 ticket: ticket_key(queue, fence),
@@ -188,16 +216,21 @@ impl Store {
         }
     }
 
-    /// Ascending. The tickets of "a/b" are none of "a".
-    async fn tickets(&self, queue: &[u8]) -> Result<Vec<Vec<u8>>, RecipeError> {
-        let keys = self
-            .list(&KeyRange::Prefix(queue.to_vec()))
-            .await?
-            .into_keys();
-        Ok(keys
-            .filter(|key| key.len() == queue.len() + TICKET_DIGITS)
-            .collect())
+    /// Ascending. Also returns the decree of the answer.
+    async fn tickets(&self, queue: &[u8]) -> Result<(Vec<Vec<u8>>, Decree), RecipeError> {
+        let (keys, decree) = self.list(&KeyRange::Prefix(queue.to_vec())).await?;
+        Ok((
+            keys.into_keys()
+                .filter(|key| is_ticket(key, queue))
+                .collect(),
+            decree,
+        ))
     }
+}
+
+/// The tickets of "a/b" are none of "a".
+fn is_ticket(key: &[u8], queue: &[u8]) -> bool {
+    key.len() == queue.len() + TICKET_DIGITS
 }
 
 fn lock_queue(name: &str) -> Vec<u8> {

@@ -9,18 +9,30 @@ use thiserror::Error;
 use crate::client::Freshness;
 use crate::client::facade::Client;
 use crate::client::timer;
-use crate::client::{Committed, ReadError};
+use crate::client::{Answer, Committed, ReadError};
 use crate::client::{PoolError, SessionPool};
+use crate::execution::changes::Keys;
 use crate::store::key_value::lease::{KeyRange, LeaseReply, LeaseRequest};
 use crate::store::key_value::transaction::{self, Action, Condition, Step, StepReply};
 use crate::store::key_value::{BadReply, KeyValueError, KeyValueReply, Operation};
+use crate::types::Decree;
 
-/// Learners remember nothing about who waits, so recipes ask again after this time or a multiple.
+/// If the learners hold no questions, recipes ask again after this time or a multiple.
 pub(super) const POLL_EVERY: Duration = Duration::from_millis(10);
 
 /// Where all recipes begin. Clones share the client.
 #[derive(Clone, Debug)]
 pub struct Store(pub Arc<SessionPool>);
+
+/// How much of the order a waiter has seen. An answer may lack changes up to its own decree: it may be from the
+/// middle of that one, or a liar may have named it. But each later read has them.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Seen {
+    /// A read that begins now shows all changes up to this decree.
+    since: Decree,
+    /// The decree of such a read, once it has an answer.
+    pub answered: Option<Decree>,
+}
 
 /// Why a recipe failed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -78,7 +90,7 @@ impl Store {
     pub async fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, RecipeError> {
         let mut question = Vec::new();
         Operation::Get { key }.encode(&mut question);
-        match KeyValueReply::decode(&self.read(question).await?)? {
+        match KeyValueReply::decode(&self.read(question).await?.reply)? {
             KeyValueReply::Value(value) => Ok(Some(value.to_vec())),
             KeyValueReply::Error(error) => Err(error.into()),
             _ => Ok(None),
@@ -87,7 +99,7 @@ impl Store {
 
     /// The keys in a range, ascending. A key that is there all the time is among them.
     pub async fn keys(&self, range: &KeyRange) -> Result<Vec<Vec<u8>>, RecipeError> {
-        Ok(self.list(range).await?.into_keys().collect())
+        Ok(self.list(range).await?.0.into_keys().collect())
     }
 
     /// Removes keys, in as many transactions as that needs. Returns how many of them had a value.
@@ -115,40 +127,56 @@ impl Store {
         Ok(removed)
     }
 
-    pub(super) async fn read(&self, question: Vec<u8>) -> Result<Vec<u8>, ReadError> {
-        Ok(self
-            .0
-            .client()
-            .read(question, Freshness::Fresh)
-            .await?
-            .reply)
+    pub(super) async fn read(&self, question: Vec<u8>) -> Result<Answer, ReadError> {
+        self.0.client().read(question, Freshness::Fresh).await
     }
 
+    /// Waits until these keys may have changed since the last read, or else for one `poll`.
+    pub(super) async fn await_change(&self, keys: Keys, seen: Seen, poll: Duration) -> Seen {
+        let Some(answered) = seen.answered else {
+            return seen;
+        };
+        let covered = self.0.client().await_change(keys, seen.since).await;
+        if covered.is_none() {
+            timer::sleep(poll).await;
+        }
+        Seen {
+            since: seen.since.max(answered).max(covered.unwrap_or(answered)),
+            answered: None,
+        }
+    }
+
+    /// Also returns the decree of the answer.
     pub(super) async fn request(
         &self,
         request: LeaseRequest<'_>,
-    ) -> Result<LeaseReply, RecipeError> {
-        let reply = match request {
+    ) -> Result<(LeaseReply, Decree), RecipeError> {
+        let (reply, decree) = match request {
             LeaseRequest::Show(_) | LeaseRequest::List { .. } => {
-                self.read(request.to_bytes()).await?
+                let answer = self.read(request.to_bytes()).await?;
+                (answer.reply, answer.decree)
             }
-            _ => self.call(&request.to_bytes()).await?.reply,
+            _ => {
+                let committed = self.call(&request.to_bytes()).await?;
+                (committed.reply, committed.decree)
+            }
         };
-        Ok(LeaseReply::decode(&reply)?)
+        Ok((LeaseReply::decode(&reply)?, decree))
     }
 
     /// The keys with the checksums of their values. A key that is there all the time is in the list.
+    /// Also returns the decree of the last answer.
     pub(super) async fn list(
         &self,
         range: &KeyRange,
-    ) -> Result<BTreeMap<Vec<u8>, u128>, RecipeError> {
+    ) -> Result<(BTreeMap<Vec<u8>, u128>, Decree), RecipeError> {
         let mut all = BTreeMap::new();
         loop {
             let (range, after) = (
                 range.clone(),
                 all.keys().next_back().map_or(&[][..], Vec::as_slice),
             );
-            let LeaseReply::Keys { keys, has_more } =
+            let (LeaseReply::Keys { keys, has_more }, decree) =
                 self.request(LeaseRequest::List { range, after }).await?
             else {
                 return Err(BadReply.into());
@@ -158,7 +186,7 @@ impl Store {
             }
             all.extend(keys);
             if !has_more {
-                return Ok(all);
+                return Ok((all, decree));
             }
         }
     }

@@ -1,19 +1,23 @@
 //! Waits for changes of keys.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::time::{Duration, Instant};
 
 use futures_util::future::try_join_all;
 
-use super::store::{POLL_EVERY, RecipeError, Store};
+use super::store::{RecipeError, Seen, Store};
 use crate::client::timer;
+use crate::store::key_value::changes::keys_of;
 use crate::store::key_value::lease::{KeyRange, checksum};
 
 /// So many values are read at the same time.
 const READS_MAX: usize = 64;
+/// The shortest time between two passes.
+const PAUSE: Duration = Duration::from_millis(50);
 
-/// Compares a range with what it saw last, 20 times a second. So it reports the newest values and
-/// may skip short-lived ones, as a watch of Consul does. Each look costs the learners one pass over
-/// the range. [`Client::follow`](crate::client::Client::follow) gives every operation.
+/// Compares a range with what it saw last, when the learners tell of a change, and at most 20 times a second.
+/// So it reports the newest values and may skip short-lived ones, as a watch of Consul does. Each look costs
+/// the learners one pass over the range. [`Client::follow`](crate::client::Client::follow) gives every operation.
 #[derive(Debug)]
 pub struct Watch {
     store: Store,
@@ -21,6 +25,9 @@ pub struct Watch {
     watched: Watched,
     /// What [`next`](Self::next) has collected.
     changes: Vec<Change>,
+    seen: Seen,
+    /// When the last pass ended.
+    passed_at: Option<Instant>,
 }
 
 /// A key and its new value. None if it was deleted or has run out.
@@ -70,6 +77,8 @@ impl Store {
             range,
             watched: Watched::default(),
             changes: Vec::new(),
+            seen: Seen::default(),
+            passed_at: None,
         }
     }
 }
@@ -78,19 +87,30 @@ impl Watch {
     /// Waits for at least one change. An error or a dropped future loses none.
     pub async fn next(&mut self) -> Result<Vec<Change>, RecipeError> {
         while self.changes.is_empty() || self.has_more() {
+            self.wait().await;
             let changes = self.look().await?;
             self.changes.extend(changes);
-            if self.changes.is_empty() {
-                Watch::pause().await;
-            }
         }
         Ok(std::mem::take(&mut self.changes))
+    }
+
+    /// Waits until [`look`](Self::look) may find something.
+    pub(crate) async fn wait(&mut self) {
+        if let Some(at) = self.passed_at.filter(|_| !self.has_more()) {
+            self.seen = self
+                .store
+                .await_change(keys_of(&self.range), self.seen, Duration::ZERO)
+                .await;
+            timer::sleep(PAUSE.saturating_sub(at.elapsed())).await;
+        }
     }
 
     /// The next few changes, perhaps none. It does not wait for any, and loses none.
     pub async fn look(&mut self) -> Result<Vec<Change>, RecipeError> {
         if !self.has_more() {
-            self.watched.on_list(self.store.list(&self.range).await?);
+            let (keys, decree) = self.store.list(&self.range).await?;
+            self.watched.on_list(keys);
+            (self.seen.answered, self.passed_at) = (Some(decree), Some(Instant::now()));
         }
         let values = try_join_all(self.watched.wanted().map(|key| self.store.get(key))).await?;
         Ok(self.watched.on_values(values))
@@ -101,8 +121,8 @@ impl Watch {
         self.watched.wanted().next().is_some()
     }
 
-    /// Waits as long as a watch does between two passes.
+    /// Waits as long as a watch does at least between two passes.
     pub async fn pause() {
-        timer::sleep(5 * POLL_EVERY).await;
+        timer::sleep(PAUSE).await;
     }
 }

@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use twostep_engine::__private::order::BatchHead;
 use twostep_engine::configuration::Limits;
 use twostep_engine::message::admin::{AdminRequest, Change};
 use twostep_engine::message::batch::{Batch, Request, RequestKind};
@@ -180,9 +181,17 @@ impl HistoryChecker {
         let before = self.log.last().map_or(0, |before| before.time);
         let (time, mut requests) = (batch.time().0.max(before + 1), Vec::new());
         for bundle in batch.bundles() {
-            for request in bundle.requests() {
+            let mut rest = bundle.requests().peekable();
+            while let Some(request) = rest.next() {
                 let place = SessionId { decree, index };
-                index += 1;
+                let head = BatchHead::of(&request);
+                let is_member = |next: &Request<'_>| {
+                    head.is_some()
+                        && next.kind == RequestKind::Operation
+                        && (next.session, next.seq) == (request.session, request.seq)
+                };
+                let members = Vec::from_iter(std::iter::from_fn(|| rest.next_if(is_member)));
+                index += 1 + u32::try_from(members.len()).expect("a bundle has fewer");
                 match request.kind {
                     // The leader chose a time that is too old for it.
                     _ if bundle.least_time().is_some_and(|least| time < least.0) => {}
@@ -234,6 +243,29 @@ impl HistoryChecker {
                             let bytes = request.operation.to_vec();
                             self.admin_requests.push((bundle.client, bytes));
                             self.revoke(request.operation);
+                        } else if let Some(head) = head.filter(|_| !members.is_empty()) {
+                            let (client, name) = (bundle.client, (request.session, request.seq));
+                            // No single append has these bytes.
+                            let whole = Append {
+                                key: head.key,
+                                operation: request.operation,
+                            };
+                            is_operation = self.appends.ordered(
+                                client,
+                                name,
+                                whole,
+                                ((decree, place.index + 1), time),
+                            );
+                            requests.extend(members.iter().map(|member| ExecutedRequest {
+                                client,
+                                name,
+                                is_question: false,
+                                operation: if is_operation {
+                                    member.operation.to_vec()
+                                } else {
+                                    Vec::new()
+                                },
+                            }));
                         } else if self.keeps_requests {
                             let whole = self.assemble(bundle.client, &request, (place, time));
                             is_operation |= whole

@@ -1,9 +1,10 @@
 //! The calls of a simulated client that use the whole store ([`crate::workload::store`]). Some of them
-//! travel in parts, and some are appends.
+//! travel in parts, and some are appends or batches of them.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use twostep_engine::__private::Rule;
+use twostep_engine::__private::order::encode_call;
 use twostep_engine::client::{SessionHandle, call_history};
 use twostep_engine::message::part::{Append, AppendFate, AppendReply, PART_HEADER_BYTES, Part};
 use twostep_engine::store::key_value::lease::{LeaseId, LeaseReply};
@@ -18,6 +19,8 @@ use crate::workload::store::StoreCall;
 const IN_PARTS_MAX: usize = 12;
 /// How many of its leases a client goes on using.
 const LEASES_MAX: usize = 3;
+/// Of the seeds that use the store.
+const BATCHES_PER_MILLE: u64 = 400;
 
 #[derive(Debug)]
 pub struct StoreUser {
@@ -30,6 +33,8 @@ pub struct StoreUser {
     pub(crate) appended: Vec<((SessionId, Seq), Vec<u8>)>,
     /// The operations that it has appended under the keys 0, 1, and so on.
     keyed: Vec<Vec<u8>>,
+    /// The batches that it has sent, if the seed has any.
+    batches: Option<Vec<Vec<u8>>>,
     leases: Vec<LeaseId>,
     in_parts: usize,
     has_flooded: bool,
@@ -44,9 +49,11 @@ pub(super) struct Parts {
 }
 
 impl StoreUser {
-    pub(super) fn new(random: Random) -> StoreUser {
+    pub(super) fn new(seed: u64, place: usize) -> StoreUser {
+        let has_batches = Random::fork(seed, "batches").chance(BATCHES_PER_MILLE);
         StoreUser {
-            random,
+            random: Random::fork(seed, &format!("store of client {place}")),
+            batches: has_batches.then(Vec::new),
             meanings: BTreeMap::new(),
             history: Vec::new(),
             appended: Vec::new(),
@@ -82,10 +89,40 @@ impl StoreUser {
         Append { key, operation }.to_bytes()
     }
 
+    /// A batch that begins with this operation, or an earlier one again. Its key may be that of a single append.
+    fn draw_batch(
+        &mut self,
+        first: &[u8],
+        (ttl_ms_max, bytes_max): (u32, usize),
+    ) -> Option<Vec<u8>> {
+        let sent = self.batches.as_ref().filter(|_| self.random.chance(200))?;
+        let old = self.random.count(0, 2 * sent.len());
+        if let Some(again) = sent.get(old).filter(|again| again.len() <= bytes_max) {
+            return Some(again.clone());
+        }
+        let mut operations = vec![first.to_vec()];
+        for _ in 0..self.random.below(5) {
+            let call = StoreCall::draw(&mut self.random, ttl_ms_max, &self.leases);
+            operations.push(self.encode(call));
+        }
+        let key = self
+            .random
+            .chance(800)
+            .then(|| u128::from(self.random.below(100)).to_le_bytes());
+        let call = Some(encode_call(key, &operations)).filter(|call| call.len() <= bytes_max)?;
+        self.batches.as_mut()?.push(call.clone());
+        Some(call)
+    }
+
     /// Leaves of an append what the state machine has answered.
     fn unwrap_append(&mut self, call: &mut call_history::Call) {
         let is_append = !self.meanings.contains_key(&call.operation)
-            && Append::parse(&call.operation).is_some();
+            && (Append::parse(&call.operation).is_some()
+                || self
+                    .batches
+                    .iter()
+                    .flatten()
+                    .any(|one| *one == call.operation));
         if is_append
             && let call_history::End::Committed { reply, .. } = &mut call.end
             && let Some(whole) = reply.take()
@@ -146,7 +183,11 @@ impl SimClient {
             .get_mut(&handle)
             .expect("a session of this client");
         let (parts, mut whole, mut append) = (&mut session.parts, None, None);
-        let has_appends = Rule::Appends.holds_in(self.cluster.configuration.version());
+        let (version, limits) = (
+            self.cluster.configuration.version(),
+            self.cluster.configuration.limits(),
+        );
+        let has_appends = Rule::Appends.holds_in(version);
         if parts.unsent.is_empty() || parts.sent.is_some() {
             if !user.random.chance(mix.store_per_mille) {
                 return false;
@@ -168,6 +209,14 @@ impl SimClient {
                 user.in_parts += 1;
                 user.has_flooded |= floods;
                 self.reached.note("operation in parts");
+            } else if Rule::BatchedAppends.holds_in(version)
+                && let Some(batch) = user.draw_batch(
+                    &operation,
+                    (mix.ttl_ms_max, limits.request_bytes_max as usize),
+                )
+            {
+                append = Some(batch);
+                self.reached.note("batch of appends");
             } else if has_appends && user.random.chance(250) {
                 append = Some(user.draw_append(&operation));
             } else {

@@ -7,8 +7,10 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 
 use twostep_engine::__private::Saving;
+use twostep_engine::__private::order::{Tail, TailStep};
 use twostep_engine::configuration::Configuration;
 use twostep_engine::execution::notes::ExecutedDecree;
 use twostep_engine::execution::recent::SharedDecrees;
@@ -17,11 +19,11 @@ use twostep_engine::order::Learners;
 use twostep_engine::order::messages::{Answer, Content, Question};
 use twostep_engine::order::reader::{Missing, Reader};
 use twostep_engine::order::replay::Replay;
-use twostep_engine::quorum::FaultModel;
-use twostep_engine::types::{ClientId, Decree, NodeId, Regency};
+use twostep_engine::types::{ClientId, Decree, NodeId};
 
 use super::World;
 use super::external::Application;
+use super::held::{HeldQuestion, Holder};
 use crate::checkers::{Finding, Property, found};
 use crate::computer::Computer;
 use crate::disk::DiskFate;
@@ -35,10 +37,17 @@ const PER_MILLE: u64 = 200;
 const EVENTS: u32 = 200;
 /// In how many of 1000 turns its process ends.
 const CRASHES_PER_MILLE: u64 = 20;
+/// How long one of its turns lasts beside the time of the world, and after how many it has stalled.
+const TURN: Duration = Duration::from_millis(100);
+const STALLED_MAX: u32 = 80;
 const FILE: &str = "/snapshot";
 
 pub(super) struct SimMirror {
     reader: Reader,
+    tail: Option<Tail>,
+    held: HeldQuestion,
+    /// The turns in a row without a decree, although enough learners had it.
+    stalled: u32,
     replay: Replay<Box<dyn StateMachine>>,
     computer: Rc<Computer>,
     /// None only while its process is down.
@@ -75,8 +84,7 @@ struct Asked<'a, 'f> {
 
 impl Learners for Asked<'_, '_> {
     fn view(&self) -> (Arc<Configuration>, NodeId) {
-        let configuration = &self.world.configuration;
-        (Arc::clone(configuration), configuration.leader(Regency(0)))
+        self.world.view()
     }
 
     async fn ask(&self, node: NodeId, question: Question) -> Option<Answer> {
@@ -85,14 +93,7 @@ impl Learners for Asked<'_, '_> {
             return None;
         }
         let tell = |question| world.ask_about_order(node, question);
-        let configuration = &world.configuration;
-        let liars = configuration
-            .learners()
-            .iter()
-            .filter(|one| world.byzantine.contains(*one));
-        if configuration.model() == FaultModel::Crash
-            || !liars.take(configuration.f()).any(|one| one == node)
-        {
+        if !world.lies_to_followers(node) {
             return tell(question);
         }
         *self.lies.borrow_mut() += 1;
@@ -145,6 +146,9 @@ impl World<'_> {
             let _entered = computer.enter();
             SimMirror {
                 reader: Reader::new(1, random.count(0, 9)),
+                tail: None,
+                held: HeldQuestion::new(Holder::Mirror, fork("mirror questions")),
+                stalled: 0,
                 replay: self.new_replay(),
                 saving: Some(Saving::new(FILE.into())),
                 computer,
@@ -199,8 +203,43 @@ impl World<'_> {
             )));
         }
         mirror.durable = found;
-        mirror.reader.go_to(found.0 + 1);
+        self.move_mirror(mirror);
         Ok(())
+    }
+
+    /// The mirror goes on behind its durable state.
+    fn move_mirror(&mut self, mirror: &mut SimMirror) {
+        mirror.reader.go_to(mirror.durable.0 + 1);
+        (mirror.tail, mirror.stalled) = (None, 0);
+        self.end_question(&mut mirror.held);
+    }
+
+    /// One step of what a real mirror does to get its next decrees.
+    fn follow(&mut self, mirror: &mut SimMirror) -> Result<Vec<ExecutedDecree>, Missing> {
+        if let Some(tail) = &mut mirror.tail {
+            let now = self.take_answers((&mut mirror.held, TURN), |node, it, now| {
+                tail.on_answer(node, it, now);
+            });
+            let mut questions = Vec::new();
+            let step = tail.step(&mut mirror.reader, (&self.view(), now), |node, it| {
+                questions.push((node, it));
+            });
+            self.send_questions(&mut mirror.held, questions);
+            match step {
+                TailStep::Decrees(decrees) => {
+                    self.reached
+                        .note_times("decree for a held question", decrees.len() as u64);
+                    return Ok(decrees);
+                }
+                TailStep::Wait(_) => return Ok(Vec::new()),
+                TailStep::Read => {}
+            }
+        }
+        let decrees = self.read_order(&mut mirror.reader, &mut mirror.random)?;
+        if mirror.tail.is_none() && !mirror.reader.is_behind() && self.holds_questions() {
+            mirror.tail = Some(Tail::new(&mirror.reader));
+        }
+        Ok(decrees)
     }
 
     /// What each node keeps of the order in memory, unless the seed draws that.
@@ -270,7 +309,7 @@ impl World<'_> {
             // Its thread for snapshots gets some time.
             mirror.saving().finish();
         }
-        let decrees = match self.read_order(&mut mirror.reader, &mut mirror.random) {
+        let decrees = match self.follow(mirror) {
             Ok(decrees) => decrees,
             Err(Missing::Withheld) => {
                 return found(
@@ -280,6 +319,16 @@ impl World<'_> {
             }
             Err(Missing::Gone { .. }) => return self.judge_gone(mirror),
         };
+        let next = mirror.reader.next_decree();
+        let is_due =
+            decrees.is_empty() && self.holders_of(next) >= self.configuration.quorums().reply;
+        mirror.stalled = if is_due { mirror.stalled + 1 } else { 0 };
+        if mirror.stalled > STALLED_MAX {
+            return found(
+                Property::Conduct,
+                format!("a mirror does not get decree {next}, which enough learners have"),
+            );
+        }
         self.reached
             .note_times("decree at a mirror", decrees.len() as u64);
         for one in decrees {
@@ -309,9 +358,8 @@ impl World<'_> {
         Ok(())
     }
 
-    /// Learners that lack a decree must not outvote those that have it. Else the mirror fetches a snapshot.
-    fn judge_gone(&mut self, mirror: &mut SimMirror) -> Result<(), Finding> {
-        let decree = mirror.reader.next_decree();
+    /// How many correct learners have a decree in memory.
+    fn holders_of(&self, decree: u64) -> usize {
         let has_it = |node: &NodeId| {
             let own = &self.nodes[*node];
             let has_expired = own.options.order_age_s > 0 && decree < own.holdings().floor;
@@ -321,7 +369,13 @@ impl World<'_> {
                     .since(decree)
                     .is_some_and(|mut all| all.next().is_some())
         };
-        let holders = self.live_learners().iter().filter(has_it).count();
+        self.live_learners().iter().filter(has_it).count()
+    }
+
+    /// Learners that lack a decree must not outvote those that have it. Else the mirror fetches a snapshot.
+    fn judge_gone(&mut self, mirror: &mut SimMirror) -> Result<(), Finding> {
+        let decree = mirror.reader.next_decree();
+        let holders = self.holders_of(decree);
         if holders >= self.configuration.quorums().reply {
             return found(
                 Property::Conduct,
@@ -356,7 +410,7 @@ impl World<'_> {
         mirror.computer.disk.fail_after(u32::MAX);
         if kept.map_err(ends)? {
             mirror.durable = mirror.replay.executor.executed();
-            mirror.reader.go_to(mirror.durable.0 + 1);
+            self.move_mirror(mirror);
             self.reached.note("mirror fetched a snapshot");
         }
         Ok(())

@@ -50,6 +50,8 @@ pub(super) struct Node {
     pub changes: u64,
     pub stream: Option<SharedDecrees>,
     pub followers: Option<RefCell<FollowerLink>>,
+    /// The links with held questions: of the mirror, and of the watch.
+    pub held: [Option<FollowerLink>; 2],
     /// Whether its state was corrupted, and it has not installed a snapshot since.
     pub corrupt: bool,
     /// The requests of each delivered decree that is not executed yet.
@@ -103,6 +105,7 @@ impl Node {
             changes: 0,
             stream: None,
             followers: None,
+            held: [None, None],
             corrupt: false,
             backlog: VecDeque::new(),
             tick_at: None,
@@ -142,8 +145,11 @@ impl Node {
         if !std::thread::panicking() {
             self.last_holdings = self.holdings();
         }
-        self.computer
-            .kill((self.host.take(), self.followers.take()));
+        self.computer.kill((
+            self.host.take(),
+            self.followers.take(),
+            std::mem::take(&mut self.held),
+        ));
         self.backlog.clear();
         (self.is_up, self.has_disk_fault) = (false, false);
         (self.tick_at, self.journal) = (None, JournalState::Ok);

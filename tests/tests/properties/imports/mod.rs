@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use files::{Crate, File, crates};
 
 /// Files of the engine that host the protocol: they have the files, sockets, clocks and threads.
-const HOSTS: [&str; 27] = [
+const HOSTS: [&str; 29] = [
     "__private.rs",
     "node",
     "discovery",
@@ -23,7 +23,9 @@ const HOSTS: [&str; 27] = [
     "client/host.rs",
     "client/service.rs",
     "client/facade.rs",
-    "client/follower.rs",
+    "client/following.rs",
+    "client/held_question.rs",
+    "client/inbox.rs",
     "client/page_follower.rs",
     "client/learners.rs",
     "client/order_questions.rs",

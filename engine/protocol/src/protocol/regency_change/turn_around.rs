@@ -106,10 +106,13 @@ fn new_bytes(decree: Decree, batch: &Batch, replies: &Replies) -> usize {
         if new.is_empty() || bytes >= BUSY_BYTES {
             break;
         }
-        let (mut new_bytes, mut old_bytes) = (0, 0);
+        let (mut new_bytes, mut old_bytes, mut last_new) = (0, 0, None);
         for request in bundle.requests() {
             let len = request_bytes(request.operation.len());
-            if new.remove(&(request.session, request.seq)) {
+            let name = (request.session, request.seq);
+            // The operations of a batch of appends share one name.
+            if last_new == Some(name) || new.remove(&name) {
+                last_new = Some(name);
                 new_bytes += len;
             } else {
                 old_bytes += len;

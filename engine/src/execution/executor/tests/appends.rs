@@ -1,6 +1,7 @@
 //! Appends name their place, and a key is executed once.
 
 use super::*;
+use crate::execution::append_batch::{encode_call, requests_of};
 use crate::execution::snapshot::Image;
 use crate::message::part::{Append, AppendFate, AppendReply};
 
@@ -18,22 +19,35 @@ impl ChunkSource for Chunks {
     }
 }
 
-/// Each append has a session of its own, as if another process sent it. Returns the replies and the stream.
 fn append(
-    (configuration, executor): &mut (Configuration, Executor<Count>),
+    learner: &mut (Configuration, Executor<Count>),
     client: ClientId,
     appends: &[Append<'_>],
 ) -> (Vec<Place>, Vec<u32>) {
-    let decree = executor.executed().next();
-    let bytes: Vec<Vec<u8>> = appends.iter().map(|one| one.to_bytes()).collect();
-    let requests = bytes.iter().zip(0..).flat_map(|(bytes, place)| {
+    send(
+        learner,
+        client,
+        &Vec::from_iter(appends.iter().map(|one| one.to_bytes())),
+    )
+}
+
+/// Each call has a session of its own, as if another process sent it, and comes twice. Returns the replies and the stream.
+fn send(
+    (configuration, executor): &mut (Configuration, Executor<Count>),
+    client: ClientId,
+    calls: &[Vec<u8>],
+) -> (Vec<Place>, Vec<u32>) {
+    let (decree, mut requests) = (executor.executed().next(), Vec::new());
+    for bytes in calls {
+        let index = u32::try_from(requests.len()).unwrap();
         let part = Request {
             kind: RequestKind::Part,
-            ..call(id(decree.0, 3 * place), 1, bytes)
+            ..call(id(decree.0, index), 1, bytes)
         };
-        [open(100 * decree.0 + u64::from(place)), part, part]
-    });
-    let batch = batch(configuration, &[(client, &requests.collect::<Vec<_>>())]);
+        requests.push(open(100 * decree.0 + u64::from(index)));
+        requests.extend(requests_of(&part).unwrap_or(vec![part]).repeat(2));
+    }
+    let batch = batch(configuration, &[(client, &requests)]);
     executor.keep_stream(1 << 20);
     let replies = executor
         .execute(decree, &batch)
@@ -117,4 +131,43 @@ fn version_1_executes_no_append() {
         }],
     );
     assert_eq!((appended, learner.1.machine().0), ((vec![], vec![]), 0));
+}
+
+#[test]
+fn a_batch_gets_consecutive_places_once() {
+    let mut learner = counting(configuration(Limits::default()));
+    let (three, other) = (encode_call(KEY, &[b""; 3]), encode_call(KEY, &[b""; 2]));
+    let (replies, stream) = send(&mut learner, ALICE, &[three.clone(), three, other]);
+    let fates = [
+        AppendFate::Appended,
+        AppendFate::Repeated,
+        AppendFate::KeyReused,
+    ];
+    assert_eq!(replies, fates.map(|fate| (fate, 1, 2, "-".to_owned())));
+    assert_eq!((stream, learner.1.machine().0), (vec![2, 3, 4], 3));
+}
+
+#[test]
+fn version_2_executes_nothing_of_a_batch() {
+    let mut learner = counting(configuration(Limits::default()).with_version(2));
+    let appended = send(&mut learner, ALICE, &[encode_call(None, &[b""; 2])]);
+    assert_eq!((appended, learner.1.machine().0), ((vec![], vec![]), 0));
+}
+
+#[test]
+fn the_retry_of_a_batch_has_one_answer() {
+    let (mut learner, bytes) = (
+        counting(configuration(Limits::default())),
+        encode_call(None, &[b""; 2]),
+    );
+    send(&mut learner, ALICE, std::slice::from_ref(&bytes));
+    let part = Request {
+        kind: RequestKind::Part,
+        ..call(id(1, 0), 1, &bytes)
+    };
+    let retry = bundle(&learner.0, ALICE, &requests_of(&part).unwrap());
+    let [(.., outcome)] = &lines(learner.1.lookup(&retry).unwrap())[..] else {
+        panic!("expected one reply");
+    };
+    assert!(outcome.starts_with("= "), "{outcome}");
 }

@@ -47,6 +47,7 @@ use self::merged::{Merged, next_of};
 use self::tables::Bytes;
 use self::trouble::{Trouble, io_error};
 use self::waiting::Waiting;
+use super::changes::Noted;
 use super::deadlines::{Deadlines, WithDeadlines};
 use super::image::{self, Image, entry_bytes};
 use super::living::Living;
@@ -54,6 +55,7 @@ use super::map::Map;
 use super::steps;
 use super::undo::UndoLog;
 use crate::disk::folder::Folder;
+use crate::execution::changes::ChangedKeys;
 use crate::execution::executor::image_digest;
 use crate::execution::state_machine::{
     ChunkSource, Context, Keeper, SnapshotReader, StateMachine, StateTrouble, Undo, Unsupported,
@@ -80,6 +82,7 @@ pub struct DiskKeyValue {
     deadlines: Deadlines,
     /// The changes since the savepoint, if there is one.
     undo: Option<UndoLog>,
+    changed: ChangedKeys,
     /// Whether the database outlives the process.
     keeps: bool,
     trouble: Trouble,
@@ -122,6 +125,7 @@ impl DiskKeyValue {
             bytes: 0,
             deadlines: Deadlines::default(),
             undo: None,
+            changed: ChangedKeys::default(),
             keeps: false,
             trouble,
         }
@@ -201,13 +205,14 @@ impl DiskKeyValue {
     /// Calls `change` with all that can be undone.
     fn change<T>(
         &mut self,
-        change: impl FnOnce(&mut DiskKeyValue, (&mut Deadlines, &mut Option<UndoLog>)) -> T,
+        change: impl FnOnce(&mut Noted<'_, DiskKeyValue>, (&mut Deadlines, &mut Option<UndoLog>)) -> T,
     ) -> T {
         let mut deadlines = std::mem::take(&mut self.deadlines);
-        let mut log = self.undo.take();
-        let changed = change(self, (&mut deadlines, &mut log));
-        (self.deadlines, self.undo) = (deadlines, log);
-        changed
+        let (mut log, mut keys) = (self.undo.take(), std::mem::take(&mut self.changed));
+        let (map, changed) = (&mut *self, &mut keys);
+        let outcome = change(&mut Noted { map, changed }, (&mut deadlines, &mut log));
+        (self.deadlines, self.undo, self.changed) = (deadlines, log, keys);
+        outcome
     }
 
     fn answer(&self, now: Option<Timestamp>, question: &[u8], reply: &mut Vec<u8>) {
@@ -263,6 +268,10 @@ impl StateMachine for DiskKeyValue {
             let outcome = self.change(|store, undoable| steps::begin(store, undoable, time));
             self.told(outcome, "remove old keys from it", &mut Vec::new());
         }
+    }
+
+    fn take_changed_keys(&mut self, keys: &mut Vec<u8>) -> bool {
+        self.changed.take(keys) & self.deadlines.leases.changed.take(keys)
     }
 
     fn wake_at(&self) -> Option<Timestamp> {

@@ -174,7 +174,7 @@ impl WaitingRequests {
     pub(crate) fn covers(&self, bundle: &Bundle, counts: impl Fn(&Bundle) -> bool) -> bool {
         let view = bundle.view();
         let mut lacking: BTreeSet<_> = view.requests().filter_map(|one| name(&one)).collect();
-        let has_names = lacking.len() == view.count;
+        let has_names = view.requests().all(|one| name(&one).is_some());
         let kept = self.clients.get(&view.client).map(|one| one.bundles.iter());
         for kept in kept.into_iter().flatten().filter(|kept| counts(kept)) {
             for name in kept.view().requests().filter_map(|one| name(&one)) {

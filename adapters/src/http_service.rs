@@ -1,0 +1,167 @@
+//! The HTTP port of a gateway as a service: probes, metrics, the token, a start without the cluster, and an
+//! end without lost answers.
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::extract::{Request, State};
+use axum::http::header::{AUTHORIZATION, CONTENT_TYPE, WWW_AUTHENTICATE};
+use axum::http::{HeaderValue, Method, StatusCode};
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use hyper::service::Service as _;
+use hyper_util::service::TowerToHyperService;
+use tokio::net::TcpListener;
+use tokio::sync::watch;
+use twostep_engine::__private::BearerToken;
+use twostep_engine::Decree;
+use twostep_engine::client::SessionPool;
+
+use crate::http_server::serve_until;
+use crate::order::metrics::{self, Metrics};
+use crate::order::problem::Problem;
+use crate::order::{Order, refusal_of_stream, routes_of};
+
+const OPENAPI: &str = include_str!("order/openapi.json");
+
+/// The HTTP side of a gateway or a mirror. It answers whether or not the cluster does.
+pub struct HttpService {
+    token: Option<BearerToken>,
+    cluster: watch::Sender<Cluster>,
+    metrics: Arc<Metrics>,
+    is_ending: watch::Sender<bool>,
+}
+
+#[derive(Clone)]
+enum Cluster {
+    /// Requests wait for the end of this first attempt.
+    Sought,
+    Unreachable,
+    Connected(Arc<Order>, Router),
+}
+
+impl HttpService {
+    /// With a `token`, each route that reads or appends demands it.
+    pub fn new(token: Option<BearerToken>) -> Arc<HttpService> {
+        Arc::new(HttpService {
+            token,
+            cluster: watch::Sender::new(Cluster::Sought),
+            metrics: Arc::default(),
+            is_ending: watch::Sender::new(false),
+        })
+    }
+
+    /// Requests get 503 until `on_connected`.
+    pub fn on_unreachable(&self) {
+        self.cluster.send_replace(Cluster::Unreachable);
+    }
+
+    /// It serves `more` routes beside those of the order.
+    pub fn on_connected(&self, sessions: Arc<SessionPool>, more: Router) {
+        let order = Order::new(sessions, Arc::clone(&self.metrics), self.is_ending.clone());
+        let routes = routes_of(Arc::clone(&order))
+            .merge(more)
+            .fallback(async || Problem::not_found());
+        self.cluster.send_replace(Cluster::Connected(order, routes));
+    }
+
+    /// Streams end, and `serve` returns once all other requests have their answers.
+    pub fn end(&self) {
+        self.is_ending.send_replace(true);
+        self.cluster.send_if_modified(|cluster| {
+            let is_sought = matches!(cluster, Cluster::Sought);
+            if is_sought {
+                *cluster = Cluster::Unreachable;
+            }
+            is_sought
+        });
+    }
+
+    /// Answers the requests that reach `listener`, until `end`.
+    pub async fn serve(self: Arc<Self>, listener: TcpListener) {
+        let routes = Router::new()
+            .route("/healthz", get(async || "ok\n"))
+            .route("/readyz", get(readiness))
+            .route("/metrics", get(figures))
+            .route(
+                "/openapi.json",
+                get(async || ([(CONTENT_TYPE, "application/json")], OPENAPI)),
+            )
+            .fallback(counted);
+        serve_until(
+            listener,
+            routes.with_state(Arc::clone(&self)),
+            &self.is_ending,
+        )
+        .await;
+    }
+
+    /// None unless the cluster answers.
+    async fn newest(&self) -> Option<Decree> {
+        let Cluster::Connected(order, _) = self.cluster.borrow().clone() else {
+            return None;
+        };
+        order.newest.recent().await
+    }
+
+    async fn answer(&self, request: Request) -> Response {
+        let shown = request
+            .headers()
+            .get(AUTHORIZATION)
+            .map_or(&[][..], HeaderValue::as_bytes);
+        // A browser asks with OPTIONS whether it may send the token.
+        if request.method() != Method::OPTIONS
+            && self.token.as_ref().is_some_and(|token| !token.is_in(shown))
+        {
+            let refusal = Problem(StatusCode::UNAUTHORIZED, BearerToken::DEMAND.to_owned());
+            return ([(WWW_AUTHENTICATE, "Bearer")], refusal).into_response();
+        }
+        let mut cluster = self.cluster.subscribe();
+        let known = cluster
+            .wait_for(|it| !matches!(it, Cluster::Sought))
+            .await
+            .map(|it| it.clone());
+        let Ok(Cluster::Connected(_, routes)) = known else {
+            return match route(&request) {
+                "stream" => refusal_of_stream(request.headers(), Problem::cut_off()),
+                _ => Problem::cut_off().into_response(),
+            };
+        };
+        let Ok(response) = TowerToHyperService::new(routes).call(request).await;
+        response
+    }
+}
+
+async fn readiness(State(service): State<Arc<HttpService>>) -> Result<&'static str, Problem> {
+    service
+        .newest()
+        .await
+        .map(|_| "ready\n")
+        .ok_or_else(Problem::cut_off)
+}
+
+async fn figures(State(service): State<Arc<HttpService>>) -> impl IntoResponse {
+    let text = service.metrics.to_text(service.newest().await);
+    ([(CONTENT_TYPE, Metrics::CONTENT_TYPE)], text)
+}
+
+fn route(request: &Request) -> &'static str {
+    match (request.uri().path(), request.method()) {
+        ("/order", &Method::GET) => "stream",
+        ("/order", _) => "append",
+        ("/order/batch", _) => "batch",
+        _ => "other",
+    }
+}
+
+async fn counted(State(service): State<Arc<HttpService>>, request: Request) -> Response {
+    let route = route(&request);
+    let response = service.answer(request).await;
+    let status = response.status().as_u16();
+    service
+        .metrics
+        .requests
+        .get_or_create(&metrics::Request { route, status })
+        .inc();
+    response
+}

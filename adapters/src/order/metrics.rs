@@ -1,0 +1,92 @@
+//! The figures of a gateway, for Prometheus.
+
+use prometheus_client::encoding::{EncodeLabelSet, prometheus_text};
+use prometheus_client::metrics::counter::{ConstCounter, Counter};
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
+use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
+use prometheus_client::registry::Registry;
+use twostep_engine::__private::resident_bytes;
+use twostep_engine::Decree;
+use twostep_engine::node::cpu_seconds;
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+pub(crate) struct Request {
+    pub route: &'static str,
+    pub status: u16,
+}
+
+#[derive(Debug)]
+pub(crate) struct Metrics {
+    pub requests: Family<Request, Counter>,
+    pub(super) appended: Counter,
+    pub(super) append_seconds: Histogram,
+    pub(super) streams: Gauge,
+    pub(super) streamed: Counter,
+}
+
+impl Default for Metrics {
+    fn default() -> Metrics {
+        Metrics {
+            requests: Family::default(),
+            appended: Counter::default(),
+            append_seconds: Histogram::new(exponential_buckets(0.001, 2.0, 15)),
+            streams: Gauge::default(),
+            streamed: Counter::default(),
+        }
+    }
+}
+
+impl Metrics {
+    pub const CONTENT_TYPE: &str = prometheus_text::CONTENT_TYPE;
+
+    /// `newest` is None unless the gateway is ready.
+    pub fn to_text(&self, newest: Option<Decree>) -> String {
+        let (mut all, mut text) = (Registry::with_prefix("twostep_gateway"), String::new());
+        all.register(
+            "ready",
+            "Whether the cluster answers the gateway",
+            ConstGauge::new(i64::from(newest.is_some())),
+        );
+        if let Some(Decree(newest)) = newest {
+            all.register(
+                "newest_decree",
+                "The newest decree of the cluster",
+                ConstGauge::new(newest as f64),
+            );
+        }
+        all.register(
+            "requests",
+            "HTTP requests that were answered",
+            self.requests.clone(),
+        );
+        all.register(
+            "appended_operations",
+            "Operations that were appended, without repeats",
+            self.appended.clone(),
+        );
+        all.register(
+            "append_seconds",
+            "How long the cluster took for an append or a batch",
+            self.append_seconds.clone(),
+        );
+        all.register("streams", "Open streams of the order", self.streams.clone());
+        all.register(
+            "streamed_operations",
+            "Operations that all streams have sent",
+            self.streamed.clone(),
+        );
+        all.register(
+            "cpu_seconds",
+            "CPU time of the process",
+            ConstCounter::new(cpu_seconds()),
+        );
+        all.register(
+            "resident_memory_bytes",
+            "Resident memory of the process",
+            ConstGauge::new(resident_bytes() as f64),
+        );
+        prometheus_text::encode(&mut text, &all).expect("a string takes all text");
+        text
+    }
+}

@@ -1,0 +1,97 @@
+//! Gets the next decrees for a follower or a mirror. It asks for old ones, and learners send it new ones.
+//! Where they cannot, it polls.
+
+use super::facade::Client;
+use super::held_question::HeldQuestion;
+use super::long_wait::LongWait;
+use super::timer;
+use crate::execution::notes::ExecutedDecree;
+use crate::order::held::RENEW_EVERY;
+use crate::order::reader::{Missing, Reader};
+use crate::order::tail::{PAUSE, POLL_PAUSE_MAX, Tail, TailStep};
+use crate::types::Time;
+
+/// After so many polls in vain the pause grows by its first length.
+const POLLS_ALIKE: u32 = 25;
+
+#[derive(Debug)]
+pub(crate) struct Following<'a> {
+    client: &'a Client,
+    pub reader: Reader,
+    /// While it is current. Also when the follower last took its answers.
+    tail: Option<(Tail, HeldQuestion, Time)>,
+    /// The same without held questions: how often it has polled since the last decree.
+    polls: Option<u32>,
+    wait: LongWait,
+}
+
+impl<'a> Following<'a> {
+    pub fn new(client: &'a Client, next: u64) -> Following<'a> {
+        Following {
+            client,
+            reader: Reader::new(next, Client::random_turn()),
+            tail: None,
+            polls: None,
+            wait: LongWait::default(),
+        }
+    }
+
+    pub fn go_to(&mut self, next: u64) {
+        self.reader.go_to(next);
+        (self.tail, self.polls) = (None, None);
+    }
+
+    /// The next decrees. After some seconds without any it returns none. See [`Reader::read`].
+    pub async fn read(&mut self, is_patient: bool) -> Result<Vec<ExecutedDecree>, Missing> {
+        let decrees = match self.read_tail().await {
+            Some(decrees) => decrees,
+            None => self.ask(is_patient).await?,
+        };
+        self.wait.on_read(&self.reader, !decrees.is_empty());
+        Ok(decrees)
+    }
+
+    /// None if the reader must ask.
+    async fn read_tail(&mut self) -> Option<Vec<ExecutedDecree>> {
+        // After a long pause, only a survey tells which operations have expired.
+        self.tail
+            .take_if(|(_, held, at)| held.now().since(*at) > RENEW_EVERY * 2);
+        let (tail, held, now) = self.tail.as_mut()?;
+        loop {
+            held.take_answers(|node, answer, at| tail.on_answer(node, answer, at));
+            *now = held.now();
+            let view = self.client.epoch_and_leader();
+            match tail.step(&mut self.reader, (&view, *now), |node, it| {
+                held.ask(node, it);
+            }) {
+                TailStep::Decrees(decrees) => return Some(decrees),
+                TailStep::Wait(until) => held.wait(until).await,
+                TailStep::Read => return None,
+            }
+        }
+    }
+
+    async fn ask(&mut self, is_patient: bool) -> Result<Vec<ExecutedDecree>, Missing> {
+        if let Some(polls) = self.polls {
+            timer::sleep(POLL_PAUSE_MAX.min(PAUSE * (1 + polls / POLLS_ALIKE))).await;
+        }
+        let decrees = self.reader.read(self.client, is_patient).await?;
+        if !decrees.is_empty() {
+            self.client.order_timeout.on_decrees();
+        }
+        if self.reader.is_behind() && !decrees.is_empty() {
+            self.tail.take_if(|(tail, ..)| !tail.is_held());
+            self.polls = None;
+        } else if self.tail.is_none() {
+            let is_current = !decrees.is_empty() || self.reader.is_at_end();
+            let held = HeldQuestion::new(self.client).filter(|_| is_current);
+            self.tail = held.map(|held| (Tail::new(&self.reader), held, Time(0)));
+            let polls = self.polls.filter(|_| decrees.is_empty());
+            self.polls = self
+                .tail
+                .is_none()
+                .then(|| polls.map_or(0, |polls| polls.saturating_add(1)));
+        }
+        Ok(decrees)
+    }
+}

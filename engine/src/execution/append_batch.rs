@@ -1,0 +1,136 @@
+//! An append with many operations: a *head*, and its *members* directly behind it in the same bundle. All have
+//! the session and seq of the head, so they are one call. Each member is an ordinary operation in the body, so
+//! followers and proofs need not know batches.
+//!
+//! ```text
+//! head    4 | checksum u128    or    5 | checksum u128 | key [16]          a request of kind `Part`
+//! call    head | for each member: length u32 | zeros | operation           what a client keeps
+//! ```
+//!
+//! The zeros give a call the length that it has in a bundle.
+
+use xxhash_rust::xxh3::xxh3_128;
+
+use super::append_keys::Key;
+use crate::message::batch::{Request, RequestKind};
+
+const WITHOUT_KEY: u8 = 4;
+const WITH_KEY: u8 = 5;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct BatchHead {
+    /// Of the members. Only a repeat under the same key is compared by it, so a lie harms only its client.
+    pub checksum: u128,
+    pub key: Option<Key>,
+}
+
+impl BatchHead {
+    pub const BYTES_MAX: usize = 1 + size_of::<u128>() + size_of::<Key>();
+    /// What a member takes beside its operation.
+    pub const MEMBER_BYTES: usize = 25;
+    pub const MEMBERS_MAX: usize = 10_000;
+
+    /// None unless the request is one.
+    pub fn of(request: &Request<'_>) -> Option<BatchHead> {
+        let rest = &mut { request.operation };
+        let head = (request.kind == RequestKind::Part).then(|| BatchHead::take(rest))?;
+        head.filter(|_| rest.is_empty())
+    }
+
+    fn take(bytes: &mut &[u8]) -> Option<BatchHead> {
+        let kind = *bytes
+            .split_off_first()
+            .filter(|kind| matches!(**kind, WITHOUT_KEY | WITH_KEY))?;
+        let mut sixteen = || bytes.split_off(..16)?.try_into().ok();
+        let checksum = u128::from_le_bytes(sixteen()?);
+        let key = if kind == WITH_KEY {
+            Some(sixteen()?)
+        } else {
+            None
+        };
+        Some(BatchHead { checksum, key })
+    }
+}
+
+/// Whether a request belongs to this head, if only members stand between them.
+pub fn is_member(head: &Request<'_>, request: &Request<'_>) -> bool {
+    request.kind == RequestKind::Operation
+        && (request.session, request.seq) == (head.session, head.seq)
+}
+
+pub(crate) fn members_bytes(operations: &[impl AsRef<[u8]>]) -> usize {
+    let each = operations.iter().map(|one| one.as_ref().len());
+    each.map(|bytes| BatchHead::MEMBER_BYTES + bytes).sum()
+}
+
+/// Panics if an operation has 4 GiB.
+pub fn encode_call(key: Option<Key>, operations: &[impl AsRef<[u8]>]) -> Vec<u8> {
+    let mut call = Vec::with_capacity(BatchHead::BYTES_MAX + members_bytes(operations));
+    call.push(key.map_or(WITHOUT_KEY, |_| WITH_KEY));
+    call.extend([0; 16].into_iter().chain(key.into_iter().flatten()));
+    let first = call.len();
+    for operation in operations.iter().map(AsRef::as_ref) {
+        let length = u32::try_from(operation.len()).expect("it fits a request");
+        call.extend(length.to_le_bytes());
+        call.extend([0; BatchHead::MEMBER_BYTES - 4]);
+        call.extend_from_slice(operation);
+    }
+    let checksum = xxh3_128(&call[first..]);
+    call[1..17].copy_from_slice(&checksum.to_le_bytes());
+    call
+}
+
+/// The head and the members of a call. None if it is no batch.
+pub fn requests_of<'a>(call: &Request<'a>) -> Option<Vec<Request<'a>>> {
+    let mut rest = call.operation;
+    (call.kind == RequestKind::Part).then(|| BatchHead::take(&mut rest))??;
+    let operation = &call.operation[..call.operation.len() - rest.len()];
+    let mut requests = vec![Request { operation, ..*call }];
+    while !rest.is_empty() {
+        let length = rest.split_off(..BatchHead::MEMBER_BYTES)?.first_chunk()?;
+        requests.push(Request {
+            kind: RequestKind::Operation,
+            operation: rest.split_off(..u32::from_le_bytes(*length) as usize)?,
+            ..*call
+        });
+    }
+    (requests.len() <= 1 + BatchHead::MEMBERS_MAX).then_some(requests)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::message::batch::request_bytes;
+    use crate::types::{Seq, SessionId};
+
+    #[test]
+    fn a_call_is_as_long_as_its_requests() {
+        let operations: [&[u8]; 3] = [b"one", b"", b"three"];
+        for key in [None, Some([7; 16])] {
+            let bytes = encode_call(key, &operations);
+            let call = Request {
+                kind: RequestKind::Part,
+                session: SessionId::new(1, 0),
+                seq: Seq(9),
+                operation: &bytes,
+            };
+            let requests = requests_of(&call).unwrap();
+            let (head, members) = requests.split_first().unwrap();
+            assert_eq!(
+                (BatchHead::of(head).unwrap().key, BatchHead::of(&call)),
+                (key, None)
+            );
+            assert!(
+                members
+                    .iter()
+                    .filter(|one| is_member(head, one))
+                    .map(|one| one.operation)
+                    .eq(operations)
+            );
+            let lengths = requests
+                .iter()
+                .map(|one| request_bytes(one.operation.len()));
+            assert_eq!(lengths.sum::<usize>(), request_bytes(bytes.len()));
+        }
+    }
+}

@@ -1,0 +1,282 @@
+//! Holds the questions of one loop's links, and answers them from memory as decrees are executed.
+//!
+//! *Cost.* Nothing without such questions. For each decree, one message to each follower.
+
+use std::collections::BTreeMap;
+use std::ops::Bound::{Excluded, Included, Unbounded};
+use std::time::Duration;
+
+use twostep_net::{Body, WakeUp};
+
+use super::client_links::{ClientLinks, QUEUED_BYTES_MAX};
+use crate::execution::changes::Keys;
+use crate::execution::link::digest_of_note;
+use crate::execution::notes::ExecutedDecree;
+use crate::execution::recent::SharedDecrees;
+use crate::order::held::{CHANGE, Held};
+use crate::order::messages::{Answer, Content, DECREES_MAX, PIECE_BYTES_MAX};
+use crate::types::{ClientId, Time};
+
+/// Of all clients, and of one.
+const HELD_MAX: usize = 8192;
+const CLIENT_HELD_MAX: usize = 1024;
+/// A question that is not renewed lasts for one to two of these times.
+const LASTS: Duration = Duration::from_secs(15);
+/// What one turn sends at most, to one follower and to all. So those that lag delay no other work.
+const TURN_DECREES_MAX: usize = 8;
+const TURN_BYTES_MAX: usize = 1 << 20;
+/// What a message costs beside its bytes.
+const MESSAGE_BYTES: usize = 4 << 10;
+/// A decree with more bytes in parts is left to the server, because its digest takes long.
+const ASSEMBLED_BYTES_MAX: usize = 64 << 10;
+
+/// The client, its link, and the id of the question.
+type Asker<L> = (ClientId, L, u64);
+
+pub(super) struct HeldQuestions<L> {
+    recent: SharedDecrees,
+    waker: WakeUp,
+    /// Each with the time of its last renewal.
+    held: BTreeMap<Asker<L>, (Wanted, Time)>,
+    counts: BTreeMap<ClientId, usize>,
+    /// Those of `recent` when it last looked, and of its ranges.
+    steps: Option<u64>,
+    changes: u64,
+    /// Whether decrees wait for room on a link, or for the next turn.
+    has_unsent: bool,
+    /// The follower that was next when a turn had sent enough.
+    next: Option<Asker<L>>,
+    sweep_at: Option<Time>,
+}
+
+enum Wanted {
+    Decrees {
+        next: u64,
+        below: u64,
+        has_bodies: bool,
+    },
+    Change {
+        keys: Keys,
+        since: u64,
+    },
+}
+
+impl<L: Copy + Ord> HeldQuestions<L> {
+    pub fn new(recent: SharedDecrees, waker: WakeUp) -> HeldQuestions<L> {
+        HeldQuestions {
+            recent,
+            waker,
+            held: BTreeMap::new(),
+            counts: BTreeMap::new(),
+            steps: None,
+            changes: 0,
+            has_unsent: false,
+            next: None,
+            sweep_at: None,
+        }
+    }
+
+    pub fn is_idle(&self) -> bool {
+        self.sweep_at.is_none()
+    }
+
+    pub fn on_question(
+        &mut self,
+        net: &mut impl ClientLinks<L>,
+        asker: Asker<L>,
+        question: Held,
+        now: Time,
+    ) {
+        let before = self.held.remove(&asker).map(|(wanted, _)| wanted);
+        let count = self.counts.entry(asker.0).or_default();
+        *count -= usize::from(before.is_some());
+        let has_room = *count < CLIENT_HELD_MAX && self.held.len() < HELD_MAX;
+        self.sweep_at.get_or_insert(now + LASTS);
+        let mut recent = self.recent.lock();
+        let (executed, receipt) = (recent.executed, |next: u64| {
+            Content::Bytes(next.to_le_bytes().into())
+        });
+        let (content, wanted) = match question {
+            Held::End => return,
+            _ if !has_room => (Content::Busy, None),
+            Held::Decrees { .. } if recent.clients.is_order_withheld(asker.0) => {
+                (Content::Withheld, None)
+            }
+            Held::Decrees {
+                from,
+                below,
+                has_bodies,
+                is_anew,
+            } => {
+                let next = match before {
+                    Some(Wanted::Decrees { next, .. }) if !is_anew => next.max(from),
+                    _ => from,
+                };
+                let below = below.min(from.saturating_add(DECREES_MAX));
+                self.has_unsent |= next <= executed;
+                (
+                    receipt(next),
+                    Some(Wanted::Decrees {
+                        next,
+                        below,
+                        has_bodies,
+                    }),
+                )
+            }
+            Held::Change { keys, .. } if !recent.ranges.add(&keys, executed, now) => {
+                (Content::Busy, None)
+            }
+            Held::Change { keys, since } if recent.ranges.may_have_changed(&keys, since) => {
+                (Content::Bytes(CHANGE.into()), None)
+            }
+            Held::Change { keys, since } => {
+                (receipt(executed + 1), Some(Wanted::Change { keys, since }))
+            }
+        };
+        drop(recent);
+        if let (true, Some(wanted)) = (
+            send(net, asker, (executed, content), &Body::empty()),
+            wanted,
+        ) {
+            *count += 1;
+            self.held.insert(asker, (wanted, now));
+        }
+    }
+
+    /// Sends what is new.
+    pub fn turn(&mut self, net: &mut impl ClientLinks<L>, now: Time) {
+        if self.sweep_at.take_if(|at| *at <= now).is_some() {
+            self.sweep(now);
+        }
+        if self.held.is_empty() || !self.has_unsent && self.steps == Some(self.recent.steps()) {
+            return;
+        }
+        let mut recent = self.recent.lock();
+        let steps = Some(self.recent.steps());
+        if std::mem::replace(&mut self.steps, steps) != steps {
+            recent.holding.push(self.waker.clone());
+        }
+        let has_changes =
+            std::mem::replace(&mut self.changes, recent.ranges.changes) != recent.ranges.changes;
+        let executed = recent.executed;
+        drop(recent);
+        let mut ended = self.send_decrees(net, executed);
+        for (asker, (wanted, _)) in self.held.iter().take_while(|_| has_changes) {
+            if let Wanted::Change { keys, since } = wanted
+                && self.recent.lock().ranges.may_have_changed(keys, *since)
+            {
+                send(
+                    net,
+                    *asker,
+                    (executed, Content::Bytes(CHANGE.into())),
+                    &Body::empty(),
+                );
+                ended.push(*asker);
+            }
+        }
+        for asker in ended {
+            self.held.remove(&asker);
+            self.counts.entry(asker.0).and_modify(|count| *count -= 1);
+        }
+    }
+
+    /// Returns the questions that have ended.
+    fn send_decrees(&mut self, net: &mut impl ClientLinks<L>, executed: u64) -> Vec<Asker<L>> {
+        let (mut ended, mut room) = (Vec::new(), TURN_BYTES_MAX);
+        let first = self.next.take();
+        let ranges = [
+            Some((first.map_or(Unbounded, Included), Unbounded)),
+            first.map(|first| (Unbounded, Excluded(first))),
+        ];
+        self.has_unsent = false;
+        for range in ranges.into_iter().flatten() {
+            for (asker, (wanted, _)) in self.held.range_mut(range) {
+                let Wanted::Decrees {
+                    next,
+                    below,
+                    has_bodies,
+                } = wanted
+                else {
+                    continue;
+                };
+                let end = (executed + 1).min(*below);
+                for _ in 0..TURN_DECREES_MAX {
+                    if *next >= end || room == 0 || net.queued_bytes(asker.1) >= QUEUED_BYTES_MAX {
+                        break;
+                    }
+                    let sent = send_decree(net, (*asker, &self.recent), *next, *has_bodies);
+                    room = room.saturating_sub(MESSAGE_BYTES + sent.unwrap_or(0));
+                    *next = sent.map_or(end, |_| *next + 1);
+                    ended.extend(sent.is_none().then_some(*asker));
+                }
+                self.has_unsent |= *next < end;
+                if *next < end && net.queued_bytes(asker.1) < QUEUED_BYTES_MAX {
+                    self.waker.wake();
+                }
+                if room == 0 && self.next.is_none() {
+                    self.next = Some((asker.0, asker.1, asker.2.saturating_add(1)));
+                }
+            }
+        }
+        ended
+    }
+
+    fn sweep(&mut self, now: Time) {
+        self.held
+            .retain(|_, (_, asked_at)| now.since(*asked_at) < LASTS);
+        self.counts.clear();
+        for (client, ..) in self.held.keys() {
+            *self.counts.entry(*client).or_default() += 1;
+        }
+        // A range outlasts the questions of all loops.
+        let has_ranges = self.recent.lock().ranges.keep_asked_within(LASTS * 3, now);
+        self.sweep_at = (has_ranges || !self.held.is_empty()).then_some(now + LASTS);
+    }
+}
+
+/// Returns about how many bytes it has hashed. None if the question ends.
+fn send_decree<L: Copy>(
+    net: &mut impl ClientLinks<L>,
+    (asker, recent): (Asker<L>, &SharedDecrees),
+    decree: u64,
+    has_body: bool,
+) -> Option<usize> {
+    let recent = recent.lock();
+    let one = recent.get(decree).map(|(one, _)| one);
+    let one = match one.filter(|one| one.note.assembled_bytes() <= ASSEMBLED_BYTES_MAX) {
+        _ if recent.clients.is_order_withheld(asker.0) => Err(Content::Withheld),
+        one => one.cloned().ok_or(Content::Busy),
+    };
+    let executed = recent.executed;
+    drop(recent);
+    let (content, body) = match &one {
+        Ok(one) => encode(one, has_body),
+        Err(refusal) => (refusal.clone(), Body::empty()),
+    };
+    let is_sent = send(net, asker, (executed, content), &body);
+    let note = one.ok().filter(|_| is_sent)?.note;
+    Some(body.len() + note.assembled_bytes() + size_of_val(&note.skipped[..]))
+}
+
+/// Leaves out a body that no answer has room for.
+fn encode(one: &ExecutedDecree, has_body: bool) -> (Content, Body) {
+    let (note, body) = (one.note.to_bytes(), one.batch.body());
+    let mut head = [&one.note.decree.to_le_bytes()[..], &digest_of_note(&note)].concat();
+    if !has_body || head.len() + note.len() + body.len() > PIECE_BYTES_MAX {
+        return (Content::Bytes(head), Body::empty());
+    }
+    head.extend(note);
+    (Content::Bytes(head), body.clone())
+}
+
+/// Returns whether the link has taken it.
+fn send<L>(
+    net: &mut impl ClientLinks<L>,
+    (_, link, id): Asker<L>,
+    (executed, content): (u64, Content),
+    body: &Body,
+) -> bool {
+    let (mut head, bytes) = Answer { executed, content }.into_parts(id);
+    head.extend(bytes);
+    net.send_answer(link, &head, body)
+}

@@ -1,0 +1,277 @@
+//! Gets each new decree as the learners execute it: digests from all that hold the question, and the body
+//! from one of them, the *source*. The [`Reader`] mends whatever goes wrong.
+//!
+//! | event | rule |
+//! |---|---|
+//! | f+1 digests are equal, and the body fits | the follower has the decree |
+//! | they are equal, and the body is wrong or two round trips late | the reader fetches it, and another learner becomes the source |
+//! | too few digests come, or too few learners hold the question | the reader asks all learners, less and less often |
+//! | a learner skips a decree | a message is lost, so it begins anew |
+//! | the follower has taken a quarter of its window | it renews the question. So a slow one gets no more than it takes |
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use super::fetcher::check;
+use super::held::{Held, RENEW_EVERY};
+use super::messages::{Answer, DECREES_MAX, PIECE_BYTES_MAX, number};
+use super::reader::Reader;
+use super::subscription::{Subscription, View};
+use crate::configuration::Limits;
+use crate::equal_answers::EqualAnswers;
+use crate::execution::link::NoteDigest;
+use crate::execution::notes::ExecutedDecree;
+use crate::types::{NodeId, NodeSet, Time};
+
+/// The bodies that may be on their way, by the size of recent ones. It keeps twice as many.
+pub(crate) const WINDOW_BYTES: usize = 4 << 20;
+/// The shortest wait for a body, or before a poll.
+pub(crate) const PAUSE: Duration = Duration::from_millis(20);
+/// The longest pause between polls, if nothing else would tell of a decree.
+pub(crate) const POLL_PAUSE_MAX: Duration = Duration::from_millis(100);
+
+#[derive(Debug)]
+pub enum TailStep {
+    /// Empty if the learners have only said how far they are.
+    Decrees(Vec<ExecutedDecree>),
+    /// Until an answer comes, or until this time.
+    Wait(Time),
+    /// Let the reader read once.
+    Read,
+}
+
+#[derive(Debug)]
+pub struct Tail {
+    subscription: Subscription,
+    /// The next decree of the follower, and the one at which it renews the question.
+    next: u64,
+    renews_at: u64,
+    /// Of recent decrees.
+    bytes_each: usize,
+    /// Each with the time at which f+1 were equal.
+    digests: BTreeMap<u64, (EqualAnswers<NoteDigest>, Option<Time>)>,
+    /// The next decree that each learner will send.
+    expected: BTreeMap<NodeId, u64>,
+    source: Option<NodeId>,
+    turn: usize,
+    /// Notes and bodies from the source, unchecked. Empty if it sent only the digest.
+    bodies: BTreeMap<u64, Vec<u8>>,
+    body_bytes: usize,
+    has_receipt: bool,
+    /// How long it waits for a body. That grows on slow links.
+    patience: Duration,
+    /// Since when it waits for more digests of the next decree, and for how long.
+    heard_at: Option<Time>,
+    pause: Duration,
+}
+
+impl Tail {
+    pub fn new(reader: &Reader) -> Tail {
+        Tail {
+            subscription: Subscription::new(reader.turn),
+            next: reader.next_decree(),
+            renews_at: reader.next_decree(),
+            bytes_each: WINDOW_BYTES / 64,
+            digests: BTreeMap::new(),
+            expected: BTreeMap::new(),
+            source: None,
+            turn: reader.turn,
+            bodies: BTreeMap::new(),
+            body_bytes: 0,
+            has_receipt: false,
+            patience: PAUSE,
+            heard_at: None,
+            pause: PAUSE,
+        }
+    }
+
+    pub fn is_held(&self) -> bool {
+        self.subscription.is_held()
+    }
+
+    /// None stands for a lost link.
+    pub fn on_answer(&mut self, node: NodeId, answer: Option<Answer>, now: Time) {
+        let Some(mut bytes) = self.subscription.on_answer(node, answer, now) else {
+            return;
+        };
+        let rest = &mut &bytes[..];
+        let Some(decree) = number(rest) else {
+            return;
+        };
+        let digest: Option<NoteDigest> = rest.first_chunk().copied();
+        let after = decree.saturating_add(digest.is_some().into());
+        if decree
+            > self
+                .expected
+                .insert(node, after)
+                .unwrap_or(0)
+                .max(self.next)
+        {
+            self.subscription.begin_anew(node);
+        }
+        let Some(digest) = digest else {
+            self.has_receipt |= self.subscription.on_receipt(node, now);
+            return;
+        };
+        if !(self.next..self.next + DECREES_MAX).contains(&decree) {
+            return;
+        }
+        let (digests, agreed_at) = self.digests.entry(decree).or_default();
+        digests.add(node, digest);
+        if digests.senders(|other| *other == digest).len() >= self.subscription.quorum {
+            agreed_at.get_or_insert(now);
+        }
+        let body = bytes.split_off(size_of::<u64>() + size_of::<NoteDigest>());
+        // A new source sends bodies only after its receipt.
+        let counts = !body.is_empty() || !self.subscription.awaits(node);
+        if self.source == Some(node) && counts && self.body_bytes < 2 * WINDOW_BYTES {
+            self.body_bytes += body.len();
+            self.body_bytes -= self.bodies.insert(decree, body).map_or(0, |old| old.len());
+        }
+    }
+
+    /// Keeps `reader` at the next decree. `ask` sends a question to a learner.
+    pub fn step(
+        &mut self,
+        reader: &mut Reader,
+        (view, now): (&View, Time),
+        mut ask: impl FnMut(NodeId, Held),
+    ) -> TailStep {
+        if self.subscription.enter(view, &mut ask) {
+            (self.digests, self.expected) = Default::default();
+        }
+        self.advance(reader.next_decree());
+        let decrees = self.take(view.0.limits(), now);
+        let next = if decrees.is_empty() {
+            self.after(reader, now)
+        } else {
+            reader.go_to(self.next);
+            Some(now)
+        };
+        self.ask_due(now, ask);
+        reader.reached = self.subscription.reached();
+        let is_news = std::mem::take(&mut self.has_receipt) && reader.reached.is_some();
+        match next {
+            None => TailStep::Read,
+            Some(_) if is_news || !decrees.is_empty() => TailStep::Decrees(decrees),
+            Some(until) => TailStep::Wait(until.min(self.subscription.due_at())),
+        }
+    }
+
+    fn advance(&mut self, next: u64) {
+        if next > self.next {
+            (self.next, self.heard_at, self.pause) = (next, None, PAUSE);
+            while let Some(old) = self.digests.first_entry().filter(|one| *one.key() < next) {
+                old.remove();
+            }
+            while let Some(old) = self.bodies.first_entry().filter(|one| *one.key() < next) {
+                self.body_bytes -= old.remove().len();
+            }
+        }
+    }
+
+    fn agreed(&self, decree: u64) -> Option<(NoteDigest, NodeSet, Time)> {
+        let (digests, agreed_at) = self.digests.get(&decree)?;
+        let (digest, holders) = digests.agreed(self.subscription.quorum, |digest| Some(*digest))?;
+        Some((digest, holders, (*agreed_at)?))
+    }
+
+    fn take(&mut self, limits: &Limits, now: Time) -> Vec<ExecutedDecree> {
+        let (mut decrees, mut taken) = (Vec::new(), 0);
+        while taken < PIECE_BYTES_MAX
+            && let Some(bytes) = self.bodies.get(&self.next)
+            && let Some((digest, _, agreed_at)) = self.agreed(self.next)
+            && let Some(decree) = check(bytes, &digest, limits)
+        {
+            taken += bytes.len();
+            self.bytes_each = (self.bytes_each * 7 + bytes.len()) / 8;
+            if now.since(agreed_at) < self.patience / 4 {
+                self.patience = PAUSE.max(self.patience * 15 / 16);
+            }
+            self.advance(self.next + 1);
+            decrees.push(decree);
+        }
+        decrees
+    }
+
+    /// Until when to wait for the next decree. None if the reader must get it.
+    fn after(&mut self, reader: &mut Reader, now: Time) -> Option<Time> {
+        let round_trips = self.subscription.round_trip() * 2;
+        if reader.is_fetching() {
+            return None;
+        }
+        if let Some((_, holders, agreed_at)) = self.agreed(self.next) {
+            let until = agreed_at + self.patience.max(round_trips);
+            if now >= until {
+                self.patience = RENEW_EVERY.min(self.patience * 2);
+            } else if !self.bodies.contains_key(&self.next) {
+                return Some(until);
+            }
+            let row = (self.next..).map_while(|decree| self.agreed(decree));
+            let digests: VecDeque<_> = row.map(|(digest, ..)| digest).collect();
+            reader.fetch_from(holders, digests, self.source);
+            // If the reader fails, too, it asks all learners.
+            self.digests.remove(&self.next);
+            self.digests.entry(self.next).or_default();
+            self.change_source();
+            return None;
+        }
+        let is_held = self.is_held();
+        if is_held && !self.digests.contains_key(&self.next) {
+            self.heard_at = None;
+            return Some(now + RENEW_EVERY);
+        }
+        let most = if is_held { RENEW_EVERY } else { POLL_PAUSE_MAX };
+        let until = *self.heard_at.get_or_insert(now) + self.pause.max(round_trips).min(most);
+        if now < until {
+            return Some(until);
+        }
+        (self.heard_at, self.pause) = (None, most.min(self.pause * 2));
+        None
+    }
+
+    fn change_source(&mut self) {
+        let before = self.source;
+        let others = self
+            .subscription
+            .sound()
+            .filter(|node| Some(*node) != before);
+        self.turn = self.turn.wrapping_add(1);
+        let count = others.clone().count().max(1);
+        self.source = { others }.nth(self.turn % count);
+        (self.bodies, self.body_bytes) = Default::default();
+        self.subscription.renew();
+        self.source
+            .into_iter()
+            .for_each(|node| self.subscription.begin_anew(node));
+    }
+
+    fn ask_due(&mut self, now: Time, mut ask: impl FnMut(NodeId, Held)) {
+        let is_sound = self
+            .subscription
+            .sound()
+            .any(|node| Some(node) == self.source);
+        if !is_sound && self.subscription.sound().next().is_some() {
+            self.change_source();
+        }
+        let window = (WINDOW_BYTES / self.bytes_each.max(1)) as u64;
+        let (from, window) = (self.next, window.clamp(4, DECREES_MAX));
+        if from >= self.renews_at {
+            self.renews_at = from + window / 4;
+            self.subscription.renew();
+        }
+        self.subscription.ask_due(now, |node, is_anew| {
+            let question = Held::Decrees {
+                from,
+                below: from + window,
+                has_bodies: self.source == Some(node),
+                is_anew,
+            };
+            ask(node, question);
+        });
+    }
+}
+
+#[cfg(test)]
+#[path = "tail_tests.rs"]
+mod tests;

@@ -1,0 +1,67 @@
+// Appends each line of the standard input exactly once: go run producer.go http://127.0.0.1:26657
+//
+// An empty line, or 100 kB, ends a batch. TWOSTEP_TOKEN may hold the gateway's token.
+package main
+
+import (
+	"bufio"
+	"bytes"
+	"crypto/rand"
+	"encoding/json"
+	"fmt"
+	"io"
+	"log"
+	"net/http"
+	"os"
+	"slices"
+	"time"
+)
+
+func appendBatch(gateway string, lines []byte) {
+	// Each retry has the same key, so the cluster appends the batch once.
+	key, client := rand.Text(), http.Client{Timeout: time.Minute}
+	for until := time.Now().Add(5 * time.Minute); len(lines) > 0; time.Sleep(time.Second) {
+		if time.Now().After(until) { // The cluster forgets old keys.
+			log.Fatal("no answer for five minutes: the last batch may have been appended")
+		}
+		request, err := http.NewRequest("POST", gateway+"/order/batch", bytes.NewReader(lines))
+		if err != nil {
+			log.Fatal(err)
+		}
+		request.Header.Set("Idempotency-Key", key)
+		request.Header.Set("Authorization", "Bearer "+os.Getenv("TWOSTEP_TOKEN"))
+		answer, err := client.Do(request)
+		if err != nil {
+			log.Print("trying again: ", err)
+			continue
+		}
+		body, err := io.ReadAll(answer.Body)
+		answer.Body.Close()
+		if err != nil || slices.Contains([]int{408, 502, 503, 504}, answer.StatusCode) {
+			log.Print("trying again: ", answer.Status)
+			continue
+		} else if answer.StatusCode != 200 {
+			log.Fatal(string(body))
+		}
+		fmt.Println(string(body))
+		return
+	}
+}
+
+func main() {
+	input, lines := bufio.NewScanner(os.Stdin), new(bytes.Buffer)
+	for input.Scan() {
+		if len(input.Bytes()) > 0 {
+			// Bytes become Base64.
+			json.NewEncoder(lines).Encode(map[string][]byte{"operation_base64": input.Bytes()})
+		}
+		if len(input.Bytes()) == 0 || lines.Len() > 100_000 {
+			appendBatch(os.Args[1], lines.Bytes())
+			lines = new(bytes.Buffer)
+		}
+	}
+	if input.Err() != nil {
+		log.Fatal(input.Err())
+	}
+	appendBatch(os.Args[1], lines.Bytes())
+}

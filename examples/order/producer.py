@@ -1,0 +1,49 @@
+"""Appends each line of the standard input exactly once: python3 producer.py http://127.0.0.1:26657
+
+An empty line, or 100 kB, ends a batch. TWOSTEP_TOKEN may hold the gateway's token.
+"""
+
+import base64
+import http.client
+import json
+import os
+import sys
+import time
+import urllib.error
+import urllib.request
+import uuid
+
+
+def append(gateway: str, operations: list[bytes]) -> None:
+    lines = [json.dumps({"operation_base64": base64.b64encode(one).decode()}) for one in operations]
+    # Each retry has the same key, so the cluster appends the batch once.
+    headers = {"Idempotency-Key": uuid.uuid4().hex, "Authorization": f"Bearer {os.environ.get('TWOSTEP_TOKEN')}"}
+    request = urllib.request.Request(f"{gateway}/order/batch", "\n".join(lines).encode(), headers)
+    # The cluster forgets old keys, so the retries must end.
+    until = time.monotonic() + 300
+    while time.monotonic() < until:
+        try:
+            with urllib.request.urlopen(request, timeout=60) as answer:
+                print(json.dumps(json.load(answer)), flush=True)
+                return
+        except urllib.error.HTTPError as error:
+            if error.code not in (408, 502, 503, 504):
+                sys.exit(error.read().decode())
+            print(f"trying again: {error}", file=sys.stderr)
+        except (OSError, ValueError, http.client.HTTPException) as error:
+            print(f"trying again: {error}", file=sys.stderr)
+        time.sleep(1)
+    sys.exit("no answer for five minutes: the last batch may have been appended")
+
+
+batch: list[bytes] = []
+size = 0
+for line in sys.stdin.buffer:
+    if operation := line.rstrip(b"\r\n"):
+        batch.append(operation)
+        size += 25 + len(operation)
+    if batch and (not operation or size > 100_000):
+        append(sys.argv[1], batch)
+        batch, size = [], 0
+if batch:
+    append(sys.argv[1], batch)

@@ -1,0 +1,15 @@
+// Prints what the stock client of events gets: node events.js URL. It never connects again by itself.
+const { EventSource } = require("eventsource");
+
+const authorization = `Bearer ${process.env.TWOSTEP_TOKEN}`;
+const source = new EventSource(process.argv[2], {
+  fetch: (url, init) => globalThis.fetch(url, { ...init, headers: { ...init.headers, authorization } }),
+});
+source.onopen = () => process.stderr.write("open\n");
+source.onmessage = (event) => process.stdout.write(`${event.data}\n`);
+source.onerror = (error) => {
+  if (source.readyState === EventSource.CLOSED) {
+    process.stderr.write(`it gave up: ${error.message}\n`);
+    process.exit(1);
+  }
+};

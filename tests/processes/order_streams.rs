@@ -1,0 +1,191 @@
+//! Where a stream of `/order` begins and ends, and what it tells of itself.
+
+use std::io::BufRead;
+use std::time::{Duration, Instant};
+
+use rustix::process::Signal;
+use serde_json::Value;
+
+use crate::order_batches::{batch, lines_of};
+use crate::order_http::{append, gateway, gateway_of, open, request};
+use crate::support::Testnet;
+
+const EVENTS: &str = "accept: text/event-stream\r\n";
+
+fn lines(port: u16, query: &str, headers: &str) -> impl Iterator<Item = String> + use<> {
+    let (status, stream) = open(port, &format!("GET /order?{query}"), headers, b"").unwrap();
+    assert_eq!(status, 200);
+    stream.lines().map(Result::unwrap)
+}
+
+fn json(line: Option<String>) -> Value {
+    line.unwrap().trim_start_matches("data: ").parse().unwrap()
+}
+
+#[test]
+fn a_stream_ends_where_it_is_told_to() {
+    let mut testnet = Testnet::running(4, "--state-machine null");
+    let (_, port) = gateway(&mut testnet);
+    let operations = |query: &str| {
+        Vec::from_iter(
+            lines(port, query, "").map(|line| json(Some(line))["operation_base64"].clone()),
+        )
+    };
+    assert!(operations("from=oldest&until=newest").is_empty());
+    let mut waiting = lines(port, "limit=2", "");
+    let places = batch(port, "a", &lines_of(&["YQ==", "Yg==", "Yw=="])).1;
+    let (first, last) = (
+        places["first"].as_str().unwrap(),
+        places["last"].as_str().unwrap(),
+    );
+    assert_eq!(json(waiting.next())["cursor"], first);
+    assert_eq!(waiting.count(), 1);
+    let decree = append(port, "b", b"d")["decree"].as_u64().unwrap();
+
+    assert_eq!(operations("from=oldest&until=newest").len(), 4);
+    assert_eq!(operations(&format!("from=1&until={first}")), ["YQ=="]);
+    assert_eq!(
+        operations(&format!("from={first}&until={}", decree - 1)),
+        ["Yg==", "Yw=="]
+    );
+    assert_eq!(operations(&format!("from={last}&limit=1")), ["ZA=="]);
+    assert!(operations(&format!("from={last}&until={first}")).is_empty());
+
+    let progress: Vec<Value> = lines(port, "from=1&limit=2&progress=1", "")
+        .map(|line| json(Some(line)))
+        .collect();
+    let [begin, _, second, end] = &progress[..] else {
+        panic!("{progress:?}")
+    };
+    assert!(
+        begin["caught_up"] == false && begin["newest_decree"] == decree,
+        "{begin}"
+    );
+    assert!(
+        end["caught_up"] == false && end["cursor"] == second["cursor"],
+        "{end}"
+    );
+    let from_begin = format!(
+        "from={}&until=newest&progress=1",
+        begin["cursor"].as_str().unwrap()
+    );
+    let end = json(lines(port, &from_begin, "").last());
+    assert_eq!(end["caught_up"], true);
+    assert!(
+        operations(&format!(
+            "from={}&until=newest",
+            end["cursor"].as_str().unwrap()
+        ))
+        .is_empty()
+    );
+
+    let resumed = format!("{EVENTS}last-event-id: {last}\r\n");
+    assert_eq!(
+        request(port, &format!("GET /order?until={last}"), &resumed, b"")
+            .unwrap()
+            .0,
+        204
+    );
+    let whole = format!("from=1&until={decree}");
+    let id = lines(port, &whole, EVENTS)
+        .filter(|line| line.starts_with("id: "))
+        .last()
+        .unwrap();
+    assert_eq!(
+        request(
+            port,
+            &format!("GET /order?{whole}"),
+            &format!("{EVENTS}last-event-{id}\r\n"),
+            b""
+        )
+        .unwrap()
+        .0,
+        204
+    );
+    for (query, status) in [
+        ("limit=0", 400),
+        ("until=oldest", 400),
+        ("progress=yes", 400),
+        ("limit=1&limit=1", 400),
+        ("until=00000000-1.0", 409),
+    ] {
+        assert_eq!(
+            request(port, &format!("GET /order?{query}"), EVENTS, b"")
+                .unwrap()
+                .0,
+            status,
+            "{query}"
+        );
+    }
+}
+
+#[test]
+fn a_client_of_events_has_an_id_at_once_and_is_never_told_to_give_up() {
+    let mut testnet = Testnet::running(4, "--state-machine null");
+    let client = testnet.client(0);
+    let (process, port) = gateway(&mut testnet);
+    let (_, other) = gateway_of(&mut testnet, &client, "--timeout 2s");
+    let mut events = lines(port, "", EVENTS);
+    let id = events
+        .find_map(|line| Some(line.strip_prefix("id: ")?.to_owned()))
+        .unwrap();
+    testnet.signal(process, Signal::TERM);
+    assert!(events.any(|line| line.contains("this gateway ends")));
+    let place = append(other, "a", b"meanwhile");
+    let mut events = lines(other, "", &format!("{EVENTS}last-event-id: {id}\r\n"));
+    assert_eq!(json(events.nth(1))["cursor"], place["cursor"]);
+
+    let (mut plain, mut told) = (lines(other, "", ""), lines(other, "progress=1", ""));
+    let opened = Instant::now();
+    assert_eq!(
+        [told.next(), told.next()].map(|line| json(line)["caught_up"].clone()),
+        [true, true]
+    );
+    assert!(opened.elapsed() < Duration::from_secs(10));
+    assert!(
+        events.any(|line| line == ":"),
+        "an idle stream shows that it lives"
+    );
+    (0..4).for_each(|node| testnet.kill(node));
+    let killed = Instant::now();
+    assert_eq!(json(plain.next())["status"], 503);
+    assert!(killed.elapsed() < Duration::from_secs(20));
+    assert!(plain.next().is_none() && events.any(|line| line == "event: error"));
+    assert!(lines(other, "", EVENTS).any(|line| line == "retry: 1000"));
+    assert_eq!(request(other, "GET /order", "", b"").unwrap().0, 503);
+}
+
+#[test]
+fn a_stream_goes_on_whichever_learner_is_silent() {
+    let mut testnet = Testnet::running(4, "--state-machine null");
+    let (_, port) = gateway(&mut testnet);
+    let mut stream = lines(port, "", "");
+    for node in 0..4 {
+        testnet.signal(node, Signal::STOP);
+        let place = append(port, &node.to_string(), b"tea");
+        assert_eq!(json(stream.next())["cursor"], place["cursor"]);
+        testnet.signal(node, Signal::CONT);
+        testnet.wait_equal(1);
+    }
+}
+
+#[test]
+fn a_reader_that_lags_leaves_the_shared_follower_comes_back_and_learns_of_the_end() {
+    let mut testnet = Testnet::running(4, "--state-machine null");
+    let (process, port) = gateway(&mut testnet);
+    let (mut slow, mut stalled) = (lines(port, "", ""), lines(port, "", ""));
+    let append_all = |keys: std::ops::Range<u32>| {
+        Vec::from_iter(keys.map(|key| append(port, &key.to_string(), &vec![7; 250_000])))
+    };
+    for keys in [0..90, 90..92] {
+        for place in append_all(keys) {
+            assert!(
+                slow.next()
+                    .unwrap()
+                    .starts_with(&format!("{{\"cursor\":{},", place["cursor"]))
+            );
+        }
+    }
+    testnet.signal(process, Signal::TERM);
+    assert!(stalled.any(|line| line.contains("this gateway ends")));
+}
