@@ -20,7 +20,7 @@ use super::wish::{Bound, Wish};
 
 /// An idle stream asks this often whether the cluster is there. Proxies keep it if it has a line each time.
 const PROBE_EVERY: Duration = Duration::from_secs(5);
-/// It ends after so many probes without an answer.
+/// A stream ends when the cluster has left this many probes unanswered.
 const FAILED_PROBES_MAX: u32 = 2;
 /// A busy stream tells its progress this often.
 const PROGRESS_EVERY: Duration = Duration::from_secs(1);

@@ -146,7 +146,7 @@ impl Follower<'_> {
         Ok(operations)
     }
 
-    /// The first decree of which operations may still come.
+    /// The follower has delivered all operations below this decree.
     pub(crate) fn next_decree(&self) -> Decree {
         let read = self.first.first().map(|one| one.note.decree);
         let read = read.or(self.pages.as_ref().map(PageFollower::next_decree));

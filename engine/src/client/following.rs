@@ -11,7 +11,7 @@ use crate::order::reader::{Missing, Reader};
 use crate::order::tail::{PAUSE, POLL_PAUSE_MAX, Tail, TailStep};
 use crate::types::Time;
 
-/// After so many polls in vain the pause grows by its first length.
+/// Each time that this many polls have found nothing, a follower lengthens its pause by the first one.
 const POLLS_ALIKE: u32 = 25;
 
 #[derive(Debug)]

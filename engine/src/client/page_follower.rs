@@ -33,7 +33,7 @@ impl<'a> PageFollower<'a> {
         }
     }
 
-    /// The first decree of which operations may still come.
+    /// The follower has delivered all operations below this decree.
     pub fn next_decree(&self) -> u64 {
         self.position.decree
     }

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::state_machine::StateMachine;
 use crate::types::Time;
 
-/// Longer keys are cut, so they may wake others in vain. Bytes.
+/// The executor cuts longer keys, so a change may also wake a client that waits for a similar key. Bytes.
 const KEY_BYTES_MAX: usize = u8::MAX as usize;
 /// A decree that changes more counts as a change of everything. Bytes.
 const CHANGED_BYTES_MAX: usize = 4 << 20;
