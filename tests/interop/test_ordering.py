@@ -141,6 +141,9 @@ class Routes(unittest.TestCase):
             # Without `until` no stream would end.
             settings = '[[operations]]\ninclude-operation-id = "stream"\nparameters = { until = "newest" }\n'
             (cluster.path / "schemathesis.toml").write_text(settings)
+            # schemathesis has no serializer for lines of JSON.
+            (cluster.path / "hooks.py").write_text('import schemathesis\nschemathesis.serializer.alias("application/x-ndjson", "text/plain")\n')
+            self.enterContext(mock.patch.dict(os.environ, SCHEMATHESIS_HOOKS="hooks"))
             checks = "not_a_server_error,status_code_conformance,content_type_conformance,response_schema_conformance,unsupported_method"
             command = [f"{os.environ['INTEROP']}/schemathesis/bin/schemathesis", "run", f"{cluster.url}/openapi.json", "--seed", "1"]
             command += ["--checks", checks, "--max-examples", "50", "--header", "Authorization: Bearer s3cret"]
