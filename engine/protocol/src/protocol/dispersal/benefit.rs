@@ -5,12 +5,15 @@
 //! with shards, and keeps what is better:
 //!
 //! ```text
-//!          links are full                                                  they help
+//!          links are full           and stay so                            they help
 //!   Whole ────────────────► TryWhole ───► OpenWindow ───► TryShards ──────────────────► Shards
 //!     ▲                                                      │ they do not                 │ they have not
 //!     ├───────────────── after a minute ─────────── Rest ◄───┘                             │ for 10 s
 //!     └────────────────────────────────────────────────────────────────────────────────────┘
 //! ```
+//!
+//! The links *stay* full if at least half of the batches of the trial wait for room. After a short stall
+//! they do not. Shards would then carry the same load for ever, with one more delay.
 //!
 //! Shards *help* if they carry a fifth more than whole bodies did, or if they carry about as much and
 //! nothing waits. A burst that ends during a trial spoils it, so on long routes the leader rests only
@@ -41,6 +44,8 @@ const REST: Duration = Duration::from_mins(1);
 pub struct ShardBenefit {
     /// When batches last waited for room on full links.
     full_at: Option<Time>,
+    /// Whether the next batch has waited for room.
+    has_waited: bool,
     state: State,
     /// Whether shards did not help in the last trial.
     has_failed: bool,
@@ -52,7 +57,8 @@ pub struct ShardBenefit {
 enum State {
     #[default]
     Whole,
-    TryWhole(Trial),
+    /// The number counts the batches that waited, less those that did not.
+    TryWhole(Trial, i64),
     /// The leader sends shards, and lets its window and those of TCP grow until this time. The number is
     /// the rate with whole bodies. Bytes per second.
     OpenWindow(Time, u64),
@@ -75,6 +81,7 @@ struct Trial {
 impl ShardBenefit {
     /// Batches wait for room on the links.
     pub fn on_wait(&mut self, links: &CongestionWindow, now: Time) {
+        self.has_waited = true;
         if self.are_full(now, FULL_FOR) || links.queues() {
             self.full_at = Some(now);
         }
@@ -89,6 +96,7 @@ impl ShardBenefit {
     pub fn choose(&mut self, links: &mut CongestionWindow, now: Time) -> bool {
         let before = self.whole_rate();
         let full = self.are_full(now, FULL_FOR);
+        let has_waited = std::mem::take(&mut self.has_waited);
         self.state = match self.state {
             State::Rest { until } if now < until => return false,
             State::Shards(trial, whole, helped_at) if trial.is_over(now) => {
@@ -101,8 +109,15 @@ impl ShardBenefit {
                 }
             }
             _ if !full && before.is_none() => State::Whole,
-            State::Whole | State::Rest { .. } => State::TryWhole(Trial::new(links, now)),
-            State::TryWhole(trial) if trial.is_over(now) => {
+            State::Whole | State::Rest { .. } => State::TryWhole(Trial::new(links, now), 0),
+            State::TryWhole(trial, waits) if !trial.is_over(now) => {
+                State::TryWhole(trial, waits + if has_waited { 1 } else { -1 })
+            }
+            State::TryWhole(_, ..0) => {
+                self.full_at = None;
+                State::Whole
+            }
+            State::TryWhole(trial, _) => {
                 // The trial may have begun while the window still opened.
                 let least = links.rate() / 8 * 7;
                 let steady = |rate: &u64| !self.near || *rate >= least;
@@ -110,7 +125,7 @@ impl ShardBenefit {
                     Some(rate) => {
                         State::OpenWindow(now + trial.span * OPEN_TRIALS, rate.max(least))
                     }
-                    None => State::TryWhole(Trial::new(links, now)),
+                    None => State::TryWhole(Trial::new(links, now), 0),
                 }
             }
             State::OpenWindow(until, whole) if now >= until => {
@@ -158,7 +173,7 @@ impl ShardBenefit {
             State::OpenWindow(_, rate) | State::TryShards(_, rate) | State::Shards(_, rate, _) => {
                 Some(rate)
             }
-            State::Whole | State::TryWhole(_) | State::Rest { .. } => None,
+            State::Whole | State::TryWhole(..) | State::Rest { .. } => None,
         }
     }
 
@@ -206,6 +221,10 @@ mod tests {
     /// For 100 s, batches wait for room. One is acknowledged each millisecond, or `with_shards`
     /// of the time if they are sent in shards. Returns for how many seconds shards were sent.
     fn seconds_of_shards(with_shards: impl Fn(u64) -> u64) -> u64 {
+        seconds_of_shards_if(|_| true, with_shards)
+    }
+
+    fn seconds_of_shards_if(waits: impl Fn(u64) -> bool, with_shards: impl Fn(u64) -> u64) -> u64 {
         let mut links = CongestionWindow::new(1 << 10, Duration::from_millis(5));
         let mut benefit = ShardBenefit::default();
         let (mut sent, mut acknowledged, mut shards) = (0, 0, 0);
@@ -221,7 +240,9 @@ mod tests {
             let in_flight = if ms < 5 { 1 } else { 40 };
             acknowledged = (sent.saturating_sub(in_flight)).max(acknowledged);
             links.on_acknowledged_up_to(acknowledged, now);
-            benefit.on_wait(&links, now);
+            if waits(ms) {
+                benefit.on_wait(&links, now);
+            }
         }
         shards / 1000
     }
@@ -230,6 +251,11 @@ mod tests {
     fn shards_are_sent_only_if_they_help() {
         assert!(seconds_of_shards(|_| 4) > 95);
         assert!(seconds_of_shards(|_| 1) < 5);
+    }
+
+    #[test]
+    fn short_stalls_begin_no_shards() {
+        assert_eq!(seconds_of_shards_if(|ms| ms % 3000 < 80, |_| 1), 0);
     }
 
     #[test]
