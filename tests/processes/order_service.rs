@@ -4,6 +4,7 @@ use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::thread;
+use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 
@@ -64,6 +65,40 @@ fn it_starts_during_an_outage_and_tells_whether_it_is_ready() {
     }
     (0..4).for_each(|node| testnet.kill(node));
     becomes(503);
+}
+
+#[test]
+fn gateways_and_mirrors_are_not_ready_while_the_nodes_hang() {
+    let mut testnet = Testnet::running(4, "--state-machine null");
+    let (port, ops) = (gateway(&mut testnet).1, base_port(1));
+    let mirror = format!(
+        "mirror --cluster {} --dir {}/mirror --ops 127.0.0.1:{ops}",
+        testnet.client(0).display(),
+        testnet.dir.path().display()
+    );
+    testnet.adopt(twostep(&mirror).spawn().unwrap());
+    let becomes = |port, wanted| {
+        eventually("readiness changes", || {
+            status(port, "GET /readyz", "").filter(|it| *it == wanted)
+        });
+    };
+    becomes(port, 200);
+    becomes(ops, 200);
+    let stopped = Instant::now();
+    (1..4).for_each(|node| testnet.signal(node, Signal::STOP));
+    becomes(port, 503);
+    assert!(stopped.elapsed() >= Duration::from_secs(3));
+    eventually("the mirror is not ready", || {
+        let (_, text) = request(ops, "GET /status", "", b"")?;
+        let status: serde_json::Value = serde_json::from_str(&text).unwrap();
+        let is_late = status["behind_s"].as_f64() > Some(5.0);
+        assert_eq!(status["not_ready"].is_string(), is_late, "{status}");
+        is_late.then_some(())
+    });
+    becomes(ops, 503);
+    (1..4).for_each(|node| testnet.signal(node, Signal::CONT));
+    becomes(port, 200);
+    becomes(ops, 200);
 }
 
 #[test]

@@ -93,9 +93,9 @@ fn a_node_whose_database_is_damaged_ends_and_makes_it_anew() {
     assert!(!ended.status.success());
     let log = testnet.log(2);
     for part in [
-        // A snapshot that is still being read may find it first.
+        // The scrub, or a snapshot that is still being read, may find it first.
         "key-value.redb: cannot read ",
-        "of it: the 4096 bytes at byte",
+        " it: the 4096 bytes at byte",
         "are not those that were written; nothing is lost",
     ] {
         assert!(log.contains(part), "{log}");

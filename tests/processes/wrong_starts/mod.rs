@@ -160,22 +160,45 @@ fn a_wrong_program_keeps_all_also_in_folders_that_record_nothing() {
     }
 }
 
-#[test]
-fn a_wrong_program_on_an_old_folder_without_snapshots_binds_nobody() {
-    let mut testnet = Testnet::running(4, "--window 32 --checkpoint-every 16");
-    let forget = |testnet: &mut Testnet| {
-        for node in 0..4 {
-            testnet.kill(node);
-            fs::remove_file(testnet.node(node).join(RECORD)).unwrap();
-        }
-    };
-    testnet.answer("put first kept");
+/// Leaves the folders as release 0.2.0 would.
+fn forget(testnet: &mut Testnet) {
+    for node in 0..4 {
+        testnet.kill(node);
+        fs::remove_file(testnet.node(node).join(RECORD)).unwrap();
+    }
+}
+
+fn start_by_mistake(testnet: &mut Testnet) {
     testnet.wait_learners_equal();
-    forget(&mut testnet);
+    forget(testnet);
     (0..4).for_each(|node| testnet.start(node, "--state-machine null"));
     testnet.wait_ready();
     (0..4).for_each(|node| testnet.kill(node));
     testnet.restart(0..4);
+}
+
+#[test]
+fn a_wrong_program_with_equal_first_results_binds_nobody() {
+    let mut testnet = Testnet::running(4, "--window 32 --checkpoint-every 16");
+    let input = testnet.dir.path().join("input");
+    fs::write(&input, "tea").unwrap();
+    // The results of a batch lack the answers of the state machine.
+    for _ in 0..10 {
+        let client = testnet.client(0);
+        let mut append = twostep(&format!("client append --cluster {}", client.display()));
+        append.stdin(fs::File::open(&input).unwrap());
+        run(append).ok();
+    }
+    (0..4).for_each(|node| drop(testnet.wait_until(node, "checks", |it| it["low"] != 0)));
+    start_by_mistake(&mut testnet);
+    assert_eq!(testnet.answer("incr n"), "1\n");
+}
+
+#[test]
+fn a_wrong_program_on_an_old_folder_without_snapshots_binds_nobody() {
+    let mut testnet = Testnet::running(4, "--window 32 --checkpoint-every 16");
+    testnet.answer("put first kept");
+    start_by_mistake(&mut testnet);
     assert_eq!(testnet.answer("get first"), "kept\n");
 
     (0..10).for_each(|_| drop(testnet.answer("incr n")));

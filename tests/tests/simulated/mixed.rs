@@ -335,18 +335,6 @@ fn the_check_refuses_a_backup_with_wrong_results() {
 
 #[test]
 #[ignore = "slow"]
-fn a_wrong_program_with_equal_first_results_binds_no_folder() {
-    is_clean_and_reaches(59_008_469, "wrong program started");
-}
-
-#[test]
-#[ignore = "slow"]
-fn an_installation_on_a_full_disk_is_no_divergence() {
-    is_clean_and_reaches(59_008_842, "snapshot not installed");
-}
-
-#[test]
-#[ignore = "slow"]
 fn damage_in_a_segment_is_sought_in_the_order_that_shares_it() {
     is_clean_and_reaches(61_000_001, "rot in a journal");
 }

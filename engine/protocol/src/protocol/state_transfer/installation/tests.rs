@@ -3,7 +3,7 @@ use std::time::Duration;
 
 use super::EXTERNAL_PATIENCE_T0;
 use crate::configuration::{Admission, Tuning};
-use crate::machine::Input;
+use crate::machine::{Input, SnapshotOutcome};
 use crate::message::batch::Batch;
 use crate::message::{
     Message, SignedSnapshot, Snapshot, SnapshotCertificate, SnapshotSignature, Status,
@@ -20,6 +20,7 @@ const TICK: Duration = Duration::from_millis(20);
 struct Notes {
     began_transfer: bool,
     sent_certificate: bool,
+    diverged: bool,
 }
 
 fn learner(is_external: bool) -> TestNode<Notes> {
@@ -30,7 +31,9 @@ fn learner(is_external: bool) -> TestNode<Notes> {
         Effect::Send(_, Message::SnapshotCertificate(_)) => notes.sent_certificate = true,
         Effect::Send(..) => {}
         Effect::Other(other) => {
-            notes.began_transfer |= format!("{other:?}").starts_with("TransferBegun");
+            let words = format!("{other:?}");
+            notes.began_transfer |= words.starts_with("TransferBegun");
+            notes.diverged |= words.starts_with("Diverged");
         }
     })
 }
@@ -125,4 +128,18 @@ fn an_external_state_waits_for_pulls_however_many_snapshots_are_offered() {
         assert!(number < 16, "newer offers postpone the transfer for ever");
     }
     assert!(node.now >= patient_until);
+}
+
+/// The disk may just be full.
+#[test]
+fn a_failed_installation_gives_the_state_up_and_is_no_divergence() {
+    let (mut node, decree) = (learner(false), snapshot(1).decree);
+    for learner in [1, 2] {
+        node.receive(learner, offer(1));
+    }
+    let held = Some(vec![true]);
+    node.step(Input::Snapshot(SnapshotOutcome::Receiving { decree, held }));
+    node.step(Input::Snapshot(SnapshotOutcome::NotInstalled { decree }));
+    assert_eq!(node.replica.report().diverged, Some(decree));
+    assert!(!node.take_notes().0.diverged);
 }
