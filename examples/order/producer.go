@@ -50,18 +50,25 @@ func appendBatch(gateway string, lines []byte) {
 
 func main() {
 	input, lines := bufio.NewScanner(os.Stdin), new(bytes.Buffer)
-	for input.Scan() {
-		if len(input.Bytes()) > 0 {
-			// Bytes become Base64.
-			json.NewEncoder(lines).Encode(map[string][]byte{"operation_base64": input.Bytes()})
+	input.Buffer(nil, 1<<20)
+	for first := true; input.Scan(); first = false {
+		operation := input.Bytes()
+		if first && (bytes.HasPrefix(operation, []byte("\xff\xfe")) || bytes.HasPrefix(operation, []byte("\xfe\xff"))) {
+			log.Fatal("the input is UTF-16; save it as UTF-8")
+		} else if first {
+			operation = bytes.TrimPrefix(operation, []byte("\ufeff"))
 		}
-		if len(input.Bytes()) == 0 || lines.Len() > 100_000 {
+		if len(operation) == 0 || lines.Len()+len(operation) > 100_000 {
 			appendBatch(os.Args[1], lines.Bytes())
 			lines = new(bytes.Buffer)
 		}
+		if len(operation) > 0 {
+			// Bytes become Base64.
+			json.NewEncoder(lines).Encode(map[string][]byte{"operation_base64": operation})
+		}
 	}
+	appendBatch(os.Args[1], lines.Bytes())
 	if input.Err() != nil {
 		log.Fatal(input.Err())
 	}
-	appendBatch(os.Args[1], lines.Bytes())
 }

@@ -4,6 +4,7 @@ An empty line, or 100 kB, ends a batch. TWOSTEP_TOKEN may hold the gateway's tok
 """
 
 import base64
+import codecs
 import http.client
 import json
 import os
@@ -38,12 +39,15 @@ def append(gateway: str, operations: list[bytes]) -> None:
 
 batch: list[bytes] = []
 size = 0
-for line in sys.stdin.buffer:
-    if operation := line.rstrip(b"\r\n"):
-        batch.append(operation)
-        size += 25 + len(operation)
-    if batch and (not operation or size > 100_000):
+for number, line in enumerate(sys.stdin.buffer):
+    if number == 0 and line.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
+        sys.exit("the input is UTF-16; save it as UTF-8")
+    operation = line.removeprefix(codecs.BOM_UTF8 if number == 0 else b"").removesuffix(b"\n").removesuffix(b"\r")
+    if batch and (not operation or size + len(operation) > 100_000):
         append(sys.argv[1], batch)
         batch, size = [], 0
+    if operation:
+        batch.append(operation)
+        size += 25 + len(operation)
 if batch:
     append(sys.argv[1], batch)

@@ -6,6 +6,7 @@ import base64
 import json
 import os
 import random
+import re
 import sqlite3
 import subprocess
 import sys
@@ -132,6 +133,21 @@ class Followers(unittest.TestCase):
         return total
 
 
+class Producers(unittest.TestCase):
+    def test_the_examples_take_files_as_people_save_them(self):
+        operations = ["tea", *["a" * 900] * 100, "x" * 200_000, "milk"]
+        with Cluster("--state-machine null") as cluster:
+            cluster.start_nodes()
+            cluster.start_gateway()
+            for command in ["go-producer", cluster.url], [sys.executable, EXAMPLES / "producer.py", cluster.url]:
+                subprocess.run(command, input="\r\n".join(operations).encode("utf-8-sig"), check=True, capture_output=True, timeout=60)
+                refused = subprocess.run(command, input="tea\r\n".encode("utf-16"), check=False, capture_output=True, timeout=60)
+                self.assertTrue(refused.returncode == 1 and b"UTF-16" in refused.stderr, refused)
+            with urllib.request.urlopen(f"{cluster.url}/order?from=oldest&until=newest") as stream:
+                followed = [operation.decode() for *_, operation in of_stream(map(json.loads, stream))]
+            self.assertTrue(followed == operations * 2)
+
+
 class Routes(unittest.TestCase):
     def test_the_gateway_keeps_to_its_description(self):
         with Cluster("--state-machine null") as cluster:
@@ -166,3 +182,18 @@ class Routes(unittest.TestCase):
             followed = cluster.run(f"{old} client follow --from 1 --until {until} --json --cluster old-client").splitlines()
             followed = [(one["cursor"], bytes.fromhex(one["operation"])) for one in map(json.loads, followed)]
             self.assertEqual(followed, [(places["first"], b"tea"), (places["last"], b"milk")])
+
+    def test_a_proof_that_the_second_release_writes_in_version_3_verifies_without_marks(self):
+        old = released("0.2.0")
+        with Cluster("--state-machine null", program=old) as cluster:
+            cluster.start_nodes()
+            cluster.run("cp -r client-0 old-client")
+            name = re.findall(r"^cluster (\S+)", cluster.run("twostep cluster show --cluster admin-0"), re.MULTILINE)[0]
+            cluster.run("twostep cluster set version=3 --yes --timeout 30s --cluster admin-0")
+            cluster.start_gateway()
+            with urllib.request.urlopen(f"{cluster.url}/order", b"tea") as response:
+                first = json.load(response)["decree"]
+            for program, is_marked in (old, False), ("twostep", True):
+                cluster.run(f"{program} client follow --from {first} --proof {is_marked} --cluster old-client")
+                proven = json.loads(cluster.run(f"twostep check {is_marked} --id {name} --json"))
+                self.assertEqual((proven["operations"], proven["unmarked_decrees"] == 0), (1, is_marked))

@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use twostep_crypto::ClusterId;
 use twostep_net::pool::Body;
-use twostep_protocol::__private::Rule;
 use twostep_protocol::certificates::prove_birth;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -41,7 +40,8 @@ pub struct Proven {
     pub operations: u64,
     /// How many of these the learners did not execute.
     pub not_executed: u64,
-    /// How many decrees do not say what was executed. Those of protocol version 2 cannot.
+    /// How many decrees do not say what was executed. Those of protocol version 2 cannot, and
+    /// release 0.2.0 writes no marks.
     pub unmarked: u64,
 }
 
@@ -112,7 +112,8 @@ pub fn check(
             value.ok_or(Refuted::Altered("a decree is malformed or out of place"))?;
         let note = marks.on_decree(decree, value)?;
         if let Some(batch) = batch {
-            if note.is_none() && Rule::LinkedNotes.holds_in(epoch.version()) {
+            // Release 0.2.0 writes neither summaries nor notes, in any protocol version.
+            if note.is_none() && marks.has_summaries() {
                 return Err(Refuted::Altered("it does not say what was executed"));
             }
             proven.add(decree, (&batch, note.as_ref()), &mut each);

@@ -48,6 +48,10 @@ impl Marks {
         Ok(note)
     }
 
+    pub fn has_summaries(&self) -> bool {
+        self.results.is_some()
+    }
+
     /// `quorum` learners must have signed the results of the last decree.
     pub fn finish(self, certificate: &Certificate, quorum: usize) -> Result<(), Refuted> {
         let is_signed = |results| signed_results(certificate, quorum) == Some(results);
