@@ -43,6 +43,7 @@ pub struct Pacer {
     /// A leader knows this from its pings.
     pub(crate) is_on_lan: Option<bool>,
     nodes: usize,
+    gap_min: Duration,
     sent_at: Time,
     /// The leader has asked its client to send nothing before this time.
     held_until: Time,
@@ -58,7 +59,8 @@ impl Pacer {
         // the window.
         let mut window = CongestionWindow::new(512, ROUND_TRIP_MIN * 2);
         window.first = FULL_BYTES_PER_NODE as u64;
-        Pacer::new(window, nodes)
+        // More bundles would wait longer for processors than their calls wait here.
+        Pacer::new(window, nodes, Duration::from_millis(2))
     }
 
     pub(crate) fn of_leader(nodes: usize) -> Pacer {
@@ -66,14 +68,15 @@ impl Pacer {
         let batch_min = 256 * nodes.max(8) as u64;
         let mut window = CongestionWindow::new(batch_min, ROUND_TRIP_MIN);
         window.first = batch_min * 8;
-        Pacer::new(window, nodes)
+        Pacer::new(window, nodes, Duration::ZERO)
     }
 
-    fn new(window: CongestionWindow, nodes: usize) -> Pacer {
+    fn new(window: CongestionWindow, nodes: usize, gap_min: Duration) -> Pacer {
         Pacer {
             window,
             is_on_lan: None,
             nodes,
+            gap_min,
             sent_at: Time(0),
             held_until: Time(0),
             granted_until: None,
@@ -121,7 +124,8 @@ impl Pacer {
             // The answer comes first, unless it is lost.
             return LAN.max(round_trip * 4);
         }
-        let (gap, least) = (self.window.queued() * 2, round_trip / BATCHES_MAX);
+        let gap = self.window.queued() * 2;
+        let least = self.gap_min.max(round_trip / BATCHES_MAX);
         // Among distant nodes, a call that is not answered tentatively looks like one that was queued.
         if is_granted { gap.min(least * 4) } else { gap }.max(least)
     }
@@ -212,6 +216,15 @@ mod tests {
         assert!(!overlaps_after(MS * 9 / 2));
         assert!(!(0..200).any(|_| overlaps_after(MS * 8)));
         assert!((0..100).any(|_| overlaps_after(MS * 8)));
+    }
+
+    #[test]
+    fn a_distant_client_gathers_calls_for_two_milliseconds() {
+        let (mut pacer, now) = (Pacer::of_client(4), Time(0) + MS * 30);
+        pacer.on_sent(1, 100, false, Time(0));
+        pacer.window.on_acknowledged(1, now);
+        pacer.on_sent(2, 100, false, now);
+        assert_eq!(pacer.room(100, now + MS), Room::Until(Some(now + MS * 2)));
     }
 
     #[test]
