@@ -100,6 +100,13 @@ fn nodes_bear_old_copies_greedy_clients_and_poor_surroundings() {
     assert_eq!(faults.len(), 5, "{verdict}");
 }
 
+/// With this seed node 2 sends false votes, loses its link to node 0, and restarts.
+#[test]
+#[ignore = "slow"]
+fn a_former_liar_that_lacks_a_link_need_not_become_ready() {
+    sound_run("--mode lean --only lie,missing-name,few-files --rounds 3 --seed 181");
+}
+
 /// Otherwise the tests above could not fail. With this seed syncs are slow before all three cuts.
 #[test]
 #[ignore = "slow"]

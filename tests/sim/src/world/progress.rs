@@ -239,14 +239,18 @@ impl<'f> World<'f> {
     /// The additional time in which a learner reaches what was delivered before. It pulls and
     /// fetches one window of decrees at a time, in T0/4 more if a message was lost, and learns at
     /// most one window above what it has executed. A node that lost its disk may be correct again
-    /// before it has caught up.
+    /// before it has caught up. Where execution is slow, a leader first executes all that was delivered
+    /// (section 3, *Slow execution*).
     pub fn catch_up_bound(&self) -> Duration {
         let lag = self.lag(self.live_learners());
         let windows = lag / self.scenario.limits.window;
         let short = |number: u64| u32::try_from(number).expect("a run is short");
         let execution = Duration::from_nanos(self.scenario.execution_max_ns);
         let window = range_bound(self.hop()) + self.scenario.t0_max() / 4;
-        window * short(windows) + execution * short(lag)
+        let is_slow = execution >= self.scenario.tuning.t0 / 5;
+        let learners = self.live_learners().iter().filter(|_| is_slow);
+        let unexecuted = learners.map(|node| self.decrees().since(self.executed_by(node)));
+        window * short(windows) + execution * short(unexecuted.fold(lag, u64::max))
     }
 
     /// The longest time until every call has ended and every live learner has executed everything,
