@@ -51,7 +51,7 @@ func appendBatch(gateway string, lines []byte) {
 func main() {
 	input, lines := bufio.NewScanner(os.Stdin), new(bytes.Buffer)
 	input.Buffer(nil, 1<<20)
-	for first := true; input.Scan(); first = false {
+	for first := true; input.Scan() && input.Err() == nil; first = false {
 		operation := input.Bytes()
 		if first && (bytes.HasPrefix(operation, []byte("\xff\xfe")) || bytes.HasPrefix(operation, []byte("\xfe\xff"))) {
 			log.Fatal("the input is UTF-16; save it as UTF-8")

@@ -113,6 +113,8 @@ class Measure(unittest.TestCase):
                 answered = time.monotonic()
                 stream.readline()
                 lags.append(1000 * (time.monotonic() - answered))
+            producer.close()
+            replica.close()
             print("ms from the producer's answer to the replica:", summary(lags))
 
     def test_batches(self) -> None:

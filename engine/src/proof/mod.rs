@@ -3,7 +3,8 @@
 //!
 //! ```text
 //! proof   MAGIC | cluster | birth … | begin | value … | body … | value … | certificate
-//!         from protocol version 3 on, each value follows a summary, and each body a summary and a note
+//!         from protocol version 3 on, each value follows a summary, and each body a summary and a note;
+//!         release 0.2.0 writes neither, and a check then counts the decrees as unmarked
 //! frame   kind u8 | length u32 | bytes
 //! ```
 //!

@@ -221,10 +221,10 @@ mod tests {
     /// For 100 s, batches wait for room. One is acknowledged each millisecond, or `with_shards`
     /// of the time if they are sent in shards. Returns for how many seconds shards were sent.
     fn seconds_of_shards(with_shards: impl Fn(u64) -> u64) -> u64 {
-        seconds_of_shards_if(|_| true, with_shards)
+        ms_of_shards_if(|_| true, with_shards) / 1000
     }
 
-    fn seconds_of_shards_if(waits: impl Fn(u64) -> bool, with_shards: impl Fn(u64) -> u64) -> u64 {
+    fn ms_of_shards_if(waits: impl Fn(u64) -> bool, with_shards: impl Fn(u64) -> u64) -> u64 {
         let mut links = CongestionWindow::new(1 << 10, Duration::from_millis(5));
         let mut benefit = ShardBenefit::default();
         let (mut sent, mut acknowledged, mut shards) = (0, 0, 0);
@@ -244,7 +244,7 @@ mod tests {
                 benefit.on_wait(&links, now);
             }
         }
-        shards / 1000
+        shards
     }
 
     #[test]
@@ -255,7 +255,7 @@ mod tests {
 
     #[test]
     fn short_stalls_begin_no_shards() {
-        assert_eq!(seconds_of_shards_if(|ms| ms % 3000 < 80, |_| 1), 0);
+        assert_eq!(ms_of_shards_if(|ms| ms % 3000 < 80, |_| 1), 0);
     }
 
     #[test]
