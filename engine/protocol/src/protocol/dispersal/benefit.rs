@@ -44,7 +44,7 @@ const REST: Duration = Duration::from_mins(1);
 pub struct ShardBenefit {
     /// When batches last waited for room on full links.
     full_at: Option<Time>,
-    /// Whether the next batch has waited for room.
+    /// Whether the bundles that wait have waited for room.
     has_waited: bool,
     state: State,
     /// Whether shards did not help in the last trial.
@@ -93,10 +93,14 @@ impl ShardBenefit {
     }
 
     /// Whether to send a new proposal in shards. They take longer, so the window of the links grows.
-    pub fn choose(&mut self, links: &mut CongestionWindow, now: Time) -> bool {
+    /// `backlog`: whether more bundles wait behind it.
+    pub fn choose(&mut self, links: &mut CongestionWindow, backlog: bool, now: Time) -> bool {
         let before = self.whole_rate();
         let full = self.are_full(now, FULL_FOR);
-        let has_waited = std::mem::take(&mut self.has_waited);
+        if let State::TryWhole(_, waits) = &mut self.state {
+            *waits += if self.has_waited { 1 } else { -1 };
+        }
+        self.has_waited &= backlog;
         self.state = match self.state {
             State::Rest { until } if now < until => return false,
             State::Shards(trial, whole, helped_at) if trial.is_over(now) => {
@@ -110,9 +114,7 @@ impl ShardBenefit {
             }
             _ if !full && before.is_none() => State::Whole,
             State::Whole | State::Rest { .. } => State::TryWhole(Trial::new(links, now), 0),
-            State::TryWhole(trial, waits) if !trial.is_over(now) => {
-                State::TryWhole(trial, waits + if has_waited { 1 } else { -1 })
-            }
+            State::TryWhole(trial, _) if !trial.is_over(now) => self.state,
             State::TryWhole(_, ..0) => {
                 self.full_at = None;
                 State::Whole
@@ -221,16 +223,20 @@ mod tests {
     /// For 100 s, batches wait for room. One is acknowledged each millisecond, or `with_shards`
     /// of the time if they are sent in shards. Returns for how many seconds shards were sent.
     fn seconds_of_shards(with_shards: impl Fn(u64) -> u64) -> u64 {
-        ms_of_shards_if(|_| true, with_shards) / 1000
+        ms_of_shards_if(|_| true, false, with_shards) / 1000
     }
 
-    fn ms_of_shards_if(waits: impl Fn(u64) -> bool, with_shards: impl Fn(u64) -> u64) -> u64 {
+    fn ms_of_shards_if(
+        waits: impl Fn(u64) -> bool,
+        backlog: bool,
+        with_shards: impl Fn(u64) -> u64,
+    ) -> u64 {
         let mut links = CongestionWindow::new(1 << 10, Duration::from_millis(5));
         let mut benefit = ShardBenefit::default();
         let (mut sent, mut acknowledged, mut shards) = (0, 0, 0);
         for ms in 0..100_000 {
             let now = Time(ms * MS);
-            let sends = benefit.choose(&mut links, now);
+            let sends = benefit.choose(&mut links, backlog, now);
             shards += u64::from(sends);
             for _ in 0..if sends { with_shards(ms) } else { 1 } {
                 sent += 1;
@@ -255,7 +261,23 @@ mod tests {
 
     #[test]
     fn short_stalls_begin_no_shards() {
-        assert_eq!(ms_of_shards_if(|ms| ms % 3000 < 80, |_| 1), 0);
+        assert_eq!(ms_of_shards_if(|ms| ms % 3000 < 80, false, |_| 1), 0);
+    }
+
+    #[test]
+    fn links_are_full_if_one_acknowledgement_frees_several_batches_of_a_backlog() {
+        assert!(ms_of_shards_if(|ms| ms % 4 == 0, true, |_| 4) > 95_000);
+    }
+
+    #[test]
+    fn a_trial_without_a_batch_that_waited_begins_no_shards() {
+        let mut links = CongestionWindow::new(1 << 10, Duration::from_millis(5));
+        let mut benefit = ShardBenefit {
+            full_at: Some(Time(0)),
+            ..ShardBenefit::default()
+        };
+        assert!(!benefit.choose(&mut links, false, Time(0)));
+        assert!(!benefit.choose(&mut links, false, Time(0) + TRIAL_MIN));
     }
 
     #[test]

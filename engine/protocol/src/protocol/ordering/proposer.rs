@@ -224,7 +224,8 @@ impl Proposer {
     /// Whether to send a new proposal in shards. What others may hold already is sent whole, since
     /// they would not pass it on.
     pub fn sends_shards(&mut self, decree: Decree, now: Time) -> bool {
-        self.is_new(decree) && self.shards.choose(&mut self.pacer.window, now)
+        let backlog = self.waiting() > 0;
+        self.is_new(decree) && self.shards.choose(&mut self.pacer.window, backlog, now)
     }
 
     /// Whether no earlier leader may have proposed the same.
