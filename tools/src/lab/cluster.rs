@@ -20,7 +20,7 @@ use twostep_engine::node::status::{MissingNode, NodeStatus};
 use twostep_engine::node::testnet::{self, TestnetPlan};
 use twostep_engine::node::tunables::{Durability, NodeOptions};
 use twostep_engine::quorum::FaultModel;
-use twostep_engine::types::{NodeId, NodeSet};
+use twostep_engine::types::NodeId;
 use twostep_net::{Address, Carrier};
 
 use self::change::ChangeUnderWay;
@@ -68,8 +68,6 @@ pub struct LocalCluster {
     /// Ascending by number.
     nodes: Vec<LocalNode>,
     change: Option<ChangeUnderWay>,
-    /// The nodes whose names another node may not find.
-    unnamed: NodeSet,
     /// How many nodes were added so far.
     newcomers: usize,
     /// CPU seconds of the nodes that are no members any more.
@@ -133,7 +131,6 @@ impl LocalCluster {
             configuration,
             config: config.clone(),
             change: None,
-            unnamed: NodeSet::EMPTY,
             newcomers: 0,
             cpu_gone_s: 0.0,
             interrupt: interrupt.clone(),
@@ -231,6 +228,7 @@ impl LocalCluster {
 
     /// The nodes that the first running node misses, if it is not ready; none once all are ready.
     pub fn missing(&mut self) -> Vec<MissingNode> {
+        let faults: Vec<_> = self.nodes.iter().filter_map(|node| node.fault).collect();
         for node in self.nodes.iter_mut().filter(|node| node.child.is_some()) {
             match node.query(false) {
                 Some(status) if status.ready => {}
@@ -238,7 +236,7 @@ impl LocalCluster {
                 Some(status)
                     if node.misbehaved.is_some()
                         && status.abstaining.is_some()
-                        && self.unnamed.contains(node.id) => {}
+                        && faults.contains(&ProcessFault::MissingName(node.id)) => {}
                 Some(status) => return status.missing,
                 None => {
                     let why = "it does not answer on its control socket".to_owned();
@@ -398,9 +396,6 @@ impl LocalCluster {
     /// Gives the next process of a node a fault.
     pub fn restrict(&mut self, id: NodeId, fault: ProcessFault) -> Result<()> {
         self.node(id)?.next_fault = Some(fault);
-        if let ProcessFault::MissingName(unnamed) = fault {
-            self.unnamed.insert(unnamed);
-        }
         Ok(())
     }
 

@@ -43,6 +43,8 @@ pub struct LocalNode {
     /// The lies it was ordered to tell. It counts among the faulty nodes even after it stops lying.
     pub misbehaved: Option<String>,
     pub last_status: Option<NodeStatus>,
+    /// The fault of its last process.
+    pub(super) fault: Option<ProcessFault>,
     /// The fault of its next process.
     pub next_fault: Option<ProcessFault>,
     /// Open while the reader of its log pauses.
@@ -60,6 +62,7 @@ impl LocalNode {
             cpu_before_s: 0.0,
             misbehaved: None,
             last_status: None,
+            fault: None,
             next_fault: None,
             paused_log: None,
         }
@@ -67,12 +70,9 @@ impl LocalNode {
 
     /// Starts its process; `first` says that it has never run.
     pub fn start(&mut self, first: bool) -> Result<()> {
-        let (mut command, paused_log) = process_fault::command(
-            self.next_fault.take(),
-            own_command()?,
-            &self.folder,
-            &self.log(),
-        )?;
+        self.fault = self.next_fault.take();
+        let (mut command, paused_log) =
+            process_fault::command(self.fault, own_command()?, &self.folder, &self.log())?;
         self.paused_log = paused_log;
         run_node(&mut command, &self.folder)
             .arg("--exit-with-parent")
