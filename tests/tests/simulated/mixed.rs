@@ -217,6 +217,16 @@ fn fills_for_a_node_that_cannot_rejoin_come_to_rest() {
     assert!(report.is_clean() && was_filled, "{report:?}");
 }
 
+/// A liar abstains for ever, and so many messages are lost that no leader lasts for a whole fill.
+#[test]
+#[ignore = "slow"]
+fn fills_pause_although_leaders_change() {
+    let seed = 62_001_440;
+    let report = run_byzantine(Mix::default().scenario(seed), seed);
+    let was_filled = report.decrees > 4 * report.operations;
+    assert!(report.is_clean() && was_filled, "{report:?}");
+}
+
 /// After healing, two lying leaders follow each other, and one correct learner has the only call.
 #[test]
 #[ignore = "slow"]

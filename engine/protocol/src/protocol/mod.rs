@@ -513,6 +513,8 @@ impl SubProtocols {
         self.transfer.refetch(ordering, turn);
         if self.status_at <= turn.now {
             self.send_status(turn);
+            // So it knows the pauses of the leader when it takes over.
+            self.restart.time_fills(&self.ordering, turn);
         }
         self.regency_change.observe_timeout(turn);
         self.succession.on_tick(&self.ordering, turn);

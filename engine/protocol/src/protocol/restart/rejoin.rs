@@ -14,7 +14,7 @@
 //! Until then it learns and executes. A proposer then votes for the next regency, once. Bounds: it asks each node once in T0/4 to T0. A leader fills
 //! 3W + K decrees for each node that abstains. The node may get its last answer only after that, and then
 //! needs as many again. So the leader fills again, after pauses that double from one interval to 64. A
-//! liar costs no more.
+//! new leader goes on with these pauses, so a liar costs no more.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -193,11 +193,17 @@ impl Restart {
 
     /// As leader: up to which decree to fill an idle order, so that nodes can rejoin.
     pub fn fill_up_to(&mut self, ordering: &Ordering, turn: &Turn<'_>) -> Option<Decree> {
+        let wished = Decree(self.window_filled_at.load(Relaxed));
+        let wished = (wished > ordering.checkpoints.low).then_some(wished);
+        wished.max(self.time_fills(ordering, turn))
+    }
+
+    /// Begins the fills whose pauses are over. Returns where the highest one ends.
+    pub(crate) fn time_fills(&mut self, ordering: &Ordering, turn: &Turn<'_>) -> Option<Decree> {
         let (member, now, low) = (turn.member, turn.now, ordering.checkpoints.low);
         let limits = member.configuration.limits();
         let up_to = low.plus(3 * limits.window + limits.checkpoint_every);
-        let wished = Decree(self.window_filled_at.load(Relaxed));
-        let mut highest = (wished > low).then_some(wished);
+        let mut highest = None;
         for node in without_disks(member, turn.peers, ordering.disk_history).iter() {
             let heard = turn.peers.status(node).map(|(_, at)| at);
             if heard.is_none_or(|at| now.since(at) > member.interval() * 3) {
