@@ -349,6 +349,13 @@ fn damage_in_a_segment_is_sought_in_the_order_that_shares_it() {
     is_clean_and_reaches(61_000_001, "rot in a journal");
 }
 
+/// A leader restarted with the first list of clients, epochs after the revocation.
+#[test]
+#[ignore = "slow"]
+fn a_call_of_a_revoked_client_stops_no_later_epoch() {
+    is_clean_and_reaches(62_008_419, "client revoked");
+}
+
 #[track_caller]
 fn is_clean_and_reaches(seed: u64, situation: &'static str) {
     let report = run_byzantine(Mix::default().scenario(seed), seed);

@@ -91,8 +91,8 @@ impl RequestVerifier {
             me,
             identity,
         };
-        let keys = configuration.clients().iter();
-        let keys = keys.map(|(client, entry)| Ok((client, verifier.derive(*entry)?)));
+        let keys = verified(configuration.clients())
+            .map(|entry| Ok((entry.public.client_id(), verifier.derive(*entry)?)));
         // Only the first list comes from a file that an operator can mend. Later ones may have
         // unusable keys: a node that joined the cluster is a client of itself.
         let keys = keys.filter(|keys| keys.is_ok() || configuration.epoch().0 == 0);
@@ -107,10 +107,7 @@ impl RequestVerifier {
         if directory.changes() <= before.directory.changes() {
             return;
         }
-        let entries = directory
-            .revoked()
-            .chain(directory.iter().map(|(_, entry)| entry));
-        let keys = entries.filter_map(|entry| {
+        let keys = verified(directory).filter_map(|entry| {
             let client = entry.public.client_id();
             let same = before.keys.get(&client).filter(|keys| keys.entry == *entry);
             // Nobody can share a key with a client whose own key is unusable.
@@ -406,6 +403,12 @@ impl BatchVerifier<'_> {
     }
 }
 
+/// The clients whose requests a node verifies: those that were revoked last, too.
+fn verified(directory: &ClientDirectory) -> impl Iterator<Item = &ClientEntry> {
+    let listed = directory.iter().map(|(_, entry)| entry);
+    directory.revoked().chain(listed)
+}
+
 fn signed(client: ClientId, bundle: Digest, signature: Signature) -> Signed<BundleClaim> {
     Signed {
         signer: Party::Client(client),
@@ -417,6 +420,7 @@ fn signed(client: ClientId, bundle: Digest, signature: Signature) -> Signed<Bund
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::clients::Admins;
     use crate::configuration::Limits;
     use crate::message::batch::{Bundle, BundleWriter};
     use crate::protocol::testing::{bundle, client, cluster, identity, request, six, tag_keys};
@@ -502,6 +506,17 @@ mod tests {
             assert_eq!(verifier.admit(id), Err(Refusal::UnknownClient));
         }
         assert_eq!(world.takes(&bundle), [true; 6]);
+    }
+
+    #[test]
+    fn an_epoch_begins_with_the_revoked_clients_of_the_last_one() {
+        let (first, id) = (six(Admission::Mac), client().public().client_id());
+        let mut clients = (**first.clients()).clone();
+        assert!(clients.revoke(id));
+        let next = first.with_clients(clients, Admins::default()).unwrap();
+        let verifier = RequestVerifier::new(&next, NodeId(0), Arc::new(identity(0))).unwrap();
+        assert!(verifier.knows(id));
+        assert_eq!(verifier.admit(id), Err(Refusal::UnknownClient));
     }
 
     #[test]

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use twostep_net::pool::Body;
 
+use crate::configuration::Admission;
 use crate::machine::{Event, Record, Refusal, Retransmission};
 use crate::message::batch::Batch;
 use crate::message::{Certificate, EndorsedPlan, Message};
@@ -59,7 +60,9 @@ impl Ordering {
         let lean = turn.member.is_lean();
         let acceptor = self.acceptor.as_ref();
         let bound = acceptor.is_some_and(|acceptor| acceptor.is_bound(decree));
-        let verifies = lean || (votes && !bound);
+        // Where links authenticate clients, only the leader can know who sent a bundle.
+        let has_proofs = turn.member.configuration.admission() != Admission::Link;
+        let verifies = lean || (votes && !bound && has_proofs);
         let learner = self.learner.as_ref().filter(|_| regency == self.regency);
         let wanted = learner.is_some_and(|learner| learner.wants(vote));
         if votes || wanted {
@@ -340,4 +343,31 @@ fn parse(
         Ok::<(), Refusal>(())
     })?;
     Ok((batch, verifier.finish()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::configuration::Limits;
+    use crate::protocol::Replica;
+    use crate::protocol::testing::{Effect, TestNode, batch, bundle, cluster, request, setup};
+    use crate::quorum::FaultModel;
+    use crate::types::{ClientId, Regency};
+
+    /// The leader's own vote can bind each later regency to this value.
+    #[test]
+    fn with_admission_by_link_an_acceptor_votes_for_a_client_that_only_the_leader_lists() {
+        let configuration = cluster(FaultModel::Crash, 1, Admission::Link, Limits::default());
+        let scope = configuration.scope();
+        let replica = Replica::new(setup(&Arc::new(configuration), 1)).unwrap();
+        let mut node = TestNode::new(replica, |has_voted: &mut bool, effect| {
+            *has_voted |= matches!(effect, Effect::Send(_, Message::Accepted { .. }));
+        });
+        let unlisted = bundle(&scope, ClientId([9; 16]), [request(1)], |writer| {
+            writer.finish_bare(&scope);
+        });
+        let proposal = Proposal::new(Regency(0), Decree(1), batch(&scope, &[unlisted]));
+        node.receive(0, proposal.message());
+        assert_eq!(node.take_notes(), (true, vec![]));
+    }
 }
