@@ -513,7 +513,7 @@ impl SubProtocols {
         self.transfer.refetch(ordering, turn);
         if self.status_at <= turn.now {
             self.send_status(turn);
-            // So it knows the pauses of the leader when it takes over.
+            // A node that begins to lead must not begin with the shortest pause.
             self.restart.time_fills(&self.ordering, turn);
         }
         self.regency_change.observe_timeout(turn);

@@ -44,8 +44,10 @@ const REST: Duration = Duration::from_mins(1);
 pub struct ShardBenefit {
     /// When batches last waited for room on full links.
     full_at: Option<Time>,
-    /// Whether the bundles that wait have waited for room.
+    /// Whether the next batch has waited for room.
     has_waited: bool,
+    /// When the last such batch left. Those that leave with it have waited, too.
+    freed_at: Option<Time>,
     state: State,
     /// Whether shards did not help in the last trial.
     has_failed: bool,
@@ -93,14 +95,15 @@ impl ShardBenefit {
     }
 
     /// Whether to send a new proposal in shards. They take longer, so the window of the links grows.
-    /// `backlog`: whether more bundles wait behind it.
-    pub fn choose(&mut self, links: &mut CongestionWindow, backlog: bool, now: Time) -> bool {
+    pub fn choose(&mut self, links: &mut CongestionWindow, now: Time) -> bool {
         let before = self.whole_rate();
         let full = self.are_full(now, FULL_FOR);
-        if let State::TryWhole(_, waits) = &mut self.state {
-            *waits += if self.has_waited { 1 } else { -1 };
+        if std::mem::take(&mut self.has_waited) {
+            self.freed_at = Some(now);
         }
-        self.has_waited &= backlog;
+        if let State::TryWhole(_, waits) = &mut self.state {
+            *waits += if self.freed_at == Some(now) { 1 } else { -1 };
+        }
         self.state = match self.state {
             State::Rest { until } if now < until => return false,
             State::Shards(trial, whole, helped_at) if trial.is_over(now) => {
@@ -223,12 +226,13 @@ mod tests {
     /// For 100 s, batches wait for room. One is acknowledged each millisecond, or `with_shards`
     /// of the time if they are sent in shards. Returns for how many seconds shards were sent.
     fn seconds_of_shards(with_shards: impl Fn(u64) -> u64) -> u64 {
-        ms_of_shards_if(|_| true, false, with_shards) / 1000
+        ms_of_shards_if(|_| true, 1, with_shards) / 1000
     }
 
+    /// `together`: how many batches leave at once.
     fn ms_of_shards_if(
         waits: impl Fn(u64) -> bool,
-        backlog: bool,
+        together: u32,
         with_shards: impl Fn(u64) -> u64,
     ) -> u64 {
         let mut links = CongestionWindow::new(1 << 10, Duration::from_millis(5));
@@ -236,7 +240,7 @@ mod tests {
         let (mut sent, mut acknowledged, mut shards) = (0, 0, 0);
         for ms in 0..100_000 {
             let now = Time(ms * MS);
-            let sends = benefit.choose(&mut links, backlog, now);
+            let sends = (0..together).fold(false, |_, _| benefit.choose(&mut links, now));
             shards += u64::from(sends);
             for _ in 0..if sends { with_shards(ms) } else { 1 } {
                 sent += 1;
@@ -261,12 +265,12 @@ mod tests {
 
     #[test]
     fn short_stalls_begin_no_shards() {
-        assert_eq!(ms_of_shards_if(|ms| ms % 3000 < 80, false, |_| 1), 0);
+        assert_eq!(ms_of_shards_if(|ms| ms % 3000 < 80, 1, |_| 1), 0);
     }
 
     #[test]
-    fn links_are_full_if_one_acknowledgement_frees_several_batches_of_a_backlog() {
-        assert!(ms_of_shards_if(|ms| ms % 4 == 0, true, |_| 4) > 95_000);
+    fn links_are_full_if_one_acknowledgement_frees_several_batches() {
+        assert!(ms_of_shards_if(|_| true, 3, |_| 4) > 95_000);
     }
 
     #[test]
@@ -276,8 +280,8 @@ mod tests {
             full_at: Some(Time(0)),
             ..ShardBenefit::default()
         };
-        assert!(!benefit.choose(&mut links, false, Time(0)));
-        assert!(!benefit.choose(&mut links, false, Time(0) + TRIAL_MIN));
+        assert!(!benefit.choose(&mut links, Time(0)));
+        assert!(!benefit.choose(&mut links, Time(0) + TRIAL_MIN));
     }
 
     #[test]

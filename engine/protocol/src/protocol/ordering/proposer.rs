@@ -224,8 +224,7 @@ impl Proposer {
     /// Whether to send a new proposal in shards. What others may hold already is sent whole, since
     /// they would not pass it on.
     pub fn sends_shards(&mut self, decree: Decree, now: Time) -> bool {
-        let backlog = self.waiting() > 0;
-        self.is_new(decree) && self.shards.choose(&mut self.pacer.window, backlog, now)
+        self.is_new(decree) && self.shards.choose(&mut self.pacer.window, now)
     }
 
     /// Whether no earlier leader may have proposed the same.

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use twostep_net::pool::Body;
 
-use crate::configuration::Admission;
 use crate::machine::{Event, Record, Refusal, Retransmission};
 use crate::message::batch::Batch;
 use crate::message::{Certificate, EndorsedPlan, Message};
@@ -60,9 +59,10 @@ impl Ordering {
         let lean = turn.member.is_lean();
         let acceptor = self.acceptor.as_ref();
         let bound = acceptor.is_some_and(|acceptor| acceptor.is_bound(decree));
-        // Where links authenticate clients, only the leader can know who sent a bundle.
-        let has_proofs = turn.member.configuration.admission() != Admission::Link;
-        let verifies = lean || (votes && !bound && has_proofs);
+        // In mode C one earlier vote binds the leader, and its acceptor may be the only one that can attest it.
+        let voted = acceptor.and_then(|acceptor| acceptor.body(decree, vote.value));
+        let bound = bound || turn.member.crash_only() && voted.is_some();
+        let verifies = lean || (votes && !bound);
         let learner = self.learner.as_ref().filter(|_| regency == self.regency);
         let wanted = learner.is_some_and(|learner| learner.wants(vote));
         if votes || wanted {
@@ -347,27 +347,41 @@ fn parse(
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::configuration::Limits;
-    use crate::protocol::Replica;
-    use crate::protocol::testing::{Effect, TestNode, batch, bundle, cluster, request, setup};
-    use crate::quorum::FaultModel;
-    use crate::types::{ClientId, Regency};
+    use twostep_crypto::MacKey;
 
-    /// The leader's own vote can bind each later regency to this value.
+    use super::*;
+    use crate::configuration::{Admission, Limits};
+    use crate::protocol::Replica;
+    use crate::protocol::testing::{self, Effect, TestNode};
+    use crate::quorum::FaultModel;
+    use crate::types::Regency;
+
     #[test]
-    fn with_admission_by_link_an_acceptor_votes_for_a_client_that_only_the_leader_lists() {
-        let configuration = cluster(FaultModel::Crash, 1, Admission::Link, Limits::default());
-        let scope = configuration.scope();
-        let replica = Replica::new(setup(&Arc::new(configuration), 1)).unwrap();
-        let mut node = TestNode::new(replica, |has_voted: &mut bool, effect| {
-            *has_voted |= matches!(effect, Effect::Send(_, Message::Accepted { .. }));
+    fn in_mode_crash_a_value_with_a_bad_tag_needs_no_second_attestation() {
+        let configuration =
+            testing::cluster(FaultModel::Crash, 1, Admission::Mac, Limits::default());
+        let (scope, client) = (
+            configuration.scope(),
+            testing::client().public().client_id(),
+        );
+        let replica = Replica::new(testing::setup(&Arc::new(configuration), 1)).unwrap();
+        let mut node = TestNode::new(replica, |voted: &mut Option<Regency>, effect| {
+            if let Effect::Send(_, Message::Accepted { regency, .. }) = effect {
+                *voted = Some(*regency);
+            }
         });
-        let unlisted = bundle(&scope, ClientId([9; 16]), [request(1)], |writer| {
-            writer.finish_bare(&scope);
+        let spoilt = testing::bundle(&scope, client, [testing::request(1)], |writer| {
+            writer.finish_mac(&scope, &[0, 1, 2].map(|key| MacKey::from_bytes([key; 32])));
         });
-        let proposal = Proposal::new(Regency(0), Decree(1), batch(&scope, &[unlisted]));
-        node.receive(0, proposal.message());
-        assert_eq!(node.take_notes(), (true, vec![]));
+        let batch = testing::batch(&scope, &[spoilt]);
+        let [first, again] =
+            [0, 2].map(|regency| Proposal::new(Regency(regency), Decree(1), batch.clone()));
+
+        node.receive(0, first.message());
+        assert_eq!(node.take_notes(), (None, vec![Refusal::Unauthentic]));
+        node.receive(0, first.vote().message());
+        assert_eq!(node.take_notes().0, Some(Regency(0)));
+        node.receive(2, again.message());
+        assert_eq!(node.take_notes(), (Some(Regency(2)), vec![]));
     }
 }

@@ -42,7 +42,7 @@ pub(crate) struct Restart {
     /// It was not an acceptor when it restarted, so it asks in the first epoch that makes it one.
     pub defers_inquiry: bool,
     pub later_votes: LaterVotes,
-    /// As leader: the nodes for which it fills the order.
+    /// The nodes for which it fills the order if it leads.
     filling: BTreeMap<NodeId, rejoin::Filling>,
     /// The goal of `fill_window`. A host sees its replica only through a shared reference.
     window_filled_at: AtomicU64,

@@ -13,8 +13,8 @@
 //!
 //! Until then it learns and executes. A proposer then votes for the next regency, once. Bounds: it asks each node once in T0/4 to T0. A leader fills
 //! 3W + K decrees for each node that abstains. The node may get its last answer only after that, and then
-//! needs as many again. So the leader fills again, after pauses that double from one interval to 64. A
-//! new leader goes on with these pauses, so a liar costs no more.
+//! needs as many again. So the leader fills again, after pauses that double from one interval to 64. All
+//! nodes time these pauses, so they hold although leaders change.
 
 use std::sync::atomic::Ordering::Relaxed;
 
