@@ -217,7 +217,7 @@ fn fills_for_a_node_that_cannot_rejoin_come_to_rest() {
     assert!(report.is_clean() && was_filled, "{report:?}");
 }
 
-/// A liar abstains for ever, and so many messages are lost that no leader lasts for a whole fill.
+/// A liar abstains for ever. The links lose so many messages that no leader finishes a fill.
 #[test]
 #[ignore = "slow"]
 fn fills_pause_although_leaders_change() {

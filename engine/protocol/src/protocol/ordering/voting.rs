@@ -59,7 +59,8 @@ impl Ordering {
         let lean = turn.member.is_lean();
         let acceptor = self.acceptor.as_ref();
         let bound = acceptor.is_some_and(|acceptor| acceptor.is_bound(decree));
-        // In mode C one earlier vote binds the leader, and its acceptor may be the only one that can attest it.
+        // In mode C the earlier vote of this node may have bound the leader. Perhaps no other acceptor can
+        // attest the value, so this one votes again without a check.
         let voted = acceptor.and_then(|acceptor| acceptor.body(decree, vote.value));
         let bound = bound || turn.member.crash_only() && voted.is_some();
         let verifies = lean || (votes && !bound);
