@@ -22,6 +22,7 @@ pub(super) struct Subscription {
     turn: usize,
     view: Option<(u32, NodeId)>,
     pub quorum: usize,
+    f: usize,
     learners: BTreeMap<NodeId, Learner>,
 }
 
@@ -34,6 +35,8 @@ struct Learner {
     is_in_step: bool,
     /// It has refused the question, or has been silent until the next renewal.
     has_failed: bool,
+    /// A correct learner refuses, too: if it has no room, or has the decree only on its disk.
+    has_refused: bool,
     executed: Option<u64>,
     round_trip: Option<Duration>,
 }
@@ -44,6 +47,7 @@ impl Subscription {
             turn,
             view: None,
             quorum: usize::MAX,
+            f: 0,
             learners: BTreeMap::new(),
         }
     }
@@ -60,12 +64,12 @@ impl Subscription {
             return false;
         }
         let is_new = before.is_none_or(|(epoch, _)| epoch != view.0);
-        self.quorum = configuration.quorums().reply;
+        (self.quorum, self.f) = (configuration.quorums().reply, configuration.f());
         let mut chosen: Vec<NodeId> = configuration.learners().iter().collect();
         let by = self.turn % chosen.len();
         chosen.rotate_left(by);
         chosen.sort_by_key(|node| node == leader);
-        chosen.truncate(self.quorum + configuration.f());
+        chosen.truncate(self.quorum + self.f);
         for node in self.learners.keys().filter(|node| !chosen.contains(node)) {
             ask(*node, Held::End);
         }
@@ -106,7 +110,7 @@ impl Subscription {
         answer: Option<Answer>,
         now: Time,
     ) -> Option<Vec<u8>> {
-        let learner = self.learners.get_mut(&node)?;
+        let (learner, has_refused) = (self.learners.get_mut(&node)?, answer.is_some());
         let Some(Answer {
             executed,
             content: Content::Bytes(bytes),
@@ -115,6 +119,7 @@ impl Subscription {
             *learner = Learner {
                 due: learner.due.min(now + AGAIN_AFTER),
                 has_failed: true,
+                has_refused,
                 ..Learner::default()
             };
             return None;
@@ -129,7 +134,7 @@ impl Subscription {
         learner.is_some_and(|learner| {
             let asked_at = learner.asked_at.take();
             learner.round_trip = asked_at.map(|at| now.since(at)).or(learner.round_trip);
-            learner.has_failed = false;
+            (learner.has_failed, learner.has_refused) = (false, false);
             asked_at.is_some()
         })
     }
@@ -147,9 +152,10 @@ impl Subscription {
         sound.map(|(node, _)| *node)
     }
 
-    /// If not, the client must poll.
+    /// If not, the client must poll. Up to f holders may send receipts, but execute nothing.
     pub fn is_held(&self) -> bool {
-        self.sound().count() >= self.quorum
+        let willing = self.learners.values().filter(|one| !one.has_refused);
+        self.sound().count() >= self.quorum && willing.count() > self.f
     }
 
     /// The newest decree that a quorum has executed.

@@ -5,9 +5,11 @@ use std::sync::Arc;
 use super::*;
 use crate::configuration::Admission;
 use crate::configuration::testing::cluster;
+use crate::execution::changes::Keys;
 use crate::execution::link::digest_of_note;
 use crate::execution::notes::Note;
 use crate::message::batch::Batch;
+use crate::order::awaited_change::{AwaitedChange, ChangeStep};
 use crate::order::messages::Content;
 use crate::quorum::FaultModel;
 
@@ -217,5 +219,32 @@ fn a_source_that_falls_behind_little_by_little_is_replaced() {
             [follower.step(), follower.step()],
             [&format!("[{decree}]"), expected]
         );
+    }
+}
+
+/// The one that holds the question may be cut off from the other nodes.
+#[test]
+fn in_mode_crash_followers_and_watches_poll_if_a_learner_refuses() {
+    let configuration = cluster(FaultModel::Crash, 1, Admission::Link, Limits::default());
+    let view = (Arc::new(configuration), NodeId(0));
+    let answer = |content| {
+        let executed = 0;
+        Some(Answer { executed, content })
+    };
+    for (other, polls) in [(None, false), (answer(Content::Busy), true)] {
+        let keys = Keys::new(0, b"", false);
+        let (mut reader, mut watch) = (Reader::new(1, 0), AwaitedChange::new(keys, 0, 0));
+        let (mut tail, now) = (Tail::new(&reader), Time(1));
+        tail.step(&mut reader, (&view, now), |_, _| {});
+        watch.step(&view, now, |_, _| {});
+        let receipt = answer(Content::Bytes(1_u64.to_le_bytes().into()));
+        for (node, answer) in [(NodeId(1), receipt), (NodeId(2), other)] {
+            tail.on_answer(node, answer.clone(), now);
+            watch.on_answer(node, answer, now);
+        }
+        tail.step(&mut reader, (&view, now), |_, _| {});
+        let step = tail.step(&mut reader, (&view, now + POLL_PAUSE_MAX), |_, _| {});
+        assert_eq!(matches!(step, TailStep::Read), polls);
+        assert_eq!(watch.step(&view, now, |_, _| {}) == ChangeStep::Poll, polls);
     }
 }

@@ -356,6 +356,13 @@ fn a_call_of_a_revoked_client_stops_no_later_epoch() {
     is_clean_and_reaches(62_008_419, "client revoked");
 }
 
+/// In mode `crash` one learner had the decree only on its disk, and the other one lagged.
+#[test]
+#[ignore = "slow"]
+fn a_refused_question_leaves_no_mirror_with_a_laggard() {
+    is_clean_and_reaches(62_003_407, "decree for a held question");
+}
+
 #[track_caller]
 fn is_clean_and_reaches(seed: u64, situation: &'static str) {
     let report = run_byzantine(Mix::default().scenario(seed), seed);
