@@ -69,12 +69,15 @@ impl Registry {
     }
 
     /// Whether an ordered Open of this client counts. In mode L one liar can bind a new leader to requests of
-    /// a client that it made up. In the other modes a correct acceptor found the client in its list.
+    /// a client that it made up. In the other modes a node found the client in its list, which may be old.
     pub fn may_open(&self, client: ClientId) -> bool {
-        match self.configuration.model() {
-            FaultModel::Lean => self.clients.get(client).is_some(),
-            FaultModel::Fab | FaultModel::Crash => !self.clients.has_revoked(client),
+        let has_changed = self.clients.changes() > 0;
+        if self.configuration.model() == FaultModel::Lean
+            || has_changed && Rule::ListedClients.holds_in(self.configuration.version())
+        {
+            return self.clients.get(client).is_some();
         }
+        !self.clients.has_revoked(client)
     }
 
     /// Passes each new list on to this verifier, and the present one now.

@@ -86,6 +86,8 @@ rules! {
     BatchedAppends = 3,
     /// Learners hold a question until the order, or a range of keys, has changed.
     HeldQuestions = 3,
+    /// Once the list of clients has changed, learners open sessions only for those in it.
+    ListedClients = 3,
 }
 
 /// An epoch needs a newer program.

@@ -13,6 +13,7 @@ use twostep_crypto::{
 };
 
 use crate::clients::{ClientDirectory, ClientEntry};
+use crate::configuration::version::Rule;
 use crate::configuration::{Admission, Configuration};
 use crate::machine::Refusal;
 use crate::machine::signature_counts::SignatureCounts;
@@ -32,6 +33,9 @@ pub struct RequestVerifier {
     /// Mode L: whether a leader may propose a bundle for its tag alone. With f ≥ 2, a few bundles with bad
     /// signatures could spoil the reports of more than f acceptors, each with too few holders to vouch for it.
     proposes_tagged: bool,
+    /// Mode C: the leader's own vote may bind later regencies, and with admission by link nobody attests a
+    /// bundle. So acceptors take every client, and learners look at the list.
+    believes_leader: bool,
     me: NodeId,
     identity: Arc<Identity>,
     /// This node's place among the tags. None if it neither accepts nor proposes.
@@ -84,6 +88,9 @@ impl RequestVerifier {
             admission: configuration.admission(),
             identified: configuration.model() == FaultModel::Lean,
             proposes_tagged: configuration.f() == 1,
+            believes_leader: configuration.model() == FaultModel::Crash
+                && configuration.admission() == Admission::Link
+                && Rule::ListedClients.holds_in(configuration.version()),
             place: configuration.voting().iter().position(|node| *node == me),
             tags_bytes: configuration.voting().len() * TAG_BYTES,
             known: RwLock::new(Arc::new(known)),
@@ -381,6 +388,9 @@ impl BatchVerifier<'_> {
         if verifier.identified {
             return Err(Refusal::Unauthentic);
         }
+        if verifier.believes_leader {
+            return Ok(());
+        }
         let keys = keys.ok_or(Refusal::UnknownClient)?;
         match (verifier.admission, bundle.authenticator) {
             (Admission::Link, _) => Ok(()),
@@ -506,6 +516,21 @@ mod tests {
             assert_eq!(verifier.admit(id), Err(Refusal::UnknownClient));
         }
         assert_eq!(world.takes(&bundle), [true; 6]);
+    }
+
+    #[test]
+    fn in_mode_crash_acceptors_take_a_client_that_they_have_forgotten() {
+        for (version, expected) in [(2, Err(Refusal::UnknownClient)), (3, Ok(()))] {
+            let first = cluster(FaultModel::Crash, 1, Admission::Link, Limits::default());
+            let first = first.with_version(version);
+            let (scope, id) = (first.scope(), identity(99).public().client_id());
+            let verifier = RequestVerifier::new(&first, NodeId(0), Arc::new(identity(0))).unwrap();
+            let bare = bundle(&scope, id, [request(1)], |writer| {
+                writer.finish_bare(&scope);
+            });
+            assert_eq!(verifier.check(&bare.view(), &bare.digest()), expected);
+            assert_eq!(verifier.admit(id), Err(Refusal::UnknownClient));
+        }
     }
 
     #[test]

@@ -155,6 +155,18 @@ fn nothing_of_a_revoked_client_is_executed() {
     );
 }
 
+/// A leader with an old list may propose a client that the directory no longer remembers.
+#[test]
+fn after_a_change_only_listed_clients_get_a_session() {
+    for (version, opens) in [(2, true), (3, false)] {
+        let mut cluster = Cluster::of_version(version);
+        cluster.change(1, &Change::RevokeClient(client_id(CLIENT)), &[50, 51]);
+        let replies = cluster.execute(61, open(9));
+        let entry = ReplyEntries::new(&replies).iter().next().unwrap().unwrap();
+        assert_eq!(entry.outcome != Outcome::SessionLapsed, opens);
+    }
+}
+
 #[test]
 fn an_operation_that_a_reader_sent_is_never_executed() {
     let mut cluster = Cluster::new();
