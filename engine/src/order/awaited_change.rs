@@ -55,7 +55,7 @@ impl AwaitedChange {
         mut ask: impl FnMut(NodeId, Held),
     ) -> ChangeStep {
         let subscription = &mut self.subscription;
-        subscription.enter(view, &mut ask);
+        subscription.enter((view, now), &mut ask);
         if self.changed.len() >= subscription.quorum || self.ends_at.is_some_and(|at| at <= now) {
             return ChangeStep::Changed(Decree(subscription.reached().unwrap_or(0)));
         }

@@ -1,5 +1,5 @@
-//! The learners that hold one question of a client. They are f more than must agree, and the leader is
-//! among them only if the others are too few.
+//! The learners that hold one question of a client. They are f more than must agree, and each one that has
+//! failed gets a substitute. The leader is among them only if the others are too few.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::held::{Held, RENEW_EVERY};
 use super::messages::{Answer, Content};
 use crate::configuration::Configuration;
-use crate::types::{NodeId, Time};
+use crate::types::{NodeId, NodeSet, Time};
 
 /// When to ask a learner again that has refused the question, or has no link.
 const AGAIN_AFTER: Duration = Duration::from_millis(250);
@@ -23,6 +23,8 @@ pub(super) struct Subscription {
     view: Option<(u32, NodeId)>,
     pub quorum: usize,
     f: usize,
+    /// All learners, in the order in which it chooses them.
+    ranked: Vec<NodeId>,
     learners: BTreeMap<NodeId, Learner>,
 }
 
@@ -35,8 +37,8 @@ struct Learner {
     is_in_step: bool,
     /// It has refused the question, or has been silent until the next renewal.
     has_failed: bool,
-    /// A correct learner refuses, too: if it has no room, or has the decree only on its disk.
-    has_refused: bool,
+    /// It is dismissed a while after this, so that a liar cannot make its substitute come and go.
+    needed_at: Time,
     executed: Option<u64>,
     round_trip: Option<Duration>,
 }
@@ -48,6 +50,7 @@ impl Subscription {
             view: None,
             quorum: usize::MAX,
             f: 0,
+            ranked: Vec::new(),
             learners: BTreeMap::new(),
         }
     }
@@ -55,29 +58,40 @@ impl Subscription {
     /// Chooses the learners. Returns whether the epoch is new: then earlier answers do not count.
     pub fn enter(
         &mut self,
-        (configuration, leader): &View,
+        ((configuration, leader), now): (&View, Time),
         ask: &mut impl FnMut(NodeId, Held),
     ) -> bool {
         let view = (configuration.epoch().0, *leader);
         let before = self.view.replace(view);
-        if before == Some(view) {
-            return false;
-        }
         let is_new = before.is_none_or(|(epoch, _)| epoch != view.0);
-        (self.quorum, self.f) = (configuration.quorums().reply, configuration.f());
-        let mut chosen: Vec<NodeId> = configuration.learners().iter().collect();
-        let by = self.turn % chosen.len();
-        chosen.rotate_left(by);
-        chosen.sort_by_key(|node| node == leader);
-        chosen.truncate(self.quorum + self.f);
-        for node in self.learners.keys().filter(|node| !chosen.contains(node)) {
-            ask(*node, Held::End);
+        if before != Some(view) {
+            (self.quorum, self.f) = (configuration.quorums().reply, configuration.f());
+            self.ranked = configuration.learners().iter().collect();
+            let by = self.turn % self.ranked.len();
+            self.ranked.rotate_left(by);
+            self.ranked.sort_by_key(|node| node == leader);
         }
-        self.learners
-            .retain(|node, _| !is_new && chosen.contains(node));
-        for node in chosen {
-            self.learners.entry(node).or_default();
+        if is_new {
+            let earlier = std::mem::take(&mut self.learners).into_keys();
+            earlier.for_each(|node| ask(node, Held::End));
         }
+        let (mut chosen, mut sound) = (NodeSet::EMPTY, 0);
+        for &node in &self.ranked {
+            if sound < self.quorum + self.f {
+                let learner = self.learners.entry(node).or_default();
+                learner.needed_at = now;
+                sound += usize::from(!learner.has_failed);
+                chosen.insert(node);
+            }
+        }
+        self.learners.retain(|node, learner| {
+            let lingers = before == Some(view) && now.since(learner.needed_at) < RENEW_EVERY;
+            let stays = chosen.contains(*node) || lingers;
+            if !stays {
+                ask(*node, Held::End);
+            }
+            stays
+        });
         is_new
     }
 
@@ -110,7 +124,7 @@ impl Subscription {
         answer: Option<Answer>,
         now: Time,
     ) -> Option<Vec<u8>> {
-        let (learner, has_refused) = (self.learners.get_mut(&node)?, answer.is_some());
+        let learner = self.learners.get_mut(&node)?;
         let Some(Answer {
             executed,
             content: Content::Bytes(bytes),
@@ -119,7 +133,7 @@ impl Subscription {
             *learner = Learner {
                 due: learner.due.min(now + AGAIN_AFTER),
                 has_failed: true,
-                has_refused,
+                needed_at: learner.needed_at,
                 ..Learner::default()
             };
             return None;
@@ -134,7 +148,7 @@ impl Subscription {
         learner.is_some_and(|learner| {
             let asked_at = learner.asked_at.take();
             learner.round_trip = asked_at.map(|at| now.since(at)).or(learner.round_trip);
-            (learner.has_failed, learner.has_refused) = (false, false);
+            learner.has_failed = false;
             asked_at.is_some()
         })
     }
@@ -154,8 +168,7 @@ impl Subscription {
 
     /// If not, the client must poll. Up to f holders may send receipts, but execute nothing.
     pub fn is_held(&self) -> bool {
-        let willing = self.learners.values().filter(|one| !one.has_refused);
-        self.sound().count() >= self.quorum && willing.count() > self.f
+        self.sound().count() > self.f
     }
 
     /// The newest decree that a quorum has executed.

@@ -137,7 +137,7 @@ impl Tail {
         (view, now): (&View, Time),
         mut ask: impl FnMut(NodeId, Held),
     ) -> TailStep {
-        if self.subscription.enter(view, &mut ask) {
+        if self.subscription.enter((view, now), &mut ask) {
             (self.digests, self.expected) = Default::default();
         }
         self.advance(reader.next_decree());

@@ -181,12 +181,30 @@ fn a_learner_that_skips_a_decree_begins_anew() {
 #[test]
 fn it_polls_only_while_too_few_learners_hold_its_question() {
     let mut follower = Follower::current();
-    for (node, expected) in follower.others.into_iter().zip(["wait", "Read"]) {
+    let [first, second] = follower.others;
+    for (node, expected) in [(first, "wait"), (second, "wait"), (NodeId(0), "Read")] {
         follower.tail.on_answer(node, None, follower.now);
         assert_eq!(follower.step(), "wait");
         follower.now = follower.now + POLL_PAUSE_MAX;
         assert_eq!(follower.step(), expected);
     }
+}
+
+#[test]
+fn the_leader_holds_the_question_only_while_another_learner_fails() {
+    let mut follower = Follower::current();
+    let of_leader = |follower: &mut Follower| {
+        follower.step();
+        let asked = follower.asked.drain(..).filter(|one| one.0 == NodeId(0));
+        Vec::from_iter(asked.map(|(_, question)| question == Held::End))
+    };
+    let (node, now) = (follower.others[0], follower.now);
+    follower.tail.on_answer(node, None, now);
+    assert_eq!(of_leader(&mut follower), [false]);
+    follower.gets(node, 1_u64.to_le_bytes().into());
+    assert_eq!(of_leader(&mut follower), [false; 0]);
+    follower.now = now + RENEW_EVERY;
+    assert_eq!(of_leader(&mut follower), [true]);
 }
 
 #[test]
@@ -224,26 +242,22 @@ fn a_source_that_falls_behind_little_by_little_is_replaced() {
 
 /// The one that holds the question may be cut off from the other nodes.
 #[test]
-fn in_mode_crash_followers_and_watches_poll_if_a_learner_refuses() {
+fn in_mode_crash_followers_and_watches_do_not_rely_on_one_learner() {
     let configuration = cluster(FaultModel::Crash, 1, Admission::Link, Limits::default());
     let view = (Arc::new(configuration), NodeId(0));
-    let answer = |content| {
-        let executed = 0;
-        Some(Answer { executed, content })
-    };
-    for (other, polls) in [(None, false), (answer(Content::Busy), true)] {
-        let keys = Keys::new(0, b"", false);
-        let (mut reader, mut watch) = (Reader::new(1, 0), AwaitedChange::new(keys, 0, 0));
-        let (mut tail, now) = (Tail::new(&reader), Time(1));
-        tail.step(&mut reader, (&view, now), |_, _| {});
-        watch.step(&view, now, |_, _| {});
-        let receipt = answer(Content::Bytes(1_u64.to_le_bytes().into()));
-        for (node, answer) in [(NodeId(1), receipt), (NodeId(2), other)] {
+    let (mut reader, keys) = (Reader::new(1, 0), Keys::new(0, b"", false));
+    let (mut tail, mut watch) = (Tail::new(&reader), AwaitedChange::new(keys, 0, 0));
+    let (mut now, executed) = (Time(1), 0);
+    for (refuses, polls) in [(None, false), (Some(2), false), (Some(0), true)] {
+        if let Some(node) = refuses.map(NodeId) {
+            let content = Content::Busy;
+            let answer = Some(Answer { executed, content });
             tail.on_answer(node, answer.clone(), now);
             watch.on_answer(node, answer, now);
         }
         tail.step(&mut reader, (&view, now), |_, _| {});
-        let step = tail.step(&mut reader, (&view, now + POLL_PAUSE_MAX), |_, _| {});
+        now = now + POLL_PAUSE_MAX;
+        let step = tail.step(&mut reader, (&view, now), |_, _| {});
         assert_eq!(matches!(step, TailStep::Read), polls);
         assert_eq!(watch.step(&view, now, |_, _| {}) == ChangeStep::Poll, polls);
     }
