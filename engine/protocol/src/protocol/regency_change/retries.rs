@@ -338,12 +338,18 @@ impl RegencyChange {
     }
 
     /// After clocks went back, no leader can run a kept retry. It would keep the client's next one out.
+    /// And no learner settles an Open of a client that the list has forgotten.
     pub fn forget_early_retries(&mut self, ordering: &Ordering, turn: &Turn<'_>) {
-        let leads = turn.member.leads(ordering.regency);
-        let latest = ordering.agreed_time.latest_due(leads, turn.now);
-        if let Some((suspicion, latest)) = self.suspicion.as_mut().zip(latest) {
+        let Some(suspicion) = &mut self.suspicion else {
+            return;
+        };
+        let (leads, verifier) = (turn.member.leads(ordering.regency), &turn.member.verifier);
+        if let Some(latest) = ordering.agreed_time.latest_due(leads, turn.now) {
             suspicion.waiting.forget_later_than(latest);
         }
+        suspicion
+            .waiting
+            .keep_clients(|client| verifier.knows(client));
     }
 
     /// This node has executed a decree.

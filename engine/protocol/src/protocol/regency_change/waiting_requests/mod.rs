@@ -236,6 +236,14 @@ impl WaitingRequests {
         }
     }
 
+    /// Forgets the requests of all other clients.
+    pub(crate) fn keep_clients(&mut self, keeps: impl Fn(ClientId) -> bool) {
+        let clients = self.clients.keys().copied();
+        for client in Vec::from_iter(clients.filter(|client| !keeps(*client))) {
+            self.forget(client, BTreeMap::clear);
+        }
+    }
+
     pub fn is_empty(&self) -> bool {
         self.clients.is_empty()
     }

@@ -287,3 +287,14 @@ fn the_turn_around_begins_when_this_proposer_has_told_the_leader() {
     waiting.on_told(Some(&call), Time(5));
     assert_eq!(waiting.relayed_since(), Some(Time(4)));
 }
+
+#[test]
+fn requests_of_a_forgotten_client_wait_no_more() {
+    let mut waiting = waiting();
+    for client in [ALICE, BOB] {
+        assert!(waiting.add(&calls(client, 0..2), 0));
+    }
+    waiting.keep_clients(|client| client == BOB);
+    let left = waiting.bundles().map(|bundle| bundle.view().client);
+    assert_eq!(Vec::from_iter(left), [BOB]);
+}
