@@ -134,6 +134,11 @@ class Followers(unittest.TestCase):
 
 
 class Producers(unittest.TestCase):
+    def test_each_example_is_one_page(self):
+        lines = [len(path.read_text().splitlines()) for path in EXAMPLES.glob("*.*")]
+        self.assertEqual(len(lines), 4)
+        self.assertLessEqual(max(lines), 80)
+
     def test_the_examples_take_files_as_people_save_them(self):
         operations = ["tea", *["a" * 900] * 100, "x" * 200_000, "milk"]
         with Cluster("--state-machine null") as cluster:
