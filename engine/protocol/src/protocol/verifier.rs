@@ -523,7 +523,7 @@ mod tests {
         for (version, expected) in [(2, Err(Refusal::UnknownClient)), (3, Ok(()))] {
             let first = cluster(FaultModel::Crash, 1, Admission::Link, Limits::default());
             let first = first.with_version(version);
-            let (scope, id) = (first.scope(), identity(99).public().client_id());
+            let (scope, id) = (first.scope(), identity(98).public().client_id());
             let verifier = RequestVerifier::new(&first, NodeId(0), Arc::new(identity(0))).unwrap();
             let bare = bundle(&scope, id, [request(1)], |writer| {
                 writer.finish_bare(&scope);
