@@ -72,14 +72,18 @@ impl Subscription {
             self.ranked.sort_by_key(|node| node == leader);
         }
         if is_new {
-            let earlier = std::mem::take(&mut self.learners).into_keys();
-            earlier.for_each(|node| ask(node, Held::End));
+            self.learners
+                .values_mut()
+                .for_each(|one| *one = Learner::default());
         }
         let (mut chosen, mut sound) = (NodeSet::EMPTY, 0);
         for &node in &self.ranked {
             if sound < self.quorum + self.f {
                 let learner = self.learners.entry(node).or_default();
                 learner.needed_at = now;
+                learner.has_failed |= learner
+                    .asked_at
+                    .is_some_and(|at| now.since(at) >= RENEW_EVERY);
                 sound += usize::from(!learner.has_failed);
                 chosen.insert(node);
             }
@@ -98,8 +102,7 @@ impl Subscription {
     /// Calls `ask` with each learner that is due, and whether it must begin anew.
     pub fn ask_due(&mut self, now: Time, mut ask: impl FnMut(NodeId, bool)) {
         for (node, learner) in self.learners.iter_mut().filter(|(_, one)| one.due <= now) {
-            let asked_at = *learner.asked_at.get_or_insert(now);
-            learner.has_failed |= now.since(asked_at) >= RENEW_EVERY;
+            learner.asked_at.get_or_insert(now);
             learner.due = now + RENEW_EVERY;
             ask(*node, !std::mem::replace(&mut learner.is_in_step, true));
         }
@@ -164,6 +167,10 @@ impl Subscription {
     pub fn sound(&self) -> impl Iterator<Item = NodeId> + Clone {
         let sound = self.learners.iter().filter(|(_, one)| !one.has_failed);
         sound.map(|(node, _)| *node)
+    }
+
+    pub fn leader(&self) -> Option<NodeId> {
+        self.view.map(|(_, leader)| leader)
     }
 
     /// If not, the client must poll. Up to f holders may send receipts, but execute nothing.

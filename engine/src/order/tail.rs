@@ -231,14 +231,13 @@ impl Tail {
     }
 
     fn change_source(&mut self) {
-        let before = self.source;
-        let others = self
-            .subscription
-            .sound()
-            .filter(|node| Some(*node) != before);
+        let mut others: NodeSet = self.subscription.sound().collect();
+        self.source.into_iter().for_each(|node| others.remove(node));
+        if let Some(leader) = self.subscription.leader().filter(|_| others.len() > 1) {
+            others.remove(leader);
+        }
         self.turn = self.turn.wrapping_add(1);
-        let count = others.clone().count().max(1);
-        self.source = { others }.nth(self.turn % count);
+        self.source = others.iter().nth(self.turn % others.len().max(1));
         (self.bodies, self.body_bytes) = Default::default();
         self.subscription.renew();
         self.source

@@ -262,3 +262,27 @@ fn in_mode_crash_followers_and_watches_do_not_rely_on_one_learner() {
         assert_eq!(watch.step(&view, now, |_, _| {}) == ChangeStep::Poll, polls);
     }
 }
+
+#[test]
+fn a_watch_goes_on_with_a_substitute_for_a_silent_learner() {
+    let configuration = cluster(FaultModel::Crash, 1, Admission::Link, Limits::default());
+    let (view, now) = ((Arc::new(configuration), NodeId(0)), Time(1));
+    let mut watch = AwaitedChange::new(Keys::new(0, b"", false), 0, 0);
+    watch.step(&view, now, |_, _| {});
+    let (executed, content) = (0, Content::Bytes(1_u64.to_le_bytes().into()));
+    watch.on_answer(NodeId(1), Some(Answer { executed, content }), now);
+    let mut asked = Vec::new();
+    let step = watch.step(&view, now + RENEW_EVERY, |node, _| asked.push(node));
+    assert!(matches!(step, ChangeStep::Wait(_)) && asked.contains(&NodeId(0)));
+}
+
+#[test]
+fn the_leader_is_no_source_while_another_learner_can_be() {
+    let mut follower = Follower::current();
+    follower.tail.on_answer(follower.source, None, follower.now);
+    follower.step();
+    for _ in 0..6 {
+        follower.tail.change_source();
+        assert!(follower.others.contains(&follower.tail.source.unwrap()));
+    }
+}

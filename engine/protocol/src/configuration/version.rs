@@ -86,7 +86,7 @@ rules! {
     BatchedAppends = 3,
     /// Learners hold a question until the order, or a range of keys, has changed.
     HeldQuestions = 3,
-    /// Once the list of clients has changed, learners open sessions only for those in it.
+    /// After the first change by admins, learners open sessions only for listed clients.
     ListedClients = 3,
 }
 
