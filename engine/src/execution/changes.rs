@@ -57,6 +57,11 @@ impl ChangedKeys {
         }
     }
 
+    #[cfg(feature = "store")]
+    pub fn add_all(&mut self) {
+        self.is_complete = false;
+    }
+
     /// See [`StateMachine::take_changed_keys`].
     #[cfg(feature = "store")]
     pub fn take(&mut self, keys: &mut Vec<u8>) -> bool {

@@ -363,6 +363,13 @@ fn a_refused_question_leaves_no_mirror_with_a_laggard() {
     is_clean_and_reaches(62_003_407, "decree for a held question");
 }
 
+/// The watched keys had run out behind more than one decree removes.
+#[test]
+#[ignore = "slow"]
+fn a_watch_learns_of_keys_that_wait_for_their_removal() {
+    is_clean_and_reaches(614_414_022, "watch compared at the end");
+}
+
 #[track_caller]
 fn is_clean_and_reaches(seed: u64, situation: &'static str) {
     let report = run_byzantine(Mix::default().scenario(seed), seed);

@@ -271,3 +271,15 @@ fn a_roll_back_undoes_the_removals() {
         assert_eq!(store.machine.digest(), before);
     }
 }
+
+#[test]
+fn keys_that_wait_for_their_removal_wake_all_watches() {
+    for mut store in stores(3) {
+        store.fill("k", EXPIRED_MAX + 1);
+        store.machine.take_changed_keys(&mut Vec::new());
+        for names_all in [false, true] {
+            store.begin(LATE);
+            assert_eq!(store.machine.take_changed_keys(&mut Vec::new()), names_all);
+        }
+    }
+}

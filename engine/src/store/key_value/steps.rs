@@ -114,7 +114,12 @@ pub(super) fn begin<M: Map>(
             deadlines.leases.forget_old_watches(now);
         }
     }
-    deadlines::expire(map, (deadlines, log), now, EXPIRED_MAX)
+    deadlines::expire(map, (deadlines, log), now, EXPIRED_MAX)?;
+    if deadlines.next().is_some_and(|next| next <= now) {
+        // What later decrees will remove is gone for readers already.
+        deadlines.leases.changed.add_all();
+    }
+    Ok(())
 }
 
 /// Whether the operation writes no key that a client caches. Otherwise this revokes those caches.
