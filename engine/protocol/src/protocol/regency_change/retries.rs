@@ -338,7 +338,7 @@ impl RegencyChange {
     }
 
     /// After clocks went back, no leader can run a kept retry. It would keep the client's next one out.
-    /// And no learner settles an Open of a client that the list has forgotten.
+    /// This also drops the retries of unknown clients, because no learner would settle their Opens.
     pub fn forget_early_retries(&mut self, ordering: &Ordering, turn: &Turn<'_>) {
         let Some(suspicion) = &mut self.suspicion else {
             return;

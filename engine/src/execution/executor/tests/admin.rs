@@ -155,7 +155,7 @@ fn nothing_of_a_revoked_client_is_executed() {
     );
 }
 
-/// A leader with an old list may propose a client that the directory no longer remembers.
+/// A leader with an old list may propose a client that is neither listed nor among those revoked last.
 #[test]
 fn after_a_change_only_listed_clients_get_a_session() {
     for (version, opens) in [(2, true), (3, false)] {

@@ -8,7 +8,7 @@
 //! | W decrees were acknowledged since f+1 proposers had relayed a request | overdue: the leader serves others but not this client |
 //! | a request is executed here, or f+1 learners say that it is settled | it is forgotten |
 //! | the clocks go back below the least time of a kept bundle | its requests are forgotten, until the client sends them with an earlier one |
-//! | the list of clients no longer knows a client, not even as revoked | its requests are forgotten |
+//! | a client is neither in the list nor among those revoked last | its requests are forgotten |
 //!
 //! Only signed requests count (in mode C all do), so that no client can depose leaders with junk.
 //! They must be executable: an Open, or an operation in a session that may be open by now.
