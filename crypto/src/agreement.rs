@@ -54,7 +54,12 @@ pub fn link_keys(
     if my == peer {
         return Err(WeakKey::OwnIdentity);
     }
-    let shared = shared_secret(me, peer_public)?;
+    // A node may be its own client. The parties then tell the directions apart.
+    let shared = if my.node().is_some() == peer.node().is_some() {
+        shared_secret(me, peer_public)?
+    } else {
+        exchange(me.agreement(), peer_public.agree)?
+    };
     let my_end = (my, me.public(), my_nonce);
     let peer_end = (peer, *peer_public, peer_nonce);
     let direction = |sender: &End, receiver: &End| {
@@ -213,6 +218,16 @@ mod tests {
             assert_eq!(print(&at_a.receive), print(&at_b.send));
             assert_ne!(print(&at_a.send), print(&at_a.receive));
         }
+    }
+
+    #[test]
+    fn a_node_and_its_own_client_have_a_key_for_each_direction() {
+        let own = identity(1);
+        let client = Party::Client(own.public().client_id());
+        let keys = |my, peer| link_keys(&scope(), &own, my, peer, &own.public(), [1; 16], [1; 16]);
+        let (at_node, at_client) = (keys(A, client).unwrap(), keys(client, A).unwrap());
+        assert_eq!(print(&at_node.send), print(&at_client.receive));
+        assert_ne!(print(&at_node.send), print(&at_node.receive));
     }
 
     #[test]

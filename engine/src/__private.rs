@@ -12,6 +12,7 @@ use crate::discovery::profile::Profile;
 pub use crate::disk::file_system::{metadata, open as open_file, remove_file, rename};
 pub use crate::disk::mounted::{Access, FileSystem, Metadata, Mounted, mount};
 pub use crate::equal_answers::EqualAnswers;
+pub use crate::execution::append_batch::BatchHead;
 pub use crate::execution::kind::MachineKind;
 pub use crate::mirror::saving::Saving;
 use crate::node::NodeOptions;
@@ -20,6 +21,7 @@ pub use crate::node::lifecycle::heritage::Heritage;
 pub use crate::node::observe::storage::StorageStatus;
 pub use crate::node::order::backed_up::BackedUpOrder;
 pub use crate::node::setup::bearer_token::BearerToken;
+pub use crate::node::setup::own_client::OwnClient;
 use crate::node::testnet::{self, TestnetError, TestnetPlan};
 pub use crate::order::holdings::{Holdings, common_floor, copies, even_ranges};
 use crate::order::inquiry::{Holders, Inquiry};
@@ -38,6 +40,11 @@ pub fn ask_machine(
 ) -> Option<MachineKind> {
     let told = Profile::ask(&cluster.configuration, &cluster.nodes, transport, patience);
     told.map(|profile| profile.state_machine)
+}
+
+/// Whether the node has read its files, and does not end yet.
+pub fn is_running(stall: &crate::node::Stall) -> bool {
+    stall.is_running()
 }
 
 /// How many calls of a client were executed, and the sum of their times from sending to the answer.

@@ -8,12 +8,12 @@ use tendermint_proto::v0_38::abci::response_apply_snapshot_chunk::Result as Chun
 use tendermint_proto::v0_38::abci::response_offer_snapshot::Result as OfferResult;
 use tendermint_proto::v0_38::abci::response_process_proposal::ProposalStatus;
 use tendermint_proto::v0_38::abci::{
-    CheckTxType, RequestApplySnapshotChunk, RequestCheckTx, RequestCommit, RequestInfo,
-    RequestListSnapshots, RequestLoadSnapshotChunk, RequestOfferSnapshot, RequestPrepareProposal,
-    RequestProcessProposal, RequestQuery, ResponseCheckTx, ResponseFinalizeBlock, ResponseInfo,
-    ResponseInitChain, ResponseQuery, Snapshot, request, response,
+    RequestApplySnapshotChunk, RequestCommit, RequestInfo, RequestListSnapshots,
+    RequestLoadSnapshotChunk, RequestOfferSnapshot, RequestPrepareProposal, RequestProcessProposal,
+    RequestQuery, ResponseFinalizeBlock, ResponseInfo, ResponseInitChain, ResponseQuery, Snapshot,
+    request, response,
 };
-use tracing::{debug, info};
+use tracing::{info, warn};
 use twostep_engine::node::Stall;
 
 use super::block::Block;
@@ -21,7 +21,7 @@ use super::connection::{Address, Connection};
 use super::error::AbciError;
 use super::genesis::{BLOCK_VERSION, COMETBFT_VERSION, P2P_VERSION};
 use super::shared::Shared;
-use super::store::{BlockStore, DESCRIPTION, REPLACED, Reader, SNAPSHOT};
+use super::store::{BLOCKS, BlockStore, DESCRIPTION, REPLACED, Reader, SNAPSHOT};
 use super::{requests, unfinished};
 
 /// Sends a request, and expects the response of the same name.
@@ -42,9 +42,6 @@ macro_rules! call {
 /// Decrees wait behind a question. Blocks and snapshots have no time-out: the application would
 /// get the request again while it still works on the first copy.
 pub const QUESTION_PATIENCE: Duration = Duration::from_secs(10);
-/// So many transactions and bytes of CheckTx go in one piece.
-const CHECKS_MAX: usize = 256;
-const CHECKS_BYTES: usize = 32 << 10;
 /// How often the application may ask for the same chunk of a snapshot.
 const CHUNK_ATTEMPTS: usize = 5;
 
@@ -52,7 +49,8 @@ const CHUNK_ATTEMPTS: usize = 5;
 /// its restart first.
 pub struct Application {
     consensus: Connection,
-    mempool: Connection,
+    /// Until the checker gets it.
+    pub mempool: Option<Connection>,
     query: Connection,
     snapshot: Connection,
     stall: Stall,
@@ -76,12 +74,11 @@ impl Application {
         let mut application = Application {
             query: open(QUESTION_PATIENCE)?,
             snapshot: open(Duration::MAX)?,
-            // A new connection would cost the whole mempool.
-            mempool: open(if shared.options.genesis.has_file() {
+            mempool: Some(open(if shared.options.genesis.has_file() {
                 Duration::MAX
             } else {
                 QUESTION_PATIENCE
-            })?,
+            })?),
             consensus: open(Duration::MAX)?,
             stall: stall.clone(),
             height: shared.options.genesis.init_chain.initial_height - 1,
@@ -99,9 +96,7 @@ impl Application {
         application.read_height(&store.read()?)?;
         if let Some(replaced) = store.read()?.first_key(REPLACED)? {
             if replaced <= application.height {
-                return Err(AbciError::OtherState(format!(
-                    "its results in block {replaced} differed from those of the other replicas"
-                )));
+                return Err(AbciError::diverged(replaced));
             }
             let writer = store.write()?;
             writer.clear(REPLACED)?;
@@ -144,15 +139,21 @@ impl Application {
         Ok(())
     }
 
-    /// Gives it what it lacks up to the latest block.
+    /// Gives it what it lacks up to the latest block. Results that no quorum has certified are not compared,
+    /// but replaced.
     pub fn catch_up(&mut self, shared: &Shared) -> Result<(), AbciError> {
-        let height = shared.latest().height;
+        let latest = shared.latest();
+        let height = latest.height;
         if self.has_state && self.height >= height {
-            return Ok(());
+            return if latest.is_pending {
+                Err(AbciError::ahead(self.height))
+            } else {
+                Ok(())
+            };
         }
         let store = shared.store.read()?;
         let lacks_blocks = store.block(self.height + 1)?.is_none();
-        match store.snapshot(height)? {
+        match store.snapshot(latest.certified_height())? {
             // CometBFT offers snapshots only to an empty application, so another one may refuse it.
             Some(snapshot) if !self.has_state || lacks_blocks => self.install(&snapshot, &store)?,
             None if !self.has_state => {
@@ -164,12 +165,6 @@ impl Application {
             _ => {}
         }
         self.has_state = true;
-        if self.height < height {
-            debug!(
-                "the application is at height {}: it gets the blocks up to {height}",
-                self.height
-            );
-        }
         for next in self.height + 1..=height {
             if self.stall.is_interrupted() {
                 return Err(AbciError::Interrupted);
@@ -177,15 +172,27 @@ impl Application {
             self.stall.replace(Some(format!(
                 "the application catches up: block {next} of {height}"
             )));
-            let stored = stored_block(&store, next)?;
-            let mut repeated = stored.clone();
-            repeated.set_results(&self.finalize(shared, &stored)?);
-            if repeated != stored {
-                return Err(AbciError::OtherState(format!(
-                    "it is not deterministic: block {next} had other results before"
-                )));
+            let mut block = stored_block(&store, next)?;
+            let before = (!block.header.is_pending).then(|| block.outcome());
+            let is_certified =
+                next <= latest.certified_height() || store.get(BLOCKS, next + 1)?.is_some();
+            block.header.is_fatal |= !is_certified && shared.is_skipped(&block.header);
+            let response = self.finalize(shared, &block)?;
+            block.set_results(&response);
+            if before != Some(block.outcome()) {
+                if is_certified {
+                    return Err(AbciError::Diverged(format!(
+                        "it is not deterministic, or another release: block {next} had other results before"
+                    )));
+                }
+                if before.is_some() {
+                    warn!("block {next} has other results than before; they replace the old ones");
+                }
+                shared.store.keep(&block, &response)?;
+                shared.set_latest(&block);
             }
             self.commit()?;
+            shared.health.is_cold.set(false);
         }
         Ok(())
     }
@@ -283,7 +290,12 @@ impl Application {
                 .map_err(redb::Error::from)?;
         }
         self.is_in_block = true;
-        let response = call!(self.consensus, FinalizeBlock, request);
+        let mut response = call!(self.consensus, FinalizeBlock, request);
+        // In protocol version 2 learners compare the updates as they come.
+        if block.header.making.is_some() || shared.has_makers() && !block.header.is_proposed {
+            let updates = &mut response.validator_updates;
+            updates.sort_by_cached_key(|one| one.pub_key.as_ref().map(Message::encode_to_vec));
+        }
         match response.tx_results.len() {
             found if found > sent => Err(AbciError::Nonsense(format!(
                 "it gives {found} results for {sent} transactions"
@@ -314,50 +326,8 @@ impl Application {
         Ok(call!(self.query, Info, info_request()))
     }
 
-    /// Without `genesis.json` they go one at a time: some servers shed what waits.
-    pub fn check_all(
-        &mut self,
-        shared: &Shared,
-        txs: impl Iterator<Item = Bytes>,
-        kind: CheckTxType,
-    ) -> Result<Vec<ResponseCheckTx>, AbciError> {
-        let most = if shared.options.genesis.has_file() {
-            CHECKS_MAX
-        } else {
-            1
-        };
-        let (mut txs, mut all) = (txs.peekable(), Vec::new());
-        while txs.peek().is_some() {
-            let (mut requests, mut bytes) = (Vec::new(), 0);
-            while let Some(tx) = txs.next_if(|_| requests.len() < most && bytes < CHECKS_BYTES) {
-                bytes += tx.len();
-                requests.push(request::Value::CheckTx(RequestCheckTx {
-                    tx,
-                    r#type: kind.into(),
-                }));
-            }
-            for response in self.mempool.exchange_all(requests)? {
-                let response::Value::CheckTx(response) = response else {
-                    return Err(AbciError::Nonsense(
-                        "it answers CheckTx with something else".to_owned(),
-                    ));
-                };
-                all.push(response);
-            }
-        }
-        Ok(all)
-    }
-
     pub fn query(&mut self, request: RequestQuery) -> Result<ResponseQuery, AbciError> {
         Ok(call!(self.query, Query, request))
-    }
-
-    pub fn check_tx(&mut self, tx: &[u8]) -> Result<ResponseCheckTx, AbciError> {
-        let request = RequestCheckTx {
-            tx: Bytes::copy_from_slice(tx),
-            r#type: CheckTxType::New.into(),
-        };
-        Ok(call!(self.mempool, CheckTx, request))
     }
 }
 

@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 use tendermint_proto::google::protobuf::Timestamp;
 use tendermint_proto::v0_38::abci::{ExecTxResult, ResponseFinalizeBlock};
 
-use super::consensus::{Consensus, Updates, Validator, sha256};
-use super::proposal::{Origin, Proposal};
+use super::consensus::{Consensus, Updates, Validator, sha256, validators_hash};
+use super::proposal::{Making, Origin, Proposal};
 
 const NS_PER_S: u64 = 1_000_000_000;
 
@@ -15,8 +15,19 @@ pub type TxHash = [u8; 32];
 /// Names a transaction in the mempools: its hash, and the nonce of its [`Origin`].
 pub type TxKey = (TxHash, u64);
 
+/// See [`Block::outcome`].
+pub type Outcome = [u8; 32];
+
 pub fn tx_hash(tx: &[u8]) -> TxHash {
     sha256(tx)
+}
+
+pub fn key_of(tx: &[u8], origin: Option<&Origin>) -> TxKey {
+    let hash = origin.and_then(Origin::original);
+    (
+        hash.unwrap_or_else(|| tx_hash(tx)),
+        origin.map_or(0, |origin| origin.nonce),
+    )
 }
 
 /// Since 1970. An earlier time is 0.
@@ -47,7 +58,7 @@ pub struct Header {
     /// That of the proposal, or else the agreed time. Nanoseconds since 1970.
     #[prost(uint64, tag = "3")]
     pub time: u64,
-    /// Of the header before, the time and the transactions.
+    /// Of the block before with its results, the time and the transactions.
     #[prost(bytes = "bytes", tag = "4")]
     pub hash: Bytes,
     #[prost(bytes = "bytes", tag = "5")]
@@ -68,6 +79,12 @@ pub struct Header {
     /// Whether it came as a proposal.
     #[prost(bool, tag = "11")]
     pub is_proposed: bool,
+    /// None unless a node made the block, as in protocol version 3.
+    #[prost(message, optional, tag = "12")]
+    pub making: Option<Making>,
+    /// Whether the block lacks its results. It is the last one of a snapshot.
+    #[prost(bool, tag = "13")]
+    pub is_pending: bool,
 }
 
 /// Equal at all correct learners.
@@ -93,6 +110,16 @@ impl Header {
     /// Whether it stands before the first block.
     pub fn is_genesis(&self) -> bool {
         self.hash.is_empty()
+    }
+
+    pub fn is_large(&self) -> bool {
+        self.making.as_ref().is_some_and(|making| making.is_large)
+    }
+
+    /// The newest height whose results count as those of the chain, if this is the newest block. The
+    /// results of a block that a node made count once the next block names them.
+    pub fn certified_height(&self) -> i64 {
+        self.height - i64::from(self.making.is_some())
     }
 
     pub fn consensus_after(&self) -> Option<Consensus> {
@@ -126,12 +153,19 @@ impl Block {
 
     /// The same for a proposal. ProcessProposal gets its hash, so that does not cover the decree.
     pub fn proposed(last: &Header, proposal: Proposal, decree: u64) -> Block {
+        let own_hash = proposal.making.is_some().then(|| proposal.hash());
         let Proposal {
-            time, txs, origins, ..
+            time,
+            txs,
+            origins,
+            making,
+            ..
         } = proposal;
         let header = Header {
             time,
+            hash: own_hash.map(Bytes::from_owner).unwrap_or_default(),
             is_proposed: true,
+            making,
             ..Header::default()
         };
         let mut block = Block {
@@ -149,23 +183,50 @@ impl Block {
         self.header.height = last.height + 1;
         (self.header.last_hash, self.header.last_app_hash) =
             (last.hash.clone(), last.app_hash.clone());
-        let hash = blake3::keyed_hash(&last.digest(), &self.encode_to_vec());
-        self.header.hash = Bytes::copy_from_slice(hash.as_bytes());
+        if self.header.making.is_none() {
+            let hash = blake3::keyed_hash(&last.digest(), &self.encode_to_vec());
+            self.header.hash = Bytes::copy_from_slice(hash.as_bytes());
+        }
         self
     }
 
     fn original(&self, place: usize) -> Option<TxHash> {
-        self.origins.get(place)?.original[..].try_into().ok()
+        self.origins.get(place)?.original()
     }
 
     pub fn key(&self, place: usize) -> TxKey {
-        let hash = self
-            .original(place)
-            .unwrap_or_else(|| tx_hash(&self.txs[place]));
-        (
-            hash,
-            self.origins.get(place).map_or(0, |origin| origin.nonce),
-        )
+        key_of(&self.txs[place], self.origins.get(place))
+    }
+
+    /// A digest of the block's hash, and of all results that CometBFT compares: the app hash; the code,
+    /// data and gas of each transaction; the next validators; the limits of a block; the app version.
+    pub fn outcome(&self) -> Outcome {
+        let mut hasher = blake3::Hasher::new_derive_key("twostep results of a block");
+        let mut add = |bytes: &[u8]| {
+            hasher.update(&(bytes.len() as u64).to_le_bytes());
+            hasher.update(bytes);
+        };
+        add(&self.header.hash);
+        add(&self.header.app_hash);
+        let next = self.header.consensus_after().unwrap_or_default();
+        add(&validators_hash(next.next_validators()));
+        add(&next.params.block.unwrap_or_default().encode_to_vec());
+        add(&next.params.version.unwrap_or_default().encode_to_vec());
+        let mut results = Vec::new();
+        for result in &self.results {
+            deterministic(result)
+                .encode_length_delimited(&mut results)
+                .expect("a vector grows");
+        }
+        add(&results);
+        hasher.finalize().into()
+    }
+
+    pub fn without_results(mut self) -> Block {
+        self.results.clear();
+        self.header.app_hash.clear();
+        (self.header.updates, self.header.is_pending) = (None, true);
+        self
     }
 
     /// The hashes under which clients find a transaction.
@@ -177,13 +238,6 @@ impl Block {
 
     /// Takes what is deterministic in a response. A missing result means success.
     pub fn set_results(&mut self, response: &ResponseFinalizeBlock) {
-        let deterministic = |result: &ExecTxResult| ExecTxResult {
-            code: result.code,
-            data: result.data.clone(),
-            gas_wanted: result.gas_wanted,
-            gas_used: result.gas_used,
-            ..ExecTxResult::default()
-        };
         let fatal =
             || own_result("not executed: a transaction of this block crashes the application");
         let missing = self.header.is_fatal.then(fatal).unwrap_or_default();
@@ -199,6 +253,17 @@ impl Block {
         self.results = response.tx_results.iter().map(deterministic).collect();
         self.results.resize(self.txs.len(), missing);
         self.header.app_hash = Bytes::copy_from_slice(&response.app_hash);
+        self.header.is_pending = false;
+    }
+}
+
+fn deterministic(result: &ExecTxResult) -> ExecTxResult {
+    ExecTxResult {
+        code: result.code,
+        data: result.data.clone(),
+        gas_wanted: result.gas_wanted,
+        gas_used: result.gas_used,
+        ..ExecTxResult::default()
     }
 }
 
@@ -236,4 +301,65 @@ pub struct ChainStatus {
     pub earliest: Header,
     #[prost(message, required, tag = "2")]
     pub latest: Header,
+}
+
+#[cfg(test)]
+mod tests {
+    use tendermint_proto::v0_38::abci::Event;
+    use tendermint_proto::v0_38::types::{BlockParams, ConsensusParams, EvidenceParams};
+
+    use super::*;
+
+    fn outcome(change: impl FnOnce(&mut ResponseFinalizeBlock)) -> Outcome {
+        let update = |name| {
+            let key = vec![name; 32].into();
+            Validator { key, power: 1 }.to_update()
+        };
+        let mut response = ResponseFinalizeBlock {
+            tx_results: vec![ExecTxResult::default()],
+            validator_updates: vec![update(1), update(2)],
+            ..ResponseFinalizeBlock::default()
+        };
+        change(&mut response);
+        let mut block = Block::after(&Header::default(), 1, 1, vec!["tx".into()]);
+        block.header.consensus = Some(Consensus::default());
+        block.set_results(&response);
+        block.outcome()
+    }
+
+    #[test]
+    fn an_outcome_covers_what_cometbft_compares_and_nothing_else() {
+        let params = |block, evidence| ConsensusParams {
+            block,
+            evidence,
+            ..ConsensusParams::default()
+        };
+        let evidence = Some(EvidenceParams {
+            max_bytes: 7,
+            ..EvidenceParams::default()
+        });
+        let limits = Some(BlockParams {
+            max_bytes: 7,
+            max_gas: 7,
+        });
+        let usual = outcome(|_| {});
+        let same = [
+            outcome(|it| it.validator_updates.reverse()),
+            outcome(|it| it.events.push(Event::default())),
+            outcome(|it| it.tx_results[0].log.push('x')),
+            outcome(|it| it.tx_results[0].codespace.push('x')),
+            outcome(|it| it.consensus_param_updates = Some(params(None, evidence))),
+        ];
+        assert_eq!(same, [usual; 5]);
+        let others = [
+            outcome(|it| it.app_hash = "x".into()),
+            outcome(|it| it.tx_results[0].code = 1),
+            outcome(|it| it.tx_results[0].data = "x".into()),
+            outcome(|it| it.tx_results[0].gas_used = 1),
+            outcome(|it| it.tx_results[0].gas_wanted = 1),
+            outcome(|it| it.validator_updates[0].power = 2),
+            outcome(|it| it.consensus_param_updates = Some(params(limits, None))),
+        ];
+        assert!(!others.contains(&usual));
+    }
 }

@@ -199,7 +199,7 @@ impl Connection {
         }
         match moved {
             _ if waited > self.patience => Err(AbciError::Timeout),
-            Ok(0) => Err(io::Error::other("it closed the connection").into()),
+            Ok(0) => Err(AbciError::closed()),
             Err(error)
                 if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) =>
             {

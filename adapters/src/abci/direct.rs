@@ -1,8 +1,10 @@
-//! The direct questions of a gateway to each learner, and their answers, in postcard's format.
+//! The direct questions of gateways and makers to each learner, and their answers, in postcard's format.
 
 use prost::bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::block::Outcome;
+use super::envelope::Approval;
 use super::proposal::Acceptance;
 
 pub const READ_ONLY: &str = "the gateway's client may only read";
@@ -19,7 +21,7 @@ pub struct Ask {
 pub enum Topic {
     /// Transactions for the mempool, each with its nonce. A [`Verdict`] for each.
     Submit(Vec<(u64, Bytes)>),
-    /// Asks for the next block, with this time. [`Prepared`].
+    /// Asks for the next block, with this time. [`Prepared`], which has no proposal if nodes make the blocks.
     Prepare {
         time: u64,
         even_empty: bool,
@@ -41,7 +43,32 @@ pub enum Topic {
     /// The block of this height, and its `ResponseFinalizeBlock`.
     Block(i64),
     Response(i64),
+    /// [`Tip`]. This topic and those below are of protocol version 3.
+    Tip,
+    /// `ChainStatus`, whose latest block is that of the floor.
+    Status,
+    /// The asker wants a block after this height. With `turn` it is a learner that wants to make one. [`Tip`].
+    Want {
+        height: i64,
+        turn: bool,
+    },
+    /// The encoded proposal of a maker. [`Judgement`].
+    Approve(Bytes),
 }
+
+/// The newest block that a learner's application has committed.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Tip {
+    pub height: i64,
+    pub outcome: Outcome,
+    /// Whether the application is connected, and no block is halted.
+    pub is_up: bool,
+    /// Whether the learner knows that no quorum has its outcome.
+    pub has_diverged: bool,
+}
+
+/// None if the block is at fault.
+pub type Judgement = Option<Approval>;
 
 /// `ResponseCheckTx`, or why the application did not get the transaction.
 pub type Verdict = Result<Bytes, String>;
@@ -55,6 +82,17 @@ pub struct Prepared {
     /// Whether the proposal leaves transactions in the mempool, and whether it takes any.
     pub leaves_some: bool,
     pub takes_some: bool,
+}
+
+impl Prepared {
+    pub fn idle(height: i64) -> Prepared {
+        Prepared {
+            height,
+            proposal: None,
+            leaves_some: false,
+            takes_some: false,
+        }
+    }
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -1,38 +1,36 @@
-//! The one user of the application's connections for consensus, the mempool and snapshots. It
-//! executes blocks, and knows what to do when the application fails.
-//!
-//! A learner never gives a block up by itself: another learner's application may take it. It waits
-//! for an application that takes the block, or for the ordered decision of admins to skip it.
+//! The one user of the application's connections for consensus and snapshots. It connects, commits,
+//! and knows when the application needs a restart.
 
 use std::ops::Deref;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, MutexGuard};
-use std::thread;
+use std::sync::{Mutex, MutexGuard};
 
-use prost::Message;
+use prost::bytes::Bytes;
 use tendermint_proto::v0_38::abci::ResponseFinalizeBlock;
-use tracing::{info, warn};
 use twostep_engine::__private::Rule;
-use twostep_engine::types::Decree;
 
 use super::application::Application;
-use super::block::{Block, Header};
-use super::connection::POLL_EVERY;
+use super::block::{Block, Header, Outcome};
+use super::consensus::Consensus;
 use super::error::AbciError;
-use super::mempool::{COMMITTED_MAX, Mempool};
-use super::shared::{Shared, lock};
-use super::store::{BLOCKS, HALTED, RESPONSES};
+use super::locks::lock;
+use super::mempool::COMMITTED_MAX;
+use super::shared::Shared;
 
 #[derive(Default)]
 pub struct DriverState {
     application: Option<Application>,
     /// One that holds a part of a block, and why. It gets no request until it has restarted.
     failed: Option<(Application, String)>,
-    pub mempool: Mempool,
-    /// Whether the execution loop waits for the application.
-    pub is_halted: bool,
-    /// Whether the application takes PrepareProposal. None until it has got one.
-    pub takes_proposals: Option<bool>,
+    /// The latest block, from FinalizeBlock until the store has it.
+    pub finalized: Option<(Block, ResponseFinalizeBlock)>,
+    /// The hash of the last block in ProcessProposal since the last Commit, and whether it was accepted.
+    pub processed: Option<(Bytes, bool)>,
+    /// Whether there was another one before it.
+    pub had_rival: bool,
+    /// Whether the application takes PrepareProposal, and ProcessProposal. None until it has got one.
+    pub takes_proposals: [Option<bool>; 2],
+    has_been_used: bool,
     /// The application needs the blocks from this height on.
     pub retain_height: i64,
 }
@@ -48,6 +46,43 @@ impl Deref for Learner {
 
     fn deref(&self) -> &Shared {
         &self.shared
+    }
+}
+
+impl Learner {
+    /// Uses the application between two blocks, beside the execution loop. Log and status say why that fails.
+    pub fn drive<T>(
+        &self,
+        work: impl FnOnce(&mut Application, &mut DriverState) -> Result<T, AbciError>,
+    ) -> Result<T, String> {
+        self.reporting(|driver| driver.with_application(work))
+    }
+
+    /// Notices an application that has ended or is back. It is not the first to send InitChain: a new node
+    /// must leave its application empty, for a snapshot.
+    pub fn look(&self) {
+        let _ = self.reporting(|driver| {
+            if !self.latest().is_genesis() || driver.state.has_been_used {
+                return driver.with_application(|_, _| Ok(()));
+            }
+            driver.state.application = Some(driver.connected()?);
+            Ok(())
+        });
+    }
+
+    fn reporting<T>(
+        &self,
+        work: impl FnOnce(&mut Driver<'_>) -> Result<T, AbciError>,
+    ) -> Result<T, String> {
+        let (mut driver, next) = (Driver::of(self), self.latest().height + 1);
+        if self.health.is_halted.get() {
+            return Err(halted(next));
+        }
+        let done = work(&mut driver);
+        let failure = done.as_ref().err();
+        let failure = failure.map(|error| why_it_waits(self, next, error));
+        self.health.set_failure(&self.stall, failure);
+        done.map_err(|error| no_answer(&error))
     }
 }
 
@@ -69,41 +104,74 @@ impl<'a> Driver<'a> {
         &mut self,
         work: impl FnOnce(&mut Application, &mut DriverState) -> Result<T, AbciError>,
     ) -> Result<T, AbciError> {
-        let shared = self.shared;
-        let mut application = self.connected().inspect_err(|_| self.disconnect())?;
+        self.commit()?;
+        self.state.has_been_used = true;
+        let (shared, mut application) = (self.shared, self.connected()?);
         let done = application.catch_up(shared).and_then(|()| {
+            if let Some(connection) = application.mempool.take() {
+                let next = next_consensus(shared, &application);
+                shared.checker.lock().connect(connection, &next);
+            }
             shared
                 .application_height
                 .store(application.height, Ordering::Release);
+            shared.serve_latest();
             work(&mut application, &mut self.state)
         });
-        match &done {
-            Ok(_) => {
-                shared
-                    .application_height
-                    .store(application.height, Ordering::Release);
-                self.state.application = Some(application);
-            }
-            Err(error) => {
-                self.disconnect();
-                // It would execute the block a second time, on top of the first.
-                let why = format!(
-                    "it failed in a block ({error}); restart it, with a program that takes the block"
-                );
-                self.state.failed = application.is_in_block.then_some((application, why));
-            }
-        }
+        self.put_back(application, done.as_ref().err());
         done
+    }
+
+    /// Stores and commits the block that has had FinalizeBlock, if there is one. Once the store has it, it
+    /// counts as executed.
+    pub fn commit(&mut self) -> Result<(), AbciError> {
+        let shared = self.shared;
+        if let Some((block, response)) = &self.state.finalized {
+            shared.store.keep(block, response)?;
+        }
+        let Some((block, _)) = self.state.finalized.take() else {
+            return Ok(());
+        };
+        let mut application = self.state.application.take().expect("it has the block");
+        let mut checker = shared.checker.lock();
+        let committed = application.commit();
+        note_transactions(shared, &block);
+        let processed = self.state.processed.take();
+        let had_rival = std::mem::take(&mut self.state.had_rival)
+            || processed.is_some_and(|(hash, _)| hash != block.header.hash);
+        checker.on_commit(&next_consensus(shared, &application), had_rival);
+        drop(checker);
+        shared.health.is_cold.set(false);
+        shared
+            .application_height
+            .store(application.height, Ordering::Release);
+        self.put_back(application, committed.as_ref().err());
+        shared.serve_latest();
+        self.state.retain_height = self.state.retain_height.max(committed?);
+        Ok(())
+    }
+
+    fn put_back(&mut self, application: Application, error: Option<&AbciError>) {
+        let Some(error) = error else {
+            self.state.application = Some(application);
+            return;
+        };
+        self.disconnect();
+        // It would execute the block a second time, on top of the first.
+        let why = match error {
+            AbciError::Diverged(_) => error.to_string(),
+            _ => format!(
+                "it failed in a block ({error}); restart it, with a program that takes the block"
+            ),
+        };
+        self.state.failed = application.is_in_block.then_some((application, why));
     }
 
     fn connected(&mut self) -> Result<Application, AbciError> {
         let shared = self.shared;
-        if let Some(application) = self
-            .state
-            .application
-            .take()
-            .filter(Application::is_connected)
-        {
+        let has_checks = !shared.health.has_lost_checks.set(false);
+        let application = self.state.application.take();
+        if let Some(application) = application.filter(|one| has_checks && one.is_connected()) {
             return Ok(application);
         }
         self.disconnect();
@@ -134,134 +202,56 @@ impl<'a> Driver<'a> {
                 return Err(AbciError::NeedsRestart(why.to_owned()));
             }
         }
-        application
+        let application = application?;
+        shared.health.is_cold.set(true);
+        shared.health.is_connected.set(true);
+        shared.wake_maker.notify_one();
+        Ok(application)
     }
 
-    /// The next application has not seen the transactions that wait.
     pub fn disconnect(&mut self) {
-        self.state.application = None;
-        self.state.mempool.clear();
-        self.shared.application_height.store(-1, Ordering::Release);
+        let shared = self.shared;
+        (self.state.application, self.state.processed) = (None, None);
+        shared.application_height.store(-1, Ordering::Release);
+        if shared.health.is_connected.set(false) {
+            shared.checker.lock().disconnect(&shared.mempool);
+        }
     }
 
-    pub fn set_latest(&mut self, header: Header) {
-        *lock(&self.shared.latest) = Arc::new(header);
-        self.shared.advanced.notify_all();
+    /// Goes on after a block that the store has.
+    pub fn take_stored(&mut self, block: &Block) {
+        let checker = self.shared.checker.lock();
+        note_transactions(self.shared, block);
+        drop(checker);
+        self.shared.set_latest(block);
+        self.shared.serve_latest();
     }
 
-    /// After a snapshot: lets the mempool know the newest transactions up to this height.
+    /// After a snapshot: lets the mempool know the newest transactions below this height.
     pub fn recall(&mut self, height: i64) -> Result<(), redb::Error> {
-        let (store, mut first, mut count) = (self.shared.store.read()?, height + 1, 0);
+        let (store, mut first, mut count) = (self.shared.store.read()?, height, 0);
         while count < COMMITTED_MAX
             && let Some(block) = store.block(first - 1)?
         {
             (first, count) = (first - 1, count + block.txs.len().max(1));
         }
-        for height in first..=height {
+        let _checker = self.shared.checker.lock();
+        for height in first..height {
             store
                 .block(height)?
-                .inspect(|block| self.note_transactions(block));
+                .inspect(|block| note_transactions(self.shared, block));
         }
         Ok(())
     }
-
-    fn note_transactions(&mut self, block: &Block) {
-        let header = &block.header;
-        // Operations that are no proposals have not passed a mempool.
-        let keys = (0..block.txs.len())
-            .filter(|_| header.is_proposed)
-            .map(|place| block.key(place));
-        self.state
-            .mempool
-            .on_block(header.height, keys, header.is_fatal);
-    }
-
-    fn on_executed(&mut self, block: &Block) {
-        self.note_transactions(block);
-        self.state.is_halted = false;
-        self.set_latest(block.header.clone());
-    }
 }
 
-/// Gives the next block its results. Waits for the application without a time limit. `genesis` is
-/// that of the learners who signed the block.
-pub fn execute_block(
-    shared: &Learner,
-    mut block: Block,
-    genesis: &[u8],
-) -> Result<Block, AbciError> {
-    let (height, own) = (
-        block.header.height,
-        &shared.options.genesis.consensus.genesis,
-    );
-    let (mut logged, mut has_failed) = (None, false);
-    loop {
-        let mut driver = Driver::of(shared);
-        let attempt = if own != genesis {
-            Err(AbciError::OtherGenesis(
-                match (own.is_empty(), genesis.is_empty()) {
-                    (true, _) => {
-                        "the folder of this node lacks their genesis.json; copy it there, and restart the node"
-                    }
-                    (_, true) => {
-                        "they have no genesis.json; remove that of this node, and restart the node"
-                    }
-                    _ => {
-                        "they have another genesis.json; copy it into the folder of this node, and restart the node"
-                    }
-                },
-            ))
-        } else if let Some(stored) = shared.store.read()?.block(height)?
-            && stored.header.hash == block.header.hash
-        {
-            driver.on_executed(&stored);
-            return Ok(stored);
-        } else {
-            driver.with_application(|application, state| {
-                block.header.is_fatal = is_skipped(shared, &block.header);
-                let tried = try_block(shared, application, &mut block);
-                has_failed |= tried.is_err() && application.is_in_block;
-                tried.map(|retain_height| {
-                    state.retain_height = state.retain_height.max(retain_height);
-                })
-            })
-        };
-        let error = match attempt {
-            Ok(()) => break driver.on_executed(&block),
-            Err(error @ AbciError::Store(_)) => return Err(error),
-            Err(error) => error,
-        };
-        driver.state.is_halted = true;
-        drop(driver);
-        if logged.is_none() {
-            note_halt(shared, &block.header)?;
-        }
-        if shared.stall.is_interrupted() {
-            return Err(AbciError::Interrupted);
-        }
-        let waits = why_it_waits(shared, height, &error);
-        let reason = if is_skipped(shared, &block.header) {
-            format!("{waits}. Admins have decided to skip its transactions")
-        } else if has_failed {
-            format!(
-                "HALTED: {waits}. If no program can take the block, admins skip it: twostep cluster set skip_block={height}"
-            )
-        } else {
-            waits
-        };
-        if logged.as_ref() != Some(&reason) {
-            warn!("{reason}");
-        }
-        shared.stall.replace(Some(reason.clone()));
-        logged = Some(reason);
-        thread::sleep(POLL_EVERY);
-    }
-    if block.header.is_fatal {
-        warn!("block {height} goes without its transactions, as admins have decided");
-    } else if logged.is_some() {
-        info!("the application is back at block {height}");
-    }
-    Ok(block)
+/// The caller holds the checker.
+fn note_transactions(shared: &Shared, block: &Block) {
+    // Operations that are no proposals have not passed a mempool.
+    let count = usize::from(block.header.is_proposed) * block.txs.len();
+    let has_failed = |place: usize| block.results.get(place).is_some_and(|one| one.code != 0);
+    let txs = Vec::from_iter((0..count).map(|place| (block.key(place), has_failed(place))));
+    lock(&shared.mempool).on_block(block.header.height, txs.into_iter());
 }
 
 pub fn why_it_waits(shared: &Shared, height: i64, error: &AbciError) -> String {
@@ -274,18 +264,12 @@ pub fn why_it_waits(shared: &Shared, height: i64, error: &AbciError) -> String {
     }
 }
 
-fn is_skipped(shared: &Shared, header: &Header) -> bool {
-    shared
-        .stall
-        .is_skipped(header.height.cast_unsigned(), Decree(header.decree))
+pub fn no_answer(error: &AbciError) -> String {
+    format!("the applications give no answer: {error}")
 }
 
-/// Lets the next start of the node go on without this block.
-fn note_halt(shared: &Shared, header: &Header) -> Result<(), redb::Error> {
-    let writer = shared.store.write()?;
-    writer.clear(HALTED)?;
-    writer.put(HALTED, header.height, &header.decree.encode_to_vec())?;
-    writer.commit()
+pub fn halted(height: i64) -> String {
+    format!("the applications give no answer: block {height} waits for them; see `twostep status`")
 }
 
 /// Gives a block the validators and parameters that follow from the one before, or from InitChain.
@@ -302,49 +286,20 @@ pub fn set_consensus(shared: &Shared, application: &Application, header: &mut He
     }
 }
 
-/// Returns the application's `retain_height`.
-fn try_block(
-    shared: &Shared,
-    application: &mut Application,
-    block: &mut Block,
-) -> Result<i64, AbciError> {
-    let (height, genesis) = (block.header.height, &shared.options.genesis);
-    if application.height >= height {
-        return Err(AbciError::OtherState(format!(
-            "it is at height {}, but this node lacks these results",
-            application.height
-        )));
-    }
-    set_consensus(shared, application, &mut block.header);
-    let response = application.finalize(shared, block)?;
-    block.set_results(&response);
-    keep(shared, block, &response)?;
-    for update in response
-        .validator_updates
-        .iter()
-        .filter(|_| !genesis.has_file())
-    {
-        warn!(
-            "in block {height} the application proposes {}",
-            genesis.proposal(update)
-        );
-    }
-    let abci = response
-        .consensus_param_updates
-        .and_then(|params| params.abci);
-    if abci.is_some_and(|abci| abci.vote_extensions_enable_height == height + 1) {
-        warn!("the application expects vote extensions after block {height}, and gets none");
-    }
-    application.commit()
+pub fn next_consensus(shared: &Shared, application: &Application) -> Consensus {
+    let mut next = Header::default();
+    set_consensus(shared, application, &mut next);
+    let first = || shared.options.genesis.consensus.clone();
+    next.consensus.unwrap_or_else(first)
 }
 
-fn keep(
-    shared: &Shared,
-    block: &Block,
-    response: &ResponseFinalizeBlock,
-) -> Result<(), redb::Error> {
-    let (writer, height) = (shared.store.write()?, block.header.height);
-    writer.put(BLOCKS, height, &block.encode_to_vec())?;
-    writer.put(RESPONSES, height, &response.encode_to_vec())?;
-    writer.commit()
+/// What the next block must name: the outcome of the latest block, or of InitChain.
+pub fn last_outcome(shared: &Shared, application: &Application) -> Outcome {
+    if !shared.latest().is_genesis() {
+        return shared.outcome();
+    }
+    let mut begun = Block::default();
+    set_consensus(shared, application, &mut begun.header);
+    begun.header.app_hash = begun.header.last_app_hash.clone();
+    begun.outcome()
 }

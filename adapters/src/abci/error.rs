@@ -39,6 +39,11 @@ pub enum AbciError {
     NoValidator,
     #[error("{0}; delete the data of the application, and restart the application")]
     OtherState(String),
+    #[error(
+        "DIVERGED: {0}. Stop the application, delete the data of the application, and start the right release of it: \
+         see \"An ABCI application diverged\" in docs/runbook.md"
+    )]
+    Diverged(String),
     #[error(transparent)]
     Store(#[from] redb::Error),
     #[error("the node ends")]
@@ -46,6 +51,22 @@ pub enum AbciError {
 }
 
 impl AbciError {
+    pub fn diverged(height: i64) -> AbciError {
+        AbciError::Diverged(format!(
+            "its results after block {height} differ from those that the other nodes have certified"
+        ))
+    }
+
+    pub fn ahead(height: i64) -> AbciError {
+        AbciError::OtherState(format!(
+            "it is at height {height}, but this node lacks these results"
+        ))
+    }
+
+    pub fn closed() -> AbciError {
+        io::Error::other("it closed the connection").into()
+    }
+
     /// Whether nothing listens at the application's address.
     pub fn is_refused_connection(&self) -> bool {
         matches!(self, AbciError::Connection(error) if error.kind() == io::ErrorKind::ConnectionRefused)

@@ -4,6 +4,8 @@
 //! image    the application's snapshot, if there is one | the blocks from its height on
 //! record   is_block u8 | key i64 | length u64 | bytes           little endian; each begins a chunk
 //! ```
+//!
+//! An image has only certified results, so a node's last block lacks them.
 
 use std::io::{self, Cursor};
 use std::ops::{Range, RangeInclusive};
@@ -18,16 +20,19 @@ pub struct Image {
     store: Reader,
     snapshot: Range<i64>,
     heights: RangeInclusive<i64>,
+    certified: i64,
     record: Cursor<Vec<u8>>,
 }
 
 impl Image {
-    pub fn new(store: Reader, height: i64) -> Result<Image, redb::Error> {
+    pub fn new(store: Reader, latest: &Header) -> Result<Image, redb::Error> {
+        let certified = latest.certified_height();
         Ok(Image {
             snapshot: store
-                .snapshot(height)?
+                .snapshot(certified)?
                 .map_or(0..0, |snapshot| DESCRIPTION..snapshot.chunks.into()),
-            heights: store.earliest(height)?..=height,
+            heights: store.earliest(certified)?..=latest.height,
+            certified,
             record: Cursor::default(),
             store,
         })
@@ -44,16 +49,13 @@ impl SnapshotReader for Image {
             };
             let stored = self.store.get(table, key).map_err(io::Error::other)?;
             let stored = stored.ok_or_else(|| io::Error::other(format!("{table} lacks {key}")))?;
-            let length = stored.value().len() as u64;
-            self.record = Cursor::new(
-                [
-                    &[is_block.into()][..],
-                    &key.to_le_bytes(),
-                    &length.to_le_bytes(),
-                    stored.value(),
-                ]
-                .concat(),
-            );
+            let pending = (is_block && key > self.certified)
+                .then(|| Block::decode(stored.value()))
+                .transpose()?
+                .map(|block| block.without_results().encode_to_vec());
+            let bytes = pending.as_deref().unwrap_or(stored.value());
+            let (key, length) = (key.to_le_bytes(), (bytes.len() as u64).to_le_bytes());
+            self.record = Cursor::new([&[is_block.into()][..], &key, &length, bytes].concat());
         }
         Ok(true)
     }
@@ -68,12 +70,12 @@ impl SnapshotReader for NoImage {
     }
 }
 
-/// Adds an image to the store, and returns its last header. Later blocks stay: the application may have them.
+/// Adds an image to the store, and returns its last block as the store has it. Later blocks stay: the application may have them.
 /// The outer error is one of the store, the inner one of the image.
 pub fn restore(
     store: &BlockStore,
     chunks: &mut dyn ChunkSource,
-) -> Result<io::Result<Header>, redb::Error> {
+) -> Result<io::Result<Block>, redb::Error> {
     let (writer, mut last) = (store.write()?, Vec::new());
     writer.clear(SNAPSHOT)?;
     loop {
@@ -88,10 +90,9 @@ pub fn restore(
         }
     }
     let last = Block::decode(&last[..]).map_err(io::Error::other);
-    if last.is_ok() {
-        writer.commit()?;
-    }
-    Ok(last.map(|block| block.header))
+    let Ok(last) = last else { return Ok(last) };
+    writer.commit()?;
+    Ok(Ok(store.read()?.block(last.header.height)?.unwrap_or(last)))
 }
 
 fn next_record(chunks: &mut dyn ChunkSource) -> io::Result<Option<(bool, i64, Vec<u8>)>> {

@@ -10,19 +10,19 @@ use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use hex::encode_upper as hex;
-use redb::{Database, Error, ReadableDatabase, TableDefinition};
+use redb::{Database, Error, ReadOnlyTable, ReadableDatabase, TableDefinition};
 use tendermint_proto::v0_38::abci::{Event, ResponseFinalizeBlock};
 use tracing::warn;
 use twostep_engine::__private::{metadata, remove_file, rename};
 
-use super::block::Block;
+use super::block::{Block, tx_hash};
 use super::direct::{Found, Search};
+use super::locks::lock;
 use super::query::{Attributes, Condition, Filter, attributes};
-use super::shared::lock;
 use super::store::{BLOCKS, BlockStore, Reader, open_database};
 
 const TERMS: TableDefinition<'_, (u64, i64), ()> = TableDefinition::new("terms");
-/// The oldest height with terms, the newest one, and the hash of its block.
+/// The oldest height with terms, the newest one, and the [`mark`] of its block.
 const EXTENT: TableDefinition<'_, (), (i64, i64, &[u8])> = TableDefinition::new("extent");
 /// The index adds blocks to one write until it holds this number of terms.
 const STEP_TERMS: usize = 50_000;
@@ -47,6 +47,14 @@ fn is_damage(error: &Error) -> bool {
             ErrorKind::InvalidData | ErrorKind::UnexpectedEof
         ),
         _ => false,
+    }
+}
+
+/// Differs if the store has replaced the block, or its results.
+fn mark(block: &Block) -> Vec<u8> {
+    match block.header.making {
+        Some(_) => block.outcome().to_vec(),
+        None => block.header.hash.to_vec(),
     }
 }
 
@@ -93,7 +101,7 @@ impl Index {
             .map_or((first, 0, &[][..]), redb::AccessGuard::value);
         if store
             .block(newest)?
-            .is_none_or(|block| block.header.hash != hash)
+            .is_none_or(|block| mark(&block) != hash)
         {
             // The store has dropped or replaced that block.
             newest = first - 1;
@@ -114,7 +122,7 @@ impl Index {
                     .into_iter()
                     .map(|term| (term, newest)),
             );
-            last = Some(block.header.hash);
+            last = Some(mark(&block));
         }
         let Some(hash) = last else { return Ok(true) };
         terms.sort_unstable();
@@ -136,11 +144,14 @@ impl Index {
     }
 
     /// Searches the blocks up to this height. None if that takes too long.
+    ///
+    /// Of transactions with one hash only the [winner](Places::winner) counts, if the search names the
+    /// hash or if hashes are meant to be unique.
     pub fn search(
         &self,
         store: &BlockStore,
         (search, filter): (&Search, &Filter),
-        height: i64,
+        (height, is_unique): (i64, bool),
     ) -> Result<Option<Found>, Error> {
         let deadline = Instant::now() + SEARCH_WITHIN;
         while !self.step(store, height)? {
@@ -165,6 +176,13 @@ impl Index {
             table.range((terms[0], 0)..=(terms[0], height))?,
             Found::default(),
         );
+        let places = Places {
+            table: &table,
+            store: &store,
+            height,
+        };
+        let has_winners = is_unique || filter.0.iter().any(|one| one.name == "tx.hash");
+        let rivals = has_winners.then_some(&places);
         while let Some(next) = if search.is_descending {
             heights.next_back()
         } else {
@@ -176,7 +194,7 @@ impl Index {
                 may_match = may_match && table.get((*term, height))?.is_some();
             }
             if may_match {
-                add_matches(&store, height, (search, filter), &mut found)?;
+                add_matches((&store, rivals), height, (search, filter), &mut found)?;
             }
             if Instant::now() > deadline {
                 return Ok(None);
@@ -186,8 +204,35 @@ impl Index {
     }
 }
 
+/// Where transactions are, up to a height.
+struct Places<'a> {
+    table: &'a ReadOnlyTable<(u64, i64), ()>,
+    store: &'a Reader,
+    height: i64,
+}
+
+impl Places<'_> {
+    /// The newest success of a transaction, or else its newest failure. `known` is a block that has it.
+    fn winner(&self, tx: &[u8], known: &Block) -> Result<Option<(i64, usize)>, Error> {
+        let (term, mut all) = (term(false, "tx.hash", Some(&hex(tx_hash(tx)))), Vec::new());
+        for entry in self.table.range((term, 0)..=(term, self.height))? {
+            let height = entry?.0.value().1;
+            let other = (height != known.header.height).then(|| self.store.block(height));
+            let other = other.transpose()?.map(Option::unwrap_or_default);
+            let block = other.as_ref().unwrap_or(known);
+            let each = block.txs.iter().zip(&block.results).enumerate();
+            let same = each.filter(|(_, (one, _))| *one == tx);
+            all.extend(same.map(|(place, (_, result))| (result.code == 0, height, place)));
+        }
+        Ok(all
+            .into_iter()
+            .max()
+            .map(|(_, height, place)| (height, place)))
+    }
+}
+
 fn add_matches(
-    store: &Reader,
+    (store, rivals): (&Reader, Option<&Places<'_>>),
     height: i64,
     (search, filter): (&Search, &Filter),
     found: &mut Found,
@@ -217,6 +262,11 @@ fn add_matches(
         places.reverse();
     }
     for place in places {
+        if let Some(rivals) = rivals.filter(|_| !search.of_blocks)
+            && rivals.winner(&block.txs[place], &block)? != Some((height, place))
+        {
+            continue;
+        }
         if found.total >= search.skip && found.places.len() < search.count {
             found.places.push((height, place));
         }

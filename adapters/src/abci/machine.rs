@@ -1,15 +1,13 @@
 //! The state machine that turns operations into blocks.
 
-use std::cell::{Cell, OnceCell, RefCell};
+use std::cell::{OnceCell, RefCell};
 use std::collections::VecDeque;
 use std::io;
-use std::sync::atomic::AtomicI64;
-use std::sync::{Arc, Condvar, Mutex};
-use std::time::{Duration, Instant};
+use std::sync::{Arc, Mutex};
 
 use prost::Message;
 use prost::bytes::Bytes;
-use tendermint_proto::v0_38::abci::{RequestQuery, TxResult};
+use tendermint_proto::v0_38::abci::TxResult;
 use tracing::{debug, warn};
 use twostep_engine::__private::Rule;
 use twostep_engine::__private::metadata;
@@ -22,45 +20,48 @@ use twostep_engine::execution::state_machine::{
 use twostep_engine::node::Stall;
 use twostep_engine::types::{Decree, Digest};
 
-use super::application::Application;
-use super::block::{Block, ChainStatus, Question, RecordKind, own_result};
-use super::driver::{Driver, Learner, execute_block};
+use super::block::{Block, Header, own_result};
+use super::driver::{Driver, Learner};
 use super::error::AbciError;
+use super::executing::{commit_now, execute_block};
 use super::image::{self, Image, NoImage};
 use super::index::Index;
+use super::locks::lock;
 use super::options::AbciOptions;
-use super::proposal::{Signers, TAKEN, is_proposal};
-use super::responder;
-use super::shared::{Shared, lock};
-use super::store::{BLOCKS, BlockStore, RESPONSES};
+use super::proposal::{Proposal, Signers, TAKEN, is_proposal};
+use super::reads::Reads;
+use super::shared::Shared;
+use super::store::BlockStore;
 use super::unfinished::UnfinishedBlock;
+use super::{envelope, responder};
 
 /// Beside the block store.
 const INDEX_FILE: &str = "index.redb";
 const UNFINISHED_FILE: &str = "unfinished-block";
-/// Questions may take half of the time, and this much more. Then they get no answer, so that decrees go on.
-const QUESTIONS_BURST: Duration = Duration::from_secs(4);
 
-/// An operation is a transaction, and its reply a `TxResult` of ABCI. A gateway sends whole blocks,
-/// and a chain with `genesis.json` takes only those. Execution waits while the application is away,
+/// What followers get in place of an invocation.
+type Substitutes = Vec<(usize, Option<Vec<u8>>)>;
+
+/// An operation is a transaction, and its reply a `TxResult` of ABCI. Nodes or gateways send whole
+/// blocks, and a chain with `genesis.json` takes only those. Execution waits while the application is away,
 /// so give the node at least two lanes.
 pub struct AbciMachine {
     shared: Arc<Learner>,
     /// Whether the protocol version has proposals.
     has_proposals: bool,
-    /// When the questions so far will have taken half of the time.
-    questions_paid_at: Cell<Instant>,
+    reads: Reads,
+    substitutes: Substitutes,
     /// Of each image that a restart may begin with: the decree of its last block, and its first height.
     images: RefCell<VecDeque<(Decree, i64)>>,
     trouble: OnceCell<StateTrouble>,
 }
 
 impl AbciMachine {
-    /// Opens the block store. The first block or question connects to the application.
+    /// Opens the block store. It connects to the application once the node runs.
     ///
     /// # Errors
     /// If the store cannot be opened.
-    pub fn open(mut options: AbciOptions, stall: Stall) -> Result<AbciMachine, StateTrouble> {
+    pub fn open(options: AbciOptions, stall: Stall) -> Result<AbciMachine, StateTrouble> {
         let (genesis, path) = (&options.genesis, &options.store);
         let open = || {
             let store = BlockStore::open(path, options.syncs, genesis.init_chain.initial_height)?;
@@ -73,54 +74,66 @@ impl AbciMachine {
         if let Some(decree) = halted {
             stall.halted_at(Decree(decree));
         }
-        let shared = Shared {
-            latest: Mutex::new(Arc::new(genesis.header())),
-            identity: Mutex::new(options.identity.take()),
-            options,
-            stall,
-            store,
-            unfinished,
-            advanced: Condvar::new(),
-            application_height: AtomicI64::new(-1),
-            signers: Mutex::default(),
-        };
+        let shared = Shared::new(options, stall, (store, unfinished));
         Ok(AbciMachine {
             shared: Arc::new(Learner {
                 shared,
                 driver: Mutex::default(),
             }),
             has_proposals: false,
-            questions_paid_at: Cell::new(Instant::now()),
+            reads: Reads::new(),
+            substitutes: Vec::new(),
             images: RefCell::default(),
             trouble: OnceCell::new(),
         })
     }
 
-    /// A proposal for another height has lost against that of another gateway.
-    fn execute_proposal(&self, one: &mut Invocation<'_>) -> Result<(), AbciError> {
-        let (shared, last) = (&self.shared, self.shared.latest());
-        let Some(proposal) = shared
-            .signers()
-            .and_then(|signers| signers.open(one.operation))
-        else {
-            return Ok(());
-        };
-        let genesis = proposal.genesis.clone();
-        if proposal.height == last.height + 1 || genesis != shared.options.genesis.consensus.genesis
+    /// Returns false for a proposal of another height, which has lost against a rival.
+    fn execute_proposal(&self, proposal: &Proposal, decree: Decree) -> Result<bool, AbciError> {
+        let shared = &self.shared;
+        let is_next = proposal.height == shared.latest().height + 1
+            || proposal.genesis != shared.options.genesis.consensus.genesis;
+        if is_next {
+            let make = |last: &_| Block::proposed(last, proposal.clone(), decree.0);
+            execute_block(shared, make, &proposal.genesis)?;
+        }
+        Ok(is_next)
+    }
+
+    /// The block of a gateway, in protocol version 2.
+    fn execute_signed(&self, signers: &Signers, one: &mut Invocation<'_>) -> Result<(), AbciError> {
+        if let Some(proposal) = signers.open(one.operation)
+            && self.execute_proposal(&proposal, one.context.decree)?
         {
-            execute_block(
-                shared,
-                Block::proposed(&last, proposal, one.context.decree.0),
-                &genesis,
-            )?;
             one.reply.extend(TAKEN);
         }
         Ok(())
     }
 
+    /// The block of a node, in the invocations of one call. Followers get only transactions of the chain.
+    fn execute_envelope(
+        &self,
+        signers: &Signers,
+        call: &[Invocation<'_>],
+    ) -> Result<Substitutes, AbciError> {
+        let (shared, decree) = (&self.shared, call[0].context.decree);
+        let operations = Vec::from_iter(call.iter().map(|one| one.operation));
+        if let Some(proposal) = envelope::open(signers, &operations) {
+            if shared.latest().is_large() {
+                commit_now(shared)?;
+            }
+            let owed = shared.owed()?;
+            if self.execute_proposal(&proposal, decree)? {
+                let owed = (1..).zip(owed.into_iter().map(|tx| Some(tx.into())));
+                return Ok([(0, None)].into_iter().chain(owed).collect());
+            }
+        }
+        Ok(hidden(call))
+    }
+
     /// Transactions that come straight from clients are one block.
     fn execute_transactions(&self, all: &mut [Invocation<'_>]) -> Result<(), AbciError> {
-        let (shared, last) = (&self.shared, self.shared.latest());
+        let shared = &self.shared;
         let (height, results) = if shared.options.genesis.has_file() {
             let refusal = own_result(
                 "not executed: this chain takes transactions only through the RPC of a gateway",
@@ -128,18 +141,13 @@ impl AbciMachine {
             (0, vec![refusal; all.len()])
         } else {
             let Context { decree, time, .. } = all[0].context;
-            let time = if self.has_proposals {
-                time.0.max(last.time + 1)
-            } else {
-                time.0
+            let txs = Vec::from_iter(all.iter().map(|one| Bytes::copy_from_slice(one.operation)));
+            let make = |last: &Header| {
+                let least = if self.has_proposals { last.time + 1 } else { 0 };
+                Block::after(last, decree.0, time.0.max(least), txs.clone())
             };
-            let txs = all.iter().map(|one| Bytes::copy_from_slice(one.operation));
-            let block = execute_block(
-                shared,
-                Block::after(&last, decree.0, time, txs.collect()),
-                &[],
-            )?;
-            (block.header.height, block.results)
+            let results = execute_block(shared, make, &[])?;
+            (shared.latest().height, results)
         };
         for ((index, result), one) in (0..).zip(results).zip(all) {
             one.reply = TxResult {
@@ -153,98 +161,17 @@ impl AbciMachine {
         Ok(())
     }
 
-    fn answer(&self, question: Question<'_>) -> Result<Option<Vec<u8>>, AbciError> {
-        let (store, latest) = (self.shared.store.read()?, self.shared.latest());
-        match question {
-            Question::Status => {
-                let is_kept = self.shared.options.genesis.has_file();
-                let first = store.first_key(BLOCKS)?.filter(|_| is_kept);
-                let earliest = first.map_or_else(|| store.earliest(latest.height), Ok)?;
-                let earliest = store
-                    .block(earliest.min(latest.height))?
-                    .unwrap_or_default()
-                    .header;
-                Ok(Some(
-                    ChainStatus {
-                        earliest,
-                        latest: (*latest).clone(),
-                    }
-                    .encode_to_vec(),
-                ))
-            }
-            Question::Record {
-                kind,
-                height,
-                offset,
-                length,
-            } => {
-                let table = match kind {
-                    RecordKind::Block => BLOCKS,
-                    RecordKind::Response => RESPONSES,
-                };
-                let record = store
-                    .get(table, height)?
-                    .filter(|_| height <= latest.height);
-                let rest = record
-                    .as_ref()
-                    .and_then(|record| record.value().get(offset..))
-                    .unwrap_or_default();
-                Ok(Some(rest[..rest.len().min(length.into())].to_vec()))
-            }
-            Question::Tip => {
-                let tip = ChainStatus {
-                    latest: (*latest).clone(),
-                    ..ChainStatus::default()
-                };
-                Ok(Some(tip.encode_to_vec()))
-            }
-            Question::Info => self.ask(Application::info),
-            Question::CheckTx(tx) => self.ask(|application| application.check_tx(tx)),
-            Question::Query(bytes) => match RequestQuery::decode(bytes) {
-                Ok(request) => self.ask(|application| application.query(request)),
-                Err(_) => Ok(None),
-            },
-        }
-    }
-
-    /// None while the application is ahead: its answer would not belong to this decree.
-    fn ask<T: Message>(
-        &self,
-        ask: impl FnOnce(&mut Application) -> Result<T, AbciError>,
-    ) -> Result<Option<Vec<u8>>, AbciError> {
-        if self.questions_paid_at.get() > Instant::now() + QUESTIONS_BURST {
-            return Ok(None);
-        }
-        self.with_application(|application| {
-            let begun = Instant::now();
-            let response =
-                (application.height == self.shared.latest().height).then(|| ask(application));
-            self.questions_paid_at
-                .update(|at| at.max(begun) + 2 * begun.elapsed());
-            Ok(response
-                .transpose()?
-                .map(|response| response.encode_to_vec()))
-        })
-    }
-
-    /// Clears the reason in the status afterwards.
-    fn with_application<T>(
-        &self,
-        work: impl FnOnce(&mut Application) -> Result<T, AbciError>,
-    ) -> Result<T, AbciError> {
-        let done = Driver::of(&self.shared).with_application(|application, _| work(application));
-        self.shared.stall.replace(None);
-        done
-    }
-
     fn image(&self) -> Result<Image, AbciError> {
-        let (Shared { options, store, .. }, latest) = (&**self.shared, self.shared.latest());
-        let height = latest.height;
+        let shared = &self.shared;
+        commit_now(shared)?;
+        let (Shared { options, store, .. }, latest) = (&shared.shared, shared.latest());
+        let height = latest.certified_height();
         if options.takes_snapshots && !latest.is_genesis() {
             // If this fails, the image may differ from that of the other learners.
-            self.noting_trouble(
-                self.with_application(|application| application.save_snapshot(height, store)),
-            );
+            let saved = Driver::of(shared)
+                .with_application(|application, _| application.save_snapshot(height, store));
+            shared.health.restate(&shared.stall);
+            self.noting_trouble(saved);
         }
         let (earliest, first) = (
             store.read()?.earliest(height)?,
@@ -263,7 +190,7 @@ impl AbciMachine {
         self.images
             .borrow_mut()
             .push_back((Decree(latest.decree), earliest));
-        Ok(Image::new(store.read()?, height)?)
+        Ok(Image::new(store.read()?, &latest)?)
     }
 
     fn prune(&self, certified: Decree) -> Result<(), AbciError> {
@@ -273,7 +200,8 @@ impl AbciMachine {
             return Ok(());
         };
         // The next image needs all blocks since the present snapshot of the application.
-        let earliest = earliest.min(shared.store.read()?.earliest(shared.latest().height)?);
+        let certified = shared.latest().certified_height();
+        let earliest = earliest.min(shared.store.read()?.earliest(certified)?);
         let earliest = match lock(&shared.driver).retain_height {
             0 if !shared.options.genesis.has_file() => earliest,
             retain_height => earliest.min(retain_height),
@@ -315,16 +243,55 @@ impl StateMachine for AbciMachine {
     }
 
     fn execute_decree(&mut self, invocations: &mut [Invocation<'_>]) -> Option<Digest> {
-        let is_block = |one: &Invocation<'_>| self.has_proposals && is_proposal(one.operation);
-        for group in invocations.chunk_by_mut(|one, next| !is_block(one) && !is_block(next)) {
-            let done = match group {
-                [one] if is_block(one) => self.execute_proposal(one),
-                all => self.execute_transactions(all),
-            };
-            self.shared.stall.replace(None);
-            self.noting_trouble(done)?;
+        let signers = self.shared.signers().filter(|_| self.has_proposals);
+        let makers = signers.as_deref().filter(|one| one.has_makers());
+        let call =
+            |one: &Invocation<'_>| (one.context.client, one.context.session, one.context.seq);
+        // Each block is a group, and so is each run of other operations.
+        let mut groups: Vec<(bool, usize)> = Vec::new();
+        for same in invocations.chunk_by(|one, next| makers.is_some() && call(one) == call(next)) {
+            let is_of_node = makers.and_then(|all| all.learner_of(same[0].context.client));
+            let is_block =
+                signers.is_some() && is_proposal(same[0].operation) || is_of_node.is_some();
+            match groups.last_mut() {
+                Some((false, count)) if !is_block => *count += same.len(),
+                _ => groups.push((is_block, same.len())),
+            }
         }
-        Some(self.digest())
+        let mut first = 0;
+        for (is_block, count) in groups {
+            let group = &mut invocations[first..first + count];
+            let is_refused = makers.is_some() && self.shared.options.genesis.has_file();
+            let done = match (signers.as_deref().filter(|_| is_block), makers) {
+                (Some(signers), Some(_)) => self.execute_envelope(signers, group),
+                (Some(signers), None) => self
+                    .execute_signed(signers, &mut group[0])
+                    .map(|()| Vec::new()),
+                (None, _) => self.execute_transactions(group).map(|()| {
+                    if is_refused {
+                        hidden(group)
+                    } else {
+                        Vec::new()
+                    }
+                }),
+            };
+            let substitutes = self.noting_trouble(done)?.into_iter();
+            self.substitutes
+                .extend(substitutes.map(|(place, bytes)| (first + place, bytes)));
+            first += count;
+        }
+        // The core compares only what a quorum has certified, so other results can be mended.
+        let latest = self.shared.latest();
+        let hash = latest.making.as_ref().and(latest.hash[..].try_into().ok());
+        Some(Digest(hash.unwrap_or_else(|| latest.digest())))
+    }
+
+    fn take_substitutes(&mut self) -> Substitutes {
+        std::mem::take(&mut self.substitutes)
+    }
+
+    fn makes_blocks(&self) -> bool {
+        true
     }
 
     fn is_external(&self) -> bool {
@@ -362,7 +329,7 @@ impl StateMachine for AbciMachine {
     fn query(&self, question: &[u8], reply: &mut Vec<u8>) -> Result<(), Unsupported> {
         let question = postcard::from_bytes(question).map_err(|_| Unsupported)?;
         reply.extend(
-            self.noting_trouble(self.answer(question))
+            self.noting_trouble(self.reads.answer(&self.shared, question))
                 .flatten()
                 .ok_or(Unsupported)?,
         );
@@ -385,25 +352,40 @@ impl StateMachine for AbciMachine {
     }
 
     fn restore(&mut self, chunks: &mut dyn ChunkSource) -> io::Result<()> {
+        self.noting_trouble(commit_now(&self.shared));
         let (shared, mut driver) = (&self.shared, Driver::of(&self.shared));
         // The next connection checks the application against the new blocks.
         driver.disconnect();
         let restored =
             self.noting_trouble(image::restore(&shared.store, chunks).map_err(AbciError::Store));
-        let latest = restored.ok_or_else(|| io::Error::other("the block store has failed"))??;
+        let mut latest =
+            restored.ok_or_else(|| io::Error::other("the block store has failed"))??;
         self.images.take();
-        if shared.options.genesis.has_file() {
-            self.noting_trouble(driver.recall(latest.height).map_err(AbciError::Store));
+        if latest.header.is_genesis() {
+            latest.header = shared.options.genesis.header();
         }
-        driver.set_latest(if latest.is_genesis() {
-            shared.options.genesis.header()
-        } else {
-            latest
-        });
+        self.noting_trouble(
+            driver
+                .recall(latest.header.height)
+                .map_err(AbciError::Store),
+        );
+        driver.take_stored(&latest);
         Ok(())
     }
 
     fn trouble(&self) -> Option<StateTrouble> {
         self.trouble.get().cloned()
     }
+}
+
+impl Drop for AbciMachine {
+    fn drop(&mut self) {
+        self.shared.end_maker.notify_one();
+        // Without its Commit the application would need a restart.
+        let _ = commit_now(&self.shared);
+    }
+}
+
+fn hidden(invocations: &[Invocation<'_>]) -> Substitutes {
+    (0..invocations.len()).map(|place| (place, None)).collect()
 }

@@ -1,11 +1,14 @@
 //! The transactions that one learner's application has accepted, in the order of their arrival.
+//!
+//! As in CometBFT, a transaction stays until a block has it or CheckTx refuses it. Its bytes may come
+//! again after a refusal, and after it has failed in a block.
 
 use std::collections::{HashMap, HashSet, VecDeque};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use prost::bytes::Bytes;
 
-use super::block::{TxHash, TxKey};
+use super::block::TxKey;
 use super::consensus::tx_bytes;
 
 /// As in CometBFT.
@@ -14,10 +17,6 @@ const TXS_MAX: usize = 20_000;
 const BYTES_MAX: usize = 64 << 20;
 /// The mempool remembers this number of committed transactions, and refuses their duplicates.
 pub const COMMITTED_MAX: usize = 100_000;
-/// A transaction that no block takes goes after this time.
-const WAIT_MAX: Duration = Duration::from_mins(10);
-/// What a transaction takes in a proposal beside its bytes, at most.
-const ENTRY_BYTES: usize = 20;
 
 /// CometBFT's words, which clients look for.
 pub const DUPLICATE: &str = "tx already exists in cache";
@@ -26,10 +25,9 @@ pub const DUPLICATE: &str = "tx already exists in cache";
 pub struct Entry {
     pub key: TxKey,
     pub tx: Bytes,
-    pub gas: i64,
-    /// What PrepareProposal has put in its place.
-    pub rewritten: Option<TxHash>,
-    since: Instant,
+    /// None until CheckTx has accepted it.
+    pub gas: Option<i64>,
+    pub since: Instant,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -40,25 +38,37 @@ pub enum Admission {
     Refused(String),
 }
 
+#[derive(Debug)]
+struct Committed {
+    /// 0 once it was submitted here.
+    height: i64,
+    has_failed: bool,
+}
+
 #[derive(Debug, Default)]
 pub struct Mempool {
-    waiting: VecDeque<Entry>,
+    entries: VecDeque<Entry>,
     keys: HashSet<TxKey>,
     bytes: usize,
-    /// The height of each. 0 once it was submitted here.
-    committed: HashMap<TxKey, i64>,
+    committed: HashMap<TxKey, Committed>,
     oldest_first: VecDeque<TxKey>,
-    /// Whether a Commit has reset the state that CheckTx uses.
-    pub needs_recheck: bool,
+    /// When CheckTx last accepted a new transaction.
+    pub grown_at: Option<Instant>,
 }
 
 impl Mempool {
-    pub fn waiting(&self) -> &VecDeque<Entry> {
-        &self.waiting
+    /// With those that CheckTx has yet to judge. They are the last ones.
+    pub fn entries(&self) -> &VecDeque<Entry> {
+        &self.entries
     }
 
-    pub fn bytes(&self) -> usize {
-        self.bytes
+    pub fn waiting(&self) -> impl Iterator<Item = &Entry> {
+        self.entries.iter().take_while(|entry| entry.gas.is_some())
+    }
+
+    /// When the oldest waiting transaction came.
+    pub fn waits_since(&self) -> Option<Instant> {
+        self.waiting().next().map(|entry| entry.since)
     }
 
     pub fn is_committed(&self, key: &TxKey) -> bool {
@@ -74,30 +84,32 @@ impl Mempool {
         (bytes_max, floor): (usize, i64),
         now: Instant,
     ) -> Admission {
-        let height = self.committed.get_mut(&key).map(std::mem::take);
-        if height.is_some_and(|height| height > floor) {
-            return Admission::Overtaken;
+        let mut is_known = self.keys.contains(&key);
+        if let Some(committed) = self.committed.get_mut(&key) {
+            if std::mem::take(&mut committed.height) > floor {
+                return Admission::Overtaken;
+            }
+            is_known |= !committed.has_failed;
         }
-        let (count, bytes, length) = (self.waiting.len(), self.bytes, tx.len());
-        Admission::Refused(if height.is_some() || self.keys.contains(&key) {
-            DUPLICATE.to_owned()
+        let (count, bytes, length) = (self.entries.len(), self.bytes, tx.len());
+        Admission::Refused(if count == TXS_MAX || bytes + length > BYTES_MAX {
+            format!(
+                "mempool is full: number of txs {count} (max: {TXS_MAX}), total txs bytes {bytes} (max: {BYTES_MAX})"
+            )
         } else if length > TX_BYTES_MAX || tx_bytes(tx) > bytes_max {
             format!(
                 "Tx too large. Max size is {}, but got {length}",
                 bytes_max.min(TX_BYTES_MAX)
             )
-        } else if count == TXS_MAX || bytes + length > BYTES_MAX {
-            format!(
-                "mempool is full: it holds at most {TXS_MAX} transactions and {BYTES_MAX} bytes"
-            )
+        } else if is_known {
+            DUPLICATE.to_owned()
         } else {
             self.keys.insert(key);
             self.bytes += length;
-            self.waiting.push_back(Entry {
+            self.entries.push_back(Entry {
                 key,
                 tx: tx.clone(),
-                gas: 0,
-                rewritten: None,
+                gas: None,
                 since: now,
             });
             return Admission::New;
@@ -106,9 +118,9 @@ impl Mempool {
 
     /// Lets `stays` judge and change the entries from this place on, in their order.
     pub fn retain_from(&mut self, place: usize, mut stays: impl FnMut(&mut Entry) -> bool) {
-        for mut entry in self.waiting.split_off(place) {
+        for mut entry in self.entries.split_off(place) {
             if stays(&mut entry) {
-                self.waiting.push_back(entry);
+                self.entries.push_back(entry);
             } else {
                 self.keys.remove(&entry.key);
                 self.bytes -= entry.tx.len();
@@ -116,24 +128,13 @@ impl Mempool {
         }
     }
 
-    pub fn clear(&mut self) {
-        self.retain_from(0, |_| false);
-    }
-
-    pub fn expire(&mut self, now: Instant) {
-        let is_young = |entry: &Entry| now < entry.since + WAIT_MAX;
-        if !self.waiting.front().is_none_or(is_young) {
-            self.retain_from(0, |entry| is_young(entry));
-        }
-    }
-
-    /// The block of this height has these transactions. Those of a skipped one may come again.
-    pub fn on_block(&mut self, height: i64, keys: impl Iterator<Item = TxKey>, is_skipped: bool) {
-        for key in keys {
-            let was_submitted = self.keys.remove(&key);
-            if !is_skipped && !self.is_committed(&key) {
-                self.committed
-                    .insert(key, if was_submitted { 0 } else { height });
+    /// The block of this height has these transactions, each with whether it failed.
+    pub fn on_block(&mut self, height: i64, txs: impl Iterator<Item = (TxKey, bool)>) {
+        for (key, mut has_failed) in txs {
+            let height = if self.keys.remove(&key) { 0 } else { height };
+            has_failed &= self.committed.get(&key).is_none_or(|one| one.has_failed);
+            let committed = Committed { height, has_failed };
+            if self.committed.insert(key, committed).is_none() {
                 self.oldest_first.push_back(key);
             }
         }
@@ -141,25 +142,20 @@ impl Mempool {
         for key in self.oldest_first.drain(..excess) {
             self.committed.remove(&key);
         }
-        self.waiting.retain(|entry| self.keys.contains(&entry.key));
-        self.bytes = self.waiting.iter().map(|entry| entry.tx.len()).sum();
-        self.needs_recheck = true;
+        self.entries.retain(|entry| self.keys.contains(&entry.key));
+        self.bytes = self.entries.iter().map(|entry| entry.tx.len()).sum();
     }
 
-    /// How many of the first transactions fit into a block. More than one also fit into `request_bytes`.
-    pub fn fitting(&self, (bytes_max, gas_max): (usize, i64), request_bytes: usize) -> usize {
-        let (mut count, mut bytes, mut gas) = (0, 0, 0_i64);
-        for entry in &self.waiting {
-            (bytes, gas) = (bytes + tx_bytes(&entry.tx), gas.saturating_add(entry.gas));
-            if bytes > bytes_max
-                || gas > gas_max
-                || count > 0 && bytes + count * ENTRY_BYTES > request_bytes
-            {
-                break;
-            }
-            count += 1;
-        }
-        count
+    /// The first transactions, as far as they fit into a block.
+    pub fn reap(&self, bytes_max: usize, gas_max: i64) -> Vec<Bytes> {
+        let (mut bytes, mut gas) = (0, 0_i64);
+        let fits = |entry: &&Entry| {
+            bytes += tx_bytes(&entry.tx);
+            gas = gas.saturating_add(entry.gas.unwrap_or(0));
+            bytes <= bytes_max && gas <= gas_max
+        };
+        let fitting = self.waiting().take_while(fits);
+        fitting.map(|entry| entry.tx.clone()).collect()
     }
 }
 
@@ -176,41 +172,40 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_comes_once_unless_its_block_was_skipped() {
+    fn a_transaction_comes_once_unless_it_has_failed() {
         let (mut mempool, duplicate) =
             (Mempool::default(), Admission::Refused(DUPLICATE.to_owned()));
         assert!((1..=3).all(|name| admit(&mut mempool, name) == Admission::New));
         assert_eq!(admit(&mut mempool, 1), duplicate);
-        mempool.on_block(1, [key(5)].into_iter(), false);
-        mempool.on_block(2, [key(1), key(4)].into_iter(), false);
-        mempool.on_block(3, [key(2)].into_iter(), true);
-        assert_eq!((mempool.waiting().len(), mempool.bytes()), (1, 98));
+        mempool.on_block(1, [(key(5), false)].into_iter());
+        mempool.on_block(2, [(key(1), false), (key(4), false)].into_iter());
+        mempool.on_block(3, [(key(2), true), (key(6), true)].into_iter());
+        assert_eq!((mempool.entries().len(), mempool.bytes), (1, 98));
         assert_eq!(admit(&mut mempool, 1), duplicate);
         assert_eq!(admit(&mut mempool, 2), Admission::New);
         assert_eq!(admit(&mut mempool, 4), Admission::Overtaken);
         assert_eq!(admit(&mut mempool, 4), duplicate);
+        assert_eq!(admit(&mut mempool, 6), Admission::Overtaken);
+        assert_eq!(admit(&mut mempool, 6), Admission::New);
         assert_eq!(
             admit(&mut mempool, 5),
             duplicate,
             "its sender knew the block"
         );
-        mempool.expire(Instant::now() + WAIT_MAX);
-        assert_eq!(
-            (mempool.bytes(), admit(&mut mempool, 3)),
-            (0, Admission::New)
-        );
+        mempool.on_block(4, [(key(2), false)].into_iter());
+        assert_eq!(admit(&mut mempool, 2), duplicate, "it has succeeded now");
     }
 
     #[test]
-    fn a_block_keeps_to_bytes_and_gas() {
+    fn a_block_keeps_to_bytes_and_gas_and_has_only_checked_transactions() {
         let mut mempool = Mempool::default();
         assert!((1..=5).all(|name| admit(&mut mempool, name) == Admission::New));
+        assert!(mempool.reap(999, 99).is_empty());
         mempool.retain_from(0, |entry| {
-            entry.gas = 10;
+            entry.gas = Some(10);
             true
         });
-        assert_eq!(mempool.fitting((300, 99), 9999), 3);
-        assert_eq!(mempool.fitting((999, 29), 9999), 2);
-        assert_eq!(mempool.fitting((999, 99), 1), 1);
+        assert_eq!(mempool.reap(300, 99).len(), 3);
+        assert_eq!(mempool.reap(999, 29).len(), 2);
     }
 }

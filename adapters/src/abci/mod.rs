@@ -2,8 +2,9 @@
 //! `docs/abci.md` is the page for its users.
 //!
 //! ```text
-//! gateway ─► CheckTx ─► mempool ─► PrepareProposal ─► ProcessProposal ─► f+1 signatures ─► the order
-//! decree ─► session table ─► FinalizeBlock ─► block store ─► Commit ─► replies
+//! gateway ─► CheckTx ─► the mempool of each learner
+//! the maker ─► PrepareProposal ─► ProcessProposal at each learner ─► a quorum's approvals ─► the order
+//! decree ─► FinalizeBlock ─► on another thread: block store ─► Commit ─► gateways
 //! ```
 //!
 //! The learner's state is its block store: the newest snapshot of the application, and all blocks
@@ -23,27 +24,39 @@
 
 mod application;
 pub(crate) mod block;
+mod checker;
 mod connection;
 pub(crate) mod consensus;
+mod desk;
 pub(crate) mod direct;
 mod driver;
+mod envelope;
 mod error;
+mod executing;
 mod fate;
+mod gateway_blocks;
 pub(crate) mod genesis;
 mod genesis_file;
+mod health;
 mod image;
 pub(crate) mod index;
+mod locks;
 mod machine;
+mod maker;
 pub(crate) mod mempool;
 mod options;
 mod origins;
 pub(crate) mod proposal;
 mod proposing;
 pub(crate) mod query;
+mod reads;
 mod requests;
 mod responder;
+pub(crate) mod round;
 mod shared;
 mod store;
+mod submitting;
+mod turns;
 mod unfinished;
 
 pub use self::error::OptionsError;

@@ -7,7 +7,7 @@ use std::{fs, io};
 use prost::bytes::Bytes;
 use tracing::{info, warn};
 use twostep_crypto::Identity;
-use twostep_engine::__private::Rule;
+use twostep_engine::__private::{OwnClient, Rule};
 use twostep_engine::configuration::Configuration;
 use twostep_engine::execution::state_machine::{StateTrouble, TroubleKind};
 use twostep_engine::node::NodeConfig;
@@ -34,6 +34,8 @@ pub struct AbciOptions {
     pub(super) takes_snapshots: bool,
     /// It signs blocks. A mirror has none.
     pub(super) identity: Option<Arc<Identity>>,
+    /// It orders blocks. A mirror has none.
+    pub(super) client: Option<OwnClient>,
 }
 
 impl AbciOptions {
@@ -47,6 +49,7 @@ impl AbciOptions {
             takes_snapshots: config.options.abci_snapshots,
             syncs: config.options.durability == Durability::Sync,
             identity: Some(Arc::clone(&config.identity)),
+            client: Some(OwnClient::of(config)),
             ..AbciOptions::of_mirror(&config.folder, &config.options.abci, first)?
         })
     }
@@ -68,6 +71,7 @@ impl AbciOptions {
             takes_snapshots: true,
             syncs: true,
             identity: None,
+            client: None,
         })
     }
 

@@ -4,20 +4,20 @@ use std::collections::{HashMap, HashSet};
 
 use prost::bytes::Bytes;
 
-use super::block::{Block, Header, TxKey, tx_hash};
+use super::block::{TxKey, key_of, tx_hash};
 use super::mempool::{Entry, Mempool};
 use super::proposal::{Origin, Proposal};
 
 /// PrepareProposal got the first `offered` entries. An unknown transaction is a rewritten one if the
 /// number has stayed, and the entry in its place is gone. Returns how many stand for an entry.
-pub fn name(mempool: &mut Mempool, proposal: &mut Proposal, offered: usize) -> usize {
+pub fn name(mempool: &Mempool, proposal: &mut Proposal, offered: usize) -> usize {
     let txs = &proposal.txs;
     let mut nonces: HashMap<&[u8], Vec<u64>> = HashMap::new();
-    for entry in mempool.waiting().iter().rev() {
+    for entry in mempool.entries().iter().rev() {
         nonces.entry(&entry.tx).or_default().push(entry.key.1);
     }
     let kept: HashSet<&[u8]> = txs.iter().map(|tx| &tx[..]).collect();
-    let (mut origins, mut rewritten, mut named) = (Vec::new(), HashMap::new(), 0);
+    let (mut origins, mut named) = (Vec::new(), 0);
     for (place, tx) in txs.iter().enumerate() {
         let is_replaced = |entry: &&Entry| txs.len() == offered && !kept.contains(&entry.tx[..]);
         let origin = if let Some(nonce) = nonces.get_mut(&tx[..]).and_then(Vec::pop) {
@@ -25,10 +25,9 @@ pub fn name(mempool: &mut Mempool, proposal: &mut Proposal, offered: usize) -> u
                 nonce,
                 original: Bytes::new(),
             })
-        } else if let Some(entry) = mempool.waiting().get(place).filter(is_replaced)
+        } else if let Some(entry) = mempool.entries().get(place).filter(is_replaced)
             && !mempool.is_committed(&(tx_hash(tx), 0))
         {
-            rewritten.insert(entry.key, tx_hash(tx));
             Some(Origin {
                 nonce: entry.key.1,
                 original: Bytes::copy_from_slice(&entry.key.0),
@@ -39,54 +38,77 @@ pub fn name(mempool: &mut Mempool, proposal: &mut Proposal, offered: usize) -> u
         named += usize::from(origin.is_some());
         origins.push(origin.unwrap_or_default());
     }
-    if !rewritten.is_empty() {
-        mempool.retain_from(0, |entry| {
-            entry.rewritten = rewritten.get(&entry.key).copied();
-            true
-        });
-    }
     if origins.iter().any(|origin| *origin != Origin::default()) {
         proposal.origins = origins;
     }
     named
 }
 
-/// Checks the proposal of another learner. Returns the gas of the transactions that wait here.
-///
-/// With `genesis.json` a proposer may add transactions, as in CometBFT. Without it only clients may:
-/// such an application need not check who signed them.
-pub fn check(mempool: &Mempool, proposal: &Proposal, has_file: bool) -> Result<i64, &'static str> {
-    let Proposal { txs, origins, .. } = proposal;
-    if ![0, txs.len()].contains(&origins.len())
-        || origins
-            .iter()
-            .any(|one| ![0, 32].contains(&one.original.len()))
-    {
-        return Err("the proposal is malformed");
-    }
-    let mut waiting: HashMap<TxKey, &Entry> = mempool
-        .waiting()
-        .iter()
-        .map(|entry| (entry.key, entry))
-        .collect();
-    let (block, mut gas) = (
-        Block::proposed(&Header::default(), proposal.clone(), 0),
-        0_i64,
-    );
-    for (place, tx) in txs.iter().enumerate() {
-        let (key, hash) = (block.key(place), tx_hash(tx));
-        let fits = |entry: &&Entry| {
-            key.0 == hash || entry.rewritten.is_some_and(|own| has_file || own == hash)
-        };
-        match waiting.remove(&key).filter(fits) {
-            Some(entry) => gas = gas.saturating_add(entry.gas),
-            None if has_file && key == (hash, 0) => {}
-            None => {
-                return Err("the proposal has transactions that the other learners did not get");
+/// What the proposal of another learner has to do with this mempool.
+#[derive(Debug, Default)]
+pub struct Claims {
+    /// The entries that it names, in its order, and their gas.
+    pub held: Vec<Bytes>,
+    pub gas: i64,
+    /// The entries that it says were rewritten.
+    replaced: Vec<Bytes>,
+    /// Its transactions that are rewritten or added.
+    made: Vec<Bytes>,
+    /// Whether it names an entry that this mempool lacks.
+    pub is_lacking: bool,
+}
+
+impl Claims {
+    /// None if the proposal is malformed.
+    ///
+    /// With `genesis.json` a proposer may add transactions, as in CometBFT. Without it only clients and
+    /// the applications may: such an application need not check who signed them.
+    pub fn of(mempool: &Mempool, proposal: &Proposal, has_genesis_file: bool) -> Option<Claims> {
+        let Proposal { txs, origins, .. } = proposal;
+        let is_sound = |one: &Origin| [0, 32].contains(&one.original.len());
+        if ![0, txs.len()].contains(&origins.len()) || !origins.iter().all(is_sound) {
+            return None;
+        }
+        let entries = mempool.entries().iter();
+        let mut waiting: HashMap<TxKey, &Entry> = entries.map(|one| (one.key, one)).collect();
+        let mut claims = Claims::default();
+        for (place, tx) in txs.iter().enumerate() {
+            let origin = origins.get(place);
+            let Some(entry) = waiting.remove(&key_of(tx, origin)) else {
+                let is_added = origin.is_none_or(|origin| *origin == Origin::default());
+                claims.is_lacking |= !is_added;
+                claims.made.extend((!has_genesis_file).then(|| tx.clone()));
+                continue;
+            };
+            claims.held.push(entry.tx.clone());
+            claims.gas = claims.gas.saturating_add(entry.gas.unwrap_or(0));
+            if entry.tx != tx {
+                claims.replaced.push(entry.tx.clone());
+                claims.made.extend((!has_genesis_file).then(|| tx.clone()));
             }
         }
+        Some(claims)
     }
-    Ok(gas)
+
+    /// Whether only this learner's own PrepareProposal can show that the proposer has forged nothing.
+    pub fn need_comparing(&self) -> bool {
+        !self.replaced.is_empty() || !self.made.is_empty()
+    }
+
+    /// `own` is what this learner's application makes of the held entries.
+    pub fn agree_with(&self, own: &[Bytes]) -> bool {
+        let mut counts: HashMap<&Bytes, usize> = HashMap::new();
+        own.iter()
+            .for_each(|tx| *counts.entry(tx).or_default() += 1);
+        let is_kept = self.replaced.iter().any(|tx| counts.contains_key(tx));
+        let mut take = |tx| {
+            let count = counts.get_mut(tx).filter(|count| **count > 0);
+            count.map(|count| *count -= 1).is_some()
+        };
+        // A copy of a held entry is an addition only beyond the held ones.
+        self.held.iter().for_each(|tx| _ = take(tx));
+        !is_kept && self.made.iter().all(take)
+    }
 }
 
 #[cfg(test)]
@@ -95,22 +117,21 @@ mod tests {
 
     use super::*;
 
+    fn txs(all: &[&'static str]) -> Vec<Bytes> {
+        all.iter().copied().map(Bytes::from).collect()
+    }
+
     /// The mempool has these transactions, and the application makes `chosen` of the first one.
     fn prepared(waiting: &[&'static str], chosen: &[&'static str]) -> (Mempool, Proposal) {
         let mut mempool = Mempool::default();
-        for tx in waiting {
-            mempool.admit(
-                (tx_hash(tx.as_bytes()), 0),
-                &Bytes::from(*tx),
-                (99, 0),
-                Instant::now(),
-            );
+        for tx in txs(waiting) {
+            mempool.admit((tx_hash(&tx), 0), &tx, (99, 0), Instant::now());
         }
         let mut proposal = Proposal {
-            txs: chosen.iter().copied().map(Bytes::from).collect(),
+            txs: txs(chosen),
             ..Proposal::default()
         };
-        name(&mut mempool, &mut proposal, 1);
+        name(&mempool, &mut proposal, 1);
         (mempool, proposal)
     }
 
@@ -124,15 +145,18 @@ mod tests {
 
     #[test]
     fn a_liar_replaces_nothing_and_adds_only_with_a_genesis_file() {
-        let ((rewrites, _), (keeps, _)) = (prepared(&["a"], &["A"]), prepared(&["a"], &["a"]));
-        let (replacing, adding) = (
-            prepared(&["a"], &["forged"]).1,
-            prepared(&["a"], &["a", "a"]).1,
-        );
         for has_file in [false, true] {
-            assert!(check(&keeps, &replacing, has_file).is_err());
-            assert_eq!(check(&rewrites, &replacing, has_file).is_ok(), has_file);
-            assert_eq!(check(&keeps, &adding, has_file).is_ok(), has_file);
+            let vouches = |chosen, own| {
+                let (mempool, proposal) = prepared(&["a"], chosen);
+                let claims = Claims::of(&mempool, &proposal, has_file).unwrap();
+                !claims.is_lacking && claims.agree_with(&txs(own))
+            };
+            assert!(!vouches(&["forged"], &["a"]));
+            assert!(vouches(&["A"], &["A"]) && vouches(&["a", "b"], &["a", "b"]));
+            assert_eq!(vouches(&["forged"], &["A"]), has_file);
+            assert_eq!(vouches(&["a", "a"], &["a"]), has_file);
         }
+        let (lacking, replacing) = (prepared(&[], &[]).0, prepared(&["a"], &["A"]).1);
+        assert!(Claims::of(&lacking, &replacing, true).unwrap().is_lacking);
     }
 }

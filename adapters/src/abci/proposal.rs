@@ -1,4 +1,4 @@
-//! A block that f+1 learners have accepted, as an operation of the order.
+//! A block before the order, and the signatures of the learners that accept it.
 //!
 //! PrepareProposal and ProcessProposal run before the order, and each learner signs what its
 //! application accepts. After the order, learners check only the signatures and the height. So they
@@ -10,10 +10,12 @@ use prost::Message;
 use prost::bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use twostep_crypto::{Context, Identity, NodeId, Party, Scope, Signable, Signature, Signed};
+use twostep_engine::__private::Rule;
 use twostep_engine::configuration::Configuration;
+use twostep_engine::types::ClientId;
 
 /// No transaction that a person writes begins with it.
-const PREFIX: &[u8] = b"\xff\x00twostep proposal\x00\xff";
+pub const PREFIX: &[u8] = b"\xff\x00twostep proposal\x00\xff";
 /// The reply to a proposal that became a block.
 pub const TAKEN: &[u8] = &[1];
 
@@ -32,6 +34,43 @@ pub struct Proposal {
     /// One for each transaction, or none.
     #[prost(message, repeated, tag = "5")]
     pub origins: Vec<Origin>,
+    /// None if a gateway makes the block.
+    #[prost(message, optional, tag = "6")]
+    pub making: Option<Making>,
+}
+
+/// What a node adds to a block that it makes.
+#[derive(Clone, PartialEq, Message)]
+pub struct Making {
+    /// The outcome of the block before, or of InitChain.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub last_outcome: Bytes,
+    #[prost(uint32, tag = "2")]
+    pub maker: u32,
+    /// The node that should make the next block.
+    #[prost(uint32, tag = "3")]
+    pub next_maker: u32,
+    /// Whether the transactions exceed a batch. Followers then get them with the next block.
+    #[prost(bool, tag = "4")]
+    pub is_large: bool,
+    /// The number of transactions in the block before, if that is large.
+    #[prost(uint32, tag = "5")]
+    pub owed: u32,
+}
+
+impl Proposal {
+    /// That of its block, if a node makes it.
+    pub fn hash(&self) -> [u8; 32] {
+        blake3::derive_key("twostep block", &self.encode_to_vec())
+    }
+
+    /// Release 0.2.0 ignores the field `making`, so a gateway's proposal never has one.
+    pub fn of_gateway(encoded: Bytes) -> Option<Proposal> {
+        Some(Proposal {
+            making: None,
+            ..Proposal::decode(encoded).ok()?
+        })
+    }
 }
 
 /// What a client sent for one transaction of a block.
@@ -45,6 +84,12 @@ pub struct Origin {
     pub original: Bytes,
 }
 
+impl Origin {
+    pub fn original(&self) -> Option<[u8; 32]> {
+        self.original[..].try_into().ok()
+    }
+}
+
 /// A learner's signature of an encoded proposal.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Acceptance {
@@ -52,6 +97,7 @@ pub struct Acceptance {
     signature: Bytes,
 }
 
+/// A gateway's block with f+1 signatures, as one operation.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct SignedProposal {
     pub proposal: Bytes,
@@ -74,17 +120,30 @@ impl Signable for Accepted {
 pub struct Signers {
     pub configuration: Configuration,
     scope: Scope,
+    clients: Vec<(ClientId, NodeId)>,
 }
 
 impl Signers {
     pub fn of(configuration: &Configuration) -> Signers {
+        let client = |node| Some((configuration.member(node)?.public.client_id(), node));
         Signers {
+            clients: configuration.learners().iter().filter_map(client).collect(),
             configuration: configuration.clone(),
             scope: configuration.scope(),
         }
     }
 
-    fn node_of(&self, identity: &Identity) -> Option<NodeId> {
+    /// The learner whose keys this client has.
+    pub fn learner_of(&self, client: ClientId) -> Option<NodeId> {
+        let mut learners = self.clients.iter();
+        learners.find(|one| one.0 == client).map(|one| one.1)
+    }
+
+    pub fn has_makers(&self) -> bool {
+        Rule::AbciMakers.holds_in(self.configuration.version())
+    }
+
+    pub fn node_of(&self, identity: &Identity) -> Option<NodeId> {
         let has_it = |node: &NodeId| {
             self.configuration
                 .member(*node)
@@ -147,7 +206,7 @@ impl Signers {
         let is_signed = all.len() == self.configuration.quorums().reply
             && all.is_sorted_by(|one, next| one.node < next.node)
             && all.iter().all(|one| self.is_valid(one, content));
-        Proposal::decode(signed.proposal).ok().filter(|_| is_signed)
+        Proposal::of_gateway(signed.proposal).filter(|_| is_signed)
     }
 }
 
@@ -163,33 +222,30 @@ pub fn is_proposal(operation: &[u8]) -> bool {
 }
 
 #[cfg(test)]
-mod tests {
+pub mod tests {
     use twostep_engine::configuration::{Admission, Limits, Member, Roles};
     use twostep_engine::quorum::FaultModel;
 
     use super::*;
 
+    pub fn nodes() -> [Identity; 4] {
+        [1, 2, 3, 4].map(|seed| Identity::from_seed([seed; 32]))
+    }
+
+    pub fn signers(nonce: u8) -> Signers {
+        let members = nodes().map(|one| Member {
+            roles: Roles::ALL,
+            public: one.public(),
+        });
+        let (model, limits, admission) = (FaultModel::Lean, Limits::default(), Admission::Signed);
+        Signers::of(
+            &Configuration::new(model, 1, members.into(), limits, admission, [nonce; 16]).unwrap(),
+        )
+    }
+
     #[test]
     fn a_block_needs_two_learners_of_its_cluster_and_no_other_bytes() {
-        let nodes = [1, 2, 3, 4].map(|seed| Identity::from_seed([seed; 32]));
-        let signers = |nonce| {
-            let members = nodes.iter().map(|one| Member {
-                roles: Roles::ALL,
-                public: one.public(),
-            });
-            let (model, limits) = (FaultModel::Lean, Limits::default());
-            Signers::of(
-                &Configuration::new(
-                    model,
-                    1,
-                    members.collect(),
-                    limits,
-                    Admission::Signed,
-                    [nonce; 16],
-                )
-                .unwrap(),
-            )
-        };
+        let nodes = nodes();
         let (own, proposal) = (
             signers(0),
             Proposal {

@@ -1,128 +1,137 @@
-//! Answers the direct questions of gateways, beside the execution loop.
+//! Answers the direct questions of gateways and makers, beside the execution loop.
 //!
-//! | threads | questions |
+//! | threads | work |
 //! |---|---|
-//! | one | those that use the mempool, in the order of their arrival. It takes turns with the execution of blocks |
-//! | [`QUERY_THREADS`] | queries and searches. Each thread has a connection of its own to the application |
-//! | [`STORE_THREADS`] | stored blocks. A question for the next block waits for it |
-//!
-//! One more thread keeps the index up to date.
+//! | `consensus` | the sync of the store and Commit; ProcessProposal; it looks for an application that is away |
+//! | `mempool` | CheckTx, in the order of arrival; the blocks of gateways in protocol version 2 |
+//! | `queries` | Query and Info. Each thread has a connection of its own to the application |
+//! | `searches`, `blocks` | what the index and the store have |
+//! | `index` | keeps the index up to date |
 
 use std::sync::atomic::Ordering;
-use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 use std::sync::{Arc, Mutex, Weak};
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant};
 use std::{fmt, io, thread};
 
 use prost::Message;
 use prost::bytes::Bytes;
 use tendermint_proto::v0_38::abci::{RequestQuery, request, response};
-use tracing::{info, warn};
+use tracing::warn;
+use twostep_engine::__private::is_running;
 use twostep_engine::execution::responder::{Reply, Responder};
+use twostep_engine::types::ClientId;
 
 use super::application::{QUESTION_PATIENCE, info_request};
 use super::connection::Connection;
-use super::direct::{Ask, READ_ONLY, Search, Topic, Unconfirmed, encode};
-use super::driver::{Driver, Learner, why_it_waits};
-use super::error::AbciError;
+use super::desk::{Job, LARGE_MAX, PARKED_MAX, Queues};
+use super::direct::{Ask, Prepared, READ_ONLY, Search, Tip, Topic, Unconfirmed, encode};
+use super::driver::{Learner, no_answer};
 use super::index::Index;
-use super::proposing::Proposer;
+use super::locks::lock;
+use super::proposal::Proposal;
+use super::proposing::{Attempt, Proposer};
 use super::query::Filter;
-use super::shared::lock;
-use super::store::{BLOCKS, RESPONSES};
+use super::store::{BLOCKS, RESPONSES, Table};
+use super::{gateway_blocks, maker, reads, submitting};
 
-const QUERY_THREADS: usize = 4;
-const STORE_THREADS: usize = 4;
-/// The questions that wait in each queue.
-const QUEUED_MAX: usize = 24;
-/// A worker waits this long for the height that a question needs.
-const FLOOR_WITHIN: Duration = Duration::from_secs(3);
-/// A worker drops a question if the node lacks more blocks than this.
-const BEHIND_MAX: i64 = 8;
-/// How often the index takes the new blocks, and how often a node looks for an application that is away.
-const TICK: Duration = Duration::from_millis(500);
+/// How often a node looks at its application, and repeats CheckTx if no transaction has made it do so.
+const LOOK_EVERY: Duration = Duration::from_millis(250);
+const INDEX_EVERY: Duration = Duration::from_millis(500);
+/// A gateway of release 0.2.0 looks for new blocks this often.
+const POLLS_EVERY: Duration = Duration::from_secs(1);
 
-type Answer = Result<Bytes, String>;
+type Answer = Result<Vec<u8>, String>;
 
-struct Job {
-    ask: Ask,
-    asked_at: SystemTime,
-    reply: Reply,
-}
+pub struct Reception(Weak<Learner>);
 
-pub struct Queues {
-    mempool: SyncSender<Job>,
-    queries: SyncSender<Job>,
-    store: SyncSender<Job>,
-}
-
-impl fmt::Debug for Queues {
+impl fmt::Debug for Reception {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Queues")
+        f.write_str("Reception")
     }
 }
 
-impl Responder for Queues {
-    fn ask(&self, question: Vec<u8>, may_write: bool, reply: Reply) {
-        let refusal = |why: &str| encode(&Answer::Err(why.to_owned()));
-        let Ok(ask) = postcard::from_bytes::<Ask>(&question) else {
-            return reply.send(refusal("the nodes cannot read the question; upgrade them"));
+impl Reception {
+    fn take(&self, client: Option<ClientId>, question: &[u8], may_write: bool, reply: Reply) {
+        let Ok(ask) = postcard::from_bytes::<Ask>(question) else {
+            let why = "the nodes cannot read the question; upgrade them";
+            return send(reply, Err(why.to_owned()));
         };
-        let queue = match ask.topic {
-            Topic::Submit(_) | Topic::Prepare { .. } | Topic::Process(_) | Topic::CheckTx(_)
-                if !may_write =>
-            {
-                return reply.send(refusal(READ_ONLY));
-            }
-            Topic::Info | Topic::Query(_) | Topic::Genesis | Topic::Search(_) => &self.queries,
-            Topic::Block(_) | Topic::Response(_) => &self.store,
-            _ => &self.mempool,
-        };
-        // Without room the reply is dropped, which says that the node is busy.
-        let _ = queue.try_send(Job {
-            ask,
-            asked_at: SystemTime::now(),
-            reply,
-        });
+        let writes = matches!(
+            ask.topic,
+            Topic::Submit(_)
+                | Topic::Prepare { .. }
+                | Topic::Process(_)
+                | Topic::CheckTx(_)
+                | Topic::Want { .. }
+                | Topic::Approve(_)
+        );
+        if writes && !may_write {
+            return send(reply, Err(READ_ONLY.to_owned()));
+        }
+        if let Some(learner) = self.0.upgrade() {
+            learner.desk.take(Job {
+                ask,
+                client,
+                asked_at: Instant::now(),
+                reply,
+            });
+        }
     }
+}
+
+impl Responder for Reception {
+    fn ask(&self, question: Vec<u8>, may_write: bool, reply: Reply) {
+        self.take(None, &question, may_write, reply);
+    }
+
+    fn ask_as(&self, client: ClientId, question: Vec<u8>, may_write: bool, reply: Reply) {
+        self.take(Some(client), &question, may_write, reply);
+    }
+}
+
+fn send(reply: Reply, answer: Answer) {
+    reply.send(encode(&answer.map(Bytes::from)));
 }
 
 /// The threads end with the state machine.
-pub fn start(shared: &Arc<Learner>, index: Index) -> io::Result<Queues> {
+pub fn start(shared: &Arc<Learner>, index: Index) -> io::Result<Reception> {
     let index = Arc::new(index);
-    let pool = |name: &str, threads| {
-        let (sender, jobs) = sync_channel(QUEUED_MAX);
+    let pool = |name: &str, (threads, room), chore: Option<fn(&Learner)>| {
+        let (sender, jobs) = sync_channel(room);
         let jobs = Arc::new(Mutex::new(jobs));
         for _ in 0..threads {
             let (shared, jobs) = (Arc::downgrade(shared), Arc::clone(&jobs));
             let worker = Worker {
                 index: Arc::clone(&index),
                 connection: None,
-                complaint: None,
             };
             thread::Builder::new()
                 .name(name.to_owned())
-                .spawn(move || worker.run(&shared, &jobs))?;
+                .spawn(move || worker.run(&shared, &jobs, chore))?;
         }
         io::Result::Ok(sender)
     };
     let queues = Queues {
-        mempool: pool("mempool", 1)?,
-        queries: pool("queries", QUERY_THREADS)?,
-        store: pool("blocks", STORE_THREADS)?,
+        consensus: pool("consensus", (1, LARGE_MAX), Some(Learner::look))?,
+        mempool: pool("mempool", (1, LARGE_MAX), Some(submitting::recheck))?,
+        queries: pool("queries", (4, LARGE_MAX), None)?,
+        searches: pool("searches", (4, LARGE_MAX), None)?,
+        store: pool("blocks", (2, PARKED_MAX + LARGE_MAX), None)?,
     };
-    let shared = Arc::downgrade(shared);
-    thread::Builder::new()
-        .name("index".to_owned())
-        .spawn(move || keep_index(&shared, &index))?;
-    Ok(queues)
+    shared.desk.queues.get_or_init(|| queues);
+    maker::start(shared)?;
+    let (weak, name) = (Arc::downgrade(shared), "index".to_owned());
+    let keep = move || keep_index(&weak, &index);
+    thread::Builder::new().name(name).spawn(keep)?;
+    Ok(Reception(Arc::downgrade(shared)))
 }
 
 fn keep_index(shared: &Weak<Learner>, index: &Index) {
     let _ = rustix::process::nice(10);
     let (mut indexed, mut has_warned) = (0, false);
     while let Some(shared) = shared.upgrade() {
-        let height = shared.latest().height;
+        let height = shared.desk.height();
         match if height == indexed {
             Ok(true)
         } else {
@@ -136,151 +145,119 @@ fn keep_index(shared: &Weak<Learner>, index: &Index) {
             Err(_) => {}
         }
         drop(shared);
-        thread::sleep(TICK);
+        thread::sleep(INDEX_EVERY);
     }
 }
 
 struct Worker {
     index: Arc<Index>,
     connection: Option<Connection>,
-    /// What it has said about an application that is away.
-    complaint: Option<String>,
 }
 
 impl Worker {
-    fn run(mut self, shared: &Weak<Learner>, jobs: &Mutex<Receiver<Job>>) {
+    /// It does its `chore` from time to time, and when it is woken.
+    fn run(
+        mut self,
+        shared: &Weak<Learner>,
+        jobs: &Mutex<Receiver<Option<Job>>>,
+        chore: Option<fn(&Learner)>,
+    ) {
         loop {
-            let job = lock(jobs).recv_timeout(if self.complaint.is_some() {
-                TICK
-            } else {
-                Duration::MAX
-            });
+            let job = lock(jobs).recv_timeout(chore.map_or(Duration::MAX, |_| LOOK_EVERY));
             let Some(shared) = shared.upgrade() else {
                 return;
             };
             match job {
-                Ok(Job {
-                    ask,
-                    asked_at,
-                    reply,
-                }) => {
-                    let is_near = ask.floor.saturating_sub(shared.latest().height) <= BEHIND_MAX;
-                    // A new node must leave its application empty, for a snapshot.
-                    if is_near && shared.reaches(ask.floor, FLOOR_WITHIN) {
-                        reply.send(encode(&self.answer(&shared, ask, asked_at)));
-                    }
-                }
-                Err(RecvTimeoutError::Timeout) => {
-                    drop(self.drive(&shared, SystemTime::now(), |_| Ok(())));
+                Ok(Some(job)) => self.work(&shared, job),
+                // A start must not wait for an application that catches up.
+                Err(RecvTimeoutError::Timeout) if !is_running(&shared.stall) => {}
+                Ok(None) | Err(RecvTimeoutError::Timeout) => {
+                    chore.iter().for_each(|it| it(&shared));
                 }
                 Err(RecvTimeoutError::Disconnected) => return,
             }
         }
     }
 
-    fn answer(&mut self, shared: &Learner, ask: Ask, at: SystemTime) -> Answer {
-        let record = |table, height: i64| {
-            let record = shared
-                .store
-                .read()
-                .and_then(|store| store.get(table, height));
-            let record = record
-                .map_err(|error| error.to_string())?
-                .filter(|_| height <= shared.latest().height);
-            let missing = || format!("height {height} is not available");
-            record
-                .map(|record| record.value().to_vec())
-                .ok_or_else(missing)
-        };
-        Ok(Bytes::from(match ask.topic {
-            Topic::Submit(txs) => {
-                encode(&self.drive(shared, at, |one| one.submit(txs, ask.floor))?)
+    fn work(&mut self, shared: &Learner, mut job: Job) {
+        if let Topic::Prepare { even_empty, .. } = &mut job.ask.topic
+            && shared.has_makers()
+        {
+            let height = shared.desk.height();
+            if std::mem::take(even_empty) {
+                want(shared, height);
             }
-            Topic::Prepare { time, even_empty } => {
-                encode(&self.drive(shared, at, |one| one.prepare(time, even_empty))??)
+            // The answer tells the gateway of a block, so it waits for the one with the gateway's transactions.
+            let waits = shared.waits_since().is_some_and(|at| at <= job.asked_at);
+            if waits && job.asked_at.elapsed() < POLLS_EVERY {
+                job.ask.floor = height + 1;
+                return shared.desk.take(job);
             }
-            Topic::Process(proposal) => {
-                encode(&self.drive(shared, at, |one| one.process(&proposal))??)
+            return send(
+                job.reply,
+                Ok(encode(&Prepared::idle(shared.latest().height))),
+            );
+        }
+        send(
+            job.reply,
+            self.answer(shared, job.ask, (job.client, job.asked_at)),
+        );
+    }
+
+    fn answer(
+        &mut self,
+        shared: &Learner,
+        Ask { floor, topic }: Ask,
+        (client, at): (Option<ClientId>, Instant),
+    ) -> Answer {
+        let signers = shared.signers().filter(|one| one.has_makers());
+        let learner = signers
+            .zip(client)
+            .and_then(|(all, one)| all.learner_of(one));
+        Ok(match topic {
+            // A lying node must add nothing to a chain whose application trusts its clients.
+            Topic::Submit(_) if learner.is_some() => return Err(READ_ONLY.to_owned()),
+            Topic::Submit(txs) => encode(&submitting::submit(shared, txs, (floor, at))?),
+            Topic::CheckTx(tx) => submitting::check_alone(shared, tx)?.encode_to_vec(),
+            Topic::Prepare { time, even_empty } => encode(&propose(shared, at, |one| {
+                gateway_blocks::prepare(one, time, even_empty)
+            })?),
+            Topic::Process(_) if shared.has_makers() => {
+                return Err("the nodes make the blocks".to_owned());
             }
-            Topic::CheckTx(tx) => self
-                .drive(shared, at, |one| {
-                    one.recheck().and_then(|_| one.application.check_tx(&tx))
-                })?
+            Topic::Process(proposal) => encode(&propose(shared, at, |one| {
+                gateway_blocks::process(one, &proposal)
+            })?),
+            Topic::Approve(proposal) => {
+                let maker = learner.ok_or("only a learner makes blocks")?;
+                let proposal = Proposal::decode(proposal).map_err(|why| why.to_string())?;
+                encode(&propose(shared, at, |one| one.approve(&proposal, maker))?)
+            }
+            Topic::Want { height, turn } => {
+                if let Some(learner) = learner.filter(|_| turn) {
+                    lock(&shared.turns).on_wish(learner, at);
+                }
+                want(shared, height);
+                encode(&tip(shared))
+            }
+            Topic::Tip => encode(&tip(shared)),
+            Topic::Status => reads::status(shared, floor)
+                .map_err(|why| why.to_string())?
                 .encode_to_vec(),
-            Topic::Unconfirmed(count) => {
-                let mempool = &lock(&shared.driver).mempool;
-                let bytes = |sum: &mut usize, tx: Bytes| {
-                    *sum += tx.len();
-                    (*sum <= 16 << 20).then_some(tx)
-                };
-                let txs = mempool
-                    .waiting()
-                    .iter()
-                    .take(count)
-                    .map(|entry| entry.tx.clone())
-                    .scan(0, bytes);
-                encode(&Unconfirmed {
-                    total: mempool.waiting().len(),
-                    total_bytes: mempool.bytes(),
-                    txs: txs.collect(),
-                })
-            }
-            Topic::Info => self.query(shared, ask.floor, request::Value::Info(info_request()))?,
+            Topic::Unconfirmed(count) => encode(&unconfirmed(shared, count)),
+            Topic::Info => self.query(shared, floor, request::Value::Info(info_request()))?,
             Topic::Query(bytes) => {
                 let query = RequestQuery::decode(bytes).map_err(|error| error.to_string())?;
-                self.query(shared, ask.floor, request::Value::Query(query))?
+                self.query(shared, floor, request::Value::Query(query))?
             }
             Topic::Genesis => shared.options.genesis.init_chain.encode_to_vec(),
-            Topic::Search(search) => self.search(shared, &search, ask.floor)?,
-            Topic::Block(height) => record(BLOCKS, height)?,
-            Topic::Response(height) => record(RESPONSES, height)?,
-        }))
+            Topic::Search(search) => self.search(shared, &search, floor)?,
+            Topic::Block(height) => record(shared, BLOCKS, height)?,
+            Topic::Response(height) => record(shared, RESPONSES, height)?,
+        })
     }
 
-    /// Uses the application between two blocks. Log and status say why that fails.
-    fn drive<T>(
-        &mut self,
-        shared: &Learner,
-        asked_at: SystemTime,
-        work: impl FnOnce(&mut Proposer<'_>) -> Result<T, AbciError>,
-    ) -> Result<T, String> {
-        let (mut driver, next) = (Driver::of(shared), shared.latest().height + 1);
-        if driver.state.is_halted {
-            self.complaint = None;
-            return Err(format!(
-                "the applications give no answer: block {next} waits for them; see `twostep status`"
-            ));
-        }
-        let done = driver.with_application(|application, state| {
-            work(&mut Proposer {
-                shared,
-                application,
-                state,
-                asked_at,
-            })
-        });
-        let complaint = done
-            .as_ref()
-            .err()
-            .map(|error| why_it_waits(shared, next, error));
-        let before = shared.stall.replace(complaint.clone());
-        match &complaint {
-            Some(reason) if self.complaint != complaint && before != complaint => warn!("{reason}"),
-            None if self.complaint.is_some() && before.is_some() => {
-                info!("the application is back");
-            }
-            _ => {}
-        }
-        self.complaint = complaint;
-        done.map_err(|error| no_answer(&error))
-    }
-
-    fn query(
-        &mut self,
-        shared: &Learner,
-        floor: i64,
-        request: request::Value,
-    ) -> Result<Vec<u8>, String> {
+    fn query(&mut self, shared: &Learner, floor: i64, request: request::Value) -> Answer {
         let open = self.connection.take().filter(Connection::is_open);
         let is_current =
             open.is_some() && shared.application_height.load(Ordering::Acquire) >= floor;
@@ -293,7 +270,7 @@ impl Worker {
         );
         if !is_current {
             // The application may have started anew, and lack blocks.
-            self.drive(shared, SystemTime::now(), |_| Ok(()))?;
+            shared.drive(|_, _| Ok(()))?;
         }
         let mut connection = connection.map_err(|error| no_answer(&error.into()))?;
         let answer = match connection
@@ -308,12 +285,12 @@ impl Worker {
         Ok(answer)
     }
 
-    fn search(&self, shared: &Learner, search: &Search, height: i64) -> Result<Vec<u8>, String> {
-        let found = self.index.search(
-            &shared.store,
-            (search, &Filter::parse(&search.query)?),
-            height,
-        );
+    fn search(&self, shared: &Learner, search: &Search, height: i64) -> Answer {
+        let filter = Filter::parse(&search.query)?;
+        let is_unique = shared.options.genesis.has_file();
+        let found = self
+            .index
+            .search(&shared.store, (search, &filter), (height, is_unique));
         let slow = "the search takes too long; narrow it, as with tx.height >= 1000, or wait until the nodes have indexed all blocks";
         Ok(encode(
             &found.map_err(|error| error.to_string())?.ok_or(slow)?,
@@ -321,6 +298,58 @@ impl Worker {
     }
 }
 
-fn no_answer(error: &AbciError) -> String {
-    format!("the applications give no answer: {error}")
+fn propose<T>(
+    shared: &Learner,
+    asked_at: Instant,
+    work: impl FnOnce(&mut Proposer<'_>) -> Attempt<T>,
+) -> Result<T, String> {
+    shared.drive(|application, state| {
+        work(&mut Proposer {
+            shared,
+            application,
+            state,
+            asked_at,
+        })
+    })?
+}
+
+/// A wish from another height is outdated, or comes again.
+fn want(shared: &Learner, height: i64) {
+    if height == shared.desk.height() {
+        lock(&shared.turns).wanted = height + 1;
+        shared.wake_maker.notify_one();
+    }
+}
+
+fn tip(shared: &Learner) -> Tip {
+    let served = shared.desk.served();
+    Tip {
+        height: served.header.height,
+        outcome: served.outcome,
+        is_up: shared.health.is_up(),
+        has_diverged: shared.health.has_diverged(),
+    }
+}
+
+fn record(shared: &Learner, table: Table, height: i64) -> Answer {
+    let is_served = height <= shared.desk.height();
+    let record = shared.store.read().and_then(|it| it.get(table, height));
+    let record = record.map_err(|error| error.to_string())?;
+    let missing = || format!("height {height} is not available");
+    let bytes = record.filter(|_| is_served).map(|it| it.value().to_vec());
+    bytes.ok_or_else(missing)
+}
+
+fn unconfirmed(shared: &Learner, count: usize) -> Unconfirmed {
+    let mempool = lock(&shared.mempool);
+    let txs = || mempool.waiting().map(|entry| &entry.tx);
+    let fitting = |sum: &mut usize, tx: &Bytes| {
+        *sum += tx.len();
+        (*sum <= 16 << 20).then(|| tx.clone())
+    };
+    Unconfirmed {
+        total: txs().count(),
+        total_bytes: txs().map(Bytes::len).sum(),
+        txs: txs().take(count).scan(0, fitting).collect(),
+    }
 }

@@ -59,6 +59,13 @@ impl BlockStore {
     pub fn write(&self) -> Result<Writer, Error> {
         Ok(Writer(self.0.begin_write()?))
     }
+
+    pub fn keep(&self, block: &Block, response: &ResponseFinalizeBlock) -> Result<(), Error> {
+        let (writer, height) = (self.write()?, block.header.height);
+        writer.put(BLOCKS, height, &block.encode_to_vec())?;
+        writer.put(RESPONSES, height, &response.encode_to_vec())?;
+        writer.commit()
+    }
 }
 
 /// The store as it was at one moment.
@@ -140,20 +147,25 @@ impl Writer {
         Ok(())
     }
 
-    /// If the store has another block at this height, this learner had diverged. All later ones go, too.
+    /// Takes a block of a snapshot. If the store has another block or other results at this height, this
+    /// learner had diverged. All later blocks go then, too.
     pub fn put_block(&self, height: i64, bytes: &[u8]) -> Result<(), Error> {
-        let is_equal = self
-            .0
-            .open_table(BLOCKS)?
-            .get(height)?
-            .map(|known| known.value() == bytes);
-        match is_equal {
-            Some(true) => return Ok(()),
-            Some(false) => {
+        let table = self.0.open_table(BLOCKS)?;
+        let known = table.get(height)?.map(|known| known.value().to_vec());
+        drop(table);
+        if let Some(known) = known {
+            if known == bytes {
+                return Ok(());
+            }
+            let [known, new] = [&known, bytes].map(|it| Block::decode(it).unwrap_or_default());
+            let is_same = known.header.making.is_some() && known.header.hash == new.header.hash;
+            if is_same && new.header.is_pending {
+                return Ok(());
+            }
+            if !is_same || !known.header.is_pending && known.outcome() != new.outcome() {
                 self.remove_blocks(height..i64::MAX)?;
                 self.put(REPLACED, height, &[])?;
             }
-            None => {}
         }
         self.put(BLOCKS, height, bytes)
     }

@@ -1,4 +1,4 @@
-//! Makes blocks: gets a proposal that f+1 learners sign, and has it ordered. One is under way at a
+//! Makes blocks in protocol version 2: gets a proposal that f+1 learners sign, and has it ordered. One is under way at a
 //! time, so it takes all that waits.
 //!
 //! All learners prepare a block from their mempools. Mostly f+1 of these are equal, and signed already.
@@ -14,9 +14,11 @@ use tracing::warn;
 use twostep_engine::__private::EqualAnswers;
 
 use super::chain::Chain;
-use super::learners::{Round, unpack};
+use super::learners::unpack;
+use super::tips;
 use crate::abci::direct::{Prepared, Topic};
 use crate::abci::proposal::{Acceptance, SignedProposal, Signers, TAKEN};
+use crate::abci::round::Round;
 
 /// How often it looks for transactions that another gateway has left.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -48,9 +50,15 @@ pub struct BlockMaker {
 }
 
 impl BlockMaker {
+    /// Once the nodes make the blocks, it only follows them.
     pub async fn run(self) {
         let (mut failing, mut newest) = (None::<(Instant, String)>, (0, Instant::now()));
         for turn in 0.. {
+            if self.chain.has_makers() {
+                let chain = &self.chain;
+                let heights = (|| *chain.height.borrow(), |height| chain.saw(height));
+                return tips::follow(&chain.sessions, heights, self.empty_every).await;
+            }
             let is_due = self
                 .empty_every
                 .is_some_and(|every| newest.1.elapsed() >= every);

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures_util::future::{join, select};
 use prost::Message;
@@ -19,16 +19,21 @@ use twostep_engine::client::SessionPool;
 use super::learners::{agree, decode, unpack};
 use super::reads::Reads;
 use super::request::RpcError;
+use super::tips;
 use crate::abci::block::{Block, ChainStatus, Header, Question, RecordKind, TxHash};
 use crate::abci::direct::{Ask, Found, Search, Topic};
 
 /// How often subscribers look for a new block, if the learners hold no questions.
 const POLL_EVERY: Duration = Duration::from_millis(50);
-/// The logs of the applications may differ for ever.
+/// Logs need not be deterministic, so f+1 learners may never agree. It gives up after this many attempts.
 const RESPONSE_ATTEMPTS: u32 = 4;
+/// A block that took longer was awaited, which may have used up these attempts.
+const AWAITED_AFTER: Duration = Duration::from_secs(3);
 const CACHED_BLOCKS_MAX: usize = 16;
-/// The questions under way for stored records, and for the application. A node takes 32 of a client.
-const QUESTIONS_MAX: usize = 10;
+/// The results of the newest block change if the applications are mended.
+const CACHED_FOR: Duration = Duration::from_secs(5);
+/// The questions under way for stored records, for the application, and for the height. A node takes 32 of a client.
+const QUESTIONS_MAX: usize = 8;
 
 /// A block with the logs and events of its results, if f+1 learners have them alike.
 pub struct FullBlock {
@@ -46,11 +51,12 @@ pub struct Chain {
     pub height: watch::Sender<i64>,
     /// Whether the chain has a `genesis.json`.
     has_file: OnceCell<bool>,
-    cache: Mutex<VecDeque<(i64, CacheEntry)>>,
+    cache: Mutex<VecDeque<(i64, CacheEntry, Instant)>>,
     /// The subscriber that holds this asks for all.
     looking: Mutex<()>,
     records: Semaphore,
     queries: Semaphore,
+    tips: Semaphore,
 }
 
 impl Chain {
@@ -64,12 +70,18 @@ impl Chain {
             looking: Mutex::default(),
             records: Semaphore::new(QUESTIONS_MAX),
             queries: Semaphore::new(QUESTIONS_MAX),
+            tips: Semaphore::new(QUESTIONS_MAX),
         }
     }
 
     /// Whether the learners have no mempools, and answer no direct questions.
     pub fn is_first_version(&self) -> bool {
-        !Rule::AbciProposals.holds_in(self.sessions.client().cluster().configuration.version())
+        !Rule::AbciProposals.holds_in(self.sessions.client().configuration().version())
+    }
+
+    /// Whether the nodes make the blocks.
+    pub fn has_makers(&self) -> bool {
+        Rule::AbciMakers.holds_in(self.sessions.client().configuration().version())
     }
 
     pub fn saw(&self, height: i64) {
@@ -80,14 +92,41 @@ impl Chain {
         });
     }
 
-    pub async fn status(&self) -> Result<ChainStatus, RpcError> {
+    /// Also whether the chain can go on. Before protocol version 3 the learners do not tell that.
+    pub async fn status(&self) -> Result<(ChainStatus, bool), RpcError> {
+        if self.has_makers() {
+            let (floor, is_healthy) = self.tip(true).await?;
+            let read = |bytes| Some((ChainStatus::decode(bytes).ok()?, ()));
+            let agreed = self.agree_at(floor, Topic::Status, u32::MAX, read).await?;
+            return Ok((agreed.0, is_healthy));
+        }
         let status: ChainStatus = self.reads.ask(Question::Status).await?;
         self.saw(status.latest.height);
-        Ok(status)
+        Ok((status, true))
     }
 
-    /// No learner has a newer block.
+    /// The newest height that any gateway has confirmed, and whether the chain can go on.
+    pub async fn tip(&self, with_health: bool) -> Result<(i64, bool), RpcError> {
+        if !self.has_makers() {
+            return Ok((self.read_latest().await?.height, true));
+        }
+        let known = *self.height.borrow();
+        let _permit = self.tips.acquire().await;
+        let (height, is_healthy) = tips::newest(&self.sessions, with_health).await?;
+        self.saw(height);
+        Ok((height.max(known), is_healthy))
+    }
+
+    /// The header of that height.
     pub async fn latest(&self) -> Result<Header, RpcError> {
+        if !self.has_makers() {
+            return self.read_latest().await;
+        }
+        let read = |bytes| Some((ChainStatus::decode(bytes).ok()?.latest, ()));
+        Ok(self.agree(Topic::Status, u32::MAX, read).await?.0)
+    }
+
+    async fn read_latest(&self) -> Result<Header, RpcError> {
         let question = if self.is_first_version() {
             Question::Status
         } else {
@@ -123,13 +162,15 @@ impl Chain {
         let (client, mut known) = (self.sessions.client(), self.height.subscribe());
         let look = async {
             let _turn = self.looking.lock().await;
-            loop {
+            // The task that follows the nodes' blocks tells each height.
+            while !self.has_makers() {
                 let since = newest_decree(client).await.ok();
                 match since.zip(self.latest().await.ok()) {
                     Some((since, _)) if await_change(client, since).await => {}
                     _ => tokio::time::sleep(POLL_EVERY).await,
                 }
             }
+            std::future::pending::<()>().await;
         };
         let higher = async { drop(known.wait_for(|known| *known > height).await) };
         select(pin!(higher), pin!(look)).await;
@@ -147,8 +188,23 @@ impl Chain {
                 "this method needs protocol version 2; see docs/upgrading.md",
             ));
         }
-        let floor = self.latest().await?.height;
-        let _permit = self.queries.acquire().await;
+        let (floor, _) = self.tip(false).await?;
+        self.agree_at(floor, topic, attempts, read).await
+    }
+
+    async fn agree_at<K: PartialEq, R>(
+        &self,
+        floor: i64,
+        topic: Topic,
+        attempts: u32,
+        read: impl Fn(Bytes) -> Option<(K, R)>,
+    ) -> Result<(K, Vec<R>), RpcError> {
+        // An application may ask for records while it answers a query.
+        let room = match topic {
+            Topic::Info | Topic::Query(_) | Topic::CheckTx(_) => &self.queries,
+            _ => &self.records,
+        };
+        let _permit = room.acquire().await;
         agree(&self.sessions, &Ask { floor, topic }, attempts, read).await
     }
 
@@ -194,7 +250,7 @@ impl Chain {
         unpack(&self.equal(Topic::Search(search)).await?)
     }
 
-    /// The first place of a transaction that was not skipped, or else its last one. Or that of a block.
+    /// The newest success of a transaction, or else its newest failure. Or the place of a block.
     pub async fn find(
         &self,
         hash: &TxHash,
@@ -211,28 +267,23 @@ impl Chain {
         let search = Search {
             query,
             of_blocks,
-            is_descending: false,
+            is_descending: true,
             skip: 0,
-            count: CACHED_BLOCKS_MAX,
+            count: 1,
         };
-        let places = self.search(search).await?.places;
-        for place in &places {
-            if !self.block(place.0).await?.block.header.is_fatal {
-                return Ok(Some(*place));
-            }
-        }
-        Ok(places.last().copied())
+        Ok(self.search(search).await?.places.pop())
     }
 
-    /// The gateway must have seen this height, or have sent its proposal.
+    /// A block that the learners lack yet is awaited for some seconds.
     pub async fn block(&self, height: i64) -> Result<Arc<FullBlock>, RpcError> {
         let mut cache = self.cache.lock().await;
-        let known = cache.iter().find(|(cached, _)| *cached == height);
+        cache.retain(|(.., since)| since.elapsed() < CACHED_FOR);
+        let known = cache.iter().find(|(cached, ..)| *cached == height);
         let entry = known
-            .map(|(_, entry)| Arc::clone(entry))
+            .map(|(_, entry, _)| Arc::clone(entry))
             .unwrap_or_else(|| {
                 cache.truncate(CACHED_BLOCKS_MAX - 1);
-                cache.push_front((height, CacheEntry::default()));
+                cache.push_front((height, CacheEntry::default(), Instant::now()));
                 Arc::clone(&cache[0].1)
             });
         drop(cache);
@@ -240,12 +291,17 @@ impl Chain {
     }
 
     async fn fetch(&self, height: i64) -> Result<Arc<FullBlock>, RpcError> {
-        let (block, response) = join(
-            self.record::<Block>(RecordKind::Block, height, u32::MAX),
-            self.record::<ResponseFinalizeBlock>(RecordKind::Response, height, RESPONSE_ATTEMPTS),
-        )
-        .await;
-        let (block, mut response) = (block?, response.unwrap_or_default());
+        let response = || {
+            self.record::<ResponseFinalizeBlock>(RecordKind::Response, height, RESPONSE_ATTEMPTS)
+        };
+        let block = self.record::<Block>(RecordKind::Block, height, u32::MAX);
+        let begun = Instant::now();
+        let (block, first) = join(block, response()).await;
+        let block = block?;
+        let mut response = match first {
+            Err(_) if begun.elapsed() > AWAITED_AFTER => response().await.unwrap_or_default(),
+            first => first.unwrap_or_default(),
+        };
         if block.header.height != height {
             return Err(RpcError::internal(format!(
                 "height {height} is not available"
@@ -275,17 +331,7 @@ impl Chain {
             RecordKind::Block => Topic::Block(height),
             RecordKind::Response => Topic::Response(height),
         };
-        let (ask, _permit) = (
-            Ask {
-                floor: height,
-                topic,
-            },
-            self.records.acquire().await,
-        );
-        decode(
-            &agree(&self.sessions, &ask, attempts, |bytes| Some((bytes, ())))
-                .await?
-                .0,
-        )
+        let read = |bytes| Some((bytes, ()));
+        decode(&self.agree_at(height, topic, attempts, read).await?.0)
     }
 }

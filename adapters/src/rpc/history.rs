@@ -135,7 +135,7 @@ impl History<'_> {
     }
 
     async fn blockchain(&self) -> Result<Value, RpcError> {
-        let status = self.chain.status().await?;
+        let (status, _) = self.chain.status().await?;
         let (least, most) = (
             self.params.get::<i64>(0, "minHeight")?,
             self.params.get::<i64>(1, "maxHeight")?,

@@ -72,7 +72,7 @@ impl Server {
         let _turn = match method {
             "health" | "status" | "check_tx" => None,
             _ if method.starts_with("broadcast_") => None,
-            "abci_query" => Some(self.queries.acquire().await),
+            "abci_query" | "abci_info" => Some(self.queries.acquire().await),
             _ => Some(self.reads.acquire().await),
         };
         match method {
@@ -81,12 +81,18 @@ impl Server {
             "check_tx" => Ok(render::result(&self.check(tx()?).await?)),
             "unconfirmed_txs" => self.unconfirmed(params.page_size(0, "limit")?).await,
             "num_unconfirmed_txs" => self.unconfirmed(0).await,
-            "health" => chain.latest().await.map(|_| json!({})),
-            "status" => Ok(render::status(
-                &chain.status().await?,
-                &self.genesis,
-                &self.address,
-            )),
+            "health" => match chain.tip(true).await? {
+                (_, true) => Ok(json!({})),
+                (_, false) => Err(RpcError::internal(
+                    "the chain stands still: too few applications are up with equal results; see `twostep status`",
+                )),
+            },
+            "status" => {
+                let (status, is_healthy) = chain.status().await?;
+                let mut status = render::status(&status, &self.genesis, &self.address);
+                status["sync_info"]["catching_up"] = (!is_healthy).into();
+                Ok(status)
+            }
             "net_info" => Ok(
                 json!({"listening": true, "listeners": [self.address], "n_peers": "0", "peers": []}),
             ),

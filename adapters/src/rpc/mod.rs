@@ -14,6 +14,7 @@ mod reads;
 mod render;
 mod request;
 mod submitting;
+mod tips;
 mod waiters;
 mod websocket;
 
@@ -50,7 +51,7 @@ const MESSAGE_BYTES_MAX: usize = 14 << 20;
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct RpcOptions {
-    /// The gateway makes an empty block when there was none for this long.
+    /// The gateway asks for an empty block when there was none for this long.
     pub empty_blocks: Option<Duration>,
     /// Pages of these origins may read the answers. `*` is any.
     pub cors_origins: Vec<String>,
@@ -75,7 +76,7 @@ pub async fn serve(
     Ok(())
 }
 
-/// The routes of a gateway that listens at `address`. It makes blocks until the tokio runtime ends.
+/// The routes of a gateway that listens at `address`. It follows the chain until the tokio runtime ends.
 pub fn routes(
     sessions: Arc<SessionPool>,
     first_epoch: &Configuration,

@@ -1,5 +1,5 @@
-//! Asks the learners by reads, which wait for their execution loops. These tell the newest height. A
-//! cluster of protocol version 1 answers no direct questions, so there they tell all else, too.
+//! Asks the learners by reads, which wait for their execution loops. In protocol version 2 these tell the
+//! newest height. A cluster of protocol version 1 answers no direct questions, so there they tell all else, too.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -25,8 +25,8 @@ pub struct Reads {
 #[derive(Default)]
 struct TxIndex {
     height: i64,
-    /// The height and the index. A transaction that was sent twice has its first place.
-    places: HashMap<TxHash, (i64, usize)>,
+    /// Whether it succeeded, its height and its index: the greatest of these, if it was sent twice.
+    places: HashMap<TxHash, (bool, i64, usize)>,
     oldest_first: VecDeque<TxHash>,
 }
 
@@ -116,24 +116,26 @@ impl Reads {
     pub async fn find(&self, hash: &TxHash, latest: i64) -> Result<Option<(i64, usize)>, RpcError> {
         let mut index = self.index.lock().await;
         index.height = index.height.max(latest - INDEXED_BLOCKS_MAX);
-        while index.height < latest && !index.places.contains_key(hash) {
+        while index.height < latest {
             let block = self
                 .record(RecordKind::Block, index.height + 1, u32::MAX)
                 .await?;
             index.push(&block);
         }
-        Ok(index.places.get(hash).copied())
+        Ok(index.places.get(hash).map(|one| (one.1, one.2)))
     }
 }
 
 impl TxIndex {
     fn push(&mut self, block: &Block) {
         self.height += 1;
-        for (place, tx) in block.txs.iter().enumerate() {
-            self.places.entry(tx_hash(tx)).or_insert_with_key(|hash| {
+        for (place, (tx, result)) in block.txs.iter().zip(&block.results).enumerate() {
+            let new = (result.code == 0, self.height, place);
+            let known = self.places.entry(tx_hash(tx)).or_insert_with_key(|hash| {
                 self.oldest_first.push_back(*hash);
-                (self.height, place)
+                new
             });
+            *known = new.max(*known);
         }
         let excess = self.oldest_first.len().saturating_sub(INDEXED_TXS_MAX);
         for hash in self.oldest_first.drain(..excess) {

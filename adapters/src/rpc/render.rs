@@ -29,7 +29,7 @@ fn app_version(header: &Header, genesis: &Genesis) -> String {
 
 /// The gateway poses as the first node, which is a validator only if the application says so.
 pub fn status(status: &ChainStatus, genesis: &Genesis, address: &str) -> Value {
-    let mut sync_info = json!({"catching_up": false});
+    let mut sync_info = json!({});
     for (which, header) in [("latest", &status.latest), ("earliest", &status.earliest)] {
         let height = if header.is_genesis() {
             0

@@ -10,9 +10,10 @@ use twostep_engine::__private::EqualAnswers;
 
 use super::blocks::Demand;
 use super::chain::Chain;
-use super::learners::{Round, decode, unpack};
+use super::learners::{decode, unpack};
 use super::request::RpcError;
 use crate::abci::direct::{READ_ONLY, Topic, Verdict};
+use crate::abci::round::Round;
 
 /// A question ends with the transaction that passes one of these bounds.
 const BATCH_BYTES: usize = 256 << 10;

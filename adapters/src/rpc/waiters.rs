@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::select;
 use tendermint_proto::v0_38::abci::ExecTxResult;
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 
 use super::blocks::Demand;
 use super::chain::Chain;
@@ -18,7 +18,10 @@ const AGAIN_AFTER: Duration = Duration::from_millis(100);
 type Executed = (i64, ExecTxResult);
 
 #[derive(Default)]
-pub struct Waiters(Mutex<State>);
+pub struct Waiters {
+    state: Mutex<State>,
+    added: Notify,
+}
 
 #[derive(Default)]
 struct State {
@@ -35,7 +38,7 @@ pub struct Waiter<'a> {
 
 impl Waiters {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Call it before the transaction leaves.
@@ -43,6 +46,7 @@ impl Waiters {
         let (mut state, (sender, executed)) = (self.state(), oneshot::channel());
         if state.senders.is_empty() {
             state.height = *chain.height.borrow();
+            self.added.notify_one();
         }
         state.senders.entry(key).or_default().push(sender);
         Waiter {
@@ -52,16 +56,21 @@ impl Waiters {
         }
     }
 
-    /// It asks for a block as soon as that is proposed, so the learners answer when they have executed it.
+    /// It asks for a block before that is made, so the learners answer as soon as they have committed it.
     pub async fn run(self: Arc<Self>, chain: Arc<Chain>, demand: Arc<Demand>) {
         let (mut known, mut proposed) = (chain.height.subscribe(), demand.proposed.subscribe());
         loop {
-            let newest = i64::max(*known.borrow_and_update(), *proposed.borrow_and_update());
+            let ahead = i64::from(chain.has_makers());
+            let newest = i64::max(
+                *known.borrow_and_update() + ahead,
+                *proposed.borrow_and_update(),
+            );
             let next = Some(self.state())
                 .filter(|state| !state.senders.is_empty())
                 .map(|state| state.height + 1);
             let Some(height) = next.filter(|next| *next <= newest) else {
-                select(Box::pin(known.changed()), Box::pin(proposed.changed())).await;
+                let changed = select(Box::pin(known.changed()), Box::pin(proposed.changed()));
+                select(changed, Box::pin(self.added.notified())).await;
                 continue;
             };
             let Ok(full) = chain.block(height).await else {

@@ -95,7 +95,7 @@ impl Subscriber {
             "subscribe" => {
                 let filter = Filter::parse(&query()?).map_err(RpcError::Params)?;
                 if self.subscriptions.is_empty() {
-                    self.height = self.server.chain.latest().await?.height;
+                    self.height = self.server.chain.tip(false).await?.0;
                 }
                 self.subscriptions
                     .insert(query()?, (request.id.clone(), filter));

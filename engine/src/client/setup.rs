@@ -53,6 +53,11 @@ impl Default for ClientTuning {
 pub struct AuthenticatorKeys(pub(super) Arc<[MacKey]>);
 
 impl AuthenticatorKeys {
+    /// For a client that signs all its bundles.
+    pub(crate) fn none() -> AuthenticatorKeys {
+        AuthenticatorKeys(Arc::new([]))
+    }
+
     /// Derives the keys of one client in one cluster. Fails if a node has an unusable key or is the
     /// client itself.
     pub fn derive(

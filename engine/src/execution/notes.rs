@@ -25,7 +25,7 @@ pub struct Note {
     pub value: [u8; 32],
     /// The length of the body, as all learners count it.
     pub length: usize,
-    /// The requests that were not executed, ascending.
+    /// The requests that were not executed, or that the state machine hides from followers. Ascending.
     pub skipped: Vec<u32>,
     pub assembled: Vec<Assembled>,
 }

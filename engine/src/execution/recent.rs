@@ -122,6 +122,22 @@ impl RecentDecrees {
         self.next.assembled.push(operation);
     }
 
+    /// Followers get other bytes in place of these requests of the next decree, or nothing.
+    pub(crate) fn substitute(&mut self, all: std::collections::BTreeMap<u32, Option<Vec<u8>>>) {
+        let Note {
+            skipped, assembled, ..
+        } = &mut self.next;
+        assembled.retain(|(index, _)| !all.contains_key(index));
+        for (index, bytes) in all {
+            match bytes {
+                Some(bytes) => assembled.push((index, Arc::new(bytes))),
+                None => skipped.push(index),
+            }
+        }
+        skipped.sort_unstable();
+        assembled.sort_unstable_by_key(|(index, _)| *index);
+    }
+
     /// `length` is that of the body, as all learners count it.
     pub fn push(
         &mut self,

@@ -155,6 +155,25 @@ impl Registry {
         }
     }
 
+    /// Lists the learners of this epoch as clients, so that they can order the blocks of a chain.
+    pub fn admit_learners(&mut self) {
+        if !Rule::AbciMakers.holds_in(self.configuration.version()) {
+            return;
+        }
+        let mut clients = (*self.clients).clone();
+        let members = self.configuration.members().iter();
+        for member in members.filter(|member| member.roles.learner) {
+            if clients.get(member.public.client_id()).is_none() {
+                clients.set(ClientEntry::new(member.public));
+            }
+        }
+        if clients != *self.clients && self.check_room(&clients).is_ok() {
+            clients.count_change();
+            self.clients = Arc::new(clients);
+            self.publish();
+        }
+    }
+
     /// The plan of the next epoch, and the clients.
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut bytes = Vec::new();

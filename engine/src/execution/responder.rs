@@ -3,12 +3,20 @@
 
 use std::fmt;
 
+use crate::types::ClientId;
+
 /// The longest direct question, and the longest answer. Bytes.
 pub const DIRECT_BYTES_MAX: usize = 32 << 20;
 
 pub trait Responder: fmt::Debug + Send + Sync {
     /// A loop with links calls this, so it must not wait. The questions of one link come in their order.
     fn ask(&self, question: Vec<u8>, may_write: bool, reply: Reply);
+
+    /// The same with the client that asks. The node calls this one.
+    #[doc(hidden)]
+    fn ask_as(&self, _client: ClientId, question: Vec<u8>, may_write: bool, reply: Reply) {
+        self.ask(question, may_write, reply);
+    }
 }
 
 type Sender = Box<dyn FnOnce(Option<Vec<u8>>) + Send>;

@@ -106,6 +106,19 @@ pub trait StateMachine: Send {
     #[doc(hidden)]
     fn enter_epoch(&mut self, _configuration: &Configuration) {}
 
+    /// Whether its learners order operations themselves. They are clients then, from protocol version 3 on.
+    #[doc(hidden)]
+    fn makes_blocks(&self) -> bool {
+        false
+    }
+
+    /// What followers get in place of some invocations of the last `execute_decree`: nothing, or other
+    /// bytes. Each is named by its place. The list is equal at all learners.
+    #[doc(hidden)]
+    fn take_substitutes(&mut self) -> Vec<(usize, Option<Vec<u8>>)> {
+        Vec::new()
+    }
+
     /// What answers direct questions, if anything does. The host asks once.
     #[doc(hidden)]
     fn responder(&mut self) -> Option<Arc<dyn Responder>> {
@@ -253,6 +266,12 @@ impl StateMachine for Box<dyn StateMachine> {
     }
     fn enter_epoch(&mut self, configuration: &Configuration) {
         (**self).enter_epoch(configuration);
+    }
+    fn makes_blocks(&self) -> bool {
+        (**self).makes_blocks()
+    }
+    fn take_substitutes(&mut self) -> Vec<(usize, Option<Vec<u8>>)> {
+        (**self).take_substitutes()
     }
     fn responder(&mut self) -> Option<Arc<dyn Responder>> {
         (**self).responder()

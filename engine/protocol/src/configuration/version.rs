@@ -88,6 +88,8 @@ rules! {
     HeldQuestions = 3,
     /// After the first change by admins, learners open sessions only for listed clients.
     ListedClients = 3,
+    /// The learners of an ABCI chain are clients, and one of them makes each block.
+    AbciMakers = 3,
 }
 
 /// An epoch needs a newer program.

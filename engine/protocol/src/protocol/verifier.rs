@@ -98,11 +98,11 @@ impl RequestVerifier {
             me,
             identity,
         };
+        // Only the first list comes from a file that an operator can mend.
+        let is_first = configuration.epoch().0 == 0;
         let keys = verified(configuration.clients())
-            .map(|entry| Ok((entry.public.client_id(), verifier.derive(*entry)?)));
-        // Only the first list comes from a file that an operator can mend. Later ones may have
-        // unusable keys: a node that joined the cluster is a client of itself.
-        let keys = keys.filter(|keys| keys.is_ok() || configuration.epoch().0 == 0);
+            .map(|entry| Ok((entry.public.client_id(), verifier.derive(*entry, is_first)?)));
+        let keys = keys.filter(|keys| keys.is_ok() || is_first);
         let keys = keys.collect::<Result<_, WeakKey>>()?;
         verifier.replace(Arc::clone(configuration.clients()), keys);
         Ok(verifier)
@@ -118,7 +118,7 @@ impl RequestVerifier {
             let client = entry.public.client_id();
             let same = before.keys.get(&client).filter(|keys| keys.entry == *entry);
             // Nobody can share a key with a client whose own key is unusable.
-            let keys = same.cloned().or_else(|| self.derive(*entry).ok())?;
+            let keys = same.cloned().or_else(|| self.derive(*entry, false).ok())?;
             Some((client, keys))
         });
         self.replace(Arc::clone(directory), keys.collect());
@@ -133,9 +133,12 @@ impl RequestVerifier {
         Arc::clone(&self.known.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    fn derive(&self, entry: ClientEntry) -> Result<ClientKeys, WeakKey> {
+    /// A node shares no key with itself, so as its own client it signs. In the first list its keys are a mistake.
+    fn derive(&self, entry: ClientEntry, is_first_list: bool) -> Result<ClientKeys, WeakKey> {
         let trusted = self.identified && entry.trusted;
-        let tagged = self.place.is_some() && (self.admission == Admission::Mac || trusted);
+        let tagged = self.place.is_some()
+            && (self.admission == Admission::Mac || trusted)
+            && (is_first_list || entry.public != self.identity.public());
         let (client, public) = (entry.public.client_id(), &entry.public);
         let mac =
             tagged.then(|| authenticator_key(&self.scope, &self.identity, public, client, self.me));

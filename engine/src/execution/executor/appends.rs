@@ -105,7 +105,9 @@ impl<S: StateMachine> Executor<S> {
             key,
             has_reply,
         });
-        if !self.machine.is_external() {
+        if self.machine.is_external() {
+            deferred.indexes.extend((index..).take(operations.len()));
+        } else {
             self.execute_deferred(std::mem::take(deferred));
         }
     }

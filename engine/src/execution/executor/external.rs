@@ -20,6 +20,8 @@ use crate::types::Digest;
 #[derive(Default)]
 pub(super) struct Deferred<'a> {
     pub invocations: Vec<Invocation<'a>>,
+    /// The place of each among the requests. Empty unless the state machine is external.
+    pub indexes: Vec<u32>,
     /// The operations that came in parts, with their places among the invocations.
     pub assembled: Vec<(usize, Arc<Vec<u8>>)>,
     pub appends: Vec<DeferredAppend>,
@@ -78,6 +80,12 @@ impl<S: StateMachine> Executor<S> {
         }
         let state = self.machine.execute_decree(&mut invocations);
         self.caller = None;
+        if !deferred.indexes.is_empty() {
+            let substitutes = self.machine.take_substitutes().into_iter();
+            let by_index = substitutes
+                .filter_map(|(place, bytes)| Some((*deferred.indexes.get(place)?, bytes)));
+            self.recent.substitute(by_index.collect());
+        }
         let mut answered = 0;
         for append in deferred.appends {
             let first = append.invocations.start;

@@ -166,7 +166,10 @@ impl<S: StateMachine> Executor<S> {
         machine.enter_epoch(configuration);
         let mut recent = RecentDecrees::default();
         recent.enter(configuration);
-        let registry = Registry::new(configuration);
+        let mut registry = Registry::new(configuration);
+        if machine.makes_blocks() {
+            registry.admit_learners();
+        }
         recent.resume(Decree::NONE, registry.shared_clients());
         Executor {
             machine,
@@ -527,6 +530,9 @@ impl<S: StateMachine> Executor<S> {
         self.keep_soon();
         self.body_length = BodyLength::new(configuration);
         self.registry.enter(configuration, verifier);
+        if self.machine.makes_blocks() {
+            self.registry.admit_learners();
+        }
     }
 
     pub fn executed(&self) -> Decree {

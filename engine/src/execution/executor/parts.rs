@@ -64,7 +64,9 @@ impl<S: StateMachine> Executor<S> {
             .assembled
             .push((deferred.invocations.len(), operation));
         deferred.invocations.append(&mut own.invocations);
-        if !is_external {
+        if is_external {
+            deferred.indexes.push(index);
+        } else {
             self.execute_deferred(std::mem::take(deferred));
         }
     }

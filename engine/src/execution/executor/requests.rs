@@ -89,7 +89,9 @@ impl<S: StateMachine> Executor<S> {
                         let fingerprint =
                             self.sessions.fingerprint(bundle.client, &request, is_first);
                         let is_new = if is_external && request.kind == RequestKind::Operation {
-                            self.defer(&context, &request, fingerprint, &mut deferred)
+                            let is_new = self.defer(&context, &request, fingerprint, &mut deferred);
+                            deferred.indexes.extend(is_new.then_some(index));
+                            is_new
                         } else {
                             self.apply(&context, &request, fingerprint)
                         };

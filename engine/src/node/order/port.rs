@@ -158,7 +158,7 @@ impl<L: Copy + Ord + Send + 'static> OrderPort<L> {
             let bytes = bytes.filter(|bytes| bytes.len() <= DIRECT_BYTES_MAX);
             pass_on(answer(bytes.map_or(Content::Busy, Content::Bytes)));
         });
-        responder.ask(question, may_write, reply);
+        responder.ask_as(asker.client, question, may_write, reply);
         None
     }
 

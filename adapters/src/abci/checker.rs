@@ -1,0 +1,197 @@
+//! CheckTx, on the mempool's connection to the application. It runs beside FinalizeBlock.
+
+use std::sync::Mutex;
+use std::time::Instant;
+
+use prost::Message;
+use prost::bytes::Bytes;
+use tendermint_proto::v0_38::abci::{
+    CheckTxType, RequestCheckTx, ResponseCheckTx, request, response,
+};
+use tracing::warn;
+
+use super::block::tx_hash;
+use super::connection::Connection;
+use super::consensus::{Consensus, tx_bytes};
+use super::direct::Verdict;
+use super::error::AbciError;
+use super::locks::lock;
+use super::mempool::{Admission, Mempool};
+
+/// So many transactions and bytes of CheckTx go in one piece.
+const CHECKS_MAX: usize = 256;
+const CHECKS_BYTES: usize = 32 << 10;
+/// After this number of failed rechecks in a row, a waiting transaction seems to crash the application.
+const FAILURES_MAX: u32 = 3;
+
+/// Who holds its lock may remove entries of the mempool. Commit holds it, as in CometBFT.
+#[derive(Default)]
+pub struct Checker {
+    connection: Option<Connection>,
+    /// Without `genesis.json` requests go one at a time, because some servers shed what waits.
+    has_genesis_file: bool,
+    /// The limits of the next block.
+    bytes_max: usize,
+    gas_max: i64,
+    /// Whether a Commit has reset the state that CheckTx uses.
+    needs_recheck: bool,
+    /// Whether the application's own mempool may lack what waits. The next recheck then has the type `New`.
+    may_have_forgotten: bool,
+    failures: u32,
+}
+
+impl Checker {
+    pub fn connect(&mut self, connection: Connection, next: &Consensus) {
+        (self.connection, self.has_genesis_file) = (Some(connection), !next.genesis.is_empty());
+        (self.bytes_max, self.gas_max) = (next.txs_bytes_max(), next.gas_max());
+    }
+
+    /// What waits stays. The next application checks it after its first Commit: before that, the Cosmos SDK
+    /// refuses sound signatures.
+    pub fn disconnect(&mut self, mempool: &Mutex<Mempool>) {
+        (self.connection, self.needs_recheck) = (None, false);
+        self.may_have_forgotten = !lock(mempool).entries().is_empty();
+    }
+
+    pub fn is_connected(&self) -> bool {
+        self.connection.as_ref().is_some_and(Connection::is_open)
+    }
+
+    /// Whether it had a connection, which the application has closed.
+    pub fn has_lost_connection(&self) -> bool {
+        self.connection.is_some() && !self.is_connected()
+    }
+
+    /// Whether the application has yet to see the transactions that wait.
+    pub fn is_stale(&self) -> bool {
+        self.may_have_forgotten
+    }
+
+    /// `had_rival`: the application has seen another block of that height. With optimistic execution it has
+    /// taken the transactions of that one out of its own mempool.
+    pub fn on_commit(&mut self, next: &Consensus, had_rival: bool) {
+        (self.bytes_max, self.gas_max) = (next.txs_bytes_max(), next.gas_max());
+        self.needs_recheck = true;
+        self.may_have_forgotten |= had_rival;
+    }
+
+    /// `floor`: the gateway knew the blocks up to this height.
+    pub fn submit(
+        &mut self,
+        mempool: &Mutex<Mempool>,
+        txs: Vec<(u64, Bytes)>,
+        (floor, since): (i64, Instant),
+    ) -> Result<Vec<Verdict>, AbciError> {
+        self.recheck(mempool)?;
+        let mut locked = lock(mempool);
+        let first = locked.entries().len();
+        let admit = |(nonce, tx): (u64, Bytes)| {
+            let key = (tx_hash(&tx), if self.has_genesis_file { 0 } else { nonce });
+            locked.admit(key, &tx, (self.bytes_max, floor), since)
+        };
+        let admissions: Vec<_> = txs.into_iter().map(admit).collect();
+        drop(locked);
+        let checked = self.check(mempool, first, CheckTxType::New);
+        let mut checked = checked
+            .inspect_err(|_| lock(mempool).retain_from(first, |_| false))?
+            .into_iter();
+        lock(mempool).grown_at = Some(Instant::now());
+        let verdict = |admission| match admission {
+            Admission::New => checked.next().expect("each new one was checked"),
+            Admission::Overtaken => Ok(Bytes::new()),
+            Admission::Refused(why) => Err(why),
+        };
+        Ok(admissions.into_iter().map(verdict).collect())
+    }
+
+    /// Repeats CheckTx if a Commit has come.
+    pub fn recheck(&mut self, mempool: &Mutex<Mempool>) -> Result<(), AbciError> {
+        if !std::mem::take(&mut self.needs_recheck) {
+            return Ok(());
+        }
+        let kind = if std::mem::take(&mut self.may_have_forgotten) {
+            CheckTxType::New
+        } else {
+            CheckTxType::Recheck
+        };
+        let checked = self.check(mempool, 0, kind);
+        self.failures = checked.as_ref().map_or(self.failures + 1, |_| 0);
+        if self.failures == FAILURES_MAX {
+            warn!("the application fails again and again at the mempool, so this node empties it");
+            lock(mempool).retain_from(0, |_| false);
+            self.failures = 0;
+        }
+        checked.map(drop)
+    }
+
+    /// For a transaction that does not enter the mempool.
+    pub fn check_alone(
+        &mut self,
+        mempool: &Mutex<Mempool>,
+        tx: Bytes,
+    ) -> Result<ResponseCheckTx, AbciError> {
+        self.recheck(mempool)?;
+        Ok(self.ask(vec![tx], CheckTxType::New)?.remove(0))
+    }
+
+    /// Checks the entries from this place on, and drops those that fail.
+    fn check(
+        &mut self,
+        mempool: &Mutex<Mempool>,
+        first: usize,
+        kind: CheckTxType,
+    ) -> Result<Vec<Verdict>, AbciError> {
+        let txs = Vec::from_iter(
+            lock(mempool)
+                .entries()
+                .range(first..)
+                .map(|it| it.tx.clone()),
+        );
+        let mut responses = self.ask(txs, kind)?.into_iter();
+        let (mut verdicts, gas_max) = (Vec::new(), self.gas_max);
+        lock(mempool).retain_from(first, |entry| {
+            let response = responses.next().expect("each has a response");
+            let (gas, is_new) = (response.gas_wanted.max(0), entry.gas.is_none());
+            entry.gas = Some(gas);
+            verdicts.extend(is_new.then(|| match response.code {
+                0 if gas > gas_max => Err(format!(
+                    "gas wanted {gas} is greater than max gas {gas_max}"
+                )),
+                _ => Ok(response.encode_to_vec().into()),
+            }));
+            response.code == 0 && gas <= gas_max && tx_bytes(&entry.tx) <= self.bytes_max
+        });
+        Ok(verdicts)
+    }
+
+    /// A failure closes the connection.
+    fn ask(
+        &mut self,
+        txs: Vec<Bytes>,
+        kind: CheckTxType,
+    ) -> Result<Vec<ResponseCheckTx>, AbciError> {
+        let mut connection = self.connection.take().ok_or_else(AbciError::closed)?;
+        let most = if self.has_genesis_file { CHECKS_MAX } else { 1 };
+        let (mut txs, mut all) = (txs.into_iter().peekable(), Vec::new());
+        while txs.peek().is_some() {
+            let (mut requests, mut bytes) = (Vec::new(), 0);
+            while let Some(tx) = txs.next_if(|_| requests.len() < most && bytes < CHECKS_BYTES) {
+                bytes += tx.len();
+                requests.push(request::Value::CheckTx(RequestCheckTx {
+                    tx,
+                    r#type: kind.into(),
+                }));
+            }
+            for response in connection.exchange_all(requests)? {
+                let response::Value::CheckTx(response) = response else {
+                    return Err(AbciError::Nonsense(
+                        "it answers CheckTx with something else".to_owned(),
+                    ));
+                };
+                all.push(response);
+            }
+        }
+        self.connection = Some(connection);
+        Ok(all)
+    }
+}
