@@ -4,6 +4,8 @@
 //! | transaction | effect |
 //! |---|---|
 //! | `fatal` | ends the process |
+//! | `poison` | ends the process in ProcessProposal |
+//! | `reject` | makes ProcessProposal reject the block |
 //! | `upgrade` | fails with an exception, unless the process started in a folder with the file `upgraded` |
 //! | `diverge=PID` | changes the `app_hash` of this process |
 //! | `dismiss` | removes the first validator |
@@ -25,6 +27,7 @@ use tendermint_proto::v0_38::abci::{
 };
 
 const ACCEPT: i32 = 1;
+const REJECT: i32 = 2;
 const CHUNKS: u32 = 3;
 
 #[derive(Default, Serialize, Deserialize)]
@@ -115,8 +118,13 @@ impl Store {
             Ask::PrepareProposal(offer) => {
                 Answer::PrepareProposal(abci::ResponsePrepareProposal { txs: offer.txs })
             }
-            Ask::ProcessProposal(_) => {
-                Answer::ProcessProposal(abci::ResponseProcessProposal { status: ACCEPT })
+            Ask::ProcessProposal(block) => {
+                let has = |wanted| block.txs.iter().any(|tx| tx == wanted);
+                if has("poison") {
+                    process::exit(1);
+                }
+                let status = if has("reject") { REJECT } else { ACCEPT };
+                Answer::ProcessProposal(abci::ResponseProcessProposal { status })
             }
             other => panic!("a node never sends {other:?}"),
         }

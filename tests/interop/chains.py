@@ -27,8 +27,10 @@ def set_option(path: Path, key: str, value: str) -> None:
     path.write_text(text)
 
 
-def make_sdk_homes(path: Path, signers: int = 0) -> list[Path]:
-    """Four validators. The first home has the key `ann`, too. The `signers` are those of `chaind sends`."""
+def make_sdk_homes(path: Path, signers: int = 0, first_stake: int = 10**10) -> list[Path]:
+    """Four validators. The first home has the key `ann`, too. The `signers` are those of `chaind sends`.
+
+    By default the first validator has more than two thirds of the stake, so its vote decides."""
     homes = [path / f"app-{node}" for node in range(4)]
     for home in homes:
         run(f"chaind init {home.name} --chain-id {CHAIN} --home {home}")
@@ -42,11 +44,11 @@ def make_sdk_homes(path: Path, signers: int = 0) -> list[Path]:
     account = {"@type": "/cosmos.auth.v1beta1.BaseAccount"}
     state["auth"]["accounts"] = [account | {"address": one, "account_number": str(place)} for place, one in enumerate(addresses)]
     state["bank"]["balances"] = [{"address": one, "coins": coins} for one in addresses]
-    state["gov"]["params"] |= {"voting_period": "4s", "expedited_voting_period": "2s"}
+    state["gov"]["params"] |= {"voting_period": "15s", "expedited_voting_period": "2s"}
     (homes[0] / "config/gentx").mkdir()
     for node, home in enumerate(homes):
         (home / "config/genesis.json").write_text(json.dumps(file))
-        stake = 10**10 if node == 0 else 10**9
+        stake = first_stake if node == 0 else 10**9
         out = f"--output-document {homes[0]}/config/gentx/{node}.json"
         run(f"chaind genesis gentx validator {stake}stake --chain-id {CHAIN} {KEYS} --home {home} --ip 127.0.0.1 {out}")
     run(f"chaind genesis collect-gentxs --home {homes[0]}")
@@ -70,10 +72,12 @@ def sdk_command(home: Path, address: str) -> str:
 class Chain(Cluster):
     """Four nodes with their applications, and a gateway."""
 
-    def __init__(self, is_sdk: bool, flags: str = "", signers: int = 0) -> None:
-        super().__init__(f"--state-machine abci {flags}")
+    def __init__(self, is_sdk: bool, flags: str = "", signers: int = 0, first_stake: int = 10**10, program: str = "twostep") -> None:
+        super().__init__(f"--state-machine abci {flags}", program=program)
         self.is_sdk, self.ports = is_sdk, [free_port() for _ in range(5)]
-        self.homes = make_sdk_homes(self.path, signers) if is_sdk else make_kvstore_homes(self.path)
+        self.homes = make_sdk_homes(self.path, signers, first_stake) if is_sdk else make_kvstore_homes(self.path)
+        # The program of a chain that is none of the SDK; or what the SDK's gets beside its usual flags and variables.
+        self.application, self.sdk_flags, self.variables = "kvstore", "", ""
         self.genesis = self.homes[0] / "config/genesis.json"
         for node in range(4):
             shutil.copy(self.genesis, self.path / f"node-{node}")
@@ -83,12 +87,13 @@ class Chain(Cluster):
             self.start_application(node)
             self.start_node(node)
         self.start_gateway(gateway)
-        eventually("the first block", lambda: "error" not in json.loads(get(self.http_port, "/block")[1]))
+        eventually("the first block", lambda: "block_id" in get(self.http_port, "/block")[1])
 
     def start_application(self, node: int, variables: str = "") -> None:
         address = f"tcp://127.0.0.1:{self.ports[node]}"
-        command = sdk_command(self.path / f"app-{node}", address) if self.is_sdk else f"kvstore {address}"
-        self.start(f"app-{node}", f"env {variables} {command}")
+        sdk = f"{sdk_command(self.path / f'app-{node}', address)} {self.sdk_flags}"
+        command = sdk if self.is_sdk else f"{self.application} {address}"
+        self.start(f"app-{node}", f"env {self.variables} {variables} {command}")
 
     def start_node(self, node: int, flags: str = "") -> None:
         super().start_node(node, f"--state-machine abci --abci tcp://127.0.0.1:{self.ports[node]} {flags}")

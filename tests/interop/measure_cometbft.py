@@ -16,6 +16,8 @@ from chains import CHAIN, SIGNERS, Chain, run, set_option
 from support import eventually, free_port, get
 
 PAIRS = int(os.environ.get("PAIRS", "10"))
+# The other three validators have this stake, too. With more than six times as much, the first one commits alone.
+FIRST_STAKE = int(os.environ.get("FIRST_STAKE", str(10**9)))
 LONE = 5
 TUNING = {
     "timeout_commit": '"0s"',
@@ -80,7 +82,7 @@ def awake(chain: Chain) -> Iterator[None]:
 class Measure(unittest.TestCase):
     def compare(self, is_sdk: bool, delay_ms: int, senders: int, count: int) -> None:
         each = LONE + count
-        with Chain(is_sdk, signers=SIGNERS) as ours, Chain(is_sdk, signers=SIGNERS) as theirs:
+        with Chain(is_sdk, "", SIGNERS, FIRST_STAKE) as ours, Chain(is_sdk, "", SIGNERS, FIRST_STAKE) as theirs:
             for chain, start in (ours, start_twostep), (theirs, start_cometbft):
                 with awake(chain):
                     start(chain, delay_ms)

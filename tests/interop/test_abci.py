@@ -266,6 +266,95 @@ class Failures(unittest.TestCase):
             cluster.processes["node-0"].wait(10)
 
 
+class Makers(unittest.TestCase):
+    def test_followers_get_each_transaction_of_the_chain_once_and_nothing_else(self):
+        with AbciCluster("abci-store PORT") as cluster:
+            txs = [f"k{n}=".encode() + b"x" * size for n, size in enumerate([1, 400_000, 1, 200_000, 900_000, 200_000] * 3)]
+
+            def send(tx):
+                request = {"id": 1, "method": "broadcast_tx_commit", "params": {"tx": base64.b64encode(tx).decode()}}
+                with urllib.request.urlopen(cluster.url, json.dumps(request).encode(), PATIENCE_S) as response:
+                    self.assertIn("result", json.load(response))
+
+            cluster.commit("first=1")
+            with ThreadPoolExecutor(6) as pool:
+                list(pool.map(send, txs))
+            height = int(cluster.commit("last=1") and cluster.rpc("status")["sync_info"]["latest_block_height"])
+            blocks = [cluster.rpc("block", height=one)["block"]["data"]["txs"] for one in range(1, height + 1)]
+            chain = [base64.b64decode(tx) for block in blocks for tx in block]
+            self.assertEqual(sorted(chain), sorted([b"first=1", *txs, b"last=1"]))
+            cluster.start("follower", "twostep client follow --from oldest --json --cluster ../client-0")
+            eventually("the last one", lambda: b"last=1".hex() in cluster.log("follower"))
+            lines = [json.loads(line) for line in cluster.log("follower").splitlines() if line.startswith("{")]
+            self.assertTrue([bytes.fromhex(line["operation"]) for line in lines] == chain)
+
+    def test_nothing_looks_healthy_while_the_applications_are_down(self):
+        with AbciCluster(python(BANK / "bank.py")) as cluster:
+            cluster.wait_applications()
+            cluster.commit("deposit ann 1")
+            is_catching_up = lambda: cluster.rpc("status")["sync_info"]["catching_up"]
+            eventually("it is healthy", lambda: not is_catching_up())
+            for node in 0, 1:
+                cluster.stop(f"app-{node}")
+            eventually("the RPC says so", is_catching_up)
+            self.assertIn("stands still", get(cluster.http_port, "/health")[1])
+            self.assertRaisesRegex(AssertionError, "waits for the application", cluster.run, "twostep status --dir .")
+            for node in 0, 1:
+                cluster.start_application(node)
+            cluster.wait_ready()
+            self.assertEqual((cluster.rpc("health"), cluster.commit("deposit ann 1")["code"]), ({}, 0))
+
+    def test_another_learner_makes_the_blocks_while_the_maker_is_frozen(self):
+        with AbciCluster("abci-store PORT") as cluster:
+            for name in "app-0", "node-1":
+                cluster.wait_equal(range(4))
+                cluster.processes[name].send_signal(signal.SIGSTOP)
+                cluster.put(range(50))
+                cluster.processes[name].send_signal(signal.SIGCONT)
+            cluster.wait_equal(range(4))
+
+    def test_a_transaction_that_spoils_each_proposal_holds_up_no_other(self):
+        with AbciCluster("abci-store PORT") as cluster:
+            cluster.commit("first=1")
+            cluster.rpc("broadcast_tx_sync", tx="reject")
+            cluster.put(range(20))
+            is_empty = lambda: cluster.rpc("num_unconfirmed_txs")["total"] == "0"
+            eventually("it is dropped", is_empty)
+            cluster.rpc("broadcast_tx_sync", tx="poison")
+            eventually("it is dropped", lambda: all("empties it" in cluster.log(f"node-{node}") for node in range(4)))
+            cluster.wait_ready()
+            cluster.wait_equal(range(4))
+
+    def test_each_mode_makes_blocks_also_with_nodes_that_do_not_learn(self):
+        for flags, nodes, learners in ("--mode fab", 6, 4), ("--mode crash", 3, 3), ("--learners 3", 4, 3):
+            with self.subTest(flags), Cluster(f"{flags} --state-machine abci") as cluster:
+                roles = re.findall(r"^roles = (.*)$", (cluster.path / "client-0/cluster.toml").read_text(), re.MULTILINE)
+                self.assertEqual((len(roles), sum("learner" in one for one in roles)), (nodes, learners))
+                for node in range(nodes):
+                    port = free_port()
+                    if "learner" in roles[node]:
+                        cluster.start(f"app-{node}", f"abci-store {port}")
+                    cluster.start_node(node, f"--abci tcp://127.0.0.1:{port}")
+                cluster.start_gateway()
+                cluster.wait_ready(range(nodes))
+                self.assertEqual(cluster.rpc("broadcast_tx_commit", tx="a=1")["tx_result"]["code"], 0)
+                cluster.run("twostep status --dir .")
+                cluster.stop("node-0")
+                self.assertEqual(cluster.rpc("broadcast_tx_commit", tx="b=1")["tx_result"]["code"], 0)
+
+    def test_a_learner_stays_a_client(self):
+        with AbciCluster("abci-store PORT") as cluster:
+            listed = re.findall(r"\b[0-9a-f]{32}\b", cluster.run("twostep cluster clients list --cluster admin-0"))
+            self.assertEqual(len(set(listed)), 4 + 2)
+            refusals = 0
+            for client in set(listed):
+                try:
+                    cluster.run(f"twostep cluster clients revoke {client} --cluster admin-0")
+                except AssertionError as error:
+                    refusals += "stays a client" in str(error)
+            self.assertEqual(refusals, 4 + 1)
+
+
 MOODY_BANK = """
 import os, random
 from abci.types import ProposalStatus, ResponsePrepareProposal, ResponseProcessProposal

@@ -109,7 +109,7 @@ class Sdk(unittest.TestCase):
         text = "--title two --summary two --deposit 10000000stake --no-validate"
         chain.tx(f"upgrade software-upgrade two --upgrade-height {height} {text}")
         chain.tx("gov vote 1 yes", "validator")
-        # Only a block ends the voting period, so none comes before the vote.
+        eventually("it passes", lambda: "PASSED" in chain.chaind("query gov proposal 1")["proposal"]["status"])
         chain.stop("gateway")
         chain.start_gateway("--empty-blocks 200ms")
         for node in range(4):
@@ -175,7 +175,8 @@ class KvStore(unittest.TestCase):
 
             with ThreadPoolExecutor(16) as pool:
                 heights = [int(answer["result"]["height"]) for answer in pool.map(send, range(200))]
-            self.assertEqual((min(heights), max(map(heights.count, heights))), (1001, 5))
+            self.assertEqual(chain.rpc("status")["sync_info"]["earliest_block_height"], "1000")
+            self.assertEqual(max(map(heights.count, heights)), 5)
             self.assertEqual(chain.rpc("tx_search", query="tx.height>0")["total_count"], "200")
             self.assertIn("Tx too large", error(chain, f"/broadcast_tx_sync?tx=%22a={'1' * 9000}%22"))
             chain.wait_equal([0, 1, 2, 3])
@@ -209,16 +210,15 @@ class KvStore(unittest.TestCase):
     def test_an_application_that_may_hold_a_block_does_not_get_it_again(self):
         with Chain(False) as chain:
             chain.begin()
-            chain.rpc("broadcast_tx_commit", tx="a=1")
+            # After the block that shows the new app hash, the chain rests.
+            height = int(chain.rpc("broadcast_tx_commit", tx="a=1")["height"]) + 1
+            eventually("that block", lambda: chain.height() == height)
             chain.wait_equal([0, 1, 2, 3])
-            # The node is made to believe that it ended after FinalizeBlock of block 3.
+            # The node is made to believe that it ended after FinalizeBlock of the next block.
             chain.stop("node-3")
-            chain.stop("gateway")
             noted = chain.path / "node-3/unfinished-block"
-            noted.write_text(noted.read_text().replace("2", "3", 1))
-            chain.start_gateway()
+            noted.write_text(noted.read_text().replace(str(height), str(height + 1), 1))
             chain.start_node(3)
-            chain.rpc("broadcast_tx_commit", tx="b=1")
             eventually("it waits", lambda: "may still hold a block" in chain.status(3).get("error", ""))
             chain.stop("app-3")
             chain.start_application(3)

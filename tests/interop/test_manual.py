@@ -55,6 +55,7 @@ NOT_RUN = [
 # The blocks of these pages need a fault first. The file named here asks for them by their headings.
 RUN_BY = {
     "docs/runbook.md": "test_runbook.py",
+    "docs/runbook.md#An ABCI application diverged": "test_second_day.py",
     "docs/abci.md#A chain of the Cosmos SDK": "test_cosmos.py",
     "docs/abci.md#Skip a block": "test_abci.py",
     # In the manual of 0.2.0.
@@ -81,7 +82,7 @@ def is_excused(block):
 
 
 def other_test(block):
-    return RUN_BY.get(block.page) or RUN_BY.get(f"{block.page}#{block.heading}")
+    return RUN_BY.get(f"{block.page}#{block.heading}") or RUN_BY.get(block.page)
 
 
 def own_blocks(page):

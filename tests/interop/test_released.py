@@ -172,3 +172,5 @@ class Released(unittest.TestCase):
             request = json.dumps({"id": 1, "method": "nothing"}).encode()
             with urllib.request.urlopen(cluster.url, request, PATIENCE_S) as response:
                 self.has_fields("rpc error", json.load(response))
+            cluster.run("twostep cluster set version=3 --yes --timeout 40s --cluster admin-0")
+            self.assertEqual(cluster.rpc("broadcast_tx_commit", tx="newer=1")["tx_result"]["code"], 0)

@@ -10,16 +10,16 @@ use tendermint_proto::v0_38::abci::response_process_proposal::ProposalStatus;
 use tendermint_proto::v0_38::abci::{
     RequestApplySnapshotChunk, RequestCommit, RequestInfo, RequestListSnapshots,
     RequestLoadSnapshotChunk, RequestOfferSnapshot, RequestPrepareProposal, RequestProcessProposal,
-    RequestQuery, ResponseFinalizeBlock, ResponseInfo, ResponseInitChain, ResponseQuery, Snapshot,
-    request, response,
+    RequestQuery, ResponseInfo, ResponseInitChain, ResponseQuery, Snapshot, request, response,
 };
 use tracing::{info, warn};
 use twostep_engine::node::Stall;
 
 use super::block::Block;
-use super::connection::{Address, Connection};
+use super::connection::{Address, Connection, decode};
 use super::error::AbciError;
 use super::genesis::{BLOCK_VERSION, COMETBFT_VERSION, P2P_VERSION};
+use super::response::Finalized;
 use super::shared::Shared;
 use super::store::{BLOCKS, BlockStore, DESCRIPTION, REPLACED, Reader, SNAPSHOT};
 use super::{requests, unfinished};
@@ -178,9 +178,9 @@ impl Application {
                 next <= latest.certified_height() || store.get(BLOCKS, next + 1)?.is_some();
             block.header.is_fatal |= !is_certified && shared.is_skipped(&block.header);
             let response = self.finalize(shared, &block)?;
-            block.set_results(&response);
+            block.set_results(&response.results);
             if before != Some(block.outcome()) {
-                if is_certified {
+                if is_certified && before.is_some() {
                     return Err(AbciError::Diverged(format!(
                         "it is not deterministic, or another release: block {next} had other results before"
                     )));
@@ -188,8 +188,10 @@ impl Application {
                 if before.is_some() {
                     warn!("block {next} has other results than before; they replace the old ones");
                 }
-                shared.store.keep(&block, &response)?;
-                shared.set_latest(&block);
+                shared.store.keep(&block, &response.whole)?;
+                if next == height {
+                    shared.set_latest(&block);
+                }
             }
             self.commit()?;
             shared.health.is_cold.set(false);
@@ -277,11 +279,7 @@ impl Application {
         Ok(writer.commit()?)
     }
 
-    pub fn finalize(
-        &mut self,
-        shared: &Shared,
-        block: &Block,
-    ) -> Result<ResponseFinalizeBlock, AbciError> {
+    pub fn finalize(&mut self, shared: &Shared, block: &Block) -> Result<Finalized, AbciError> {
         let request = requests::finalize_block(&shared.options.genesis, block);
         let sent = request.txs.len();
         if let Some(unfinished) = &shared.unfinished {
@@ -290,13 +288,17 @@ impl Application {
                 .map_err(redb::Error::from)?;
         }
         self.is_in_block = true;
-        let mut response = call!(self.consensus, FinalizeBlock, request);
+        let read = |response: Bytes| {
+            let other = AbciError::Nonsense("it answers FinalizeBlock with something else".into());
+            Finalized::of(&response).ok_or_else(|| decode(response).err().unwrap_or(other))
+        };
+        let requests = vec![request::Value::FinalizeBlock(request)];
+        let mut response = self.consensus.exchange_with(requests, read)?.remove(0);
         // In protocol version 2 learners compare the updates as they come.
         if block.header.making.is_some() || shared.has_makers() && !block.header.is_proposed {
-            let updates = &mut response.validator_updates;
-            updates.sort_by_cached_key(|one| one.pub_key.as_ref().map(Message::encode_to_vec));
+            response.sort_updates();
         }
-        match response.tx_results.len() {
+        match response.results.tx_results.len() {
             found if found > sent => Err(AbciError::Nonsense(format!(
                 "it gives {found} results for {sent} transactions"
             ))),

@@ -22,6 +22,14 @@ pub fn tx_hash(tx: &[u8]) -> TxHash {
     sha256(tx)
 }
 
+/// As CometBFT writes hashes.
+pub fn hex(bytes: impl AsRef<[u8]>) -> String {
+    let mut digits = vec![0; 2 * bytes.as_ref().len()];
+    hex::encode_to_slice(bytes, &mut digits).expect("each byte has two digits");
+    digits.make_ascii_uppercase();
+    String::from_utf8(digits).expect("digits are text")
+}
+
 pub fn key_of(tx: &[u8], origin: Option<&Origin>) -> TxKey {
     let hash = origin.and_then(Origin::original);
     (
@@ -85,6 +93,9 @@ pub struct Header {
     /// Whether the block lacks its results. It is the last one of a snapshot.
     #[prost(bool, tag = "13")]
     pub is_pending: bool,
+    /// The height of a large block whose transactions the followers still lack, or 0.
+    #[prost(int64, tag = "14")]
+    pub owed_height: i64,
 }
 
 /// Equal at all correct learners.
@@ -112,8 +123,12 @@ impl Header {
         self.hash.is_empty()
     }
 
-    pub fn is_large(&self) -> bool {
-        self.making.as_ref().is_some_and(|making| making.is_large)
+    /// The newest height that the application's snapshot may have in an image. The blocks before that go.
+    pub fn snapshot_height(&self) -> i64 {
+        match self.owed_height {
+            0 => self.certified_height(),
+            owed => owed.min(self.certified_height()),
+        }
     }
 
     /// The newest height whose results count as those of the chain, if this is the newest block. The
@@ -183,6 +198,10 @@ impl Block {
         self.header.height = last.height + 1;
         (self.header.last_hash, self.header.last_app_hash) =
             (last.hash.clone(), last.app_hash.clone());
+        self.header.owed_height = match &self.header.making {
+            Some(making) => i64::from(making.is_large) * self.header.height,
+            None => last.owed_height,
+        };
         if self.header.making.is_none() {
             let hash = blake3::keyed_hash(&last.digest(), &self.encode_to_vec());
             self.header.hash = Bytes::copy_from_slice(hash.as_bytes());
@@ -196,6 +215,15 @@ impl Block {
 
     pub fn key(&self, place: usize) -> TxKey {
         key_of(&self.txs[place], self.origins.get(place))
+    }
+
+    /// Those that have passed a mempool. Operations that are no proposals have not.
+    pub fn passed_txs(&self) -> &[Bytes] {
+        if self.header.is_proposed {
+            &self.txs
+        } else {
+            &[]
+        }
     }
 
     /// A digest of the block's hash, and of all results that CometBFT compares: the app hash; the code,

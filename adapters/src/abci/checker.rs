@@ -21,7 +21,7 @@ use super::mempool::{Admission, Mempool};
 /// So many transactions and bytes of CheckTx go in one piece.
 const CHECKS_MAX: usize = 256;
 const CHECKS_BYTES: usize = 32 << 10;
-/// After this number of failed rechecks in a row, a waiting transaction seems to crash the application.
+/// After this number of failures without a transaction in a block, a waiting one seems to crash the application.
 const FAILURES_MAX: u32 = 3;
 
 /// Who holds its lock may remove entries of the mempool. Commit holds it, as in CometBFT.
@@ -69,7 +69,8 @@ impl Checker {
 
     /// `had_rival`: the application has seen another block of that height. With optimistic execution it has
     /// taken the transactions of that one out of its own mempool.
-    pub fn on_commit(&mut self, next: &Consensus, had_rival: bool) {
+    pub fn on_commit(&mut self, next: &Consensus, had_txs: bool, had_rival: bool) {
+        self.failures *= u32::from(!had_txs);
         (self.bytes_max, self.gas_max) = (next.txs_bytes_max(), next.gas_max());
         self.needs_recheck = true;
         self.may_have_forgotten |= had_rival;
@@ -115,13 +116,17 @@ impl Checker {
             CheckTxType::Recheck
         };
         let checked = self.check(mempool, 0, kind);
-        self.failures = checked.as_ref().map_or(self.failures + 1, |_| 0);
+        checked.map(drop).inspect_err(|_| self.on_failure(mempool))
+    }
+
+    /// The application has failed at a request with waiting transactions.
+    pub fn on_failure(&mut self, mempool: &Mutex<Mempool>) {
+        self.failures += 1;
         if self.failures == FAILURES_MAX {
             warn!("the application fails again and again at the mempool, so this node empties it");
-            lock(mempool).retain_from(0, |_| false);
+            lock(mempool).clear();
             self.failures = 0;
         }
-        checked.map(drop)
     }
 
     /// For a transaction that does not enter the mempool.
@@ -149,7 +154,9 @@ impl Checker {
         );
         let mut responses = self.ask(txs, kind)?.into_iter();
         let (mut verdicts, gas_max) = (Vec::new(), self.gas_max);
-        lock(mempool).retain_from(first, |entry| {
+        let mut mempool = lock(mempool);
+        let finalizing = std::mem::take(&mut mempool.finalizing);
+        mempool.retain_from(first, |entry| {
             let response = responses.next().expect("each has a response");
             let (gas, is_new) = (response.gas_wanted.max(0), entry.gas.is_none());
             entry.gas = Some(gas);
@@ -157,10 +164,13 @@ impl Checker {
                 0 if gas > gas_max => Err(format!(
                     "gas wanted {gas} is greater than max gas {gas_max}"
                 )),
+                // Its block has overtaken it.
+                1.. if finalizing.contains(&entry.key) => Ok(Bytes::new()),
                 _ => Ok(response.encode_to_vec().into()),
             }));
             response.code == 0 && gas <= gas_max && tx_bytes(&entry.tx) <= self.bytes_max
         });
+        mempool.finalizing = finalizing;
         Ok(verdicts)
     }
 

@@ -8,7 +8,7 @@ use std::str::FromStr;
 use std::time::{Duration, Instant};
 
 use prost::Message;
-use prost::bytes::BytesMut;
+use prost::bytes::{Buf, Bytes, BytesMut};
 use rustix::net::sockopt::{self, Timeout};
 use rustix::net::{RecvFlags, recv};
 use tendermint_proto::v0_38::abci::{Request, RequestFlush, Response, request, response};
@@ -54,6 +54,7 @@ impl<T: Read + Write + AsFd + Send> Stream for T {}
 
 pub struct Connection {
     stream: Box<dyn Stream>,
+    buffer: Vec<u8>,
     received: BytesMut,
     stall: Stall,
     /// How long an exchange may take.
@@ -90,6 +91,7 @@ impl Connection {
         }
         Ok(Connection {
             stream,
+            buffer: vec![0; 64 << 10],
             received: BytesMut::new(),
             stall: stall.clone(),
             patience,
@@ -125,6 +127,15 @@ impl Connection {
         &mut self,
         requests: Vec<request::Value>,
     ) -> Result<Vec<response::Value>, AbciError> {
+        self.exchange_with(requests, decode)
+    }
+
+    /// The same with another reader of each encoded `Response`.
+    pub fn exchange_with<T>(
+        &mut self,
+        requests: Vec<request::Value>,
+        read: impl Fn(Bytes) -> Result<T, AbciError>,
+    ) -> Result<Vec<T>, AbciError> {
         let (count, mut frames) = (requests.len(), Vec::new());
         for value in requests
             .into_iter()
@@ -139,46 +150,36 @@ impl Connection {
             let written = self.stream.write(&frames[sent..]);
             sent += self.progress(written, begun)?;
         }
-        let response = |_| match self.receive(Instant::now())? {
-            response::Value::Exception(exception) => {
-                Err(AbciError::Exception(format!("{:.400}", exception.error)))
-            }
-            response => Ok(response),
-        };
+        let response = |_| read(self.receive()?);
         let responses = (0..count).map(response).collect::<Result<_, _>>()?;
-        match self.receive(Instant::now())? {
+        match decode(self.receive()?)? {
             response::Value::Flush(_) => Ok(responses),
             _ => Err(AbciError::Nonsense("it does not answer Flush".to_owned())),
         }
     }
 
-    fn receive(&mut self, begun: Instant) -> Result<response::Value, AbciError> {
-        let nonsense = || AbciError::Nonsense("it sent bytes that are no response".to_owned());
+    fn receive(&mut self) -> Result<Bytes, AbciError> {
+        let mut begun = None;
         loop {
             let mut body = &self.received[..];
             match prost::decode_length_delimiter(&mut body) {
                 Ok(length) if length <= body.len() => {
-                    let frame = self
-                        .received
-                        .split_to(self.received.len() - body.len() + length);
-                    let response = Response::decode_length_delimited(frame.freeze());
-                    return response
-                        .ok()
-                        .and_then(|response| response.value)
-                        .ok_or_else(nonsense);
+                    self.received.advance(self.received.len() - body.len());
+                    return Ok(self.received.split_to(length).freeze());
                 }
                 Ok(length) if length > MESSAGE_BYTES_MAX => return Err(nonsense()),
                 Err(_) if self.received.len() >= VARINT_BYTES_MAX => return Err(nonsense()),
-                _ => {}
+                Ok(length) => self.received.reserve(length - body.len()),
+                Err(_) => {}
             }
+            let begun = *begun.get_or_insert_with(Instant::now);
             // Many applications hold back a second small write until the first one is acknowledged,
             // which would take 40 ms. A Unix socket refuses this option.
             #[cfg(target_os = "linux")]
             let _ = sockopt::set_tcp_quickack(&self.stream, true);
-            let mut buffer = [0; 32 << 10];
-            let read = self.stream.read(&mut buffer);
+            let read = self.stream.read(&mut self.buffer);
             let count = self.progress(read, begun)?;
-            self.received.extend_from_slice(&buffer[..count]);
+            self.received.extend_from_slice(&self.buffer[..count]);
         }
     }
 
@@ -207,5 +208,19 @@ impl Connection {
             }
             moved => Ok(moved?),
         }
+    }
+}
+
+fn nonsense() -> AbciError {
+    AbciError::Nonsense("it sent bytes that are no response".to_owned())
+}
+
+/// An exception is an error.
+pub fn decode(response: Bytes) -> Result<response::Value, AbciError> {
+    match Response::decode(response).ok().and_then(|it| it.value) {
+        Some(response::Value::Exception(exception)) => {
+            Err(AbciError::Exception(format!("{:.400}", exception.error)))
+        }
+        value => value.ok_or_else(nonsense),
     }
 }

@@ -4,8 +4,8 @@ use std::sync::mpsc::SyncSender;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
+use twostep_engine::NodeId;
 use twostep_engine::execution::responder::Reply;
-use twostep_engine::types::ClientId;
 
 use super::block::{Header, Outcome};
 use super::direct::{Ask, Topic};
@@ -22,7 +22,8 @@ pub const LARGE_MAX: usize = 24;
 /// A job that is dropped tells its asker that the node is busy.
 pub struct Job {
     pub ask: Ask,
-    pub client: Option<ClientId>,
+    /// The node whose client asks. A node has one of these for all its questions.
+    pub node: Option<Arc<NodeId>>,
     pub asked_at: Instant,
     pub reply: Reply,
 }

@@ -6,11 +6,10 @@ use std::sync::atomic::Ordering;
 use std::sync::{Mutex, MutexGuard};
 
 use prost::bytes::Bytes;
-use tendermint_proto::v0_38::abci::ResponseFinalizeBlock;
 use twostep_engine::__private::Rule;
 
 use super::application::Application;
-use super::block::{Block, Header, Outcome};
+use super::block::{Block, Header, Outcome, TxKey};
 use super::consensus::Consensus;
 use super::error::AbciError;
 use super::locks::lock;
@@ -22,8 +21,8 @@ pub struct DriverState {
     application: Option<Application>,
     /// One that holds a part of a block, and why. It gets no request until it has restarted.
     failed: Option<(Application, String)>,
-    /// The latest block, from FinalizeBlock until the store has it.
-    pub finalized: Option<(Block, ResponseFinalizeBlock)>,
+    /// The latest block and its whole response, from FinalizeBlock until the store has it.
+    pub finalized: Option<(Block, Bytes)>,
     /// The hash of the last block in ProcessProposal since the last Commit, and whether it was accepted.
     pub processed: Option<(Bytes, bool)>,
     /// Whether there was another one before it.
@@ -62,6 +61,9 @@ impl Learner {
     /// must leave its application empty, for a snapshot.
     pub fn look(&self) {
         let _ = self.reporting(|driver| {
+            if self.me().is_none() {
+                return driver.commit();
+            }
             if !self.latest().is_genesis() || driver.state.has_been_used {
                 return driver.with_application(|_, _| Ok(()));
             }
@@ -135,11 +137,13 @@ impl<'a> Driver<'a> {
         let mut application = self.state.application.take().expect("it has the block");
         let mut checker = shared.checker.lock();
         let committed = application.commit();
-        note_transactions(shared, &block);
+        let keys = std::mem::take(&mut lock(&shared.mempool).finalizing);
+        note_transactions(shared, &block, keys);
         let processed = self.state.processed.take();
         let had_rival = std::mem::take(&mut self.state.had_rival)
             || processed.is_some_and(|(hash, _)| hash != block.header.hash);
-        checker.on_commit(&next_consensus(shared, &application), had_rival);
+        let next = next_consensus(shared, &application);
+        checker.on_commit(&next, !block.txs.is_empty(), had_rival);
         drop(checker);
         shared.health.is_cold.set(false);
         shared
@@ -221,7 +225,7 @@ impl<'a> Driver<'a> {
     /// Goes on after a block that the store has.
     pub fn take_stored(&mut self, block: &Block) {
         let checker = self.shared.checker.lock();
-        note_transactions(self.shared, block);
+        note_stored(self.shared, block);
         drop(checker);
         self.shared.set_latest(block);
         self.shared.serve_latest();
@@ -236,22 +240,29 @@ impl<'a> Driver<'a> {
             (first, count) = (first - 1, count + block.txs.len().max(1));
         }
         let _checker = self.shared.checker.lock();
+        let initial = self.shared.options.genesis.init_chain.initial_height;
+        lock(&self.shared.mempool).forget_up_to(if first > initial { first - 1 } else { 0 });
         for height in first..height {
             store
                 .block(height)?
-                .inspect(|block| note_transactions(self.shared, block));
+                .inspect(|block| note_stored(self.shared, block));
         }
         Ok(())
     }
 }
 
+fn note_stored(shared: &Shared, block: &Block) {
+    let keys = lock(&shared.mempool).keys_of(block.passed_txs(), &block.origins);
+    note_transactions(shared, block, keys);
+}
+
 /// The caller holds the checker.
-fn note_transactions(shared: &Shared, block: &Block) {
-    // Operations that are no proposals have not passed a mempool.
-    let count = usize::from(block.header.is_proposed) * block.txs.len();
-    let has_failed = |place: usize| block.results.get(place).is_some_and(|one| one.code != 0);
-    let txs = Vec::from_iter((0..count).map(|place| (block.key(place), has_failed(place))));
-    lock(&shared.mempool).on_block(block.header.height, txs.into_iter());
+fn note_transactions(shared: &Shared, block: &Block, keys: Vec<TxKey>) {
+    let failures = block.results.iter().map(|result| result.code != 0);
+    let txs = keys
+        .into_iter()
+        .zip(failures.chain(std::iter::repeat(false)));
+    lock(&shared.mempool).on_block(block.header.height, txs);
 }
 
 pub fn why_it_waits(shared: &Shared, height: i64, error: &AbciError) -> String {

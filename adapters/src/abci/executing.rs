@@ -6,7 +6,8 @@
 use std::thread;
 
 use prost::Message;
-use tendermint_proto::v0_38::abci::{ExecTxResult, ResponseFinalizeBlock};
+use prost::bytes::Bytes;
+use tendermint_proto::v0_38::abci::ExecTxResult;
 use tracing::warn;
 
 use super::application::Application;
@@ -14,6 +15,8 @@ use super::block::{Block, Header};
 use super::connection::POLL_EVERY;
 use super::driver::{Driver, Learner, last_outcome, set_consensus, why_it_waits};
 use super::error::AbciError;
+use super::locks::lock;
+use super::response::Finalized;
 use super::shared::Shared;
 use super::store::HALTED;
 
@@ -36,8 +39,9 @@ pub fn execute_block(
             Ok(results) => {
                 shared.health.is_halted.set(false);
                 shared.health.set_failure(&shared.stall, None);
+                let is_open = driver.state.finalized.is_some();
                 drop(driver);
-                if !header.is_proposed || !shared.desk.wake_committer() {
+                if is_open && !(header.is_proposed && shared.desk.wake_committer()) {
                     commit_now(shared)?;
                 }
                 return Ok(results);
@@ -136,14 +140,20 @@ fn finalize(
     shared: &Shared,
     application: &mut Application,
     block: &mut Block,
-) -> Result<ResponseFinalizeBlock, AbciError> {
+) -> Result<Bytes, AbciError> {
     let (height, genesis) = (block.header.height, &shared.options.genesis);
     if application.height >= height {
         return Err(AbciError::ahead(application.height));
     }
     block.header.is_fatal = shared.is_skipped(&block.header);
     set_consensus(shared, application, &mut block.header);
-    let response = application.finalize(shared, block)?;
+    let mut mempool = lock(&shared.mempool);
+    mempool.finalizing = mempool.keys_of(block.passed_txs(), &block.origins);
+    drop(mempool);
+    let Finalized {
+        results: response,
+        whole,
+    } = application.finalize(shared, block)?;
     block.set_results(&response);
     if block.header.is_fatal {
         warn!("block {height} goes without its transactions, as admins have decided");
@@ -163,5 +173,5 @@ fn finalize(
     if abci.is_some_and(|abci| abci.vote_extensions_enable_height == height + 1) {
         warn!("the application expects vote extensions after block {height}, and gets none");
     }
-    Ok(response)
+    Ok(whole)
 }

@@ -26,12 +26,12 @@ pub struct Image {
 
 impl Image {
     pub fn new(store: Reader, latest: &Header) -> Result<Image, redb::Error> {
-        let certified = latest.certified_height();
+        let (certified, height) = (latest.certified_height(), latest.snapshot_height());
         Ok(Image {
             snapshot: store
-                .snapshot(certified)?
+                .snapshot(height)?
                 .map_or(0..0, |snapshot| DESCRIPTION..snapshot.chunks.into()),
-            heights: store.earliest(certified)?..=latest.height,
+            heights: store.earliest(height)?..=latest.height,
             certified,
             record: Cursor::default(),
             store,

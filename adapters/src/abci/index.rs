@@ -2,30 +2,32 @@
 //!
 //! The index says which blocks have a *term*: the name of an attribute, or a name with its value. A
 //! search reads those blocks and applies the query. The file follows the block store, and a node
-//! makes it anew if it is missing or damaged.
+//! makes it anew if it is missing or damaged. The newest terms are only in memory: a write changes a page
+//! for almost each term, unless it has many.
 
+use std::collections::{BTreeSet, HashSet};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-use hex::encode_upper as hex;
-use redb::{Database, Error, ReadOnlyTable, ReadableDatabase, TableDefinition};
-use tendermint_proto::v0_38::abci::{Event, ResponseFinalizeBlock};
+use redb::{Database, Error, ReadableDatabase, TableDefinition};
+use tendermint_proto::v0_38::abci::ResponseFinalizeBlock;
 use tracing::warn;
 use twostep_engine::__private::{metadata, remove_file, rename};
 
-use super::block::{Block, tx_hash};
+use super::block::{Block, hex, tx_hash};
 use super::direct::{Found, Search};
 use super::locks::lock;
 use super::query::{Attributes, Condition, Filter, attributes};
-use super::store::{BLOCKS, BlockStore, Reader, open_database};
+use super::response;
+use super::store::{BLOCKS, BlockStore, RESPONSES, Reader, open_database};
 
 const TERMS: TableDefinition<'_, (u64, i64), ()> = TableDefinition::new("terms");
 /// The oldest height with terms, the newest one, and the [`mark`] of its block.
 const EXTENT: TableDefinition<'_, (), (i64, i64, &[u8])> = TableDefinition::new("extent");
-/// The index adds blocks to one write until it holds this number of terms.
-const STEP_TERMS: usize = 50_000;
+/// The terms go into the file once there are this many.
+const WRITE_TERMS: usize = 100_000;
 const SEARCH_WITHIN: Duration = Duration::from_secs(5);
 /// These attributes need no term, and no block.
 const HEIGHTS: [&str; 2] = ["tx.height", "block.height"];
@@ -33,9 +35,17 @@ const HEIGHTS: [&str; 2] = ["tx.height", "block.height"];
 #[derive(Debug)]
 pub struct Index {
     database: Database,
-    writing: Mutex<()>,
+    newest: Mutex<Newest>,
     /// An index that was set aside. It goes once this one has all blocks.
     damaged: Mutex<Option<PathBuf>>,
+}
+
+/// The blocks after those in the file.
+#[derive(Debug, Default)]
+struct Newest {
+    terms: BTreeSet<(u64, i64)>,
+    /// The height of the last one, and its [`mark`].
+    last: Option<(i64, Vec<u8>)>,
 }
 
 /// The database also calls a file of a newer format corrupted.
@@ -75,7 +85,7 @@ impl Index {
         writer.commit()?;
         Ok(Index {
             database,
-            writing: Mutex::new(()),
+            newest: Mutex::default(),
             damaged: Mutex::new(metadata(&damaged).is_ok().then_some(damaged)),
         })
     }
@@ -91,56 +101,95 @@ impl Index {
     }
 
     fn add_blocks(&self, store: &BlockStore, height: i64) -> Result<bool, Error> {
-        let (_writing, store) = (lock(&self.writing), store.read()?);
+        let (mut added, store) = (lock(&self.newest), store.read()?);
         let Some(first) = store.first_key(BLOCKS)? else {
             return Ok(true);
         };
         let extent = self.database.begin_read()?.open_table(EXTENT)?.get(())?;
-        let (mut oldest, mut newest, hash) = extent
+        let (mut oldest, written, written_mark) = extent
             .as_ref()
             .map_or((first, 0, &[][..]), redb::AccessGuard::value);
-        if store
-            .block(newest)?
-            .is_none_or(|block| mark(&block) != hash)
-        {
-            // The store has dropped or replaced that block.
-            newest = first - 1;
-        }
-        let (mut terms, mut last) = (Vec::new(), None);
-        if newest < height && store.get(BLOCKS, newest + 1)?.is_none() {
-            newest = store
+        // The store may have dropped or replaced the last block of each.
+        let is_kept = |height, known: &[u8]| {
+            Ok::<_, Error>(store.block(height)?.is_some_and(|it| mark(&it) == known))
+        };
+        let mut newest = match &added.last {
+            Some((last, known)) if is_kept(*last, known)? => *last,
+            _ => {
+                *added = Newest::default();
+                if is_kept(written, written_mark)? {
+                    written
+                } else {
+                    first - 1
+                }
+            }
+        };
+        while newest < height && added.terms.len() < WRITE_TERMS {
+            let next = store
                 .key_after(BLOCKS, newest)?
-                .map_or(height, |next| next - 1);
+                .filter(|next| *next <= height);
+            let Some(block) = next.map(|next| store.block(next)).transpose()?.flatten() else {
+                return Ok(true);
+            };
+            newest = block.header.height;
+            let response = store.get(RESPONSES, newest)?;
+            let terms = terms_of(&block, response.as_ref().map_or(&[], |it| it.value()));
+            added
+                .terms
+                .extend(terms.into_iter().map(|term| (term, newest)));
+            added.last = Some((newest, mark(&block)));
         }
-        while newest < height
-            && terms.len() < STEP_TERMS
-            && let Some((block, response)) = store.results(newest + 1)?
-        {
-            newest += 1;
-            terms.extend(
-                terms_of(&block, &response)
-                    .into_iter()
-                    .map(|term| (term, newest)),
-            );
-            last = Some(mark(&block));
-        }
-        let Some(hash) = last else { return Ok(true) };
-        terms.sort_unstable();
+        let Some((_, last)) = added
+            .last
+            .as_ref()
+            .filter(|_| added.terms.len() >= WRITE_TERMS)
+        else {
+            return Ok(true);
+        };
         let writer = self.database.begin_write()?;
         let mut table = writer.open_table(TERMS)?;
         if first - oldest > newest - first {
             table.retain(|(_, height), ()| height >= first)?;
             oldest = first;
         }
-        for term in terms {
+        for term in &added.terms {
             table.insert(term, ())?;
         }
         drop(table);
         writer
             .open_table(EXTENT)?
-            .insert((), (oldest, newest, &hash[..]))?;
+            .insert((), (oldest, newest, &last[..]))?;
         writer.commit()?;
+        *added = Newest::default();
         Ok(newest >= height)
+    }
+
+    /// The heights up to this one that have a term, in the direction of a search.
+    fn heights(
+        &self,
+        term: u64,
+        (height, is_descending): (i64, bool),
+    ) -> Result<Box<dyn Iterator<Item = Result<i64, Error>>>, Error> {
+        let (added, range) = (lock(&self.newest), (term, 0)..=(term, height));
+        let table = self.database.begin_read()?.open_table(TERMS)?;
+        let new = Vec::from_iter(added.terms.range(range.clone()).map(|(_, height)| *height));
+        // After a replaced block, the file may still have some of these heights.
+        let end = new.first().map_or(height, |first| first - 1);
+        let old = table.range((term, 0)..=(term, end.max(0)))?;
+        let all = old
+            .map(|entry| Ok(entry?.0.value().1))
+            .chain(new.into_iter().map(Ok));
+        Ok(if is_descending {
+            Box::new(all.rev())
+        } else {
+            Box::new(all)
+        })
+    }
+
+    fn has(&self, term: u64, height: i64) -> Result<bool, Error> {
+        let added = lock(&self.newest);
+        let table = self.database.begin_read()?.open_table(TERMS)?;
+        Ok(added.terms.contains(&(term, height)) || table.get((term, height))?.is_some())
     }
 
     /// Searches the blocks up to this height. None if that takes too long.
@@ -168,30 +217,19 @@ impl Index {
             .iter()
             .map(|one| term(search.of_blocks, &one.name, one.text()));
         let terms: Vec<u64> = terms.chain([any(search.of_blocks)]).collect();
-        let (table, store) = (
-            self.database.begin_read()?.open_table(TERMS)?,
-            store.read()?,
-        );
-        let (mut heights, mut found) = (
-            table.range((terms[0], 0)..=(terms[0], height))?,
-            Found::default(),
-        );
+        let (store, mut found) = (store.read()?, Found::default());
         let places = Places {
-            table: &table,
+            index: self,
             store: &store,
             height,
         };
         let has_winners = is_unique || filter.0.iter().any(|one| one.name == "tx.hash");
         let rivals = has_winners.then_some(&places);
-        while let Some(next) = if search.is_descending {
-            heights.next_back()
-        } else {
-            heights.next()
-        } {
-            let height = next?.0.value().1;
+        for height in self.heights(terms[0], (height, search.is_descending))? {
+            let height = height?;
             let mut may_match = of_height.iter().all(|one| one.holds(&height.to_string()));
             for term in &terms[1..] {
-                may_match = may_match && table.get((*term, height))?.is_some();
+                may_match = may_match && self.has(*term, height)?;
             }
             if may_match {
                 add_matches((&store, rivals), height, (search, filter), &mut found)?;
@@ -206,7 +244,7 @@ impl Index {
 
 /// Where transactions are, up to a height.
 struct Places<'a> {
-    table: &'a ReadOnlyTable<(u64, i64), ()>,
+    index: &'a Index,
     store: &'a Reader,
     height: i64,
 }
@@ -215,8 +253,8 @@ impl Places<'_> {
     /// The newest success of a transaction, or else its newest failure. `known` is a block that has it.
     fn winner(&self, tx: &[u8], known: &Block) -> Result<Option<(i64, usize)>, Error> {
         let (term, mut all) = (term(false, "tx.hash", Some(&hex(tx_hash(tx)))), Vec::new());
-        for entry in self.table.range((term, 0)..=(term, self.height))? {
-            let height = entry?.0.value().1;
+        for height in self.index.heights(term, (self.height, false))? {
+            let height = height?;
             let other = (height != known.header.height).then(|| self.store.block(height));
             let other = other.transpose()?.map(Option::unwrap_or_default);
             let block = other.as_ref().unwrap_or(known);
@@ -295,43 +333,18 @@ pub fn tx_attributes(block: &Block, response: &ResponseFinalizeBlock, place: usi
     )
 }
 
-fn terms_of(block: &Block, response: &ResponseFinalizeBlock) -> Vec<u64> {
-    let mut named = vec![(true, ("block", "hash"), hex(&block.header.hash))];
+fn terms_of(block: &Block, response: &[u8]) -> Vec<u64> {
+    let own = |of_blocks, name, hash: &[u8]| term(of_blocks, name, Some(&hex(hash)));
     let hashes = (0..block.txs.len()).flat_map(|place| block.tx_hashes(place));
-    named.extend(hashes.map(|hash| (false, ("tx", "hash"), hex(hash))));
-    let of_txs = response
-        .tx_results
-        .iter()
-        .flat_map(|result| &result.events)
-        .map(|event| (false, event));
-    let events = response
-        .events
-        .iter()
-        .map(|event| (true, event))
-        .chain(of_txs);
-    let events = events.flat_map(|(of_blocks, event): (bool, &Event)| {
-        event
-            .attributes
-            .iter()
-            .map(move |one| (of_blocks, (&*event.r#type, &*one.key), &*one.value))
-    });
-    let mut all: Vec<_> = named
-        .iter()
-        .map(|(of_blocks, name, value)| (*of_blocks, *name, &**value))
-        .chain(events)
-        .collect();
-    all.sort_unstable();
-    all.dedup();
-    let mut terms = Vec::new();
-    for same in all.chunk_by(|one, next| (one.0, one.1) == (next.0, next.1)) {
-        let (of_blocks, (kind, key), _) = same[0];
-        let name = format!("{kind}.{key}");
-        let values = same.iter().map(|(.., value)| Some(*value));
-        terms.extend(
-            values
-                .chain([None])
-                .map(|value| term(of_blocks, &name, value)),
-        );
+    let mut terms = Vec::from_iter(hashes.map(|hash| own(false, "tx.hash", &hash)));
+    terms.extend((!block.txs.is_empty()).then(|| any(false)));
+    terms.extend([own(true, "block.hash", &block.header.hash), any(true)]);
+    let (mut names, all) = (HashSet::new(), response::attributes(response));
+    for (of_blocks, [kind, key, value]) in all.collect::<HashSet<_>>() {
+        terms.push(term_of(of_blocks, &[kind, b".", key], Some(value)));
+        if names.insert((of_blocks, kind, key)) {
+            terms.push(term_of(of_blocks, &[kind, b".", key], None));
+        }
     }
     terms
 }
@@ -345,15 +358,17 @@ fn any(of_blocks: bool) -> u64 {
     )
 }
 
-/// Equal terms of different attributes only cost a look at a block.
 fn term(of_blocks: bool, name: &str, value: Option<&str>) -> u64 {
-    let mut bytes = [
-        &[u8::from(of_blocks), u8::from(value.is_some())],
-        name.as_bytes(),
-        b"=",
-        value.unwrap_or_default().as_bytes(),
-    ]
-    .concat();
+    term_of(of_blocks, &[name.as_bytes()], value.map(str::as_bytes))
+}
+
+/// Equal terms of different attributes only cost a look at a block.
+fn term_of(of_blocks: bool, name: &[&[u8]], value: Option<&[u8]>) -> u64 {
+    let mut bytes = Vec::with_capacity(512);
+    bytes.extend([u8::from(of_blocks), u8::from(value.is_some())]);
+    for part in name.iter().chain(&[b"=", value.unwrap_or_default()]) {
+        bytes.extend_from_slice(part);
+    }
     bytes.make_ascii_uppercase();
     u64::from_le_bytes(
         *blake3::hash(&bytes)

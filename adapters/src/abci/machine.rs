@@ -119,7 +119,7 @@ impl AbciMachine {
         let (shared, decree) = (&self.shared, call[0].context.decree);
         let operations = Vec::from_iter(call.iter().map(|one| one.operation));
         if let Some(proposal) = envelope::open(signers, &operations) {
-            if shared.latest().is_large() {
+            if shared.latest().owed_height > 0 {
                 commit_now(shared)?;
             }
             let owed = shared.owed()?;
@@ -165,7 +165,7 @@ impl AbciMachine {
         let shared = &self.shared;
         commit_now(shared)?;
         let (Shared { options, store, .. }, latest) = (&shared.shared, shared.latest());
-        let height = latest.certified_height();
+        let height = latest.snapshot_height();
         if options.takes_snapshots && !latest.is_genesis() {
             // If this fails, the image may differ from that of the other learners.
             let saved = Driver::of(shared)
@@ -200,8 +200,8 @@ impl AbciMachine {
             return Ok(());
         };
         // The next image needs all blocks since the present snapshot of the application.
-        let certified = shared.latest().certified_height();
-        let earliest = earliest.min(shared.store.read()?.earliest(certified)?);
+        let height = shared.latest().snapshot_height();
+        let earliest = earliest.min(shared.store.read()?.earliest(height)?);
         let earliest = match lock(&shared.driver).retain_height {
             0 if !shared.options.genesis.has_file() => earliest,
             retain_height => earliest.min(retain_height),
@@ -250,7 +250,7 @@ impl StateMachine for AbciMachine {
         // Each block is a group, and so is each run of other operations.
         let mut groups: Vec<(bool, usize)> = Vec::new();
         for same in invocations.chunk_by(|one, next| makers.is_some() && call(one) == call(next)) {
-            let is_of_node = makers.and_then(|all| all.learner_of(same[0].context.client));
+            let is_of_node = makers.and_then(|all| all.member_of(same[0].context.client));
             let is_block =
                 signers.is_some() && is_proposal(same[0].operation) || is_of_node.is_some();
             match groups.last_mut() {

@@ -26,6 +26,7 @@ use super::locks::lock;
 use super::proposal::{Proposal, Signers};
 use super::proposing::{Draft, OTHER_RESULTS, Proposer, wall_time};
 use super::round::Round;
+use super::shared::EMPTY_AFTER;
 use super::turns::PATIENCE;
 
 /// If a block is late by this time, a learner asks who is up. It asks again as often.
@@ -128,6 +129,8 @@ struct Maker<'a> {
     leader: Option<NodeId>,
     /// Until then, the block after this height waits for more transactions.
     gathers: Option<(i64, Instant)>,
+    /// When the application last left out all that waited.
+    spurned_at: Option<Instant>,
 }
 
 impl<'a> Maker<'a> {
@@ -147,6 +150,7 @@ impl<'a> Maker<'a> {
             asked_at: None,
             leader: None,
             gathers: None,
+            spurned_at: None,
         })
     }
 
@@ -215,6 +219,10 @@ impl<'a> Maker<'a> {
         let mempool = lock(&self.learner.mempool);
         if mempool.waits_since().is_none() {
             return empty_at;
+        }
+        if self.spurned_at > mempool.grown_at {
+            let again_at = since + EMPTY_AFTER;
+            return Some(empty_at.map_or(again_at, |at| at.min(again_at)));
         }
         let gathers = self.gathers.filter(|(height, _)| *height == header.height);
         let Some((_, until)) = gathers else {
@@ -340,8 +348,13 @@ impl<'a> Maker<'a> {
             self.effort.draft = Some((draft, at));
             return self.give_way(why.unwrap_or_else(|| "the order did not take it".to_owned()));
         }
+        let is_spurned = draft.offered > 0 && draft.taken == 0;
+        self.spurned_at = is_spurned.then_some(at);
+        if is_spurned {
+            lock(&learner.turns).rest(Instant::now());
+        }
         let pause = (begun.elapsed() * GATHER_FACTOR).min(GATHER_MAX);
-        let is_loaded = learner.waits_since().is_some();
+        let is_loaded = learner.waits_since().is_some() && !is_spurned;
         self.gathers = is_loaded.then(|| (height, Instant::now() + pause));
         Duration::ZERO
     }
@@ -382,7 +395,7 @@ impl<'a> Maker<'a> {
     ) -> Duration {
         let quorums = self.signers.configuration.quorums();
         let is_rejected = rejections >= quorums.reply;
-        if !is_rejected && approvals + rejections < quorums.checkpoint {
+        if !is_rejected && approvals < quorums.checkpoint {
             if refusal.as_deref() == Some(OTHER_RESULTS) {
                 self.set_divergence(true);
             }
@@ -394,7 +407,7 @@ impl<'a> Maker<'a> {
             sleep(*pause).await;
             return Duration::ZERO;
         }
-        let why = if rejections > 0 {
+        let why = if is_rejected {
             "ProcessProposal rejects the block"
         } else {
             "the block has transactions that the other learners did not get"

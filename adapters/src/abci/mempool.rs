@@ -8,8 +8,9 @@ use std::time::Instant;
 
 use prost::bytes::Bytes;
 
-use super::block::TxKey;
+use super::block::{TxKey, key_of};
 use super::consensus::tx_bytes;
+use super::proposal::Origin;
 
 /// As in CometBFT.
 pub const TX_BYTES_MAX: usize = 1 << 20;
@@ -52,6 +53,10 @@ pub struct Mempool {
     bytes: usize,
     committed: HashMap<TxKey, Committed>,
     oldest_first: VecDeque<TxKey>,
+    /// The transactions of the block between FinalizeBlock and Commit. The Cosmos SDK's CheckTx sees its changes.
+    pub finalizing: Vec<TxKey>,
+    /// It does not know the transactions up to this height.
+    horizon: i64,
     /// When CheckTx last accepted a new transaction.
     pub grown_at: Option<Instant>,
 }
@@ -73,6 +78,22 @@ impl Mempool {
 
     pub fn is_committed(&self, key: &TxKey) -> bool {
         self.committed.contains_key(key)
+    }
+
+    /// Those of a block's transactions. Mostly they are the first entries, which saves hashing them again.
+    pub fn keys_of(&self, txs: &[Bytes], origins: &[Origin]) -> Vec<TxKey> {
+        let mut entries = self.entries.iter().peekable();
+        let key = |(place, tx): (usize, &Bytes)| {
+            let origin = origins.get(place);
+            let is_same = |entry: &&Entry| {
+                entry.tx == tx && origin.is_none_or(|origin| origin.original.is_empty())
+            };
+            match entries.next_if(is_same) {
+                Some(entry) => (entry.key.0, origin.map_or(0, |origin| origin.nonce)),
+                None => key_of(tx, origin),
+            }
+        };
+        txs.iter().enumerate().map(key).collect()
     }
 
     /// Adds a new transaction. The caller removes it again if CheckTx refuses it. Its sender knew the
@@ -103,6 +124,8 @@ impl Mempool {
             )
         } else if is_known {
             DUPLICATE.to_owned()
+        } else if floor < self.horizon {
+            "the gateway lags behind the nodes; send the transaction again".to_owned()
         } else {
             self.keys.insert(key);
             self.bytes += length;
@@ -126,6 +149,16 @@ impl Mempool {
                 self.bytes -= entry.tx.len();
             }
         }
+    }
+
+    pub fn clear(&mut self) {
+        self.retain_from(0, |_| false);
+    }
+
+    /// The blocks up to this height are unknown. Any transaction that is older than them may be in one.
+    pub fn forget_up_to(&mut self, height: i64) {
+        self.clear();
+        self.horizon = height;
     }
 
     /// The block of this height has these transactions, each with whether it failed.
@@ -194,6 +227,15 @@ mod tests {
         );
         mempool.on_block(4, [(key(2), false)].into_iter());
         assert_eq!(admit(&mut mempool, 2), duplicate, "it has succeeded now");
+    }
+
+    #[test]
+    fn nothing_waits_that_a_block_before_a_snapshot_may_have() {
+        let mut mempool = Mempool::default();
+        assert_eq!(admit(&mut mempool, 1), Admission::New);
+        mempool.forget_up_to(2);
+        assert!(matches!(admit(&mut mempool, 2), Admission::Refused(_)));
+        assert!(mempool.entries().is_empty());
     }
 
     #[test]

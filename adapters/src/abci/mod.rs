@@ -52,6 +52,7 @@ pub(crate) mod query;
 mod reads;
 mod requests;
 mod responder;
+mod response;
 pub(crate) mod round;
 mod shared;
 mod store;

@@ -4,7 +4,7 @@ use std::collections::{HashMap, HashSet};
 
 use prost::bytes::Bytes;
 
-use super::block::{TxKey, key_of, tx_hash};
+use super::block::{TxKey, tx_hash};
 use super::mempool::{Entry, Mempool};
 use super::proposal::{Origin, Proposal};
 
@@ -72,9 +72,9 @@ impl Claims {
         let entries = mempool.entries().iter();
         let mut waiting: HashMap<TxKey, &Entry> = entries.map(|one| (one.key, one)).collect();
         let mut claims = Claims::default();
-        for (place, tx) in txs.iter().enumerate() {
+        for ((place, tx), key) in txs.iter().enumerate().zip(mempool.keys_of(txs, origins)) {
             let origin = origins.get(place);
-            let Some(entry) = waiting.remove(&key_of(tx, origin)) else {
+            let Some(entry) = waiting.remove(&key) else {
                 let is_added = origin.is_none_or(|origin| *origin == Origin::default());
                 claims.is_lacking |= !is_added;
                 claims.made.extend((!has_genesis_file).then(|| tx.clone()));

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use prost::Message;
 use prost::bytes::Bytes;
+use prost::encoding::{DecodeContext, decode_key, skip_field};
 use serde::{Deserialize, Serialize};
 use twostep_crypto::{Context, Identity, NodeId, Party, Scope, Signable, Signature, Signed};
 use twostep_engine::__private::Rule;
@@ -53,7 +54,7 @@ pub struct Making {
     /// Whether the transactions exceed a batch. Followers then get them with the next block.
     #[prost(bool, tag = "4")]
     pub is_large: bool,
-    /// The number of transactions in the block before, if that is large.
+    /// The number of transactions in the large block before it, if there is one.
     #[prost(uint32, tag = "5")]
     pub owed: u32,
 }
@@ -64,12 +65,18 @@ impl Proposal {
         blake3::derive_key("twostep block", &self.encode_to_vec())
     }
 
-    /// Release 0.2.0 ignores the field `making`, so a gateway's proposal never has one.
-    pub fn of_gateway(encoded: Bytes) -> Option<Proposal> {
-        Some(Proposal {
-            making: None,
-            ..Proposal::decode(encoded).ok()?
-        })
+    /// Like release 0.2.0, it skips the field `making`, whatever that holds.
+    pub fn of_gateway(mut encoded: Bytes) -> Option<Proposal> {
+        let mut proposal = Proposal::default();
+        while !encoded.is_empty() {
+            let ((tag, kind), context) = (decode_key(&mut encoded).ok()?, DecodeContext::default());
+            match tag {
+                ..=5 => proposal.merge_field(tag, kind, &mut encoded, context),
+                _ => skip_field(kind, tag, &mut encoded, context),
+            }
+            .ok()?;
+        }
+        Some(proposal)
     }
 }
 
@@ -120,23 +127,28 @@ impl Signable for Accepted {
 pub struct Signers {
     pub configuration: Configuration,
     scope: Scope,
-    clients: Vec<(ClientId, NodeId)>,
+    clients: Vec<(ClientId, Arc<NodeId>)>,
 }
 
 impl Signers {
     pub fn of(configuration: &Configuration) -> Signers {
-        let client = |node| Some((configuration.member(node)?.public.client_id(), node));
+        let client = |node| {
+            Some((
+                configuration.member(node)?.public.client_id(),
+                Arc::new(node),
+            ))
+        };
         Signers {
-            clients: configuration.learners().iter().filter_map(client).collect(),
+            clients: configuration.nodes().iter().filter_map(client).collect(),
             configuration: configuration.clone(),
             scope: configuration.scope(),
         }
     }
 
-    /// The learner whose keys this client has.
-    pub fn learner_of(&self, client: ClientId) -> Option<NodeId> {
-        let mut learners = self.clients.iter();
-        learners.find(|one| one.0 == client).map(|one| one.1)
+    /// The node whose keys this client has.
+    pub fn member_of(&self, client: ClientId) -> Option<&Arc<NodeId>> {
+        let mut members = self.clients.iter();
+        members.find(|one| one.0 == client).map(|one| &one.1)
     }
 
     pub fn has_makers(&self) -> bool {
@@ -241,6 +253,19 @@ pub mod tests {
         Signers::of(
             &Configuration::new(model, 1, members.into(), limits, admission, [nonce; 16]).unwrap(),
         )
+    }
+
+    #[test]
+    fn the_proposal_of_a_gateway_may_have_any_further_field() {
+        let proposal = Proposal {
+            height: 7,
+            txs: vec!["tx".into()],
+            ..Proposal::default()
+        };
+        for rest in [&[][..], &[0x30, 1], &[0x32, 2, 0x10, 1], &[0x32, 1, 0xff]] {
+            let encoded = [&proposal.encode_to_vec(), rest].concat();
+            assert_eq!(Proposal::of_gateway(encoded.into()), Some(proposal.clone()));
+        }
     }
 
     #[test]

@@ -140,7 +140,12 @@ impl Proposer<'_> {
             return Ok(Err("the node is no learner of its epoch".to_owned()));
         };
         let making = proposal.making.as_ref();
-        let Some(making) = making.filter(|making| making.maker == u32::from(maker.0)) else {
+        let learners = signers.configuration.learners();
+        let is_sound = |making: &&Making| {
+            let is_next = |one: NodeId| making.next_maker == u32::from(one.0);
+            making.maker == u32::from(maker.0) && learners.iter().any(is_next)
+        };
+        let Some(making) = making.filter(is_sound) else {
             return Ok(Err("the proposal is malformed".to_owned()));
         };
         if let Err(why) = self.check_place(proposal) {
@@ -150,7 +155,7 @@ impl Proposer<'_> {
             return Ok(Err(OTHER_RESULTS.to_owned()));
         }
         let waits = (shared.waits_since(), Instant::now());
-        let own = (me, signers.configuration.learners().len());
+        let own = (me, learners.len());
         let mut turns = lock(&shared.turns);
         if !turns.permits(making, own, waits) {
             return Ok(Err("the learners wait for their turns".to_owned()));
@@ -296,6 +301,9 @@ impl Proposer<'_> {
         request: usize,
         answer: Result<T, AbciError>,
     ) -> Result<T, AbciError> {
+        if answer.is_err() {
+            self.shared.checker.lock().on_failure(&self.shared.mempool);
+        }
         let takes = answer.is_ok() || self.shared.options.genesis.has_file();
         if !*self.state.takes_proposals[request].get_or_insert(takes) {
             let name = ["PrepareProposal", "ProcessProposal"][request];

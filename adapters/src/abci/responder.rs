@@ -19,6 +19,7 @@ use prost::bytes::Bytes;
 use tendermint_proto::v0_38::abci::{RequestQuery, request, response};
 use tracing::warn;
 use twostep_engine::__private::is_running;
+use twostep_engine::NodeId;
 use twostep_engine::execution::responder::{Reply, Responder};
 use twostep_engine::types::ClientId;
 
@@ -40,6 +41,9 @@ const LOOK_EVERY: Duration = Duration::from_millis(250);
 const INDEX_EVERY: Duration = Duration::from_millis(500);
 /// A gateway of release 0.2.0 looks for new blocks this often.
 const POLLS_EVERY: Duration = Duration::from_secs(1);
+
+/// The most open questions of one node.
+const NODE_QUESTIONS_MAX: usize = 6;
 
 type Answer = Result<Vec<u8>, String>;
 
@@ -69,10 +73,37 @@ impl Reception {
         if writes && !may_write {
             return send(reply, Err(READ_ONLY.to_owned()));
         }
-        if let Some(learner) = self.0.upgrade() {
-            learner.desk.take(Job {
+        let Some(shared) = self.0.upgrade() else {
+            return;
+        };
+        let signers = shared.signers().filter(|one| one.has_makers());
+        let node = signers.as_ref().zip(client);
+        let node = node.and_then(|(signers, client)| signers.member_of(client).cloned());
+        let is_learner = |node: &NodeId| {
+            signers
+                .as_ref()
+                .is_some_and(|all| all.configuration.learners().contains(*node))
+        };
+        let is_allowed = match (&ask.topic, node.as_deref()) {
+            (Topic::Approve(_) | Topic::Want { turn: true, .. }, node) => {
+                node.is_some_and(is_learner)
+            }
+            (Topic::Tip | Topic::Want { .. }, _) => true,
+            // A lying node must add nothing to a chain whose application trusts its clients.
+            (_, node) => node.is_none(),
+        };
+        if !is_allowed {
+            return send(
+                reply,
+                Err("nodes and clients ask different questions".to_owned()),
+            );
+        }
+        // Nor must it crowd the other makers out.
+        let is_greedy = |node: &Arc<NodeId>| Arc::strong_count(node) > 1 + NODE_QUESTIONS_MAX;
+        if !node.as_ref().is_some_and(is_greedy) {
+            shared.desk.take(Job {
                 ask,
-                client,
+                node,
                 asked_at: Instant::now(),
                 reply,
             });
@@ -113,7 +144,7 @@ pub fn start(shared: &Arc<Learner>, index: Index) -> io::Result<Reception> {
         io::Result::Ok(sender)
     };
     let queues = Queues {
-        consensus: pool("consensus", (1, LARGE_MAX), Some(Learner::look))?,
+        consensus: pool("consensus", (1, PARKED_MAX), Some(Learner::look))?,
         mempool: pool("mempool", (1, LARGE_MAX), Some(submitting::recheck))?,
         queries: pool("queries", (4, LARGE_MAX), None)?,
         searches: pool("searches", (4, LARGE_MAX), None)?,
@@ -200,7 +231,11 @@ impl Worker {
         }
         send(
             job.reply,
-            self.answer(shared, job.ask, (job.client, job.asked_at)),
+            self.answer(
+                shared,
+                job.ask,
+                (job.node.as_deref().copied(), job.asked_at),
+            ),
         );
     }
 
@@ -208,15 +243,9 @@ impl Worker {
         &mut self,
         shared: &Learner,
         Ask { floor, topic }: Ask,
-        (client, at): (Option<ClientId>, Instant),
+        (learner, at): (Option<NodeId>, Instant),
     ) -> Answer {
-        let signers = shared.signers().filter(|one| one.has_makers());
-        let learner = signers
-            .zip(client)
-            .and_then(|(all, one)| all.learner_of(one));
         Ok(match topic {
-            // A lying node must add nothing to a chain whose application trusts its clients.
-            Topic::Submit(_) if learner.is_some() => return Err(READ_ONLY.to_owned()),
             Topic::Submit(txs) => encode(&submitting::submit(shared, txs, (floor, at))?),
             Topic::CheckTx(tx) => submitting::check_alone(shared, tx)?.encode_to_vec(),
             Topic::Prepare { time, even_empty } => encode(&propose(shared, at, |one| {

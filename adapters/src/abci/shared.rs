@@ -23,7 +23,7 @@ use super::turns::Turns;
 use super::unfinished::UnfinishedBlock;
 
 /// The pause before a block that only shows the app hash. That is the default `timeout_commit` of CometBFT.
-const EMPTY_AFTER: Duration = Duration::from_secs(1);
+pub const EMPTY_AFTER: Duration = Duration::from_secs(1);
 
 /// The driver's lock comes first, then that of `checker`. Nobody holds another one while it waits.
 pub struct Shared {
@@ -102,14 +102,12 @@ impl Shared {
         self.wake_maker.notify_one();
     }
 
-    /// The transactions of the latest block, if that is large. The store must have it.
+    /// The transactions that followers still lack. The store must have the latest block.
     pub fn owed(&self) -> Result<Vec<Bytes>, redb::Error> {
-        let latest = self.latest();
-        if !latest.is_large() {
-            return Ok(Vec::new());
-        }
-        let block = self.store.read()?.block(latest.height)?;
-        Ok(block.unwrap_or_default().txs)
+        Ok(match self.latest().owed_height {
+            0 => Vec::new(),
+            height => self.store.read()?.block(height)?.unwrap_or_default().txs,
+        })
     }
 
     pub fn is_skipped(&self, header: &Header) -> bool {
@@ -141,7 +139,7 @@ impl Shared {
         let served = self.desk.served();
         let header = &served.header;
         let is_wanted = lock(&self.turns).wanted > header.height;
-        if header.is_genesis() || header.is_large() || is_wanted || self.health.is_cold.get() {
+        if header.is_genesis() || header.owed_height > 0 || is_wanted || self.health.is_cold.get() {
             return Some(served.since);
         }
         (header.app_hash != header.last_app_hash).then_some(served.since + EMPTY_AFTER)

@@ -4,6 +4,7 @@ use std::io;
 use std::path::Path;
 
 use prost::Message;
+use prost::bytes::Bytes;
 use redb::{
     Builder, Database, Error, OwnedAccessGuard, ReadTransaction, ReadableDatabase, ReadableTable,
     StorageBackend, TableDefinition, WriteTransaction,
@@ -60,10 +61,10 @@ impl BlockStore {
         Ok(Writer(self.0.begin_write()?))
     }
 
-    pub fn keep(&self, block: &Block, response: &ResponseFinalizeBlock) -> Result<(), Error> {
+    pub fn keep(&self, block: &Block, response: &[u8]) -> Result<(), Error> {
         let (writer, height) = (self.write()?, block.header.height);
         writer.put(BLOCKS, height, &block.encode_to_vec())?;
-        writer.put(RESPONSES, height, &response.encode_to_vec())?;
+        writer.put(RESPONSES, height, response)?;
         writer.commit()
     }
 }
@@ -102,9 +103,11 @@ impl Reader {
         Ok(next.map(|(key, _)| key.value()))
     }
 
-    /// A block with its response, which is empty if the store lacks it.
+    /// A block with its response, which is empty if the store lacks it or if its texts are no UTF-8.
     pub fn results(&self, height: i64) -> Result<Option<(Block, ResponseFinalizeBlock)>, Error> {
-        let response = self.decoded(RESPONSES, height)?.unwrap_or_default();
+        let response = self.get(RESPONSES, height)?;
+        let response = response.and_then(|bytes| Message::decode(bytes.value()).ok());
+        let response = response.unwrap_or_default();
         Ok(self.block(height)?.map(|block| (block, response)))
     }
 
@@ -131,7 +134,9 @@ impl Reader {
     }
 
     fn decoded<T: Message + Default>(&self, table: Table, key: i64) -> Result<Option<T>, Error> {
-        let decoded = self.get(table, key)?.map(|bytes| T::decode(bytes.value()));
+        let decoded = self
+            .get(table, key)?
+            .map(|bytes| T::decode(Bytes::copy_from_slice(bytes.value())));
         decoded
             .transpose()
             .map_err(|error| Error::Corrupted(error.to_string()))

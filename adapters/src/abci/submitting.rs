@@ -13,6 +13,7 @@ use super::error::AbciError;
 
 /// An application that has just started gets this time for its first block, before it gets CheckTx.
 const WARM_WITHIN: Duration = Duration::from_secs(1);
+const GATHERS_FOR: Duration = Duration::from_millis(500);
 const LOOK_EVERY: Duration = Duration::from_millis(5);
 
 /// `floor`: the gateway knew the blocks up to this height.
@@ -21,16 +22,17 @@ pub fn submit(
     txs: Vec<(u64, Bytes)>,
     (floor, at): (i64, Instant),
 ) -> Result<Vec<Verdict>, String> {
-    let verdicts = with_checker(shared, at, |checker| {
-        let was_empty = shared.waits_since().is_none();
-        let verdicts = checker.submit(&shared.mempool, txs, (floor, at));
-        verdicts.map(|verdicts| (verdicts, was_empty))
-    });
-    let (verdicts, was_empty) = verdicts?;
-    if was_empty {
-        shared.wake_maker.notify_one();
-    }
-    Ok(verdicts)
+    with_checker(shared, at, |checker| {
+        // A maker that gathers transactions looks by itself.
+        let is_gathering = shared
+            .waits_since()
+            .is_some_and(|since| since.elapsed() < GATHERS_FOR);
+        let verdicts = checker.submit(&shared.mempool, txs, (floor, at))?;
+        if !is_gathering {
+            shared.wake_maker.notify_one();
+        }
+        Ok(verdicts)
+    })
 }
 
 pub fn check_alone(shared: &Learner, tx: Bytes) -> Result<ResponseCheckTx, String> {

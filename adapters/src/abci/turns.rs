@@ -25,6 +25,7 @@ const SHUNNED_FOR: Duration = Duration::from_secs(10);
 pub struct Turns {
     /// The learner that the newest block names.
     named: NodeId,
+    named_at: Instant,
     /// When that block came, or else when a learner first proposed the next one.
     pub heard_at: Instant,
     heard: BTreeSet<u32>,
@@ -52,6 +53,7 @@ impl Turns {
     pub fn new(now: Instant) -> Turns {
         Turns {
             named: NodeId(0),
+            named_at: now,
             heard_at: now,
             heard: BTreeSet::new(),
             wanted: 0,
@@ -76,7 +78,7 @@ impl Turns {
         (me, waits_since): (Option<NodeId>, Option<Instant>),
         now: Instant,
     ) {
-        self.heard_at = now;
+        (self.named_at, self.heard_at) = (now, now);
         self.heard.clear();
         let Some(making) = &header.making else { return };
         let maker = node(making.maker);
@@ -98,6 +100,11 @@ impl Turns {
         if self.heard.insert(making.maker) {
             self.heard_at = now;
         }
+    }
+
+    /// This learner's application has left out all that waits, so another turn would not help soon.
+    pub fn rest(&mut self, now: Instant) {
+        self.own_turn_at = now + INSISTS_AFTER;
     }
 
     pub fn on_wish(&mut self, from: NodeId, now: Instant) {
@@ -133,7 +140,8 @@ impl Turns {
             && since.is_some_and(|since| now >= since + INSISTS_AFTER);
         let maker = node(making.maker);
         let is_nearer = distance(node(making.next_maker), me) < distance(self.named, me);
-        !insists || maker == me || is_nearer
+        let is_in_turn = maker == self.named || now >= self.named_at + PATIENCE;
+        !insists || maker == me || is_nearer && is_in_turn
     }
 }
 
@@ -197,6 +205,8 @@ mod tests {
             turns.on_block(&block(0, 0), (Some(me), Some(begun)), now);
         }
         assert_eq!(permitted(&turns), [false, true, true, false]);
+        turns.on_block(&block(0, 1), (Some(me), Some(begun)), now);
+        assert_eq!(permitted(&turns), [false; 4], "it is the turn of another");
         turns.on_block(&block(2, 0), (Some(me), Some(begun)), now);
         assert_eq!(permitted(&turns), [true; 4]);
     }

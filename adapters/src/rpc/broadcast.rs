@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use hex::encode_upper as hex;
 use prost::bytes::Bytes;
 use serde_json::{Value, json};
 use tendermint_proto::v0_38::abci::{ExecTxResult, TxResult};
@@ -21,7 +20,7 @@ use super::render;
 use super::request::RpcError;
 use super::submitting::{self, Submission};
 use super::waiters::Waiters;
-use crate::abci::block::{Question, tx_hash};
+use crate::abci::block::{Question, hex, tx_hash};
 use crate::abci::mempool::TX_BYTES_MAX;
 
 /// The memory for transactions under way, and what each costs beside its bytes.
@@ -75,7 +74,7 @@ impl Broadcaster {
                     "CheckTx takes at most request_bytes_max; send this with broadcast_tx_commit",
                 ));
             }
-            let checked = self.check_by_read(&tx).await?;
+            let checked = Box::pin(self.check_by_read(&tx)).await?;
             if checked.code == 0 {
                 let (sessions, hash) = (Arc::clone(&self.chain.sessions), hash.clone());
                 tokio::spawn(async move {

@@ -139,14 +139,16 @@ impl Chain {
 
     /// The first call also learns the height.
     pub async fn has_file(&self) -> Result<bool, RpcError> {
+        if let Some(known) = self.has_file.get() {
+            return Ok(*known);
+        }
         let ask = async || {
-            Ok(self
-                .latest()
+            Ok(Box::pin(self.latest())
                 .await?
                 .consensus
                 .is_some_and(|one| !one.genesis.is_empty()))
         };
-        self.has_file.get_or_try_init(ask).await.copied()
+        Box::pin(self.has_file.get_or_try_init(ask)).await.copied()
     }
 
     /// A question for learners that have the known height.
@@ -290,23 +292,28 @@ impl Chain {
         entry.get_or_try_init(|| self.fetch(height)).await.cloned()
     }
 
-    async fn fetch(&self, height: i64) -> Result<Arc<FullBlock>, RpcError> {
-        let response = || {
-            self.record::<ResponseFinalizeBlock>(RecordKind::Response, height, RESPONSE_ATTEMPTS)
-        };
-        let block = self.record::<Block>(RecordKind::Block, height, u32::MAX);
-        let begun = Instant::now();
-        let (block, first) = join(block, response()).await;
-        let block = block?;
-        let mut response = match first {
-            Err(_) if begun.elapsed() > AWAITED_AFTER => response().await.unwrap_or_default(),
-            first => first.unwrap_or_default(),
-        };
+    /// The same without logs and events, which are most of the bytes.
+    pub async fn bare_block(&self, height: i64) -> Result<Block, RpcError> {
+        let block: Block = self.record(RecordKind::Block, height, u32::MAX).await?;
         if block.header.height != height {
             return Err(RpcError::internal(format!(
                 "height {height} is not available"
             )));
         }
+        Ok(block)
+    }
+
+    async fn fetch(&self, height: i64) -> Result<Arc<FullBlock>, RpcError> {
+        let response = || {
+            self.record::<ResponseFinalizeBlock>(RecordKind::Response, height, RESPONSE_ATTEMPTS)
+        };
+        let begun = Instant::now();
+        let (block, first) = join(self.bare_block(height), response()).await;
+        let block = block?;
+        let mut response = match first {
+            Err(_) if begun.elapsed() > AWAITED_AFTER => response().await.unwrap_or_default(),
+            first => first.unwrap_or_default(),
+        };
         self.saw(height);
         let missing = block.results.iter().skip(response.tx_results.len());
         response.tx_results.extend(missing.cloned());

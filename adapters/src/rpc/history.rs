@@ -157,12 +157,12 @@ impl History<'_> {
         let heights = least.max(status.earliest.height).max(most - METAS_MAX + 1)..=most;
         let (mut blocks, mut metas) = (
             stream::iter(heights.rev())
-                .map(|height| self.chain.block(height))
+                .map(|height| self.chain.bare_block(height))
                 .buffered(BLOCKS_AT_ONCE),
             Vec::new(),
         );
-        while let Some(full) = blocks.next().await {
-            metas.push(render::meta(&full?.block, self.genesis));
+        while let Some(block) = blocks.next().await {
+            metas.push(render::meta(&block?, self.genesis));
         }
         Ok(json!({"last_height": last.to_string(), "block_metas": metas}))
     }

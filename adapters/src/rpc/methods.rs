@@ -61,24 +61,24 @@ impl Server {
         )
     }
 
+    /// The other methods have large futures, which each layer of the server would move.
     pub async fn call(&self, method: &str, params: &Params) -> Result<Value, RpcError> {
+        match method {
+            "broadcast_tx_async" | "broadcast_tx_sync" => self.broadcaster.sync(tx(params)?).await,
+            "broadcast_tx_commit" => Box::pin(self.broadcaster.commit(tx(params)?)).await,
+            _ => Box::pin(self.read(method, params)).await,
+        }
+    }
+
+    async fn read(&self, method: &str, params: &Params) -> Result<Value, RpcError> {
         let chain = &self.chain;
-        let tx = || match params.bytes(0, "tx", Encoding::Base64)? {
-            tx if tx.is_empty() => Err(RpcError::Params(
-                "tx: expected at least one byte".to_owned(),
-            )),
-            tx => Ok(Bytes::from(tx)),
-        };
         let _turn = match method {
             "health" | "status" | "check_tx" => None,
-            _ if method.starts_with("broadcast_") => None,
             "abci_query" | "abci_info" => Some(self.queries.acquire().await),
             _ => Some(self.reads.acquire().await),
         };
         match method {
-            "broadcast_tx_async" | "broadcast_tx_sync" => self.broadcaster.sync(tx()?).await,
-            "broadcast_tx_commit" => self.broadcaster.commit(tx()?).await,
-            "check_tx" => Ok(render::result(&self.check(tx()?).await?)),
+            "check_tx" => Ok(render::result(&self.check(tx(params)?).await?)),
             "unconfirmed_txs" => self.unconfirmed(params.page_size(0, "limit")?).await,
             "num_unconfirmed_txs" => self.unconfirmed(0).await,
             "health" => match chain.tip(true).await? {
@@ -176,5 +176,14 @@ impl Server {
         Ok(
             json!({"n_txs": if limit == 0 { least(|one| one.total) } else { txs.len().to_string() }, "total": least(|one| one.total), "total_bytes": least(|one| one.total_bytes), "txs": txs}),
         )
+    }
+}
+
+fn tx(params: &Params) -> Result<Bytes, RpcError> {
+    match params.bytes(0, "tx", Encoding::Base64)? {
+        tx if tx.is_empty() => Err(RpcError::Params(
+            "tx: expected at least one byte".to_owned(),
+        )),
+        tx => Ok(Bytes::from(tx)),
     }
 }

@@ -39,6 +39,8 @@ pub struct Registry {
     /// Whether the host has yet to learn what was decided about the end of the epoch.
     decided: bool,
     snapshot_requested: bool,
+    /// Whether the learners must stay clients that may write.
+    has_learners: bool,
     /// Follows the list, for the requests that this node takes and votes for.
     verifier: Option<Arc<RequestVerifier>>,
 }
@@ -56,6 +58,7 @@ impl Registry {
             dropped: Vec::new(),
             decided: false,
             snapshot_requested: false,
+            has_learners: false,
             verifier: None,
         }
     }
@@ -160,10 +163,11 @@ impl Registry {
         if !Rule::AbciMakers.holds_in(self.configuration.version()) {
             return;
         }
+        self.has_learners = true;
         let mut clients = (*self.clients).clone();
         let members = self.configuration.members().iter();
         for member in members.filter(|member| member.roles.learner) {
-            if clients.get(member.public.client_id()).is_none() {
+            if !may_write(&clients, member.public.client_id()) {
                 clients.set(ClientEntry::new(member.public));
             }
         }
@@ -305,6 +309,21 @@ impl Registry {
         change: Change,
     ) -> Result<Option<ClientId>, ChangeRefused> {
         let mut clients = (*self.clients).clone();
+        let silenced = match &change {
+            Change::RevokeClient(client) => Some(*client),
+            Change::SetClient(entry) | Change::SetClientWithoutOrder(entry) => {
+                entry.read_only.then(|| entry.public.client_id())
+            }
+            _ => None,
+        };
+        let mut learners = self
+            .configuration
+            .members()
+            .iter()
+            .filter(|one| one.roles.learner);
+        if self.has_learners && learners.any(|one| Some(one.public.client_id()) == silenced) {
+            return Err(ChangeRefused::Admin);
+        }
         let revoked = match change {
             Change::SetClient(entry) => {
                 clients.set(*entry);
@@ -403,4 +422,8 @@ impl Registry {
         self.decided |= plan.decide(decree, &self.configuration);
         Ok(())
     }
+}
+
+fn may_write(clients: &ClientDirectory, client: ClientId) -> bool {
+    clients.get(client).is_some_and(|entry| !entry.read_only)
 }

@@ -12,13 +12,17 @@ import (
 	upgradekeeper "cosmossdk.io/x/upgrade/keeper"
 	upgradetypes "cosmossdk.io/x/upgrade/types"
 	dbm "github.com/cosmos/cosmos-db"
+	"github.com/cosmos/cosmos-sdk/baseapp"
 	"github.com/cosmos/cosmos-sdk/runtime"
 	"github.com/cosmos/cosmos-sdk/server"
 	servertypes "github.com/cosmos/cosmos-sdk/server/types"
+	sdk "github.com/cosmos/cosmos-sdk/types"
 	"github.com/cosmos/cosmos-sdk/types/module"
 	_ "github.com/cosmos/cosmos-sdk/x/auth"
 	_ "github.com/cosmos/cosmos-sdk/x/auth/tx/config"
+	authtypes "github.com/cosmos/cosmos-sdk/x/auth/types"
 	_ "github.com/cosmos/cosmos-sdk/x/bank"
+	bankkeeper "github.com/cosmos/cosmos-sdk/x/bank/keeper"
 	_ "github.com/cosmos/cosmos-sdk/x/consensus"
 	_ "github.com/cosmos/cosmos-sdk/x/distribution"
 	"github.com/cosmos/cosmos-sdk/x/genutil"
@@ -67,12 +71,27 @@ func wiring(supplied ...any) depinject.Config {
 	return depinject.Configs(appconfig.LoadYAML([]byte(modules)), depinject.Supply(append(supplied, basics)...))
 }
 
-// newApp knows the upgrade that the variable UPGRADE names. So one program stands for two releases.
+// newApp knows the upgrade that the variable UPGRADE names, and has the bug that BUG names: a transfer of
+// 13stake goes to another account. So one program stands for several releases. OPTIMISTIC turns optimistic
+// execution on.
 func newApp(logger log.Logger, db dbm.DB, trace io.Writer, options servertypes.AppOptions) servertypes.Application {
 	var builder *runtime.AppBuilder
 	var upgrades *upgradekeeper.Keeper
-	must(depinject.Inject(wiring(logger, options), &builder, &upgrades))
-	app := builder.Build(db, trace, server.DefaultBaseappOptions(options)...)
+	var bank bankkeeper.BaseKeeper
+	must(depinject.Inject(wiring(logger, options), &builder, &upgrades, &bank))
+	chosen := server.DefaultBaseappOptions(options)
+	if os.Getenv("OPTIMISTIC") != "" {
+		chosen = append(chosen, baseapp.SetOptimisticExecution())
+	}
+	app := builder.Build(db, trace, chosen...)
+	if bug := os.Getenv("BUG"); bug != "" {
+		bank.AppendSendRestriction(func(_ context.Context, _, to sdk.AccAddress, coins sdk.Coins) (sdk.AccAddress, error) {
+			if coins.String() == "13stake" {
+				return authtypes.NewModuleAddress(bug), nil
+			}
+			return to, nil
+		})
+	}
 	if name := os.Getenv("UPGRADE"); name != "" {
 		upgrades.SetUpgradeHandler(name, func(_ context.Context, _ upgradetypes.Plan, from module.VersionMap) (module.VersionMap, error) {
 			return from, nil

@@ -148,7 +148,7 @@ pub enum ChangeRefused {
     Full { max: u64 },
     #[error("the cluster has no such client")]
     UnknownClient,
-    #[error("an admin stays a client")]
+    #[error("an admin stays a client, and so does a learner of an ABCI chain")]
     Admin,
     #[error(
         "the next epoch would not be a consistent cluster, or gives a node that stays another number"
