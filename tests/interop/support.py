@@ -65,7 +65,7 @@ class Cluster:
         self._lock, self._ended = threading.RLock(), threading.Event()
         self.redis_port, self.http_port = free_port(), free_port()
         self.url = f"http://127.0.0.1:{self.http_port}"
-        self.base_port, self.ops_port = free_port(), free_port()
+        self.base_port, _, self.ops_port, _ = (free_port() for _ in range(4))
         self.run(f"{program} {make} --dir . --base-port {self.base_port} --ops 127.0.0.1:{self.ops_port} {flags}")
         threading.Thread(target=self._supervise, daemon=True).start()
 

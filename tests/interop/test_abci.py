@@ -320,8 +320,15 @@ class Makers(unittest.TestCase):
             cluster.put(range(20))
             is_empty = lambda: cluster.rpc("num_unconfirmed_txs")["total"] == "0"
             eventually("it is dropped", is_empty)
-            cluster.rpc("broadcast_tx_sync", tx="poison")
-            eventually("it is dropped", lambda: all("empties it" in cluster.log(f"node-{node}") for node in range(4)))
+            for name in "app-0", "app-1":
+                cluster.processes[name].send_signal(signal.SIGSTOP)
+            for tx in "one=1", "poison", "two=2":
+                cluster.rpc("broadcast_tx_sync", tx=tx)
+            for name in "app-0", "app-1":
+                cluster.processes[name].send_signal(signal.SIGCONT)
+            eventually("it is dropped", lambda: any("fails at it" in cluster.log(f"node-{node}") for node in range(4)))
+            is_executed = lambda tx: len(cluster.rpc("tx_search", query=f"tx.hash='{hashlib.sha256(tx).hexdigest()}'")["txs"])
+            eventually("the others are executed", lambda: is_executed(b"one=1") and is_executed(b"two=2"))
             cluster.wait_ready()
             cluster.wait_equal(range(4))
 

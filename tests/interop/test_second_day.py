@@ -61,7 +61,10 @@ class Restarts(unittest.TestCase):
             self.addCleanup(lambda: [setattr(one, "until", None) for one in accounts])
 
             def sequences():
-                found = chain.chaind("query auth accounts")["accounts"]
+                try:
+                    found = chain.chaind("query auth accounts")["accounts"]
+                except AssertionError:
+                    return [-1] * len(accounts)
                 by_address = {one["value"].get("address"): int(one["value"].get("sequence", 0)) for one in found}
                 return [by_address[one.address] for one in accounts]
 
@@ -81,6 +84,9 @@ class Restarts(unittest.TestCase):
                 for kind, node in (name.split("-") for name in names):
                     (chain.start_application if kind == "app" else chain.start_node)(int(node))
                 chain.wait_ready()
+                # Otherwise the next restart could end the last node that holds one of them.
+                accepted = [one.accepted for one in accounts]
+                eventually("those so far are executed", lambda: all(map(int.__ge__, sequences(), accepted)))
 
             under_load(lambda: time.sleep(3))
             under_load(lambda: [restart(f"app-{node}") for node in NODES])
@@ -99,7 +105,8 @@ class Restarts(unittest.TestCase):
                 height = chain.height()
                 eventually("the order of before is executed", lambda: chain.height() > height + 1)
                 # All that held a waiting transfer have ended.
-                for one, sequence in zip(accounts, sequences(), strict=True):
+                found = eventually("an answer", lambda: min(found := sequences()) >= 0 and found)
+                for one, sequence in zip(accounts, found, strict=True):
                     one.accepted = sequence
 
             under_load(restart_everything)
@@ -179,6 +186,7 @@ class Divergence(unittest.TestCase):
             for name in list(chain.processes):
                 chain.stop(name)
             chain.begin()
+            chain.wait_ready()
             chain.tx(f"bank send {ann} {payee} 1stake")
             chain.wait_equal(NODES)
 

@@ -10,7 +10,7 @@ use tendermint_proto::v0_38::abci::{
 };
 use tracing::warn;
 
-use super::block::tx_hash;
+use super::block::{hex, tx_hash};
 use super::connection::Connection;
 use super::consensus::{Consensus, tx_bytes};
 use super::direct::Verdict;
@@ -21,8 +21,11 @@ use super::mempool::{Admission, Mempool};
 /// So many transactions and bytes of CheckTx go in one piece.
 const CHECKS_MAX: usize = 256;
 const CHECKS_BYTES: usize = 32 << 10;
-/// After this number of failures without a transaction in a block, a waiting one seems to crash the application.
-const FAILURES_MAX: u32 = 3;
+/// After this number of failures without a transaction in a block, the node drops a transaction at which the
+/// application has failed alone.
+const FAILURES_ALONE: u32 = 3;
+/// After this number it empties the mempool. An application with its own mempool ignores shorter offers.
+const FAILURES_MAX: u32 = 20;
 
 /// Who holds its lock may remove entries of the mempool. Commit holds it, as in CometBFT.
 #[derive(Default)]
@@ -38,6 +41,8 @@ pub struct Checker {
     /// Whether the application's own mempool may lack what waits. The next recheck then has the type `New`.
     may_have_forgotten: bool,
     failures: u32,
+    /// The most transactions of an offer, after a failure.
+    offer_max: Option<usize>,
 }
 
 impl Checker {
@@ -62,15 +67,13 @@ impl Checker {
         self.connection.is_some() && !self.is_connected()
     }
 
-    /// Whether the application has yet to see the transactions that wait.
-    pub fn is_stale(&self) -> bool {
-        self.may_have_forgotten
-    }
-
     /// `had_rival`: the application has seen another block of that height. With optimistic execution it has
     /// taken the transactions of that one out of its own mempool.
     pub fn on_commit(&mut self, next: &Consensus, had_txs: bool, had_rival: bool) {
-        self.failures *= u32::from(!had_txs);
+        if had_txs {
+            self.failures = 0;
+            self.offer_max = self.offer_max.and_then(|count| count.checked_mul(2));
+        }
         (self.bytes_max, self.gas_max) = (next.txs_bytes_max(), next.gas_max());
         self.needs_recheck = true;
         self.may_have_forgotten |= had_rival;
@@ -116,17 +119,40 @@ impl Checker {
             CheckTxType::Recheck
         };
         let checked = self.check(mempool, 0, kind);
-        checked.map(drop).inspect_err(|_| self.on_failure(mempool))
+        checked
+            .map(drop)
+            .inspect_err(|_| self.on_failure(mempool, &[]))
     }
 
-    /// The application has failed at a request with waiting transactions.
-    pub fn on_failure(&mut self, mempool: &Mutex<Mempool>) {
+    /// The application has failed at a recheck, or at a proposal with these transactions. Halving the
+    /// offers brings the one that crashes it to the front.
+    pub fn on_failure(&mut self, mempool: &Mutex<Mempool>, txs: &[Bytes]) {
         self.failures += 1;
-        if self.failures == FAILURES_MAX {
-            warn!("the application fails again and again at the mempool, so this node empties it");
-            lock(mempool).clear();
-            self.failures = 0;
+        match txs {
+            _ if self.failures == FAILURES_MAX => {
+                warn!(
+                    "the application fails again and again at the mempool, so this node empties it"
+                );
+                lock(mempool).clear();
+            }
+            [tx] if self.failures >= FAILURES_ALONE => {
+                let hash = hex(tx_hash(tx));
+                warn!("this node drops the transaction {hash}: the application fails at it");
+                lock(mempool).retain_from(0, |entry| entry.tx != tx);
+            }
+            [] => return,
+            _ => return self.offer_max = Some(txs.len().div_ceil(2)),
         }
+        (self.failures, self.offer_max) = (0, None);
+    }
+
+    /// The first transactions of the mempool that may go into the next block. None that the application has yet to see.
+    pub fn reap(&mut self, mempool: &Mutex<Mempool>) -> Result<Vec<Bytes>, AbciError> {
+        self.recheck(mempool)?;
+        let mut txs = lock(mempool).reap(self.bytes_max, self.gas_max);
+        let most = self.offer_max.unwrap_or(usize::MAX);
+        txs.truncate(if self.may_have_forgotten { 0 } else { most });
+        Ok(txs)
     }
 
     /// For a transaction that does not enter the mempool.

@@ -294,7 +294,11 @@ impl<'a> Maker<'a> {
     async fn make(&mut self) -> Duration {
         let begun = Instant::now();
         let draft = self.effort.draft.take();
-        let draft = draft.filter(|(_, at)| at.elapsed() < DRAFT_HOLDS_FOR);
+        // The transactions of a draft may be why the application has started anew.
+        let is_cold = self.learner.health.is_cold.get();
+        let draft = draft.filter(|(draft, at)| {
+            at.elapsed() < DRAFT_HOLDS_FOR && (!is_cold || draft.offered == 0)
+        });
         let (draft, at) = match draft.map_or_else(|| self.draft().map(|it| (it, begun)), Ok) {
             Ok(draft) => draft,
             Err(why) => return self.give_way(why),

@@ -64,15 +64,8 @@ impl Proposer<'_> {
         }
     }
 
-    /// The first transactions of the mempool that fit into the next block.
-    pub fn reap(&mut self) -> Result<Vec<Bytes>, AbciError> {
-        let (shared, next) = (self.shared, next_consensus(self.shared, self.application));
-        let mut checker = shared.checker.lock();
-        checker.recheck(&shared.mempool)?;
-        if checker.is_stale() {
-            return Ok(Vec::new());
-        }
-        Ok(lock(&shared.mempool).reap(next.txs_bytes_max(), next.gas_max()))
+    pub fn reap(&self) -> Result<Vec<Bytes>, AbciError> {
+        self.shared.checker.lock().reap(&self.shared.mempool)
     }
 
     /// What the application makes of the first `count` of the reaped `txs`. `trim` may shorten that.
@@ -210,7 +203,7 @@ impl Proposer<'_> {
         }
         let request = requests::process_proposal(genesis, &block);
         let status = self.application.process(request);
-        let is_accepted = match self.noting_support(1, status)? {
+        let is_accepted = match self.noting_failure((1, &block.txs), status)? {
             ProposalStatus::Accept => true,
             ProposalStatus::Unknown => !genesis.has_file(),
             ProposalStatus::Reject => false,
@@ -287,7 +280,7 @@ impl Proposer<'_> {
         }
         let request = requests::prepare_proposal(genesis, &self.block(offer));
         let chosen = self.application.prepare(request);
-        let txs = self.noting_support(0, chosen)?;
+        let txs = self.noting_failure((0, &offer.txs), chosen)?;
         Ok(if txs.is_empty() && !genesis.has_file() {
             offer.txs.clone()
         } else {
@@ -296,13 +289,16 @@ impl Proposer<'_> {
     }
 
     /// An application that was written for release 0.1.0 has no `genesis.json`, and may fail at both requests.
-    fn noting_support<T>(
+    fn noting_failure<T>(
         &mut self,
-        request: usize,
+        (request, txs): (usize, &[Bytes]),
         answer: Result<T, AbciError>,
     ) -> Result<T, AbciError> {
-        if answer.is_err() {
-            self.shared.checker.lock().on_failure(&self.shared.mempool);
+        if answer.is_err() && !txs.is_empty() {
+            self.shared
+                .checker
+                .lock()
+                .on_failure(&self.shared.mempool, txs);
         }
         let takes = answer.is_ok() || self.shared.options.genesis.has_file();
         if !*self.state.takes_proposals[request].get_or_insert(takes) {
