@@ -1,6 +1,7 @@
 //! State machines that get whole decrees.
 
 use super::*;
+use crate::execution::append_batch::{encode_call, requests_of};
 use crate::execution::null::Null;
 use crate::execution::state_machine::{Invocation, Unsupported};
 
@@ -73,4 +74,85 @@ fn another_state_gives_other_results_and_ordered_questions_get_no_answer() {
         execute(0, &[&[request]]).0,
         [line(id(1, 0), 1, 2, "ExecutedReplyGone")]
     );
+}
+
+/// Hides the operation `-` from followers, and shows them `*` in place of an empty one.
+#[derive(Default)]
+struct Chain(Vec<(usize, Option<Vec<u8>>)>);
+
+impl StateMachine for Chain {
+    fn execute(&mut self, _: &Context, _: &[u8], _: &mut Vec<u8>) {
+        unreachable!("it gets whole decrees")
+    }
+    fn execute_decree(&mut self, invocations: &mut [Invocation<'_>]) -> Option<Digest> {
+        for (place, one) in invocations.iter().enumerate() {
+            match one.operation {
+                b"-" => self.0.push((place, None)),
+                b"" => self.0.push((place, Some(b"*".to_vec()))),
+                _ => {}
+            }
+        }
+        None
+    }
+    fn take_substitutes(&mut self) -> Vec<(usize, Option<Vec<u8>>)> {
+        std::mem::take(&mut self.0)
+    }
+    fn is_external(&self) -> bool {
+        true
+    }
+    fn makes_blocks(&self) -> bool {
+        true
+    }
+    fn digest(&self) -> Digest {
+        Digest::ZERO
+    }
+    fn snapshot(&self) -> Box<dyn SnapshotReader> {
+        Box::new(Null)
+    }
+    fn restore(&mut self, _: &mut dyn ChunkSource) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+#[test]
+fn followers_get_substitutes_at_the_places_of_their_requests() {
+    let (configuration, session) = (configuration(Limits::default()), id(1, 0));
+    let mut executor = Executor::new(&configuration, Chain::default());
+    executor.keep_stream(1 << 20);
+    let bytes = encode_call(None, &[&b"-"[..], b"", b"b"]);
+    let part = Request {
+        kind: RequestKind::Part,
+        ..call(session, 3, &bytes)
+    };
+    let first = [
+        call(session, 1, b"-"),
+        call(session, 1, b"-"),
+        call(session, 2, b"a"),
+    ];
+    for requests in [
+        vec![open(1)],
+        [first.to_vec(), requests_of(&part).unwrap()].concat(),
+    ] {
+        let batch = batch(&configuration, &[(ALICE, &requests)]);
+        executor.execute(executor.executed().next(), &batch);
+    }
+    let (recent, mut seen) = (executor.stream().lock(), Vec::new());
+    for decree in recent.since(2).unwrap() {
+        decree.operations(|index, _, operation| seen.push((index, operation[0])));
+    }
+    assert_eq!(seen, [(2, b'a'), (5, b'*'), (6, b'b')]);
+}
+
+#[test]
+fn only_the_learners_of_a_chain_are_clients_and_only_from_version_3_on() {
+    fn listed(version: u32, machine: impl StateMachine) -> usize {
+        let configuration = small().with_version(version);
+        let executor = Executor::new(&configuration, machine);
+        let members = configuration.members().iter();
+        let clients = members.filter_map(|one| executor.clients().get(one.public.client_id()));
+        clients.count()
+    }
+    assert_eq!(listed(3, Chain::default()), 3);
+    assert_eq!(listed(2, Chain::default()), 0);
+    assert_eq!(listed(3, External(Digest::ZERO)), 0);
 }
