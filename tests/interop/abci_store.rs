@@ -4,6 +4,7 @@
 //! | transaction | effect |
 //! |---|---|
 //! | `fatal` | ends the process |
+//! | `omit` | is left out by PrepareProposal |
 //! | `poison` | ends the process in ProcessProposal |
 //! | `reject` | makes ProcessProposal reject the block |
 //! | `upgrade` | fails with an exception, unless the process started in a folder with the file `upgraded` |
@@ -115,7 +116,8 @@ impl Store {
                     ..Default::default()
                 })
             }
-            Ask::PrepareProposal(offer) => {
+            Ask::PrepareProposal(mut offer) => {
+                offer.txs.retain(|tx| tx != "omit");
                 Answer::PrepareProposal(abci::ResponsePrepareProposal { txs: offer.txs })
             }
             Ask::ProcessProposal(block) => {

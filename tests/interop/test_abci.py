@@ -38,8 +38,10 @@ def skip_as_the_manual_says(cluster, height):
 class AbciCluster(Cluster):
     """Each node has its own application. PORT in the command stands for its port."""
 
-    def __init__(self, command, flags=MANY_SNAPSHOTS):
+    def __init__(self, command, flags=MANY_SNAPSHOTS, genesis=None):
         super().__init__(flags)
+        for node in range(4) if genesis else []:
+            (self.path / f"node-{node}/genesis.json").write_text(json.dumps(genesis))
         self.command, self.ports = command, [free_port() for _ in range(5)]
         for node in range(4):
             self.start_application(node)
@@ -304,9 +306,9 @@ class Makers(unittest.TestCase):
             cluster.wait_ready()
             self.assertEqual((cluster.rpc("health"), cluster.commit("deposit ann 1")["code"]), ({}, 0))
 
-    def test_another_learner_makes_the_blocks_while_the_maker_is_frozen(self):
+    def test_another_learner_makes_the_blocks_whichever_one_is_frozen(self):
         with AbciCluster("abci-store PORT") as cluster:
-            for name in "app-0", "node-1":
+            for name in "app-0", "node-1", "node-2", "app-3", "node-0":
                 cluster.wait_equal(range(4))
                 cluster.processes[name].send_signal(signal.SIGSTOP)
                 cluster.put(range(50))
@@ -314,12 +316,14 @@ class Makers(unittest.TestCase):
             cluster.wait_equal(range(4))
 
     def test_a_transaction_that_spoils_each_proposal_holds_up_no_other(self):
-        with AbciCluster("abci-store PORT") as cluster:
+        key = {"type": "tendermint/PubKeyEd25519", "value": base64.b64encode(bytes(32)).decode()}
+        genesis = {"chain_id": "demo-1", "genesis_time": "2026-01-01T00:00:00Z", "validators": [{"pub_key": key, "power": "1"}]}
+        with AbciCluster("abci-store PORT", genesis=genesis) as cluster:
             cluster.commit("first=1")
-            cluster.rpc("broadcast_tx_sync", tx="reject")
+            for tx in "omit", "reject":
+                cluster.rpc("broadcast_tx_sync", tx=tx)
             cluster.put(range(20))
-            is_empty = lambda: cluster.rpc("num_unconfirmed_txs")["total"] == "0"
-            eventually("it is dropped", is_empty)
+            eventually("it is dropped", lambda: all("drops the transaction" in cluster.log(f"node-{node}") for node in range(4)))
             for name in "app-0", "app-1":
                 cluster.processes[name].send_signal(signal.SIGSTOP)
             for tx in "one=1", "poison", "two=2":
@@ -329,8 +333,7 @@ class Makers(unittest.TestCase):
             eventually("it is dropped", lambda: any("fails at it" in cluster.log(f"node-{node}") for node in range(4)))
             is_executed = lambda tx: len(cluster.rpc("tx_search", query=f"tx.hash='{hashlib.sha256(tx).hexdigest()}'")["txs"])
             eventually("the others are executed", lambda: is_executed(b"one=1") and is_executed(b"two=2"))
-            cluster.wait_ready()
-            cluster.wait_equal(range(4))
+            eventually("only one is left", lambda: cluster.rpc("unconfirmed_txs")["txs"] == [base64.b64encode(b"omit").decode()])
 
     def test_each_mode_makes_blocks_also_with_nodes_that_do_not_learn(self):
         for flags, nodes, learners in ("--mode fab", 6, 4), ("--mode crash", 3, 3), ("--learners 3", 4, 3):

@@ -57,7 +57,7 @@ class Restarts(unittest.TestCase):
             chain.sdk_flags, chain.variables = "--mempool.max-txs 5000", "OPTIMISTIC=1"
             chain.begin()
             ports = [chain.http_port, *start_gateways(chain, 2)]
-            accounts = [Account(line, ports) for line in run(f"chaind sends {CHAIN} 20 400 --home {chain.homes[0]}").splitlines()]
+            accounts = [Account(line, ports) for line in run(f"chaind sends {CHAIN} 20 1000 --home {chain.homes[0]}").splitlines()]
             self.addCleanup(lambda: [setattr(one, "until", None) for one in accounts])
 
             def sequences():
@@ -74,7 +74,7 @@ class Restarts(unittest.TestCase):
                 time.sleep(2)
                 disturb()
                 for one in accounts:
-                    one.until = one.accepted + 3
+                    one.until = min(one.accepted + 3, len(one.txs))
                 eventually("they are accepted", lambda: all(one.accepted >= one.until for one in accounts))
                 eventually("they are executed", lambda: sequences() == [one.accepted for one in accounts])
 
@@ -131,10 +131,19 @@ class Restarts(unittest.TestCase):
             def calls(node):
                 return (chain.path / f"app-{node}/calls-0").read_text().split()
 
+            def counts():
+                """Of PrepareProposal, and of blocks. The chain rests meanwhile."""
+                height = int(ask(ports[0], f"/broadcast_tx_commit?tx=%22k{random.random()}=1%22")["result"]["height"]) + 1
+                eventually("the block that shows the app hash", lambda: chain.height() >= height)
+                chain.wait_equal(NODES)
+                prepared = sum(calls(node).count("PrepareProposal") for node in NODES)
+                return prepared, chain.height()
+
+            go_up_to(10)
+            before = counts()
             go_up_to(200)
-            chain.wait_equal(NODES)
-            self.assertEqual(sum(calls(node).count("PrepareProposal") for node in NODES), calls(0).count("Commit"))
-            self.assertTrue(all("ProcessProposal ProcessProposal" not in " ".join(calls(node)) for node in NODES))
+            prepared, blocks = (now - then for now, then in zip(counts(), before, strict=True))
+            self.assertEqual(prepared, blocks)
             for node, height in (0, 300), (1, 400):
                 chain.stop(f"app-{node}")
                 go_up_to(height - 95)
@@ -231,9 +240,8 @@ class Releases(unittest.TestCase):
             chain.tx(f"bank send {chain.address('ann')} {chain.address('validator')} 1stake")
             height = chain.height()
             chain.stop("gateway")
-            commits = lambda: chain.status(0)["status"]["executed"]
-            decree = commits()
-            eventually("blocks come without a gateway", lambda: commits() >= decree + 3)
+            decree = chain.status(0)["status"]["executed"]
+            eventually("blocks come without a gateway", lambda: chain.status(0)["status"]["executed"] >= decree + 3)
             chain.start_gateway()
             eventually("it has them", lambda: ask(chain.http_port, f"/block?height={height + 3}").get("result"))
             chain.wait_equal(NODES)

@@ -19,6 +19,7 @@ use super::block::Block;
 use super::connection::{Address, Connection, decode};
 use super::error::AbciError;
 use super::genesis::{BLOCK_VERSION, COMETBFT_VERSION, P2P_VERSION};
+use super::locks::lock;
 use super::response::Finalized;
 use super::shared::Shared;
 use super::store::{BLOCKS, BlockStore, DESCRIPTION, REPLACED, Reader, SNAPSHOT};
@@ -182,13 +183,16 @@ impl Application {
             if before != Some(block.outcome()) {
                 if is_certified && before.is_some() {
                     return Err(AbciError::Diverged(format!(
-                        "it is not deterministic, or another release: block {next} had other results before"
+                        "it is not deterministic, or another release: the results after block {next} differ from the certified ones"
                     )));
                 }
                 if before.is_some() {
                     warn!("block {next} has other results than before; they replace the old ones");
                 }
                 shared.store.keep(&block, &response.whole)?;
+                let keys = (0..block.passed_txs().len()).map(|place| block.key(place));
+                let failures = block.results.iter().map(|result| result.code != 0);
+                lock(&shared.mempool).on_revised(keys.zip(failures));
                 if next == height {
                     shared.set_latest(&block);
                 }

@@ -46,7 +46,9 @@ pub struct Checker {
 }
 
 impl Checker {
-    pub fn connect(&mut self, connection: Connection, next: &Consensus) {
+    /// `has_committed`: the application has caught up by some blocks.
+    pub fn connect(&mut self, connection: Connection, next: &Consensus, has_committed: bool) {
+        self.needs_recheck = has_committed;
         (self.connection, self.has_genesis_file) = (Some(connection), !next.genesis.is_empty());
         (self.bytes_max, self.gas_max) = (next.txs_bytes_max(), next.gas_max());
     }

@@ -101,7 +101,8 @@ impl Desk {
     }
 
     /// Questions that need the same height keep their order.
-    pub fn take(&self, job: Job) {
+    pub fn take(&self, mut job: Job) {
+        job.ask.floor = job.ask.floor.max(0);
         let (served, parked) = &mut *lock(&self.state);
         parked.retain(|one| one.asked_at.elapsed() < FLOOR_WITHIN);
         let behind = job.ask.floor.saturating_sub(served.header.height);

@@ -112,7 +112,11 @@ impl<'a> Driver<'a> {
         let done = application.catch_up(shared).and_then(|()| {
             if let Some(connection) = application.mempool.take() {
                 let next = next_consensus(shared, &application);
-                shared.checker.lock().connect(connection, &next);
+                let has_committed = !shared.health.is_cold.get();
+                shared
+                    .checker
+                    .lock()
+                    .connect(connection, &next, has_committed);
             }
             shared
                 .application_height

@@ -40,8 +40,7 @@ pub enum AbciError {
     #[error("{0}; delete the data of the application, and restart the application")]
     OtherState(String),
     #[error(
-        "DIVERGED: {0}. Stop the application, delete the data of the application, and start the right release of it: \
-         see \"An ABCI application diverged\" in docs/runbook.md"
+        "DIVERGED: {0}. To mend it, move away or delete the data of the application, and start the right release"
     )]
     Diverged(String),
     #[error(transparent)]

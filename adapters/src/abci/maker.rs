@@ -281,7 +281,7 @@ impl<'a> Maker<'a> {
         let why = has_diverged.then(|| {
             let why = format!(
                 "no quorum shares the results of this node after block {height}, so no block follows. \
-                 Do this at each node that runs a wrong release"
+                 This release or that of other nodes is wrong"
             );
             AbciError::Diverged(why).to_string()
         });

@@ -151,6 +151,20 @@ impl Mempool {
         }
     }
 
+    /// Moves the first entries behind the others.
+    pub fn defer(&mut self, count: usize) {
+        self.entries.rotate_left(count.min(self.entries.len()));
+    }
+
+    /// A block has been executed anew. Each of its transactions comes with whether it failed now.
+    pub fn on_revised(&mut self, txs: impl Iterator<Item = (TxKey, bool)>) {
+        for (key, has_failed) in txs {
+            if let Some(committed) = self.committed.get_mut(&key) {
+                committed.has_failed = has_failed;
+            }
+        }
+    }
+
     pub fn clear(&mut self) {
         self.retain_from(0, |_| false);
     }
@@ -227,6 +241,8 @@ mod tests {
         );
         mempool.on_block(4, [(key(2), false)].into_iter());
         assert_eq!(admit(&mut mempool, 2), duplicate, "it has succeeded now");
+        mempool.on_revised([(key(2), true)].into_iter());
+        assert_eq!(admit(&mut mempool, 2), Admission::New);
     }
 
     #[test]

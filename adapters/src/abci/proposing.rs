@@ -69,6 +69,9 @@ impl Proposer<'_> {
     }
 
     /// What the application makes of the first `count` of the reaped `txs`. `trim` may shorten that.
+    ///
+    /// What it leaves out must not hide what waits behind it. So if it takes none, it gets all `txs`. If it
+    /// takes none of these, they go to the end of the mempool.
     pub fn choose(
         &mut self,
         empty: &Proposal,
@@ -84,13 +87,16 @@ impl Proposer<'_> {
             let taken = origins::name(&lock(&self.shared.mempool), &mut proposal, count);
             trim(&mut proposal);
             if taken > 0 || count == txs.len() {
+                if taken == 0 {
+                    let _checker = self.shared.checker.lock();
+                    lock(&self.shared.mempool).defer(count);
+                }
                 return Ok(Draft {
                     proposal,
                     offered: count,
                     taken,
                 });
             }
-            // What the application leaves out must not hide what waits behind it.
             count = txs.len();
         }
     }

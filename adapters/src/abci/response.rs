@@ -11,6 +11,8 @@ const FINALIZE_BLOCK: u32 = 21;
 const BLOCK_EVENTS: u32 = 1;
 const TX_RESULTS: u32 = 2;
 const TX_EVENTS: u32 = 7;
+/// Log, info and codespace.
+const TX_TEXTS: [u32; 3] = [3, 4, 8];
 
 /// A `ResponseFinalizeBlock`.
 pub struct Finalized {
@@ -47,7 +49,7 @@ impl Finalized {
     /// None if this encoded `Response` is another one.
     pub fn of(response: &Bytes) -> Option<Finalized> {
         let whole = response.slice_ref(fields(response, FINALIZE_BLOCK).next()?);
-        let found = Results::decode(whole.clone()).ok()?;
+        let (found, whole) = (Results::decode(whole.clone()).ok()?, as_text(whole));
         let result = |one: TxResult| ExecTxResult {
             code: one.code,
             data: one.data,
@@ -77,6 +79,29 @@ impl Finalized {
             self.whole = whole.encode_to_vec().into();
         }
     }
+}
+
+/// Puts `?` for each byte of a text that is no UTF-8. Go lets an application copy any bytes into a text.
+fn as_text(whole: Bytes) -> Bytes {
+    let results = || fields(&whole, TX_RESULTS);
+    let events = results().flat_map(|result| fields(result, TX_EVENTS));
+    let events = events.chain(fields(&whole, BLOCK_EVENTS));
+    let of_events = events.flat_map(|event| {
+        let pairs = fields(event, 2).flat_map(|one| fields(one, 1).chain(fields(one, 2)));
+        fields(event, 1).chain(pairs)
+    });
+    let logs =
+        results().flat_map(|result| TX_TEXTS.into_iter().flat_map(|tag| fields(result, tag)));
+    let mut mended = None;
+    for text in of_events.chain(logs).filter(|text| !text.is_ascii()) {
+        for wrong in text.utf8_chunks().map(|chunk| chunk.invalid()) {
+            if !wrong.is_empty() {
+                let first = wrong.as_ptr().addr() - whole.as_ptr().addr();
+                mended.get_or_insert_with(|| whole.to_vec())[first..first + wrong.len()].fill(b'?');
+            }
+        }
+    }
+    mended.map_or(whole, Bytes::from)
 }
 
 /// An attribute of an event: whether that belongs to the block, its type, the key and the value.
@@ -157,6 +182,25 @@ mod tests {
             (false, "kind a 1"),
             (false, "kind b 2"),
         ];
+        let mut spoilt = Response {
+            value: Some(response::Value::FinalizeBlock(
+                Message::decode(read.whole.clone()).unwrap(),
+            )),
+        }
+        .encode_to_vec();
+        spoilt
+            .iter_mut()
+            .filter(|byte| **byte == b'l')
+            .for_each(|byte| *byte = 0xff);
+        let mended =
+            ResponseFinalizeBlock::decode(Finalized::of(&spoilt.into()).unwrap().whole).unwrap();
+        assert_eq!(
+            (
+                &*mended.tx_results[0].log,
+                &*mended.events[0].attributes[0].key
+            ),
+            ("?og", "b?ock")
+        );
         assert!(found.eq(expected.map(|(of_block, words)| (of_block, words.into()))));
     }
 }

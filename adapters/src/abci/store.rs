@@ -103,11 +103,9 @@ impl Reader {
         Ok(next.map(|(key, _)| key.value()))
     }
 
-    /// A block with its response, which is empty if the store lacks it or if its texts are no UTF-8.
+    /// A block with its response, which is empty if the store lacks it.
     pub fn results(&self, height: i64) -> Result<Option<(Block, ResponseFinalizeBlock)>, Error> {
-        let response = self.get(RESPONSES, height)?;
-        let response = response.and_then(|bytes| Message::decode(bytes.value()).ok());
-        let response = response.unwrap_or_default();
+        let response = self.decoded(RESPONSES, height)?.unwrap_or_default();
         Ok(self.block(height)?.map(|block| (block, response)))
     }
 

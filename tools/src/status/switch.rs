@@ -5,7 +5,7 @@ use twostep_engine::node::orders::listed;
 use twostep_engine::node::status::NodeStatus;
 
 /// Each version after the first, and the faults that it mends.
-const MENDS: [(u32, &str); 6] = [
+const MENDS: [(u32, &str); 7] = [
     (2, "a lying leader can run a request at an old time"),
     (2, "an agreed time that ran ahead cannot be set back"),
     (
@@ -20,6 +20,10 @@ const MENDS: [(u32, &str); 6] = [
     (
         3,
         "a node only warns of a state machine that cannot read what it writes",
+    ),
+    (
+        3,
+        "the gateways of an ABCI chain race for its blocks, and build on results that may differ",
     ),
 ];
 

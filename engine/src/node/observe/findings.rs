@@ -47,6 +47,10 @@ const HALTED: Remedy = Remedy(
     "Halted at a block",
     "Read the log of its application. The node goes on voting.",
 );
+const APPLICATION_DIVERGED: Remedy = Remedy(
+    "An ABCI application diverged",
+    "Compare the releases of all applications first.",
+);
 const CLOCK: Remedy = Remedy(
     "Clock wrong",
     "Repair its time service. If its clock is right, run `twostep status` for all nodes.",
@@ -256,7 +260,15 @@ fn own_troubles(status: &NodeStatus, time_is_ahead: bool) -> impl Iterator<Item 
         .filter(|ms| *ms > 0 || !time_is_ahead);
     let clock = clock.map(|ms| CLOCK.of(format!("Node {node}: ITS CLOCK IS WRONG by {ms:+} ms.")));
     let stall = status.stall();
-    let stall = stall.map(|why| HALTED.of(format!("Node {node} executes nothing: {why}.")));
+    let stall = stall.map(|why| {
+        let has_diverged = why.contains("DIVERGED");
+        let remedy = if has_diverged {
+            APPLICATION_DIVERGED
+        } else {
+            HALTED
+        };
+        remedy.of(format!("Node {node} executes nothing: {why}."))
+    });
     [diverged, stall, abstains, journal, clock]
         .into_iter()
         .flatten()
