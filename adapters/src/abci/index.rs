@@ -5,7 +5,7 @@
 //! makes it anew if it is missing or damaged. The newest terms are only in memory: a write changes a page
 //! for almost each term, unless it has many.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
@@ -20,7 +20,7 @@ use super::block::{Block, hex, tx_hash};
 use super::direct::{Found, Search};
 use super::locks::lock;
 use super::query::{Attributes, Condition, Filter, attributes};
-use super::response;
+use super::response::{self, Attribute};
 use super::store::{BLOCKS, BlockStore, RESPONSES, Reader, open_database};
 
 const TERMS: TableDefinition<'_, (u64, i64), ()> = TableDefinition::new("terms");
@@ -28,6 +28,8 @@ const TERMS: TableDefinition<'_, (u64, i64), ()> = TableDefinition::new("terms")
 const EXTENT: TableDefinition<'_, (), (i64, i64, &[u8])> = TableDefinition::new("extent");
 /// The terms go into the file once there are this many.
 const WRITE_TERMS: usize = 100_000;
+/// It remembers the last value of this many names in a block.
+const NAMES_MAX: usize = 64;
 const SEARCH_WITHIN: Duration = Duration::from_secs(5);
 /// These attributes need no term, and no block.
 const HEIGHTS: [&str; 2] = ["tx.height", "block.height"];
@@ -339,12 +341,21 @@ fn terms_of(block: &Block, response: &[u8]) -> Vec<u64> {
     let mut terms = Vec::from_iter(hashes.map(|hash| own(false, "tx.hash", &hash)));
     terms.extend((!block.txs.is_empty()).then(|| any(false)));
     terms.extend([own(true, "block.hash", &block.header.hash), any(true)]);
-    let (mut names, all) = (HashSet::new(), response::attributes(response));
-    for (of_blocks, [kind, key, value]) in all.collect::<HashSet<_>>() {
-        terms.push(term_of(of_blocks, &[kind, b".", key], Some(value)));
-        if names.insert((of_blocks, kind, key)) {
-            terms.push(term_of(of_blocks, &[kind, b".", key], None));
+    // Most attributes repeat the value that their name had last.
+    let mut last: Vec<Attribute<'_>> = Vec::new();
+    for new @ (of_blocks, [kind, key, value]) in response::attributes(response) {
+        let has_name = |one: &&mut Attribute<'_>| one.0 == of_blocks && one.1[..2] == [kind, key];
+        let name = [kind, b".", key];
+        match last.iter_mut().find(has_name) {
+            Some(known) if *known == new => continue,
+            Some(known) => *known = new,
+            None => {
+                terms.push(term_of(of_blocks, &name, None));
+                last.truncate(NAMES_MAX - 1);
+                last.push(new);
+            }
         }
+        terms.push(term_of(of_blocks, &name, Some(value)));
     }
     terms
 }
