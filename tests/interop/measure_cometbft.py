@@ -16,7 +16,7 @@ from chains import CHAIN, SIGNERS, Chain, run, set_option
 from support import eventually, free_port, get
 
 PAIRS = int(os.environ.get("PAIRS", "10"))
-# The other three validators have this stake, too. With more than six times as much, the first one commits alone.
+# By default the other three validators have this stake, too. With more than six times as much, the first one commits alone.
 FIRST_STAKE = int(os.environ.get("FIRST_STAKE", str(10**9)))
 LONE = 5
 TUNING = {
