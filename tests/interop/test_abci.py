@@ -301,6 +301,11 @@ class Makers(unittest.TestCase):
             eventually("the RPC says so", is_catching_up)
             self.assertIn("stands still", get(cluster.http_port, "/health")[1])
             self.assertRaisesRegex(AssertionError, "waits for the application", cluster.run, "twostep status --dir .")
+            # Nor does a node that has just repeated its stored blocks.
+            cluster.stop("node-1")
+            cluster.start_node(1)
+            while "Connection refused" not in (status := eventually("it answers", lambda: cluster.status(1))).get("error", ""):
+                self.assertIn("error", status)
             for node in 0, 1:
                 cluster.start_application(node)
             cluster.wait_ready()

@@ -38,8 +38,10 @@ pub fn execute_block(
         let error = match attempt {
             Ok(results) => {
                 shared.health.is_halted.set(false);
-                shared.health.set_failure(&shared.stall, None);
                 let is_open = driver.state.finalized.is_some();
+                if is_open {
+                    shared.health.set_failure(&shared.stall, None);
+                }
                 drop(driver);
                 if is_open && !(header.is_proposed && shared.desk.wake_committer()) {
                     commit_now(shared)?;

@@ -31,6 +31,8 @@ pub struct Health {
     pub has_lost_checks: Flag,
     /// Whether the execution loop waits for the application.
     pub is_halted: Flag,
+    /// Whether the node has yet to try the application. A start takes stored blocks without it.
+    pub is_unknown: Flag,
     /// Why the application fails, and why no quorum shares its results.
     complaints: Mutex<[Option<String>; 2]>,
 }
@@ -45,6 +47,7 @@ impl Health {
     }
 
     pub fn set_failure(&self, stall: &Stall, why: Option<String>) {
+        self.is_unknown.set(false);
         self.complain(stall, 0, why, "the application is back");
     }
 
@@ -54,7 +57,10 @@ impl Health {
 
     /// Ends what a slow request has said in the status.
     pub fn restate(&self, stall: &Stall) {
-        stall.replace(lock(&self.complaints).iter().find_map(Clone::clone));
+        let complaints = lock(&self.complaints);
+        let unknown = "the node has not reached its application yet";
+        let unknown = self.is_unknown.get().then(|| unknown.to_owned());
+        stall.replace(complaints.iter().find_map(Clone::clone).or(unknown));
     }
 
     fn complain(&self, stall: &Stall, place: usize, why: Option<String>, relief: &str) {

@@ -151,9 +151,8 @@ pub fn start(shared: &Arc<Learner>, index: Index) -> io::Result<Reception> {
         store: pool("blocks", (2, PARKED_MAX + LARGE_MAX), None)?,
     };
     shared.desk.queues.get_or_init(|| queues);
-    // The first look ends this.
-    let reason = "the node has not reached its application yet".to_owned();
-    shared.stall.replace(Some(reason));
+    shared.health.is_unknown.set(true);
+    shared.health.restate(&shared.stall);
     maker::start(shared)?;
     let (weak, name) = (Arc::downgrade(shared), "index".to_owned());
     let keep = move || keep_index(&weak, &index);
