@@ -117,6 +117,7 @@ impl StateMachine for Chain {
 #[test]
 fn followers_get_substitutes_at_the_places_of_their_requests() {
     let (configuration, session) = (configuration(Limits::default()), id(1, 0));
+    let learner = configuration.members()[0].public.client_id();
     let mut executor = Executor::new(&configuration, Chain::default());
     executor.keep_stream(1 << 20);
     let bytes = encode_call(None, &[&b"-"[..], b"", b"b"]);
@@ -133,7 +134,7 @@ fn followers_get_substitutes_at_the_places_of_their_requests() {
         vec![open(1)],
         [first.to_vec(), requests_of(&part).unwrap()].concat(),
     ] {
-        let batch = batch(&configuration, &[(ALICE, &requests)]);
+        let batch = batch(&configuration, &[(learner, &requests)]);
         executor.execute(executor.executed().next(), &batch);
     }
     let (recent, mut seen) = (executor.stream().lock(), Vec::new());
