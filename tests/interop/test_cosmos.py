@@ -177,6 +177,9 @@ class KvStore(unittest.TestCase):
                 heights = [int(answer["result"]["height"]) for answer in pool.map(send, range(200))]
             self.assertEqual(chain.rpc("status")["sync_info"]["earliest_block_height"], "1000")
             self.assertEqual(max(map(heights.count, heights)), 5)
+            # Only the first block, and empty ones after it, come before these transactions.
+            earlier = [chain.rpc("block", height=one)["block"]["data"]["txs"] for one in range(1000, min(heights))]
+            self.assertEqual(earlier, [[]] * max(1, min(heights) - 1000))
             self.assertEqual(chain.rpc("tx_search", query="tx.height>0")["total_count"], "200")
             self.assertIn("Tx too large", error(chain, f"/broadcast_tx_sync?tx=%22a={'1' * 9000}%22"))
             chain.wait_equal([0, 1, 2, 3])

@@ -5,7 +5,7 @@
 //! large    one operation    envelope, which holds the transactions
 //! ```
 //!
-//! Each operation that followers get needs a request of its own, and a batch is no longer than one
+//! Each operation that followers get needs a request of its own, and a batch must fit into one
 //! request. So the transactions of a large block are *owed*: they take the empty places in the next batch.
 
 use prost::Message;

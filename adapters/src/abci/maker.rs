@@ -87,7 +87,7 @@ struct Effort {
     /// Since then a block is due, and a quorum can make it.
     due_since: Option<Instant>,
     draft: Option<(Draft, Instant)>,
-    /// How often a quorum has answered this draft in vain.
+    /// How often the maker has offered this draft again, because too few learners vouched for it.
     tries: usize,
     /// The most transactions that the application gets.
     limit: usize,
