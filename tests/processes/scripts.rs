@@ -137,12 +137,18 @@ fn a_standby_a_barrier_and_a_watch_outlast_an_outage() {
             .then_some(())
     });
     let all = [winner, standby, barrier, watch].map(|process| net.adopt(process));
+    // Two learners can hold a watch's question. It meets the outage only if it must read a change then.
+    let watcher = all[3];
+    net.signal(watcher, Signal::STOP);
+    net.answer("put locks/other 1");
     (2..4).for_each(|node| net.kill(node));
+    net.signal(watcher, Signal::CONT);
     std::thread::sleep(std::time::Duration::from_secs(4));
     (2..4).for_each(|node| net.start(node, ""));
     ends_with(0, as_client(&net, "barrier both 2 --ttl 60s"));
     let [winner, mut standby, barrier, mut watch] = all.map(|place| net.take(place));
     end_of(barrier, PATIENCE).ok();
+    assert!(changes.any(|line| line == "put locks/other 1"));
     signal(&winner, Signal::TERM);
     assert!(changes.any(|line| line.starts_with("del locks/job/")));
     watch.kill().unwrap();
