@@ -90,12 +90,17 @@ impl Raw {
         loop {
             let packet = self.read_packet();
             if Header::read(&packet).kind == PacketKind::Refuse as u16 {
-                let mut after = [0];
-                let end = self.stream.read(&mut after);
+                // The end of a ring that this thread has made interrupts a plain `read`.
+                let end = self
+                    .stream
+                    .read_exact(&mut [0])
+                    .map_err(|error| error.kind());
                 assert!(
-                    matches!(end, Ok(0))
-                        || end.is_err_and(|error| error.kind() == ErrorKind::ConnectionReset),
-                    "nothing follows a refusal"
+                    matches!(
+                        end,
+                        Err(ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset)
+                    ),
+                    "nothing follows a refusal: {end:?}"
                 );
                 let text = std::str::from_utf8(&packet[HEADER_BYTES + 2..]).unwrap();
                 assert!(text.len() > 20, "a refusal says why: {text}");
