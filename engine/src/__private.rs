@@ -237,6 +237,19 @@ pub async fn drain(sessions: &crate::SessionPool) {
     sessions.drain().await;
 }
 
+/// [`Store::call`](crate::store::recipes::Store::call), just behind other operations whose replies do not matter.
+///
+/// # Errors
+/// The same.
+#[cfg(feature = "store")]
+pub async fn call_behind(
+    store: &crate::store::recipes::Store,
+    before: &[Vec<u8>],
+    operation: &[u8],
+) -> Result<crate::client::Committed, crate::store::recipes::RecipeError> {
+    store.call_behind(before, operation).await
+}
+
 /// Waits until the next look of a watch may find something.
 #[cfg(feature = "store")]
 pub async fn await_look(watch: &mut crate::store::recipes::Watch) {

@@ -2,6 +2,7 @@
 
 import os
 import socket
+import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import redis
@@ -66,6 +67,42 @@ class Limits(WithGateway):
 
         with ThreadPoolExecutor(16) as pool:
             self.assertEqual(sorted(pool.map(add, range(2000))), list(range(1, 2001)))
+
+    def test_a_script_is_executed_while_another_gateway_writes_its_key_without_a_pause(self):
+        busy, ended = self.connect(self.another_gateway("twostep gateway --cluster ../client-0")), threading.Event()
+        large = "redis.call('set', KEYS[2], ('x'):rep(600000)) " + ADD
+
+        many = "for k = 0, 49 do redis.call('get', 'n/' .. k) end " + ADD
+
+        def count(number):
+            counted = 0
+            while not ended.is_set():
+                counted += busy.incr("n") > 0
+                busy.incr(f"n/{number}")
+            return counted
+
+        with ThreadPoolExecutor(50) as pool:
+            counters = [pool.submit(count, number) for number in range(50)]
+            try:
+                for script in [ADD] * 20 + [many] * 10 + [large] * 3:
+                    self.redis.eval(script, 2, "n", "large")
+            finally:
+                ended.set()
+        self.assertEqual(int(self.redis.get("n")), 33 + sum(counter.result() for counter in counters))
+
+    def test_a_script_changes_large_collections_in_a_loop(self):
+        script = """
+            for k = 1, 30000 do
+                redis.call('hset', KEYS[1], k, k) redis.call('pexpire', KEYS[1], 60000) redis.call('zadd', KEYS[2], -k, k)
+            end
+            for k = 1, 29999 do
+                redis.call('hdel', KEYS[1], redis.call('zrange', KEYS[2], 0, 0)[1]) redis.call('zrem', KEYS[2], 30001 - k)
+            end
+            redis.call('rename', KEYS[1], KEYS[3])
+            return redis.pcall('hset', KEYS[3], 1, 2, 3, ('x'):rep(2 ^ 20)).err ~= nil"""
+        self.assertEqual(self.redis.eval(script, 3, "hash", "set", "renamed"), 1)
+        self.assertEqual((self.redis.hgetall("renamed"), self.redis.zrange("set", 0, -1)), ({b"1": b"1"}, [b"1"]))
+        self.assertGreater(self.redis.pttl("renamed"), 0)
 
     def test_an_endless_script_changes_nothing_and_holds_up_no_command(self):
         with Connection(self.port) as user:

@@ -117,8 +117,8 @@ async fn serve(args: &GatewayArgs) -> Result<ExitCode> {
         .map(|address| listen(address, args.http_token_file.is_some()));
     let (redis, http) = (redis.transpose()?, http.transpose()?);
     let mut options = args.connection.options(&folder)?;
-    // Each call has a session of its own.
-    options.setup.tuning.window = 1;
+    // Each call has a session of its own. Only the write of a script shares it, with up to 16 releases before it.
+    options.setup.tuning.window = if redis.is_some() { 17 } else { 1 };
     if http.is_some() {
         // A read waits this long, and an application is slower than the store.
         options.setup.tuning.retry = Duration::from_secs(1);

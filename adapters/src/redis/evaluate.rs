@@ -29,6 +29,7 @@ pub fn all(
         }
     });
     let replies = replies.collect();
+    view.close_all();
     (view, replies)
 }
 

@@ -8,6 +8,7 @@
 //! A connection has one transaction under way, with all commands that have arrived. So its commands
 //! keep their order, also when the leader changes.
 
+mod collection;
 mod commands;
 mod computed;
 mod connection;
@@ -21,6 +22,7 @@ mod optimistic;
 mod pipeline;
 mod plan;
 mod reply;
+mod reservation;
 mod resp;
 mod scan;
 mod scripts;

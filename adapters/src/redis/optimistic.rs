@@ -7,11 +7,12 @@
 //! ```
 //!
 //! Jobs that begin with the same key wait for each other, and then share one round. So they do not
-//! conflict, and a hot key costs two transactions for all that wait.
+//! conflict, and a hot key costs two transactions for all that wait. A round that loses against other
+//! writers again and again [reserves](super::reservation) the keys that they have changed.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use tokio::sync::oneshot;
 use twostep_engine::store::key_value::transaction::{Action, Step, StepReply};
@@ -19,6 +20,7 @@ use twostep_engine::store::key_value::transaction::{Action, Step, StepReply};
 use super::lua::Worker;
 use super::plan::{Plan, check_key, translate};
 use super::reply::Reply;
+use super::reservation::Reservation;
 use super::store::{Store, decode, no_store};
 use super::view::{View, too_large};
 use super::work::Work;
@@ -27,8 +29,8 @@ use crate::budget::{Account, USED_UP};
 
 /// The most works in one round, unless one job has more.
 pub const WORKS_MAX: usize = 128;
-/// After this many conflicts, the gateway pauses its other writes until the round has committed.
-const CONFLICTS_SHARED: u32 = 3;
+/// After this many conflicts, a round reserves the keys that have changed. After one more, all that it reads.
+const CONFLICTS_UNRESERVED: usize = 3;
 
 /// Works that happen at once.
 pub type Job = Vec<Arc<Work>>;
@@ -59,6 +61,21 @@ impl From<Failure> for Reply {
 }
 
 type Outcome = Result<Vec<Reply>, Failure>;
+
+/// Another writer has changed a key during an attempt.
+struct Conflict {
+    changed: Vec<u8>,
+    read: Vec<Vec<u8>>,
+}
+
+impl Conflict {
+    fn over(changed: &[u8], view: &View) -> Conflict {
+        Conflict {
+            changed: changed.to_vec(),
+            read: view.guards().map(|guard| guard.key.to_vec()).collect(),
+        }
+    }
+}
 
 struct Waiting {
     job: Job,
@@ -149,32 +166,38 @@ impl Optimist {
     }
 
     async fn round(&self, works: &Job, watches: &[Plan], deadline: Instant) -> Outcome {
-        let mut conflicts = 0;
+        let (mut conflicts, mut contended, mut took) = (0, Vec::new(), Duration::ZERO);
         while Instant::now() < deadline {
-            let alone = match conflicts {
-                CONFLICTS_SHARED.. => Some(self.store.writers.write().await),
-                _ => None,
+            let wanted = match conflicts {
+                CONFLICTS_UNRESERVED.. => &contended[..],
+                _ => &[],
             };
-            if let Some(replies) = self
-                .attempt(works, watches, alone.is_some(), deadline)
-                .await?
-            {
-                return Ok(replies);
+            let reserved = Reservation::of(&self.store.sessions, wanted, took).await;
+            let begun = Instant::now();
+            let Conflict { changed, read } =
+                match self.attempt(works, watches, reserved, deadline).await? {
+                    Ok(replies) => return Ok(replies),
+                    Err(conflict) => conflict,
+                };
+            (conflicts, took) = (conflicts + 1, took.max(begun.elapsed()));
+            if conflicts > CONFLICTS_UNRESERVED && !read.is_empty() {
+                contended = read;
             }
-            conflicts += 1;
+            if !contended.contains(&changed) {
+                contended.push(changed);
+            }
         }
         let why = "not executed: its keys changed again and again, or the cluster was too slow";
         Err(Reply::coded("TRYAGAIN", why).into())
     }
 
-    /// None after a conflict.
     async fn attempt(
         &self,
         works: &Job,
         watches: &[Plan],
-        is_alone: bool,
+        reserved: Reservation,
         deadline: Instant,
-    ) -> Result<Option<Vec<Reply>>, Failure> {
+    ) -> Result<Result<Vec<Reply>, Conflict>, Failure> {
         let (mut view, mut account, mut fetches) =
             (View::new(self.store.rules()), Account::default(), 0);
         let mut hold = |view: &View| match view.is_too_large() {
@@ -204,7 +227,8 @@ impl Optimist {
                 if Instant::now() > deadline
                     || !fetch::some(&self.store, &mut view, may_write).await?
                 {
-                    return Ok(None);
+                    let changed = view.missing.pop_first().unwrap_or_default();
+                    return Ok(Err(Conflict::over(&changed, &view)));
                 }
                 fetches += 1;
                 hold(&view)?;
@@ -221,26 +245,27 @@ impl Optimist {
         hold(&view)?;
         // One fetch saw all keys at the same time.
         if view.writes().next().is_none() && watches.is_empty() && !view.counts && fetches <= 1 {
-            return Ok(Some(replies));
+            return Ok(Ok(replies));
         }
-        let Some(keys_before) = self.commit(&view, watches, is_alone).await? else {
-            return Ok(None);
+        let keys_before = match self.commit(&view, watches, reserved).await? {
+            Ok(count) => count,
+            Err(conflict) => return Ok(Err(conflict)),
         };
         for (work, reply) in works.iter().zip(&mut replies) {
             if let (Some(Plan { scans: 1, .. }), Reply::Integer(added)) = (work.plan(), reply) {
                 *added += keys_before;
             }
         }
-        Ok(Some(replies))
+        Ok(Ok(replies))
     }
 
-    /// Returns the number of keys before the writes if the view needs it, else 0. None after a conflict.
+    /// Returns the number of keys before the writes if the view needs it, else 0.
     async fn commit(
         &self,
         view: &View,
         watches: &[Plan],
-        is_alone: bool,
-    ) -> Result<Option<i64>, Failure> {
+        reserved: Reservation,
+    ) -> Result<Result<i64, Conflict>, Failure> {
         let mut operation = self.store.options(false).begin();
         operation.extend(watches.iter().flat_map(|watch| &watch.encoded));
         let count = view.counts.then(|| Step::new(b"", Action::Count));
@@ -259,21 +284,21 @@ impl Optimist {
         let reply =
             match asked.filter(|answer| decode(answer).is_ok_and(|replies| replies.len() == all)) {
                 Some(answer) => answer,
-                None => {
-                    let _shared = if is_alone {
-                        None
-                    } else {
-                        Some(self.store.writers.read().await)
-                    };
-                    self.store.order(&operation, writes, false).await?
+                None if writes => {
+                    let releases = reserved.into_releases();
+                    self.store.order_behind(&releases, &operation).await?
                 }
+                None => self.store.order(&operation, false, false).await?,
             };
         let replies = decode(&reply)?;
         let mut keys_before = 0;
         for (place, reply) in replies.iter().enumerate() {
             match reply {
                 StepReply::Skipped if place < watches.len() => return Err(Failure::Watched),
-                StepReply::Skipped => return Ok(None),
+                StepReply::Skipped => {
+                    let step = steps.get(place - watches.len()).ok_or_else(no_store)?;
+                    return Ok(Err(Conflict::over(step.key, view)));
+                }
                 StepReply::Number(count) => keys_before = *count,
                 StepReply::Done => {}
                 other => return Err(translate(other).into()),
@@ -282,6 +307,6 @@ impl Optimist {
         if replies.len() < all {
             return Err(no_store().into());
         }
-        Ok(Some(keys_before))
+        Ok(Ok(keys_before))
     }
 }

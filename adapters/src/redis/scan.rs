@@ -7,7 +7,7 @@ use std::time::SystemTime;
 use tokio::sync::Mutex;
 use twostep_engine::store::key_value::transaction::{Action, Step};
 
-use super::computed::type_of;
+use super::collection::type_of;
 use super::glob;
 use super::numbers::integer;
 use super::plan::{Plan, Shape};

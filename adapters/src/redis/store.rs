@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use tokio::sync::{RwLock, Semaphore};
-use twostep_engine::__private::Rule;
+use tokio::sync::Semaphore;
+use twostep_engine::__private::{Rule, call_behind};
 use twostep_engine::client::{
     CallError, Freshness, OpenError, PoolError, SessionError, SessionPool,
 };
@@ -23,8 +23,6 @@ const LONG_REPLIES_MAX: usize = 32;
 
 pub struct Store {
     pub sessions: Arc<SessionPool>,
-    /// Writes share it. What has lost against them again and again takes it alone.
-    pub writers: RwLock<()>,
     long_replies: Semaphore,
     /// Held with the bytes of a transaction that needs several requests.
     large_transaction: Semaphore,
@@ -34,7 +32,6 @@ impl Store {
     pub fn new(sessions: Arc<SessionPool>) -> Store {
         Store {
             sessions,
-            writers: RwLock::default(),
             long_replies: Semaphore::new(LONG_REPLIES_MAX),
             large_transaction: Semaphore::new(1),
         }
@@ -103,11 +100,6 @@ impl Store {
             false => None,
         };
         let writes = plans.iter().any(|plan| plan.writes);
-        let _shared = if writes {
-            Some(self.writers.read().await)
-        } else {
-            None
-        };
         let is_long = !options.is_short && plans.iter().any(|plan| plan.values > 0);
         let reply = self.order(&encode(options, plans), writes, is_long).await?;
         Ok(translate(plans, &decode(&reply)?))
@@ -156,6 +148,17 @@ impl Store {
         committed
             .map(|committed| committed.reply)
             .map_err(|error| refusal(&error, writes))
+    }
+
+    /// Orders a write with a short reply, just behind other operations.
+    pub async fn order_behind(
+        &self,
+        before: &[Vec<u8>],
+        operation: &[u8],
+    ) -> Result<Vec<u8>, Reply> {
+        let store = recipes::Store(Arc::clone(&self.sessions));
+        let committed = call_behind(&store, before, operation).await;
+        Ok(committed.map_err(|error| refusal(&error, true))?.reply)
     }
 
     /// The longest values fit only the reply of a plain get.

@@ -2,6 +2,9 @@
 //!
 //! A key that was not fetched counts as absent, and is noted as missing. The result of such a run is
 //! void: the caller fetches the keys, and runs again.
+//!
+//! A run decodes a collection once, and keeps it *open*. Once that has changed, the entry of its key
+//! has only its header, until the view closes the collection.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,6 +13,7 @@ use twostep_engine::store::key_value::transaction::{
     self, Action, Condition, Expiry, Step, StepReply, TYPED_MARK,
 };
 
+use super::collection::{Changes, Collection};
 use super::commands::Rules;
 use super::numbers::{add_integers, integer};
 use super::plan::{Plan, check_key, too_long};
@@ -19,6 +23,8 @@ use super::reply::Reply;
 pub const BYTES_MAX: usize = 48 << 20;
 /// What a key takes besides its name and value. Bytes.
 const KEY_OVERHEAD_BYTES: usize = 200;
+/// With more memory in open collections, the view closes them before it opens or changes one. Bytes.
+const OPEN_BYTES_MAX: usize = 32 << 20;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
@@ -42,6 +48,8 @@ pub struct View {
     changed: BTreeMap<Vec<u8>, Option<Entry>>,
     /// Of the changes and replies of this run.
     made_bytes: usize,
+    open: BTreeMap<Vec<u8>, Collection>,
+    open_bytes: usize,
     pub missing: BTreeSet<Vec<u8>>,
     /// The agreed time of the first fetch that was ordered. It stays, because a script may name keys by it.
     pub now_us: Option<u64>,
@@ -68,6 +76,7 @@ impl View {
         self.fetched
             .values_mut()
             .for_each(|one| one.is_read = false);
+        assert!(self.open.is_empty(), "each run closes its collections");
         self.changed.clear();
         (self.made_bytes, self.counts) = (0, false);
     }
@@ -132,6 +141,7 @@ impl View {
             return Err(too_long(self.rules.value_bytes_max));
         }
         entry.take_if(|entry| matches!(entry.expiry, Expiry::At(ms) if ms <= self.now_us() / 1000));
+        self.take_open(key);
         self.made_bytes += bytes_of(key, entry.as_ref());
         if let Some(old) = self.changed.insert(key.to_vec(), entry) {
             self.made_bytes -= bytes_of(key, old.as_ref());
@@ -149,6 +159,84 @@ impl View {
                 expiry,
             }),
         )
+    }
+
+    /// Sets the deadline, and keeps the value.
+    pub fn set_expiry(&mut self, key: &[u8], expiry: Expiry) -> Result<(), Reply> {
+        let (entry, open) = (self.get(key)?, self.take_open(key));
+        self.set(key, entry.map(|entry| Entry { expiry, ..entry }))?;
+        if let Some(open) = open.filter(|_| self.changed[key].is_some()) {
+            self.keep_open(key, open);
+        }
+        Ok(())
+    }
+
+    pub fn collection(&mut self, kind: u8, key: &[u8]) -> Result<&Collection, Reply> {
+        if self.open.get(key).is_none_or(|open| open.kind != kind) {
+            self.close(key);
+            if self.open_bytes > OPEN_BYTES_MAX {
+                self.close_all();
+            }
+            let value = self.get(key)?.map(|entry| entry.value);
+            let decoded = Collection::decode(kind, value.as_deref());
+            self.keep_open(key, decoded.ok_or_else(Reply::wrong_type)?);
+        }
+        Ok(&self.open[key])
+    }
+
+    /// Makes all changes or none. A collection without pairs is removed.
+    pub fn change(&mut self, kind: u8, key: &[u8], changes: Changes<'_>) -> Result<(), Reply> {
+        if changes.is_empty() {
+            return Ok(());
+        }
+        // Closed collections count towards the bytes of the run.
+        if self.open_bytes > OPEN_BYTES_MAX && self.open.len() > 1 {
+            self.close_all();
+        }
+        if !self.rules.is_second_version {
+            return Err(Reply::error(
+                "hashes and sorted sets need protocol version 2; an admin can run `twostep cluster set version=2`",
+            ));
+        } else if self.collection(kind, key)?.encoded_bytes(&changes) > self.rules.value_bytes_max {
+            return Err(too_long(self.rules.value_bytes_max));
+        }
+        let mut collection = self.take_open(key).expect("it was opened above");
+        collection.apply(changes);
+        if collection.is_empty() {
+            return self.set(key, None);
+        }
+        self.replace(key, &collection.header())?;
+        if self.changed[key].is_some() {
+            self.keep_open(key, collection);
+        }
+        Ok(())
+    }
+
+    /// Afterwards the entry of this key has its whole value.
+    pub fn close(&mut self, key: &[u8]) {
+        if let Some(collection) = self.take_open(key).filter(|open| open.is_changed) {
+            let entry = self.changed.get_mut(key).and_then(Option::as_mut);
+            let entry = entry.expect("a changed collection has an entry");
+            let header = std::mem::replace(&mut entry.value, collection.encode().into());
+            self.made_bytes += entry.value.len() - header.len();
+        }
+    }
+
+    pub fn close_all(&mut self) {
+        while let Some(key) = self.open.keys().next().cloned() {
+            self.close(&key);
+        }
+    }
+
+    fn keep_open(&mut self, key: &[u8], collection: Collection) {
+        self.open_bytes += collection.memory_bytes();
+        self.open.insert(key.to_vec(), collection);
+    }
+
+    fn take_open(&mut self, key: &[u8]) -> Option<Collection> {
+        let collection = self.open.remove(key)?;
+        self.open_bytes -= collection.memory_bytes();
+        Some(collection)
     }
 
     pub fn string(&mut self, key: &[u8]) -> Result<Option<Arc<[u8]>>, Reply> {
@@ -232,10 +320,10 @@ impl View {
                 let is_meant = |entry: &Entry| {
                     entry.expiry != Expiry::Never || matches!(step.action, Action::Expire(_))
                 };
-                let Some(entry) = self.get(key)?.filter(is_meant) else {
+                if self.get(key)?.filter(is_meant).is_none() {
                     return Ok(StepReply::Skipped);
-                };
-                self.set(key, Some(Entry { expiry, ..entry }))?;
+                }
+                self.set_expiry(key, expiry)?;
             }
             Action::TimeToLive => {
                 let ms = match self.get(key)?.map(|entry| self.deadline(entry.expiry)) {

@@ -88,7 +88,7 @@ impl SessionPool {
         operation: &[u8],
         key: Option<&[u8]>,
     ) -> Result<Appended, AppendError> {
-        if !self.has_rule(Rule::Appends).await {
+        if !self.has_rule(Rule::Appends).await? {
             return Err(AppendError::Unsupported);
         }
         if operation.len() > self.append_bytes_max() {
@@ -116,7 +116,11 @@ impl SessionPool {
         operations: &[impl AsRef<[u8]>],
         key: Option<&[u8]>,
     ) -> Result<AppendedBatch, BatchError> {
-        if !self.has_rule(Rule::BatchedAppends).await {
+        if !self
+            .has_rule(Rule::BatchedAppends)
+            .await
+            .map_err(AppendError::from)?
+        {
             return Err(BatchError::Unsupported);
         }
         let bytes_max = self.batch_bytes_max();

@@ -8,6 +8,7 @@
 use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
+use futures_util::future::{join, join_all};
 use thiserror::Error;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use twostep_protocol::__private::Rule;
@@ -106,24 +107,45 @@ impl SessionPool {
     /// # Errors
     /// [`PoolError`].
     pub async fn call(&self, operation: &[u8]) -> Result<Committed, PoolError> {
+        self.call_behind(&[], operation).await
+    }
+
+    /// Sends the operations `before` first, usually in the same bundle. They may be executed again, or never.
+    pub(crate) async fn call_behind(
+        &self,
+        before: &[Vec<u8>],
+        operation: &[u8],
+    ) -> Result<Committed, PoolError> {
         if operation.len() > self.client.request_bytes_max() {
             let _permit = self.call_permits.acquire().await;
-            return Box::pin(self.call_in_parts(operation)).await;
+            return Box::pin(self.call_in_parts(before, operation)).await;
         }
-        self.request(CallKind::Operation, operation).await
+        self.request_behind(before, CallKind::Operation, operation)
+            .await
     }
 
     /// A client that has just connected may not know the newest epoch yet. A read shows it.
-    pub(super) async fn has_rule(&self, rule: Rule) -> bool {
+    pub(super) async fn has_rule(&self, rule: Rule) -> Result<bool, PoolError> {
         let holds = || rule.holds_in(self.client.epoch_and_leader().0.version());
         if !holds() {
-            timer::within(self.timeout, Box::pin(self.client.newest_decree())).await;
+            let retry_after = self.timeout;
+            let read = timer::within(self.timeout, Box::pin(self.client.newest_decree())).await;
+            read.ok_or(CallError::Busy { retry_after })?.ok();
         }
-        holds()
+        Ok(holds())
     }
 
     pub(super) async fn request(
         &self,
+        kind: CallKind,
+        operation: &[u8],
+    ) -> Result<Committed, PoolError> {
+        self.request_behind(&[], kind, operation).await
+    }
+
+    async fn request_behind(
+        &self,
+        before: &[Vec<u8>],
         kind: CallKind,
         operation: &[u8],
     ) -> Result<Committed, PoolError> {
@@ -137,7 +159,13 @@ impl SessionPool {
                 None => self.client.session().await?,
             };
             let tried = Instant::now();
-            match session.make_call(kind, operation.to_vec()).await {
+            match behind(
+                &session,
+                before,
+                session.make_call(kind, operation.to_vec()),
+            )
+            .await
+            {
                 Ok(committed) => {
                     self.idle().push(session);
                     self.on_success(tried);
@@ -214,17 +242,35 @@ impl SessionPool {
         }
     }
 
-    async fn call_in_parts(&self, operation: &[u8]) -> Result<Committed, PoolError> {
+    async fn call_in_parts(
+        &self,
+        before: &[Vec<u8>],
+        operation: &[u8],
+    ) -> Result<Committed, PoolError> {
         let _permit = self.large_permit.acquire().await;
         let mut transaction = self.client.transaction().await?;
         transaction
             .write(operation)
             .await
             .map_err(|_| PoolError::Aborted)?;
-        Ok(transaction.commit().await?)
+        if before.is_empty() {
+            return Ok(transaction.commit().await?);
+        }
+        Ok(behind(&self.client.session().await?, before, transaction.commit()).await?)
     }
 
     fn idle(&self) -> MutexGuard<'_, Vec<Session>> {
         lock(&self.idle)
     }
+}
+
+/// Queues the operations `before`, and then makes the call without waiting for them.
+async fn behind<T>(session: &Session, before: &[Vec<u8>], call: impl Future<Output = T>) -> T {
+    if before.is_empty() {
+        return call.await;
+    }
+    let earlier = before
+        .iter()
+        .map(|one| session.make_call(CallKind::Operation, one.clone()));
+    Box::pin(join(join_all(earlier), call)).await.1
 }

@@ -1,6 +1,7 @@
 //! The commands of hashes. Fields keep the order in which they were added.
 
-use super::collection::{self, HASH};
+use super::remove;
+use crate::redis::collection::{Changes, Collection, HASH};
 use crate::redis::commands::pairs;
 use crate::redis::glob;
 use crate::redis::numbers::{add_floats, add_integers, float, integer, parse_float, parse_integer};
@@ -21,82 +22,73 @@ pub fn execute(
         ("hincrbyfloat", [_, by]) if float(by)?.is_infinite() => {
             return Err(Reply::error("value is NaN or Infinity"));
         }
-        ("hdel", fields) => return collection::remove(HASH, key, fields, view),
+        ("hdel", fields) => return remove(HASH, key, fields, view),
         _ => {}
     }
-    let mut hash = collection::read(HASH, key, view)?;
-    let value = |field: &Vec<u8>| hash.get(field).cloned().map_or(Reply::Null, Reply::Bulk);
-    let length = |field: &Vec<u8>| hash.get(field).map_or(0, Vec::len);
+    let hash = view.collection(HASH, key)?;
+    let value = |field: &Vec<u8>| hash.get(field).map_or(Reply::Null, Reply::bulk);
+    let length = |field: &Vec<u8>| hash.get(field).map_or(0, <[u8]>::len);
+    let all = || hash.pairs().map(|(field, value)| [field, value]);
+    let mut changes = Changes::new();
     let reply = match (name, arguments) {
-        ("hget", [field]) => return Ok(value(field)),
+        ("hget", [field]) => value(field),
         ("hmget", fields) if fields.iter().map(length).sum::<usize>() > BYTES_MAX => {
             return Err(too_large());
         }
-        ("hmget", fields) => return Ok(Reply::Array(fields.iter().map(value).collect())),
-        ("hexists", [field]) => return Ok(Reply::Integer(hash.contains_key(field).into())),
-        ("hstrlen", [field]) => return Ok(Reply::count(length(field))),
-        ("hlen", []) => return Ok(Reply::count(hash.len())),
-        ("hkeys", []) => return Ok(Reply::Array(hash.into_keys().map(Reply::Bulk).collect())),
-        ("hvals", []) => return Ok(Reply::Array(hash.into_values().map(Reply::Bulk).collect())),
-        ("hgetall", []) => {
-            let all = hash
-                .into_iter()
-                .map(|pair| <[_; 2]>::from(pair).map(Reply::Bulk));
-            return Ok(Reply::Map(all.collect()));
-        }
-        ("hscan", [cursor, options @ ..]) => return scan(hash, cursor, options),
-        ("hsetnx", [field, _]) if hash.contains_key(field) => return Ok(Reply::Integer(0)),
+        ("hmget", fields) => Reply::Array(fields.iter().map(value).collect()),
+        ("hexists", [field]) => Reply::Integer(hash.get(field).is_some().into()),
+        ("hstrlen", [field]) => Reply::count(length(field)),
+        ("hlen", []) => Reply::count(hash.len()),
+        ("hkeys", []) => Reply::Array(all().map(|[field, _]| Reply::bulk(field)).collect()),
+        ("hvals", []) => Reply::Array(all().map(|[_, value]| Reply::bulk(value)).collect()),
+        ("hgetall", []) => Reply::Map(all().map(|pair| pair.map(Reply::bulk)).collect()),
+        ("hscan", [cursor, options @ ..]) => scan(hash, cursor, options)?,
+        ("hsetnx", [field, _]) if hash.get(field).is_some() => Reply::Integer(0),
         ("hset" | "hmset" | "hsetnx", _) => {
-            let before = hash.len();
-            hash.extend(
-                pairs(name, arguments)?
-                    .iter()
-                    .map(|[field, value]| (field.clone(), value.clone())),
-            );
-            if name == "hmset" {
-                Reply::OK
-            } else {
-                Reply::count(hash.len() - before)
+            for [field, value] in pairs(name, arguments)? {
+                changes.insert(field, Some(value.clone()));
+            }
+            let added = changes.keys().filter(|field| hash.get(field).is_none());
+            match name {
+                "hmset" => Reply::OK,
+                _ => Reply::count(added.count()),
             }
         }
         ("hincrby", [field, by]) => {
-            let value = hash.entry(field.clone()).or_insert_with(|| b"0".into());
-            let before =
-                parse_integer(value).ok_or_else(|| Reply::error("hash value is not an integer"))?;
+            let before = parse_integer(hash.get(field).unwrap_or(b"0"))
+                .ok_or_else(|| Reply::error("hash value is not an integer"))?;
             let sum = add_integers(before, integer(by)?)?;
-            *value = sum.to_string().into();
+            changes.insert(field, Some(sum.to_string().into()));
             Reply::Integer(sum)
         }
         ("hincrbyfloat", [field, by]) => {
-            let value = hash.entry(field.clone()).or_insert_with(|| b"0".into());
-            parse_float(value).ok_or_else(|| Reply::error("hash value is not a float"))?;
-            *value = add_floats(value, by)?.into();
-            Reply::Bulk(value.clone())
+            let before = hash.get(field).unwrap_or(b"0");
+            parse_float(before).ok_or_else(|| Reply::error("hash value is not a float"))?;
+            let sum = add_floats(before, by)?;
+            changes.insert(field, Some(sum.clone().into()));
+            Reply::bulk(sum)
         }
         _ => return Err(Reply::wrong_arity(name)),
     };
-    collection::write(HASH, key, &hash, view)?;
+    view.change(HASH, key, changes)?;
     Ok(reply)
 }
 
 /// One page has all fields, as that of a small hash in Redis.
-fn scan(mut hash: collection::Pairs, cursor: &[u8], options: &[Vec<u8>]) -> Result<Reply, Reply> {
+fn scan(hash: &Collection, cursor: &[u8], options: &[Vec<u8>]) -> Result<Reply, Reply> {
     parse_integer(cursor).ok_or_else(|| Reply::error("invalid cursor"))?;
-    for option in options
-        .chunks(2)
-        .filter(|_| !hash.is_empty())
-        .collect::<Vec<_>>()
-    {
+    let mut found = Vec::from_iter(hash.pairs());
+    for option in options.chunks(2).filter(|_| !hash.is_empty()) {
         match (&*word(&option[0]), option.get(1)) {
             ("match", Some(pattern)) => {
                 glob::check(pattern)?;
-                hash.retain(|field, _| glob::matches(pattern, field));
+                found.retain(|(field, _)| glob::matches(pattern, field));
             }
             ("count", Some(count)) if integer(count)? > 0 => {}
             _ => return Err(Reply::error(SYNTAX_ERROR)),
         }
     }
-    let all = hash.into_iter().flat_map(<[_; 2]>::from).map(Reply::Bulk);
+    let all = found.into_iter().flat_map(<[_; 2]>::from).map(Reply::bulk);
     Ok(Reply::Array(vec![
         Reply::bulk("0"),
         Reply::Array(all.collect()),

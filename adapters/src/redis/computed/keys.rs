@@ -2,13 +2,14 @@
 
 use twostep_engine::store::key_value::transaction::Expiry;
 
-use super::{range, type_of};
+use super::range;
+use crate::redis::collection::type_of;
 use crate::redis::commands::{any_expiry, pairs};
 use crate::redis::numbers::{add_floats, integer};
 use crate::redis::plan::check_key;
 use crate::redis::reply::Reply;
 use crate::redis::resp::{quoted, word};
-use crate::redis::view::{Entry, View};
+use crate::redis::view::View;
 
 pub fn execute(name: &str, arguments: &[Vec<u8>], view: &mut View) -> Result<Reply, Reply> {
     Ok(match (name, arguments) {
@@ -25,6 +26,7 @@ pub fn execute(name: &str, arguments: &[Vec<u8>], view: &mut View) -> Result<Rep
         }
         ("msetnx", _) => set_all_if_absent(pairs(name, arguments)?, view)?,
         ("rename" | "renamenx", [from, to]) => {
+            view.close(from);
             let entry = view.get(from)?.ok_or_else(|| Reply::error("no such key"))?;
             let moves = from != to && (name == "rename" || view.get(to)?.is_none());
             if moves {
@@ -125,7 +127,7 @@ fn expire(
     let [old, new] = [entry.expiry, expiry].map(|expiry| view.deadline(expiry).unwrap_or(u64::MAX));
     let is_refused = nx && !lasts || xx && lasts || gt && new <= old || lt && new >= old;
     if !is_refused {
-        view.set(key, Some(Entry { expiry, ..entry }))?;
+        view.set_expiry(key, expiry)?;
     }
     Ok(Reply::Integer((!is_refused).into()))
 }

@@ -1,11 +1,10 @@
 //! The commands that the gateway computes on a [`View`], because the store has no step for them.
 
-mod collection;
 mod hashes;
 mod keys;
 mod sorted_sets;
 
-pub use self::collection::type_of;
+use super::collection::Changes;
 use super::reply::Reply;
 use super::view::View;
 
@@ -16,6 +15,16 @@ pub fn execute(name: &str, arguments: &[Vec<u8>], view: &mut View) -> Result<Rep
         (Some(b'z'), [key, rest @ ..]) => sorted_sets::execute(name, key, rest, view),
         _ => keys::execute(name, arguments, view),
     }
+}
+
+/// Removes the pairs with these names, and replies with their number.
+fn remove(kind: u8, key: &[u8], names: &[Vec<u8>], view: &mut View) -> Result<Reply, Reply> {
+    let collection = view.collection(kind, key)?;
+    let found = names.iter().filter(|name| collection.get(name).is_some());
+    let changes: Changes<'_> = found.map(|name| (&name[..], None)).collect();
+    let count = changes.len();
+    view.change(kind, key, changes)?;
+    Ok(Reply::count(count))
 }
 
 /// The places from `first` to `last` among `length`. Negative ones count from the end.

@@ -1,15 +1,14 @@
 //! The commands of sorted sets that schedulers, semaphores and rate limiters use.
 
-use std::ops::{Bound, RangeBounds};
-
-use super::collection::{self, SORTED_SET};
-use super::range;
+use super::{range, remove};
+use crate::redis::collection::{Changes, SORTED_SET, score_of};
 use crate::redis::numbers::{float, general, integer, parse_float};
 use crate::redis::reply::{Reply, SYNTAX_ERROR};
 use crate::redis::resp::word;
 use crate::redis::view::View;
 
-type Member = (Vec<u8>, f64);
+/// Each with its encoded score.
+type Members<'a> = Box<dyn DoubleEndedIterator<Item = (&'a [u8], &'a [u8])> + 'a>;
 
 pub fn execute(
     name: &str,
@@ -19,24 +18,20 @@ pub fn execute(
 ) -> Result<Reply, Reply> {
     Ok(match (name, arguments) {
         ("zadd" | "zincrby", _) => add(key, arguments, name == "zincrby", view)?,
-        ("zrem", members) => collection::remove(SORTED_SET, key, members, view)?,
-        ("zcard", []) => Reply::count(sorted(key, view)?.len()),
-        ("zscore" | "zrank", [member]) => {
-            let mut all = sorted(key, view)?.into_iter().enumerate();
-            match all.find(|(_, (one, _))| one == member) {
-                Some((_, (_, score))) if name == "zscore" => double(score),
-                found => found.map_or(Reply::Null, |(rank, _)| Reply::count(rank)),
-            }
+        ("zrem", members) => remove(SORTED_SET, key, members, view)?,
+        ("zcard", []) => Reply::count(view.collection(SORTED_SET, key)?.len()),
+        ("zscore", [member]) => {
+            let score = view.collection(SORTED_SET, key)?.get(member);
+            score.map_or(Reply::Null, |score| double(score_of(score)))
         }
-        ("zcount", [min, max]) => Reply::count(by_score(key, min, max, view)?.len()),
+        ("zrank", [member]) => {
+            let rank = view.collection(SORTED_SET, key)?.rank(member);
+            rank.map_or(Reply::Null, Reply::count)
+        }
+        ("zcount", [min, max]) => Reply::count(by_score(key, min, max, view)?.count()),
         ("zremrangebyscore", [min, max]) => {
-            let found = by_score(key, min, max, view)?;
-            collection::remove(
-                SORTED_SET,
-                key,
-                found.iter().map(|(member, _)| member),
-                view,
-            )?
+            let found = by_score(key, min, max, view)?.map(|(member, _)| member.to_vec());
+            remove(SORTED_SET, key, &Vec::from_iter(found), view)?
         }
         (_, [from, to, options @ ..]) => list(name, key, [from, to], options, view)?,
         _ => return Err(Reply::wrong_arity(name)),
@@ -47,30 +42,22 @@ fn double(score: f64) -> Reply {
     Reply::Double(general(score, 17))
 }
 
-fn score_of(bytes: &[u8]) -> f64 {
-    bytes.try_into().map_or(0.0, f64::from_le_bytes)
-}
-
-fn sorted(key: &[u8], view: &mut View) -> Result<Vec<Member>, Reply> {
-    let pairs = collection::read(SORTED_SET, key, view)?.into_iter();
-    let mut all: Vec<_> = pairs
-        .map(|(member, score)| (member, score_of(&score)))
-        .collect();
-    all.sort_by(|one, other| one.1.total_cmp(&other.1).then_with(|| one.0.cmp(&other.0)));
-    Ok(all)
-}
-
-fn by_score(key: &[u8], min: &[u8], max: &[u8], view: &mut View) -> Result<Vec<Member>, Reply> {
+fn by_score<'a>(
+    key: &[u8],
+    min: &[u8],
+    max: &[u8],
+    view: &'a mut View,
+) -> Result<Members<'a>, Reply> {
     let bound = |text: &[u8]| {
-        let bound = match text {
-            [b'(', rest @ ..] => parse_float(rest).map(Bound::Excluded),
-            _ => parse_float(text).map(Bound::Included),
-        };
-        bound.ok_or_else(|| Reply::error("min or max is not a float"))
+        let score = text.strip_prefix(b"(").unwrap_or(text);
+        let score = parse_float(score).ok_or_else(|| Reply::error("min or max is not a float"))?;
+        Ok::<_, Reply>((score, text.starts_with(b"(").then_some(score)))
     };
-    let (bounds, mut all) = ((bound(min)?, bound(max)?), sorted(key, view)?);
-    all.retain(|(_, score)| bounds.contains(score));
-    Ok(all)
+    let ((min, not_min), (max, not_max)) = (bound(min)?, bound(max)?);
+    let found = view.collection(SORTED_SET, key)?.by_score(min, max);
+    Ok(Box::new(found.filter(move |(_, score)| {
+        ![not_min, not_max].contains(&Some(score_of(score)))
+    })))
 }
 
 /// ZRANGE and its older forms.
@@ -103,25 +90,26 @@ fn list(
             offset..offset.saturating_add(count),
         )
     } else if count == -1 {
-        let (first, last, all) = (integer(from)?, integer(to)?, sorted(key, view)?);
-        let places = range(first, last, all.len());
-        (all, places)
+        let (first, last) = (integer(from)?, integer(to)?);
+        let set = view.collection(SORTED_SET, key)?;
+        let all: Members<'_> = Box::new(set.pairs());
+        (all, range(first, last, set.len()))
     } else {
         return Err(Reply::error(
             "syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX",
         ));
     };
     if is_reversed {
-        found.reverse();
+        found = Box::new(found.rev());
     }
-    let found = found.into_iter().skip(places.start).take(places.len());
+    let found = found.skip(places.start).take(places.len());
     Ok(match has_scores {
         true => Reply::Pairs(
             found
-                .map(|(member, score)| [Reply::Bulk(member), double(score)])
+                .map(|(member, score)| [Reply::bulk(member), double(score_of(score))])
                 .collect(),
         ),
-        false => Reply::Array(found.map(|(member, _)| Reply::Bulk(member)).collect()),
+        false => Reply::Array(found.map(|(member, _)| Reply::bulk(member)).collect()),
     })
 }
 
@@ -156,10 +144,11 @@ fn add(
         .iter()
         .map(|[score, member]| Ok((float(score)?, member)));
     let wanted = wanted.collect::<Result<Vec<_>, Reply>>()?;
-    let mut set = collection::read(SORTED_SET, key, view)?;
-    let (before, mut changed, mut last) = (set.len(), 0, None);
+    let set = view.collection(SORTED_SET, key)?;
+    let (mut changes, mut added, mut changed, mut last) = (Changes::new(), 0, 0, None);
     for (score, member) in wanted {
-        let old = set.get(member).map(|old| score_of(old));
+        let pending = changes.get(&member[..]).and_then(Option::as_deref);
+        let old = pending.or(set.get(member)).map(score_of);
         // Adding zero also removes the sign of a zero.
         let new = score + old.filter(|_| increments).unwrap_or(0.0);
         match old {
@@ -169,14 +158,14 @@ fn add(
             Some(old) if gt && new <= old || lt && new >= old => continue,
             _ => last = Some(new),
         }
-        changed += usize::from(old != Some(new));
-        set.insert(member.clone(), new.to_le_bytes().into());
+        if old != Some(new) {
+            (added, changed) = (added + usize::from(old.is_none()), changed + 1);
+            changes.insert(member, Some(new.to_le_bytes().into()));
+        }
     }
-    if changed > 0 {
-        collection::write(SORTED_SET, key, &set, view)?;
-    }
+    view.change(SORTED_SET, key, changes)?;
     Ok(match increments {
         true => last.map_or(Reply::Null, double),
-        false => Reply::count(if ch { changed } else { set.len() - before }),
+        false => Reply::count(if ch { changed } else { added }),
     })
 }

@@ -6,6 +6,7 @@ use mlua::{Error, IntoLua, Lua, LuaString, Table, Value};
 use serde::de::{self, DeserializeSeed, MapAccess, SeqAccess, Visitor};
 
 use super::convert::{as_array, check_depth, check_length, number};
+use super::deadline;
 use crate::redis::numbers::general;
 
 pub fn library(lua: &Lua) -> mlua::Result<Table> {
@@ -104,6 +105,7 @@ impl<'de> DeserializeSeed<'de> for Builder<'_> {
     type Value = Value;
 
     fn deserialize<D: de::Deserializer<'de>>(self, parser: D) -> Result<Value, D::Error> {
+        deadline::check().map_err(de::Error::custom)?;
         parser.deserialize_any(self)
     }
 }

@@ -41,6 +41,7 @@ pub fn library(lua: &Lua) -> mlua::Result<Table> {
     reason = "a float is packed short if that loses nothing"
 )]
 fn pack(value: &Value, depth: usize, out: &mut Vec<u8>) -> mlua::Result<()> {
+    check_depth(depth)?;
     let length = |length: usize| u32::try_from(length).unwrap_or(u32::MAX);
     let written = match (value, number(value)) {
         (_, Some(number)) if whole(number) as f64 == number => {

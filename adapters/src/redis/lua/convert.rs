@@ -2,6 +2,7 @@
 
 use mlua::{Error, IntoLua, Lua, LuaString, MultiValue, Table, Value};
 
+use super::deadline;
 use crate::redis::numbers::general;
 use crate::redis::reply::{Reply, Version};
 use crate::redis::resp::Command;
@@ -19,7 +20,9 @@ pub fn check_length(bytes: usize) -> mlua::Result<()> {
     })
 }
 
+/// Each value of a conversion passes here, so this also checks the time.
 pub fn check_depth(depth: usize) -> mlua::Result<()> {
+    deadline::check()?;
     let fits = depth <= DEPTH_MAX;
     fits.then_some(())
         .ok_or_else(|| Error::runtime(format!("tables are nested deeper than {DEPTH_MAX}")))
@@ -68,6 +71,7 @@ pub fn command(arguments: &MultiValue) -> Result<Command, Reply> {
 
 /// A reply as `redis.call` returns it.
 pub fn value(lua: &Lua, reply: Reply, version: Version) -> mlua::Result<Value> {
+    deadline::check()?;
     let tagged =
         |tag: &str, content: Value| lua.create_table_from([(tag, content)]).map(Value::Table);
     let is_new = version == Version::Resp3;

@@ -2,7 +2,7 @@
 
 use std::cell::RefCell;
 use std::rc::Rc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use mlua::chunk::ChunkMode;
@@ -11,7 +11,7 @@ use mlua::{
     VmState,
 };
 
-use super::{bit, cjson, cmsgpack, convert, packing, patterns};
+use super::{bit, cjson, cmsgpack, convert, deadline, packing, patterns};
 use crate::redis::evaluate;
 use crate::redis::introspection::{self, Kind, REDIS_VERSION};
 use crate::redis::reply::{Reply, Version};
@@ -23,7 +23,8 @@ const STEPS_MAX: u64 = 100_000_000;
 /// One step may copy or sort megabytes, so time has a bound, too.
 const TIME_MAX: Duration = Duration::from_secs(5);
 const MEMORY_BYTES_MAX: usize = 64 << 20;
-const CHECK_EVERY_STEPS: u32 = 200;
+/// So few that even steps on the longest strings pass the deadline by little.
+const CHECK_EVERY_STEPS: u32 = 25;
 /// A run that has missed a key goes on only to find further ones.
 const STEPS_AFTER_MISS: u64 = 1_000_000;
 
@@ -41,7 +42,6 @@ struct Run {
     steps_left: u64,
     /// The state of `rand48`, which Redis gives its scripts.
     random: u64,
-    deadline: Instant,
     /// The bound that it has exceeded.
     exceeded: Option<Reply>,
 }
@@ -54,7 +54,6 @@ impl Run {
             version: Version::Resp2,
             steps_left: STEPS_MAX,
             random: 0,
-            deadline: Instant::now() + TIME_MAX,
             exceeded: None,
         }
     }
@@ -64,7 +63,7 @@ impl Run {
         self.steps_left = self.steps_left.saturating_sub(steps);
         if self.view.is_too_large() {
             self.exceeded = Some(too_large());
-        } else if self.steps_left == 0 || Instant::now() > self.deadline {
+        } else if self.steps_left == 0 || deadline::check().is_err() {
             let why = format!(
                 "the script needs more than {STEPS_MAX} steps or {TIME_MAX:?}; it has changed nothing"
             );
@@ -136,7 +135,12 @@ impl Interpreter {
         self.run
             .replace(Run::new(std::mem::take(view), call.is_read_only));
         self.run.borrow_mut().random = call.seed;
+        deadline::begin(TIME_MAX);
         let reply = self.evaluate(call);
+        if reply.is_err() {
+            // A library may have met the deadline.
+            let _ = self.run.borrow_mut().spend(0);
+        }
         let run = self.run.replace(Run::new(View::default(), true));
         *view = run.view;
         if self.lua.used_memory() > MEMORY_BYTES_MAX / 8 {
@@ -235,8 +239,12 @@ fn host(lua: &Lua, run: &Rc<RefCell<Run>>) -> mlua::Result<Table> {
         ("random", random),
         ("setresp", setresp),
         (
-            "check",
-            lua.create_function(move |_, ()| checked.borrow_mut().spend(1))?,
+            "spend",
+            lua.create_function(move |_, steps: f64| {
+                checked
+                    .borrow_mut()
+                    .spend(convert::whole(steps).unsigned_abs())
+            })?,
         ),
         (
             "message",
@@ -248,6 +256,7 @@ fn host(lua: &Lua, run: &Rc<RefCell<Run>>) -> mlua::Result<Table> {
         ),
     ])?;
     host.set("version", REDIS_VERSION)?;
+    host.set("all_steps", STEPS_MAX)?;
     Ok(host)
 }
 

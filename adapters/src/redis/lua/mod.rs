@@ -4,6 +4,7 @@ mod bit;
 mod cjson;
 mod cmsgpack;
 mod convert;
+mod deadline;
 mod interpreter;
 mod packing;
 mod patterns;

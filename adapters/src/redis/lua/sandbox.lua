@@ -12,7 +12,7 @@ end
 -- No script can catch the end of its steps.
 local function caught(ok, ...)
   if ok then return true, ... end
-  host.check()
+  host.spend(1)
   local why = ...
   if type(why) == "userdata" then
     why = host.message(why)
@@ -20,6 +20,34 @@ local function caught(ok, ...)
     why = rawget(why, "err")
   end
   return false, why
+end
+
+-- A loop of the library that calls a function of the library would take no steps.
+local function counted(called)
+  if type(called) ~= "function" then return called end
+  return function(...) return called(...) end
+end
+
+local sort, foreach, foreachi, insert, remove = table.sort, table.foreach, table.foreachi, table.insert, table.remove
+local function less(one, other) return one < other end
+function table.sort(list, is_less) return sort(list, is_less == nil and less or counted(is_less)) end
+function table.foreach(all, each) return foreach(all, counted(each)) end
+function table.foreachi(list, each) return foreachi(list, counted(each)) end
+
+-- A list with holes, or a place far outside it, makes one call move more items than memory could hold.
+local function afford_moves(list, place)
+  if type(list) ~= "table" or not tonumber(place) then return end
+  -- The library takes the lowest 32 bits of the place.
+  local moves = #list - ((place + 2 ^ 31) % 2 ^ 32 - 2 ^ 31)
+  if not (moves < 2 ^ 23) then host.spend(host.all_steps) end
+end
+function table.insert(list, ...)
+  if select("#", ...) > 1 then afford_moves(list, ...) end
+  return insert(list, ...)
+end
+function table.remove(list, ...)
+  afford_moves(list, ...)
+  return remove(list, ...)
 end
 
 -- The count of steps does not see the matcher, which may take exponential time.
@@ -36,9 +64,14 @@ function string.gmatch(text, pattern)
   host.afford(text, pattern, 1, "each")
   return gmatch(text, pattern)
 end
-function string.gsub(text, pattern, ...)
+function string.gsub(text, pattern, with, ...)
   host.afford(text, pattern, 1, "all")
-  return gsub(text, pattern, ...)
+  if type(with) == "string" and #with > 100 then
+    -- Each match copies the captures that the replacement names. Empty ones use up no memory.
+    local _, captures = gsub(with, "%%%d", "")
+    if captures > 16 then host.spend(captures * select(2, gsub(text, pattern, "", ...))) end
+  end
+  return gsub(text, pattern, counted(with), ...)
 end
 function string.rep(text, count) return rep(text, text == "" and 0 or count) end
 string.gfind, string.dump = string.gmatch, nil

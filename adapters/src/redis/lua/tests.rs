@@ -1,6 +1,8 @@
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::interpreter::Interpreter;
+use super::{cjson, cmsgpack, deadline};
 use crate::redis::commands::Rules;
 use crate::redis::reply::Reply;
 use crate::redis::view::View;
@@ -30,6 +32,8 @@ fn run(lua: &Interpreter, text: &str) -> Result<Reply, Reply> {
 #[test]
 fn no_script_outlasts_its_bounds() {
     let lua = Interpreter::new().unwrap();
+    let places = Vec::from_iter((0..30).map(|bit| format!("[{}] = 1", 1 << bit)));
+    let holes = format!("local holes = {{{}}}", places.join(","));
     // After a key is missed, few steps are left.
     for endless in [
         "while true do end",
@@ -40,9 +44,20 @@ fn no_script_outlasts_its_bounds() {
         "return ('a'):rep(99):find(('a*'):rep(20) .. 'b')",
         "return ('a'):rep(1e6):match(('a?'):rep(1e6))",
         "local text = 'a' while true do text = text .. text end",
+        "local text, all = ('x'):rep(1e3), {} for k = 1, 1e5 do all[k] = text end table.sort(all)",
+        "local all = {} for k = 1, 1e5 do all[k] = k end table.sort(all, rawequal)",
+        "table.insert({}, -2e9, 1)",
+        "table.insert({}, 2 ^ 32 - 2e9, 1)",
+        "table.remove(holes, 1)",
+        "table.foreachi(holes, coroutine.running)",
+        "return ('a'):rep(1e5):gsub('', ('%0'):rep(1e6))",
+        "local long = ('x'):rep(1e6) for key = 1, 200 do redis.call('hset', key, 1, 1) end for key = 1, 200 do redis.call('hset', key, 1, long) end",
         "for key = 1, 1e9 do redis.call('set', key, 1) end",
     ] {
-        let outcome = run(&lua, &format!("redis.call('get', 'missed') {endless}"));
+        let outcome = run(
+            &lua,
+            &format!("redis.call('get', 'missed') {holes} {endless}"),
+        );
         assert!(outcome.is_err(), "{endless}: {outcome:?}");
         assert_eq!(run(&lua, "return 7"), Ok(Reply::Integer(7)));
     }
@@ -76,4 +91,37 @@ fn no_script_reaches_the_machine_or_the_next_script() {
         );
     }
     assert_eq!(run(&lua, "return string.len('ab')"), Ok(Reply::Integer(2)));
+}
+
+#[test]
+fn counted_functions_of_the_library_give_their_usual_results() {
+    let script = "local all = {'b', 'c'} table.insert(all, 1, 'd') table.insert(all, 'a') table.insert({}, 1.8e9, 1)
+        table.remove(all, 2) table.sort(all) local up = table.concat(all) table.sort(all, function(a, b) return a > b end)
+        return {(up:gsub('.', string.upper)), table.remove(all), (up:gsub('c', ('%0'):rep(60), 1)):len()}";
+    let expected = vec![Reply::bulk("ACD"), Reply::bulk("a"), Reply::Integer(62)];
+    assert_eq!(
+        run(&Interpreter::new().unwrap(), script),
+        Ok(Reply::Array(expected))
+    );
+}
+
+#[test]
+fn libraries_stop_at_the_deadline() {
+    let lua = mlua::Lua::new();
+    let (json, pack) = (
+        cjson::library(&lua).unwrap(),
+        cmsgpack::library(&lua).unwrap(),
+    );
+    for (time, is_in_time) in [(Duration::from_secs(3600), true), (Duration::ZERO, false)] {
+        deadline::begin(time);
+        for (library, name) in [
+            (&json, "encode"),
+            (&json, "decode"),
+            (&pack, "pack"),
+            (&pack, "unpack"),
+        ] {
+            let function: mlua::Function = library.get(name).unwrap();
+            assert_eq!(function.call::<()>("1").is_ok(), is_in_time, "{name}");
+        }
+    }
 }

@@ -66,9 +66,21 @@ impl Store {
     /// # Errors
     /// [`RecipeError::Refused`] if the store changed nothing, or [`RecipeError::Call`].
     pub async fn call(&self, operation: &[u8]) -> Result<Committed, RecipeError> {
+        self.call_behind(&[], operation).await
+    }
+
+    /// The first try follows the operations `before`.
+    pub(crate) async fn call_behind(
+        &self,
+        mut before: &[Vec<u8>],
+        operation: &[u8],
+    ) -> Result<Committed, RecipeError> {
         let (deadline, mut pause) = (self.0.deadline(), POLL_EVERY);
         loop {
-            let committed = self.0.call(operation).await?;
+            let committed = self
+                .0
+                .call_behind(std::mem::take(&mut before), operation)
+                .await?;
             match KeyValueReply::decode(&committed.reply) {
                 Ok(KeyValueReply::Error(KeyValueError::Cached)) if Instant::now() < deadline => {}
                 Ok(KeyValueReply::Error(error)) => return Err(error.into()),
