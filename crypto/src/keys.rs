@@ -53,7 +53,7 @@ pub enum KeyError {
     )]
     Exists { path: PathBuf },
     #[error(
-        "identity {path}: there is no such file; copy it from the folder that `twostep testnet` made, or from its backup"
+        "identity {path}: there is no such file; copy it from the folder that `twostep testnet` made, or from its backup. A new member makes its keys with `twostep keygen`"
     )]
     Missing { path: PathBuf },
     #[error("identity {path}: cannot {doing}: {source}")]
@@ -67,7 +67,8 @@ pub enum KeyError {
     #[error("identity {path}: expected a regular file")]
     NotAFile { path: PathBuf },
     #[error(
-        "identity {path}: mode {mode:04o} lets others at the private keys. A Secret of Kubernetes needs defaultMode 0440 and an fsGroup; elsewhere run: chmod 600 {path}"
+        "identity {path}: mode {mode:04o} lets others at the private keys. A Secret of Kubernetes needs defaultMode 0440 and an fsGroup; elsewhere run: chmod 600 {}",
+        crate::__private::quoted(.path)
     )]
     OpenToOthers { path: PathBuf, mode: u32 },
     #[error(
@@ -383,7 +384,7 @@ mod tests {
             fs::set_permissions(&path, fs::Permissions::from_mode(mode)).unwrap();
             let error = Identity::load(&path).unwrap_err();
             assert!(matches!(error, KeyError::OpenToOthers { mode: m, .. } if m == mode));
-            let cure = format!("chmod 600 {}", path.display());
+            let cure = format!("chmod 600 {}", crate::__private::quoted(&path));
             assert!(error.to_string().ends_with(&cure), "{error}");
         }
         fs::set_permissions(&path, fs::Permissions::from_mode(0o400)).unwrap();

@@ -10,10 +10,10 @@
 //! | the messages of an encrypted link | AES-256-GCM ([`Cipher`]) | readers of the network |
 //! | bundles, one tag per node | the same, static key ([`authenticator_key`]) | a leader that invents a client's requests |
 //! | proposals in mode L with f = 1, one tag per acceptor | the same ([`seal_key`]) | an acceptor that invents a leader's proposal |
-//! | votes, reports, checkpoints, snapshots, retried requests | Ed25519 ([`Signed`], [`Verified`], [`verify_batch`]) | a statement that its author later denies |
+//! | regency votes, reports, checkpoints, snapshots; requests in mode `lean`, retried ones in `fab` | Ed25519 ([`Signed`], [`Verified`], [`verify_batch`]) | a statement that its author later denies |
 //! | who a node or client is | an [`Identity`] in a file of mode 0600 | mixed-up or leaked keys |
 //!
-//! A MAC convinces only its receiver, so the common path uses MACs. A signature convinces everybody
+//! A MAC convinces only its receiver, so nodes use MACs on the common path. A signature convinces everybody
 //! who receives the statement. Leader changes, checkpoints and unverified requests of clients need
 //! that (protocol.md sections 3 and 5).
 //!
@@ -48,7 +48,7 @@
 //! | [`Context::Checkpoint`] | `checkpoint` | signed; learners' checkpoints |
 //! | [`Context::Change`] | `change` | signed; changes that admins make |
 //! | [`Context::Clients`] | `clients` | the list of clients |
-//! | [`Context::Request`] | `request` | signed; clients' retries |
+//! | [`Context::Request`] | `request` | signed; clients' bundles |
 //! | [`Context::Hello`] | `hello` | the first packet of a link |
 //! | [`Context::Renewal`] | `renewal` | signed; a node's keys for the next epoch |
 //! | [`Context::Announcement`] | `announcement` | signed; a node's address and versions |
@@ -87,6 +87,8 @@ compile_error!(
     "twostep runs on Linux only; on another system, build it in a container or a virtual machine"
 );
 
+#[doc(hidden)]
+pub mod __private;
 mod agreement;
 mod cipher;
 mod digest;

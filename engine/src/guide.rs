@@ -1,6 +1,9 @@
 //! Pages to read beside the code.
 
 #[doc = include_str!("../docs/protocol.md")]
+#[doc = include_str!("../docs/clients.md")]
+#[doc = include_str!("../docs/epochs.md")]
+#[doc = include_str!("../docs/tests.md")]
 pub mod protocol {}
 
 #[doc = include_str!("../docs/lean.md")]

@@ -3,18 +3,8 @@
 //! If the system refuses `io_uring` (an old kernel, the sysctl `kernel.io_uring_disabled`, a
 //! container's seccomp profile), the loop runs on mio and reports why.
 //!
-//! `auto` prefers `io_uring`. Measured on a 2-core virtual machine (Linux 6.18), release build, f =
-//! 1, six nodes and the load in processes of their own, key-value store, `twostep bench`, 2 s each,
-//! nine interleaved pairs of runs. The table shows io_uring divided by mio: the median, and in
-//! brackets the second lowest and second highest pair.
-//!
-//! | load | p50 | operations per second | CPU of the nodes per operation |
-//! |---|---|---|---|
-//! | one call at a time (`--clients 1 --pipeline 1`) | 0.89 (0.83 to 0.95) | 1.17 (1.08 to 1.22) | 0.87 (0.84 to 0.98) |
-//! | 32 sessions with 32 calls each | 0.99 (0.97 to 1.01) | 1.01 (0.99 to 1.03) | 0.98 (0.96 to 1.01) |
-//!
-//! One system call per turn instead of several pays off in small turns. Under load TCP itself
-//! dominates.
+//! `auto` prefers `io_uring`. One system call for each turn, in place of several, shortens a lone call.
+//! Under load TCP itself dominates, and both drivers are equally fast.
 
 use std::io;
 

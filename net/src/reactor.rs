@@ -76,7 +76,7 @@ pub enum NetError {
     #[error("cannot listen on {0}: the address is in use; stop the process that listens there")]
     AddressInUse(SocketAddr),
     #[error(
-        "cannot listen on {0}: this machine has no such address; correct it in the cluster file, or pass --listen with \
+        "cannot listen on {0}: this machine has no such address; correct it in the cluster file, or set the option `listen` (config.toml, or `node --listen`) to \
          an address that the machine has, such as 0.0.0.0:{port}",
         port = .0.port()
     )]

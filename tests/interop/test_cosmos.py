@@ -116,8 +116,8 @@ class Sdk(unittest.TestCase):
             eventually("it halts", lambda node=node: f"HALTED: block {height} " in chain.status(node).get("error", ""))
         self.assertEqual([get(chain.ops_port, path)[0] for path in ("/healthz", "/readyz")], [200, 503])
         self.assertIn("twostep_ready 0", get(chain.ops_port, "/metrics")[1])
-        for nodes in "--dir .", f"--ops 127.0.0.1:{chain.ops_port}":
-            told = rf"(?s)orders: yes.*0 +TROUBLED.*Node 0 executes nothing: HALTED: block {height} "
+        for nodes, orders in ("--dir .", "NO"), (f"--ops 127.0.0.1:{chain.ops_port}", "unknown"):
+            told = rf"(?s)orders: {orders}.*0 +TROUBLED.*Node 0 executes nothing: HALTED: block {height} "
             self.assertRaisesRegex(AssertionError, told, chain.run, f"twostep status {nodes}")
         for node in 3, 0:
             chain.stop(f"node-{node}")

@@ -5,6 +5,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Command;
 
+use twostep_crypto::__private::quoted;
+
 use crate::support::{Ended, SMALL, Testnet, control, dev, edit, eventually, run, twostep};
 
 fn status(testnet: &Testnet) -> Ended {
@@ -76,7 +78,7 @@ fn a_node_with_other_files_than_its_cluster_comes_back_as_its_errors_say() {
     copy_cluster();
 
     fs::set_permissions(&identity, Permissions::from_mode(0o644)).unwrap();
-    start().refused(&format!("run: chmod 600 {}", identity.display()));
+    start().refused(&format!("run: chmod 600 {}", quoted(&identity)));
     fs::set_permissions(&identity, Permissions::from_mode(0o600)).unwrap();
     fs::write(&identity, "hello\n").unwrap();
     start().refused("copy the file again from the folder that `twostep testnet` made, or from");
@@ -148,7 +150,7 @@ fn a_node_with_wrong_flags_starts_with_those_that_its_errors_advise() {
         ),
         (
             "--listen 192.0.2.1:27100",
-            "pass --listen with an address that the machine has, such as 0.0.0.0:27100",
+            "set the option `listen` (config.toml, or `node --listen`) to an address that the machine has, such as 0.0.0.0:27100",
             format!("--listen 0.0.0.0:{port}"),
         ),
     ] {
@@ -169,7 +171,7 @@ fn a_node_with_wrong_flags_starts_with_those_that_its_errors_advise() {
 fn a_node_with_few_descriptors_says_which_limit_to_raise() {
     let mut testnet = Testnet::new(6, "");
     for limit in [160, 1024] {
-        testnet.start_under(&format!("prlimit --nofile={limit}"), 0, "");
+        testnet.start_under(&format!("ulimit -n {limit}"), 0, "");
         testnet.wait_status(0);
         testnet.wait_log(0, "raise `ulimit -Hn`");
         testnet.kill(0);
@@ -290,7 +292,7 @@ fn the_doctor_finds_an_open_key_file_until_its_advice_is_followed() {
     assert!(
         found
             .stdout
-            .contains(&format!("chmod 600 {}", path.display())),
+            .contains(&format!("chmod 600 {}", quoted(&path))),
         "{found:?}"
     );
     fs::set_permissions(&path, Permissions::from_mode(0o600)).unwrap();

@@ -113,7 +113,7 @@ fn several_admins_sign_one_change() {
     let add = format!("clients add {keys}");
     administer(&testnet, 0, &add).refused("2 admins must sign a change");
     administer(&testnet, 0, &format!("{add} --out {file}")).ok();
-    administer(&testnet, 1, &format!("submit {file}")).refused("2 admins must sign a change");
+    administer(&testnet, 1, &format!("submit {file}")).refused("has 1 of 2 signatures");
     administer(&testnet, 1, &format!("sign {file}")).ok();
     administer(&testnet, 2, &format!("submit {file}")).ok();
     administer(&testnet, 2, &format!("submit {file}")).ok();

@@ -1,16 +1,20 @@
 //! `dev` ends with a verdict, also when nodes or `dev` itself are killed, and leaves nothing
 //! behind.
 
+use std::fs::File;
 use std::io::{BufRead, BufReader, Write};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
+use rustix::pty::{OpenptFlags, ioctl_tiocgptpeer, openpt, unlockpt};
+use rustix::termios::{Winsize, tcsetwinsize};
 use serde_json::json;
 use tempfile::TempDir;
 
 use crate::members::{change, under_load};
+use crate::order_http::{open, request};
 use crate::support::{
     PATIENCE, Testnet, dev, end_of, eventually, in_folder, nothing_is_left, positive, processes_of,
     run, signal,
@@ -49,6 +53,45 @@ fn a_run_ends_with_a_clean_verdict_in_json() {
     ] {
         positive(&verdict, path);
     }
+}
+
+/// A line with a path stays whole, however long that is.
+fn assert_fits(line: &str, folder: &TempDir) {
+    let has_path = line.contains(folder.path().to_str().unwrap());
+    assert!(has_path || line.trim_end().chars().count() <= 80, "{line}");
+}
+
+#[test]
+fn the_printed_requests_append_and_follow_in_lines_that_fit() {
+    let (mut command, folder) = in_folder("dev --rate 500");
+    let mut child = command.spawn().unwrap();
+    let lines = BufReader::new(child.stdout.take().unwrap()).lines();
+    let mut lines = lines
+        .map(Result::unwrap)
+        .inspect(|line| assert_fits(line, &folder));
+    let follow = lines.find(|line| line.starts_with("follow: ")).unwrap();
+    let (url, client) = follow.split_once("/order | grep ").unwrap();
+    let port: u16 = url
+        .strip_prefix("follow: curl -sN 127.0.0.1:")
+        .unwrap()
+        .parse()
+        .unwrap();
+    assert_eq!(
+        lines.next().unwrap(),
+        format!("append: curl -d hello 127.0.0.1:{port}/order")
+    );
+    let (_, stream) = open(port, "GET /order", "", b"").unwrap();
+    assert_eq!(request(port, "POST /order", "", b"hello").unwrap().0, 200);
+    let found = stream
+        .lines()
+        .map(Result::unwrap)
+        .find(|line| line.contains(client));
+    assert!(found.unwrap().contains("aGVsbG8="));
+    lines.find(|line| line.contains("ops/s")).unwrap();
+    signal(&child, Signal::INT);
+    assert!(Vec::from_iter(lines).contains(&"verdict: CLEAN".to_owned()));
+    end_of(child, PATIENCE).ok();
+    nothing_is_left(&folder);
 }
 
 #[test]
@@ -152,24 +195,41 @@ fn ctrl_c_twice_ends_it_at_once_and_leaves_nothing_either() {
     nothing_is_left(&folder);
 }
 
-/// Runs `dev` in a terminal of 100 columns, and presses each key after the line before it. Returns
+/// Runs `dev` in a terminal of 80 columns, and presses each key after the line before it. Returns
 /// the lines after the last key.
 fn press(keys_after: &[(&str, &str)]) -> String {
-    let (command, folder) = in_folder("dev");
-    let program = command.get_program().to_str().unwrap();
-    let inside = format!("stty cols 100 && exec {program} dev --no-browser --rate 200 --for 90s");
-    let mut terminal = Command::new("script");
-    terminal.args(["-qec", &inside, "/dev/null"]);
-    terminal.env("TMPDIR", folder.path());
-    let pipes = terminal.stdin(Stdio::piped()).stdout(Stdio::piped());
-    let mut child = pipes.spawn().unwrap();
-    let mut keys = child.stdin.take().unwrap();
-    let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
+    let flags = OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC;
+    let mut keys = File::from(openpt(flags).unwrap());
+    unlockpt(&keys).unwrap();
+    let (ws_row, ws_col, ws_xpixel, ws_ypixel) = (24, 80, 0, 0);
+    tcsetwinsize(
+        &keys,
+        Winsize {
+            ws_row,
+            ws_col,
+            ws_xpixel,
+            ws_ypixel,
+        },
+    )
+    .unwrap();
+    let (dev, folder) = in_folder("dev --no-browser --rate 200 --for 90s");
+    let terminal = || ioctl_tiocgptpeer(&keys, flags).unwrap();
+    let child = Command::new("setsid")
+        .arg("-c")
+        .arg(dev.get_program())
+        .args(dev.get_args())
+        .env("TMPDIR", folder.path())
+        .stdin(terminal())
+        .stdout(terminal())
+        .stderr(terminal())
+        .spawn()
+        .unwrap();
+    let mut lines = BufReader::new(keys.try_clone().unwrap()).lines();
     for (expected, key) in keys_after {
         let mut read = lines.by_ref().map_while(Result::ok);
         let shown = read.any(|line| {
             println!("{line}");
-            assert!(line.trim_end().chars().count() <= 100, "{line}");
+            assert_fits(&line, &folder);
             line.contains(expected)
         });
         assert!(shown, "it ended before \"{expected}\"");
@@ -234,7 +294,7 @@ fn a_liar_goes_on_lying_in_the_next_epoch() {
 #[test]
 fn nodes_end_with_their_parent() {
     let (mut child, folder) = running();
-    assert_eq!(processes_of(folder.path()).len(), 4);
+    assert_eq!(processes_of(folder.path()).len(), 5, "with the gateway");
     child.kill().unwrap();
     child.wait().unwrap();
     eventually("the nodes end", || {

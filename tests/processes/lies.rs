@@ -14,7 +14,7 @@ fn number(verdict: &Value, name: &str) -> u64 {
 fn nodes_misbehave_only_where_their_cluster_allows_it() {
     let mut testnet = Testnet::new(6, "");
     run(testnet.node_command(0, "--first-start --misbehave silent")).refused(
-        "cluster.toml does not allow it; make a cluster for it with `twostep testnet --allow-misbehaviour`",
+        "cluster.toml does not allow it; make a cluster for it with `twostep testnet --allow-misbehaviour --dir DIR`",
     );
     testnet.start(0, "--first-start");
     testnet.wait_status(0);

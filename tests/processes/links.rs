@@ -245,7 +245,7 @@ fn a_node_of_another_cluster_is_refused_and_both_logs_say_so() {
 #[test]
 fn a_stranger_cannot_take_the_descriptors_of_members() {
     let mut testnet = Testnet::new(6, "--clients 1");
-    testnet.start_under("prlimit --nofile=256", 0, "--first-start");
+    testnet.start_under("ulimit -n 256", 0, "--first-start");
     (1..6).for_each(|node| testnet.start(node, "--first-start"));
     testnet.wait_ready();
     let end = Arc::new(AtomicBool::new(false));

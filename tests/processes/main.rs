@@ -15,6 +15,7 @@ mod dev;
 mod discovery;
 mod drivers;
 mod durable;
+mod everyday;
 mod faults;
 mod formats;
 mod founding;

@@ -1,9 +1,11 @@
 //! `twostep migrate` on the folders of commit 687b014 (docs/migrating.md). `formats/README.md` says
 //! what they hold.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
-use std::process::Command;
+use std::path::PathBuf;
+use std::time::SystemTime;
 
 use tempfile::TempDir;
 
@@ -28,14 +30,16 @@ fn assert_has_all(new: &mut Testnet, counter: u32) {
     assert_eq!(new.answer("incr counter"), format!("{}\n", counter + 1));
 }
 
-/// The names, times and digests of all files.
-fn listing(folder: &TempDir) -> Vec<u8> {
-    let mut find = Command::new("sh");
-    find.args([
-        "-c",
-        "find . -printf '%p %T@\\n' -type f -exec cksum {} ';'",
-    ]);
-    find.current_dir(folder.path()).output().unwrap().stdout
+/// The names, times and bytes of all files.
+fn listing(folder: &TempDir) -> BTreeMap<PathBuf, (SystemTime, Option<Vec<u8>>)> {
+    let (mut all, mut paths) = (BTreeMap::new(), vec![folder.path().to_owned()]);
+    while let Some(path) = paths.pop() {
+        let below = path.read_dir().into_iter().flatten();
+        paths.extend(below.map(|entry| entry.unwrap().path()));
+        let time = path.metadata().unwrap().modified().unwrap();
+        all.insert(path.clone(), (time, fs::read(path).ok()));
+    }
+    all
 }
 
 fn damage(old: &TempDir, file: &str, at: u64) {

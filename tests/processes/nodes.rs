@@ -158,7 +158,8 @@ fn a_node_that_cannot_start_says_why() {
     run(testnet.node_command(3, "")).refused("there is no such file; copy it from");
     // An address of another machine (RFC 5737).
     let foreign = "--listen 192.0.2.1:27100";
-    run(testnet.node_command(4, foreign)).refused("or pass --listen with an address that");
+    run(testnet.node_command(4, foreign))
+        .refused("or set the option `listen` (config.toml, or `node --listen`) to an address that");
     // No file at all.
     fs::remove_file(testnet.node(5).join("config.toml")).unwrap();
     run(testnet.node_command(5, "")).refused("config.toml: cannot read: No such file");

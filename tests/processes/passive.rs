@@ -19,7 +19,7 @@ fn concurrent_leaders_share_a_log_and_a_lock_and_bear_one_emptied_store() {
         fs::create_dir(dir.path().join(store)).unwrap();
     };
     ["a", "b", "c"].into_iter().for_each(empty);
-    run(passive("tail")).refused("run `twostep passive init`");
+    run(passive("tail")).refused("run `twostep passive` with the same stores and `init`");
     run(passive("init")).ok();
     let leaders =
         [1, 2, 3, 4, 5].map(|entry| (entry, passive(&format!("append {entry}")).spawn().unwrap()));

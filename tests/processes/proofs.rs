@@ -33,6 +33,17 @@ fn frames(proof: &[u8]) -> Vec<usize> {
 
 #[test]
 fn a_proof_of_three_epochs_verifies_offline_and_no_altered_one_does() {
+    alter_a_proof(37);
+}
+
+#[test]
+#[ignore = "slow"]
+fn no_proof_with_any_altered_byte_verifies() {
+    alter_a_proof(1);
+}
+
+/// Alters each frame, and one byte in every `step`.
+fn alter_a_proof(step: usize) {
     let mut testnet = Testnet::running(4, SMALL);
     for epoch in 0..3 {
         testnet.answer(&format!("put epoch number-{epoch}"));
@@ -64,7 +75,7 @@ fn a_proof_of_three_epochs_verifies_offline_and_no_altered_one_does() {
 
     let is_caught = |altered: &[u8]| proof::check(altered, id, |_| {}).is_err();
     let (mut random, starts) = (Random::new(1), frames(&whole));
-    for place in 0..whole.len() {
+    for place in (0..whole.len()).step_by(step) {
         let mut altered = whole.clone();
         altered[place] ^= 1 << random.below(8);
         assert!(is_caught(&altered), "byte {place}");

@@ -86,7 +86,9 @@ fn a_node_that_cannot_resolve_its_own_name_listens_where_it_is_told_to() {
     testnet.kill(5);
     let (address, name) = (format!("127.0.0.1:{port}"), format!("gone.invalid:{port}"));
     edit(&testnet.node(5).join("cluster.toml"), &address, &name);
-    let advised = format!("pass --listen with an address of this machine, such as 0.0.0.0:{port}");
+    let advised = format!(
+        "set the option `listen` (config.toml, or `node --listen`) to an address of this machine, such as 0.0.0.0:{port}"
+    );
     run(testnet.node_command(5, "")).refused(&advised);
     testnet.start(5, &format!("--listen 0.0.0.0:{port}"));
     testnet.wait_ready();

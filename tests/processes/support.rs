@@ -47,11 +47,19 @@ impl Ended {
     }
 }
 
+/// Splits at spaces, except at those in the name of the temporary folder.
+pub fn words(text: &str) -> Vec<String> {
+    let folder = std::env::temp_dir().display().to_string();
+    let text = text.replace(&folder, "\0");
+    let words = text.split_whitespace();
+    words.map(|word| word.replace('\0', &folder)).collect()
+}
+
 /// The command with these words as arguments, without `TWOSTEP_*` variables of the environment.
 pub fn twostep(arguments: &str) -> Command {
     let mut command = launcher::command(env!("CARGO_BIN_EXE_twostep"));
     command
-        .args(arguments.split_whitespace())
+        .args(words(arguments))
         .stdout(Stdio::piped())
         .stderr(Stdio::piped());
     command
@@ -223,24 +231,24 @@ impl Testnet {
 
     pub fn node_command(&self, node: usize, arguments: &str) -> Command {
         let mut command = twostep("");
-        launcher::run_node(&mut command, &self.node(node)).args(arguments.split_whitespace());
+        launcher::run_node(&mut command, &self.node(node)).args(words(arguments));
         command
     }
 
     /// Starts a node; what it logs goes to the file `log` in its folder.
     pub fn start(&mut self, node: usize, arguments: &str) {
-        self.start_under("", node, arguments);
+        self.start_command(node, self.node_command(node, arguments));
     }
 
-    /// The same with words in front of the command, such as `env` or `prlimit` with their flags.
-    pub fn start_under(&mut self, prefix: &str, node: usize, arguments: &str) {
-        let mut command = self.node_command(node, arguments);
-        let mut words = prefix.split_whitespace();
-        if let Some(first) = words.next() {
-            let node = std::mem::replace(&mut command, launcher::command(first));
-            command.args(words).arg(node.get_program());
-            command.args(node.get_args());
-        }
+    /// The same after a line of the shell, such as `ulimit` or `export`.
+    pub fn start_under(&mut self, line: &str, node: usize, arguments: &str) {
+        let (inner, mut shell) = (self.node_command(node, arguments), launcher::command("sh"));
+        shell.args(["-c", &format!("{line} && exec \"$0\" \"$@\"")]);
+        shell.arg(inner.get_program()).args(inner.get_args());
+        self.start_command(node, shell);
+    }
+
+    fn start_command(&mut self, node: usize, mut command: Command) {
         launcher::log_to(&mut command, &self.node(node).join("log")).unwrap();
         self.nodes[node] = Some(Process::spawn(&mut command).unwrap());
     }

@@ -115,18 +115,19 @@ fn load(dir: &Path) -> Result<NodeConfig> {
 
 fn wait_for(dir: &Path, decree: Decree, patience: Duration) -> Result<Backup> {
     let until = Instant::now() + patience;
-    while Instant::now() < until {
+    loop {
         match Backup::of_node(load(dir)?) {
             Ok(backup) if backup.snapshot().decree >= decree => return Ok(backup),
-            Ok(_) | Err(BackupError::NoSnapshot(_)) => {
-                std::thread::sleep(Duration::from_millis(100));
-            }
+            Ok(_) | Err(BackupError::NoSnapshot(_)) => {}
             Err(error) => return Err(error.into()),
         }
+        ensure!(
+            Instant::now() < until,
+            "the node did not get that snapshot in time; check it with `twostep status --dir {}`, then ask for another snapshot or raise --wait",
+            crate::output::quoted(dir)
+        );
+        std::thread::sleep(Duration::from_millis(100));
     }
-    bail!(
-        "the node did not get that snapshot in time; check it with `twostep status`, then ask for another snapshot or raise --wait"
-    )
 }
 
 /// Lets the cluster make a snapshot, and prints its decree.
@@ -208,7 +209,7 @@ pub fn begin_with(
     let heritage = Heritage::of(backup, version);
     if !heritage.continues_order() && Heritage::of(backup, PROTOCOL_VERSION).continues_order() {
         print_notice!(
-            "A cluster of protocol version {version} begins a new order. `twostep restore --upgrade` continues that of the backup."
+            "A cluster of protocol version {version} begins a new order. To continue that of the backup, make the cluster with `twostep restore --upgrade`, which makes all keys on one machine."
         );
     }
     heritage

@@ -12,9 +12,9 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 use twostep_engine::__private::BearerToken;
 use twostep_engine::Decree;
-use twostep_engine::client::Freshness;
+use twostep_engine::client::{CallError, Freshness, PoolError};
 use twostep_engine::store::key_value::{KeyValueError, KeyValueReply, Operation};
-use twostep_engine::store::recipes::{KeyRange, Store};
+use twostep_engine::store::recipes::{KeyRange, RecipeError, Store};
 
 use crate::append::{self, AppendArgs};
 use crate::arguments::duration;
@@ -41,7 +41,7 @@ pub struct ClientArgs {
 enum Command {
     /// Set the value of a key
     Put(PutArgs),
-    /// Print the value of a key. Without a flag, the read is ordered as writes are
+    /// Print the value of a key. Without a flag, the read is ordered as writes are, unless the client is read-only
     Get(GetArgs),
     /// Remove a key
     Del {
@@ -199,18 +199,24 @@ fn write(operation: &[u8], connection: &Connection) -> Result<ExitCode> {
 fn get(args: &GetArgs, connection: &Connection) -> Result<ExitCode> {
     let key = args.key.as_bytes();
     let operation = encoded(&Operation::Get { key });
-    let is_ordered = !args.stale && !args.fresh && args.mirror.is_none();
+    let mut is_ordered = !args.stale && !args.fresh && args.mirror.is_none();
     let (decree, reply) = match args.mirror {
         Some(address) => crate::mirror::query(
             (address, args.http_token_file.as_ref()),
             operation,
             connection.timeout,
         )?,
-        None if is_ordered => connection.with_store(async |store| {
-            let committed = store.call(&operation).await?;
-            Ok((committed.decree, committed.reply))
-        })?,
         None => connection.with_store(async |store| {
+            if is_ordered {
+                match store.call(&operation).await {
+                    Ok(committed) => return Ok((committed.decree, committed.reply)),
+                    // A read-only client orders nothing, and a fresh read is as new.
+                    Err(RecipeError::Call(PoolError::Call(CallError::Rejected(_)))) => {
+                        is_ordered = false;
+                    }
+                    Err(error) => bail!(error),
+                }
+            }
             let freshness = if args.stale {
                 Freshness::Stale
             } else {

@@ -19,7 +19,7 @@ use crate::arguments::duration;
 /// How long a command waits for the learners to say what they run.
 const MACHINE_WITHIN: Duration = Duration::from_secs(2);
 
-#[derive(Args)]
+#[derive(Args, Clone)]
 pub struct Connection {
     /// The folder of a client, such as client-0 or admin-0. `testnet` makes it, and `dev` prints it
     #[arg(long, value_name = "DIR", global = true, env = "TWOSTEP_CLUSTER")]
@@ -31,6 +31,8 @@ pub struct Connection {
     /// The network driver: `mio`, `uring` (mio where the system refuses io_uring) or `auto`
     #[arg(long, value_name = "NAME", default_value_t, global = true)]
     driver: DriverChoice,
+    #[arg(skip)]
+    pub connects_within: Option<Duration>,
 }
 
 impl Connection {
@@ -39,6 +41,7 @@ impl Connection {
             cluster: Some(folder),
             timeout,
             driver: DriverChoice::default(),
+            connects_within: None,
         }
     }
 
@@ -61,7 +64,9 @@ impl Connection {
         }
         let mut options = folder.options()?;
         options.setup.tuning.deadline = self.timeout;
-        options.connect_timeout = self.timeout;
+        options.connect_timeout = self
+            .timeout
+            .min(self.connects_within.unwrap_or(Duration::MAX));
         options.tuning.driver = self.driver;
         Ok(options)
     }

@@ -11,15 +11,18 @@ use anyhow::{Result, anyhow, ensure};
 use clap::Args;
 use rustix::net::sockopt;
 use rustix::process::{Resource, getrlimit};
+use twostep_engine::client::Cluster;
 use twostep_engine::configuration::Limits;
 use twostep_engine::discovery::News;
 use twostep_engine::node::cluster::IDENTITY_FILE;
 use twostep_engine::node::config::CONFIG_FILE;
-use twostep_engine::node::{ClusterFile, NodeConfig, control};
+use twostep_engine::node::control::{self, ControlError};
+use twostep_engine::node::{ClusterFile, NodeConfig};
 use twostep_engine::types::NodeId;
 use twostep_net::{Address, DriverChoice, Transport, choice};
 
 use self::Outcome::{Fine, Warning};
+use crate::admin::Survey;
 use crate::exit_code;
 use crate::status::printable;
 
@@ -81,7 +84,12 @@ pub fn run(DoctorArgs { dir, config, json }: &DoctorArgs) -> Result<ExitCode> {
     print("fsync", sync_time(dir));
     print("space", space(&config));
     print("clock", clock(dir));
-    let (cluster, mut peers) = (&config.cluster, config.cluster.nodes());
+    let cluster = &config.cluster;
+    // Nodes may have moved since the cluster file was written.
+    let listed = Cluster::new(&cluster.configuration, &cluster.nodes());
+    let mut peers = Survey::take(listed, cluster.carrier.transport)
+        .cluster
+        .nodes;
     peers.retain(|(node, _)| *node != config.node);
     thread::scope(|scope| {
         let asked = peers
@@ -131,8 +139,9 @@ fn key_file(dir: &Path, mode: u32) -> Result<Outcome> {
     let folder = crate::output::quoted(dir);
     ensure!(
         mode & 0o077 == 0 || twostep_crypto::Identity::load(&dir.join(IDENTITY_FILE)).is_ok(),
-        "mode {:o}. Other users can act as this node, so it refuses to start. Run `chmod 600 {folder}/{IDENTITY_FILE}`",
-        mode & 0o777
+        "mode {:o}. Other users can act as this node, so it refuses to start. Run `chmod 600 {}`",
+        mode & 0o777,
+        crate::output::quoted(&dir.join(IDENTITY_FILE))
     );
     Ok(match fs::metadata(dir)?.permissions().mode() & 0o022 {
         0 => Fine("only its owner can read it".to_owned()),
@@ -188,7 +197,11 @@ fn space(config: &NodeConfig) -> Result<Outcome> {
 }
 
 fn clock(dir: &Path) -> Result<Outcome> {
-    let status = control::status(dir, false, Duration::from_secs(5)).ok();
+    let status = match control::health(dir, Duration::from_secs(5)) {
+        Ok((status, _)) => Some(status),
+        Err(ControlError::NotRunning(..)) => None,
+        Err(error) => return Ok(Warning(format!("not compared: {error}"))),
+    };
     let Some((ms, most)) =
         status.and_then(|status| Some((status.clock_offset_ms?, status.clock_error_max_ms)))
     else {
@@ -197,7 +210,7 @@ fn clock(dir: &Path) -> Result<Outcome> {
     let words = format!("{ms:+} ms from the other nodes, {most} ms allowed");
     ensure!(
         ms.unsigned_abs() <= most,
-        "{words}. The node may refuse to vote, and counts among the faulty ones. Repair the time service. If this clock is right, run `twostep status` for all nodes"
+        "{words}. The node may refuse to vote, and counts among the faulty ones. Repair the time service. If this clock is right, run `twostep status --dir NODE-FOLDER` for all nodes"
     );
     Ok(Fine(words))
 }
@@ -205,7 +218,12 @@ fn clock(dir: &Path) -> Result<Outcome> {
 fn peer(node: NodeId, address: &Address, cluster: &ClusterFile) -> Result<Outcome> {
     let (carrier, begun) = (cluster.carrier, Instant::now());
     let news = News::ask(address, carrier.transport, &cluster.configuration)
-        .map_err(|error| anyhow!("{address}: {error}. Without it the cluster bears one fault fewer. Start it, or open the firewall"))?;
+        .map_err(|error| anyhow!("{address}: {error}. Without it the cluster tolerates one fault fewer. If it does not run, start it. If it does, it may hang, or a firewall may be in the way"))?;
+    if !news.births.is_empty() {
+        return Ok(Warning(format!(
+            "{address} is in a later epoch than this folder. If this node was replaced or removed, put its folder aside"
+        )));
+    }
     let (found, took) = (news.renewal.node, begun.elapsed());
     ensure!(
         found == node,

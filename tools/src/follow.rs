@@ -1,17 +1,23 @@
 //! `twostep client follow`: prints the order as a stream, or writes a proof of it.
 
-use std::fs::Permissions;
+use std::fs::{File, Permissions};
 use std::io::{self, BufWriter, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use std::pin::pin;
 use std::process::ExitCode;
+use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use clap::Args;
+use futures_util::future::{Either, select};
+use tokio::time::{sleep, timeout};
+use twostep_engine::__private::order::newest_decree;
 use twostep_engine::node::program::start_log;
 use twostep_engine::{Client, Cursor, Decree, OrderedOperation, StreamStart, proof};
 
 use crate::connection::Connection;
+use crate::exit::{Failure, Status};
 
 #[derive(Args)]
 pub struct FollowArgs {
@@ -87,6 +93,19 @@ async fn print(args: &FollowArgs, client: &Client) -> Result<()> {
     Ok(())
 }
 
+/// Ends once the cluster has been silent for `patience`, and `file` has not grown meanwhile.
+async fn stall(client: &Client, file: File, patience: Duration) -> Failure {
+    let length = || file.metadata().ok().map(|about| about.len());
+    loop {
+        let before = length();
+        if timeout(patience, newest_decree(client)).await.is_err() && length() == before {
+            let why = "the cluster has not answered within --timeout, so no proof was written";
+            return Failure(Status::Busy, why.to_owned());
+        }
+        sleep(Duration::from_secs(1)).await;
+    }
+}
+
 /// Replaces the file only by a whole proof.
 async fn prove(
     args: &FollowArgs,
@@ -119,14 +138,24 @@ async fn prove(
         .tempfile_in(beside.unwrap_or(Path::new(".")))
         .map_err(|error| io::Error::from(error.kind()));
     let mut file = BufWriter::new(file.with_context(cannot)?);
-    proof::write((client, &folder), start, args.until.map(Decree), &mut file).await?;
+    let stall = stall(
+        client,
+        file.get_ref().as_file().try_clone()?,
+        connection.timeout,
+    );
+    let write = proof::write((client, &folder), start, args.until.map(Decree), &mut file);
+    match select(pin!(write), pin!(stall)).await {
+        Either::Left((written, _)) => drop(written?),
+        Either::Right((failure, _)) => bail!(failure),
+    }
     let file = file.into_inner().map_err(io::IntoInnerError::into_error);
     file.and_then(|file| Ok(file.persist(path)?))
         .with_context(cannot)?;
     let id = folder.cluster.configuration.shared_scope().cluster();
     print_notice!(
-        "wrote {}; `twostep check` verifies it with --id {id}",
-        path.display()
+        "wrote {}; `twostep check {} --id {id}` verifies it",
+        path.display(),
+        crate::output::quoted(path)
     );
     Ok(())
 }

@@ -74,6 +74,18 @@ impl Ending {
         None
     }
 
+    /// As [`or`](Self::or), but an earlier signal does not count, and any signal leaves `work` 2 s.
+    pub async fn finish<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        let mut work = pin!(work);
+        if let Ok(done) = timeout(Duration::from_secs(2), &mut work).await {
+            return Some(done);
+        }
+        let was_interrupted = self.is_interrupted.replace(false);
+        let done = self.or(work).await;
+        self.is_interrupted.update(|is| is || was_interrupted);
+        done
+    }
+
     /// Runs `command` until it ends or the lock is `lost`. Without a command, prints the fencing
     /// number and holds the lock until a signal comes.
     pub async fn guard(

@@ -10,7 +10,7 @@ use clap::Args;
 use twostep_engine::node::control::{self, ControlError, Request};
 use twostep_engine::node::status::NodeStatus;
 
-use crate::status::{Source, ask_all, node_folders};
+use crate::status::{Source, ask_figures, node_folders};
 
 const PATIENCE: Duration = Duration::from_secs(10);
 /// The leader has this long to hand over, before the others vote against it.
@@ -78,7 +78,7 @@ pub fn run(args: &LeadArgs) -> Result<ExitCode> {
             bail!("--force: in mode crash, run this on the machine of node {node}")
         }
         None if args.force => bail!("--force: no node in --dir can vote against node {leader}"),
-        None => bail!(elsewhere(first)),
+        None => bail!(elsewhere(first, !voters.is_empty())),
     }
     for folder in &voters {
         control::ask(folder, &request, PATIENCE)?;
@@ -102,12 +102,15 @@ fn newest(folders: Vec<PathBuf>) -> Known {
     let sources: Vec<_> = folders.iter().cloned().map(Source::Folder).collect();
     let answers = folders
         .into_iter()
-        .zip(ask_all(&sources, false, PATIENCE / 2));
+        .zip(ask_figures(&sources, false, PATIENCE / 2));
     let mut known: Known = answers
         .filter_map(|(folder, status)| Some((folder, status.ok()?)))
         .collect();
-    let newest = known.iter().map(|(_, status)| status.regency).max();
-    known.retain(|(_, status)| Some(status.regency) == newest);
+    let newest = known
+        .iter()
+        .map(|(_, status)| (status.epoch, status.regency))
+        .max();
+    known.retain(|(_, status)| Some((status.epoch, status.regency)) == newest);
     known
 }
 
@@ -127,15 +130,22 @@ fn await_lead(known: &Known, node: u16, patience: Duration) -> bool {
 
 fn still_leads(leader: u16) -> String {
     let seconds = PATIENCE.as_secs();
-    format!("node {leader} still leads after {seconds} s; `twostep status` says what is missing")
+    format!(
+        "node {leader} still leads after {seconds} s; `twostep status --dir NODE-FOLDER` says what is missing"
+    )
 }
 
 /// What to do if the leader runs on another machine.
-fn elsewhere(status: &NodeStatus) -> String {
+fn elsewhere(status: &NodeStatus, has_voters: bool) -> String {
     let leader = status.leader;
     let peer = status.peers.iter().find(|peer| peer.node == leader);
     let address = peer.map_or_else(String::new, |peer| format!(" at {}", peer.address));
+    let or = if has_voters {
+        ", or with --force here"
+    } else {
+        ""
+    };
     format!(
-        "node {leader} leads{address}, and its folder is not in --dir or on another machine; run this command there, or with --force here"
+        "node {leader} leads{address}, and its folder is not in --dir or on another machine; run this command there{or}"
     )
 }

@@ -1,9 +1,9 @@
 //! Users' bytes and paths in what commands print.
 
 use std::io::{self, Write};
-use std::path::Path;
 
 use serde_json::{Map, Value};
+pub use twostep_crypto::__private::quoted;
 
 /// Prints a line of an endless output. Returns whether somebody still reads it.
 pub fn print_while_read(line: &[u8]) -> bool {
@@ -23,17 +23,4 @@ pub fn json_of(fields: &[(&str, Option<&[u8]>)]) -> Value {
         Err(bytes) => (format!("{name}_hex"), hex::encode(bytes).into()),
     };
     Value::Object(Map::from_iter(fields.iter().map(field)))
-}
-
-/// A path as a shell takes it.
-pub fn quoted(path: &Path) -> String {
-    let text = path.to_string_lossy();
-    let is_plain = text
-        .chars()
-        .all(|one| one.is_alphanumeric() || "/._-+:@".contains(one));
-    if is_plain {
-        text.into_owned()
-    } else {
-        format!("'{}'", text.replace('\'', r"'\''"))
-    }
 }

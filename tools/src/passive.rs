@@ -186,7 +186,10 @@ async fn hold(leader: &Leader<Store, SystemClock>, held: &Held) -> Result<ExitCo
         .or(timeout(patience, acquire))
         .await
         .context("interrupted")?;
-    let mut lock = acquired.map_err(|_| still_held(held))??;
+    let mut lock = acquired.map_err(|_| {
+        let Failure(status, why) = still_held(held);
+        Failure(status, format!("{why}, or too few stores answer"))
+    })??;
     let fence = lock.fence();
     let lost = async {
         loop {
@@ -208,9 +211,17 @@ async fn hold(leader: &Leader<Store, SystemClock>, held: &Held) -> Result<ExitCo
         }
     };
     let status = ending.guard(&held.command, fence, lost).await;
-    if let Err(error) = lock.release().await {
-        print_notice!("twostep: the lock was not released, and will run out: {error}");
-    }
+    // After its end, a lock needs no release.
+    let left = lock
+        .valid_until()
+        .since(SystemClock.now())
+        .max(ANSWER_WITHIN);
+    let why = match ending.finish(timeout(left, lock.release())).await {
+        Some(Ok(Ok(()))) => return status,
+        Some(Ok(Err(error))) => error.to_string(),
+        Some(Err(_)) | None => "too few stores answer".to_owned(),
+    };
+    print_notice!("twostep: the lock was not released, and will expire: {why}");
     status
 }
 

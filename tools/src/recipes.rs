@@ -25,6 +25,7 @@ const RELEASE_WITHIN: Duration = Duration::from_millis(300);
 const LAST_ANSWER_WITHIN: Duration = Duration::from_secs(2);
 /// It also has this many round trips: for a session, a lease, a ticket, a look, and the release.
 const LOCK_ROUND_TRIPS: u32 = 5;
+const NO_ANSWER: &str = "the cluster has not answered within --wait";
 
 #[derive(Subcommand)]
 pub enum Recipe {
@@ -102,7 +103,7 @@ pub fn run(recipe: &Recipe) -> Result<ExitCode> {
             connection,
         } => {
             let holder = format!("{host}, process {}", std::process::id());
-            connection.with_store(async |store| {
+            connecting(connection, held.wait).with_store(async |store| {
                 hold(store, connection, held, &holder, permits.get()).await
             })
         }
@@ -124,7 +125,7 @@ pub fn run(recipe: &Recipe) -> Result<ExitCode> {
             value,
             connection,
             ..
-        } => connection.with_store(async |store| {
+        } => connecting(connection, held.wait).with_store(async |store| {
             hold(store, connection, held, value.as_ref().unwrap_or(&host), 1).await
         }),
         Recipe::Barrier {
@@ -133,7 +134,7 @@ pub fn run(recipe: &Recipe) -> Result<ExitCode> {
             ttl,
             wait,
             connection,
-        } => connection.with_store(async |store| {
+        } => connecting(connection, *wait).with_store(async |store| {
             let round_trip = Cell::new(Duration::ZERO);
             let opened = async {
                 round_trip.set(await_first_answer(store, connection).await?);
@@ -141,10 +142,11 @@ pub fn run(recipe: &Recipe) -> Result<ExitCode> {
             };
             let Ok(opened) = timeout(wait.unwrap_or(Duration::MAX), opened).await else {
                 sleep(RELEASE_WITHIN + round_trip.get()).await;
-                bail!(Failure(
-                    Status::Busy,
-                    format!("fewer than {parties} have come")
-                ));
+                let why = match round_trip.get() {
+                    Duration::ZERO => NO_ANSWER.to_owned(),
+                    _ => format!("fewer than {parties} have come, or the cluster does not answer"),
+                };
+                bail!(Failure(Status::Busy, why));
             };
             opened.map(|()| ExitCode::SUCCESS)
         }),
@@ -159,6 +161,13 @@ pub fn run(recipe: &Recipe) -> Result<ExitCode> {
     }
 }
 
+/// `--wait` also bounds the attempt to connect.
+fn connecting(connection: &Connection, wait: Option<Duration>) -> Connection {
+    let mut connection = connection.clone();
+    connection.connects_within = wait.map(|wait| wait + LAST_ANSWER_WITHIN);
+    connection
+}
+
 /// Fails unless the cluster answers a read within `--timeout`. Only then does a command outlast outages.
 /// Returns the round trip of that read.
 async fn await_first_answer(store: &Store, connection: &Connection) -> Result<Duration> {
@@ -170,8 +179,7 @@ async fn await_first_answer(store: &Store, connection: &Connection) -> Result<Du
             Err(error) => Err(error),
         }
     });
-    let what =
-        "the cluster has not answered within --timeout; `twostep status` says what is missing";
+    let what = "the cluster has not answered within --timeout; `twostep status --dir NODE-FOLDER` says what is missing";
     let silent = |_| Failure(Status::Busy, what.to_owned());
     timeout(connection.timeout, answered)
         .await
@@ -239,22 +247,19 @@ async fn hold(
         Some(Ok(acquired)) => acquired?.ok_or_else(|| still_held(held))?,
         ended => {
             sleep(RELEASE_WITHIN + round_trip.get()).await;
-            ensure!(
-                ended.is_none(),
-                Failure(
-                    Status::Busy,
-                    "the cluster has not answered within --wait".to_owned()
-                )
-            );
+            ensure!(ended.is_none(), Failure(Status::Busy, NO_ANSWER.to_owned()));
             bail!("interrupted");
         }
     };
     let status = ending
         .guard(&held.command, lock.fence(), lock.lease().lost())
         .await;
-    if let Err(error) = lock.release().await {
-        print_notice!("twostep: the lock was not released, and will run out: {error}");
-    }
+    let why = match ending.finish(lock.release()).await {
+        Some(Ok(())) => return status,
+        Some(Err(error)) => error.to_string(),
+        None => "the cluster has not answered yet".to_owned(),
+    };
+    print_notice!("twostep: the lock was not released, and will expire: {why}");
     status
 }
 

@@ -55,6 +55,8 @@ pub struct Button {
 /// Standard output. In a terminal it reads single keys until it is dropped.
 pub struct Screen {
     keys: bool,
+    /// The width of lines without a terminal.
+    pub columns: usize,
     last_line: Cell<String>,
 }
 
@@ -75,6 +77,7 @@ impl Screen {
         }
         Screen {
             keys,
+            columns: usize::MAX,
             last_line: Cell::default(),
         }
     }
@@ -83,20 +86,22 @@ impl Screen {
         self.keys
     }
 
-    /// Prints a line, and ignores a reader that went away. A terminal gets it in lines that fit.
+    /// Prints text in lines that fit.
     pub fn line(&self, text: &str) {
+        // Some terminals say that they have no columns.
+        let size = terminal::size()
+            .ok()
+            .filter(|(columns, _)| self.keys && *columns > 0);
+        let columns = size.map_or(self.columns, |(columns, _)| columns.into());
+        let lines: Vec<String> = text.lines().map(|line| wrapped(line, columns)).collect();
+        self.whole_line(&lines.join("\n"));
         self.last_line.set(text.to_owned());
+    }
+
+    /// Prints what people paste or programs parse, and ignores a reader that went away.
+    pub fn whole_line(&self, text: &str) {
         let end = if self.keys { "\r\n" } else { "\n" };
-        let text = if self.keys {
-            // Some terminals say that they have no columns.
-            let size = terminal::size().ok().filter(|(columns, _)| *columns > 0);
-            let columns = size.map_or(usize::MAX, |(columns, _)| columns.into());
-            let lines = text.lines().map(|line| wrapped(line, columns));
-            let lines: Vec<String> = lines.collect();
-            lines.join("\n").replace('\n', "\r\n")
-        } else {
-            text.to_owned()
-        };
+        let text = text.replace('\n', end);
         let mut out = io::stdout().lock();
         let _ = write!(out, "{text}{end}").and_then(|()| out.flush());
     }
@@ -129,24 +134,27 @@ impl Screen {
     }
 }
 
-/// Breaks a line that is longer than `columns` between two words. The rest is indented.
+/// Breaks a line that is longer than `columns` after a clause, or else after a word. The rest is indented.
 fn wrapped(line: &str, columns: usize) -> String {
-    const INDENT: &str = "\n      ";
-    if line.chars().count() <= columns {
+    const INDENT: &str = "      ";
+    let Some((end, last)) = line.char_indices().nth(columns) else {
         return line.to_owned();
-    }
-    let (mut text, mut used) = (String::new(), 0);
-    for word in line.split_inclusive(' ') {
-        let length = word.trim_end().chars().count();
-        if used + length > columns && used > INDENT.len() {
-            text.truncate(text.trim_end().len());
-            text.push_str(INDENT);
-            used = INDENT.len() - 1;
+    };
+    let (head, start) = (
+        &line[..end + last.len_utf8()],
+        line.len() - line.trim_start().len(),
+    );
+    let clause = head
+        .rfind("; ")
+        .max(head.rfind(", "))
+        .map(|place| place + 1);
+    match clause.or(head.rfind(' ')).filter(|place| *place > start) {
+        Some(place) => {
+            let rest = format!("{INDENT}{}", line[place..].trim_start());
+            format!("{}\n{}", line[..place].trim_end(), wrapped(&rest, columns))
         }
-        text.push_str(word);
-        used += word.chars().count();
+        None => line.to_owned(),
     }
-    text
 }
 
 impl Drop for Screen {

@@ -17,14 +17,14 @@ use serde_json::{Value, json};
 use twostep_engine::__private::StorageStatus;
 use twostep_engine::node::check_format;
 use twostep_engine::node::config::CONFIG_FILE;
+use twostep_engine::node::control::ControlError;
 use twostep_engine::node::folder::LOCK_FILE;
 use twostep_engine::node::orders::{differing_states, listed};
 use twostep_engine::node::overview::Overview;
 use twostep_engine::node::status::NodeStatus;
 
 use self::nearest::nearer_leader;
-use self::source::ask_stalled;
-pub use self::source::{Source, ask_all};
+pub use self::source::{Source, ask_all, ask_figures};
 use self::switch::due_switch;
 use self::words::in_words;
 use crate::exit_code;
@@ -75,23 +75,12 @@ pub fn run(args: &StatusArgs) -> Result<ExitCode> {
         }
     }
     // A node serves nobody while it reads its whole state for the digests.
-    let mut answers = ask_all(&sources, args.details || args.json, PATIENCE);
-    for (source, answer) in sources.iter().zip(&mut answers).filter(|_| !args.json) {
-        ask_stalled(source, answer, PATIENCE);
-    }
+    let answers = match args.json {
+        true => ask_all(&sources, true, PATIENCE),
+        false => ask_figures(&sources, args.details, PATIENCE),
+    };
     let known: Vec<&NodeStatus> = answers.iter().flatten().collect();
-    let (mut asked, mut notes) = (known.len(), Vec::new());
-    for (source, answer) in sources.iter().zip(&answers) {
-        if let Err(error) = answer {
-            let other = elsewhere(source, &known);
-            asked += usize::from(other.is_none());
-            notes.push(format!(
-                "{}: {}",
-                source.name(),
-                other.unwrap_or_else(|| error.to_string())
-            ));
-        }
-    }
+    let (asked, mut notes) = explain_silence(&sources, &answers);
     let overview = Overview::of(&known, asked);
     let differing = differing_states(&known);
     if args.json {
@@ -134,20 +123,53 @@ pub fn printable(text: &str) -> String {
     text.replace(|c: char| c.is_control() && c != '\n', "?")
 }
 
-/// Where to ask, if no node runs from this folder because it runs on another machine: no node ever
-/// ran from here, and one that answered has a link to it.
-fn elsewhere(source: &Source, known: &[&NodeStatus]) -> Option<String> {
-    let Source::Folder(folder) = source else {
-        return None;
+/// How many nodes should have answered, and a note on each that has not.
+pub fn explain_silence(sources: &[Source], answers: &[Result<NodeStatus>]) -> (usize, Vec<String>) {
+    let known: Vec<&NodeStatus> = answers.iter().flatten().collect();
+    let (mut asked, mut notes) = (known.len(), Vec::new());
+    for (source, answer) in sources.iter().zip(answers) {
+        let Err(error) = answer else { continue };
+        let (why, is_elsewhere) = match (source, error.downcast_ref()) {
+            (Source::Folder(folder), Some(ControlError::NotRunning(..))) => {
+                not_here(folder, &known)
+            }
+            _ => None,
+        }
+        .unwrap_or_else(|| (error.to_string(), false));
+        asked += usize::from(!is_elsewhere);
+        notes.push(format!("{}: {why}", source.name()));
+    }
+    (asked, notes)
+}
+
+/// What the other nodes know of a node that does not run from its folder, and whether it never has.
+fn not_here(folder: &Path, known: &[&NodeStatus]) -> Option<(String, bool)> {
+    let (number, has_run) = (number_of(folder)?, folder.join(LOCK_FILE).exists());
+    let newest = known.iter().max_by_key(|status| status.epoch)?;
+    let peers = || {
+        known
+            .iter()
+            .flat_map(|status| &status.peers)
+            .filter(|peer| peer.node == number)
     };
-    let (number, not_here) = (number_of(folder)?, !folder.join(LOCK_FILE).exists());
-    let peers = known.iter().flat_map(|status| &status.peers);
-    let mut linked = peers.filter(|peer| peer.node == number && peer.up);
-    let peer = linked.next().filter(|_| not_here)?;
-    Some(format!(
-        "it runs on another machine, at {}. Run `twostep status` there for more",
-        peer.address
-    ))
+    let takes_part = newest.missing.iter().all(|missing| missing.node != number);
+    let why = match peers().find(|peer| peer.up).map(|peer| &peer.address) {
+        Some(address) if !has_run => {
+            let why = format!(
+                "it runs on another machine, at {address}. Run `twostep status --dir NODE-FOLDER` there for more"
+            );
+            return Some((why, true));
+        }
+        Some(address) if takes_part => format!(
+            "no node runs from this folder, but node {number} takes part at {address}. If it was replaced or has moved, put this folder aside, and do not start it"
+        ),
+        None if has_run && newest.node != number && peers().next().is_none() => format!(
+            "no node runs from this folder, and epoch {} has no node {number}. If it was removed, put this folder aside",
+            newest.epoch
+        ),
+        _ => return None,
+    };
+    Some((why, false))
 }
 
 /// The folder itself if it is that of a node, or all folders node-K in it.

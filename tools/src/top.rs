@@ -14,14 +14,14 @@ use twostep_engine::node::status::NodeStatus;
 use crate::interrupt::Interrupt;
 use crate::numbers::grouped_rate;
 use crate::screen::{Key, Screen};
-use crate::status::{NodesFlags, ask_all, printable};
+use crate::status::{NodesFlags, ask_figures, explain_silence, printable};
 
 const EVERY: Duration = Duration::from_secs(1);
 
 /// Runs until `q` or a signal.
 pub fn run(nodes: &NodesFlags) -> Result<ExitCode> {
     if !io::stdout().is_terminal() {
-        bail!("top needs a terminal; use `twostep status` in scripts");
+        bail!("top needs a terminal; in scripts, give `twostep status` the same flags");
     }
     let (sources, interrupt) = (nodes.sources()?, Interrupt::install()?);
     let screen = Screen::open(true);
@@ -29,12 +29,12 @@ pub fn run(nodes: &NodesFlags) -> Result<ExitCode> {
     let mut before: Vec<NodeStatus> = Vec::new();
     while !interrupt.is_raised() {
         let next = Instant::now() + EVERY;
-        let known: Vec<_> = ask_all(&sources, false, EVERY)
-            .into_iter()
-            .flatten()
-            .collect();
-        let overview = Overview::of(&Vec::from_iter(&known), sources.len());
+        let answers = ask_figures(&sources, false, EVERY);
+        let (asked, notes) = explain_silence(&sources, &answers);
+        let known: Vec<_> = answers.into_iter().flatten().collect();
+        let overview = Overview::of(&Vec::from_iter(&known), asked);
         let mut lines = overview.lines();
+        lines.extend(notes.iter().map(|note| format!("\n{note}")));
         let speed = overview
             .witness
             .and_then(|now| speed(before.iter().find(|one| one.node == now.node)?, now));

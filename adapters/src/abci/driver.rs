@@ -284,7 +284,9 @@ pub fn no_answer(error: &AbciError) -> String {
 }
 
 pub fn halted(height: i64) -> String {
-    format!("the applications give no answer: block {height} waits for them; see `twostep status`")
+    format!(
+        "the applications give no answer: block {height} waits for them; see `twostep status --dir NODE-FOLDER`"
+    )
 }
 
 /// Gives a block the validators and parameters that follow from the one before, or from InitChain.

@@ -65,7 +65,7 @@ pub fn execute_block(
             format!("{waits}. Admins have decided to skip its transactions")
         } else if has_failed {
             format!(
-                "HALTED: {waits}. If no program can take the block, admins skip it: twostep cluster set skip_block={height}"
+                "HALTED: {waits}. If no program can take the block, admins skip it: twostep cluster set skip_block={height} --cluster ADMIN-FOLDER"
             )
         } else {
             waits

@@ -168,8 +168,8 @@ impl Genesis {
             }
         };
         format!(
-            "power {power} for the validator {key}. Node numbers are those of the first epoch, so compare the key with \
-             `twostep cluster show`. Admins who agree sign: twostep cluster {change} --out change.toml"
+            "power {power} for the validator {key}. Node numbers are those of the first epoch, so check that \
+             the node still has this key. Admins who agree sign: twostep cluster {change} --out change.toml --cluster ADMIN-FOLDER"
         )
     }
 }

@@ -270,7 +270,7 @@ impl<'a> Maker<'a> {
             if differing >= quorums.reply {
                 self.set_divergence(true);
             }
-            let why = "too few learners are up with equal results; see `twostep status`";
+            let why = "too few learners are up with equal results; see `twostep status --dir NODE-FOLDER`";
             self.effort.on_failure(why.to_owned());
         }
         None

@@ -88,7 +88,7 @@ impl<'a> Round<'a> {
     pub fn refusal(&self) -> Option<String> {
         if self.is_no_chain() {
             return Some(
-                "the nodes run no ABCI application; start them with --state-machine abci"
+                "the nodes run no ABCI application; a chain needs a cluster that was made with --state-machine abci"
                     .to_owned(),
             );
         }

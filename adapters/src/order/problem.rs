@@ -34,7 +34,7 @@ impl Problem {
 
     pub fn cut_off() -> Problem {
         Problem::unavailable(
-            "too few nodes answer this gateway; see `twostep status`, or use another gateway",
+            "too few nodes answer this gateway; see `twostep status --dir NODE-FOLDER`, or use another gateway",
         )
     }
 

@@ -84,7 +84,7 @@ impl Server {
             "health" => match chain.tip(true).await? {
                 (_, true) => Ok(json!({})),
                 (_, false) => Err(RpcError::internal(
-                    "the chain stands still: too few applications are up with equal results; see `twostep status`",
+                    "the chain stands still: too few applications are up with equal results; see `twostep status --dir NODE-FOLDER`",
                 )),
             },
             "status" => {
@@ -122,7 +122,7 @@ impl Server {
                 Ok(render::query(&chain.query(&query).await?))
             }
             "consensus_state" | "dump_consensus_state" => Err(RpcError::internal(
-                "twostep has no rounds of validators; `twostep status` shows its nodes",
+                "twostep has no rounds of validators; `twostep status --dir NODE-FOLDER` shows its nodes",
             )),
             "broadcast_evidence" => Err(RpcError::internal(
                 "twostep takes no evidence: validators sign nothing, and nobody is slashed",

@@ -106,9 +106,9 @@ async fn submit(chain: &Chain, batch: Vec<Submission>) {
         let fate = if why == READ_ONLY {
             "Send the transaction to another gateway"
         } else if holders < if has_file { 1 } else { quorum } {
-            "The transaction was not sent; check `twostep status`, and send it again"
+            "The transaction was not sent; check `twostep status --dir NODE-FOLDER`, and send it again"
         } else {
-            "The transaction may still be executed; check `twostep status`"
+            "The transaction may still be executed; check `twostep status --dir NODE-FOLDER`"
         };
         if let Some(outcome) = decided(verdicts, quorum, 0) {
             let _ = sender.send(outcome);

@@ -11,7 +11,7 @@
 //! | report | [`protocol::regency_change`] | an acceptor tells every vote, and never votes in a lower regency again |
 //! | select | [`quorum`] | a new leader proposes again what the reports may hide |
 //!
-//! [`quorum`] has the thresholds of all fault models: the one place in which the modes differ.
+//! [`quorum`] has the thresholds of all fault models. The sub-protocols ask for the mode where its rules differ.
 //!
 //! ```text
 //! types → quorum → configuration → message → machine → snapshot → protocol

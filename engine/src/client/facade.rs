@@ -231,13 +231,7 @@ impl Client {
 
     /// Lets the cluster order a question, in a session that all such questions share.
     pub(crate) async fn order(&self, question: Vec<u8>) -> Result<Answer, ReadError> {
-        let mut reader = self.reader.lock().await;
-        let session = match reader.take() {
-            Some(session) => session,
-            None => Arc::new(self.session().await?),
-        };
-        *reader = Some(Arc::clone(&session));
-        drop(reader);
+        let session = self.reader().await?;
         match session.make_call(CallKind::Question, question).await {
             Ok(Committed { decree, reply }) => Ok(Answer { decree, reply }),
             Err(CallError::ReplyGone { .. }) => Err(ReadError::NoAnswer),
@@ -247,6 +241,18 @@ impl Client {
                 reader.take_if(|kept| Arc::ptr_eq(kept, &session));
                 Err(ReadError::NotOrdered(why))
             }
+        }
+    }
+
+    /// One caller opens the shared session. If that fails, those that waited try at once, not one by one.
+    async fn reader(&self) -> Result<Arc<Session>, SessionError> {
+        if let Some(mut reader) = self.reader.try_lock().ok().filter(|it| it.is_none()) {
+            return Ok(Arc::clone(reader.insert(Arc::new(self.session().await?))));
+        }
+        let kept = self.reader.lock().await.clone();
+        match kept {
+            Some(session) => Ok(session),
+            None => self.session().await.map(Arc::new),
         }
     }
 }

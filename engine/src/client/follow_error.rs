@@ -11,7 +11,7 @@ use crate::types::Decree;
 pub enum FollowError {
     /// Retention has removed the decree, or all learners say that no copy is left.
     #[error(
-        "the learners do not keep decree {0} any more; follow from a newer one, or raise their order_bytes (without journals: stream_bytes). If it is lost, `twostep status` says so"
+        "the learners do not keep decree {0} any more; follow from a newer one, or raise their order_bytes (without journals: stream_bytes). If it is lost, `twostep status --dir NODE-FOLDER` says so"
     )]
     Gone(Decree),
     /// The nodes do not know the stream, or not this part of it.

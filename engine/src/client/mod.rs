@@ -116,7 +116,7 @@ pub enum Rejection {
     SeqReused,
     /// The cluster has dropped the session.
     #[error(
-        "the cluster dropped the session, by age or to make room; open another one. If this happens again, ask an admin whether this client may write"
+        "this client is read-only or revoked, or the cluster dropped the session by age or to make room. If a new session fails too, ask an admin whether this client may write"
     )]
     SessionLapsed,
     /// The session was closed before the client sent the request.

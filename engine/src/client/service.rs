@@ -103,7 +103,7 @@ pub enum CallError {
     /// The call may have been executed. [`Session::call_again`](super::Session::call_again) with
     /// this number and the same operation finds out.
     #[error(
-        "unknown: no f+1 equal answers to request {seq} of session {session} came in time; it may have been executed. Call it again under the same number"
+        "unknown: no f+1 equal answers to request {seq} of session {session} came in time; it may have been executed"
     )]
     Unknown { session: SessionId, seq: Seq },
     /// The client was dropped before the call ended. The call may have been executed.

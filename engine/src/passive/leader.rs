@@ -279,7 +279,7 @@ impl<M: Memory, C: Clock> Leader<M, C> {
         });
         let why = || match is_empty {
             true => format!(
-                "it has no `{MEMBER_KEY}`, so it was emptied or is new. If all are new, run `twostep passive init`"
+                "it has no `{MEMBER_KEY}`, so it was emptied or is new. If all are new, run `twostep passive` with the same stores and `init`"
             ),
             false => {
                 format!("it is not {expected} of this set; name the stores in their first order")

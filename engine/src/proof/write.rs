@@ -44,10 +44,12 @@ pub enum ProofError {
     Unsigned(Decree),
     #[error("the learners keep no checkpoint before decree {0}; begin later, or with `oldest`")]
     NoBeginning(Decree),
-    #[error("the learners certify no checkpoint after decree {0}; see `twostep status`")]
+    #[error(
+        "the learners certify no checkpoint after decree {0}; see `twostep status --dir NODE-FOLDER`"
+    )]
     NoEnd(Decree),
     #[error(
-        "too few learners agree on the results of decree {0}; begin after it, or see `twostep status`"
+        "too few learners agree on the results of decree {0}; begin after it, or see `twostep status --dir NODE-FOLDER`"
     )]
     Unlinked(Decree),
     #[error("cannot write the proof: {0}")]

@@ -1,5 +1,6 @@
 //! A change on its way from admin to admin.
 
+use std::fmt::Display;
 use std::fs;
 use std::path::Path;
 use std::process::ExitCode;
@@ -9,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use twostep_crypto::{ClientId, PublicIdentity, Signature};
 use twostep_engine::clients::ClientEntry;
 use twostep_engine::configuration::Successor;
-use twostep_engine::message::admin::{Change, NumberedChange, SignedChange};
+use twostep_engine::message::admin::{Change, ChangeRefused, NumberedChange, SignedChange};
 use twostep_engine::node::ClientFolder;
 use twostep_engine::types::Timestamp;
 
@@ -165,6 +166,23 @@ pub fn check_cluster(path: &Path, named: &str, folder: &ClientFolder) -> Result<
     Ok(())
 }
 
+/// The signature of another client would spoil the file.
+pub fn check_is_admin(folder: &ClientFolder) -> Result<()> {
+    let admins = folder.cluster.configuration.admins();
+    match admins.get(folder.identity.public().client_id()) {
+        Some(_) => Ok(()),
+        None => Err(ChangeRefused::NotAdmin.into()),
+    }
+}
+
+/// Why a file with `found` signatures cannot be submitted.
+pub fn lacks_signatures(path: &Path, found: usize, needed: impl Display) -> String {
+    let name = crate::output::quoted(path);
+    format!(
+        "{name} has {found} of {needed} signatures. The next admin signs it:\n  twostep cluster sign {name} --cluster ADMIN-FOLDER"
+    )
+}
+
 /// Says what to do with a file that has `found` signatures.
 pub fn say_next_step(path: &Path, found: usize, folder: &ClientFolder) -> ExitCode {
     let (name, needed) = (
@@ -173,9 +191,7 @@ pub fn say_next_step(path: &Path, found: usize, folder: &ClientFolder) -> ExitCo
     );
     let own = crate::output::quoted(folder.cluster.path.parent().unwrap_or(Path::new(".")));
     if found < needed {
-        print_notice!(
-            "{name} has {found} of {needed} signatures. The next admin signs it:\n  twostep cluster sign {name} --cluster ADMIN-FOLDER"
-        );
+        print_notice!("{}", lacks_signatures(path, found, needed));
     } else {
         print_notice!(
             "{name} has all signatures:\n  twostep cluster submit {name} --cluster {own}"

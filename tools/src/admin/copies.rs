@@ -38,7 +38,7 @@ pub fn wait_for_copies(
             if Instant::now() > until {
                 bail!(
                     "decrees {first} to {last} of the order have only {found} copies on the learners that stay. Wait until \
-                     `twostep status` shows no repair, and start the nodes that are down. With --force these decrees may be lost"
+                     `twostep status --dir NODE-FOLDER` shows no repair, and start the nodes that are down. With --force these decrees may be lost"
                 );
             }
             if !std::mem::replace(&mut has_told, true) {

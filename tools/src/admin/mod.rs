@@ -26,7 +26,8 @@ use std::process::ExitCode;
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use twostep_crypto::{ClientId, PublicIdentity};
-use twostep_engine::message::admin::Change;
+use twostep_engine::client::AdminError;
+use twostep_engine::message::admin::{Change, ChangeRefused};
 use twostep_engine::types::NodeId;
 use twostep_net::Address;
 
@@ -37,7 +38,9 @@ use self::members::{Edit, NewNode};
 pub use self::members::{confirm, in_words};
 use self::new::NewArgs;
 use self::settings::Setting;
+pub use self::survey::Survey;
 use crate::connection::Connection;
+use crate::exit::{Failure, Status};
 
 #[derive(Args)]
 pub struct ClusterArgs {
@@ -169,11 +172,12 @@ pub fn run(args: &ClusterArgs) -> Result<ExitCode> {
             if let Some(decision) = skip::read(change, &connection.folder()?)? {
                 return skip::sign(change, decision, &connection.folder()?);
             }
-            if let Err(error) = connection.follow() {
-                print_notice!(
+            match connection.follow() {
+                Ok(()) => change_file::check_is_admin(&connection.folder()?)?,
+                Err(error) => print_notice!(
                     "the cluster does not answer, so the folder may not know its last changes: {}",
                     twostep_engine::node::program::explained(&error)
-                );
+                ),
             }
             let folder = connection.folder()?;
             let mut signed = read(change, &folder)?;
@@ -187,13 +191,18 @@ pub fn run(args: &ClusterArgs) -> Result<ExitCode> {
         }
         ClusterCommand::Submit { change, force } => {
             if let Some(decision) = skip::read(change, &connection.folder()?)? {
-                return skip::submit(connection, &decision);
+                return skip::submit(connection, change, &decision);
             }
-            return ordering::submit(
-                connection,
-                read(change, &connection.folder()?)?,
-                force.force,
-            );
+            let signed = read(change, &connection.folder()?)?;
+            let found = signed.signatures.len();
+            let submitted = ordering::submit(connection, signed, force.force);
+            return submitted.map_err(|error| match error.downcast_ref() {
+                Some(AdminError::Refused(ChangeRefused::Signatures { needed })) => {
+                    let why = change_file::lacks_signatures(change, found, needed);
+                    Failure(Status::Refused, format!("nothing changed: {why}")).into()
+                }
+                _ => error,
+            });
         }
         ClusterCommand::Withdraw { how } => {
             print_notice!("this takes back the change that waits for its new nodes");

@@ -12,7 +12,9 @@ use twostep_engine::client::send_skip;
 use twostep_engine::message::skip::SkipDecision;
 use twostep_engine::node::ClientFolder;
 
-use super::change_file::{SignatureEntry, check_cluster, cluster_id, say_next_step};
+use super::change_file::{
+    SignatureEntry, check_cluster, check_is_admin, cluster_id, lacks_signatures, say_next_step,
+};
 use super::how::How;
 use super::members::confirm;
 use crate::connection::Connection;
@@ -58,10 +60,15 @@ pub fn sign(path: &Path, mut decision: SkipDecision, folder: &ClientFolder) -> R
     write(path, &decision, folder)
 }
 
-pub fn submit(connection: &Connection, decision: &SkipDecision) -> Result<ExitCode> {
+pub fn submit(connection: &Connection, path: &Path, decision: &SkipDecision) -> Result<ExitCode> {
     if is_skipped(connection, decision.height)? {
         return Ok(done(decision.height));
     }
+    let (found, needed) = (
+        decision.signatures.len(),
+        connection.configuration()?.admins().needed,
+    );
+    ensure!(found >= needed, lacks_signatures(path, found, needed));
     order(connection, decision)
 }
 
@@ -96,12 +103,7 @@ fn write(path: &Path, decision: &SkipDecision, folder: &ClientFolder) -> Result<
 fn order(connection: &Connection, decision: &SkipDecision) -> Result<ExitCode> {
     let (folder, height) = (connection.folder()?, decision.height);
     let now = &folder.cluster.configuration;
-    ensure!(
-        now.admins()
-            .get(folder.identity.public().client_id())
-            .is_some(),
-        "this client is no admin of the cluster; use the folder of one, such as admin-0"
-    );
+    check_is_admin(&folder)?;
     ensure!(
         decision.is_signed(now),
         "{} admins must sign this: write it into a file with `--out change.toml`, and let the others run `twostep cluster sign change.toml`",
@@ -110,7 +112,7 @@ fn order(connection: &Connection, decision: &SkipDecision) -> Result<ExitCode> {
     send_skip(connection.options(&folder)?, decision)?;
     ensure!(
         is_skipped(connection, height)?,
-        "the decision may be ordered, but the learners have not passed block {height}. `twostep status` says what they \
+        "the decision may be ordered, but the learners have not passed block {height}. `twostep status --dir NODE-FOLDER` says what they \
          wait for; an application that has failed needs a restart. Then repeat this command"
     );
     Ok(done(height))
@@ -143,7 +145,7 @@ fn is_skipped(connection: &Connection, height: u64) -> Result<bool> {
                     bail!("too late: applications have executed block {height}; mend those that still wait for it")
                 }
                 Some(BlockFate::Missing) => {
-                    bail!("the learners do not wait at block {height}; `twostep status` names the block that halts a node")
+                    bail!("the learners do not wait at block {height}; `twostep status --dir NODE-FOLDER` names the block that halts a node")
                 }
                 None => {}
             }

@@ -59,7 +59,7 @@ impl Waiting {
         if wanted != self.next || has_other_time {
             bail!(
                 "nothing changed: another change of the nodes is under way, and `twostep cluster show` says whom it \
-                 waits for. Try again when it has begun, or take it back with `twostep cluster withdraw`"
+                 waits for. Make yours anew when that one has begun, or take it back with `twostep cluster withdraw`"
             );
         }
         Ok(())
@@ -140,7 +140,7 @@ pub async fn wait_for_epoch(
     successor: &[u8],
 ) -> Result<ExitCode> {
     const GONE: &str = "the change did not begin: another admin has withdrawn or replaced it. \
-                        Look at `twostep cluster show`, then repeat this command";
+                        Look at `twostep cluster show`, then make the change anew";
     let transport = connection.folder()?.cluster.carrier.transport;
     let until = Instant::now() + connection.timeout;
     let has_ended = |cluster: &Cluster| cluster.configuration.epoch() > ordered_in;

@@ -111,6 +111,9 @@ pub struct BenchArgs {
     #[arg(long, conflicts_with_all = ["misbehave", "baseline", "laggard", "growth", "sweep", "history", "identities",
         "many_keys"])]
     order: bool,
+    /// Let the new cluster make a snapshot after this many decrees, so that a short run has several
+    #[arg(long, value_name = "DECREES", conflicts_with = "cluster")]
+    snapshot_every: Option<u64>,
     /// Print the report as a last line of JSON
     #[arg(long)]
     json: bool,
@@ -208,6 +211,9 @@ pub fn run(args: &BenchArgs) -> Result<ExitCode> {
     }
     let mut new_cluster = args.new_cluster.config(defaults)?;
     args.keys.check(&new_cluster.options)?;
+    if let Some(decrees) = args.snapshot_every {
+        new_cluster.limits.snapshot_every = decrees;
+    }
     new_cluster.clients = args.identities.map_or(1, usize::from);
     if args.growth {
         let config = GrowthConfig {
@@ -263,6 +269,7 @@ pub fn run(args: &BenchArgs) -> Result<ExitCode> {
         cost.messages_per_decree,
         messages_of_a_decree(mode, f, args.new_cluster.learners()?),
     );
+    own["snapshots"] = json!(after.snapshots - before.snapshots);
     own["messages_per_decree"] = json!(rounded(messages));
     own["expected_messages_per_decree"] = json!(expected);
     own["operations_per_decree"] = json!(rounded(cost.operations_per_decree));
@@ -537,10 +544,11 @@ fn remove_keys(args: &BenchArgs, keys: impl Iterator<Item = Vec<u8>>) {
     else {
         return;
     };
+    let name = crate::output::quoted(&folder);
     let connection = crate::connection::Connection::of(folder, LOAD_DEFAULTS.drain);
     if let Err(error) = connection.with_store(async |store| Ok(store.delete_all(keys).await?)) {
         print_notice!(
-            "twostep: keys may be left; `twostep client del --prefix bench/` removes them: {error}"
+            "twostep: keys may be left; `twostep client del --prefix bench/ --cluster {name}` removes them: {error}"
         );
     }
 }

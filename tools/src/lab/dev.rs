@@ -7,6 +7,8 @@
 //!                     └── faults, by keys and at set times
 //! ```
 
+#[cfg(feature = "order")]
+mod order;
 #[cfg(feature = "ops")]
 mod page;
 mod run;
@@ -38,9 +40,9 @@ use crate::exit_code;
 use crate::interrupt::Interrupt;
 use crate::screen::Screen;
 
-const KEYS: &str = "keys: k kill the leader   n kill any node   e the leader equivocates   l an acceptor votes twice\n      \
-                    p partition the nodes   h heal everything   a add a node   r replace a dead node   f bear f = 2\n      \
-                    q quit";
+const KEYS: &str = "keys: k kill the leader   e the leader equivocates   a add a node
+      n kill any node     l an acceptor votes twice  r replace a dead node
+      p partition         h heal everything          f tolerate f = 2   q quit";
 
 const LOAD_DEFAULTS: LoadDefaults = LoadDefaults {
     clients: 16,
@@ -145,13 +147,14 @@ pub fn run(args: &DevArgs) -> Result<ExitCode> {
         durability: Durability::Memory,
         ..NodeOptions::default()
     })?;
-    (config.clients, config.misbehaviour) = (2, true);
+    (config.clients, config.misbehaviour) = (3, true);
     config.limits.reply_bytes_max = Limits::of_new_cluster().reply_bytes_max;
     config.limits = config.limits.with_room();
     let schedule = args.schedule()?;
     let interrupt = Interrupt::install()?;
     let disk_faults = config.options.disk_faults.0;
-    let screen = Screen::open(!args.json);
+    let mut screen = Screen::open(!args.json);
+    screen.columns = 80;
     let began = Instant::now();
     let on_missing = |missing: &[MissingNode]| {
         for node in missing {
@@ -167,15 +170,21 @@ pub fn run(args: &DevArgs) -> Result<ExitCode> {
         Err(_) if interrupt.is_raised() => return Ok(ExitCode::SUCCESS),
         started => started?,
     };
-    let ready_at = Instant::now();
     let ready_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
+    #[cfg(feature = "order")]
+    let gateway = order::start(&cluster.client(2))?;
+    let ready_at = Instant::now();
     screen.line(&format!(
         "READY after {ready_ms} ms: the cluster orders and executes"
     ));
-    let client = cluster.client(1);
-    screen.line(&format!(
-        "try: twostep client put hello world --cluster {}",
-        client.display()
+    #[cfg(feature = "order")]
+    gateway
+        .lines
+        .iter()
+        .for_each(|line| screen.whole_line(line));
+    let client = crate::output::quoted(&cluster.client(1));
+    screen.whole_line(&format!(
+        "try: twostep client put hello world --cluster {client}"
     ));
     if screen.has_keys() {
         screen.line(KEYS);
@@ -199,14 +208,18 @@ pub fn run(args: &DevArgs) -> Result<ExitCode> {
         ready_at,
     );
     run.buttons = buttons;
-    let Some(load) = run.run()? else {
+    let load = run.run();
+    // The learners must come to rest.
+    #[cfg(feature = "order")]
+    drop(gateway);
+    let Some(load) = load? else {
         return Ok(ExitCode::SUCCESS);
     };
     let verdict = run.judge(load, ready_ms)?;
     let lines = verdict.lines();
     lines.iter().for_each(|line| run.screen.line(line));
     if args.json {
-        run.screen.line(&serde_json::to_string(&verdict)?);
+        run.screen.whole_line(&serde_json::to_string(&verdict)?);
     }
     Ok(exit_code(verdict.clean))
 }
@@ -215,12 +228,29 @@ fn describe(screen: &Screen, cluster: &LocalCluster) {
     let configuration = cluster.configuration();
     let (mode, f) = (configuration.model(), configuration.f());
     let nodes = configuration.members().len();
-    screen.line(&format!("a cluster of {nodes} processes in mode {mode} that tolerates f = {f} faulty nodes; key-value store, memory only"));
+    screen.line(&format!(
+        "a cluster of {nodes} processes in mode {mode} that tolerates f = {f} faulty nodes"
+    ));
+    let kept = if cluster.has_journals() {
+        "with journals"
+    } else {
+        "memory only"
+    };
+    screen.line(&format!("key-value store, {kept}; {}", signatures(mode)));
     let folder = cluster.folder().display();
-    screen.line(&format!("folder {folder} (removed at the end)"));
+    screen.whole_line(&format!("folder {folder} (removed at the end)"));
     for (node, pid, address) in cluster.processes() {
         let member = configuration.member(node);
         let roles = roles_in_words(member.map(|member| member.roles).unwrap_or_default());
         screen.line(&format!("node {node}  {address}  process {pid}  {roles}"));
+    }
+}
+
+/// What the common path of a mode checks.
+fn signatures(mode: FaultModel) -> &'static str {
+    match mode {
+        FaultModel::Lean => "clients sign, unless trusted; votes have MACs",
+        FaultModel::Fab => "requests and votes have only MACs",
+        FaultModel::Crash => "nobody signs, and links have MACs",
     }
 }

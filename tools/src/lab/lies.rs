@@ -33,16 +33,15 @@ impl LieFlag {
 
 fn check_misbehaviour(strategy: &str, config: &NodeConfig) -> Result<()> {
     let cluster = &config.cluster;
+    let member = cluster.configuration.member(config.node);
+    let roles = member.map(|member| member.roles).unwrap_or_default();
+    live::parse(strategy, &roles).map_err(|why| anyhow!("--misbehave: {why}"))?;
     if !cluster.misbehaviour {
         bail!(
             "--misbehave {strategy}: {} does not allow it; make a cluster for it with `twostep testnet \
-             --allow-misbehaviour`, or let `twostep dev --misbehave {strategy}` do so",
+             --allow-misbehaviour --dir DIR`, or let `twostep dev --misbehave {strategy}` do so",
             cluster.path.display()
         );
     }
-    let member = cluster.configuration.member(config.node);
-    let roles = member.map(|member| member.roles).unwrap_or_default();
-    live::parse(strategy, &roles)
-        .map(|_| ())
-        .map_err(|why| anyhow!("--misbehave: {why}"))
+    Ok(())
 }

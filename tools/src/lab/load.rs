@@ -179,12 +179,21 @@ pub fn sample_line(sample: &Sample) -> String {
 
 /// The first part of a sample's line. Without operations there is no latency.
 pub fn speed_of(sample: &Sample) -> String {
+    speed_in(sample, [4, 9, 8], "  ")
+}
+
+/// The same in 45 columns.
+pub fn narrow_speed_of(sample: &Sample) -> String {
+    speed_in(sample, [3, 7, 8], " ")
+}
+
+fn speed_in(sample: &Sample, [seconds, rate, times]: [usize; 3], gap: &str) -> String {
     let latency = |us| match sample.operations {
         0 => "-".to_owned(),
         _ => time(us),
     };
     format!(
-        "{:>4} s  {:>9} ops/s  p50 {:>8}  p99 {:>8}",
+        "{:>seconds$} s{gap}{:>rate$} ops/s{gap}p50 {:>times$}{gap}p99 {:>times$}",
         sample.second,
         grouped_rate(sample.ops_per_s),
         latency(sample.p50_us),

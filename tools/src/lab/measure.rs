@@ -19,6 +19,8 @@ pub struct NodeSums {
     messages: u64,
     packets: u64,
     decrees: u64,
+    /// The most that one node has certified.
+    pub snapshots: u64,
     stages: StageSums,
 }
 
@@ -37,6 +39,7 @@ impl NodeSums {
             sums.messages += count("net.messages_out");
             sums.packets += count("net.packets_out");
             sums.decrees = sums.decrees.max(status.learned);
+            sums.snapshots = sums.snapshots.max(count("snapshots.certified"));
             sums.stages.add(&status.stages);
         }
         Ok(sums)
@@ -66,7 +69,7 @@ impl NodeSums {
             messages: self.messages - before.messages,
             packets: self.packets - before.packets,
             decrees: self.decrees - before.decrees,
-            stages: StageSums::default(),
+            ..NodeSums::default()
         }
     }
 }
@@ -190,7 +193,7 @@ mod tests {
             messages,
             packets,
             decrees,
-            stages: StageSums::default(),
+            ..NodeSums::default()
         };
         let before = sums(1.0, 100, 1000, 500, 10);
         let after = sums(2.0, 300, 5000, 1500, 60);

@@ -13,7 +13,7 @@ const SAVES_MS_MIN: f64 = 1.0;
 /// its way does not depend on the leader.
 pub fn nearer_leader(nodes: &[&NodeStatus]) -> Option<String> {
     let distance = |node: &NodeStatus| Some((node.clients_ms? + node.quorum_ms?) / 2.0);
-    let newest = nodes.iter().max_by_key(|node| node.regency)?;
+    let newest = nodes.iter().max_by_key(|node| (node.epoch, node.regency))?;
     let leader = nodes.iter().find(|node| node.node == newest.leader)?;
     let now = distance(leader)?;
     let able = nodes.iter().filter(|node| node.ready && node.may_lead);
@@ -23,7 +23,7 @@ pub fn nearer_leader(nodes: &[&NodeStatus]) -> Option<String> {
     (saves >= SAVES_MS_MIN && saves >= now * SAVES_MIN).then(|| {
         format!(
             "node {nearest} would serve the present clients about {saves:.0} ms sooner than node {}: \
-             `twostep lead {nearest}` lets it lead",
+             `twostep lead {nearest} --dir LEADER-FOLDER` lets it lead",
             leader.node
         )
     })

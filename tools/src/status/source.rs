@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow, bail};
 use http_body_util::{BodyExt, Limited};
@@ -17,6 +17,8 @@ use twostep_engine::node::status::NodeStatus;
 
 /// A status of 128 nodes is far shorter.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
+/// Answers that are further apart may contradict each other.
+const ONE_MOMENT: Duration = Duration::from_secs(2);
 
 #[derive(Clone)]
 pub enum Source {
@@ -59,8 +61,33 @@ impl Source {
     }
 }
 
-/// A node whose state machine waits refuses to give its status, but it has its figures.
-pub fn ask_stalled(source: &Source, answer: &mut Result<NodeStatus>, patience: Duration) {
+/// As [`ask_all`], but a node whose state machine waits answers too, without digests.
+pub fn ask_figures(
+    sources: &[Source],
+    digests: bool,
+    patience: Duration,
+) -> Vec<Result<NodeStatus>> {
+    let begun = Instant::now();
+    let mut answers = ask_all(sources, digests, patience);
+    // What the quick nodes said of a slow one is old by now.
+    if !digests && begun.elapsed() > ONE_MOMENT {
+        for (source, answer) in sources
+            .iter()
+            .zip(&mut answers)
+            .filter(|(_, it)| it.is_ok())
+        {
+            if let Ok(status) = source.ask(false, ONE_MOMENT / 4) {
+                *answer = Ok(status);
+            }
+        }
+    }
+    for (source, answer) in sources.iter().zip(&mut answers) {
+        ask_stalled(source, answer, patience);
+    }
+    answers
+}
+
+fn ask_stalled(source: &Source, answer: &mut Result<NodeStatus>, patience: Duration) {
     if let (Source::Folder(folder), Err(error)) = (source, &answer)
         && let Some(ControlError::Refused(_)) = error.downcast_ref()
         && let Ok((status, _)) = control::health(folder, patience)

@@ -139,7 +139,7 @@ pub enum ChangeRefused {
     )]
     BadSignature,
     #[error(
-        "another change was made in the meantime; look at the cluster, then sign this one as number {next}"
+        "another change was made in the meantime; look at the cluster, then repeat the command that made this one. It gets the number {next}, and needs new signatures"
     )]
     Number { next: u64 },
     #[error(
@@ -160,9 +160,7 @@ pub enum ChangeRefused {
     Learners { needed: u64 },
     #[error("no change of the members is under way")]
     NothingToWithdraw,
-    #[error(
-        "the members are just changing; try again when that change has begun, or take it back with `twostep cluster withdraw`"
-    )]
+    #[error("the members are just changing; try again when that change has begun")]
     Over,
     #[error("no change that is under way makes this node a member")]
     NotPlanned,

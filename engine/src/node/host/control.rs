@@ -156,7 +156,7 @@ impl Host {
         }
         if readiness.missing.contains(successor) {
             return Err(format!(
-                "node {successor} does not take part; `twostep status` says why"
+                "node {successor} does not take part; `twostep status --dir NODE-FOLDER` says why"
             ));
         }
         info!("the operator wants node {successor} to lead");

@@ -131,7 +131,7 @@ impl Durable {
         let snapshots = open_folder(&folder.join(SNAPSHOTS_FOLDER), faults.as_ref())?;
         let Some(journal) = Journal::open_for(files.clone(), shape, wanted)? else {
             warn!(
-                "{}: no journal, so this node has lost its disk; `twostep testnet` makes the journal of a new node",
+                "{}: no journal, so this node has lost its disk. It abstains until it has rejoined",
                 path.display()
             );
             return Ok(Durable {
@@ -162,7 +162,7 @@ impl Durable {
         {
             warn!(
                 "{}: the journal may need {needed} bytes between snapshots, and the disk has room for {room}: make room, \
-                 or make a cluster for a smaller disk with `twostep testnet --journal-quota-bytes`",
+                 or make a cluster for a smaller disk with `twostep testnet --journal-quota-bytes BYTES --dir DIR`",
                 path.display()
             );
         }

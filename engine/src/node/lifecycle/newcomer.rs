@@ -253,7 +253,7 @@ impl Newcomer {
         } = &self.files;
         let cannot = |error: &dyn Error| {
             format!(
-                "cannot listen at {address}: {error}. Stop what uses this address, or pass --listen with another one of this machine"
+                "cannot listen at {address}: {error}. Stop what uses this address, or set the option `listen` (config.toml, or `node --listen`) to another one of this machine"
             )
         };
         let listen = options.listen.map_or_else(|| resolve(address), Ok);

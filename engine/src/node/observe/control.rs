@@ -191,12 +191,22 @@ pub fn ask(folder: &Path, request: &Request, patience: Duration) -> Result<Answe
 
 fn ask_line(folder: &Path, request: &str, patience: Duration) -> Result<Answer, ControlError> {
     let path = folder.join(SOCKET_FILE);
-    let stream = with_short_path(&path, |short| UnixStream::connect(short))
-        .map_err(|source| ControlError::NotRunning(path.clone(), source))?;
-    let line = exchange(stream, request, patience).map_err(|source| ControlError::Io {
-        path: path.clone(),
-        source,
-    })?;
+    let failed = |source: io::Error| {
+        let why = match source.kind() {
+            io::ErrorKind::NotFound
+            | io::ErrorKind::NotADirectory
+            | io::ErrorKind::ConnectionRefused => {
+                return ControlError::NotRunning(path.clone(), source);
+            }
+            io::ErrorKind::WouldBlock => format!("nothing came within {patience:?}"),
+            io::ErrorKind::PermissionDenied => format!("{source}; run this as the node's user"),
+            _ => source.to_string(),
+        };
+        let (path, source) = (path.clone(), io::Error::new(source.kind(), why));
+        ControlError::Io { path, source }
+    };
+    let stream = with_short_path(&path, |short| connect(short, patience)).map_err(failed)?;
+    let line = exchange(stream, request, patience).map_err(failed)?;
     match serde_json::from_str(&line) {
         Ok(Answer::Error(why)) => Err(ControlError::Refused(why)),
         Ok(answer) => Ok(answer),
@@ -234,6 +244,21 @@ pub fn health(
         },
         other => other.map(|status| (status, None)),
     }
+}
+
+/// A node that hangs accepts nothing. Once its backlog is full, a plain `connect` waits for ever.
+fn connect(path: &Path, patience: Duration) -> io::Result<UnixStream> {
+    use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType};
+    let socket = rustix::net::socket_with(
+        AddressFamily::UNIX,
+        SocketType::STREAM,
+        SocketFlags::CLOEXEC,
+        None,
+    )?;
+    let stream = UnixStream::from(socket);
+    stream.set_write_timeout(Some(patience))?;
+    rustix::io::retry_on_intr(|| rustix::net::connect(&stream, &SocketAddrUnix::new(path)?))?;
+    Ok(stream)
 }
 
 fn exchange(mut stream: UnixStream, line: &str, patience: Duration) -> io::Result<String> {

@@ -29,7 +29,10 @@ const NO_QUORUM: Remedy = Remedy(
     "More than f nodes down",
     "Bring the missing nodes back with their folders. Remove no files.",
 );
-const SPLIT: Remedy = Remedy("Split network", "Run `twostep doctor` on both machines.");
+const SPLIT: Remedy = Remedy(
+    "Split network",
+    "Run `twostep doctor --dir NODE-FOLDER` on both machines.",
+);
 const DISK_FULL: Remedy = Remedy(
     "Disk full",
     "Make room, or repair the disk. The node recovers by itself.",
@@ -53,7 +56,7 @@ const APPLICATION_DIVERGED: Remedy = Remedy(
 );
 const CLOCK: Remedy = Remedy(
     "Clock wrong",
-    "Repair its time service. If its clock is right, run `twostep status` for all nodes.",
+    "Repair its time service. If its clock is right, run `twostep status --dir NODE-FOLDER` for all nodes.",
 );
 const TIME_AHEAD: Remedy = Remedy(
     "Time ran ahead",
@@ -77,7 +80,10 @@ const ORDER_LOST: Remedy = Remedy(
     "Bring back a node that has them, with its old folder.",
 );
 const SLOW: Remedy = Remedy("Overload", "Look for other users of its disk.");
-const ASK_IT: Remedy = Remedy("First look", "Run `twostep status` for that node.");
+const ASK_IT: Remedy = Remedy(
+    "First look",
+    "Run `twostep status --dir NODE-FOLDER` for that node.",
+);
 
 impl Remedy {
     fn of(&self, what: String) -> Finding {

@@ -16,6 +16,14 @@ pub fn in_one_line(nodes: &[&NodeStatus], asked: usize) -> (bool, String) {
     // One liar must not lower the bar.
     let f = nodes.iter().map(|node| node.f).max().unwrap_or(first.f);
     let orders = says_yes >= asked.min(f.saturating_add(1));
+    if !orders && says_yes > 0 && nodes.len() - says_yes <= f {
+        let needed = asked.min(f + 1);
+        let why =
+            format!("only {says_yes} of {asked} nodes that were asked say yes, {needed} needed");
+        return (false, format!("orders: unknown, {why}"));
+    } else if let Some(line) = without_execution(nodes).filter(|_| orders) {
+        return (false, line);
+    }
     let agreeing = nodes.iter().find(|node| node.orders == orders);
     let agreeing = agreeing.unwrap_or(first);
     // The role that fails next, or that lacks most.
@@ -42,14 +50,45 @@ pub fn in_one_line(nodes: &[&NodeStatus], asked: usize) -> (bool, String) {
             )
         }
         (false, _) if role.serving >= role.needed => format!(
-            "orders: NO, {counts}; enough nodes take part, but requests wait, and the nodes cannot tell why. Look at their logs, and run `twostep doctor`"
+            "orders: NO, {counts}; enough nodes take part, but requests wait, and the nodes cannot tell why. Look at their logs, and run `twostep doctor --dir NODE-FOLDER`"
         ),
         (false, _) => {
             let missing = missing_in_words(&agreeing.missing);
             format!("orders: NO, {counts}; {missing}")
         }
     };
-    (orders, line)
+    match !orders && nodes.len() <= f {
+        true => (
+            false,
+            format!("{line}. Other nodes may know better: those that answered may be cut off"),
+        ),
+        false => (orders, line),
+    }
+}
+
+/// Nodes go on voting while their state machines wait, but clients get no answers from them.
+fn without_execution(nodes: &[&NodeStatus]) -> Option<String> {
+    let stalled = nodes.iter().filter(|node| node.stall().is_some());
+    let stalled: Vec<u16> = stalled.map(|node| node.node).collect();
+    let roles = nodes.iter().flat_map(|node| &node.quorums);
+    let role = roles
+        .filter(|role| role.role == "executing learners")
+        .max_by_key(|role| role.serving)?;
+    let names = listed(&stalled);
+    let executing = nodes
+        .iter()
+        .filter(|node| node.roles.contains("learner") && node.stall().is_none());
+    if stalled.is_empty() || executing.count() >= role.needed {
+        None
+    } else if role.members.saturating_sub(stalled.len()) < role.needed {
+        Some(format!(
+            "orders: NO, the state machines of nodes {names} wait, so clients get no answers"
+        ))
+    } else {
+        Some(format!(
+            "orders: unknown, the state machines of nodes {names} wait; ask the other nodes"
+        ))
+    }
 }
 
 pub fn listed(nodes: &[u16]) -> String {
@@ -154,6 +193,38 @@ mod tests {
         assert!(in_one_line(&[&bad, &good, &good], 6).0);
         assert!(!in_one_line(&[&bad, &good, &bad], 6).0);
         assert!(in_one_line(&[&good], 1).0, "only one folder was named");
+        assert!(
+            in_one_line(&[&good], 6)
+                .1
+                .starts_with("orders: unknown, only 1 of 6")
+        );
+        assert!(
+            in_one_line(&[&good, &bad], 2)
+                .1
+                .starts_with("orders: unknown")
+        );
+        assert!(in_one_line(&[&bad], 1).1.ends_with("may be cut off"));
+        assert!(in_one_line(&[&bad, &bad], 6).1.ends_with("check its disk"));
+    }
+
+    #[test]
+    fn a_cluster_whose_state_machines_wait_does_not_say_yes() {
+        let line = |asked: u16, stalled: u16| {
+            let node = |node| {
+                let mut status = hears(node, 6);
+                status.roles = "learner".to_owned();
+                status.quorums.push(role("executing learners", 4, 2, 4));
+                status.with_stall((node < stalled).then(|| "HALTED".to_owned()))
+            };
+            let nodes = Vec::from_iter((0..asked).map(node));
+            let (_, line) = in_one_line(&Vec::from_iter(&nodes), asked.into());
+            line.split(',').next().unwrap().to_owned()
+        };
+        let lines = [line(4, 2), line(4, 3), line(1, 1), line(1, 0)];
+        assert_eq!(
+            lines,
+            ["yes", "NO", "unknown", "yes"].map(|word| format!("orders: {word}"))
+        );
     }
 
     #[test]

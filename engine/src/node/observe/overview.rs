@@ -50,8 +50,15 @@ impl<'a> Overview<'a> {
     pub fn of(known: &[&'a NodeStatus], asked: usize) -> Overview<'a> {
         let (orders, headline) = in_one_line(known, asked);
         let mut sorted = known.to_vec();
-        // Learners come later, because they have more to show.
-        sorted.sort_by_key(|node| (node.epoch, node.regency, node.results.is_some()));
+        // Nodes that are cut off come earlier. Learners come later, because they have more to show.
+        sorted.sort_by_key(|node| {
+            (
+                node.epoch,
+                node.regency,
+                node.orders,
+                node.results.is_some(),
+            )
+        });
         let witness = sorted.get(sorted.len() / 2).copied();
         let nodes = witness.map_or_else(Vec::new, |witness| {
             let peers = witness.peers.iter().map(|peer| peer.node);

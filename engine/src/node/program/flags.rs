@@ -46,7 +46,7 @@ impl Tunables {
         }
         if options.listen.is_some() {
             bail!(
-                "--listen (or TWOSTEP_LISTEN) is for one node; the cluster file has the addresses of all nodes"
+                "--listen (or TWOSTEP_LISTEN) is for one node that runs; pass it to `twostep node`, or set `listen` in its config.toml"
             );
         }
         if options.advertise.is_some() {

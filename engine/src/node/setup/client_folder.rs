@@ -36,7 +36,7 @@ pub enum ClientFolderError {
     #[error(transparent)]
     Folder(#[from] FolderError),
     #[error(
-        "{0}: no cluster.toml in it; expected the folder of a client, such as client-0 in the folder that `twostep testnet` wrote"
+        "{0}: no cluster.toml in it; expected the folder of a client, such as client-0 in the folder that `twostep testnet` wrote. A folder that `twostep keygen` made gets the file from `twostep join`"
     )]
     NoClient(PathBuf),
     #[error("{0}: already has keys; choose another folder")]

@@ -346,7 +346,7 @@ impl ClusterFile {
         match address.resolve() {
             Ok(found) => Ok(found[0]),
             Err(error) => Err(wrong(format!(
-                "cannot resolve {address} to listen there: {error}; pass --listen with an address of this machine, \
+                "cannot resolve {address} to listen there: {error}; set the option `listen` (config.toml, or `node --listen`) to an address of this machine, \
                  such as 0.0.0.0:{}",
                 address.port()
             ))),

@@ -271,8 +271,9 @@ fn check_folder(path: &Path, folder: &Path, identity: &Path) -> Result<(), FileE
         format!("data_dir: {} is no folder", folder.display())
     } else if has_journal(of_keys) && !has_journal(folder) {
         format!(
-            "the journal of this node is not in {}, but beside its keys; set data_dir = {of_keys:?}",
-            folder.display()
+            "the journal of this node is not in {}, but beside its keys; set data_dir = {:?}",
+            folder.display(),
+            std::path::absolute(of_keys).as_deref().unwrap_or(of_keys)
         )
     } else {
         return Ok(());

@@ -45,8 +45,8 @@ pub fn read(path: &Path) -> Result<String, FileError> {
                 &format!("; it is a link to {}, which is not there", target.display())
             }
             (ErrorKind::NotFound, _) if is_of_folder => {
-                "; copy it from the folder that `twostep testnet` made, or from its backup. In a new cluster of several \
-                 organisations, `twostep join` puts the cluster file there. A configuration apart from its folder needs `data_dir`"
+                "; check the path. If a node's folder lacks it, copy it from the folder that `twostep testnet` made, or from its \
+                 backup; one that `twostep keygen` made gets it from `twostep join`. A configuration apart from its folder needs `data_dir`"
             }
             _ => "",
         };

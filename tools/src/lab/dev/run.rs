@@ -19,7 +19,7 @@ use crate::interrupt::Interrupt;
 use crate::lab::agreement::compare_learners;
 use crate::lab::cluster::{LocalCluster, NodeChange};
 use crate::lab::faults::{FaultAction, FaultRunner, Target, list};
-use crate::lab::load::{LoadThread, Rate, share_of, speed_of};
+use crate::lab::load::{LoadThread, Rate, narrow_speed_of, share_of};
 use crate::numbers::{grouped, grouped_rate};
 use crate::screen::{Button, Key, Screen};
 
@@ -169,36 +169,28 @@ impl<'a> DevRun<'a> {
         let statuses = self.observe();
         let nodes = statuses.len();
         let up: Vec<NodeStatus> = statuses.into_iter().flatten().collect();
-        let learned = up.iter().map(|status| status.learned).max();
-        let order = learned.map_or(String::new(), |learned| {
-            let leader = match self.faults.leader.leader {
-                Some(leader) if self.faults.cluster.down().contains(&leader) => {
-                    format!("leader {leader} is down")
-                }
-                Some(leader) => format!("node {leader} leads"),
-                None => "no leader".to_owned(),
-            };
-            format!("  decree {learned}  {leader}")
-        });
+        let down = self.faults.cluster.down();
+        let leader = match self.faults.leader.leader {
+            Some(leader) if !down.contains(&leader) => format!("leader {leader}"),
+            _ => "no leader".to_owned(),
+        };
         let lies = up.iter().filter_map(|status| {
             let lying = status.misbehaviour.as_ref()?;
             lying.strategy.as_ref().map(|_| lying.lies)
         });
-        let lies = match lies.sum() {
-            0_u64 => String::new(),
-            lies => format!("  {lies} lies"),
-        };
+        let lies: u64 = lies.sum();
         let diverged = up.iter().any(|status| status.diverged.is_some());
         let state = match (sample.errors, sample.unknown) {
             _ if diverged => "DIVERGED".to_owned(),
             (0, 0) if self.is_partitioned => "PARTITION".to_owned(),
+            (0, 0) if lies > 0 => format!("{lies} lies"),
             (0, 0) => "clean".to_owned(),
             (0, unknown) => format!("unknown {unknown}"),
             (errors, _) => format!("ERRORS {errors}"),
         };
         self.screen.line(&format!(
-            "{}  nodes {}/{nodes}{order}{lies}  {state}",
-            speed_of(sample),
+            "{}  nodes {}/{nodes}  {leader}  {state}",
+            narrow_speed_of(sample),
             up.len(),
         ));
     }

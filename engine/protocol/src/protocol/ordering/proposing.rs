@@ -63,7 +63,7 @@ impl Ordering {
     }
 
     /// Sends a proposal without waiting for this node's own vote (protocol.md section 5.5). `waited`:
-    /// how long its first bundle did.
+    /// how long its oldest bundle was queued.
     pub fn propose(&mut self, decree: Decree, batch: Batch, waited: Duration, turn: &mut Turn<'_>) {
         let regency = self.regency;
         self.agreed_time.on_proposed(batch.time(), turn.now);
