@@ -156,7 +156,7 @@ impl Membership {
 }
 
 impl Candidates {
-    /// The first `count` nodes in this order that one role of such an epoch bears.
+    /// Picks `count` nodes from `order`, at most f of them faulty.
     fn choose(
         &self,
         model: FaultModel,

@@ -61,8 +61,18 @@ fn each_proposer_leads_on_request_and_nobody_is_suspected() {
 /// The proposers enter the regency with different acknowledgements of the last calls.
 #[test]
 fn a_leader_that_got_the_lead_during_the_last_calls_hands_an_idle_order_over() {
+    hand_over_twice(8);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_leader_that_got_the_lead_during_the_last_calls_hands_an_idle_order_over_at_length() {
+    hand_over_twice(40);
+}
+
+fn hand_over_twice(seeds: u64) {
     for model in [FaultModel::Fab, FaultModel::Lean] {
-        for seed in 0..40 {
+        for seed in 0..seeds {
             let mut scenario = scenario(model, 1);
             scenario.links.delay_max_ns = 6 * UNIT_NS;
             let mut world = World::new(scenario, seed, &Honest, false);

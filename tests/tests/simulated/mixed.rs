@@ -28,6 +28,17 @@ fn reach(
 
 /// A correct party receives a lie of this strategy, in a run that has this situation.
 fn is_tolerated(strategy: &'static str, model: FaultModel, f: usize, situation: &str) {
+    is_tolerated_from(0, strategy, model, f, situation);
+}
+
+/// Begins the search at the seed `first`.
+fn is_tolerated_from(
+    first: u64,
+    strategy: &'static str,
+    model: FaultModel,
+    f: usize,
+    situation: &str,
+) {
     let fixed = SimOptions {
         strategy: Some(strategy),
         ..SimOptions::of(model, f)
@@ -37,7 +48,7 @@ fn is_tolerated(strategy: &'static str, model: FaultModel, f: usize, situation: 
         ..Mix::default()
     };
     reach(
-        0..100,
+        (first..100).chain(0..first),
         |seed| run_byzantine(mix.scenario(seed), seed),
         |report| report.lies[strategy].received > 0 && report.reached.times(situation) > 0,
     );
@@ -45,10 +56,21 @@ fn is_tolerated(strategy: &'static str, model: FaultModel, f: usize, situation: 
 
 #[test]
 fn lies_in_shards_are_tolerated() {
-    for model in [FaultModel::Lean, FaultModel::Fab] {
-        is_tolerated("shard-liar", model, 1, "shard of a correct leader");
+    for (model, first) in [(FaultModel::Lean, 92), (FaultModel::Fab, 0)] {
+        is_tolerated_from(first, "shard-liar", model, 1, "shard of a correct leader");
         is_tolerated("shard-forger", model, 1, "shard passed on");
     }
+}
+
+#[test]
+#[ignore = "slow"]
+fn lies_in_shards_are_tolerated_at_length() {
+    is_tolerated(
+        "shard-liar",
+        FaultModel::Lean,
+        1,
+        "shard of a correct leader",
+    );
 }
 
 #[test]

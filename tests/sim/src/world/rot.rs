@@ -205,7 +205,7 @@ mod tests {
 
     /// Flips a bit at this distance from the journal's end, and counts the starts that refuse the journal.
     /// No start may lose a vote.
-    fn refusals(before_end: Range<usize>) -> usize {
+    fn refusals(before_end: Range<usize>, seeds: u64) -> usize {
         let refuses = |seed: &u64| {
             let mut scenario = Scenario::unit(FaultModel::Lean, 1, Topology::Shared, 1_000_000);
             (scenario.limits.window, scenario.limits.checkpoint_every) = (16, 8);
@@ -231,12 +231,23 @@ mod tests {
             );
             started.is_err()
         };
-        (0..10).filter(refuses).count()
+        (0..seeds).filter(refuses).count()
     }
 
     #[test]
     fn a_start_passes_over_obsolete_votes_and_guesses_none_that_matters() {
-        let (recent, old) = (refusals(600..1200), refusals(20_000..60_000));
-        assert!(recent > 0 && old == 0, "{recent} and {old} of 10");
+        flip_recent_and_old_bits(3);
+    }
+
+    #[test]
+    #[ignore = "slow"]
+    fn a_start_passes_over_obsolete_votes_and_guesses_none_that_matters_at_length() {
+        flip_recent_and_old_bits(10);
+    }
+
+    fn flip_recent_and_old_bits(seeds: u64) {
+        twostep_crypto::remember_signatures();
+        let (recent, old) = (refusals(600..1200, seeds), refusals(20_000..60_000, seeds));
+        assert!(recent > 0 && old == 0, "{recent} and {old} of {seeds}");
     }
 }

@@ -8,8 +8,8 @@ use twostep_engine::node::cluster::{CLUSTER_FILE, IDENTITY_FILE};
 use twostep_engine::node::config::CONFIG_FILE;
 use twostep_engine::node::durable::JOURNAL_FOLDER;
 
-use crate::copies::{Copies, copy, remove};
-use crate::start::{Start, start};
+use super::copies::{Copies, copy, remove};
+use super::start::{Start, start};
 
 /// What happens to a file or folder.
 #[derive(Clone, Copy, Debug)]

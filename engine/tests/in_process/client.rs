@@ -1,14 +1,5 @@
 //! The async client against real nodes.
 
-#![expect(
-    clippy::disallowed_types,
-    clippy::disallowed_methods,
-    dead_code,
-    reason = "the test hosts nodes on threads and chooses free ports; it asks none of them for its status"
-)]
-
-mod cluster;
-
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,7 +12,7 @@ use twostep_engine::quorum::FaultModel;
 use twostep_engine::store::key_value::{KeyValueReply, Operation};
 use twostep_engine::types::{Decree, Seq};
 
-use cluster::Cluster;
+use crate::cluster::Cluster;
 
 fn options(cluster: &Cluster) -> ClientOptions {
     let mut options = cluster.client().options().unwrap();

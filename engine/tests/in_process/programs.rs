@@ -1,20 +1,11 @@
 //! State machines that fail: one that panics at an operation, and one that answers differently on each
 //! node.
 
-#![expect(
-    clippy::disallowed_types,
-    clippy::disallowed_methods,
-    dead_code,
-    reason = "the test hosts nodes on threads, and needs a part of `cluster` only"
-)]
-
-mod cluster;
-
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use cluster::Cluster;
+use crate::cluster::Cluster;
 use twostep_engine::client::Client;
 use twostep_engine::configuration::Limits;
 use twostep_engine::execution::null::Null;
@@ -116,7 +107,12 @@ fn learners_that_all_answer_differently_are_not_ready_and_say_why() {
         snapshot_every: 8,
         ..Limits::default()
     };
-    let cluster = Cluster::start_as(FaultModel::Fab, cluster::in_memory(), limits, different);
+    let cluster = Cluster::start_as(
+        FaultModel::Fab,
+        crate::cluster::in_memory(),
+        limits,
+        different,
+    );
     let learners = &cluster.node_folders()[..4];
     let status = |folder| control::status(folder, false, PATIENCE).unwrap();
     let all = |holds: fn(&NodeStatus) -> bool| learners.iter().all(|folder| holds(&status(folder)));

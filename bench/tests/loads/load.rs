@@ -1,9 +1,5 @@
 //! The load generator against real nodes.
 
-#[path = "../../engine/tests/cluster/mod.rs"]
-#[expect(dead_code, reason = "a load needs less of a cluster than tests do")]
-mod cluster;
-
 use std::io;
 use std::time::{Duration, Instant};
 
@@ -17,7 +13,7 @@ use twostep_engine::quorum::FaultModel;
 use twostep_engine::store::key_value::KeyValue;
 use twostep_engine::types::Digest;
 
-use cluster::Cluster;
+use crate::cluster::Cluster;
 
 fn config(cluster: &Cluster) -> LoadConfig {
     let options = cluster.client().options().unwrap();
@@ -106,7 +102,12 @@ impl StateMachine for ExecutesTwice {
 fn operations_that_are_executed_twice_are_found() {
     let machine = || ExecutesTwice(KeyValue::new());
     let limits = Limits::default();
-    let cluster = Cluster::start_as(FaultModel::Fab, cluster::in_memory(), limits, machine);
+    let cluster = Cluster::start_as(
+        FaultModel::Fab,
+        crate::cluster::in_memory(),
+        limits,
+        machine,
+    );
     let mut load = config(&cluster);
     load.operations = Some(500);
     let report = run(load, |_| {}).unwrap();

@@ -1,9 +1,5 @@
 //! The mixed load against real nodes: it makes every kind of call, and its history is right.
 
-#[path = "../../engine/tests/cluster/mod.rs"]
-#[expect(dead_code, reason = "a load needs less of a cluster than tests do")]
-mod cluster;
-
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::BufReader;
@@ -18,7 +14,7 @@ use twostep_engine::node::control::{Fault, Request, ask};
 use twostep_engine::quorum::FaultModel;
 use twostep_engine::store::key_value::{KeyValueReply, Operation};
 
-use cluster::Cluster;
+use crate::cluster::Cluster;
 
 const PATIENCE: Duration = Duration::from_secs(30);
 const WORKERS: u32 = 5;
@@ -39,7 +35,7 @@ fn run(
 ) -> (MixedLoadReport, Vec<Call>) {
     let options = NodeOptions {
         faults: true,
-        ..cluster::in_memory()
+        ..crate::cluster::in_memory()
     };
     let cluster = Cluster::start_with(FaultModel::Fab, options);
     let folder = tempfile::tempdir().unwrap();

@@ -1,16 +1,7 @@
 //! A node's folder with files that were changed, swapped, removed or replaced by older ones. The
 //! node starts with all its promises, or it abstains, or it refuses to start and advises what works.
 
-#![expect(
-    clippy::disallowed_types,
-    clippy::disallowed_methods,
-    dead_code,
-    reason = "the test hosts nodes on threads, changes their files, and needs a part of `cluster` only"
-)]
-
 mod change;
-#[path = "../cluster/mod.rs"]
-mod cluster;
 mod copies;
 mod start;
 

@@ -1,14 +1,5 @@
 //! Several processes with one client identity read from real nodes at the same time.
 
-#![expect(
-    clippy::disallowed_types,
-    clippy::disallowed_methods,
-    dead_code,
-    reason = "the test hosts nodes on threads and chooses free ports; it stops none of them"
-)]
-
-mod cluster;
-
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -24,7 +15,7 @@ use twostep_engine::types::{Decree, NodeId, Party};
 use twostep_net::pool::Pool;
 use twostep_net::{LinkDown, LinkId, Net, Reactor, ReactorConfig, RemoteEnd, Service};
 
-use cluster::{Cluster, in_memory};
+use crate::cluster::{Cluster, in_memory};
 
 const PROCESSES: u8 = 6;
 const READS: u64 = 40;
