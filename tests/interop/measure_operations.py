@@ -1,4 +1,4 @@
-"""Figures for bench/measurements.md: `tests/interop/run measure_operations`."""
+"""Prints what rolling restarts, scrapes and a large restore cost: `tests/interop/run measure_operations`."""
 
 import json
 import statistics

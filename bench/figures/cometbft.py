@@ -1,4 +1,4 @@
-"""Four nodes of twostep beside four of CometBFT: `tests/interop/run measure_cometbft`.
+"""Four nodes of twostep beside four of CometBFT.
 
 Both are synced, and run the same application behind a socket. The load uses the RPC. With a delay,
 the nodes are that far from each other and from the load; the gateway is beside the load.
@@ -6,18 +6,15 @@ the nodes are that far from each other and from the load; the gateway is beside 
 
 import contextlib
 import json
-import os
 import signal
-import statistics
-import unittest
 from collections.abc import Iterator
 
 from chains import CHAIN, SIGNERS, Chain, run, set_option
 from support import eventually, free_port, get
+from tables import Rows
 
-PAIRS = int(os.environ.get("PAIRS", "10"))
-# By default the other three validators have this stake, too. With more than six times as much, the first one commits alone.
-FIRST_STAKE = int(os.environ.get("FIRST_STAKE", str(10**9)))
+# The other three validators have this stake, too. With more than six times as much, the first one commits alone.
+STAKE = 10**9
 LONE = 5
 TUNING = {
     "timeout_commit": '"0s"',
@@ -79,40 +76,32 @@ def awake(chain: Chain) -> Iterator[None]:
         process.send_signal(signal.SIGSTOP)
 
 
-class Measure(unittest.TestCase):
-    def compare(self, is_sdk: bool, delay_ms: int, senders: int, count: int) -> None:
-        each = LONE + count
-        with Chain(is_sdk, "", SIGNERS, FIRST_STAKE) as ours, Chain(is_sdk, "", SIGNERS, FIRST_STAKE) as theirs:
-            for chain, start in (ours, start_twostep), (theirs, start_cometbft):
-                with awake(chain):
-                    start(chain, delay_ms)
-            file = ""
-            if is_sdk:
-                (ours.path / "sends").write_text(run(f"chaind sends {CHAIN} {SIGNERS} {PAIRS * each} --home {ours.homes[0]}"))
-                file = f"-file {ours.path}/sends"
+def compare(is_sdk: bool, delay_ms: int, first_stake: int = STAKE) -> dict[str, float]:
+    senders, count = (SIGNERS - 1, 8) if is_sdk else (256, 16)
+    rates, times = {}, {}
+    with Chain(is_sdk, "", SIGNERS, first_stake) as ours, Chain(is_sdk, "", SIGNERS, first_stake) as theirs:
+        file = ""
+        if is_sdk:
+            (ours.path / "sends").write_text(run(f"chaind sends {CHAIN} {SIGNERS} {2 * (LONE + count)} --home {ours.homes[0]}"))
+            file = f"-file {ours.path}/sends"
+        for name, chain, start in ("twostep", ours, start_twostep), ("CometBFT", theirs, start_cometbft):
+            with awake(chain):
+                start(chain, delay_ms)
+                # The first turn warms the chain up. The first sender makes the lone commits, and the others the load.
+                for turn in range(2):
+                    command = f"rpcload -url {chain.url} {file}"
+                    lone = chain.run(f"{command} -senders 1 -first {turn * LONE} -count {LONE} -lone")
+                    many = chain.run(f"{command} -skip 1 -senders {senders} -first {turn * count} -count {count}")
+            measured = json.loads(lone) | json.loads(many)
+            rates[f"{name}, a second"], times[f"{name}, lone commit, ms"] = measured["txs_per_s"], measured["p50_ms"]
+    return rates | times
 
-            def load(chain: Chain, pair: int) -> dict[str, float]:
-                # The first sender makes the lone commits, and the others the load.
-                command = f"rpcload -url {chain.url} {file}"
-                with awake(chain):
-                    lone = chain.run(f"{command} -senders 1 -first {pair * LONE} -count {LONE} -lone")
-                    many = chain.run(f"{command} -skip 1 -senders {senders} -first {pair * count} -count {count}")
-                return json.loads(lone) | json.loads(many)
 
-            pairs = [{one: load(one, pair) for one in [ours, theirs][:: (-1) ** pair]} for pair in range(PAIRS)]
-            for figure in "txs_per_s", "p50_ms":
-                medians = [statistics.median(pair[one][figure] for pair in pairs) for one in (ours, theirs)]
-                ratios = sorted(round(pair[ours][figure] / pair[theirs][figure], 2) for pair in pairs)
-                print(f"{figure} of twostep and CometBFT: {medians}; ratio {statistics.median(ratios):.2f} of {ratios}")
-
-    def test_kvstore(self) -> None:
-        self.compare(False, 0, 256, 16)
-
-    def test_kvstore_at_10_ms(self) -> None:
-        self.compare(False, 10, 256, 16)
-
-    def test_sdk(self) -> None:
-        self.compare(True, 0, SIGNERS - 1, 8)
-
-    def test_sdk_at_10_ms(self) -> None:
-        self.compare(True, 10, SIGNERS - 1, 8)
+def figures() -> Rows:
+    return {
+        "`kvstore`": compare(False, 0),
+        "`kvstore`, at 10 ms": compare(False, 10),
+        "transfers of the Cosmos SDK": compare(True, 0),
+        "the same, at 10 ms": compare(True, 10),
+        "the same, if one validator has 77 % of the stake": compare(True, 10, 10 * STAKE),
+    }

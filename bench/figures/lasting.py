@@ -1,14 +1,14 @@
-"""Figures for bench/measurements.md: `tests/interop/run measure_lasting`. It needs 20 GB of disk."""
+"""The upkeep of the order: repair, scrub and starts. It needs 20 GB of disk."""
 
 import shutil
 import statistics
 import time
-import unittest
 from pathlib import Path
 from typing import Any
 
-from measure_ordering import FOLLOW, PAIRS, bench, cpu_s, keeping_all, quietly, summary
+from ordering import bench, cpu_s, keeping_all
 from support import Cluster, eventually
+from tables import Rows
 
 LARGE = "--op-bytes 4096"
 NODE = 3
@@ -73,52 +73,31 @@ def memory_of_repair(cluster: Cluster) -> int:
     return most - before
 
 
-def repair_figures() -> dict[str, float]:
-    """Of a cluster of its own, because the load lets the order grow."""
+def settle(cluster: Cluster) -> None:
+    """Journals reach back to the last but one snapshot."""
+    for _ in range(3):
+        fill(cluster, 1, "--rate 5000")
+
+
+def figures() -> Rows:
     with keeping_all() as cluster:
         load = f"--rate {round(bench(cluster, '--for 1s')['ops_per_s'] / 2)} --for 1s"
-        first = status(cluster)["executed"]
-        size = fill(cluster, 300e6)
-        last = status(cluster)["executed"]
+        size = fill(cluster, 200e6)
+        settle(cluster)
+        found = {"s until a node with about 300 MB of order answers after a start": restart(cluster)}
         fill(cluster, 2000e6 - size)
+        settle(cluster)
+        found["the same with 2 GB"] = restart(cluster)
+        found["MiB of memory that a repair of 2 GB adds, without load"] = memory_of_repair(cluster)
         alone = [bench(cluster, load) for _ in range(3)]
         rate, loads = repair(cluster, load)
-        alone += [bench(cluster, load) for _ in range(3)]
-        beside = quietly(cluster, f"twostep bench --cluster client-0 --signed {load.replace('1s', '10m')}")
-        begun = time.monotonic()
-        quietly(cluster, f"{FOLLOW} client-0 --from {first} --until {last}").wait()
-        figures = {"MB/s": rate / 1e6, "of a follower": rate / (size / (time.monotonic() - begun))}
-        beside.kill()
-        beside.wait()
-        for name in "p50_us", "p99_us", "ops_per_s":
-            figures[name] = statistics.median(one[name] for one in loads) / statistics.median(one[name] for one in alone)
-        print(load, {name: round(figure, 2) for name, figure in figures.items()}, flush=True)
-        return figures
-
-
-class Measure(unittest.TestCase):
-    def test_repair(self) -> None:
-        runs = [repair_figures() for _ in range(PAIRS)]
-        for name in runs[0]:
-            print(name, summary([run[name] for run in runs]))
-
-    def test_history(self) -> None:
-        with keeping_all() as short, keeping_all() as long:
-            for cluster, size in (short, 200e6), (long, 2000e6):
-                fill(cluster, size)
-                # Journals reach back to the last but one snapshot.
-                for _ in range(3):
-                    fill(cluster, 1, "--rate 20000")
-            times = [(restart(short), restart(long)) for _ in range(PAIRS)]
-            print(f"start, last {times[-1]}, with ten times the history:", summary([two / one for one, two in times]))
-            print("MiB during a repair:", [(memory_of_repair(short), memory_of_repair(long)) for _ in range(2)])
-
-    def test_scrub(self) -> None:
-        with keeping_all() as cluster:
-            fill(cluster, 200e6)
-            pid, shares = cluster.processes[f"node-{NODE}"].pid, []
-            for _ in range(PAIRS):
-                before = cpu_s(pid, "upkeep"), cpu_s(pid)
-                bench(cluster, "--for 2s")
-                shares.append(100 * (cpu_s(pid, "upkeep") - before[0]) / (cpu_s(pid) - before[1]))
-            print("percent of a node's CPU at the peak, for all upkeep:", summary(shares))
+        found["MB a second that it repairs, while clients call at half the peak"] = rate / 1e6
+        for name in "p50", "p99":
+            during, before = (statistics.median(one[f"{name}_us"] for one in reports) for reports in (loads, alone))
+            found[f"how many times as long their {name} is meanwhile"] = during / before
+        pid = cluster.processes[f"node-{NODE}"].pid
+        upkeep, whole = cpu_s(pid, "upkeep"), cpu_s(pid)
+        bench(cluster, "--for 3s")
+        share = (cpu_s(pid, "upkeep") - upkeep) / (cpu_s(pid) - whole)
+        found["% of a node's CPU at the peak for scrub, retention and the count of copies"] = 100 * share
+    return {label: {"result": figure} for label, figure in found.items()}

@@ -1,0 +1,81 @@
+"""Measures the tables alternately, and rewrites the pages after each round. `bench/measure` runs this."""
+
+import argparse
+import os
+import re
+import shutil
+import subprocess
+import sys
+from collections.abc import Callable
+from pathlib import Path
+
+import chart
+import cometbft
+import gateway
+import lasting
+import loads
+import ordering
+import peers
+from tables import Rows, replace, table
+
+ROOT = Path(__file__).resolve().parents[2]
+PAGE = ROOT / "bench/measurements.md"
+# The heading of the first column, and what measures each row once.
+TABLES: dict[str, tuple[str, Callable[[], Rows]]] = {
+    "main": ("four nodes, synced and signed", loads.main),
+    "loads": ("flags", loads.others),
+    "modes": ("flags", loads.modes),
+    "links": ("flags", peers.slow_links),
+    "peers": ("system, and calls in flight", peers.on_loopback),
+    "peers-links": ("system, and links", peers.on_slow_links),
+    "order": ("what", ordering.figures),
+    "upkeep": ("what", lasting.figures),
+    "gateway": ("`redis-benchmark`", gateway.figures),
+    "cometbft": ("application", cometbft.figures),
+    "faults": ("what", loads.faults),
+    "growth": ("state on disk", loads.growth),
+    "cores": ("cores", loads.cores),
+}
+
+
+def caption(runs: int) -> str:
+    version = subprocess.check_output(["twostep", "--version"], text=True).split()[1]
+    names = re.findall(r"model name\s*: (.*)", Path("/proc/cpuinfo").read_text())
+    processor = re.sub(r"\((R|TM)\)| Processor", "", names[0]) if names else os.uname().machine
+    return f"Median (least–most) of {runs} runs; twostep {version}; {len(os.sched_getaffinity(0))} cores of {processor}."
+
+
+def write(name: str, runs: list[Rows]) -> None:
+    text = f"{table(TABLES[name][0], runs)}\n\n{caption(len(runs))}"
+    replace(PAGE, name, text)
+    if name == "main":
+        replace(ROOT / "README.md", name, table(TABLES[name][0], runs, ["a second", "p50, ms", "p99, ms"]))
+    elif name == "peers":
+        (ROOT / "docs/peers.svg").write_text(chart.draw(PAGE.read_text()))
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(prog="bench/measure", description="Measures twostep, and rewrites the figures of the manual.")
+    parser.add_argument("tables", nargs="*", metavar="TABLE", help=f"{', '.join(TABLES)} (default: all)")
+    parser.add_argument("--rounds", type=int, default=5, help="how often to measure each figure (default: 5)")
+    parser.add_argument("--check", action="store_true", help=argparse.SUPPRESS)
+    args = parser.parse_args()
+    runs: dict[str, list[Rows]] = {name: [] for name in args.tables or TABLES}
+    if unknown := runs.keys() - TABLES.keys():
+        parser.error(f"no table {min(unknown)}; there are {', '.join(TABLES)}")
+    if args.rounds < 1:
+        parser.error("--rounds: expected at least 1")
+    if os.geteuid() != 0:
+        parser.error("it needs root, for a network of its own")
+    for program in "etcd", "nats-server":
+        if any(name.startswith("peers") for name in runs) and not shutil.which(program):
+            parser.error(f"the tables of peers need {program} on the PATH; install it, or name other tables")
+    for number in range(0 if args.check else args.rounds):
+        for name, measured in runs.items():
+            measured.append(TABLES[name][1]())
+            print(f"round {number + 1}, {name}: {measured[-1]}", file=sys.stderr, flush=True)
+            write(name, measured)
+
+
+if __name__ == "__main__":
+    main()
