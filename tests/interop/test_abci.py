@@ -304,8 +304,13 @@ class Makers(unittest.TestCase):
             # Nor does a node that has just repeated its stored blocks.
             cluster.stop("node-1")
             cluster.start_node(1)
-            while "Connection refused" not in (status := eventually("it answers", lambda: cluster.status(1))).get("error", ""):
+
+            def names_the_cause():
+                status = eventually("it answers", lambda: cluster.status(1))
                 self.assertIn("error", status)
+                return "Connection refused" in status["error"]
+
+            eventually("it names the cause", names_the_cause)
             for node in 0, 1:
                 cluster.start_application(node)
             cluster.wait_ready()
