@@ -7,7 +7,7 @@ import unittest
 import urllib.parse
 
 from chains import Chain
-from measure_cometbft import start_cometbft
+from cometbft_nodes import start_cometbft
 from support import eventually, get
 
 
