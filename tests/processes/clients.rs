@@ -123,7 +123,7 @@ fn several_admins_sign_one_change() {
         "read_only = true",
     );
     let other = administer(&testnet, 2, &format!("submit {file}"));
-    other.refused("then sign this one as number 2");
+    other.refused("It gets the number 2, and needs new signatures");
 
     // An escape sequence in an address would rewrite the lines that the next admin reads.
     administer(&testnet, 0, &format!("move 3 hidden:1 --yes --out {file}")).ok();
