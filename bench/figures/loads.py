@@ -1,6 +1,7 @@
 """The loads that `twostep bench` and `dev` make on a cluster of their own."""
 
 import json
+import os
 import re
 import subprocess
 from typing import Any
@@ -12,6 +13,8 @@ SHORT = "--durability sync --snapshot-every 256"
 
 
 def report(command: str) -> dict[str, Any]:
+    # The disk still frees the files of the run before, which would delay the syncs of this one.
+    os.sync()
     output = subprocess.check_output(f"twostep {command} --json".split(), text=True, timeout=1200)
     return json.loads(output.splitlines()[-1])
 

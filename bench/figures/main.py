@@ -72,6 +72,7 @@ def main() -> None:
             parser.error(f"the tables of peers need {program} on the PATH; install it, or name other tables")
     for number in range(0 if args.check else args.rounds):
         for name, measured in runs.items():
+            os.sync()
             measured.append(TABLES[name][1]())
             print(f"round {number + 1}, {name}: {measured[-1]}", file=sys.stderr, flush=True)
             write(name, measured)

@@ -12,6 +12,7 @@ MEDIAN = re.compile(r"^median: (.*): (\d+) ops/s, p50 (\S+) ms, p99 (\S+) ms", r
 def network(links: str, load: str, testnet: str = "--snapshot-every 128") -> Rows:
     """By system."""
     command = [os.environ["TEST_NETWORK"], "--twostep", "twostep", "--testnet", testnet, *links.split(), "--", *load.split()]
+    os.sync()
     found = MEDIAN.findall(subprocess.check_output(command, text=True, timeout=600))
     return {name_of(system): {"a second": float(rate), "p50, ms": float(p50), "p99, ms": float(p99)} for system, rate, p50, p99 in found}
 
