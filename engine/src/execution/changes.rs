@@ -225,7 +225,7 @@ mod tests {
         ranges.add(&keys, 1, Time(0));
         ranges.on_decree(2, &changed(&[&long]));
         assert!(ranges.may_have_changed(&keys, 1));
-        ranges.on_decree(3, &changed(&[&long[..]; 20_000].map(|key| &key[..250])));
+        ranges.on_decree(3, &changed(&vec![&long[..250]; 20_000]));
         assert!(ranges.may_have_changed(&keys, 2));
         assert!(
             !ranges.keep_asked_within(Duration::ZERO, Time(1)) && ranges.may_have_changed(&keys, 3)

@@ -250,17 +250,17 @@ fn in_any_order_bytes_are_copied_rarely_and_runs_stay_few() {
     let total = 512 * 512;
     for (id, swapped) in [(1, true), (2, false)] {
         let mut fragments = Fragments::default();
-        let mut whole = None;
+        let (sent, mut whole) = (message(id, total), None);
         for at in 0..512usize {
             let at = if swapped { at ^ 1 } else { 511 - at };
-            let bytes = &message(id, total)[at * 512..][..512];
+            let bytes = &sent[at * 512..][..512];
             fragments.next_packet(1);
             let fragment = fragment(id, at * 512, total, bytes);
             whole = fragments.add(&fragment, total, Instant::now()).unwrap();
             let runs = fragments.messages.first().map_or(0, |one| one.runs.len());
             assert!(runs <= 20, "{runs} runs");
         }
-        assert!(whole == Some(message(id, total)));
+        assert!(whole == Some(sent));
     }
 }
 

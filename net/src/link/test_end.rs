@@ -1,5 +1,6 @@
 //! One end of a link over memory, for the tests of links.
 
+use std::rc::Rc;
 use std::time::Instant;
 
 use twostep_crypto::{ClusterId, EphemeralKeys, Epoch, Identity, NodeId, Party, Scope};
@@ -68,6 +69,7 @@ pub struct End {
     pub refused_us: Option<Refusal>,
     /// The front of a packet whose end has not arrived.
     rest: Vec<u8>,
+    pool: Rc<LazyPool>,
 }
 
 impl End {
@@ -82,6 +84,7 @@ impl End {
             refused: None,
             refused_us: None,
             rest: Vec::new(),
+            pool: Rc::default(),
         }
     }
 
@@ -125,7 +128,7 @@ impl End {
     pub fn receive(&mut self, bytes: &[u8]) {
         self.rest.extend_from_slice(bytes);
         let mut bytes = std::mem::take(&mut self.rest);
-        let (mut at, pool) = (0, LazyPool::default());
+        let (mut at, pool) = (0, Rc::clone(&self.pool));
         loop {
             match self.link.receive(&self.local, &mut bytes[at..], &pool) {
                 Ok(Step::Incomplete) => break,
