@@ -185,20 +185,27 @@ fn a_database_stays_if_it_is_the_only_copy_of_the_state() {
     testnet.answer("put first kept");
     // With a quota, a node needs each snapshot that its database has passed.
     let quota = "--journal-quota-bytes 4GiB";
-    let restart = |testnet: &mut Testnet, change: fn(PathBuf)| {
+    let kept = |testnet: &Testnet, node| testnet.log(node).matches("begins on disk").count();
+    let all_begin_on_disk = |testnet: &mut Testnet, change: fn(PathBuf)| {
+        let before = [0, 1, 2, 3].map(|node| kept(testnet, node));
         (0..4).for_each(|node| testnet.kill(node));
         (0..4).for_each(|node| change(testnet.node(node).join("snapshots")));
         (0..4).for_each(|node| testnet.start(node, quota));
         testnet.wait_ready();
+        (0..4).all(|node| kept(testnet, node) > before[node])
     };
     eventually("all nodes have kept a state", || {
         overwrite(&testnet);
-        restart(&mut testnet, drop);
-        let has_kept = |node| testnet.log(node).contains("begins on disk");
-        (0..4).all(has_kept).then_some(())
+        let asked = administer(&testnet, 0, "snapshot");
+        let decree = asked.ok().stdout.trim().parse().unwrap();
+        for node in 0..4 {
+            testnet.wait_until(node, "has the last snapshot", |status| {
+                status["snapshot"].as_u64() >= Some(decree)
+            });
+        }
+        all_begin_on_disk(&mut testnet, drop).then_some(())
     });
-    restart(&mut testnet, |folder| {
-        std::fs::remove_dir_all(folder).unwrap();
-    });
+    let remove = |folder| std::fs::remove_dir_all(folder).unwrap();
+    assert!(all_begin_on_disk(&mut testnet, remove));
     assert_eq!(testnet.answer("get first"), "kept\n");
 }
