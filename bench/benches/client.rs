@@ -20,7 +20,7 @@ struct ClientOutput {
 impl ClientEffects for ClientOutput {
     fn send(&mut self, _: NodeSet, message: &Message<'_>) {
         let Message::Submit { bundle, .. } = message else {
-            unreachable!("a client only submits")
+            return;
         };
         // The nonce of an Open stands 12 bytes before the end of its content, in front of the empty
         // operation's length.
