@@ -231,7 +231,10 @@ impl Connection {
             let mut is_unsure = false;
             for reply in self.pipeline.execute_some(&self.shared.optimist).await {
                 is_unsure |= is_unknown(&reply);
-                reply.write(self.state.version, &mut self.socket.unsent);
+                let (version, bytes) = (self.state.version, reply.bytes());
+                self.socket
+                    .unsent
+                    .push(bytes, |out| reply.write(version, out));
             }
             if is_unsure {
                 // That command could be executed after the next one.

@@ -29,6 +29,7 @@ mod scripts;
 mod socket;
 mod store;
 mod transaction;
+mod unsent;
 mod view;
 mod work;
 

@@ -7,6 +7,8 @@ use tokio::io::AsyncWrite;
 use tokio::io::Interest;
 use tokio::net::TcpStream;
 
+use super::unsent::Unsent;
+
 const READ_BYTES: usize = 32 << 10;
 /// A connection ends if it has replies, and its client reads nothing for this long.
 pub const PATIENCE: Duration = Duration::from_secs(30);
@@ -14,7 +16,7 @@ const LINGER: Duration = Duration::from_secs(2);
 
 pub struct Socket {
     stream: TcpStream,
-    pub unsent: Vec<u8>,
+    pub unsent: Unsent,
 }
 
 impl Socket {
@@ -27,7 +29,7 @@ impl Socket {
         let _ = stream.set_nodelay(true);
         Socket {
             stream,
-            unsent: Vec::new(),
+            unsent: Unsent::default(),
         }
     }
 
@@ -82,15 +84,9 @@ impl Socket {
     }
 
     pub fn try_send(&mut self) -> io::Result<()> {
-        if self.unsent.is_empty() {
-            return Ok(());
+        match self.unsent.drain(|bytes| self.stream.try_write(bytes)) {
+            Err(error) if error.kind() == ErrorKind::WouldBlock => Ok(()),
+            other => other,
         }
-        match self.stream.try_write(&self.unsent) {
-            Ok(count) if count == self.unsent.len() => self.unsent = Vec::new(),
-            Ok(count) => drop(self.unsent.drain(..count)),
-            Err(error) if error.kind() == ErrorKind::WouldBlock => {}
-            Err(error) => return Err(error),
-        }
-        Ok(())
     }
 }
