@@ -170,8 +170,10 @@ class Divergence(unittest.TestCase):
             for number, bugs in enumerate([{2: "a"}, {0: "b", 1: "b"}, {0: "a", 1: "b", 2: "c", 3: "d"}], 1):
                 for node, bug in bugs.items():
                     chain.stop(f"app-{node}")
+                    # Until the node has missed its application, "ready" speaks of the old one.
+                    eventually("it is not ready", lambda node=node: get(chain.ops_port + node, "/readyz")[0] != 200)
                     chain.start_application(node, f"BUG={bug}{number}")
-                chain.wait_ready()
+                    chain.wait_ready()
                 chain.tx(f"bank send {ann} {payee} 1stake")
                 before = int(chain.chaind(f"query bank balance {payee} stake")["balance"]["amount"])
                 send = f"tx bank send {ann} {payee} 13stake --keyring-backend test --chain-id {CHAIN} --yes"
