@@ -385,6 +385,11 @@ fn a_refused_question_leaves_no_mirror_with_a_laggard() {
     is_clean_and_reaches(62_003_407, "decree for a held question");
 }
 
+#[test]
+fn a_mirror_that_starts_behind_the_retention_fetches_a_snapshot() {
+    is_clean_and_reaches(16, "mirror fetched a snapshot");
+}
+
 /// The watched keys had run out behind more than one decree removes.
 #[test]
 #[ignore = "slow"]

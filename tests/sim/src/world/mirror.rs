@@ -1,6 +1,6 @@
 //! The simulator's mirror reads the order from the learners, and executes it. Lying learners lie to it,
-//! too. It saves its state on a disk of its own, loses power, and fetches snapshots. It changes nothing
-//! in the world.
+//! too. It saves its state on a disk of its own, loses power, and fetches snapshots. Only its questions
+//! reach the world.
 
 use std::cell::RefCell;
 use std::pin::pin;
@@ -32,6 +32,7 @@ use crate::random::Random;
 
 /// What each learner keeps for the mirror. Bytes.
 const STREAM_BYTES: usize = 16 << 20;
+/// How many of 1000 mirrors start with the cluster. The others start late.
 const PER_MILLE: u64 = 200;
 /// The events between two of its turns.
 const EVENTS: u32 = 200;
@@ -56,6 +57,8 @@ pub(super) struct SimMirror {
     durable: Decree,
     random: Random,
     events: u32,
+    /// It starts when the run has come to rest, and only if retention has removed the first decree.
+    is_late: bool,
     /// Other checkers name the cause, so this is reported last.
     finding: Option<Finding>,
 }
@@ -137,7 +140,9 @@ pub(super) fn complete<T>(future: impl Future<Output = T>) -> T {
 impl World<'_> {
     pub(super) fn draw_mirror(&self, seed: u64) -> Option<SimMirror> {
         let mut random = Random::fork(seed, "mirror");
-        random.chance(PER_MILLE).then(|| {
+        let is_late = !random.chance(PER_MILLE);
+        // Only an operator sets a retention.
+        (!is_late || self.has_operator()).then(|| {
             let fork = |what| Random::fork(seed, what);
             let computer = Computer::new(
                 SimFileSystem::new(fork("mirror files")),
@@ -155,6 +160,7 @@ impl World<'_> {
                 durable: Decree::NONE,
                 random,
                 events: 0,
+                is_late,
                 finding: None,
             }
         })
@@ -285,7 +291,7 @@ impl World<'_> {
 
     /// An event was handled.
     pub(super) fn tend_mirror(&mut self) {
-        if let Some(mirror) = &mut self.mirror {
+        if let Some(mirror) = self.mirror.as_mut().filter(|one| !one.is_late) {
             mirror.events += 1;
             if mirror.events % EVENTS == 0 {
                 self.let_mirror_read();
@@ -421,6 +427,9 @@ impl World<'_> {
         &mut self,
         top: Decree,
     ) -> Result<Option<twostep_engine::Digest>, Finding> {
+        if self.mirror.as_ref().is_some_and(|one| one.is_late) && self.floor() == 1 {
+            return Ok(None);
+        }
         for _ in 0..100 {
             if self
                 .mirror
