@@ -2,7 +2,7 @@
 //! jump in real nodes.
 
 use std::io::{BufRead, BufReader};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 use serde_json::Value;
@@ -130,6 +130,29 @@ fn an_interrupt_ends_it_and_leaves_nothing_behind() {
     let verdict: Value = serde_json::from_str(&lines.last().unwrap()).unwrap();
     assert_sound(&verdict);
     end_of(child, LASTS_MAX).ok();
+    nothing_is_left(&folder);
+}
+
+/// With this seed node 3 is replaced. `chaos` stands still meanwhile, and then heals a node that has ended.
+#[test]
+#[ignore = "slow"]
+fn a_replaced_node_may_end_just_before_the_healing() {
+    let (mut command, folder) = in_folder("chaos --json --only reconfigure --rounds 1 --seed 1");
+    let child = command.spawn().unwrap();
+    let cluster = eventually("the admin has begun", || {
+        let all = folder.path().read_dir().unwrap().flatten();
+        all.map(|entry| entry.path())
+            .find(|path| std::fs::read(path.join("admin-0/log")).is_ok_and(|log| !log.is_empty()))
+    });
+    signal(&child, Signal::STOP);
+    let longest_round = Instant::now() + Duration::from_millis(2500);
+    let socket = cluster.join("node-3/control.sock");
+    let has_ended = || !socket.exists() && Instant::now() > longest_round;
+    let waited =
+        std::panic::catch_unwind(|| eventually("node 3 ends", || has_ended().then_some(())));
+    signal(&child, Signal::CONT);
+    assert_sound(&end_of(child, LASTS_MAX).ok().json());
+    waited.unwrap();
     nothing_is_left(&folder);
 }
 

@@ -317,10 +317,9 @@ impl LocalCluster {
     }
 
     pub fn misbehave(&mut self, id: NodeId, strategy: &str) -> Result<()> {
+        let lie = Some(strategy.to_owned());
+        self.request(id, &Request::Misbehave { strategy: lie })?;
         let node = self.node(id)?;
-        node.request(&Request::Misbehave {
-            strategy: Some(strategy.to_owned()),
-        })?;
         node.misbehaved = Some(match node.misbehaved.take() {
             Some(before) if before != strategy => format!("{before}, then {strategy}"),
             _ => strategy.to_owned(),
@@ -330,15 +329,14 @@ impl LocalCluster {
 
     /// Cuts every link between these nodes and the others, both ways; clients keep theirs.
     pub fn partition(&mut self, side: &[NodeId]) -> Result<()> {
-        for node in self.nodes.iter().filter(|node| node.child.is_some()) {
-            let here = side.contains(&node.id);
-            let peers = self.nodes.iter();
-            for peer in peers.filter(|peer| side.contains(&peer.id) != here) {
-                node.request(&Request::Fault(Fault {
-                    peer: Some(peer.id.0),
+        for node in self.live() {
+            for peer in self.ids(|peer| side.contains(&peer.id) != side.contains(&node)) {
+                let cut = Fault {
+                    peer: Some(peer.0),
                     cut: true,
                     ..Fault::default()
-                }))?;
+                };
+                self.request(node, &Request::Fault(cut))?;
             }
         }
         Ok(())
@@ -346,18 +344,20 @@ impl LocalCluster {
 
     /// Ends all faults of links and all lies.
     pub fn heal(&mut self) -> Result<()> {
-        for node in self.nodes.iter().filter(|node| node.child.is_some()) {
-            node.request(&Request::Heal {})?;
-            if node.misbehaved.is_some() {
-                node.request(&Request::Misbehave { strategy: None })?;
+        for node in self.live() {
+            self.request(node, &Request::Heal {})?;
+            if self.node(node)?.misbehaved.is_some() {
+                self.request(node, &Request::Misbehave { strategy: None })?;
             }
         }
         Ok(())
     }
 
-    /// Sends a request to the control socket of a node.
+    /// Sends a request to the control socket of a node. One that leaves need not answer, for it may end at
+    /// any moment. [`check_children`](Self::check_children) judges how it ends.
     pub fn request(&mut self, id: NodeId, request: &Request) -> Result<()> {
-        self.node(id)?.request(request)
+        let answer = self.node(id)?.request(request);
+        if self.leaves(id) { Ok(()) } else { answer }
     }
 
     /// Ends nodes with SIGKILL, as close together as possible; how many of them ran.
