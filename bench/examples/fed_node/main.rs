@@ -10,7 +10,7 @@ mod stream;
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::fs;
-use std::net::TcpListener;
+use std::net::{Ipv4Addr, TcpListener};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc;
@@ -18,6 +18,7 @@ use std::thread;
 use std::time::Duration;
 
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
+use twostep_bench::__private::free_ports;
 use twostep_engine::configuration::Limits;
 use twostep_engine::node::control;
 use twostep_engine::node::testnet::{TestnetPlan, client_folder, create, node_folder};
@@ -25,7 +26,7 @@ use twostep_engine::quorum::FaultModel;
 use twostep_engine::store::key_value::KeyValue;
 use twostep_engine::types::NodeId;
 use twostep_engine::{ClientFolder, Node, NodeConfig, NodeOptions};
-use twostep_net::Address;
+use twostep_net::{Address, Transport};
 
 type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
 
@@ -115,18 +116,17 @@ fn measure(cores: CpuSet, decrees: u64, bundles: u64) -> Result<Measured> {
 }
 
 /// Returns the listener that keeps the port of the fourth node.
-fn create_cluster(folder: &Path) -> Result<Option<TcpListener>> {
-    let listeners = (0..4).map(|_| TcpListener::bind("127.0.0.1:0"));
-    let mut listeners = listeners.collect::<std::io::Result<Vec<_>>>()?;
-    let addresses = listeners
-        .iter()
-        .map(|one| one.local_addr().map(Address::Socket));
+fn create_cluster(folder: &Path) -> Result<TcpListener> {
+    // Below the ports of outgoing links, which would take them before the nodes listen.
+    let ports = free_ports(10_000..17_000, 4, Transport::Tcp)?;
+    let absent = TcpListener::bind((Ipv4Addr::LOCALHOST, ports.end - 1))?;
+    let addresses = ports.map(|port| Address::Socket((Ipv4Addr::LOCALHOST, port).into()));
     let plan = TestnetPlan {
         mode: FaultModel::Lean,
         f: 1,
         learners: 4,
         admission: None,
-        addresses: addresses.collect::<std::io::Result<_>>()?,
+        addresses: addresses.collect(),
         clients: 1,
         trusted_clients: 0,
         admins: (1, 1),
@@ -141,7 +141,7 @@ fn create_cluster(folder: &Path) -> Result<Option<TcpListener>> {
         backup: None,
     };
     create(folder, &plan)?;
-    Ok(listeners.pop())
+    Ok(absent)
 }
 
 fn await_execution(folder: &Path, last: u64, calls: u64) -> Result<()> {

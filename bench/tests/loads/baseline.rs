@@ -1,21 +1,23 @@
 //! The baseline in threads of this process: it replays the recording, and it carries load.
 
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::thread;
 use std::time::Duration;
 
+use twostep_bench::__private::free_ports;
 use twostep_bench::baseline::pattern::Pattern;
 use twostep_bench::baseline::trace::Trace;
 use twostep_bench::baseline::{BaselineClient, BaselineConfig, serve};
 use twostep_bench::in_memory;
 use twostep_engine::execution::null::Null;
 use twostep_engine::quorum::FaultModel;
+use twostep_net::Transport;
 
-/// Addresses that were free a moment ago.
-fn addresses(count: usize) -> Vec<SocketAddr> {
-    let bind = |_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
-    let held: Vec<_> = (0..count).map(bind).collect();
-    held.iter().map(|one| one.local_addr().unwrap()).collect()
+/// Free addresses below the ports of outgoing links, which would take them before the nodes listen.
+fn addresses(count: usize, transport: Transport) -> Vec<SocketAddr> {
+    let ports = free_ports(10_000..17_000, count, transport).unwrap();
+    let address = |port| (Ipv4Addr::LOCALHOST, port).into();
+    ports.map(address).collect()
 }
 
 fn config(mode: FaultModel, datagram_bytes: Option<usize>) -> BaselineConfig {
@@ -23,8 +25,9 @@ fn config(mode: FaultModel, datagram_bytes: Option<usize>) -> BaselineConfig {
     let (trace, many) = (record(1), record(9));
     let configuration = in_memory::configuration(mode, 1);
     let t0 = Duration::from_millis(500);
+    let transport = datagram_bytes.map_or(Transport::Tcp, |_| Transport::Udp);
     BaselineConfig {
-        addresses: addresses(trace.nodes),
+        addresses: addresses(trace.nodes, transport),
         pattern: Pattern::new(&configuration, 4, t0, &trace, &many, 9),
         trace,
         driver: "auto".to_owned(),

@@ -366,9 +366,11 @@ fn many_connections_at_once_all_arrive_and_one_at_a_time() {
 #[test]
 fn a_refused_connection_says_so() {
     let Some(mut driver) = driver(4) else { return };
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let addr = listener.local_addr().unwrap();
-    drop(listener);
+    // It holds the port and does not listen, so no listener of another test gets there.
+    let holder = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).unwrap();
+    let any_port = std::net::SocketAddr::from(([127, 0, 0, 1], 0));
+    holder.bind(&any_port.into()).unwrap();
+    let addr = holder.local_addr().unwrap().as_socket().unwrap();
     driver.connect(A, addr).unwrap();
     until(&mut driver, |event| event.key == A && event.writable);
     let error = driver.connected(A).unwrap_err();

@@ -1,7 +1,7 @@
 //! Loops on threads of their own, controlled by the tests.
 
-use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -15,6 +15,19 @@ use twostep_net::{
 
 /// How long a test waits for an expected event.
 pub const PATIENCE: Duration = Duration::from_secs(20);
+
+/// A free address that stays free while nobody listens there: no other test of this process gets
+/// it, and the system gives higher ports to outgoing links and to listeners at port 0.
+pub fn reserved_address() -> SocketAddr {
+    static PASSED: AtomicU32 = AtomicU32::new(0);
+    const PORTS: u32 = 7_000;
+    let next = |_| {
+        let offset = (std::process::id() + PASSED.fetch_add(1, Ordering::Relaxed)) % PORTS;
+        SocketAddr::from((Ipv4Addr::LOCALHOST, 10_000 + u16::try_from(offset).unwrap()))
+    };
+    let is_free = |at: &SocketAddr| TcpListener::bind(at).is_ok() && UdpSocket::bind(at).is_ok();
+    (0..PORTS).map(next).find(is_free).unwrap()
+}
 
 pub fn node(id: u16) -> Party {
     Party::Node(NodeId(id))

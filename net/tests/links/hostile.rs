@@ -275,8 +275,7 @@ fn a_stranger_cannot_speak_for_a_member() {
     };
     shows(expected);
     // The server knows better why a peer that it dials is missing.
-    let closed = TcpListener::bind("127.0.0.1:0").unwrap().local_addr();
-    let closed = closed.unwrap();
+    let closed = common::reserved_address();
     test.server.ask(move |net| net.dial(node(3), closed));
     shows("cannot connect to 127.0.0.1:");
     speak();

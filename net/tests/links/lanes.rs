@@ -6,12 +6,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::common::{Loop, PATIENCE, Setup, node, pair};
+use crate::common::{Loop, PATIENCE, Setup, node, pair, reserved_address};
 use twostep_net::{NetError, SendOutcome, free_address};
 
 #[test]
 fn loops_that_share_an_address_serve_every_connection_once() {
-    let addr = free_address("127.0.0.1:0".parse().unwrap()).unwrap();
+    let addr = free_address(reserved_address()).unwrap();
     let share = || {
         let mut setup = Setup::node(9);
         (setup.listen, setup.shared) = (addr, true);

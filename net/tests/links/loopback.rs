@@ -4,7 +4,9 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use crate::common::{Loop, PATIENCE, PAUSE, PAUSE_ME, Seen, Setup, client, identity, node, pair};
+use crate::common::{
+    Loop, PATIENCE, PAUSE, PAUSE_ME, Seen, Setup, client, identity, node, pair, reserved_address,
+};
 use twostep_crypto::NodeId;
 use twostep_net::{
     Address, Direction, FaultRule, LinkDown, Net, NetError, PeerState, Refusal, RemoteEnd,
@@ -80,8 +82,12 @@ fn both_ways_at_once_with_messages_above_the_socket_buffers() {
 
 #[test]
 fn a_restarted_peer_is_dialled_again_and_shows_another_boot_nonce() {
-    let (a, b, link) = pair(Setup::node(1), Setup::node(2));
-    let addr = b.addr;
+    let listen = reserved_address();
+    let peer = || Setup {
+        listen,
+        ..Setup::node(2)
+    };
+    let (a, b, link) = pair(Setup::node(1), peer());
     let boot = a.ask(move |net| net.peer(link).unwrap().boot);
     assert_eq!(boot, b.boot);
     b.stop();
@@ -96,11 +102,7 @@ fn a_restarted_peer_is_dialled_again_and_shows_another_boot_nonce() {
                 .is_some_and(|error| error.starts_with("cannot connect to"))
         })
     });
-    let b = Setup {
-        listen: addr,
-        ..Setup::node(2)
-    }
-    .start();
+    let b = peer().start();
     let link = a.until_up(node(2));
     assert_ne!(a.ask(move |net| net.peer(link).unwrap().boot), boot);
     a.send(link, b"again".to_vec());
