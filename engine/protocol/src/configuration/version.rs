@@ -3,7 +3,7 @@
 use thiserror::Error;
 
 /// The newest protocol version that this program speaks. It speaks all earlier ones, too.
-pub const PROTOCOL_VERSION: u32 = 3;
+pub const PROTOCOL_VERSION: u32 = 4;
 /// The version of a cluster whose definition names none.
 pub const FIRST_VERSION: u32 = 1;
 /// From this version on, a bundle may name the least time at which it runs, and admins may set the
@@ -90,6 +90,8 @@ rules! {
     ListedClients = 3,
     /// The learners of an ABCI chain are clients, and one of them makes each block.
     AbciMakers = 3,
+    /// Learners refuse an append that may have been sent while a forgotten key still counted.
+    KeyHorizon = 4,
 }
 
 /// An epoch needs a newer program.
