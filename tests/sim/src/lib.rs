@@ -20,6 +20,7 @@
 //! | [`regions`] | the delays between five regions |
 //! | [`scale`] | how fast large clusters can be: processors, narrow links, and who sends bodies |
 //! | [`checkers`] | agreement, order, validity, exactly once, chosen, durability, I3′ |
+//! | `judge` | the guarantees, judged only by what users saw |
 //! | [`trace`], [`describe`] | the hash of a run, and its transcript for people |
 //! | [`reached`] | how often a run reached each situation |
 //! | [`runner`] | runs one seed, or a range of them on all cores, for `twostep sim` |
@@ -39,6 +40,7 @@ pub mod describe;
 pub mod disk;
 pub mod factory;
 mod file_system;
+mod judge;
 pub mod lesson;
 mod lies;
 pub mod membership;
@@ -63,6 +65,14 @@ pub mod trusted_learners;
 mod visit;
 pub mod workload;
 pub mod world;
+
+/// What our other crates need. It may change in any release.
+#[doc(hidden)]
+pub mod __private {
+    pub mod judge {
+        pub use crate::judge::*;
+    }
+}
 
 pub use self::application::{Finding, simulate, simulate_upgrade};
 pub use self::random::Random;

@@ -1,0 +1,164 @@
+//! What users saw: their calls with the answers, and the streams that they read.
+//!
+//! Each [`Moment`] comes from one clock, that of the recorder. The judge tells operations apart by
+//! their client and their bytes. So two calls of a client have the same bytes only if one repeats
+//! the other, with the same key and, in a batch, the same operations.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::time::Duration;
+
+use super::answer::Answer;
+
+#[derive(Clone, Debug, Default)]
+pub struct History {
+    pub calls: Vec<Call>,
+    pub streams: Vec<Stream>,
+    pub key_lifetime: KeyLifetime,
+    /// The decrees up to this one have a protocol version before 4.
+    pub last_decree_before_version_4: u64,
+    /// Restore `k` made cluster `k + 1` from a backup of cluster `k`.
+    pub restores: Vec<Restore>,
+    /// Clients that also make calls without keys that the history lacks. Streams must agree on
+    /// these operations, too, but the judge cannot call them invented.
+    pub unrecorded_clients: BTreeSet<String>,
+}
+
+/// Nanoseconds on the recorder's clock.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Moment(pub u64);
+
+/// The place of an operation in the order. Not each index of a decree has an operation.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Place {
+    pub decree: u64,
+    pub index: u32,
+}
+
+/// One HTTP request, one run of a command or one call in Rust. Each retry is a call of its own.
+#[derive(Clone, Debug, Default)]
+pub struct Call {
+    /// Names the call in a verdict.
+    pub name: String,
+    /// How many restores preceded the cluster that it went to.
+    pub cluster: usize,
+    /// As streams name it.
+    pub client: String,
+    pub key: Option<Vec<u8>>,
+    pub operations: Vec<Vec<u8>>,
+    pub packing: Packing,
+    pub began: Moment,
+    /// When it returned, or its process died. None while it is open.
+    pub ended: Option<Moment>,
+    pub answer: Answer,
+    /// The places that the user was told, from the first operation on.
+    pub receipts: Vec<Receipt>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Packing {
+    /// One operation, or one batch.
+    #[default]
+    Whole,
+    /// The tool chooses the batches, as `twostep client append` does without a key.
+    Split,
+}
+
+/// The next `count` operations of a call have consecutive places.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Receipt {
+    pub decree: u64,
+    /// The index of the first one. The answer to a plain call in Rust names only the decree.
+    pub index: Option<u32>,
+    pub count: usize,
+}
+
+/// What a consumer got without a jump. It may span connections that resume at the last cursor.
+#[derive(Clone, Debug, Default)]
+pub struct Stream {
+    /// Names the stream in a verdict.
+    pub name: String,
+    /// How many restores preceded the cluster that served it.
+    pub cluster: usize,
+    /// The first place that it asked for. With None it covers the order from its first entry on.
+    pub from: Option<Place>,
+    /// The last place that it says it has passed, if that is beyond its last entry.
+    pub through: Option<Place>,
+    /// It claims to reach all that was acknowledged before this moment.
+    pub current_at: Option<Moment>,
+    pub entries: Vec<Entry>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Entry {
+    pub place: Place,
+    pub client: String,
+    /// The agreed time of its decree, if the consumer kept it. Without it, the recorder's clock
+    /// measures the age of a key.
+    pub time_ns: Option<u64>,
+    pub operation: Vec<u8>,
+    /// When the consumer got it, or any later moment.
+    pub seen: Moment,
+}
+
+/// The lifetime of a key begins when its operation is appended, and ends at the first limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct KeyLifetime {
+    /// In agreed time.
+    pub duration: Duration,
+    /// The number of later keys under which its client appends.
+    pub later_keys: usize,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Restore {
+    /// The last decree of the backup, or 0 if the new cluster counts from 1 again. The new cluster
+    /// has lost all later decrees, and all keys.
+    pub last_decree: u64,
+}
+
+impl Default for KeyLifetime {
+    fn default() -> KeyLifetime {
+        KeyLifetime {
+            duration: Duration::from_hours(24),
+            later_keys: 250_000,
+        }
+    }
+}
+
+impl Call {
+    /// False if its answer says that it appends nothing.
+    pub(super) fn may_append(&self) -> bool {
+        !matches!(self.answer, Answer::Never(_) | Answer::KeyTaken)
+    }
+
+    pub(super) fn ended_before(&self, moment: Moment) -> bool {
+        self.ended.is_some_and(|ended| ended < moment)
+    }
+}
+
+impl Place {
+    pub fn start_of(decree: u64) -> Place {
+        Place { decree, index: 0 }
+    }
+
+    pub fn end_of(decree: u64) -> Place {
+        let index = u32::MAX;
+        Place { decree, index }
+    }
+
+    /// Where a stream begins that resumes at the cursor of this place.
+    #[must_use]
+    pub fn next(self) -> Place {
+        match self.index.checked_add(1) {
+            Some(index) => Place { index, ..self },
+            None => Place::start_of(self.decree.saturating_add(1)),
+        }
+    }
+}
+
+impl fmt::Display for Place {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}.{}", self.decree, self.index)
+    }
+}

@@ -1,0 +1,136 @@
+//! Judges a [`History`] of what users saw by the sentences of docs/guarantees.md.
+//!
+//! The judge uses only the standard library, so it cannot share a mistake with the engine. It
+//! reports only what a history proves: a part of the order that nobody read may hold anything.
+//!
+//! ```text
+//! streams ─► order ─► + the places in answers ─► + the call behind each operation ─► RULES
+//!           order.rs        acknowledged.rs                  origins.rs
+//! ```
+//!
+//! A new guarantee is a variant of [`Guarantee`], a function in `RULES`, and a falsified history
+//! in `tests.rs`.
+
+mod acknowledged;
+mod answer;
+mod history;
+mod keys;
+mod order;
+mod origins;
+mod sequence;
+#[cfg(test)]
+mod tests;
+
+use std::fmt;
+
+pub use self::answer::{Answer, Scope};
+pub use self::history::{
+    Call, Entry, History, KeyLifetime, Moment, Packing, Place, Receipt, Restore, Stream,
+};
+use self::order::Order;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Guarantee {
+    /// All consumers get the same operations at the same places, with no gap and none twice.
+    OneOrder,
+    /// Each operation comes from a call of its client.
+    NoInvention,
+    /// The operations of a batch have consecutive places, all or none. An input that a tool splits
+    /// into batches leaves a prefix.
+    WholeBatches,
+    /// A call follows all that was acknowledged or read before it began.
+    RealTime,
+    /// An acknowledged operation is in each stream that covers its place.
+    Acknowledged,
+    /// A negative answer holds for good.
+    Never,
+    /// A call without a key appends once. So does a key, unless a call outlasts its lifetime.
+    Once,
+}
+
+/// A guarantee that a history breaks.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Breach {
+    pub guarantee: Guarantee,
+    pub what: String,
+}
+
+/// What a clean history had. An empty history is clean, too, so feeders check these numbers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Tally {
+    pub appended: usize,
+    pub never: usize,
+    /// Includes the calls with a partial answer.
+    pub unknown: usize,
+    /// The operations whose places are known.
+    pub operations: usize,
+    /// How often a key appended again after its lifetime.
+    pub keys_appended_again: usize,
+}
+
+type Rule = fn(&Order<'_>) -> Result<(), Breach>;
+
+const RULES: [Rule; 8] = [
+    acknowledged::are_in_the_order,
+    acknowledged::are_in_current_streams,
+    origins::calls_append_once,
+    sequence::batches_are_whole,
+    sequence::inputs_leave_prefixes,
+    sequence::follows_real_time,
+    keys::append_once,
+    keys::were_taken,
+];
+
+/// Returns the first breach that it finds.
+pub fn judge(history: &History) -> Result<Tally, Breach> {
+    let of_calls = history.calls.iter().map(|call| call.cluster);
+    let mut clusters = of_calls.chain(history.streams.iter().map(|stream| stream.cluster));
+    assert!(
+        clusters.all(|cluster| cluster <= history.restores.len()),
+        "the history lists the restore of each cluster"
+    );
+    let mut tally = Tally::default();
+    for cluster in 0..=history.restores.len() {
+        let mut order = Order::of_streams(history, cluster)?;
+        acknowledged::add(&mut order)?;
+        origins::add(&mut order)?;
+        RULES.iter().try_for_each(|rule| rule(&order))?;
+        tally.operations += order.operations.len();
+        tally.keys_appended_again += keys::repeats(&order).len();
+    }
+    for call in &history.calls {
+        match call.answer {
+            Answer::Appended => tally.appended += 1,
+            Answer::Never(_) | Answer::KeyTaken => tally.never += 1,
+            Answer::Partial | Answer::Unknown => tally.unknown += 1,
+        }
+    }
+    Ok(tally)
+}
+
+impl Guarantee {
+    fn broken<T>(self, what: String) -> Result<T, Breach> {
+        let guarantee = self;
+        Err(Breach { guarantee, what })
+    }
+}
+
+impl fmt::Display for Breach {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Breach { guarantee, what } = self;
+        write!(f, "the guarantee {guarantee:?} is broken: {what}")
+    }
+}
+
+impl std::error::Error for Breach {}
+
+impl fmt::Display for Tally {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "{} operations in the order; answers: {} appended, {} never, {} unknown",
+            self.operations, self.appended, self.never, self.unknown
+        )
+    }
+}

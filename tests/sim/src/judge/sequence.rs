@@ -1,0 +1,75 @@
+//! Where operations stand among each other: batches are whole, and the order follows real time.
+
+use super::order::{Order, Sent};
+use super::{Breach, Call, Guarantee, Packing, Place};
+
+/// Each operation of a batch stands between its neighbours.
+pub(super) fn batches_are_whole(order: &Order<'_>) -> Result<(), Breach> {
+    for (place, operation) in &order.operations {
+        let origin = operation
+            .origin
+            .filter(|one| one.call.packing == Packing::Whole);
+        let Some(Sent { call, position }) = origin else {
+            continue;
+        };
+        for step in [-1_i8, 1] {
+            let neighbour = position.checked_add_signed(step.into());
+            let Some(position) = neighbour.filter(|one| *one < call.operations.len()) else {
+                continue;
+            };
+            let content = Sent { call, position }.content();
+            let may_be_at = |index| {
+                let beside = Place { index, ..*place };
+                match order.operations.get(&beside) {
+                    Some(other) => other.content == content,
+                    None => !order.covers(beside, beside),
+                }
+            };
+            if !place
+                .index
+                .checked_add_signed(step.into())
+                .is_some_and(may_be_at)
+            {
+                let what = format!("the batch of {} lacks {content} beside {place}", call.name);
+                return Guarantee::WholeBatches.broken(what);
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Each operation of a split input stands behind its predecessor.
+pub(super) fn inputs_leave_prefixes(order: &Order<'_>) -> Result<(), Breach> {
+    for (place, operation) in &order.operations {
+        if let Some(Sent { call, position }) = operation.origin
+            && let Some(position) = position.checked_sub(1)
+            && call.packing == Packing::Split
+            && order.covers(order.start, *place)
+        {
+            let content = Sent { call, position }.content();
+            if !order.places_of(content).iter().any(|other| other < place) {
+                let what = format!("the input of {} lacks {content} before {place}", call.name);
+                return Guarantee::WholeBatches.broken(what);
+            }
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn follows_real_time(order: &Order<'_>) -> Result<(), Breach> {
+    let mut latest: Option<(Place, &Call)> = None;
+    for (place, operation) in &order.operations {
+        if let Some((before, call)) = latest.filter(|(_, call)| operation.known < call.began) {
+            return Guarantee::RealTime.broken(format!(
+                "{} began after a user knew of {} at {place}, but stands at {before}",
+                call.name, operation.content
+            ));
+        }
+        if let Some(Sent { call, .. }) = operation.origin
+            && latest.is_none_or(|(_, latest)| latest.began < call.began)
+        {
+            latest = Some((*place, call));
+        }
+    }
+    Ok(())
+}
