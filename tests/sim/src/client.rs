@@ -8,11 +8,13 @@ mod collector;
 mod gullible;
 mod last_reads;
 mod numbers;
+mod processes;
 mod reading;
+mod recording;
 mod storing;
 mod visiting;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -30,10 +32,13 @@ use self::collector::{Collector, End};
 use self::gullible::ToldAnswer;
 use self::last_reads::LastReads;
 use self::numbers::OldNumbers;
+use self::processes::Impatience;
 use self::reading::Read;
+use self::recording::{Appended, Intent};
 use self::storing::{Parts, StoreUser};
 use crate::byzantine::clients::{ClientMessage, ClientSendHook};
 use crate::checkers::history::Counter;
+use crate::judge;
 use crate::lies::Lies;
 use crate::random::Random;
 use crate::reached::Reached;
@@ -60,7 +65,11 @@ pub struct SimClient {
     random: Random,
     /// None if the client is there from the start, with all links.
     visit: Option<Visit>,
+    impatience: Option<Impatience>,
     pub reached: Reached,
+    /// The first session of the present process, and that of the process of each session.
+    first_session: Option<SessionId>,
+    first_sessions: BTreeMap<SessionId, SessionId>,
     sessions: BTreeMap<SessionHandle, OpenSession>,
     calls: BTreeMap<u64, Call>,
     /// The reads that nobody orders.
@@ -72,7 +81,9 @@ pub struct SimClient {
     reader: Random,
     /// How many reads were answered without an order, and how many had to be ordered.
     pub answered: [u64; 2],
-    /// All calls that have ended, for the judge.
+    /// What the judge gets, by token.
+    recorded: BTreeMap<u64, judge::Call>,
+    /// The calls on counters that have ended.
     history: Vec<call_history::Call>,
     token: u64,
     /// Whether it runs its workload.
@@ -95,10 +106,24 @@ struct OpenSession {
     in_flight: usize,
     rests_until: Time,
     parts: Parts,
+    /// The token of its newest call, until that has ended.
+    newest: Option<u64>,
+    /// Keyed appends. As in a `SessionPool`, each waits until the call before it has committed.
+    appends: VecDeque<Appended>,
+    /// A call has failed. A client that appends then takes a new session, as a `SessionPool` does.
+    is_spent: bool,
+}
+
+impl OpenSession {
+    fn on_call(&mut self, token: u64) {
+        self.in_flight += 1;
+        self.newest = Some(token);
+    }
 }
 
 #[derive(Clone, Debug)]
 struct Call {
+    intent: Intent,
     /// Whether it is one of [`crate::workload::store`].
     is_store: bool,
     /// The counter that it increments, if it does.
@@ -153,7 +178,13 @@ impl SimClient {
         seed: u64,
     ) -> SimClient {
         let identity = client_identity(load.mix.identity_of(place));
-        SimClient::with_identity(configuration, load, place, identity, strategy, pool, seed)
+        let impatience = Impatience::draw(&load, place, seed).filter(|_| strategy.is_none());
+        let first = impatience.map_or(load, |one| one.applied_to(load));
+        SimClient {
+            load,
+            impatience,
+            ..SimClient::with_identity(configuration, first, place, identity, strategy, pool, seed)
+        }
     }
 
     /// The client with which a new node says that it is ready.
@@ -210,7 +241,10 @@ impl SimClient {
             store: StoreUser::new(seed, place),
             random,
             visit,
+            impatience: None,
             reached: Reached::default(),
+            first_session: None,
+            first_sessions: BTreeMap::new(),
             sessions: BTreeMap::new(),
             calls: BTreeMap::new(),
             reads: BTreeMap::new(),
@@ -218,6 +252,7 @@ impl SimClient {
             told: Vec::new(),
             reader: Random::fork(seed, &format!("reads of client {place}")),
             answered: [0; 2],
+            recorded: BTreeMap::new(),
             history: Vec::new(),
             token: 0,
             busy: true,
@@ -339,6 +374,7 @@ impl SimClient {
 
     /// Opens sessions, makes calls and sends. `up`: the nodes that are up.
     pub fn turn(&mut self, now: Time, up: NodeSet) {
+        self.follow_impatience(now);
         self.follow_visit(now, up);
         self.close_lapsed();
         while self.sessions.len() < self.load.sessions {
@@ -351,6 +387,9 @@ impl SimClient {
                 in_flight: 0,
                 rests_until: now,
                 parts: Parts::default(),
+                newest: None,
+                appends: VecDeque::new(),
+                is_spent: false,
             };
             let session = session.expect("the client has room for the planned sessions");
             self.sessions.insert(session, entry);
@@ -364,6 +403,7 @@ impl SimClient {
             let called = self.core.administer(handle, &request, self.token, now);
             called.expect("there is room");
             self.changes.insert(self.token, request);
+            self.sessions.get_mut(&handle).expect("it is open").newest = Some(self.token);
         }
         for handle in handles {
             while self.can_call(handle, &self.sessions[&handle])
@@ -386,7 +426,9 @@ impl SimClient {
         let call = can_call
             .map(|(_, session)| session.rests_until.max(now))
             .min();
-        let open = (self.sessions.len() < self.load.sessions).then_some(now);
+        let is_over = |one: &OpenSession| one.is_spent && one.in_flight == 0;
+        let closes = self.changes.is_empty() && self.sessions.values().any(is_over);
+        let open = (closes || self.sessions.len() < self.load.sessions).then_some(now);
         let visit = self.visit.as_ref();
         let link = visit.and_then(|visit| visit.next_link(now));
         [call, open, link, self.core.deadline()]
@@ -399,16 +441,19 @@ impl SimClient {
         into.append(&mut self.fx.actions);
     }
 
-    /// Closes the sessions that the learners dropped, so that others take their place.
+    /// Closes the sessions that are spent or that the learners dropped, so that others take their place.
     fn close_lapsed(&mut self) {
         // A change takes room in its session, too.
         let idle = self.changes.is_empty();
         let (core, fx) = (&mut self.core, &mut self.fx);
         self.sessions.retain(|handle, session| {
-            let lapsed =
-                idle && session.id.is_some() && session.in_flight == 0 && core.room(*handle) == 0;
+            let lapsed = idle
+                && session.id.is_some()
+                && session.in_flight == 0
+                && (session.is_spent || core.room(*handle) == 0);
             if lapsed {
                 core.close_session(*handle, fx);
+                self.store.unsettled.append(&mut session.appends);
             }
             !lapsed
         });
@@ -420,7 +465,12 @@ impl SimClient {
     }
 
     fn can_call(&self, handle: SessionHandle, session: &OpenSession) -> bool {
-        session.id.is_some() && session.in_flight < self.load.pipeline && self.core.room(handle) > 0
+        let waits = session.newest.is_some() && !session.appends.is_empty();
+        session.id.is_some()
+            && !session.is_spent
+            && !waits
+            && session.in_flight < self.load.pipeline
+            && self.core.room(handle) > 0
     }
 
     fn call(&mut self, handle: SessionHandle, now: Time) {
@@ -448,8 +498,9 @@ impl SimClient {
         self.token += 1;
         let called = self.core.call(handle, &operation, self.token, now);
         let seq = called.expect("there is room");
-        session.in_flight += 1;
+        session.on_call(self.token);
         let call = Call {
+            intent: Intent::Operation(operation.clone()),
             is_store: false,
             counter: (!put).then_some(counter),
             called: now,
@@ -471,6 +522,7 @@ impl SimClient {
     /// The call with the newest token has begun.
     fn on_called(&mut self, call: Call) {
         self.asked = self.asked.saturating_sub(1);
+        self.record_begin(self.token, &call);
         self.calls.insert(self.token, call);
         if let Some(visit) = &mut self.visit {
             visit.calls_left = visit.calls_left.saturating_sub(1);
@@ -486,13 +538,21 @@ impl SimClient {
             }
         }
         for (session, end) in std::mem::take(&mut self.fx.ends) {
+            if let End::Call { token, end } = &end {
+                self.note_end(session, *token, end);
+            }
             match end {
                 End::Open(Some(id)) => {
                     let session = self.sessions.get_mut(&session);
-                    session.expect("a session of this client").id = Some(id);
+                    let session = session.expect("a session of this client");
+                    session.id = Some(id);
+                    session.appends = std::mem::take(&mut self.store.unsettled);
+                    self.first_sessions
+                        .insert(id, *self.first_session.get_or_insert(id));
                 }
                 End::Open(None) => {
                     self.sessions.remove(&session);
+                    self.count_timeout();
                 }
                 End::Call { token, end } if self.changes.contains_key(&token) => {
                     let request = self.changes.remove(&token);
@@ -506,10 +566,39 @@ impl SimClient {
                     if let call_history::End::Committed { decree, reply } = &end {
                         self.committed(&call, *decree, reply.as_deref());
                     }
-                    let known = end != call_history::End::Unknown;
-                    self.record(call.is_store, call.ended(known.then_some(now.0), end));
+                    self.on_ended(token, call, end, now);
                 }
             }
+        }
+    }
+
+    /// The core has ended a call, or a request of an admin.
+    fn note_end(&mut self, handle: SessionHandle, token: u64, end: &call_history::End) {
+        let has_failed = !matches!(end, call_history::End::Committed { .. });
+        let appends = self.load.mix.store_per_mille > 0 && !self.is_byzantine();
+        if let Some(session) = self.sessions.get_mut(&handle) {
+            session.newest.take_if(|newest| *newest == token);
+            session.is_spent |= has_failed && appends;
+        }
+        if has_failed {
+            self.count_timeout();
+        }
+        if *end == call_history::End::Unknown {
+            self.reached.note("call answered as unknown");
+        }
+    }
+
+    /// A call has returned, or its process has died.
+    fn on_ended(&mut self, token: u64, call: Call, end: call_history::End, now: Time) {
+        self.record_end(token, &call, &end, now);
+        let answered = (end != call_history::End::Unknown).then_some(now.0);
+        if let Intent::Append(append) = call.intent.clone() {
+            let is_open = answered.is_none() && append.key().is_some();
+            self.reached
+                .note_times("keyed append to repeat after unknown", is_open.into());
+            self.store.record_append(append, call.ended(answered, end));
+        } else {
+            self.record(call.is_store, call.ended(answered, end));
         }
     }
 

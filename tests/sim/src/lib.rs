@@ -50,6 +50,7 @@ pub mod node;
 pub mod random;
 pub mod reached;
 pub mod regions;
+mod requests;
 pub mod rules;
 pub mod runner;
 pub mod scale;

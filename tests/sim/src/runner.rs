@@ -479,10 +479,12 @@ fn run_phases(world: &mut World<'_>, seed: u64, on_step: OnStep<'_>) -> Result<R
         format!("the snapshot of {} is not certified", world.images.newest)
     })?;
     world.compare_states()?;
+    world.judge_guarantees()?;
     world.judge_calls()?;
     world.judge_store()?;
     if world.has_operator() {
         run_endings(world, seed)?;
+        world.judge_guarantees()?;
     }
     Ok(recovery)
 }

@@ -21,6 +21,7 @@ mod external;
 mod faults;
 mod held;
 mod identities;
+mod judging;
 mod last_reader;
 mod lives;
 mod mirror;
@@ -56,6 +57,7 @@ use self::admin::Admin;
 pub use self::clocks::CLOCKS_BEGIN;
 use self::clocks::Clocks;
 use self::epochs::Epochs;
+use self::judging::Judging;
 pub(crate) use self::last_reader::Unread;
 use self::mirror::SimMirror;
 use self::node::Node;
@@ -130,6 +132,7 @@ pub struct World<'f> {
     order: OrderChecker,
     statements: StatementChecker,
     history: HistoryChecker,
+    judging: Judging,
     pub images: ImageChecker,
     /// The digest of the state at each snapshot, from the first correct learner there.
     states: BTreeMap<Decree, Digest>,
@@ -261,7 +264,6 @@ impl<'f> World<'f> {
         for (operation, counter) in clients.iter().flat_map(SimClient::operations) {
             history.counts(&operation, counter);
         }
-        history.is_external = is_external;
         history.keeps_requests = mix.store_per_mille > 0;
         let places = clients.iter().enumerate().rev();
         let mut world = World {
@@ -297,6 +299,7 @@ impl<'f> World<'f> {
             order: OrderChecker::new(nodes),
             statements,
             history,
+            judging: Judging::default(),
             images: ImageChecker::default(),
             states: BTreeMap::new(),
             backed_up: BTreeMap::new(),

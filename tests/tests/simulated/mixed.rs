@@ -106,7 +106,7 @@ fn clusters_of_version_1_switch_under_faults() {
 }
 
 /// The admin gives up a change while the Open of its new node is on its way. The learners refuse
-/// that Open, so it must not take the place of another session in the oracle's full table.
+/// that Open, also if their table is full.
 #[test]
 fn a_dismissed_node_displaces_no_session() {
     let options = SimOptions {

@@ -148,23 +148,24 @@ fn judge_key(
     judgement: &mut Judgement,
 ) {
     let name = String::from_utf8_lossy(key);
-    let explain = |longest| unexplained(&name, steps, longest, interner, effects);
-    let has_reads = steps.iter().any(|step| effects[step.call].name.1 == Seq(0));
+    let explain = |steps: &[Step], longest| unexplained(&name, steps, longest, interner, effects);
     let claimed = layers::search_by_decrees(interner, steps);
     if claimed != SearchResult::Linearizable {
         // Either no order explains the replies, or only another one than that of their decrees.
         let found = search::search(interner, steps);
         judgement.linearizable &= found == SearchResult::Linearizable;
         judgement.undecided += usize::from(found == SearchResult::Undecided);
-        match (found, claimed) {
-            (SearchResult::Violated(longest), _) => judgement.violated(explain(longest)),
-            // If decrees contradict the times, that was reported already. A liar may tell a wrong decree with
-            // the right answer to a read.
-            (_, SearchResult::Violated(longest)) if !disordered && !has_reads => {
-                let what = explain(longest);
+        if let SearchResult::Violated(longest) = found {
+            judgement.violated(explain(steps, longest));
+        } else if !disordered {
+            // Decrees that contradict the times were reported already. The decree in the answer to a
+            // read may be newer than the state that it shows, so only ordered calls count here.
+            let is_ordered = |step: &&Step| effects[step.call].name.1 != Seq(0);
+            let ordered: Vec<Step> = steps.iter().filter(is_ordered).copied().collect();
+            if let SearchResult::Violated(longest) = layers::search_by_decrees(interner, &ordered) {
+                let what = explain(&ordered, longest);
                 judgement.violated(format!("by the decrees in the replies: {what}"));
             }
-            _ => {}
         }
     }
     let Some(counted) = counters::count(steps) else {

@@ -8,7 +8,7 @@
 //! | order | learners deliver 1, 2, 3 … | [`order`] |
 //! | validity | a client submitted every request that is delivered in its name | [`order`] |
 //! | exactly once | an operation has one effect, and its reply tells that effect | [`history`] |
-//! | appends | one key appends once, and each reply names that place | `appends` |
+//! | appends | a reply says whether its append is a repeat, and has the first answer | `appends` |
 //! | linearizable | the replies are those of one store that executes the calls one by one, each between its start and its reply | [`calls`] |
 //! | store | keys and leases end at their deadlines, for each operation and question | [`store`] |
 //! | chosen | every delivered value has a learn quorum of durable votes | [`statements`] |
@@ -18,7 +18,7 @@
 //! | I3′ | no vote while another value is choosable in a lower regency | [`anchor`] |
 
 pub mod anchor;
-mod appends;
+pub(crate) mod appends;
 pub mod calls;
 pub mod consensus;
 pub mod endings;

@@ -82,7 +82,7 @@ pub fn judge(
                 at == decree && reply.as_ref().is_none_or(|reply| words(reply) == *expected)
             }),
             End::Rejected(_) => expected.is_none(),
-            // A call that was never sent leaves its number to the next one.
+            // A busy call leaves its number to the next one, so `crate::judge` checks it.
             End::Busy | End::Unknown | End::Read { .. } => true,
         };
         if !is_right {

@@ -1,14 +1,16 @@
 //! Reads of a simulated client that nobody orders.
 
 use twostep_engine::client::{CallRefused, Freshness, SessionHandle, call_history};
-use twostep_engine::types::{Decree, Seq, Time};
+use twostep_engine::types::{Decree, Seq, SessionId, Time};
 
+use super::recording::Intent;
 use super::{Call, ClientAction, SimClient};
 use crate::workload::{self, SHARED_COUNTER};
 
 #[derive(Debug)]
 pub(super) struct Read {
     session: SessionHandle,
+    id: SessionId,
     fresh: bool,
     is_store: bool,
     called: Time,
@@ -42,6 +44,7 @@ impl SimClient {
         }
         let read = Read {
             session,
+            id: self.sessions[&session].id.expect("only open sessions read"),
             fresh,
             is_store,
             called: now,
@@ -54,12 +57,9 @@ impl SimClient {
     /// still has room.
     pub(super) fn handle_answer(&mut self, token: u64, answer: Option<Answer>, now: Time) {
         let read = self.reads.remove(&token).expect("a read ends once");
-        let Some(session) = self.sessions.get(&read.session) else {
-            return;
-        };
-        let id = session.id.expect("only open sessions read");
+        let (id, is_open) = (read.id, self.sessions.contains_key(&read.session));
         self.answered[usize::from(answer.is_none())] += 1;
-        if self.busy && self.reader.chance(self.load.read_per_mille) {
+        if is_open && self.busy && self.reader.chance(self.load.read_per_mille) {
             self.read(read.session, now);
         }
         if let Some((decree, reply)) = answer {
@@ -80,11 +80,16 @@ impl SimClient {
                 },
             );
         } else if self.orders_questions
+            && self
+                .sessions
+                .get(&read.session)
+                .is_some_and(|one| !one.is_spent)
             && let Ok(seq) = self.core.ask(read.session, &read.question, token, now)
         {
             let session = self.sessions.get_mut(&read.session);
-            session.expect("it takes calls").in_flight += 1;
+            session.expect("it takes calls").on_call(token);
             let call = Call {
+                intent: Intent::Nothing,
                 counter: None,
                 is_store: read.is_store,
                 called: read.called,

@@ -4,12 +4,12 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use twostep_engine::__private::Rule;
-use twostep_engine::__private::order::encode_call;
-use twostep_engine::client::{SessionHandle, call_history};
-use twostep_engine::message::part::{Append, AppendFate, AppendReply, PART_HEADER_BYTES, Part};
+use twostep_engine::client::{ClientCore, SessionHandle, call_history};
+use twostep_engine::message::part::{AppendFate, AppendReply, PART_HEADER_BYTES, Part};
 use twostep_engine::store::key_value::lease::{LeaseId, LeaseReply};
 use twostep_engine::types::{Seq, SessionId, Time};
 
+use super::recording::{Appended, Intent};
 use super::{Call, SimClient};
 use crate::random::Random;
 use crate::workload::VALUE_BYTES_MAX;
@@ -34,7 +34,9 @@ pub struct StoreUser {
     /// The operations that it has appended under the keys 0, 1, and so on.
     keyed: Vec<Vec<u8>>,
     /// The batches that it has sent, if the seed has any.
-    batches: Option<Vec<Vec<u8>>>,
+    batches: Option<Vec<Appended>>,
+    /// Keyed appends that have not committed. The next new session repeats them.
+    pub(super) unsettled: VecDeque<Appended>,
     leases: Vec<LeaseId>,
     in_parts: usize,
     has_flooded: bool,
@@ -43,6 +45,7 @@ pub struct StoreUser {
 /// The operation in parts of one session.
 #[derive(Debug, Default)]
 pub(super) struct Parts {
+    whole: Vec<u8>,
     unsent: VecDeque<Vec<u8>>,
     /// The token of the part that is under way.
     sent: Option<u64>,
@@ -58,6 +61,7 @@ impl StoreUser {
             history: Vec::new(),
             appended: Vec::new(),
             keyed: Vec::new(),
+            unsettled: VecDeque::new(),
             leases: Vec::new(),
             in_parts: 0,
             has_flooded: false,
@@ -73,31 +77,31 @@ impl StoreUser {
     }
 
     /// An append under a new key, under none, or under an old one. Processes with one identity have
-    /// the same keys.
-    fn draw_append(&mut self, operation: &[u8]) -> Vec<u8> {
+    /// the same numbered keys. A random key is used again only in a repeat after a failure.
+    fn draw_append(&mut self, operation: &[u8]) -> Appended {
         let old = self.random.count(0, self.keyed.len());
-        let (number, operation) = match (self.random.below(6), self.keyed.get(old)) {
+        let (number, operation) = match (self.random.below(9), self.keyed.get(old)) {
             (0, _) => (None, operation),
-            (1, Some(_)) => (Some(old), operation),
-            (2 | 3, Some(first)) => (Some(old), &first[..]),
+            (1, Some(_)) => (Some(old as u128), operation),
+            (2 | 3, Some(first)) => (Some(old as u128), &first[..]),
+            (6.., _) => (Some(self.random.word().into()), operation),
             _ => {
                 self.keyed.push(operation.to_vec());
-                (Some(self.keyed.len() - 1), operation)
+                (Some(self.keyed.len() as u128 - 1), operation)
             }
         };
-        let key = number.map(|number| (number as u128).to_le_bytes());
-        Append { key, operation }.to_bytes()
+        Appended::One {
+            key: number.map(u128::to_le_bytes),
+            operation: operation.to_vec(),
+        }
     }
 
     /// A batch that begins with this operation, or an earlier one again. Its key may be that of a single append.
-    fn draw_batch(
-        &mut self,
-        first: &[u8],
-        (ttl_ms_max, bytes_max): (u32, usize),
-    ) -> Option<Vec<u8>> {
+    fn draw_batch(&mut self, first: &[u8], ttl_ms_max: u32, bytes_max: usize) -> Option<Appended> {
+        let fits = |batch: &Appended| batch.to_bytes().len() <= bytes_max;
         let sent = self.batches.as_ref().filter(|_| self.random.chance(200))?;
         let old = self.random.count(0, 2 * sent.len());
-        if let Some(again) = sent.get(old).filter(|again| again.len() <= bytes_max) {
+        if let Some(again) = sent.get(old).filter(|again| fits(again)) {
             return Some(again.clone());
         }
         let mut operations = vec![first.to_vec()];
@@ -109,32 +113,27 @@ impl StoreUser {
             .random
             .chance(800)
             .then(|| u128::from(self.random.below(100)).to_le_bytes());
-        let call = Some(encode_call(key, &operations)).filter(|call| call.len() <= bytes_max)?;
+        let call = Some(Appended::Batch { key, operations }).filter(fits)?;
         self.batches.as_mut()?.push(call.clone());
         Some(call)
     }
 
-    /// Leaves of an append what the state machine has answered.
-    fn unwrap_append(&mut self, call: &mut call_history::Call) {
-        let is_append = !self.meanings.contains_key(&call.operation)
-            && (Append::parse(&call.operation).is_some()
-                || self
-                    .batches
-                    .iter()
-                    .flatten()
-                    .any(|one| *one == call.operation));
-        if is_append
-            && let call_history::End::Committed { reply, .. } = &mut call.end
-            && let Some(whole) = reply.take()
-        {
-            let own = AppendReply::parse(&whole).filter(|told| told.fate == AppendFate::Appended);
-            *reply = own.and_then(|told| told.reply).map(<[u8]>::to_vec);
-            self.appended.push(((call.session, call.seq), whole));
+    /// Keeps of the reply what the state machine has answered.
+    pub(super) fn record_append(&mut self, append: Appended, mut call: call_history::Call) {
+        if let call_history::End::Committed { reply, .. } = &mut call.end {
+            if let Some(whole) = reply.take() {
+                let own =
+                    AppendReply::parse(&whole).filter(|told| told.fate == AppendFate::Appended);
+                *reply = own.and_then(|told| told.reply).map(<[u8]>::to_vec);
+                self.appended.push(((call.session, call.seq), whole));
+            }
+        } else if append.key().is_some() {
+            self.unsettled.push_back(append);
         }
+        self.record(call);
     }
 
-    pub(super) fn record(&mut self, mut call: call_history::Call) {
-        self.unwrap_append(&mut call);
+    pub(super) fn record(&mut self, call: call_history::Call) {
         if let call_history::End::Committed {
             reply: Some(reply), ..
         } = &call.end
@@ -162,6 +161,7 @@ impl Parts {
             offset: offset.try_into().expect("a small operation"),
             bytes,
         });
+        self.whole = operation.to_vec();
         self.unsent = parts.map(Part::to_bytes).collect();
     }
 
@@ -175,7 +175,7 @@ impl Parts {
 }
 
 impl SimClient {
-    /// Sends the next part, or by chance begins a call. Returns whether it did.
+    /// Sends the next keyed append or part, or by chance begins a call. Returns whether it did.
     pub(super) fn call_store(&mut self, handle: SessionHandle, now: Time) -> bool {
         let (mix, user) = (self.load.mix, &mut self.store);
         let session = self
@@ -188,7 +188,9 @@ impl SimClient {
             self.cluster.configuration.limits(),
         );
         let has_appends = Rule::Appends.holds_in(version);
-        if parts.unsent.is_empty() || parts.sent.is_some() {
+        if !session.appends.is_empty() {
+            append = session.appends.pop_front();
+        } else if parts.unsent.is_empty() || parts.sent.is_some() {
             if !user.random.chance(mix.store_per_mille) {
                 return false;
             }
@@ -212,7 +214,8 @@ impl SimClient {
             } else if Rule::BatchedAppends.holds_in(version)
                 && let Some(batch) = user.draw_batch(
                     &operation,
-                    (mix.ttl_ms_max, limits.request_bytes_max as usize),
+                    mix.ttl_ms_max,
+                    limits.request_bytes_max as usize,
                 )
             {
                 append = Some(batch);
@@ -223,24 +226,34 @@ impl SimClient {
                 whole = Some(operation);
             }
         }
+        if let Some(waiting) = append.take_if(|one| one.key().is_some() && session.newest.is_some())
+        {
+            session.appends.push_front(waiting);
+            return true;
+        }
         self.token += 1;
-        let (called, operation) = if let Some(operation) = whole {
-            (
-                self.core.call(handle, &operation, self.token, now),
-                operation,
-            )
+        let send = if whole.is_some() {
+            ClientCore::call
+        } else {
+            ClientCore::send_part
+        };
+        let (operation, intent) = if let Some(operation) = whole {
+            (operation.clone(), Intent::Operation(operation))
         } else if let Some(append) = append {
-            (
-                self.core.send_part(handle, &append, self.token, now),
-                append,
-            )
+            (append.to_bytes(), Intent::Append(append))
         } else {
             let part = parts.unsent.pop_front().expect("a part waits");
             parts.sent = Some(self.token);
-            (self.core.send_part(handle, &part, self.token, now), part)
+            let whole = parts
+                .unsent
+                .is_empty()
+                .then(|| std::mem::take(&mut parts.whole));
+            (part, whole.map_or(Intent::Nothing, Intent::Operation))
         };
-        session.in_flight += 1;
+        let called = send(&mut self.core, handle, &operation, self.token, now);
+        session.on_call(self.token);
         let call = Call {
+            intent,
             counter: None,
             is_store: true,
             called: now,

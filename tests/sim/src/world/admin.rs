@@ -120,9 +120,10 @@ impl World<'_> {
     /// A correct learner is the first to deliver a decree.
     pub(super) fn on_ordered(&mut self, decree: Decree, batch: &Batch) -> Result<(), Finding> {
         self.retried.ordered(batch);
+        let execution = self.witness(decree, batch);
         let (endings, cluster) = (&mut self.statements.endings, &self.configuration);
         self.history
-            .apply_with(decree, batch, &mut |client, request, barred| {
+            .follow(&execution, &mut |client, request, barred| {
                 endings.request(decree, (client, request), cluster, barred);
             })?;
         endings.finish(decree, cluster);

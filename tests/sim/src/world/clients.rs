@@ -12,6 +12,7 @@ use crate::client::ClientAction;
 use crate::describe;
 use crate::network::End;
 use crate::scale_model::ClientPart;
+use crate::scenario::OPERATIONS_MIN;
 use crate::trace::TraceEvent;
 
 impl World<'_> {
@@ -72,6 +73,10 @@ impl World<'_> {
             .event_of(TraceEvent::ClientTurn, client as u64, &[]);
         let nodes = self.epochs.members.iter();
         let up = nodes.filter(|node| self.nodes[*node].is_up);
+        // The bounds on progress after the faults assume clients that keep retrying.
+        if self.committed >= OPERATIONS_MIN * 2 / 3 {
+            self.clients[client].become_patient(self.now);
+        }
         self.clients[client].turn(self.now, up.collect());
         self.apply_actions(client)
     }

@@ -172,6 +172,7 @@ impl World<'_> {
                 }
             };
             for (decree, one) in (next..).map(Decree).zip(&decrees) {
+                self.record_read("the last follower", decree, one);
                 if one.note.decree != decree.0 || !self.order.has(decree, one.batch.value()) {
                     let what = format!("a new follower gets another decree than {decree}");
                     return Err(self.violation((Property::Order, what)).into());

@@ -339,6 +339,7 @@ impl World<'_> {
             .note_times("decree at a mirror", decrees.len() as u64);
         for one in decrees {
             let decree = mirror.replay.executor.executed().next();
+            self.record_read("the mirror", decree, &one);
             if one.note.decree != decree.0 {
                 return found(
                     Property::Order,

@@ -15,8 +15,8 @@ use twostep_engine::quorum::FaultModel;
 use twostep_engine::types::{Decree, NodeId, NodeSet};
 
 use super::{Observation, Observed, World};
-use crate::checkers::calls::{Judgement, judge};
-use crate::checkers::{Property, Violation, store};
+use crate::checkers::calls::{Judgement, judge, stale};
+use crate::checkers::{Property, Violation, appends, store};
 use crate::client::SimClient;
 use crate::lies::Lies;
 use crate::network::End;
@@ -338,14 +338,22 @@ impl<'f> World<'f> {
             workload::get(SHARED_COUNTER),
         ];
         let clients = self.clients.iter().filter(|client| !client.is_byzantine());
-        let calls =
-            clients.flat_map(|client| client.history().iter().cloned().chain(client.unfinished()));
-        let judged = calls.filter(|call| !lied || !shared.contains(&call.operation));
-        let judgement = judge(&judged.collect::<Vec<_>>());
-        if judgement.is_clean() {
-            return Ok(judgement);
+        let (mut calls, mut of_processes) = (Vec::new(), Vec::new());
+        for client in clients {
+            let all = client.history().iter().cloned().chain(client.unfinished());
+            for call in all.filter(|call| !lied || !shared.contains(&call.operation)) {
+                of_processes.push(client.as_call_of_process(&call));
+                calls.push(call);
+            }
         }
-        let what = judgement.told.join("; ");
+        let judgement = judge(&calls);
+        let what = if !judgement.is_clean() {
+            judgement.told.join("; ")
+        } else if let Some(what) = stale::outdated(&of_processes).pop() {
+            what
+        } else {
+            return Ok(judgement);
+        };
         Err(self.violation((Property::Linearizability, what)))
     }
 
@@ -360,11 +368,8 @@ impl<'f> World<'f> {
             .clients
             .iter()
             .flat_map(|client| &client.store.appended);
-        let judged = self
-            .history
-            .appends
-            .judge(appended)
-            .map_err(|finding| self.violation(finding))?;
+        let judged =
+            appends::judge(&self.history, appended).map_err(|finding| self.violation(finding))?;
         self.reached.merge(&judged);
         let meanings = self
             .clients
@@ -372,11 +377,16 @@ impl<'f> World<'f> {
             .flat_map(|client| &client.store.meanings);
         let meanings = meanings.map(|(bytes, call)| (&bytes[..], call)).collect();
         let honest = self.clients.iter().filter(|client| !client.is_byzantine());
-        let calls: Vec<_> = honest
-            .clone()
-            .flat_map(|client| &client.store.history)
-            .collect();
-        let others: Vec<_> = honest.flat_map(SimClient::history).collect();
+        let (mut calls, mut others) = (Vec::new(), Vec::new());
+        for client in honest {
+            calls.extend(client.store.history.iter().map(|call| match call.end {
+                call_history::End::Read { .. } => client.as_call_of_process(call),
+                _ => call.clone(),
+            }));
+            let all = client.history().iter().chain(&client.store.history);
+            others.extend(all.map(|call| client.as_call_of_process(call)));
+        }
+        let (calls, others) = (Vec::from_iter(&calls), Vec::from_iter(&others));
         let judged = store::judge(&self.history.log, &meanings, &calls, &others);
         let reached = judged.map_err(|finding| self.violation(finding))?;
         self.reached.merge(&reached);

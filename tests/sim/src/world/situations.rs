@@ -39,6 +39,12 @@ impl World<'_> {
         reached.note_times("archive answered", self.archived);
         reached.note_times("snapshot installed", self.snapshots_installed);
         reached.note_times("regency changed", self.regency_changes());
+        let judged = self.judging.tally;
+        reached.note_times("never judged", judged.never as u64);
+        reached.note_times(
+            "key appended after its lifetime",
+            judged.keys_appended_again as u64,
+        );
         reached.note_times("read without order", self.reads()[0]);
         reached
     }

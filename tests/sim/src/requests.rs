@@ -1,0 +1,98 @@
+//! The requests of an executed decree, and the labels by which the judge tells operations apart.
+
+use std::collections::BTreeMap;
+
+use twostep_engine::__private::order::BatchHead;
+use twostep_engine::execution::notes::ExecutedDecree;
+use twostep_engine::message::batch::{Request, RequestKind};
+use twostep_engine::message::part::Append;
+use twostep_engine::types::{ClientId, Seq, SessionId};
+
+pub(crate) struct OrderedRequest<'a> {
+    pub client: ClientId,
+    pub request: Request<'a>,
+    pub index: u32,
+    /// The head of the batch that the request belongs to.
+    pub head: Option<BatchHead>,
+    /// The operations of a batch count from 1. Other requests have 0.
+    pub member: u32,
+    /// What a follower gets for the request.
+    pub streamed: Option<Vec<u8>>,
+}
+
+/// Simulated clients send the same bytes many times, so a label also names the call. All repeats of
+/// a keyed append have the same name.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum CallName {
+    Numbered(SessionId, Seq),
+    /// The checksum is that of a batch, and 0 for a single append.
+    Keyed {
+        key: [u8; 16],
+        checksum: u128,
+    },
+}
+
+pub(crate) fn requests_of(decree: &ExecutedDecree) -> Vec<OrderedRequest<'_>> {
+    let mut streamed = BTreeMap::new();
+    decree.operations(|index, _, operation| drop(streamed.insert(index, operation.to_vec())));
+    let mut all: Vec<OrderedRequest<'_>> = Vec::new();
+    for bundle in decree.batch.bundles() {
+        let first = all.len();
+        for request in bundle.requests() {
+            let index = u32::try_from(all.len()).expect("a decree has fewer requests");
+            let before = all[first..].last().filter(|before| {
+                before.head.is_some()
+                    && request.kind == RequestKind::Operation
+                    && (before.request.session, before.request.seq)
+                        == (request.session, request.seq)
+            });
+            all.push(OrderedRequest {
+                client: bundle.client,
+                request,
+                index,
+                head: before.map_or(BatchHead::of(&request), |before| before.head),
+                member: before.map_or(0, |before| before.member + 1),
+                streamed: streamed.remove(&index),
+            });
+        }
+    }
+    all
+}
+
+impl OrderedRequest<'_> {
+    /// None if a follower gets nothing for the request.
+    pub fn label(&self) -> Option<Vec<u8>> {
+        let name = CallName::of(&self.request, self.head);
+        Some(name.label(self.member, self.streamed.as_ref()?))
+    }
+}
+
+impl CallName {
+    pub fn of(request: &Request<'_>, head: Option<BatchHead>) -> CallName {
+        let single = Append::parse(request.operation).filter(|_| request.kind == RequestKind::Part);
+        let checksum = head.map_or(0, |head| head.checksum);
+        match head.map_or(single.and_then(|append| append.key), |head| head.key) {
+            Some(key) => CallName::Keyed { key, checksum },
+            None => CallName::Numbered(request.session, request.seq),
+        }
+    }
+
+    pub fn label(self, member: u32, operation: &[u8]) -> Vec<u8> {
+        let digest = &blake3::hash(operation).to_hex()[..16];
+        let label = match self {
+            CallName::Numbered(session, seq) => format!("{session}#{seq}/{member} {digest}"),
+            CallName::Keyed { key, checksum } => {
+                format!(
+                    "key {}/{member} {digest} {checksum:x}",
+                    u128::from_le_bytes(key)
+                )
+            }
+        };
+        label.into_bytes()
+    }
+}
+
+/// How the judge names a client.
+pub(crate) fn client_name(client: ClientId) -> String {
+    format!("{:032x}", u128::from_be_bytes(client.0))
+}

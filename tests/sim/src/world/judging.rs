@@ -1,0 +1,152 @@
+//! Feeds [`crate::judge`] with the calls of correct clients, and with what followers and mirrors read.
+//!
+//! Retention may remove a decree before any follower reads it. So a *witness* executes each decree
+//! as soon as it is decided, as a mirror without delay would. Its stream covers the whole order.
+
+use std::collections::BTreeMap;
+
+use twostep_engine::__private::host::NodeExecutor;
+use twostep_engine::execution::executor::Executor;
+use twostep_engine::execution::notes::ExecutedDecree;
+use twostep_engine::execution::null::Null;
+use twostep_engine::message::Outcome;
+use twostep_engine::message::batch::Batch;
+use twostep_engine::types::Decree;
+
+use super::World;
+use super::external::Application;
+use crate::checkers::history::Execution;
+use crate::checkers::{Property, Violation};
+use crate::judge::{Entry, Guarantee, History, KeyLifetime, Moment, Place, Stream, Tally, judge};
+use crate::requests::{client_name, requests_of};
+
+const WITNESS: &str = "the witness";
+/// What the witness keeps beside the newest body: enough for its operations in parts. Bytes.
+const NOTE_BYTES: usize = 1 << 20;
+
+#[derive(Default)]
+pub(super) struct Judging {
+    /// What the cluster of this seed promises.
+    pub key_lifetime: KeyLifetime,
+    /// None before the first decree.
+    witness: Option<NodeExecutor>,
+    last_decree_before_version_4: u64,
+    /// A reader begins another stream whenever it jumps.
+    streams: BTreeMap<&'static str, Vec<Stream>>,
+    /// The result of the last judgement.
+    pub tally: Tally,
+}
+
+impl World<'_> {
+    /// Judges all that users have seen so far.
+    pub(crate) fn judge_guarantees(&mut self) -> Result<(), Violation> {
+        let mut history = History {
+            streams: self.judging.streams.values().flatten().cloned().collect(),
+            key_lifetime: self.judging.key_lifetime,
+            last_decree_before_version_4: self.judging.last_decree_before_version_4,
+            ..History::default()
+        };
+        // Tentative replies can prove a decree to a client before any learner delivers it.
+        let is_current = self.answered <= self.decrees();
+        for stream in history.streams.iter_mut().filter(|one| one.name == WITNESS) {
+            stream.current_at = is_current.then_some(Moment(self.now.0));
+        }
+        for client in &self.clients {
+            if client.is_byzantine() {
+                history.unrecorded_clients.insert(client_name(client.id()));
+            } else {
+                history.calls.extend(client.recorded_calls().cloned());
+            }
+        }
+        self.judging.tally = judge(&history).map_err(|breach| {
+            let property = match breach.guarantee {
+                Guarantee::OneOrder | Guarantee::WholeBatches => Property::Order,
+                Guarantee::NoInvention => Property::Validity,
+                Guarantee::RealTime | Guarantee::Acknowledged => Property::Linearizability,
+                Guarantee::Never | Guarantee::Once => Property::ExactlyOnce,
+            };
+            self.violation((property, breach.to_string()))
+        })?;
+        Ok(())
+    }
+
+    /// Lets the witness execute the next decree.
+    pub(super) fn witness(&mut self, decree: Decree, batch: &Batch) -> Execution {
+        let mut witness = self
+            .judging
+            .witness
+            .take()
+            .unwrap_or_else(|| self.new_witness());
+        if decree > Decree(1) && decree == self.configuration.base().next() {
+            witness.enter(&self.configuration, None);
+        }
+        if self.configuration.version() < 4 {
+            self.judging.last_decree_before_version_4 = decree.0;
+        }
+        witness.keep_stream(batch.body().len() + NOTE_BYTES);
+        let sessions_before = witness.sessions().len();
+        let replies = witness.execute(decree, batch).replies.groups();
+        let replies = replies.flat_map(|(_, entries)| entries.iter().flatten());
+        let committed = replies.filter(|reply| {
+            use Outcome::{Executed, ExecutedDigest, ExecutedReplyGone};
+            reply.decree == decree
+                && matches!(
+                    reply.outcome,
+                    Executed(_) | ExecutedDigest(_) | ExecutedReplyGone
+                )
+        });
+        let committed = committed.map(|reply| (reply.session, reply.seq)).collect();
+        let executed = witness
+            .stream()
+            .lock()
+            .since(decree.0)
+            .and_then(|mut all| all.next().cloned());
+        let executed = executed.expect("the witness keeps its newest decree");
+        self.judging.witness = Some(witness);
+        self.record_read(WITNESS, decree, &executed);
+        Execution {
+            decree: executed,
+            committed,
+            sessions_before,
+        }
+    }
+
+    /// A reader has asked for the decree `wanted`, and got this one.
+    pub(super) fn record_read(
+        &mut self,
+        reader: &'static str,
+        wanted: Decree,
+        got: &ExecutedDecree,
+    ) {
+        let (from, decree) = (Some(Place::start_of(wanted.0)), got.note.decree);
+        let streams = self.judging.streams.entry(reader).or_default();
+        let continued = streams.pop_if(|last| last.through.map(Place::next) == from);
+        let mut stream = continued.unwrap_or_else(|| Stream {
+            name: reader.to_owned(),
+            from,
+            ..Stream::default()
+        });
+        for one in requests_of(got) {
+            stream.entries.extend(one.label().map(|operation| Entry {
+                place: Place {
+                    decree,
+                    index: one.index,
+                },
+                client: client_name(one.client),
+                time_ns: Some(got.note.time),
+                operation,
+                seen: Moment(self.now.0),
+            }));
+        }
+        stream.through = Some(Place::end_of(decree));
+        streams.push(stream);
+    }
+
+    /// The witness needs no state. Only an external one changes which sessions learners drop.
+    fn new_witness(&self) -> NodeExecutor {
+        if self.is_external {
+            return self.new_executor(&Application::default());
+        }
+        Executor::new(&self.epochs.clusters[0], Box::new(Null))
+    }
+}
