@@ -1,6 +1,6 @@
 //! The answer *appended* is true: the operation is in each stream that covers its place.
 
-use super::order::{Operation, Order, Sent};
+use super::order::{Operation, Order, START, Sent};
 use super::{Answer, Breach, Guarantee, Moment, Place};
 
 /// Adds what answers say to the order: places that nobody has read, and when users knew of them.
@@ -8,7 +8,7 @@ pub(super) fn add(order: &mut Order<'_>) -> Result<(), Breach> {
     for sent in acknowledged(order) {
         let ended = sent.call.ended.unwrap_or(Moment(u64::MAX));
         let receipt = sent.receipt();
-        let from = receipt.as_ref().map_or(order.start, |told| *told.start());
+        let from = receipt.as_ref().map_or(START, |told| *told.start());
         let is_exact = receipt.as_ref().is_some_and(|told| *told.end() == from);
         if is_exact && !order.covers(from, from) {
             let new = Operation {
@@ -22,8 +22,7 @@ pub(super) fn add(order: &mut Order<'_>) -> Result<(), Breach> {
         }
         let found = first_place(order, sent);
         if let Some(told) = receipt
-            && (from < order.start
-                || found.is_none() && (is_exact || order.covers(from, *told.end())))
+            && (from < START || found.is_none() && (is_exact || order.covers(from, *told.end())))
         {
             return missing(sent, "the order");
         }
@@ -51,7 +50,7 @@ pub(super) fn are_in_current_streams(order: &Order<'_>) -> Result<(), Breach> {
     let acknowledged = acknowledged(order);
     for (stream, at, last) in order.current_streams() {
         for sent in acknowledged.iter().filter(|one| one.call.ended_before(at)) {
-            let found = first_place(order, *sent).filter(|one| order.covers(order.start, *one));
+            let found = first_place(order, *sent).filter(|one| order.covers(START, *one));
             let told = sent.receipt().map(|told| *told.start());
             if found.or(told).is_some_and(|place| place > last) {
                 return missing(*sent, &stream.name);
@@ -61,10 +60,14 @@ pub(super) fn are_in_current_streams(order: &Order<'_>) -> Result<(), Breach> {
     Ok(())
 }
 
+/// A restore may have lost an operation, unless its receipt names a place in the backup.
 fn acknowledged<'h>(order: &Order<'h>) -> Vec<Sent<'h>> {
+    let is_promised = |sent: &Sent<'_>| match sent.receipt() {
+        Some(told) => *told.end() <= order.shared_with(sent.call.cluster),
+        None => sent.call.answer == Answer::Appended && sent.call.cluster == order.cluster,
+    };
     let all = order.calls.iter().copied().flat_map(Sent::all_of);
-    all.filter(|sent| sent.call.answer == Answer::Appended || sent.receipt().is_some())
-        .collect()
+    all.filter(is_promised).collect()
 }
 
 /// The first known place of an operation that fits its receipt.

@@ -113,7 +113,7 @@ pub struct KeyLifetime {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Restore {
     /// The last decree of the backup, or 0 if the new cluster counts from 1 again. The new cluster
-    /// has lost all later decrees, and all keys.
+    /// has lost all later decrees. If the backup has a version before 4, it has lost all keys, too.
     pub last_decree: u64,
 }
 

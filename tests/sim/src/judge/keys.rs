@@ -15,7 +15,7 @@ struct Key<'h> {
     bytes: &'h [u8],
 }
 
-/// Two successive appends under one key.
+/// Two successive appends under one key. The cluster of the order decided the second one.
 pub(super) struct Repeat<'h> {
     key: Key<'h>,
     first: Place,
@@ -26,6 +26,15 @@ pub(super) fn append_once(order: &Order<'_>) -> Result<(), Breach> {
     let calls = calls_by_key(order);
     for repeat in repeats(order) {
         let Repeat { key, first, second } = repeat;
+        let old_until = order.history.last_decree_before_version_4;
+        let restores = &order.history.restores[order.decider(first)..order.decider(second)];
+        if restores
+            .iter()
+            .any(|restore| restore.last_decree <= old_until)
+        {
+            // A backup of a version before 4 passes on no keys.
+            continue;
+        }
         let fact = format!(
             "the key \"{}\" of {} appended at {first} and at {second}",
             key.bytes.escape_ascii(),
@@ -34,7 +43,7 @@ pub(super) fn append_once(order: &Order<'_>) -> Result<(), Breach> {
         let Some(alive) = last_sign_of_life(order, &repeat) else {
             return Guarantee::Once.broken(format!("{fact}, within its lifetime"));
         };
-        let has_late_copies = second.decree <= order.history.last_decree_before_version_4;
+        let has_late_copies = second.decree <= old_until;
         let explains = |call: &&Call| {
             call.began <= order.operations[&second].known
                 && (!call.ended_before(alive) || has_late_copies && call.answer == Answer::Unknown)
@@ -53,7 +62,7 @@ pub(super) fn were_taken(order: &Order<'_>) -> Result<(), Breach> {
     for call in order
         .calls
         .iter()
-        .filter(|one| one.answer == Answer::KeyTaken)
+        .filter(|one| one.answer == Answer::KeyTaken && one.cluster == order.cluster)
     {
         let took_it = |other: &&Call| {
             let is_known = Sent::all_of(other).any(|one| order.places.contains_key(&one.content()));
@@ -78,7 +87,7 @@ pub(super) fn repeats<'h>(order: &Order<'h>) -> Vec<Repeat<'h>> {
     let repeats = order.operations.iter().filter_map(|(&second, operation)| {
         let key = key_appended_by(operation)?;
         let first = newest.insert(key, second)?;
-        Some(Repeat { key, first, second })
+        (order.decider(second) == order.cluster).then_some(Repeat { key, first, second })
     });
     repeats.collect()
 }

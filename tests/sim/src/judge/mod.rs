@@ -96,7 +96,8 @@ pub fn judge(history: &History) -> Result<Tally, Breach> {
         acknowledged::add(&mut order)?;
         origins::add(&mut order)?;
         RULES.iter().try_for_each(|rule| rule(&order))?;
-        tally.operations += order.operations.len();
+        let places = order.operations.keys();
+        tally.operations += places.filter(|one| order.decider(**one) == cluster).count();
         tally.keys_appended_again += keys::repeats(&order).len();
     }
     for call in &history.calls {

@@ -1,7 +1,7 @@
 //! Joins all streams into one order, which none of them may contradict.
 //!
-//! After a restore, each cluster has its own [`Order`] of the decrees that it decided. A stream of
-//! a restored cluster also counts for the earlier one, up to the backup.
+//! After a restore, each cluster has its own [`Order`]. Up to the backup they are the same, so
+//! streams and answers of one cluster count for the other one, too.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -9,13 +9,17 @@ use std::ops::RangeInclusive;
 
 use super::{Breach, Call, Entry, Guarantee, History, Moment, Place, Stream};
 
-/// What a history shows of the decrees that one cluster decided.
+pub(super) const START: Place = Place {
+    decree: 1,
+    index: 0,
+};
+
+/// What a history shows of the order of one cluster.
 pub(super) struct Order<'h> {
     pub history: &'h History,
     pub cluster: usize,
-    /// The calls that went to this cluster.
+    /// The calls that went to this cluster, or to an earlier one.
     pub calls: Vec<&'h Call>,
-    pub start: Place,
     pub operations: BTreeMap<Place, Operation<'h>>,
     /// The places of each content, ascending.
     pub places: BTreeMap<Content<'h>, Vec<Place>>,
@@ -49,13 +53,11 @@ pub(super) struct Sent<'h> {
 
 impl<'h> Order<'h> {
     pub fn of_streams(history: &'h History, cluster: usize) -> Result<Order<'h>, Breach> {
-        let restore = history.restores[..cluster].last();
-        let calls = history.calls.iter().filter(|call| call.cluster == cluster);
+        let calls = history.calls.iter().filter(|call| call.cluster <= cluster);
         let mut order = Order {
             history,
             cluster,
             calls: calls.collect(),
-            start: Place::start_of(restore.map_or(0, |restore| restore.last_decree) + 1),
             operations: BTreeMap::new(),
             places: BTreeMap::new(),
             covered: Vec::new(),
@@ -95,6 +97,19 @@ impl<'h> Order<'h> {
         range.is_some_and(|range| last <= *range.end())
     }
 
+    /// The last place up to which another cluster has the same order.
+    pub fn shared_with(&self, other: usize) -> Place {
+        let restores = &self.history.restores[other.min(self.cluster)..other.max(self.cluster)];
+        let backups = restores.iter().map(|restore| restore.last_decree);
+        Place::end_of(backups.min().unwrap_or(u64::MAX))
+    }
+
+    /// The cluster that decided a place.
+    pub fn decider(&self, place: Place) -> usize {
+        let earlier = (0..self.cluster).find(|earlier| place <= self.shared_with(*earlier));
+        earlier.unwrap_or(self.cluster)
+    }
+
     pub fn places_of(&self, content: Content<'h>) -> &[Place] {
         self.places.get(&content).map_or(&[], Vec::as_slice)
     }
@@ -113,7 +128,7 @@ impl<'h> Order<'h> {
         let streams = self.history.streams.iter();
         let own = streams.filter(|stream| stream.cluster == self.cluster);
         own.filter_map(|stream| {
-            let last = last_place(stream).or(stream.from).unwrap_or(self.start);
+            let last = last_place(stream).or(stream.from).unwrap_or(START);
             Some((stream, stream.current_at?, last))
         })
     }
@@ -123,7 +138,7 @@ impl<'h> Order<'h> {
         let current = self.current_streams().map(|(_, at, last)| (last, at));
         let operations = self.operations.iter();
         let called = operations.filter_map(|(place, one)| Some((*place, one.origin?.call.began)));
-        let is_covered = |place: Place| place <= self.start || self.covers(self.start, place);
+        let is_covered = |place: Place| place <= START || self.covers(START, place);
         let moments = current
             .chain(called)
             .filter(|(place, _)| is_covered(*place));
@@ -132,12 +147,10 @@ impl<'h> Order<'h> {
 
     /// The places of this cluster that a stream covers.
     fn span_of(&self, stream: &Stream) -> Option<RangeInclusive<Place>> {
-        let restores = self.history.restores.get(self.cluster..stream.cluster)?;
-        let backups = restores.iter().map(|one| Place::end_of(one.last_decree));
         let first = stream
             .from
             .or(stream.entries.first().map(|one| one.place))?;
-        let span = first.max(self.start)..=backups.fold(last_place(stream)?, Place::min);
+        let span = first.max(START)..=last_place(stream)?.min(self.shared_with(stream.cluster));
         (!span.is_empty()).then_some(span)
     }
 
@@ -237,7 +250,7 @@ fn last_place(stream: &Stream) -> Option<Place> {
 }
 
 fn check_ascent(stream: &Stream) -> Result<(), Breach> {
-    let mut next = stream.from.unwrap_or_default().max(Place::start_of(1));
+    let mut next = stream.from.unwrap_or_default().max(START);
     for Entry { place, .. } in &stream.entries {
         if *place < next {
             let what = format!("{} goes back to {place} from {next}", stream.name);

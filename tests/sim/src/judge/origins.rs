@@ -8,13 +8,16 @@ use super::{Answer, Breach, Call, Guarantee, Place, Scope};
 /// Finds the earliest call that may have appended each operation.
 pub(super) fn add(order: &mut Order<'_>) -> Result<(), Breach> {
     let senders = senders(&order.calls);
-    for (place, operation) in &mut order.operations {
+    let deciders = Vec::from_iter(order.operations.keys().map(|place| order.decider(*place)));
+    for ((place, operation), decider) in order.operations.iter_mut().zip(deciders) {
         let content = operation.content;
         let all = senders.get(&content).map_or(&[][..], Vec::as_slice);
         if all.is_empty() && order.history.unrecorded_clients.contains(content.client) {
             continue;
         }
-        let begun = &all[..all.partition_point(|sent| sent.call.began <= operation.known)];
+        let has_begun =
+            |sent: &Sent<'_>| sent.call.cluster == decider && sent.call.began <= operation.known;
+        let begun = Vec::from_iter(all.iter().copied().filter(has_begun));
         let denial = all
             .iter()
             .rfind(|sent| sent.call.answer == Answer::Never(Scope::Key));

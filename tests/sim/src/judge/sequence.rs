@@ -1,6 +1,6 @@
 //! Where operations stand among each other: batches are whole, and the order follows real time.
 
-use super::order::{Order, Sent};
+use super::order::{Order, START, Sent};
 use super::{Breach, Call, Guarantee, Packing, Place};
 
 /// Each operation of a batch stands between its neighbours.
@@ -44,7 +44,7 @@ pub(super) fn inputs_leave_prefixes(order: &Order<'_>) -> Result<(), Breach> {
         if let Some(Sent { call, position }) = operation.origin
             && let Some(position) = position.checked_sub(1)
             && call.packing == Packing::Split
-            && order.covers(order.start, *place)
+            && order.covers(START, *place)
         {
             let content = Sent { call, position }.content();
             if !order.places_of(content).iter().any(|other| other < place) {

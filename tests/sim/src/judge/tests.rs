@@ -88,13 +88,13 @@ fn streams_agree_and_have_no_gaps_or_doubles() {
     }
     breaks(&clean, OneOrder, |it| it.streams[1].entries.swap(0, 1));
     breaks(&clean, OneOrder, |it| {
-        it.streams[1].entries.extend_from_within(1..)
+        it.streams[1].entries.extend_from_within(1..);
     });
     breaks(&clean, OneOrder, |it| {
-        it.streams[1].from = Some(Place::start_of(2))
+        it.streams[1].from = Some(Place::start_of(2));
     });
     breaks(&clean, OneOrder, |it| {
-        it.streams[1].entries[0].time_ns = Some(7)
+        it.streams[1].entries[0].time_ns = Some(7);
     });
 }
 
@@ -105,7 +105,7 @@ fn each_operation_was_sent_before_by_its_client() {
     clean.unrecorded_clients.insert("other".into());
     breaks(&clean, NoInvention, |it| it.unrecorded_clients.clear());
     breaks(&clean, NoInvention, |it| {
-        it.calls[0].client = "third".into()
+        it.calls[0].client = "third".into();
     });
     breaks(&clean, NoInvention, |it| it.calls[0] = call(2000, "a"));
 }
@@ -125,7 +125,7 @@ fn a_call_follows_what_was_acknowledged_or_read_but_not_what_was_unknown() {
     breaks(&clean, RealTime, |it| it.calls[0] = call(0, "a").at(2));
     breaks(&clean, RealTime, |it| it.calls[0].answer = Answer::Appended);
     breaks(&clean, RealTime, |it| {
-        it.streams[0].entries[1].seen = Moment(9)
+        it.streams[0].entries[1].seen = Moment(9);
     });
 }
 
@@ -138,7 +138,7 @@ fn an_acknowledged_operation_is_in_each_stream_that_covers_its_place() {
         clean.calls[1].receipts[0].index = index;
         breaks(&clean, Acknowledged, |it| it.streams[0] = stream("a||b"));
         breaks(&clean, Acknowledged, |it| {
-            it.streams[0].current_at = Some(Moment(6))
+            it.streams[0].current_at = Some(Moment(6));
         });
     }
 }
@@ -148,7 +148,7 @@ fn an_answer_without_a_place_is_true() {
     let clean = history(&[call(0, "a").got(Answer::Appended), call(3, "b")], &["b"]);
     breaks(&clean, Acknowledged, |it| it.calls[1] = call(10, "b"));
     breaks(&clean, Acknowledged, |it| {
-        it.streams[0].current_at = Some(Moment(6))
+        it.streams[0].current_at = Some(Moment(6));
     });
 }
 
@@ -161,7 +161,7 @@ fn a_partial_answer_promises_its_receipts_and_is_no_refusal() {
     breaks(&clean, Acknowledged, |it| it.streams[0] = stream("a|c"));
     breaks(&clean, WholeBatches, |it| it.streams[0] = stream("ab|d"));
     breaks(&clean, Never, |it| {
-        it.calls[0].answer = Answer::of_exit_status(69).unwrap()
+        it.calls[0].answer = Answer::of_exit_status(69).unwrap();
     });
 }
 
@@ -175,10 +175,10 @@ fn never_holds_for_good_of_the_request_or_the_key() {
         &["|||a"],
     );
     breaks(&clean, Never, |it| {
-        it.calls[0].answer = Answer::of_http_status(503).unwrap()
+        it.calls[0].answer = Answer::of_http_status(503).unwrap();
     });
     breaks(&clean, Never, |it| {
-        it.calls[1].answer = Answer::Never(Scope::Key)
+        it.calls[1].answer = Answer::Never(Scope::Key);
     });
 }
 
@@ -194,7 +194,7 @@ fn a_taken_key_has_appended_other_bytes() {
     breaks(&clean, Never, |it| it.streams[0].entries.clear());
     breaks(&clean, Never, |it| it.calls[0].key = None);
     breaks(&clean, Never, |it| {
-        it.calls[1].operations = vec![b"a".to_vec()]
+        it.calls[1].operations = vec![b"a".to_vec()];
     });
 }
 
@@ -229,7 +229,7 @@ fn a_key_appends_once_within_its_lifetime() {
     clean.key_lifetime = KeyLifetime::default();
     clean.streams[0].entries[4].time_ns = Some(1 + DAY_NS);
     breaks(&clean, Once, |it| {
-        it.streams[0].entries[4].time_ns = Some(DAY_NS)
+        it.streams[0].entries[4].time_ns = Some(DAY_NS);
     });
     let unread = history(&[call(0, "a").under("k").at(1), call(10, "b").at(2)], &[]);
     breaks(&unread, Once, |it| it.calls[1].key = Some("k".into()));
@@ -255,7 +255,7 @@ fn before_version_4_a_late_copy_of_an_unknown_call_may_append_again() {
 }
 
 #[test]
-fn a_restore_loses_the_keys_and_what_follows_its_backup() {
+fn a_restore_loses_what_follows_its_backup_and_before_version_4_the_keys() {
     let calls = [
         call(0, "a").under("k").at(1),
         call(10, "b").at(2),
@@ -263,8 +263,10 @@ fn a_restore_loses_the_keys_and_what_follows_its_backup() {
     ];
     let mut clean = history(&calls, &["a|a"]);
     clean.restores.push(Restore { last_decree: 1 });
+    clean.last_decree_before_version_4 = 1;
     clean.calls[2].cluster = 1;
     clean.streams[0].cluster = 1;
+    breaks(&clean, Once, |it| it.last_decree_before_version_4 = 0);
     let restored = |decrees| Stream {
         cluster: 1,
         ..stream(decrees)

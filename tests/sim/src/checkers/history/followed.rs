@@ -85,7 +85,7 @@ impl HistoryChecker {
                 }
                 RequestKind::Operation => self.count(client, decree, operation),
                 RequestKind::Part if one.head.is_none() => {
-                    self.check_parts(&request, time, effect)?
+                    self.check_parts(&request, time, effect)?;
                 }
                 _ => {}
             }
