@@ -53,7 +53,8 @@ pub enum BatchError {
     Append(#[from] AppendError),
 }
 
-/// Why an append has no place.
+/// Why an append has no place. An error covers this call: an earlier one with the same key may
+/// have appended the operation.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum AppendError {
     /// The key names another operation, at this place. Nothing was appended.

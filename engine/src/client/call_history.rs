@@ -87,7 +87,9 @@ pub enum End {
 pub enum HistoryError {
     #[error("cannot read: {0}")]
     Io(#[from] io::Error),
-    #[error("line 1: expected \"{HEAD}\", found \"{0:.60}\"; is it a history of this version?")]
+    #[error(
+        "line 1: expected \"{HEAD}\", found \"{0:.60}\"; it is no history, or a newer release wrote it"
+    )]
     Head(String),
     #[error("line {line}: expected {expected}, found \"{found:.60}\"")]
     Line {

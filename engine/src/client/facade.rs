@@ -18,6 +18,7 @@
 
 use std::sync::Arc;
 use std::thread::JoinHandle;
+use std::time::Duration;
 
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore, oneshot, watch};
 use twostep_net::queue;
@@ -30,7 +31,7 @@ use super::service::{
     AdminError, Answer, Call, CallError, CallKind, ClientOptions, Command, Committed, ConnectError,
     Read, ReadError, SessionError, serve,
 };
-use super::{Freshness, SessionHandle};
+use super::{CallRefused, Freshness, SessionHandle};
 use crate::configuration::Configuration;
 use crate::message::admin::{AdminReply, AdminRequest};
 use crate::order::held::Held;
@@ -47,6 +48,8 @@ pub struct Client {
     reader: Mutex<Option<Arc<Session>>>,
     pub(super) order_timeout: OrderTimeout,
     pub(super) holds: Holds,
+    /// How long one call, or the opening of a session, may take.
+    pub(super) call_timeout: Duration,
 }
 
 /// An open session. The cluster executes each of its calls exactly once, in the order in which
@@ -95,6 +98,7 @@ impl Client {
     pub async fn connect(options: ClientOptions) -> Result<Client, ConnectError> {
         let (report, connected) = oneshot::channel();
         let permits = Arc::new(Semaphore::new(options.calls_max));
+        let call_timeout = options.setup.tuning.deadline;
         let cluster = Cluster::new(&options.setup.configuration, &options.nodes);
         let (changed, clusters) = watch::channel(cluster);
         let thread = std::thread::Builder::new().name("twostep-client".to_owned());
@@ -112,6 +116,7 @@ impl Client {
             thread: Some(thread),
             reader: Mutex::new(None),
             order_timeout: OrderTimeout::new(),
+            call_timeout,
         })
     }
 
@@ -288,14 +293,19 @@ impl Session {
     /// any case.
     ///
     /// # Errors
-    /// [`CallError`]; [`CallRefused::NotAgain`](super::CallRefused::NotAgain) if the session has
-    /// made 64 later calls.
+    /// [`CallError`]. Two errors end the repeats while the call stays unknown:
+    /// [`CallRefused::NotAgain`] if the session has made 64 later calls, and [`CallError::Stopped`]
+    /// if the cluster has dropped the session.
     pub async fn call_again(
         &self,
         seq: Seq,
         operation: impl Into<Vec<u8>>,
     ) -> Result<Committed, CallError> {
-        self.make_call(CallKind::Again(seq), operation.into()).await
+        match self.make_call(CallKind::Again(seq), operation.into()).await {
+            // The first copy may have run. `Unknown` would make the caller repeat it for ever.
+            Err(CallError::Refused(CallRefused::SessionLapsed)) => Err(CallError::Stopped),
+            ended => ended,
+        }
     }
 
     /// Lets the cluster execute a request of an admin. The client must be one.

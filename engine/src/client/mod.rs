@@ -185,7 +185,9 @@ pub enum CallRefused {
     Closed,
     #[error("the client has too many sessions; close one, or raise sessions_max")]
     TooManySessions,
-    #[error("request {0} cannot be called again: it is unresolved, too old, or was never called")]
+    #[error(
+        "request {0} cannot be called again: it is unresolved, too old, or was never called. If it was called, it may have been executed"
+    )]
     NotAgain(Seq),
 }
 

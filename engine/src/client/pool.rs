@@ -2,6 +2,12 @@
 //!
 //! Each call borrows a session from a pool, and has it alone. So a large reply displaces no other
 //! one from the session table. The client bundles the calls of all sessions, and signs once for each bundle.
+//!
+//! A session returns to the pool only if all that it has sent is executed. Learners rely on that:
+//! they date an append by the call before it (`execution/append_keys.rs`).
+//!
+//! A call moves to another session only if the last one provably cannot execute it. Only the
+//! caller's future does that, so a call that has ended or was dropped is never sent again.
 
 #![expect(clippy::disallowed_types, reason = "it waits by the program's clock")]
 
@@ -25,6 +31,10 @@ const SESSIONS_MAX: u32 = 1024;
 const LONE_FAILURES_MAX: u32 = 3;
 /// How long it makes fewer calls at a time, after its sessions have displaced each other.
 const CROWDED_FOR: Duration = Duration::from_secs(60);
+/// The deadline of the client, which may be endless, prolongs the tries of a call up to this time.
+const PROLONGED_MAX: Duration = Duration::from_secs(3600);
+/// The pause that the pool advises after a call has run out of time.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// Opens and replaces sessions by itself.
 #[derive(Debug)]
@@ -80,7 +90,7 @@ impl From<CallError> for PoolError {
 
 impl SessionPool {
     /// `timeout`: how long the pool repeats what has had no effect. Each try waits for room on the links
-    /// for as long as the deadline of the client allows.
+    /// for as long as the deadline of the client allows. No try begins after the longer of these two times.
     pub fn new(client: Client, timeout: Duration) -> SessionPool {
         SessionPool {
             idle: Mutex::default(),
@@ -150,24 +160,28 @@ impl SessionPool {
         operation: &[u8],
     ) -> Result<Committed, PoolError> {
         let deadline = self.deadline();
-        let mut permit = self.call_permits.acquire().await;
+        // A short timeout forbids repeats, but leaves the first try time to get a session.
+        let last_try = deadline.max(Instant::now() + self.client.call_timeout.min(PROLONGED_MAX));
+        let mut permit = self.permit(last_try).await?;
         loop {
+            time_left(last_try)?;
             let pooled = self.idle().pop();
             let was_pooled = pooled.is_some();
             let session = match pooled {
                 Some(session) => session,
                 None => self.client.session().await?,
             };
+            if let Err(late) = time_left(last_try) {
+                self.idle().push(session);
+                return Err(late.into());
+            }
             let tried = Instant::now();
-            match behind(
-                &session,
-                before,
-                session.make_call(kind, operation.to_vec()),
-            )
-            .await
-            {
+            let call = session.make_call(kind, operation.to_vec());
+            let (ended, is_reusable) = behind(&session, before, call).await;
+            let session = is_reusable.then_some(session);
+            match ended {
                 Ok(committed) => {
-                    self.idle().push(session);
+                    self.idle().extend(session);
                     self.on_success(tried);
                     return Ok(committed);
                 }
@@ -175,7 +189,7 @@ impl SessionPool {
                 Err(CallError::Busy { retry_after })
                     if Instant::now() + tried.elapsed() < deadline =>
                 {
-                    self.idle().push(session);
+                    self.idle().extend(session);
                     timer::sleep(retry_after).await;
                 }
                 // The cluster has dropped it, and the other idle sessions are older.
@@ -186,27 +200,37 @@ impl SessionPool {
                 }
                 Err(CallError::Rejected(why)) => {
                     drop(session);
-                    if !self.may_be_crowded(permit.ok()) {
+                    if !self.may_be_crowded(permit) {
                         return Err(CallError::Rejected(why).into());
                     }
-                    let left = deadline.checked_duration_since(Instant::now());
-                    let next =
-                        timer::within(left.unwrap_or_default(), self.call_permits.acquire()).await;
-                    let retry_after = tried.elapsed();
-                    permit = left.and(next).ok_or(CallError::Busy { retry_after })?;
+                    permit = self.permit(deadline).await?;
                 }
                 Err(error) => return Err(error.into()),
             }
         }
     }
 
+    /// Waits until fewer than the most calls are in flight.
+    async fn permit(&self, deadline: Instant) -> Result<SemaphorePermit<'_>, CallError> {
+        loop {
+            let left = time_left(deadline)?;
+            // Most calls need no timer.
+            if let Ok(permit) = self.call_permits.try_acquire() {
+                return Ok(permit);
+            }
+            if let Some(permit) = timer::within(left, self.call_permits.acquire()).await {
+                return Ok(permit.expect("the pool never closes its permits"));
+            }
+        }
+    }
+
     /// The cluster has dropped a new session. From now on it makes fewer calls at a time, but at least one.
-    fn may_be_crowded(&self, permit: Option<SemaphorePermit<'_>>) -> bool {
+    fn may_be_crowded(&self, permit: SemaphorePermit<'_>) -> bool {
         let mut crowding = lock(&self.crowding);
         let limit = SESSIONS_MAX as usize - crowding.withheld;
         let is_alone = self.call_permits.available_permits() + 1 == limit;
         let mut withheld = self.call_permits.forget_permits(limit / 2);
-        if let Some(permit) = permit.filter(|_| withheld == 0 && !is_alone) {
+        if withheld == 0 && !is_alone {
             permit.forget();
             withheld = 1;
         }
@@ -256,7 +280,8 @@ impl SessionPool {
         if before.is_empty() {
             return Ok(transaction.commit().await?);
         }
-        Ok(behind(&self.client.session().await?, before, transaction.commit()).await?)
+        let session = self.client.session().await?;
+        Ok(behind(&session, before, transaction.commit()).await.0?)
     }
 
     fn idle(&self) -> MutexGuard<'_, Vec<Session>> {
@@ -264,13 +289,27 @@ impl SessionPool {
     }
 }
 
-/// Queues the operations `before`, and then makes the call without waiting for them.
-async fn behind<T>(session: &Session, before: &[Vec<u8>], call: impl Future<Output = T>) -> T {
+/// Fails as busy at the deadline. So the caller must have no try that may still be executed.
+fn time_left(deadline: Instant) -> Result<Duration, CallError> {
+    let left = deadline.checked_duration_since(Instant::now());
+    left.ok_or(CallError::Busy {
+        retry_after: RETRY_AFTER,
+    })
+}
+
+/// Queues the operations `before`, and then makes the call without waiting for them. Also returns
+/// whether all of `before` were executed.
+async fn behind<T>(
+    session: &Session,
+    before: &[Vec<u8>],
+    call: impl Future<Output = T>,
+) -> (T, bool) {
     if before.is_empty() {
-        return call.await;
+        return (call.await, true);
     }
     let earlier = before
         .iter()
         .map(|one| session.make_call(CallKind::Operation, one.clone()));
-    Box::pin(join(join_all(earlier), call)).await.1
+    let (earlier, ended) = Box::pin(join(join_all(earlier), call)).await;
+    (ended, earlier.iter().all(Result::is_ok))
 }

@@ -106,18 +106,19 @@ pub enum CallError {
         "unknown: no f+1 equal answers to request {seq} of session {session} came in time; it may have been executed"
     )]
     Unknown { session: SessionId, seq: Seq },
-    /// The client was dropped before the call ended. The call may have been executed.
-    #[error("the client ended before the call did")]
+    /// The client was dropped before the call ended, or the cluster has dropped the session of a
+    /// repeated call. The call may have been executed.
+    #[error("the client ended before the call did, or its session did; it may have been executed")]
     Stopped,
 }
 
-/// Why a request of an admin had no effect.
+/// Why a request of an admin has no reply.
 #[derive(Debug, Error)]
 pub enum AdminError {
     /// The cluster refused it, and nothing changed.
     #[error("nothing changed")]
     Refused(#[from] ChangeRefused),
-    /// There was no answer. After `Unknown` and `Stopped`, the change may have taken effect: look at the clients, or
+    /// There was no answer. After `Unknown`, `Stopped` and `ReplyGone`, the change may have taken effect: look at the clients, or
     /// at the nodes.
     #[error(transparent)]
     Call(#[from] CallError),

@@ -50,6 +50,9 @@ impl Store {
     }
 
     /// Revokes any client's lease, and waits until its holder has released it or it has run out.
+    ///
+    /// # Errors
+    /// Those of [`call`](Self::call). After [`RecipeError::Read`] the lease is revoked, but may still last.
     pub async fn revoke(&self, lease: LeaseId) -> Result<(), RecipeError> {
         let (mut request, mut seen) = (LeaseRequest::Revoke(lease), Seen::default());
         loop {

@@ -95,6 +95,7 @@ impl Store {
 
     /// Waits until this many `parties` wait at the same time. The barrier then stays open until
     /// somebody deletes the key `barriers/NAME/`. The errors are those of [`lock`](Self::lock).
+    /// After any of them, the barrier may have counted this party, and may be open.
     pub async fn barrier(
         &self,
         name: &str,

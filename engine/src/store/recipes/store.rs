@@ -115,6 +115,10 @@ impl Store {
     }
 
     /// Removes keys, in as many transactions as that needs. Returns how many of them had a value.
+    ///
+    /// # Errors
+    /// Those of [`call`](Self::call). Once it has removed a key, each of them becomes
+    /// [`PoolError::Unknown`].
     pub async fn delete_all(
         &self,
         keys: impl IntoIterator<Item = Vec<u8>>,
@@ -130,7 +134,11 @@ impl Store {
                     .only_if(Condition::Present)
                     .encode(&mut operation);
             }
-            let reply = self.call(&operation).await?.reply;
+            let reply = match self.call(&operation).await {
+                // The other errors say that nothing has changed.
+                Err(_) if removed > 0 => return Err(PoolError::Unknown.into()),
+                committed => committed?.reply,
+            };
             removed += transaction::replies(&reply)?
                 .iter()
                 .filter(|one| **one == StepReply::Done)
