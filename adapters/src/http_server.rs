@@ -6,13 +6,17 @@ use std::time::Duration;
 
 use axum::Router;
 use futures_util::future::{Either, select};
+use hyper::Request;
+use hyper::body::Incoming;
 use hyper::server::conn::http1;
+use hyper::service::{Service as _, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use rustix::net::sockopt;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, watch};
 
+use crate::exchange::{CountRefusal, Exchange};
 use crate::metered::{BUFFER_BYTES_MAX, Metered, refuse};
 use crate::raw_quotes::RawQuotes;
 
@@ -22,25 +26,38 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Serves `routes` for ever.
 pub async fn serve(listener: TcpListener, routes: Router) {
-    serve_until(listener, routes, &watch::Sender::new(false)).await;
+    serve_until(
+        listener,
+        routes,
+        Arc::new(|_| ()),
+        &watch::Sender::new(false),
+    )
+    .await;
 }
 
 /// Once `is_ending`, it takes no further request, and waits for the answers to the others.
 pub(crate) async fn serve_until(
     listener: TcpListener,
     routes: Router,
+    count_refusal: CountRefusal,
     is_ending: &watch::Sender<bool>,
 ) {
     // Each connection has a receiver.
     let is_closing = watch::Sender::new(());
     let mut is_ending = is_ending.subscribe();
     let ends = async { drop(is_ending.wait_for(|ends| *ends).await) };
-    select(pin!(accept(listener, routes, &is_closing)), pin!(ends)).await;
+    let accepts = accept(listener, routes, count_refusal, &is_closing);
+    select(pin!(accepts), pin!(ends)).await;
     is_closing.send_replace(());
     is_closing.closed().await;
 }
 
-async fn accept(listener: TcpListener, routes: Router, is_closing: &watch::Sender<()>) {
+async fn accept(
+    listener: TcpListener,
+    routes: Router,
+    count_refusal: CountRefusal,
+    is_closing: &watch::Sender<()>,
+) {
     let room = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     loop {
         let Ok((stream, _)) = listener.accept().await else {
@@ -48,20 +65,24 @@ async fn accept(listener: TcpListener, routes: Router, is_closing: &watch::Sende
             tokio::time::sleep(Duration::from_millis(100)).await;
             continue;
         };
+        let exchange = Exchange::new(Arc::clone(&count_refusal));
         let Ok(permit) = Arc::clone(&room).try_acquire_owned() else {
-            refuse(&stream, "the gateway has too many connections");
+            refuse(&stream, &exchange, "the gateway has too many connections");
             continue;
         };
         // A socket without these options works, too.
         let _ = tune(&stream);
+        let socket = RawQuotes::new(Metered::new(stream, exchange.clone(), permit));
+        let routes = TowerToHyperService::new(routes.clone());
+        let service = service_fn(move |mut request: Request<Incoming>| {
+            request.extensions_mut().insert(exchange.clone());
+            routes.call(request)
+        });
         let connection = http1::Builder::new()
             .timer(TokioTimer::new())
             .header_read_timeout(PATIENCE)
             .max_buf_size(BUFFER_BYTES_MAX)
-            .serve_connection(
-                TokioIo::new(RawQuotes::new(Metered::new(stream, permit))),
-                TowerToHyperService::new(routes.clone()),
-            )
+            .serve_connection(TokioIo::new(socket), service)
             .with_upgrades();
         let mut is_closing = is_closing.subscribe();
         tokio::spawn(async move {

@@ -3,12 +3,12 @@
 
 use std::sync::Arc;
 
-use axum::Router;
 use axum::extract::{Request, State};
 use axum::http::header::{AUTHORIZATION, CONTENT_TYPE, WWW_AUTHENTICATE};
 use axum::http::{HeaderValue, Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
+use axum::{Extension, Router};
 use hyper::service::Service as _;
 use hyper_util::service::TowerToHyperService;
 use tokio::net::TcpListener;
@@ -17,12 +17,14 @@ use twostep_engine::__private::BearerToken;
 use twostep_engine::Decree;
 use twostep_engine::client::SessionPool;
 
+use crate::exchange::Exchange;
 use crate::http_server::serve_until;
-use crate::order::metrics::{self, Metrics};
+use crate::order::metrics::Metrics;
 use crate::order::problem::Problem;
 use crate::order::{Order, refusal_of_stream, routes_of};
 
 const OPENAPI: &str = include_str!("order/openapi.json");
+const OTHER_ROUTE: &str = "other";
 
 /// The HTTP side of a gateway or a mirror. It answers whether or not the cluster does.
 pub struct HttpService {
@@ -88,9 +90,17 @@ impl HttpService {
                 get(async || ([(CONTENT_TYPE, "application/json")], OPENAPI)),
             )
             .fallback(counted);
+        let metrics = Arc::clone(&self.metrics);
+        let count_refusal = move |route: Option<&'static str>| {
+            metrics.count(
+                route.unwrap_or(OTHER_ROUTE),
+                StatusCode::SERVICE_UNAVAILABLE,
+            );
+        };
         serve_until(
             listener,
             routes.with_state(Arc::clone(&self)),
+            Arc::new(count_refusal),
             &self.is_ending,
         )
         .await;
@@ -124,7 +134,9 @@ impl HttpService {
         let Ok(Cluster::Connected(_, routes)) = known else {
             return match route(&request) {
                 "stream" => refusal_of_stream(request.headers(), Problem::cut_off()),
-                _ => Problem::cut_off().into_response(),
+                _ => Problem::cut_off()
+                    .of_append(request.headers())
+                    .into_response(),
             };
         };
         let Ok(response) = TowerToHyperService::new(routes).call(request).await;
@@ -150,18 +162,20 @@ fn route(request: &Request) -> &'static str {
         ("/order", &Method::GET) => "stream",
         ("/order", _) => "append",
         ("/order/batch", _) => "batch",
-        _ => "other",
+        _ => OTHER_ROUTE,
     }
 }
 
-async fn counted(State(service): State<Arc<HttpService>>, request: Request) -> Response {
+async fn counted(
+    State(service): State<Arc<HttpService>>,
+    Extension(exchange): Extension<Exchange>,
+    request: Request,
+) -> Response {
     let route = route(&request);
+    exchange.begin(route);
     let response = service.answer(request).await;
-    let status = response.status().as_u16();
-    service
-        .metrics
-        .requests
-        .get_or_create(&metrics::Request { route, status })
-        .inc();
+    if exchange.end() {
+        service.metrics.count(route, response.status());
+    }
     response
 }

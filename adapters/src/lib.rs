@@ -24,6 +24,8 @@ pub mod abci;
 #[cfg(any(feature = "order", feature = "redis"))]
 pub mod budget;
 #[cfg(feature = "order")]
+mod exchange;
+#[cfg(feature = "order")]
 pub mod http_server;
 #[cfg(feature = "order")]
 mod http_service;

@@ -13,6 +13,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, Sleep, sleep};
 
 use crate::budget::{Account, USED_UP};
+use crate::exchange::Exchange;
 
 /// What a connection buffers, and so the longest head of a request. Bytes.
 pub(crate) const BUFFER_BYTES_MAX: usize = 400 << 10;
@@ -24,6 +25,7 @@ const LINGERS: [Duration; 2] = [Duration::from_millis(500), Duration::from_secs(
 
 pub(crate) struct Metered {
     stream: TcpStream,
+    exchange: Exchange,
     account: Account,
     /// Read since the last write.
     unanswered: usize,
@@ -85,9 +87,10 @@ impl Frames {
 }
 
 impl Metered {
-    pub fn new(stream: TcpStream, connection: OwnedSemaphorePermit) -> Metered {
+    pub fn new(stream: TcpStream, exchange: Exchange, connection: OwnedSemaphorePermit) -> Metered {
         Metered {
             stream,
+            exchange,
             account: Account::default(),
             unanswered: 0,
             largest_request: 0,
@@ -109,10 +112,12 @@ impl Metered {
 }
 
 /// Answers with status 503, if the socket takes it at once.
-pub(crate) fn refuse(stream: &TcpStream, why: &str) {
+pub(crate) fn refuse(stream: &TcpStream, exchange: &Exchange, why: &str) {
     let head = "HTTP/1.1 503 Service Unavailable\r\nconnection: close\r\ncontent-length";
     let refusal = format!("{head}: {}\r\n\r\n{why}\n", why.len() + 1);
-    let _ = rustix::io::write(stream, refusal.as_bytes());
+    if rustix::io::write(stream, refusal.as_bytes()).is_ok() {
+        exchange.on_refused();
+    }
 }
 
 impl AsyncRead for Metered {
@@ -136,7 +141,9 @@ impl AsyncRead for Metered {
             match this.frames {
                 // A frame that closes with code 1013: try again later.
                 Some(_) => drop(this.stream.try_write(&[0x88, 2, 0x03, 0xf5])),
-                None => refuse(&this.stream, USED_UP),
+                // A client that pipelines would take the 503 for an earlier answer that is still due.
+                None if !this.exchange.cut() || this.largest_write > 0 => {}
+                None => refuse(&this.stream, &this.exchange, USED_UP),
             }
             // No other answer may follow.
             let _ = rustix::net::shutdown(&this.stream, rustix::net::Shutdown::Write);

@@ -6,6 +6,7 @@ use std::time::Duration;
 use twostep_net::Transport;
 pub use twostep_protocol::__private::Rule;
 
+pub use crate::body_coding::{ENCODED_BODY, encodes_body};
 use crate::client::{Client, Cluster};
 use crate::configuration::Configuration;
 use crate::discovery::profile::Profile;

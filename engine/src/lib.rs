@@ -79,7 +79,7 @@
 //! | [`CallError::Refused`], [`CallError::Rejected`] | never | remove the cause that the error names |
 //! | [`CallError::Busy`] | never | it found no room on the links before its deadline: call less, or again |
 //! | [`CallError::Unknown`] | perhaps | [`Session::call_again`] repeats it under its number. A new call could execute it twice |
-//! | [`CallError::Stopped`] | perhaps | the thread of the client has ended: connect again |
+//! | [`CallError::Stopped`] | perhaps | the client has ended, or the session of a repeat: connect again, and read the state |
 //!
 //! # Test a state machine
 //!
@@ -109,6 +109,7 @@
 
 #[doc(hidden)]
 pub mod __private;
+mod body_coding;
 #[doc(hidden)]
 pub mod client;
 #[doc(hidden)]

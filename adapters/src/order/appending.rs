@@ -3,19 +3,23 @@
 use std::sync::Arc;
 
 use axum::Json;
-use axum::body::{Body, Bytes, HttpBody, to_bytes};
-use axum::extract::State;
+use axum::body::{Body, HttpBody};
+use axum::extract::{Request, State};
 use axum::http::header::ORIGIN;
+use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode};
 use base64::prelude::{BASE64_STANDARD, Engine};
+use futures_util::StreamExt;
 use serde::Serialize;
 use tokio::time::{Instant, timeout};
 use twostep_engine::__private::order::BatchHead;
 use twostep_engine::{AppendError, BatchError};
 
 use super::batch_lines::operations;
-use super::problem::Problem;
+use super::problem::{IDEMPOTENCY_KEY, Problem, check_plain_body};
 use super::shared::Order;
+use crate::budget::USED_UP;
+use crate::exchange::{Exchange, PassedOn};
 use crate::http_server::PATIENCE;
 
 const KEY_BYTES_MAX: usize = 256;
@@ -41,17 +45,32 @@ pub(super) struct Places {
 
 pub(super) async fn append(
     State(order): State<Arc<Order>>,
-    headers: HeaderMap,
-    body: Body,
+    request: Request,
 ) -> Result<Json<Place>, Problem> {
-    let (key, bytes_max) = (key(&headers)?, order.sessions.append_bytes_max());
+    let (head, body) = request.into_parts();
+    let appended = append_body(&order, &head, body).await;
+    appended.map_err(|problem| problem.of_append(&head.headers))
+}
+
+pub(super) async fn append_batch(
+    State(order): State<Arc<Order>>,
+    request: Request,
+) -> Result<Json<Places>, Problem> {
+    let (head, body) = request.into_parts();
+    let appended = append_lines(&order, &head, body).await;
+    appended.map_err(|problem| problem.of_append(&head.headers))
+}
+
+async fn append_body(order: &Order, head: &Parts, body: Body) -> Result<Json<Place>, Problem> {
+    let (key, bytes_max) = (key(&head.headers)?, order.sessions.append_bytes_max());
     let operation = read(body, bytes_max).await?;
     let (operation, began) = (
         operation.ok_or(AppendError::TooLarge(bytes_max))?,
         Instant::now(),
     );
+    let _passed_on = pass_on(head)?;
     let appended = order.sessions.append(&operation, key).await?;
-    count(&order, began, usize::from(!appended.is_repeat));
+    count(order, began, usize::from(!appended.is_repeat));
     Ok(Json(Place {
         decree: appended.cursor.decree.0,
         index: appended.cursor.index,
@@ -61,18 +80,15 @@ pub(super) async fn append(
     }))
 }
 
-pub(super) async fn append_batch(
-    State(order): State<Arc<Order>>,
-    headers: HeaderMap,
-    body: Body,
-) -> Result<Json<Places>, Problem> {
-    let (key, bytes_max) = (key(&headers)?, order.sessions.batch_bytes_max());
+async fn append_lines(order: &Order, head: &Parts, body: Body) -> Result<Json<Places>, Problem> {
+    let (key, bytes_max) = (key(&head.headers)?, order.sessions.batch_bytes_max());
     let lines = read(body, 2 * bytes_max + LINE_BYTES * BatchHead::MEMBERS_MAX).await?;
     let operations = operations(&lines.ok_or(BatchError::TooLarge(bytes_max))?)?;
     let began = Instant::now();
+    let _passed_on = pass_on(head)?;
     let appended = order.sessions.append_batch(&operations, key).await?;
     count(
-        &order,
+        order,
         began,
         if appended.is_repeat {
             0
@@ -88,6 +104,16 @@ pub(super) async fn append_batch(
     }))
 }
 
+/// None if a program serves these routes with a server of its own.
+fn pass_on(head: &Parts) -> Result<Option<PassedOn>, Problem> {
+    let pass = |exchange: &Exchange| {
+        exchange
+            .pass_on()
+            .ok_or_else(|| Problem::unavailable(USED_UP))
+    };
+    head.extensions.get().map(pass).transpose()
+}
+
 fn count(order: &Order, began: Instant, operations: usize) {
     order.metrics.appended.inc_by(operations as u64);
     order
@@ -97,21 +123,27 @@ fn count(order: &Order, began: Instant, operations: usize) {
 }
 
 /// None if it is longer.
-async fn read(body: Body, bytes_max: usize) -> Result<Option<Bytes>, Problem> {
+async fn read(body: Body, bytes_max: usize) -> Result<Option<Vec<u8>>, Problem> {
     if body.size_hint().lower() > bytes_max as u64 {
         return Ok(None);
     }
-    let slow = |_| {
-        Problem(
-            StatusCode::REQUEST_TIMEOUT,
-            "not appended: the body came too slowly".to_owned(),
-        )
+    let incomplete = |how| Problem(StatusCode::REQUEST_TIMEOUT, format!("the body {how}"));
+    let whole = async {
+        let mut chunks = body.into_data_stream();
+        let mut bytes = Vec::new();
+        while let Some(chunk) = chunks.next().await {
+            let chunk =
+                chunk.map_err(|_| incomplete("was cut short, or its chunks are malformed"))?;
+            if bytes.len() + chunk.len() > bytes_max {
+                return Ok(None);
+            }
+            bytes.extend_from_slice(&chunk);
+        }
+        Ok(Some(bytes))
     };
-    // A sender whose body is cut short reads no answer.
-    Ok(timeout(PATIENCE, to_bytes(body, bytes_max))
+    timeout(PATIENCE, whole)
         .await
-        .map_err(slow)?
-        .ok())
+        .map_err(|_| incomplete("came too slowly"))?
 }
 
 /// Checks the headers. The key may stand in quotes, as a structured field.
@@ -120,7 +152,8 @@ fn key(headers: &HeaderMap) -> Result<Option<&[u8]>, Problem> {
         let why = "web pages may not append, because any page could; send no Origin header";
         return Err(Problem(StatusCode::FORBIDDEN, why.to_owned()));
     }
-    let mut keys = headers.get_all("idempotency-key").iter().map(|value| {
+    check_plain_body(headers)?;
+    let mut keys = headers.get_all(IDEMPOTENCY_KEY).iter().map(|value| {
         let key = value.as_bytes();
         key.strip_prefix(b"\"")
             .and_then(|key| key.strip_suffix(b"\""))

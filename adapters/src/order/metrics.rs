@@ -1,5 +1,6 @@
 //! The figures of a gateway, for Prometheus.
 
+use axum::http::StatusCode;
 use prometheus_client::encoding::{EncodeLabelSet, prometheus_text};
 use prometheus_client::metrics::counter::{ConstCounter, Counter};
 use prometheus_client::metrics::family::Family;
@@ -11,14 +12,14 @@ use twostep_engine::Decree;
 use twostep_engine::node::cpu_seconds;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-pub(crate) struct Request {
-    pub route: &'static str,
-    pub status: u16,
+struct Request {
+    route: &'static str,
+    status: u16,
 }
 
 #[derive(Debug)]
 pub(crate) struct Metrics {
-    pub requests: Family<Request, Counter>,
+    requests: Family<Request, Counter>,
     pub(super) appended: Counter,
     pub(super) append_seconds: Histogram,
     pub(super) streams: Gauge,
@@ -39,6 +40,14 @@ impl Default for Metrics {
 
 impl Metrics {
     pub const CONTENT_TYPE: &str = prometheus_text::CONTENT_TYPE;
+
+    /// Counts an answer that the gateway has sent.
+    pub fn count(&self, route: &'static str, status: StatusCode) {
+        let status = status.as_u16();
+        self.requests
+            .get_or_create(&Request { route, status })
+            .inc();
+    }
 
     /// `newest` is None unless the gateway is ready.
     pub fn to_text(&self, newest: Option<Decree>) -> String {
@@ -62,12 +71,12 @@ impl Metrics {
         );
         all.register(
             "appended_operations",
-            "Operations that were appended, without repeats",
+            "Operations whose append got status 200, without repeats",
             self.appended.clone(),
         );
         all.register(
             "append_seconds",
-            "How long the cluster took for an append or a batch",
+            "How long the cluster took for an append or a batch that got status 200",
             self.append_seconds.clone(),
         );
         all.register("streams", "Open streams of the order", self.streams.clone());

@@ -1,13 +1,16 @@
 //! Errors as HTTP clients get them.
 
 use axum::Json;
-use axum::http::StatusCode;
-use axum::http::header::RETRY_AFTER;
+use axum::http::header::{ACCEPT_ENCODING, RETRY_AFTER};
+use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use serde_json::json;
+use twostep_engine::__private::{ENCODED_BODY, encodes_body};
 use twostep_engine::{
     AppendError, BatchError, CallError, FollowError, OpenError, PoolError, Rejection, SessionError,
 };
+
+pub(super) const IDEMPOTENCY_KEY: &str = "idempotency-key";
 
 pub(crate) struct Problem(pub StatusCode, pub String);
 
@@ -27,7 +30,7 @@ impl Problem {
         Problem(StatusCode::METHOD_NOT_ALLOWED, what.to_owned())
     }
 
-    /// Nothing was done, and a retry may help.
+    /// This request has done nothing, and a retry may help.
     pub fn unavailable(why: impl Into<String>) -> Problem {
         Problem(StatusCode::SERVICE_UNAVAILABLE, why.into())
     }
@@ -42,6 +45,16 @@ impl Problem {
         Problem::unavailable("this gateway ends; connect again")
     }
 
+    /// A library that retries shows only the last answer. So a refusal that can follow a 504 warns
+    /// that it does not cover the key.
+    pub fn of_append(mut self, headers: &HeaderMap) -> Problem {
+        if matches!(self.0.as_u16(), 403 | 408 | 503) && headers.contains_key(IDEMPOTENCY_KEY) {
+            self.1 +=
+                ". This request appended nothing, but an earlier request with its key may have";
+        }
+        self
+    }
+
     pub fn is_passing(&self) -> bool {
         self.0 == StatusCode::SERVICE_UNAVAILABLE
     }
@@ -51,10 +64,26 @@ impl Problem {
     }
 }
 
+/// Refuses a request whose body is compressed, or encoded otherwise.
+pub(crate) fn check_plain_body(headers: &HeaderMap) -> Result<(), Problem> {
+    if headers
+        .iter()
+        .any(|(name, value)| encodes_body(name.as_str(), value.as_bytes()))
+    {
+        return Err(Problem(
+            StatusCode::UNSUPPORTED_MEDIA_TYPE,
+            ENCODED_BODY.to_owned(),
+        ));
+    }
+    Ok(())
+}
+
 impl IntoResponse for Problem {
     fn into_response(self) -> Response {
         let again = self.is_passing().then_some([(RETRY_AFTER, "1")]);
-        (self.0, again, Json(self.to_json())).into_response()
+        let is_encoded = self.0 == StatusCode::UNSUPPORTED_MEDIA_TYPE;
+        let accepted = is_encoded.then_some([(ACCEPT_ENCODING, "identity")]);
+        (self.0, again, accepted, Json(self.to_json())).into_response()
     }
 }
 

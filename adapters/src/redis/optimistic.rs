@@ -21,7 +21,7 @@ use super::lua::Worker;
 use super::plan::{Plan, check_key, translate};
 use super::reply::Reply;
 use super::reservation::Reservation;
-use super::store::{Store, decode, no_store};
+use super::store::{Store, decode, no_store, unknown};
 use super::view::{View, too_large};
 use super::work::Work;
 use super::{evaluate, fetch};
@@ -119,9 +119,8 @@ impl Optimist {
                 deadline,
                 outcome,
             });
-        ended
-            .await
-            .unwrap_or_else(|_| Err(Reply::error("the gateway has failed").into()))
+        // The task of the queue may have failed after it sent the writes.
+        ended.await.unwrap_or_else(|_| Err(unknown().into()))
     }
 
     fn queues(&self) -> MutexGuard<'_, HashMap<Vec<u8>, VecDeque<Waiting>>> {

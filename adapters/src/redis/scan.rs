@@ -13,7 +13,7 @@ use super::numbers::integer;
 use super::plan::{Plan, Shape};
 use super::reply::{Reply, SYNTAX_ERROR};
 use super::resp::word;
-use super::store::Store;
+use super::store::{Store, is_unknown};
 use crate::budget::{Account, USED_UP};
 
 const CURSORS_MAX: usize = 16_384;
@@ -106,19 +106,27 @@ pub async fn keys(store: &Store, pattern: &[u8]) -> Result<Reply, Reply> {
 
 /// Removes the keys page by page.
 pub async fn remove_all(store: &Store) -> Result<(), Reply> {
-    let (count, mut after) = (
-        store.rules().steps_max.try_into().unwrap_or(u16::MAX),
-        Vec::new(),
-    );
-    while let (Some(last), keys) = page(store, &after, count, b"*").await? {
-        let plan = Plan::new(
-            Shape::Count,
-            keys.iter().map(|key| Step::new(key, Action::Delete)),
-        );
-        store.execute_all(&[&plan]).await?;
-        after = last;
-    }
-    Ok(())
+    let count = store.rules().steps_max.try_into().unwrap_or(u16::MAX);
+    let mut removed = 0;
+    let pages = async {
+        let mut after = Vec::new();
+        while let (Some(last), keys) = page(store, &after, count, b"*").await? {
+            let steps = keys.iter().map(|key| Step::new(key, Action::Delete));
+            store
+                .execute_all(&[&Plan::new(Shape::Count, steps)])
+                .await?;
+            removed += keys.len();
+            after = last;
+        }
+        Ok(())
+    };
+    pages.await.map_err(|error: Reply| match &error {
+        // The code of that error says that nothing has changed.
+        Reply::Error(why) if removed > 0 && !is_unknown(&error) => Reply::error(format!(
+            "done in part: {removed} keys are removed, and the next ones got: {why}"
+        )),
+        _ => error,
+    })
 }
 
 async fn of_type(store: &Store, keys: Vec<Vec<u8>>, kind: &str) -> Result<Vec<Vec<u8>>, Reply> {

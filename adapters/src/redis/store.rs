@@ -182,7 +182,11 @@ impl Store {
 
 /// Whether the command may have been executed, or may be later.
 pub fn is_unknown(reply: &Reply) -> bool {
-    matches!(reply, Reply::Error(_)) && *reply == Reply::error(PoolError::Unknown)
+    matches!(reply, Reply::Error(_)) && *reply == unknown()
+}
+
+pub fn unknown() -> Reply {
+    Reply::error(PoolError::Unknown)
 }
 
 fn refusal(error: &RecipeError, writes: bool) -> Reply {
@@ -203,6 +207,12 @@ fn refusal(error: &RecipeError, writes: bool) -> Reply {
         RecipeError::Call(Call(CallError::Busy { .. }) | Aborted)
         | RecipeError::Refused(KeyValueError::Cached) => Reply::coded("TRYAGAIN", error),
         RecipeError::Call(Session(SessionError::Open(_))) => Reply::coded("CLUSTERDOWN", error),
+        // The transaction ran, but only its reply tells which of its commands did.
+        RecipeError::Call(Call(CallError::ReplyGone { .. })) if writes => unknown(),
+        RecipeError::Call(Call(CallError::ReplyGone { .. })) => Reply::coded(
+            "TRYAGAIN",
+            "not executed: the cluster has dropped the reply to a read",
+        ),
         _ => Reply::error(error),
     }
 }
@@ -242,4 +252,18 @@ fn translate(plans: &[&Plan], mut replies: &[StepReply<'_>]) -> Vec<Reply> {
         .iter()
         .map_while(|plan| plan.reply(&mut replies))
         .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use twostep_engine::Decree;
+
+    use super::*;
+
+    #[test]
+    fn a_lost_reply_does_not_say_that_a_command_was_executed() {
+        let lost = PoolError::Call(CallError::ReplyGone { decree: Decree(7) }).into();
+        assert!(is_unknown(&refusal(&lost, true)));
+        assert!(matches!(refusal(&lost, false), Reply::Error(why) if why.starts_with("TRYAGAIN")));
+    }
 }

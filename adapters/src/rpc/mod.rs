@@ -39,7 +39,7 @@ use twostep_engine::configuration::Configuration;
 use self::methods::Server;
 use self::request::{Params, Request, RpcError, parse, response};
 use crate::http_server::PATIENCE;
-use crate::order::problem::Problem;
+use crate::order::problem::{Problem, check_plain_body};
 use twostep_engine::client::SessionPool;
 
 /// The most requests in one POST, as in CometBFT.
@@ -148,6 +148,7 @@ async fn on_post(
 }
 
 async fn read(request: axum::extract::Request) -> Result<Bytes, Response> {
+    check_plain_body(request.headers()).map_err(IntoResponse::into_response)?;
     match timeout(PATIENCE, Bytes::from_request(request, &())).await {
         Ok(body) => body.map_err(IntoResponse::into_response),
         Err(_) => Err((StatusCode::REQUEST_TIMEOUT, "the body came too slowly\n").into_response()),

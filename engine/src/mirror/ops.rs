@@ -6,7 +6,9 @@ use std::net::SocketAddr;
 
 use axum::body::Bytes;
 use axum::extract::State;
-use axum::http::header::{AUTHORIZATION, CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
+use axum::http::header::{
+    ACCEPT_ENCODING, AUTHORIZATION, CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE,
+};
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
@@ -19,6 +21,7 @@ use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 
 use super::handle::{MirrorHandle, MirrorStatus};
+use crate::body_coding::{ENCODED_BODY, encodes_body};
 use crate::client::ReadError;
 use crate::execution::state_machine::StateMachine;
 use crate::node::ops::{server, unavailable};
@@ -47,7 +50,7 @@ impl<S: StateMachine + 'static> MirrorHandle<S> {
                 .get(AUTHORIZATION)
                 .map_or(&[][..], HeaderValue::as_bytes);
             if token.is_none_or(|token| token.is_in(shown)) {
-                return query::<S>(mirror, question).await;
+                return query::<S>(mirror, &headers, question).await;
             }
             let why = format!("{}\n", BearerToken::DEMAND);
             (
@@ -107,8 +110,17 @@ async fn digest<S: StateMachine + 'static>(State(mirror): State<MirrorHandle<S>>
 
 async fn query<S: StateMachine + 'static>(
     State(mirror): State<MirrorHandle<S>>,
+    headers: &HeaderMap,
     question: Bytes,
 ) -> Response {
+    if headers
+        .iter()
+        .any(|(name, value)| encodes_body(name.as_str(), value.as_bytes()))
+    {
+        let accepted = [(ACCEPT_ENCODING, "identity")];
+        let why = format!("{ENCODED_BODY}\n");
+        return (StatusCode::UNSUPPORTED_MEDIA_TYPE, accepted, why).into_response();
+    }
     with_state(mirror.has_state(), move || match mirror.query(&question) {
         Ok(answer) => (
             [("twostep-decree", answer.decree.0.to_string())],

@@ -1,0 +1,75 @@
+//! What the socket of an HTTP connection and the handler of its present request know of each other.
+//!
+//! The socket answers 503 by itself if the gateway has no memory. That status says "not appended",
+//! so it must not answer a request that the cluster has. Metrics must count it, and not the
+//! handler's answer, which nobody gets.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// Counts a 503 of a socket. It gets the route, if the head of the request has arrived.
+pub(crate) type CountRefusal = Arc<dyn Fn(Option<&'static str>) + Send + Sync>;
+
+/// Each request has its connection's exchange as an extension.
+#[derive(Clone)]
+pub(crate) struct Exchange {
+    state: Arc<Mutex<State>>,
+    count_refusal: CountRefusal,
+}
+
+#[derive(Default)]
+struct State {
+    route: Option<&'static str>,
+    is_passed_on: bool,
+    is_cut: bool,
+}
+
+/// While it lives, the cluster may execute the request.
+pub(crate) struct PassedOn(Exchange);
+
+impl Exchange {
+    pub fn new(count_refusal: CountRefusal) -> Exchange {
+        Exchange {
+            state: Arc::default(),
+            count_refusal,
+        }
+    }
+
+    pub fn begin(&self, route: &'static str) {
+        self.state().route = Some(route);
+    }
+
+    /// Returns whether the handler's answer can still reach the client.
+    pub fn end(&self) -> bool {
+        let mut state = self.state();
+        state.route = None;
+        !state.is_cut
+    }
+
+    /// None if the socket has refused the request already.
+    pub fn pass_on(&self) -> Option<PassedOn> {
+        let mut state = self.state();
+        state.is_passed_on = !state.is_cut;
+        state.is_passed_on.then(|| PassedOn(self.clone()))
+    }
+
+    /// The socket writes no further answer of a handler. Returns whether it may answer 503.
+    pub fn cut(&self) -> bool {
+        let mut state = self.state();
+        !std::mem::replace(&mut state.is_cut, true) && !state.is_passed_on
+    }
+
+    pub fn on_refused(&self) {
+        let route = self.state().route;
+        (self.count_refusal)(route);
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for PassedOn {
+    fn drop(&mut self) {
+        self.0.state().is_passed_on = false;
+    }
+}
