@@ -4,6 +4,7 @@
 //! started.
 
 mod advice;
+mod answers;
 mod applications;
 mod backups;
 mod bench;

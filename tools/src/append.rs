@@ -42,9 +42,12 @@ pub fn run(args: &AppendArgs, connection: &Connection) -> Result<ExitCode> {
         let mut appended = 0;
         for lines in read_in_background(sessions.batch_bytes_max(), args.key.is_some())? {
             let done = async { append(args, sessions, lines?).await }.await;
-            appended = done.with_context(|| match appended {
-                0 => "cannot append the input".to_owned(),
-                last => format!("the input is appended up to line {last}"),
+            appended = done.map_err(|error| match appended {
+                0 => error.context("cannot append the input"),
+                last => {
+                    let done = format!("the input is appended up to line {last}");
+                    Failure::after(&done, &error).into()
+                }
             })?;
         }
         if appended == 0 {

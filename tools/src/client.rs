@@ -28,7 +28,7 @@ const INPUT_BYTES_MAX: u64 = 64 << 20;
 
 #[derive(Args)]
 #[command(
-    after_help = "Exit status: 1 absent, 2 wrong arguments, 65 refused, 69 busy or down, 74 perhaps executed, 78 any other failure."
+    after_help = "Exit status: 1 absent, 2 wrong arguments, 65 refused, 69 busy or down, 74 perhaps executed or done in part, 78 any other failure."
 )]
 pub struct ClientArgs {
     #[command(subcommand)]
@@ -116,7 +116,14 @@ pub fn run(args: &ClientArgs) -> Result<ExitCode> {
         Command::Get(args) => get(args, connection),
         Command::Del { key, prefix: true } => connection.with_store(async |store| {
             let keys = store.keys(&KeyRange::Prefix(key.as_bytes().into())).await?;
-            let removed = store.delete_all(keys).await?;
+            let removed = match store.delete_all(keys).await {
+                Err(RecipeError::Call(PoolError::Unknown)) => {
+                    let why =
+                        "this may have been executed in part; repeat it to remove the other keys";
+                    bail!(Failure(Status::Unknown, why.to_owned()))
+                }
+                removed => removed?,
+            };
             print_line!("{removed}");
             Ok(crate::exit_code(removed > 0))
         }),

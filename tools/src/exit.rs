@@ -5,6 +5,7 @@ use std::fmt;
 use twostep_engine::client::{
     AdminError, CallError, CallRefused, ConnectError, OpenError, PoolError, ReadError, SessionError,
 };
+use twostep_engine::node::program::explained;
 use twostep_engine::passive::PassiveError;
 use twostep_engine::store::key_value::KeyValueError;
 use twostep_engine::store::recipes::RecipeError;
@@ -18,7 +19,7 @@ pub enum Status {
     Refused = 65,
     /// Nothing has changed. Try again.
     Busy = 69,
-    /// It may have been executed.
+    /// It may have been executed, whole or in part.
     Unknown = 74,
     /// The lease of a guarded command has ended.
     Lost = 75,
@@ -29,6 +30,13 @@ pub enum Status {
 /// An error with its own status.
 #[derive(Debug)]
 pub struct Failure(pub Status, pub String);
+
+impl Failure {
+    /// For the error of a later step. Its own status could say that nothing has changed.
+    pub fn after(done: &str, error: &anyhow::Error) -> Failure {
+        Failure(Status::Unknown, format!("{done}: {}", explained(error)))
+    }
+}
 
 impl fmt::Display for Failure {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -18,6 +18,7 @@ use super::change_file::{
 use super::how::How;
 use super::members::confirm;
 use crate::connection::Connection;
+use crate::exit::{Failure, Status};
 
 /// A decision on its way from admin to admin.
 #[derive(Serialize, Deserialize)]
@@ -110,8 +111,12 @@ fn order(connection: &Connection, decision: &SkipDecision) -> Result<ExitCode> {
         now.admins().needed
     );
     send_skip(connection.options(&folder)?, decision)?;
+    let has_passed = is_skipped(connection, height).map_err(|error| match Status::of(&error) {
+        Some(_) => Failure::after("the decision may be ordered", &error).into(),
+        None => error,
+    })?;
     ensure!(
-        is_skipped(connection, height)?,
+        has_passed,
         "the decision may be ordered, but the learners have not passed block {height}. `twostep status --dir NODE-FOLDER` says what they \
          wait for; an application that has failed needs a restart. Then repeat this command"
     );
