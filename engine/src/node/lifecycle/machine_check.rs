@@ -24,7 +24,6 @@ use crate::node::setup::file::FileError;
 use crate::node::setup::machine_record::MachineRecord;
 use crate::node::setup::tunables::Durability;
 use crate::node::{NodeConfig, NodeError, order};
-use crate::store::key_value::KeyValue;
 use crate::types::Decree;
 
 /// How long a start waits for the profiles of other learners.
@@ -161,6 +160,11 @@ pub(crate) fn check_types(
 
 /// Whether a program adds to the images of the key-value store in memory.
 pub(crate) fn extends_store(machine: &mut dyn StateMachine, kind: MachineKind) -> bool {
+    kind == MachineKind::KeyValue && machine.keeper().is_none() && !has_image_of_empty_store(machine)
+}
+
+#[cfg(feature = "store")]
+fn has_image_of_empty_store(machine: &dyn StateMachine) -> bool {
     let chunks = |machine: &dyn StateMachine| {
         let mut image = machine.snapshot();
         std::iter::from_fn(move || {
@@ -168,8 +172,13 @@ pub(crate) fn extends_store(machine: &mut dyn StateMachine, kind: MachineKind) -
             image.next(&mut chunk).ok()?.then_some(chunk)
         })
     };
-    let is_in_memory = kind == MachineKind::KeyValue && machine.keeper().is_none();
-    is_in_memory && !chunks(machine).eq(chunks(&KeyValue::new()))
+    chunks(machine).eq(chunks(&crate::store::key_value::KeyValue::new()))
+}
+
+/// Without the store, the program's own code writes every image.
+#[cfg(not(feature = "store"))]
+fn has_image_of_empty_store(_: &dyn StateMachine) -> bool {
+    false
 }
 
 /// Whether this key-value store has the digest of its image. A program that extends it may have another.
