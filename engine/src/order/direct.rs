@@ -5,9 +5,9 @@
 //! answer    the bytes of an answer about the order: bytes … | whether more follow u8
 //! ```
 
-use super::messages::{TAG, number};
+use super::messages::{Envelope, TAG, number};
 
-const DIRECT: u8 = 0x80;
+pub(super) const DIRECT: u8 = 0x80;
 /// The most bytes of one piece.
 pub const DIRECT_PIECE_BYTES: usize = 512 << 10;
 
@@ -55,18 +55,15 @@ impl<'a> Piece<'a> {
 
     /// Returns its id, too.
     pub fn parse(message: &'a [u8]) -> Option<(u64, Piece<'a>)> {
-        let rest = &mut message.strip_prefix(&[TAG])?;
-        let id = number(rest)?;
-        *rest = rest.strip_prefix(&[DIRECT])?;
-        let exchange = number(rest)?;
-        let step = *STEPS.get(usize::from(*rest.split_off_first()?))?;
-        Some((
-            id,
-            Piece {
-                exchange,
-                step,
-                bytes: rest,
-            },
-        ))
+        let envelope = Envelope::parse(message).filter(|envelope| envelope.kind == DIRECT)?;
+        Some((envelope.id, Piece::from_body(envelope.body)?))
+    }
+
+    pub(super) fn from_body(mut body: &'a [u8]) -> Option<Piece<'a>> {
+        Some(Piece {
+            exchange: number(&mut body)?,
+            step: *STEPS.get(usize::from(*body.split_off_first()?))?,
+            bytes: body,
+        })
     }
 }

@@ -14,10 +14,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::messages::{TAG, number};
+use super::messages::TAG;
 use crate::execution::changes::Keys;
 
-const HELD: u8 = 0x41;
+pub(super) const HELD: u8 = 0x41;
 /// A client renews a question this often, and so learns that the learner is there.
 pub(crate) const RENEW_EVERY: Duration = Duration::from_secs(3);
 pub(crate) const CHANGE: [u8; 1] = [1];
@@ -44,12 +44,5 @@ impl Held {
     pub fn to_bytes(&self, id: u64) -> Vec<u8> {
         let head = [&[TAG][..], &id.to_le_bytes(), &[HELD]].concat();
         postcard::to_extend(self, head).expect("memory takes any question")
-    }
-
-    /// Returns its id, too.
-    pub(crate) fn parse(message: &[u8]) -> Option<(u64, Held)> {
-        let rest = &mut message.strip_prefix(&[TAG])?;
-        let id = number(rest)?;
-        Some((id, postcard::from_bytes(rest.strip_prefix(&[HELD])?).ok()?))
     }
 }

@@ -12,11 +12,11 @@ use std::task::Poll;
 use serde::{Deserialize, Serialize};
 
 use super::Learners;
-use super::messages::{Answer, Content, TAG, number};
+use super::messages::{Answer, Content, TAG};
 use crate::equal_answers::EqualAnswers;
 use crate::types::{NodeId, NodeSet};
 
-const INQUIRY: u8 = 0x40;
+pub(super) const INQUIRY: u8 = 0x40;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Inquiry {
@@ -32,16 +32,6 @@ impl Inquiry {
     pub fn to_bytes(self, id: u64) -> Vec<u8> {
         let head = [&[TAG][..], &id.to_le_bytes(), &[INQUIRY]].concat();
         postcard::to_extend(&self, head).expect("memory takes any inquiry")
-    }
-
-    /// Returns its id, too.
-    pub fn parse(message: &[u8]) -> Option<(u64, Inquiry)> {
-        let rest = &mut message.strip_prefix(&[TAG])?;
-        let id = number(rest)?;
-        Some((
-            id,
-            postcard::from_bytes(rest.strip_prefix(&[INQUIRY])?).ok()?,
-        ))
     }
 }
 

@@ -89,6 +89,22 @@ pub(super) fn number(bytes: &mut &[u8]) -> Option<u64> {
     Some(u64::from_le_bytes(*number))
 }
 
+/// The parts that all requests have.
+pub(super) struct Envelope<'a> {
+    pub id: u64,
+    pub kind: u8,
+    pub body: &'a [u8],
+}
+
+impl<'a> Envelope<'a> {
+    pub fn parse(message: &'a [u8]) -> Option<Envelope<'a>> {
+        let mut body = message.strip_prefix(&[TAG])?;
+        let id = number(&mut body)?;
+        let kind = *body.split_off_first()?;
+        Some(Envelope { id, kind, body })
+    }
+}
+
 impl Question {
     pub fn about(topic: Topic, decree: u64) -> Question {
         Question {
@@ -117,16 +133,19 @@ impl Question {
 
     /// Returns its id, too. The question keeps to the bounds of an answer.
     pub fn parse(message: &[u8]) -> Option<(u64, Question)> {
-        let rest = &mut message.strip_prefix(&[TAG])?;
-        let id = number(rest)?;
-        let question = Question {
-            topic: *TOPICS.get(usize::from(*rest.split_off_first()?))?,
+        let Envelope { id, kind, body } = Envelope::parse(message)?;
+        Some((id, Question::from_body(kind, body)?))
+    }
+
+    pub(super) fn from_body(topic: u8, mut body: &[u8]) -> Option<Question> {
+        let rest = &mut body;
+        Some(Question {
+            topic: *TOPICS.get(usize::from(topic))?,
             decree: number(rest)?,
             count: number(rest)?.min(DECREES_MAX),
             offset: number(rest)?,
             bytes_max: PIECE_BYTES_MAX.min(u32::from_le_bytes((*rest).try_into().ok()?) as usize),
-        };
-        Some((id, question))
+        })
     }
 }
 
@@ -187,6 +206,21 @@ mod tests {
             };
             let (head, bytes) = answer.clone().into_parts(3);
             assert_eq!(Answer::parse(&[head, bytes].concat()), Some((3, answer)));
+        }
+    }
+
+    #[test]
+    fn answers_keep_their_pinned_bytes() {
+        for (content, rest) in [
+            (Content::Bytes(vec![0xab]), "00ab"),
+            (Content::Lacks(9), "010900000000000000"),
+            (Content::Withheld, "02"),
+            (Content::Busy, "03"),
+        ] {
+            let executed = 8;
+            let (head, bytes) = Answer { executed, content }.into_parts(3);
+            let pinned = format!("7e03000000000000000800000000000000{rest}");
+            assert_eq!(hex::encode([head, bytes].concat()), pinned);
         }
     }
 

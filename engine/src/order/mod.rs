@@ -5,6 +5,7 @@
 //! |---|---|
 //! | `messages` | questions and answers. They pass the replica by |
 //! | `inquiry`, `holdings` | further questions, for repair and proofs; which decrees a learner has |
+//! | `request` | decodes every kind of question |
 //! | `answers` | what a learner answers |
 //! | `reader`, `fetcher` | digests from f+1 learners; the bytes from one of them |
 //! | `held`, `subscription` | questions that learners hold until something changes; where a client has one |
@@ -25,6 +26,7 @@ pub(crate) mod inquiry;
 pub mod messages;
 pub mod reader;
 pub mod replay;
+pub(crate) mod request;
 pub(crate) mod snapshot_pieces;
 mod subscription;
 pub(crate) mod summaries;

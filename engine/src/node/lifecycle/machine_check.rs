@@ -160,7 +160,9 @@ pub(crate) fn check_types(
 
 /// Whether a program adds to the images of the key-value store in memory.
 pub(crate) fn extends_store(machine: &mut dyn StateMachine, kind: MachineKind) -> bool {
-    kind == MachineKind::KeyValue && machine.keeper().is_none() && !has_image_of_empty_store(machine)
+    kind == MachineKind::KeyValue
+        && machine.keeper().is_none()
+        && !has_image_of_empty_store(machine)
 }
 
 #[cfg(feature = "store")]

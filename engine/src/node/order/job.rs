@@ -16,11 +16,3 @@ pub(super) enum Asked {
     Question(Question),
     Inquiry(Inquiry),
 }
-
-impl Asked {
-    /// Returns its id, too.
-    pub fn parse(message: &[u8]) -> Option<(u64, Asked)> {
-        let question = Question::parse(message).map(|(id, it)| (id, Asked::Question(it)));
-        question.or_else(|| Inquiry::parse(message).map(|(id, it)| (id, Asked::Inquiry(it))))
-    }
-}

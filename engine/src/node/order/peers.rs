@@ -21,6 +21,7 @@ use super::job::{Asked, Job};
 use crate::disk::lock;
 use crate::order::holdings::Holdings;
 use crate::order::messages::{Answer, TAG};
+use crate::order::request::OrderRequest;
 use crate::types::{ClientId, NodeId};
 
 const QUESTION: u8 = 0;
@@ -145,7 +146,16 @@ impl Peers {
         jobs: &Sender<Job>,
     ) -> Option<()> {
         match message.strip_prefix(&[TAG])?.split_first()? {
-            (&QUESTION, question) => self.serve(from, Asked::parse(question)?, jobs),
+            (&QUESTION, question) => {
+                let (id, request) = OrderRequest::parse(question)?;
+                let asked = match request {
+                    OrderRequest::Question(question) => Asked::Question(question),
+                    OrderRequest::Inquiry(inquiry) => Asked::Inquiry(inquiry),
+                    // Only clients send these requests.
+                    OrderRequest::Held(_) | OrderRequest::Direct(_) => return None,
+                };
+                self.serve(from, id, asked, jobs);
+            }
             (&ANSWER, answer) => {
                 let (id, answer) = Answer::parse(answer)?;
                 if let Some(awaited) = self.lock().awaited.get_mut(&id).filter(|it| it.0 == from) {
@@ -164,7 +174,7 @@ impl Peers {
     }
 
     /// Without room the question is lost, and the node asks again.
-    fn serve(self: &Arc<Self>, node: NodeId, (id, asked): (u64, Asked), jobs: &Sender<Job>) {
+    fn serve(self: &Arc<Self>, node: NodeId, id: u64, asked: Asked, jobs: &Sender<Job>) {
         let peers = Arc::downgrade(self);
         let reply = move |answer: Answer| {
             if let Some(peers) = peers.upgrade() {
@@ -196,5 +206,32 @@ impl Peers {
                 .and_modify(|served| *served -= 1);
         }
         messages
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Release 0.3.0 sends and reads these bytes.
+    #[test]
+    fn bulletins_keep_their_pinned_bytes() {
+        let bulletin = Bulletin {
+            epoch: 3,
+            holdings: Holdings {
+                floor: 4,
+                end: 300,
+                gaps: vec![5..6, 7..9],
+                has_room: true,
+            },
+            is_repairing: false,
+            wants_window: true,
+            clock: Duration::new(10, 11),
+        };
+        let pinned = "03 04 ac02 0205060709 01 00 01 0a0b".replace(' ', "");
+        let written = postcard::to_stdvec(&bulletin).unwrap();
+        assert_eq!(hex::encode(&written), pinned);
+        assert_eq!(postcard::from_bytes(&written), Ok(bulletin));
+        assert_eq!([QUESTION, ANSWER, BULLETIN], [0, 1, 2]);
     }
 }

@@ -13,8 +13,8 @@ use super::job::{Asked, Job};
 use super::shared::KeptOrder;
 use crate::execution::responder::{DIRECT_BYTES_MAX, Reply};
 use crate::order::direct::{Piece, Step};
-use crate::order::held::Held;
 use crate::order::messages::{Answer, Content, is_about_order};
+use crate::order::request::OrderRequest;
 use crate::platform;
 use crate::types::{ClientId, Party, Time};
 
@@ -66,24 +66,27 @@ impl<L: Copy + Ord + Send + 'static> OrderPort<L> {
         let (true, Party::Client(client)) = (is_about_order(message), from) else {
             return false;
         };
-        let asker = |id, exchange| Asker {
+        let Some((id, request)) = OrderRequest::parse(message) else {
+            return false;
+        };
+        let mut asker = Asker {
             client,
             link,
             id,
-            exchange,
+            exchange: None,
         };
-        let (asker, at_once) = if let Some((id, asked)) = Asked::parse(message) {
-            let asker = asker(id, None);
-            (asker, self.ask(net, asker, asked))
-        } else if let Some((id, piece)) = Piece::parse(message) {
-            let asker = asker(id, Some(piece.exchange));
-            (asker, self.on_piece(net, asker, piece))
-        } else if let Some((id, question)) = Held::parse(message) {
-            self.held
-                .on_question(net, (client, link, id), question, self.now());
-            return true;
-        } else {
-            return false;
+        let at_once = match request {
+            OrderRequest::Question(question) => self.ask(net, asker, Asked::Question(question)),
+            OrderRequest::Inquiry(inquiry) => self.ask(net, asker, Asked::Inquiry(inquiry)),
+            OrderRequest::Direct(piece) => {
+                asker.exchange = Some(piece.exchange);
+                self.on_piece(net, asker, piece)
+            }
+            OrderRequest::Held(question) => {
+                self.held
+                    .on_question(net, (client, link, id), question, self.now());
+                return true;
+            }
         };
         match at_once {
             Some(content) => send(net, asker, answer(content)),

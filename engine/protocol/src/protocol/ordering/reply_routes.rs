@@ -155,6 +155,16 @@ mod tests {
         Some(owners.iter().map(|owner| owner.link).collect())
     }
 
+    /// Release 0.3.0 sends and reads these bytes.
+    #[test]
+    fn claims_keep_their_pinned_bytes() {
+        let pinned: &[u8] = b"\0twostep/claims\0\
+            \x02\x01\0\0\0\0\0\0\x03\0\0\0\
+            \x04\0\0\0\0\0\0\0\x05\0\0\0";
+        let sessions = [SessionId::new(0x0102, 3), SessionId::new(4, 5)];
+        assert_eq!(Vec::from_iter(claims(&sessions, 100)), [pinned]);
+    }
+
     #[test]
     fn replies_go_to_the_links_that_claimed_their_sessions_last() {
         let mut routes = ReplyRoutes::default();
