@@ -107,6 +107,14 @@
 //!
 //! [`guide`] has the specification, and a glossary for readers who know PBFT or Raft. A *decree* is their slot.
 
+#![cfg_attr(
+    test,
+    allow(
+        clippy::disallowed_methods,
+        reason = "unit tests run outside the simulator"
+    )
+)]
+
 #[doc(hidden)]
 pub mod __private;
 mod body_coding;

@@ -165,6 +165,10 @@ pub struct ClientLoop {
 impl ClientLoop {
     /// Makes a client that dials every proposer and learner among `nodes`. It adds randomness to
     /// the seed, so no other process has its nonces or the numbers of its reads.
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "the simulator runs only the core"
+    )]
     pub fn new(
         mut setup: ClientSetup,
         nodes: &[(NodeId, Address)],

@@ -9,6 +9,7 @@
 //! A call moves to another session only if the last one provably cannot execute it. Only the
 //! caller's future does that, so a call that has ended or was dropped is never sent again.
 
+#![expect(clippy::disallowed_methods, reason = "the simulator runs no pool")]
 #![expect(clippy::disallowed_types, reason = "it waits by the program's clock")]
 
 use std::sync::{Mutex, MutexGuard};

@@ -92,6 +92,10 @@ impl Transaction {
     }
 
     /// Sends the bytes that wait. They end at `end` in the operation.
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "the simulator runs only the core"
+    )]
     async fn send(&mut self, is_last: bool, end: usize) -> Result<Committed, CallError> {
         let bytes = std::mem::take(&mut self.unsent);
         let offset = u32::try_from(end - bytes.len()).expect("the size was checked");

@@ -17,6 +17,7 @@ use crate::types::NodeId;
 impl Profile {
     /// Asks all learners at once. None if no f+1 of them name the same state machine in time: they
     /// may be down, or run a release that does not tell.
+    #[expect(clippy::disallowed_methods, reason = "it waits for real sockets")]
     pub fn ask(
         known: &Arc<Configuration>,
         nodes: &[(NodeId, Address)],

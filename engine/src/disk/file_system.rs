@@ -62,6 +62,7 @@ impl Stream for io::BufReader<fs::File> {}
 impl Stream for io::Cursor<Vec<u8>> {}
 
 /// Opens a file or a pipe.
+#[expect(clippy::disallowed_methods, reason = "no simulated disk is mounted")]
 pub(crate) fn open_stream(path: &Path) -> io::Result<Box<dyn Stream>> {
     if is_mounted() {
         return Ok(Box::new(io::Cursor::new(read(path)?)));

@@ -14,6 +14,8 @@
 //! *Cost.* Overwriting bytes and syncing them is one write to the disk. The first write to a place
 //! costs two, because the file's metadata must become durable, too.
 
+#![expect(clippy::disallowed_methods, reason = "this is the real file system")]
+
 use std::fs;
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};

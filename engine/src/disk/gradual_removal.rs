@@ -7,7 +7,7 @@
 //! Whoever opens a file through a [`DiskFolder`](super::folder::DiskFolder) holds a shared lock on it.
 //! Such a file does not shrink, nor does one with another name. If room is short, space returns at once.
 
-#![expect(clippy::disallowed_methods, reason = "it needs a thread that sleeps")]
+#![expect(clippy::disallowed_methods, reason = "a thread shrinks real files")]
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;

@@ -50,6 +50,7 @@ impl RingWriter {
 
     /// Submits the next group, if it is due and none is in flight. Returns when the writer has work
     /// without further records, by the loop's clock.
+    #[expect(clippy::disallowed_methods, reason = "the simulator has no io_uring")]
     pub fn submit(&mut self, net: &mut Net) -> Option<Instant> {
         if self.writer.is_none() {
             self.writer = self.from_thread.try_recv().ok();

@@ -9,6 +9,10 @@
 //! | `lock` | held while it runs |
 
 #![expect(
+    clippy::disallowed_methods,
+    reason = "the simulator runs only the replay"
+)]
+#![expect(
     clippy::disallowed_types,
     reason = "a mirror is a host, with a thread and a clock"
 )]

@@ -46,7 +46,6 @@
 #![deny(missing_docs)]
 #![expect(
     clippy::disallowed_types,
-    clippy::disallowed_methods,
     reason = "the node is a host: clocks, threads and sockets are its business"
 )]
 

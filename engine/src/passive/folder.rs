@@ -3,6 +3,11 @@
 //! A hard link fails if its name exists, so only one writer makes the next version. Unlike with a
 //! file lock, a suspended writer holds nobody up.
 
+#![expect(
+    clippy::disallowed_methods,
+    reason = "simulated agents have another store"
+)]
+
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};

@@ -220,6 +220,7 @@ pub fn cpu_seconds() -> f64 {
 }
 
 /// Resident memory of this process. 0 if the system does not report it.
+#[expect(clippy::disallowed_methods, reason = "it measures the real process")]
 pub(crate) fn resident_bytes() -> u64 {
     // Pages: size, resident, shared, …
     let pages = std::fs::read_to_string("/proc/self/statm").ok();

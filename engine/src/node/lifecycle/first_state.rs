@@ -32,6 +32,7 @@ const FRAMES: FrameCodec = FrameCodec::plain(1 << 30);
 pub struct FirstStateWriter(BufWriter<File>);
 
 impl FirstStateWriter {
+    #[expect(clippy::disallowed_methods, reason = "no migration is simulated")]
     pub fn create(path: &Path) -> io::Result<FirstStateWriter> {
         let file = File::options()
             .read(true)
@@ -76,6 +77,7 @@ impl FirstStateWriter {
 }
 
 /// Makes the folder `backup` with a durable copy.
+#[expect(clippy::disallowed_methods, reason = "no migration is simulated")]
 pub fn copy(file: &Path, backup: &Path) -> io::Result<()> {
     fs::DirBuilder::new().mode(0o700).create(backup)?;
     fs::copy(file, backup.join(FILE))?;
@@ -85,6 +87,7 @@ pub fn copy(file: &Path, backup: &Path) -> io::Result<()> {
 }
 
 /// Gives the state to `machine`, if the file has the digest `root`.
+#[expect(clippy::disallowed_methods, reason = "no migration is simulated")]
 pub fn load(path: &Path, root: Digest, machine: &mut dyn StateMachine) -> io::Result<()> {
     let (mut file, mut format) = (File::open(path)?, [0; FORMAT.len()]);
     file.read_exact(&mut format)?;

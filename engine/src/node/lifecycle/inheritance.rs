@@ -92,6 +92,10 @@ pub(crate) fn inherit(
     Ok(())
 }
 
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the simulator has no config.toml"
+)]
 fn append(config: &Path, lines: &str) -> Result<(), String> {
     let text = file::read(config).map_err(|error| error.to_string())?;
     let text = format!("{text}\n# As the cluster had it when this node joined.\n{lines}");

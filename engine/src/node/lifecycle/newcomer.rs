@@ -123,6 +123,7 @@ impl Newcomer {
     }
 
     /// Returns the births up to an epoch that has this node.
+    #[expect(clippy::disallowed_methods, reason = "it waits for real sockets")]
     async fn wait_for_epoch(
         &self,
         files: &ClientFolder,
@@ -268,6 +269,7 @@ impl Newcomer {
 
     /// Waits a moment until this node would have its links in the next epoch. The error says which
     /// ones it would lack.
+    #[expect(clippy::disallowed_methods, reason = "it waits for real sockets")]
     async fn wait_for_links(
         &self,
         client: &Client,

@@ -27,6 +27,7 @@ struct PatientFile {
 }
 
 impl PatientFolder {
+    #[expect(clippy::disallowed_methods, reason = "it sleeps only on a real disk")]
     fn with_room<T>(&self, write: impl Fn() -> io::Result<T>) -> io::Result<T> {
         let (path, mut has_waited) = (self.path().display(), false);
         loop {

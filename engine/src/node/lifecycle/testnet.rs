@@ -13,6 +13,8 @@
 //! The new journal says that its node has never run. With `durability = "memory"` there is no
 //! journal, and the flag `--first-start` says it.
 
+#![expect(clippy::disallowed_methods, reason = "it prepares real processes")]
+
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};

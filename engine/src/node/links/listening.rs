@@ -21,6 +21,7 @@ use crate::types::Party;
 const ADDRESS_FREE_WITHIN: Duration = Duration::from_secs(1);
 
 /// Makes the event loops, listens, and dials the peers that this node has to dial.
+#[expect(clippy::disallowed_methods, reason = "it waits for a real socket")]
 pub(crate) fn open(
     config: &NodeConfig,
     directory: &Arc<LinkDirectory>,

@@ -18,6 +18,7 @@ use crate::discovery::{Announcement, Discovery, SignedAnnouncement};
 use crate::execution::epoch_plan::PlannedSuccessor;
 use crate::message::Birth;
 use crate::node::setup::cluster::ClusterFile;
+use crate::platform;
 use crate::types::{NodeId, NodeSet, Time};
 
 /// How often the node looks at notes, at answers, and at who is missing.
@@ -47,7 +48,9 @@ pub(crate) struct Discovered {
 
 /// What a node that starts now says about itself.
 pub(crate) fn announcement(node: NodeId, address: Option<&Address>, release: u32) -> Announcement {
-    let clock = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    let clock = platform::wall_clock()
+        .duration_since(SystemTime::UNIX_EPOCH)
+        .unwrap_or_default();
     Announcement {
         node,
         number: u64::try_from(clock.as_millis()).unwrap_or(0),

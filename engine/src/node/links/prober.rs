@@ -81,6 +81,7 @@ impl Prober {
     }
 }
 
+#[expect(clippy::disallowed_methods, reason = "it probes real sockets")]
 fn probe(
     probes: &Weak<Probes>,
     place: usize,

@@ -20,6 +20,8 @@
 //! thread. Requests reach the node's loop through a bounded queue. The loop answers at the end of a
 //! turn, so the socket does not slow the order down.
 
+#![expect(clippy::disallowed_methods, reason = "it serves a real socket")]
+
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::os::fd::AsRawFd;

@@ -7,6 +7,8 @@
 
 use std::time::{Duration, Instant};
 
+use crate::platform;
+
 /// Prime, so that it does not fall into step with a pattern in the messages.
 const SAMPLE_EVERY: u32 = 61;
 /// Copying and hashing the largest body takes less. A longer sample was interrupted.
@@ -35,7 +37,7 @@ impl RefusedTime {
         }
         self.messages = self.messages.wrapping_add(1);
         if self.messages.is_multiple_of(SAMPLE_EVERY) {
-            Begun::Sample(Instant::now())
+            Begun::Sample(platform::now())
         } else {
             Begun::Unmeasured
         }
@@ -45,7 +47,7 @@ impl RefusedTime {
     pub fn end(&mut self, begun: Begun) {
         match begun {
             Begun::Unmeasured => {}
-            Begun::Sample(begun) => self.sampled += begun.elapsed().min(SAMPLE_MAX),
+            Begun::Sample(begun) => self.sampled += platform::since(begun).min(SAMPLE_MAX),
             Begun::Costly(begun) => self.measured += thread_time().saturating_sub(begun),
         }
     }

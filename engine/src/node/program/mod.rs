@@ -1,6 +1,8 @@
 //! A node as a whole program: flags, log, operations port, signals, systemd, and joining a cluster.
 //! `twostep node` is this with the state machines of twostep.
 
+#![expect(clippy::disallowed_methods, reason = "this is the real process")]
+
 mod flags;
 mod log;
 mod signals;

@@ -47,6 +47,7 @@ pub enum ClientFolderError {
 
 impl ClientFolder {
     /// Reads the folder.
+    #[expect(clippy::disallowed_methods, reason = "simulated clients have no files")]
     pub fn load(folder: &Path) -> Result<ClientFolder, ClientFolderError> {
         let path = folder.join(CLUSTER_FILE);
         if !path.exists() && !path.is_symlink() {
@@ -61,6 +62,7 @@ impl ClientFolder {
     ///
     /// # Errors
     /// If the folder has keys already, or cannot be written.
+    #[expect(clippy::disallowed_methods, reason = "simulated clients have no files")]
     pub fn create(folder: &Path, known: &Path) -> Result<ClientFolder, ClientFolderError> {
         let first = ClusterFile::load(known)?;
         let text = first.text();
@@ -78,6 +80,7 @@ impl ClientFolder {
     ///
     /// # Errors
     /// If the folder has keys already, or cannot be written.
+    #[expect(clippy::disallowed_methods, reason = "simulated clients have no files")]
     pub fn create_keys(folder: &Path) -> Result<Identity, ClientFolderError> {
         let path = folder.join(IDENTITY_FILE);
         if path.exists() {

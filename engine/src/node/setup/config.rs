@@ -190,6 +190,10 @@ pub(crate) struct NodeFiles {
 }
 
 impl NodeFiles {
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "the simulator has no config.toml"
+    )]
     pub fn load(path: &Path, overrides: &[Override]) -> Result<NodeFiles, ConfigError> {
         let text = file::read(path)?;
         super::format::check(path, &text)?;
@@ -264,6 +268,10 @@ impl NodeFiles {
 }
 
 /// A node that misses its journal would count as one that has lost its disk.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the simulator has no config.toml"
+)]
 fn check_folder(path: &Path, folder: &Path, identity: &Path) -> Result<(), FileError> {
     let of_keys = identity.parent().unwrap_or(folder);
     let has_journal = |folder: &Path| folder.join(JOURNAL_FOLDER).exists();

@@ -40,6 +40,7 @@ const FILE_BYTES_MAX: u64 = 16 << 20;
 pub fn read(path: &Path) -> Result<String, FileError> {
     let cannot = |source: std::io::Error| {
         let is_of_folder = path.ends_with("cluster.toml") || path.ends_with("config.toml");
+        #[expect(clippy::disallowed_methods, reason = "the link only words an error")]
         let advice = match (source.kind(), fs::read_link(path)) {
             (ErrorKind::NotFound, Ok(target)) => {
                 &format!("; it is a link to {}, which is not there", target.display())

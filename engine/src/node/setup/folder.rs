@@ -42,6 +42,7 @@ pub enum FolderError {
 pub struct FolderLock(#[expect(dead_code, reason = "the lock is held by the open file")] File);
 
 /// Locks a node's folder, unless another process holds the lock.
+#[expect(clippy::disallowed_methods, reason = "it locks real processes out")]
 pub fn lock(folder: &Path) -> Result<FolderLock, FolderError> {
     let path = folder.join(LOCK_FILE);
     // Whoever can open the file can lock it, and keep the node from starting.

@@ -42,6 +42,7 @@ pub enum FetchError {
 impl RemoteCluster {
     /// Asks the node at `address` for what `folder` lacks. This blocks for some seconds at most,
     /// for each epoch.
+    #[expect(clippy::disallowed_methods, reason = "simulated clients have no files")]
     pub fn fetch(folder: &Path, address: &Address) -> Result<RemoteCluster, FetchError> {
         Identity::load(&folder.join(IDENTITY_FILE)).map_err(ClientFolderError::from)?;
         let lock = folder::lock(folder).map_err(ClientFolderError::from)?;

@@ -9,6 +9,8 @@
 //! The new learners execute those operations at their start, so this works for every state machine.
 //! It only reads the old folders, and f of them may hold lies.
 
+#![expect(clippy::disallowed_methods, reason = "no migration is simulated")]
+
 mod decided;
 mod folders;
 mod journal;

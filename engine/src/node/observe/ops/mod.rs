@@ -11,6 +11,8 @@
 //! The port has its own thread, and asks the control socket as any other program does. Requests
 //! share one recent answer, so no number of them can slow the order down.
 
+#![expect(clippy::disallowed_methods, reason = "it serves a real socket")]
+
 mod metrics;
 pub mod server;
 
