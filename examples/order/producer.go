@@ -1,6 +1,7 @@
-// Appends each line of the standard input exactly once: go run producer.go http://127.0.0.1:26657
+// Appends each line of the standard input once: go run producer.go http://127.0.0.1:26657
 //
 // An empty line, or 100 kB, ends a batch. TWOSTEP_TOKEN may hold the gateway's token.
+// A second run appends the lines again. So does a retry after its client has used 250,000 later keys.
 package main
 
 import (
@@ -17,12 +18,15 @@ import (
 	"time"
 )
 
+// A refusal covers only one request. An earlier attempt may have appended the batch.
+const stopped = "the printed batches are appended, and the next one may be"
+
 func appendBatch(gateway string, lines []byte) {
 	// Each retry has the same key, so the cluster appends the batch once.
 	key, client := rand.Text(), http.Client{Timeout: time.Minute}
 	for until := time.Now().Add(5 * time.Minute); len(lines) > 0; time.Sleep(time.Second) {
 		if time.Now().After(until) { // The cluster forgets old keys.
-			log.Fatal("no answer for five minutes: the last batch may have been appended")
+			log.Fatal(stopped, "; no attempt succeeded for five minutes")
 		}
 		request, err := http.NewRequest("POST", gateway+"/order/batch", bytes.NewReader(lines))
 		if err != nil {
@@ -41,7 +45,7 @@ func appendBatch(gateway string, lines []byte) {
 			log.Print("trying again: ", answer.Status)
 			continue
 		} else if answer.StatusCode != 200 {
-			log.Fatal(string(body))
+			log.Fatal(stopped, "; its last attempt got: ", string(body))
 		}
 		fmt.Println(string(body))
 		return
@@ -69,6 +73,6 @@ func main() {
 	}
 	appendBatch(os.Args[1], lines.Bytes())
 	if input.Err() != nil {
-		log.Fatal(input.Err())
+		log.Fatal("only the printed batches are appended: ", input.Err())
 	}
 }

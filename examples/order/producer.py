@@ -1,6 +1,7 @@
-"""Appends each line of the standard input exactly once: python3 producer.py http://127.0.0.1:26657
+"""Appends each line of the standard input once: python3 producer.py http://127.0.0.1:26657
 
 An empty line, or 100 kB, ends a batch. TWOSTEP_TOKEN may hold the gateway's token.
+A second run appends the lines again. So does a retry after its client has used 250,000 later keys.
 """
 
 import base64
@@ -13,6 +14,9 @@ import time
 import urllib.error
 import urllib.request
 import uuid
+
+# A refusal covers only one request. An earlier attempt may have appended the batch.
+STOPPED = "the printed batches are appended, and the next one may be"
 
 
 def append(gateway: str, operations: list[bytes]) -> None:
@@ -29,12 +33,12 @@ def append(gateway: str, operations: list[bytes]) -> None:
                 return
         except urllib.error.HTTPError as error:
             if error.code not in (408, 502, 503, 504):
-                sys.exit(error.read().decode())
+                sys.exit(f"{STOPPED}; its last attempt got: {error.read().decode()}")
             print(f"trying again: {error}", file=sys.stderr)
         except (OSError, ValueError, http.client.HTTPException) as error:
             print(f"trying again: {error}", file=sys.stderr)
         time.sleep(1)
-    sys.exit("no answer for five minutes: the last batch may have been appended")
+    sys.exit(f"{STOPPED}; no attempt succeeded for five minutes")
 
 
 batch: list[bytes] = []

@@ -1,7 +1,7 @@
 // Applies each operation exactly once: go run replica.go http://127.0.0.1:26657 copy.jsonl
 //
 // One line of its file holds both the effect and the cursor, so it may be killed at any time. With a
-// database, use one transaction. TWOSTEP_TOKEN may hold the gateway's token.
+// database, use one transaction, as replica.py does. TWOSTEP_TOKEN may hold the gateway's token.
 package main
 
 import (
@@ -14,6 +14,7 @@ import (
 	"net/http"
 	"os"
 	"slices"
+	"syscall"
 	"time"
 )
 
@@ -63,6 +64,8 @@ func follow(gateway string, last *Line, file *os.File) error {
 
 func main() {
 	file := must(os.OpenFile(os.Args[2], os.O_RDWR|os.O_CREATE|os.O_APPEND, 0o600))
+	// A second copy waits here until the first one exits. Only then may it read the cursor.
+	must(0, syscall.Flock(int(file.Fd()), syscall.LOCK_EX))
 	applied, last := must(io.ReadAll(file)), Line{Cursor: "1"}
 	// A line without its end was never applied.
 	applied = applied[:bytes.LastIndexByte(applied, '\n')+1]
