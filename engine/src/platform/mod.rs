@@ -13,7 +13,6 @@
 mod background;
 mod simulated;
 
-use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant, SystemTime};
 
 /// For work that has no simulated form, because it uses sockets.
@@ -59,7 +58,8 @@ pub(crate) fn wait_until(mut is_ready: impl FnMut() -> bool, block: impl FnOnce(
 }
 
 /// Waits for the next item that background work sends. None if that has ended.
-pub(crate) fn receive<T>(receiver: &Receiver<T>) -> Option<T> {
+#[cfg(feature = "store")]
+pub(crate) fn receive<T>(receiver: &std::sync::mpsc::Receiver<T>) -> Option<T> {
     let Some(platform) = current() else {
         return receiver.recv().ok();
     };
