@@ -4,7 +4,7 @@
 
 use std::fmt::Debug;
 use std::panic::{RefUnwindSafe, UnwindSafe};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 pub(crate) use super::folder::parent_of;
@@ -31,6 +31,15 @@ pub(crate) fn try_exists(path: &Path) -> io::Result<bool> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
         found => found.map(|_| true),
     }
+}
+
+/// Where a symbolic link points, even if nothing is there. Simulated disks have no such links.
+#[expect(clippy::disallowed_methods, reason = "no simulated disk is mounted")]
+pub(crate) fn link_target(path: &Path) -> Option<PathBuf> {
+    if is_mounted() {
+        return None;
+    }
+    fs::read_link(path).ok()
 }
 
 pub(crate) fn is_folder(path: &Path) -> bool {

@@ -1,6 +1,5 @@
 //! Reads TOML. Its errors say what is wrong, in which line, and which key was probably meant.
 
-use std::fs;
 use std::io::ErrorKind;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -40,9 +39,8 @@ const FILE_BYTES_MAX: u64 = 16 << 20;
 pub fn read(path: &Path) -> Result<String, FileError> {
     let cannot = |source: std::io::Error| {
         let is_of_folder = path.ends_with("cluster.toml") || path.ends_with("config.toml");
-        #[expect(clippy::disallowed_methods, reason = "the link only words an error")]
-        let advice = match (source.kind(), fs::read_link(path)) {
-            (ErrorKind::NotFound, Ok(target)) => {
+        let advice = match (source.kind(), file_system::link_target(path)) {
+            (ErrorKind::NotFound, Some(target)) => {
                 &format!("; it is a link to {}, which is not there", target.display())
             }
             (ErrorKind::NotFound, _) if is_of_folder => {

@@ -63,7 +63,9 @@ impl MachineRecord {
     /// None only if there is no such file.
     pub fn load(folder: &Path) -> Result<Option<MachineRecord>, FileError> {
         let path = MachineRecord::path(folder);
-        if matches!(file_system::try_exists(&path), Ok(false)) && !path.is_symlink() {
+        if matches!(file_system::try_exists(&path), Ok(false))
+            && file_system::link_target(&path).is_none()
+        {
             return Ok(None);
         }
         let with_advice = |mut error: FileError| {
