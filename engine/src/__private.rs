@@ -190,13 +190,20 @@ pub fn bound_waiting(client: &mut crate::client::ClientCore, deadline: crate::ty
 pub mod order {
     use crate::client::{Client, Cursor, FollowError, Follower, OrderedOperation};
     pub use crate::execution::append_batch::{BatchHead, encode_call};
+    pub use crate::execution::append_keys::KeyLimits;
     use crate::execution::changes::Keys;
+    use crate::execution::executor::Executor;
     pub use crate::order::awaited_change::{AwaitedChange, ChangeStep};
     pub use crate::order::held::Held;
     pub use crate::order::tail::{Tail, TailStep};
     #[cfg(feature = "store")]
     pub use crate::store::key_value::changes::keys_of;
     use crate::types::Decree;
+
+    /// Gives a new executor a table of keys that a simulated run can fill.
+    pub fn limit_keys<S: crate::StateMachine>(executor: &mut Executor<S>, limits: KeyLimits) {
+        executor.key_limits = limits;
+    }
 
     /// No call that has ended has a later decree. It waits while too few learners answer.
     ///

@@ -128,3 +128,47 @@ fn consumers_continue_from_their_cursors_after_a_restore() {
     assert!(rest.len() == 113 && rest[..110] == order[10..]);
     after(&lost).refused("beyond the backup");
 }
+
+#[test]
+fn a_client_keeps_the_keys_of_its_appends_through_a_restore() {
+    let old = Testnet::running(4, "--window 32 --checkpoint-every 8");
+    let mut new = Testnet::open(tempfile::tempdir().unwrap(), 4);
+    let (from, to) = (
+        old.dir.path().display(),
+        new.dir.path().display().to_string(),
+    );
+    let says = |arguments: &str| run(twostep(arguments)).ok().stdout.trim().to_owned();
+    let payer = says(&format!(
+        "keygen {from}/payer --cluster {from}/client-0/cluster.toml"
+    ));
+    says(&format!(
+        "cluster clients add {payer} --cluster {from}/admin-0"
+    ));
+    fs::write(format!("{from}/lines"), "pay 100\n").unwrap();
+    let is_repeat = || {
+        let mut append = twostep(&format!(
+            "client append --json --key payment --cluster {from}/payer"
+        ));
+        append.stdin(fs::File::open(format!("{from}/lines")).unwrap());
+        run(append).ok().json()["repeat"].as_bool().unwrap()
+    };
+    assert!(!is_repeat());
+    let decree = says(&format!("cluster snapshot --cluster {from}/admin-0"));
+    says(&format!(
+        "backup {from}/saved --dir {from}/node-1 --decree {decree}"
+    ));
+    says(&format!(
+        "restore {from}/saved --dir {to} --base-port {}",
+        base_port(4)
+    ));
+    new.restart(0..4);
+    says(&format!(
+        "cluster clients add {payer} --cluster {to}/admin-0"
+    ));
+    fs::copy(
+        format!("{to}/client-0/cluster.toml"),
+        format!("{from}/payer/cluster.toml"),
+    )
+    .unwrap();
+    assert!(is_repeat());
+}

@@ -87,7 +87,9 @@ impl SavedState {
     /// # Errors
     /// If the file is damaged, or the state machine refuses it.
     pub fn restore(mut self, machine: &mut impl StateMachine) -> io::Result<Timestamp> {
-        ImageReader::new(&mut self.frames, self.head.session_bytes_max).restore_only(machine)
+        ImageReader::new(&mut self.frames, self.head.session_bytes_max)
+            .restore_only(machine)
+            .map(|(time, _)| time)
     }
 }
 

@@ -1,7 +1,7 @@
 //! Execution of decided batches: the session table, the state machine, and their snapshots.
 
 pub(crate) mod append_batch;
-mod append_keys;
+pub(crate) mod append_keys;
 pub(crate) mod changes;
 pub(crate) mod epoch_plan;
 pub mod executor;

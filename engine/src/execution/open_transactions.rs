@@ -13,7 +13,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::execution::append_keys::{AppendKeys, MARK, Page};
+use crate::execution::append_keys::{AppendKeys, KeyFrame, MARK};
 use crate::execution::state_machine::{Context, SnapshotReader};
 use crate::message::part::Part;
 use crate::types::{ClientId, SessionId, Timestamp};
@@ -34,7 +34,7 @@ pub struct OpenTransactions {
 #[derive(Debug, Default)]
 pub struct TransactionImage(
     VecDeque<(Name, Timestamp, Arc<Vec<u8>>)>,
-    VecDeque<(ClientId, Page)>,
+    VecDeque<KeyFrame>,
 );
 
 type Name = (ClientId, SessionId);
@@ -139,7 +139,7 @@ impl SnapshotReader for TransactionImage {
     fn next(&mut self, chunk: &mut Vec<u8>) -> io::Result<bool> {
         let Some(((client, session), deadline, piece)) = self.0.pop_front() else {
             let keys = self.1.pop_front();
-            let written = keys.map(|(client, page)| AppendKeys::write_frame(client, &page, chunk));
+            let written = keys.map(|frame| frame.write(chunk));
             return Ok(written.transpose()?.is_some());
         };
         let head = (client.0, session.decree.0, session.index, deadline.0);

@@ -15,6 +15,7 @@
 //! Mode L has a model of its own in `model/lean/`, described in `model/lean/decree.rs`. Another one,
 //! `model/boundary/`, has many decrees and two epochs; `two_epochs.rs` there describes it.
 //! `model/clocks.rs` has the clocks of mode L. `model/tentative.rs` searches chains of tentative answers.
+//! `model/late_copies.rs` has appends that outlive their keys.
 //! The rest of this page is about one decree in modes F and C.
 //!
 //! # What a state is
@@ -81,6 +82,7 @@ mod counterexample;
 mod decree;
 mod forgetful;
 mod form;
+mod late_copies;
 mod lean {
     mod acceptor;
     mod broken;

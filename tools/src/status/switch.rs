@@ -62,7 +62,7 @@ mod tests {
         let mixed = due_switch(&[&upgraded, &old]).unwrap();
         assert!(mixed.contains("Replace the program on nodes 3."), "{mixed}");
         let due = due_switch(&[&upgraded]).unwrap();
-        assert!(due.contains("cluster set version=3") && due.contains("old time"));
+        assert!(due.contains("cluster set version=4") && due.contains("old time"));
         assert_eq!(due_switch(&[&upgraded, &switched]), None);
         assert_eq!(due_switch(&[]), None);
     }

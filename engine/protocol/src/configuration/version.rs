@@ -92,6 +92,10 @@ rules! {
     AbciMakers = 3,
     /// Learners refuse an append that may have been sent while a forgotten key still counted.
     KeyHorizon = 4,
+    /// A restored cluster that continues the order of its backup keeps the keys of appends.
+    RestoredKeys = 4,
+    /// A client that is revoked with its node loses its sessions, as any other does.
+    RevocationEndsSessions = 4,
 }
 
 /// An epoch needs a newer program.

@@ -381,6 +381,9 @@ impl ClientCore {
     }
 
     /// Sends an encoded [`Part`](crate::message::part::Part) of a large operation like a call.
+    ///
+    /// Send an append with a key only after the call before it in its session has committed.
+    /// Learners recognise a late copy by the decree of that call.
     pub fn send_part(
         &mut self,
         handle: SessionHandle,

@@ -63,13 +63,33 @@ impl<S: StateMachine> Executor<S> {
         }
     }
 
-    /// If not, it is answered. `keyed`: its key, and the checksum of its operations.
+    /// Whether this append may repeat one whose key was alive when it was sent, and is forgotten now.
+    fn may_be_late_copy(&self, context: &Context, key: &Key) -> bool {
+        let Context {
+            client,
+            session,
+            seq,
+            ..
+        } = *context;
+        let keys = &self.transactions.keys;
+        let sent_after = self.sessions.decree_before(client, session, seq);
+        sent_after.is_some_and(|decree| decree < keys.horizon(client))
+            && keys.get(client, key).is_none()
+    }
+
+    /// Returns false for a duplicate or a refused append, after answering it.
+    /// `keyed`: its key, and the checksum of its operations.
     fn is_new_append(
         &mut self,
         context: &Context,
         request: &Request<'_>,
         (keyed, index): (Option<(Key, u128)>, u32),
     ) -> bool {
+        if keyed.is_some_and(|(key, _)| self.may_be_late_copy(context, &key)) {
+            // A caller that still waits sends the append again in a new session.
+            self.close(context.client, request, context.decree);
+            return false;
+        }
         let (mut own, fingerprint) = (Deferred::default(), Fingerprint::of(request.operation));
         self.defer(context, request, fingerprint, &mut own);
         let Some(invocation) = own.invocations.first_mut() else {
@@ -130,7 +150,7 @@ impl<S: StateMachine> Executor<S> {
                 time,
                 reply: None,
             };
-            keys.add(context.client, entry);
+            keys.add(context.client, entry, self.key_limits, self.version);
             return None;
         };
         let is_same = first.operation == operation;

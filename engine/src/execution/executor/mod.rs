@@ -62,6 +62,7 @@ use self::schedule::Schedule;
 use self::tentative::Chain;
 use crate::clients::ClientDirectory;
 use crate::configuration::{Configuration, Limits};
+use crate::execution::append_keys::KeyLimits;
 use crate::execution::epoch_plan::PlannedSuccessor;
 use crate::execution::open_transactions::OpenTransactions;
 use crate::execution::recent::{RecentDecrees, SharedDecrees};
@@ -117,6 +118,7 @@ pub struct Executor<S: StateMachine> {
     sessions: SessionTable,
     registry: Registry,
     transactions: OpenTransactions,
+    pub(crate) key_limits: KeyLimits,
     scope: Scope,
     limits: Limits,
     version: u32,
@@ -178,6 +180,7 @@ impl<S: StateMachine> Executor<S> {
             sessions: SessionTable::new(configuration.limits()),
             registry,
             transactions: OpenTransactions::default(),
+            key_limits: KeyLimits::STATED,
             scope: configuration.scope(),
             limits: *configuration.limits(),
             version: configuration.version(),
@@ -397,9 +400,12 @@ impl<S: StateMachine> Executor<S> {
     /// cluster continues that order.
     pub fn begin_with(&mut self, snapshot: SealedSnapshot) -> io::Result<()> {
         let (decree, results) = (snapshot.snapshot.decree, snapshot.snapshot.results);
-        let time = snapshot.load_state(&mut self.machine)?;
+        let (time, keys) = snapshot.load_state_and_keys(&mut self.machine)?;
         if self.stream().lock().needed == decree.0 {
             self.continue_after(decree, results);
+            if Rule::RestoredKeys.holds_in(self.version) {
+                self.transactions.keys = keys;
+            }
         }
         self.may_hold_kept = false;
         // The time of the other cluster may have run ahead.
@@ -533,6 +539,7 @@ impl<S: StateMachine> Executor<S> {
         if self.machine.makes_blocks() {
             self.registry.admit_learners();
         }
+        self.drop_revoked();
     }
 
     pub fn executed(&self) -> Decree {

@@ -262,6 +262,7 @@ impl<S: StateMachine> Executor<S> {
         };
         let is_new = matches!(verdict, None | Some(SessionVerdict::Execute(_)));
         let mut revoked = None;
+        let changes = self.registry.clients().changes();
         let (decree, outcome) = match verdict {
             Some(SessionVerdict::Repeat { decree, outcome }) => {
                 if let Outcome::Executed(reply) = outcome
@@ -316,7 +317,22 @@ impl<S: StateMachine> Executor<S> {
         if let Some(revoked) = revoked {
             self.sessions.drop_client(revoked);
         }
+        if self.registry.clients().changes() != changes {
+            self.drop_revoked();
+        }
         is_new
+    }
+
+    /// Ends the sessions of all revoked clients. Some are revoked with their node, when an epoch
+    /// ends or admins withdraw a change.
+    pub(super) fn drop_revoked(&mut self) {
+        if Rule::RevocationEndsSessions.holds_in(self.version) {
+            for entry in self.registry.clients().revoked() {
+                let client = entry.public.client_id();
+                self.sessions.drop_client(client);
+                self.transactions.keys.drop_horizon(client);
+            }
+        }
     }
 }
 

@@ -117,7 +117,8 @@ impl History {
     }
 
     pub(super) fn executed_in(&self, seq: Seq) -> Option<Decree> {
-        let is_kept = self.seqs().any(|kept| kept == seq.0);
+        let below = self.max.checked_sub(seq.0)?;
+        let is_kept = below < SEQS && self.executed & (1 << below) != 0;
         is_kept.then(|| self.entries[place(seq.0)].decree)
     }
 

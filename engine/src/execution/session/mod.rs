@@ -364,6 +364,23 @@ impl SessionTable {
             .executed_in(seq)
     }
 
+    /// The decree that executed the request before this one, or else opened the session. None unless
+    /// the table would execute this request.
+    pub(in crate::execution) fn decree_before(
+        &self,
+        client: ClientId,
+        session: SessionId,
+        seq: Seq,
+    ) -> Option<Decree> {
+        let history = &self.session(self.find(client, session)?).history;
+        let is_new = history.find(seq, Fingerprint::NONE) == SeqState::New;
+        is_new.then(|| {
+            history
+                .executed_in(Seq(seq.0 - 1))
+                .unwrap_or(session.decree)
+        })
+    }
+
     /// Notes that `decree` executed a request. `reply` is none if it is too long to be stored.
     /// Panics if the table has changed since it gave out the ticket.
     #[expect(

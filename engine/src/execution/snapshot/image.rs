@@ -6,6 +6,7 @@ use std::io;
 use super::CHUNK_BYTES_MAX;
 use super::resting::OrderedSince;
 use crate::disk::frame::FrameCodec;
+use crate::execution::append_keys::AppendKeys;
 use crate::execution::open_transactions::{OpenTransactions, TransactionImage};
 use crate::execution::session::SessionImage;
 use crate::execution::state_machine::{ChunkSource, SnapshotReader, StateMachine};
@@ -200,14 +201,18 @@ impl ImageReader<'_> {
             .ok_or_else(|| broken("a frame is longer than any can be"))
     }
 
-    /// Gives the state to `machine`, without clients and sessions. Returns its agreed time.
-    pub(crate) fn restore_only(mut self, machine: &mut impl StateMachine) -> io::Result<Timestamp> {
+    /// Gives the state to `machine`, without clients and sessions. Returns its agreed time, and the
+    /// keys of appends.
+    pub(crate) fn restore_only(
+        mut self,
+        machine: &mut impl StateMachine,
+    ) -> io::Result<(Timestamp, AppendKeys)> {
         let (time, mut frame) = (self.time()?, Vec::new());
         for _part in ["clients", "sessions"] {
             while self.next_frame(&mut frame)? {}
         }
         machine.restore(&mut self)?;
-        self.finish().map(|_| time)
+        self.finish().map(|open| (time, open.keys))
     }
 
     /// Skips the rest of the state, and reads what follows it.

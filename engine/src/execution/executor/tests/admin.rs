@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use super::*;
 use crate::clients::{Admins, ClientDirectory, ClientEntry};
-use crate::configuration::Successor;
 use crate::configuration::testing::identity;
+use crate::configuration::{Origin, Successor};
 use crate::message::admin::{
     AdminReply, AdminRequest, Change, ChangeRefused, NumberedChange, SignedChange,
 };
@@ -390,5 +390,39 @@ fn from_version_2_on_a_revocation_may_be_repeated() {
         assert_eq!(cluster.change(1, &revoke(CLIENT), &[50, 51]), done);
         assert_eq!(cluster.change(2, &revoke(CLIENT), &[50, 51]), *again);
         assert_eq!(cluster.change(2, &revoke(99), &[50, 51]), unknown);
+    }
+}
+
+#[test]
+fn from_version_4_on_a_client_that_is_revoked_with_its_node_loses_its_sessions() {
+    let withdraw = |cluster: &mut Cluster| {
+        cluster.change(2, &Change::Withdraw, &[50, 51]);
+    };
+    let join_and_leave = |cluster: &mut Cluster| {
+        let Change::NextEpoch(next) = successor(cluster, 70) else {
+            unreachable!("it names the next epoch");
+        };
+        let first = &cluster.configuration;
+        let origin = Origin {
+            decree: cluster.executor.executed(),
+            chain: Digest::ZERO,
+        };
+        let next = Successor::parse(&next).unwrap();
+        let joined = first.succeed(&next, origin, Arc::clone(first.clients()));
+        cluster.executor.enter(&joined.unwrap(), None);
+        cluster.executor.enter(first, None);
+    };
+    for (version, executed) in [(3, 1), (4, 0)] {
+        for revoke in [withdraw, join_and_leave] {
+            let mut cluster = Cluster::of_version(version);
+            cluster.change(1, &successor(&cluster, 70), &[50, 51]);
+            cluster.execute(70, open(1));
+            let session = id(cluster.executor.executed().0, 0);
+            revoke(&mut cluster);
+            assert!(cluster.executor.clients().has_revoked(client_id(70)));
+            let before = cluster.executor.operations();
+            cluster.execute(70, call(session, 1, b"late"));
+            assert_eq!(cluster.executor.operations() - before, executed);
+        }
     }
 }

@@ -171,3 +171,72 @@ fn the_retry_of_a_batch_has_one_answer() {
     };
     assert!(outcome.starts_with("= "), "{outcome}");
 }
+
+/// Executes one call of Alice in the session that decree 1 has opened. Returns its outcome in words.
+fn in_first_session(
+    learner: &mut (Configuration, Executor<Count>),
+    seq: u64,
+    bytes: &[u8],
+) -> String {
+    let part = Request {
+        kind: RequestKind::Part,
+        ..call(id(1, 0), seq, bytes)
+    };
+    let batch = batch(
+        &learner.0,
+        &[(ALICE, &requests_of(&part).unwrap_or(vec![part]))],
+    );
+    let decree = learner.1.executed().next();
+    lines(learner.1.execute(decree, &batch).replies).remove(0).4
+}
+
+fn with_small_table(version: u32) -> (Configuration, Executor<Count>) {
+    let mut learner = counting(configuration(Limits::default()).with_version(version));
+    learner.1.key_limits = KeyLimits::small(4);
+    learner
+        .1
+        .execute(Decree(1), &batch(&learner.0, &[(ALICE, &[open(1)])]));
+    learner
+}
+
+fn keyed(number: u8) -> Vec<u8> {
+    Append {
+        key: Some([number; 16]),
+        operation: b"",
+    }
+    .to_bytes()
+}
+
+#[test]
+fn from_version_4_on_a_copy_that_outlives_its_key_is_refused() {
+    for (version, runs_twice) in [(3, true), (4, false)] {
+        for payment in [keyed(7), encode_call(KEY, &[b""; 2])] {
+            let (mut learner, mut restored) =
+                (with_small_table(version), with_small_table(version));
+            send(&mut learner, ALICE, std::slice::from_ref(&payment));
+            for number in 10..20 {
+                send(&mut learner, ALICE, &[keyed(number)]);
+            }
+            let at = (learner.1.executed(), learner.1.results());
+            restored
+                .1
+                .load(at, &mut Chunks(learner.1.image_now()), Count::restore)
+                .unwrap();
+            for mut learner in [learner, restored] {
+                let before = learner.1.machine().0;
+                let outcome = in_first_session(&mut learner, 1, &payment);
+                assert_eq!(learner.1.machine().0 > before, runs_twice);
+                assert_eq!(outcome == "SessionLapsed", !runs_twice);
+            }
+        }
+    }
+}
+
+#[test]
+fn a_busy_session_outlives_many_tables_of_keys() {
+    let mut learner = with_small_table(4);
+    for number in 1..=100 {
+        in_first_session(&mut learner, number.into(), &keyed(number));
+    }
+    assert_eq!(learner.1.machine().0, 100);
+}

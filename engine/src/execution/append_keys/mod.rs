@@ -1,0 +1,282 @@
+//! The keys under which clients have appended operations. This is replicated state, so a repeat
+//! appends nothing, whichever process of the client sends it.
+//!
+//! A key *lives* for a day of agreed time, or until its client has appended 250,000 later ones. If
+//! all clients together have too many, the one with the most loses its oldest.
+//!
+//! A message can be under way for longer than that. So from protocol version 4 on, each client has
+//! a *horizon*: a decree by which the lives of all its forgotten keys had ended. An append that may
+//! have been sent before the horizon is refused (protocol.md section 14). The table keeps keys
+//! beyond their lives, by an hour or by a quarter more keys, so that the horizon stays behind the
+//! appends in flight.
+//!
+//! ```text
+//! image   for each page:    MARK | client [16] | entries            one frame, in postcard's format
+//!         for each horizon: MARK | client [16] | no entries | decree
+//! ```
+
+use std::collections::{BTreeMap, VecDeque};
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use twostep_protocol::__private::Rule;
+
+use crate::types::{ClientId, Decree, Timestamp};
+
+const LIFETIME: Duration = Duration::from_secs(24 * 3600);
+const GRACE: Duration = Duration::from_secs(3600);
+/// The longest reply that learners keep for a repeat. Bytes.
+const REPLY_BYTES_MAX: usize = 256;
+/// Images share whole pages, and keys go a page at a time.
+const PAGE_KEYS: usize = 256;
+/// No client has this id, so a frame of an open transaction never begins with it.
+pub(super) const MARK: [u8; 16] = [0xff; 16];
+
+pub type Key = [u8; 16];
+type Page = Arc<Vec<Entry>>;
+
+/// How many keys live. All learners must have the same limits, and only tests choose others.
+#[derive(Clone, Copy, Debug)]
+pub struct KeyLimits {
+    client_keys: usize,
+    all_keys: usize,
+    page_keys: usize,
+}
+
+impl KeyLimits {
+    /// The limits that the manual states.
+    pub const STATED: KeyLimits = KeyLimits {
+        client_keys: 250_000,
+        all_keys: 1_000_000,
+        page_keys: PAGE_KEYS,
+    };
+
+    /// A key lives until its client has appended this many later ones.
+    pub const fn small(client_keys: usize) -> KeyLimits {
+        KeyLimits {
+            client_keys,
+            page_keys: 2,
+            ..KeyLimits::STATED
+        }
+    }
+
+    fn with_grace(self) -> KeyLimits {
+        KeyLimits {
+            client_keys: self.client_keys + self.client_keys.div_ceil(4),
+            all_keys: self.all_keys + self.all_keys.div_ceil(4),
+            ..self
+        }
+    }
+}
+
+/// One frame of an image.
+#[derive(Debug)]
+pub(super) enum KeyFrame {
+    Page(ClientId, Page),
+    Horizon(ClientId, Decree),
+}
+
+impl KeyFrame {
+    pub(super) fn write(&self, frame: &mut Vec<u8>) -> io::Result<()> {
+        let no_entries: &[Entry] = &[];
+        let written = match self {
+            KeyFrame::Page(client, page) => postcard::to_io(&(MARK, client.0, page), frame),
+            KeyFrame::Horizon(client, decree) => {
+                postcard::to_io(&(MARK, client.0, no_entries, decree.0), frame)
+            }
+        };
+        written.map(drop).map_err(io::Error::other)
+    }
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Entry {
+    pub key: Key,
+    /// The XXH3 of the operation. Only its own client could make two of them collide.
+    pub operation: u128,
+    pub decree: u64,
+    pub index: u32,
+    pub time: u64,
+    pub reply: Option<Box<[u8]>>,
+}
+
+impl Entry {
+    fn is_older(&self, than: Duration, later: &Entry) -> bool {
+        Timestamp(self.time) + than < Timestamp(later.time)
+    }
+}
+
+#[derive(Debug, Default)]
+pub struct AppendKeys {
+    clients: BTreeMap<ClientId, ClientKeys>,
+    /// At most one for each client that is not revoked, or that still had keys then.
+    horizons: BTreeMap<ClientId, Decree>,
+    len: usize,
+}
+
+#[derive(Debug, Default)]
+struct ClientKeys {
+    /// None is empty, and all but the last one are full.
+    pages: VecDeque<Page>,
+    /// The page of each key, counted from the first one ever, times [`PAGE_KEYS`], plus its place there.
+    places: BTreeMap<Key, usize>,
+    dropped_pages: usize,
+}
+
+impl ClientKeys {
+    fn place(&self, key: &Key) -> Option<(usize, usize)> {
+        let place = self.places.get(key)?;
+        Some((place / PAGE_KEYS - self.dropped_pages, place % PAGE_KEYS))
+    }
+
+    fn push(&mut self, entry: Entry, page_keys: usize) {
+        let number = self.dropped_pages + self.pages.len();
+        match self.pages.back_mut().filter(|page| page.len() < page_keys) {
+            Some(page) => {
+                self.places
+                    .insert(entry.key, (number - 1) * PAGE_KEYS + page.len());
+                Arc::make_mut(page).push(entry);
+            }
+            None => self.push_page(vec![entry]),
+        }
+    }
+
+    fn push_page(&mut self, page: Vec<Entry>) {
+        let first = (self.dropped_pages + self.pages.len()) * PAGE_KEYS;
+        self.places
+            .extend(page.iter().map(|entry| entry.key).zip(first..));
+        self.pages.push_back(Arc::new(page));
+    }
+
+    /// A decree by which all keys of the oldest page had `later_keys` behind them, or were a day old.
+    /// None if the keys show no such decree.
+    fn end_of_oldest_page(&self, later_keys: usize) -> Option<u64> {
+        let oldest = self.pages[0].last()?;
+        let by_count = self.pages.get(later_keys.div_ceil(self.pages[0].len()));
+        let mut ends = self.pages.iter().filter_map(|page| page.last());
+        let end = by_count.filter(|_| self.places.len() - self.pages[0].len() >= later_keys);
+        let end = end.and_then(|page| page.last());
+        let end = end.filter(|end| !oldest.is_older(LIFETIME, end));
+        end.or_else(|| ends.find(|end| oldest.is_older(LIFETIME, end)))
+            .map(|end| end.decree)
+    }
+}
+
+impl AppendKeys {
+    pub fn get(&self, client: ClientId, key: &Key) -> Option<&Entry> {
+        let keys = self.clients.get(&client)?;
+        let (page, place) = keys.place(key)?;
+        Some(&keys.pages[page][place])
+    }
+
+    /// Each key of this client that the table has forgotten had lived its time by this decree.
+    pub fn horizon(&self, client: ClientId) -> Decree {
+        self.horizons.get(&client).copied().unwrap_or(Decree::NONE)
+    }
+
+    /// The client has no session any more, so none of its earlier appends can run.
+    pub fn drop_horizon(&mut self, client: ClientId) {
+        self.horizons.remove(&client);
+    }
+
+    /// Adds a key that the client does not have, by the rules of this protocol version.
+    pub fn add(&mut self, client: ClientId, entry: Entry, limits: KeyLimits, version: u32) {
+        let has_horizons = Rule::KeyHorizon.holds_in(version);
+        let (kept, kept_for) = if has_horizons {
+            (limits.with_grace(), LIFETIME + GRACE)
+        } else {
+            (limits, LIFETIME)
+        };
+        let forget = |table: &mut AppendKeys, client: ClientId, later_keys: usize| {
+            if has_horizons {
+                let end = table.clients[&client].end_of_oldest_page(later_keys);
+                let horizon = table
+                    .horizon(client)
+                    .max(Decree(end.unwrap_or(entry.decree)));
+                table.horizons.insert(client, horizon);
+            }
+            table.drop_page(client);
+        };
+        while let Some(keys) = self.clients.get(&client)
+            && let Some(last) = keys.pages[0].last()
+            && (keys.places.len() >= kept.client_keys + kept.page_keys
+                || last.is_older(kept_for, &entry))
+        {
+            forget(self, client, limits.client_keys);
+        }
+        if self.len >= kept.all_keys
+            && let Some((largest, keys)) = self
+                .clients
+                .iter()
+                .max_by_key(|(_, keys)| keys.places.len())
+        {
+            // The newest fifth of the keys that stay is their grace.
+            let staying = keys.places.len() - keys.pages[0].len();
+            let largest = *largest;
+            forget(self, largest, staying - staying / 5);
+        }
+        self.clients
+            .entry(client)
+            .or_default()
+            .push(entry, limits.page_keys);
+        self.len += 1;
+    }
+
+    pub fn set_reply(&mut self, client: ClientId, key: &Key, reply: &[u8]) {
+        if reply.len() <= REPLY_BYTES_MAX
+            && let Some(keys) = self.clients.get_mut(&client)
+            && let Some((page, place)) = keys.place(key)
+        {
+            Arc::make_mut(&mut keys.pages[page])[place].reply = Some(reply.into());
+        }
+    }
+
+    fn drop_page(&mut self, client: ClientId) {
+        let Some(keys) = self.clients.get_mut(&client) else {
+            return;
+        };
+        for entry in keys.pages.pop_front().unwrap_or_default().iter() {
+            keys.places.remove(&entry.key);
+            self.len -= 1;
+        }
+        keys.dropped_pages += 1;
+        if keys.pages.is_empty() {
+            self.clients.remove(&client);
+        }
+    }
+
+    pub(super) fn image(&self) -> VecDeque<KeyFrame> {
+        let pages = self.clients.iter().flat_map(|(client, keys)| {
+            keys.pages
+                .iter()
+                .map(|page| KeyFrame::Page(*client, Arc::clone(page)))
+        });
+        let horizons = self.horizons.iter();
+        let horizons = horizons.map(|(client, decree)| KeyFrame::Horizon(*client, *decree));
+        pages.chain(horizons).collect()
+    }
+
+    /// Takes what follows the mark in a frame.
+    pub(super) fn feed(&mut self, frame: &[u8]) -> io::Result<()> {
+        let ((client, page), rest): ((_, Vec<Entry>), _) =
+            postcard::take_from_bytes(frame).map_err(io::Error::other)?;
+        let client = ClientId(client);
+        match page.len() {
+            0 => {
+                let horizon = postcard::from_bytes(rest).map_err(io::Error::other)?;
+                self.horizons.insert(client, Decree(horizon));
+            }
+            1..=PAGE_KEYS => {
+                self.len += page.len();
+                self.clients.entry(client).or_default().push_page(page);
+            }
+            _ => return Err(io::Error::other("a page has too many keys of appends")),
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests;
