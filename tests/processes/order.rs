@@ -146,10 +146,11 @@ fn the_oldest_order_goes_and_a_mirror_that_needs_it_takes_a_snapshot() {
         });
     }
     follow(&testnet, "--from 1").refused("do not keep decree 1");
-    let rest = lines(&follow(
-        &testnet,
-        &format!("--from oldest --until {}", executed(&testnet, 1)),
-    ));
+    // Retention may still be removing decrees, and a follower that it overtakes is told so.
+    let range = format!("--from oldest --until {}", executed(&testnet, 1));
+    let rest = lines(&eventually("retention has come to rest", || {
+        Some(follow(&testnet, &range)).filter(|read| !read.stderr.contains("do not keep decree"))
+    }));
     assert!(rest.len() < 180 && rest.iter().all(|one| one["decree"].as_u64() > Some(20)));
 
     let mut mirror = Running::start(&testnet);
