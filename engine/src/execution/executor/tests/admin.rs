@@ -407,7 +407,6 @@ fn from_version_4_on_a_client_that_is_revoked_with_its_node_loses_its_sessions()
             decree: cluster.executor.executed(),
             chain: Digest::ZERO,
         };
-        let next = Successor::parse(&next).unwrap();
         let joined = first.succeed(&next, origin, Arc::clone(first.clients()));
         cluster.executor.enter(&joined.unwrap(), None);
         cluster.executor.enter(first, None);
