@@ -8,7 +8,8 @@
 //!    proposer knows of work, every correct learner must learn a decree above all earlier ones
 //!    within [`World::progress_bound`] and [`World::catch_up_bound`], else the seed stalls;
 //! 3. **service**: on links with a rate, clients get answers about as fast as the links carry them;
-//! 4. **years**: an operator restarts, replaces and backs up nodes, and makes mistakes;
+//! 4. **years**: an operator restarts, replaces and backs up nodes, and makes mistakes. Then
+//!    messages arrive a day late;
 //! 5. **rest**: clients make no more calls. Every call must end, every live learner must execute
 //!    everything, and all states must be equal;
 //! 6. **endings**: a lying leader must serve lone calls in time, and a distant follower must begin. Then all
@@ -434,8 +435,8 @@ fn run_phases(world: &mut World<'_>, seed: u64, on_step: OnStep<'_>) -> Result<R
         })?;
     }
 
-    while world.operate()? {
-        let committed = world.committed + CALLS_PER_STEP;
+    while let Some(calls) = next_step(world)? {
+        let committed = world.committed + calls;
         let goal = Goal {
             committed,
             decree: world.decrees().plus(world.scenario.limits.window),
@@ -487,6 +488,14 @@ fn run_phases(world: &mut World<'_>, seed: u64, on_step: OnStep<'_>) -> Result<R
         world.judge_guarantees()?;
     }
     Ok(recovery)
+}
+
+/// Begins the next step of the years. Returns for how many calls it lasts.
+fn next_step(world: &mut World<'_>) -> Result<Option<u64>, Violation> {
+    if world.operate()? {
+        return Ok(Some(CALLS_PER_STEP));
+    }
+    Ok(world.delay_messages())
 }
 
 fn run_endings(world: &mut World<'_>, seed: u64) -> Result<(), Failure> {

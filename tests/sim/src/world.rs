@@ -23,6 +23,7 @@ mod held;
 mod identities;
 mod judging;
 mod last_reader;
+mod late_messages;
 mod lives;
 mod mirror;
 mod node;
@@ -46,6 +47,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use twostep_engine::__private::order::KeyLimits;
 use twostep_engine::clients::{Admins, ClientDirectory, ClientEntry};
 use twostep_engine::configuration::Configuration;
 use twostep_engine::machine::{Asker, Event};
@@ -59,6 +61,7 @@ use self::clocks::Clocks;
 use self::epochs::Epochs;
 use self::judging::Judging;
 pub(crate) use self::last_reader::Unread;
+use self::late_messages::LateMessages;
 use self::mirror::SimMirror;
 use self::node::Node;
 use self::operator::Operator;
@@ -96,6 +99,8 @@ pub struct World<'f> {
     admin: Admin,
     /// Only the worlds of mixed seeds have one.
     operator: Option<Operator>,
+    late: Option<LateMessages>,
+    key_limits: KeyLimits,
     mirror: Option<SimMirror>,
     watch: Option<SimWatch>,
     /// Whether the state of each learner is in another process.
@@ -271,6 +276,8 @@ impl<'f> World<'f> {
             epochs: Epochs::new(&configuration),
             admin: Admin::new(&scenario, seed),
             operator: has_operator.then(|| Operator::draw(seed)),
+            late: None,
+            key_limits: KeyLimits::STATED,
             mirror: None,
             watch: (mix.store_per_mille > 0).then(|| SimWatch::new(seed)),
             is_external,
@@ -326,6 +333,9 @@ impl<'f> World<'f> {
             pool,
             scenario,
         };
+        if has_operator {
+            world.draw_late_messages(seed);
+        }
         if world.scenario.scale.is_none() {
             world.mirror = world.draw_mirror(seed);
         }
@@ -499,6 +509,7 @@ impl<'f> World<'f> {
             volume,
             bytes: bytes.clone(),
         };
+        self.copy_for_later(&event);
         self.queue.push(at, event);
     }
 }

@@ -101,6 +101,10 @@ impl World<'_> {
             ClientAction::Send(ClientMessage { to, bytes, bundle }) => {
                 if let Some(bundle) = &bundle {
                     self.order.submitted(&bundle.view());
+                    if self.holds_back(client, bundle, &bytes) {
+                        self.clients[client].die_and_return(self.now);
+                        return Ok(());
+                    }
                 }
                 self.trace.line(|| {
                     let what = match &bundle {

@@ -147,6 +147,6 @@ impl World<'_> {
         if self.is_external {
             return self.new_executor(&Application::default());
         }
-        Executor::new(&self.epochs.clusters[0], Box::new(Null))
+        self.with_key_limits(Executor::new(&self.epochs.clusters[0], Box::new(Null)))
     }
 }

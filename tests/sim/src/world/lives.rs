@@ -155,7 +155,7 @@ impl World<'_> {
                 let place = start.state_place();
                 let store = DiskKeyValue::open(&place.folder()?, place.cache_bytes)?;
                 self.reached.note("start with a database");
-                Executor::new(first, Box::new(store))
+                self.with_key_limits(Executor::new(first, Box::new(store)))
             }
         };
         // The start looks at a state machine alone.
@@ -184,9 +184,9 @@ impl World<'_> {
     pub(super) fn new_executor(&self, application: &Application) -> NodeExecutor {
         let first = &self.epochs.clusters[0];
         if !self.is_external {
-            return self.factory.executor(first);
+            return self.with_key_limits(self.factory.executor(first));
         }
-        Executor::new(first, application.connect())
+        self.with_key_limits(Executor::new(first, application.connect()))
     }
 
     /// Reads the folder of a node. Call it on the node's machine.

@@ -54,6 +54,7 @@ fn time_of(key: u128) -> Time {
     Time((key >> 64) as u64)
 }
 
+#[derive(Clone)]
 pub(super) enum ScheduledEvent {
     /// A message arrives. `runs` are those of its sender and receiver when it was sent. A restart
     /// of either one breaks the link and loses the messages in flight.
@@ -85,6 +86,7 @@ pub(super) enum ScheduledEvent {
     },
 }
 
+#[derive(Clone)]
 pub(super) enum NodeEvent {
     /// The node's core has read a message of this epoch.
     Received(End, usize, Body),
