@@ -27,6 +27,7 @@ fn assert_sound(verdict: &Value) {
     }
     assert_eq!(verdict["linearizable"], true, "{verdict}");
     assert_eq!(verdict["learners_agree"], true, "{verdict}");
+    assert_eq!(verdict["order"]["guarantees_hold"], true, "{verdict}");
 }
 
 /// A run that must pass.
@@ -67,6 +68,13 @@ fn users_of_one_folder_get_right_answers_around_idle_spells() {
     for counted in ["gateway_calls", "commands", "locks", "with_ttl"] {
         assert!(users[counted].as_u64() > Some(0), "{counted}: {verdict}");
     }
+    let order = &verdict["order"];
+    for way in ["/order", "/order/batch", "client append"] {
+        assert!(order["calls"][way].as_u64() > Some(0), "{way}: {order}");
+    }
+    for counted in ["appended", "repeats", "resumptions"] {
+        assert!(order[counted].as_u64() > Some(0), "{counted}: {order}");
+    }
     assert_eq!(users["idle_spells"], 2);
     assert_eq!(users["clocks_right"], true);
     let history = std::fs::read_to_string(file).unwrap();
@@ -79,6 +87,12 @@ fn all_nodes_lose_their_power_again_and_again() {
     let (_, verdict) = sound_run("--only kill-all --rounds 3 --disk-fault lose-unsynced");
     assert_eq!(verdict["kills"], 3 * 4);
     assert_eq!(verdict["faults"]["kill-all"]["times"], 3);
+    let order = &verdict["order"];
+    assert_eq!(order["overruns"], 0, "{order}");
+    let consumed = &order["consumed"];
+    for consumer in ["GET /order", "client follow", "final read"] {
+        assert!(consumed[consumer].as_u64() > Some(0), "{order}");
+    }
 }
 
 #[test]
@@ -173,6 +187,7 @@ fn impossible_flags_are_refused() {
         let refusal = "mode crash bears nodes that stop, not nodes or clients that lie";
         refused(&format!("--only {lie} --mode crash"), refusal);
     }
+    refused("--examples nowhere", "it has no producer.py");
     refused("--rate 1000000", "expected 1 to 50000 calls per second");
     refused("--disk-fault lose", "expected some of lose-unsynced");
 }

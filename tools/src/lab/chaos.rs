@@ -13,8 +13,8 @@
 //! with them. Snapshots are frequent and logs are short, so a node that was away for a second needs a
 //! transfer. Every wait has a bound. [`generator`] draws the faults, [`run`](mod@run) injects them.
 //!
-//! Beside the load, [`users`] run gateways, commands and locks. Between some rounds all of them rest
-//! for an [`idle`] spell.
+//! Beside the load, [`users`] run gateways, commands and locks, and append to the order and read it.
+//! Between some rounds all of them rest for an [`idle`] spell.
 
 mod generator;
 mod idle;
@@ -35,7 +35,7 @@ use twostep_sim::random::Random;
 
 use self::generator::FaultKind;
 use self::run::ChaosRun;
-use self::users::Users;
+use self::users::{Users, examples_directory};
 use super::cluster::{LocalCluster, LocalClusterConfig};
 use super::cluster_flags::LocalClusterFlags;
 use crate::arguments::duration;
@@ -105,6 +105,10 @@ pub struct ChaosArgs {
     /// Keep the history of gateways, commands and locks in this new file, as lines of JSON
     #[arg(long, value_name = "FILE")]
     users_history: Option<PathBuf>,
+    /// Also run and judge the producers and replicas in this directory, such as examples/order. They
+    /// need Python and Go
+    #[arg(long, value_name = "DIR", value_parser = examples_directory)]
+    examples: Option<PathBuf>,
     /// Let all clients rest after every N rounds; 0 never does [default: 5, or 0 with --only]
     #[arg(long, value_name = "N")]
     idle_every: Option<u64>,
@@ -139,6 +143,9 @@ impl ChaosArgs {
             bail!(
                 "--rounds, --clients and --keys: expected at least one, and at most 1000 clients"
             );
+        }
+        if self.examples.is_some() && !cfg!(feature = "order") {
+            bail!("--examples: build twostep with `--features order`");
         }
         if self.keys > 10_000 {
             bail!("--keys {}: expected at most 10000", self.keys);
@@ -192,7 +199,15 @@ pub fn run(args: &ChaosArgs) -> Result<ExitCode> {
     }
     let disk_faults = config.options.disk_faults.0;
     let cluster = LocalCluster::start_ready(&config, &interrupt)?;
-    let users = Users::start(cluster.client(2), seed, args.lasts(), &interrupt)?;
+    let mut users = Users::start(cluster.client(2), seed, args.lasts(), &interrupt)?;
+    if cfg!(feature = "order") {
+        users.start_order(
+            cluster.client(3),
+            args.examples.as_deref(),
+            seed,
+            args.lasts(),
+        )?;
+    }
     let verdict =
         ChaosRun::new(args, seed, disk_faults, cluster, users, screen, interrupt).run()?;
     if args.json {
@@ -217,8 +232,9 @@ fn config(args: &ChaosArgs, seed: u64) -> Result<LocalClusterConfig> {
     })?;
     config.limits.snapshot_every = SNAPSHOT_EVERY;
     config.misbehaviour = config.model != FaultModel::Crash;
-    // The first one makes the load, the second one misbehaves, and the users share the third one.
-    config.clients = 3;
+    // The first one makes the load, the second one misbehaves, the users of the store share the third
+    // one, and those of the order the fourth.
+    config.clients = 4;
     let options = &mut config.options;
     let no_faults = options.disk_faults == StartFaults::default();
     let default = (no_faults && options.durability == Durability::Sync).then_some(DISK_FAULT);

@@ -21,7 +21,7 @@ use twostep_sim::checkers::calls::judge;
 use super::ChaosArgs;
 use super::generator::{FaultGenerator, FaultKind, Round};
 use super::idle::IdleSpell;
-use super::users::{Users, UsersReport};
+use super::users::{OrderReport, Users, UsersReport};
 use super::verdict::{ChaosVerdict, FaultSummary};
 use crate::interrupt::Interrupt;
 use crate::lab::agreement::compare_learners;
@@ -47,6 +47,7 @@ pub struct ChaosRun<'a> {
     seed: u64,
     /// They stand before the cluster, so they end before its folder is deleted.
     users: Users,
+    order: Option<OrderReport>,
     idle_spells: u64,
     faults: FaultRunner,
     screen: Screen,
@@ -77,6 +78,7 @@ impl<'a> ChaosRun<'a> {
             args,
             seed,
             users,
+            order: None,
             idle_spells: 0,
             faults: FaultRunner::new(cluster, interrupt, disk_faults),
             screen,
@@ -173,6 +175,7 @@ impl<'a> ChaosRun<'a> {
         {
             self.problems.push(format!("at the end: {error:#}"));
         }
+        self.order = self.users.judge_order()?;
         let limits = self.faults.cluster.configuration().limits();
         let clock_error = Duration::from_micros(limits.clock_error_max_us);
         let (mut report, problems) = self.users.finish(clock_error, history)?;
@@ -363,6 +366,7 @@ impl<'a> ChaosRun<'a> {
             problems: self.problems,
             load,
             users,
+            order: self.order,
             history,
         };
         if self.args.keep && !verdict.is_clean() {

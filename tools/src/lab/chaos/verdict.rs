@@ -6,7 +6,7 @@ use serde::Serialize;
 use twostep_bench::mixed_load::MixedLoadReport;
 use twostep_sim::checkers::calls::Judgement;
 
-use super::users::UsersReport;
+use super::users::{OrderReport, UsersReport};
 use crate::lab::check;
 use crate::lab::load::time;
 use crate::numbers::grouped;
@@ -47,6 +47,8 @@ pub struct ChaosVerdict {
     pub problems: Vec<String>,
     pub load: MixedLoadReport,
     pub users: UsersReport,
+    /// None in a build without the feature `order`.
+    pub order: Option<OrderReport>,
     pub history: Judgement,
 }
 
@@ -109,6 +111,7 @@ impl ChaosVerdict {
         let judgement = check::lines(&self.history);
         lines.extend(judgement.iter().map(|line| format!("  {line}")));
         lines.push(self.users_in_words());
+        lines.extend(self.order.iter().map(|order| format!("  {order}")));
         let agree = if self.learners_agree {
             "agree"
         } else {

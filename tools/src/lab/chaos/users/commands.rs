@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use rustix::process::Signal;
+use twostep_sim::__private::judge::Answer;
 use twostep_sim::random::Random;
 
 use super::history::{Op, Outcome, Request};
@@ -56,7 +57,15 @@ pub fn call(shared: &Shared, request: Request) -> Result<()> {
     let mut program = shared.run("client", &Vec::from_iter(words.split(' ')))?;
     let mut lines = iter::from_fn(|| program.line(ANSWER_WITHIN, || false));
     let outcome = lines.find_map(|line| outcome(request.op, line));
-    let outcome = outcome.unwrap_or(Outcome::Unknown);
+    let outcome = outcome.unwrap_or_else(|| {
+        match program
+            .exit_status_or_kill()
+            .and_then(Answer::of_exit_status)
+        {
+            Some(Answer::Never(_)) => Outcome::Never,
+            _ => Outcome::Unknown,
+        }
+    });
     shared.record("command", request, invoked_ns, &outcome);
     Ok(())
 }

@@ -70,6 +70,8 @@ pub struct Call {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
     Answered(Option<i64>),
+    /// The answer says that the request is never executed.
+    Never,
     Unknown,
     /// An answer that this request can never have.
     Nonsense(String),

@@ -7,18 +7,20 @@
 //! | two `twostep lock` | hold one lock alternately; a few are killed while they hold it |
 //!
 //! Each user is a thread that records its calls. [`judge`] looks for an order that explains them.
+//! The producers and consumers of the [`order`] have another client, and the judge of the guarantees.
 
 mod commands;
 mod history;
 mod judge;
 mod keys;
+mod order;
 mod program;
 mod redis;
 mod shared;
 
 use std::fs::File;
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::thread::{self, JoinHandle};
@@ -29,6 +31,8 @@ use serde::Serialize;
 use twostep_sim::random::Random;
 
 use self::history::{Call, Head, Op, Outcome, Request};
+use self::order::OrderUsers;
+pub use self::order::{OrderReport, examples_directory};
 use self::redis::{Gateway, RedisUser};
 use self::shared::{Shared, locked, nanos};
 use crate::interrupt::Interrupt;
@@ -60,10 +64,12 @@ pub struct UsersReport {
     pub with_ttl: u64,
     /// Writes without an answer.
     pub unknown: u64,
+    /// Writes whose answer said that they are never executed.
+    pub never: u64,
     pub idle_spells: u64,
     /// Whether at most f clocks were wrong, so that all deadlines and holders were judged.
     pub clocks_right: bool,
-    /// Keys and locks whose calls have no order, and answers that fit no call.
+    /// Keys and locks whose calls have no order, answers that fit no call, and a breach of the guarantees.
     pub wrong: u64,
 }
 
@@ -72,6 +78,7 @@ pub struct Users {
     shared: Arc<Shared>,
     threads: Vec<JoinHandle<()>>,
     gateways: Vec<SocketAddr>,
+    order: Option<OrderUsers>,
     clocks_wrong_from_ns: Option<i64>,
 }
 
@@ -87,6 +94,7 @@ impl Users {
             shared: Arc::new(Shared::new(folder, interrupt.clone())),
             threads: Vec::new(),
             gateways: Vec::new(),
+            order: None,
             clocks_wrong_from_ns: None,
         };
         for number in 0..GATEWAYS {
@@ -110,6 +118,26 @@ impl Users {
             })?;
         }
         Ok(users)
+    }
+
+    /// Starts the producers and consumers of the order, with the client in `folder`.
+    pub fn start_order(
+        &mut self,
+        folder: PathBuf,
+        examples: Option<&Path>,
+        seed: u64,
+        lasts: Duration,
+    ) -> Result<()> {
+        let mut order = OrderUsers::start(Arc::clone(&self.shared), folder, seed)?;
+        if let Some(directory) = examples {
+            order.add_examples(directory)?;
+        }
+        for mut user in self.order.insert(order).users(lasts) {
+            self.spawn(&user.name, seed, user.pause, move |_, random| {
+                (user.turn)(random)
+            })?;
+        }
+        Ok(())
     }
 
     /// A thread reads its log, and notices if it ends.
@@ -214,21 +242,34 @@ impl Users {
         })
     }
 
-    /// Demands that each gateway of a healed cluster executes a write.
-    pub fn expect_service(&self, within: Duration) -> Result<()> {
+    /// Demands that each gateway of a healed cluster executes a write. Then ends the users, and
+    /// demands that the consumers reach the end of the order.
+    pub fn expect_service(&mut self, within: Duration) -> Result<()> {
         let until = Instant::now() + within;
         for (number, address) in self.gateways.iter().enumerate() {
             let mut user = RedisUser::new(format!("gateway {number}"), *address);
             while !self.shared.interrupt.is_raised() {
                 let set = self.shared.keys().set_new(0);
-                if user.call(&self.shared, set) != Outcome::Unknown {
+                if !matches!(
+                    user.call(&self.shared, set),
+                    Outcome::Unknown | Outcome::Never
+                ) {
                     break;
                 }
                 ensure!(Instant::now() < until, "gateway {number} does not serve");
                 thread::sleep(PAUSES.1);
             }
         }
-        Ok(())
+        self.end();
+        self.order
+            .as_mut()
+            .map_or(Ok(()), |order| order.expect_service(within))
+    }
+
+    /// Ends the users, and judges what they saw of the order. [`Users::finish`] returns a breach.
+    pub fn judge_order(&mut self) -> Result<Option<OrderReport>> {
+        self.end();
+        self.order.take().map(OrderUsers::judge).transpose()
     }
 
     /// Ends the users, and writes and judges their history. Returns the first things that are wrong.
@@ -245,6 +286,7 @@ impl Users {
         problems.append(&mut locked(&self.shared.problems));
         let mut report = UsersReport {
             clocks_right: self.clocks_wrong_from_ns.is_none(),
+            never: self.shared.refused_writes.load(SeqCst),
             wrong: problems.len() as u64,
             ..UsersReport::default()
         };

@@ -25,6 +25,8 @@ pub const OPS: [Op; 12] = [
     Op::Delete,
     Op::Increment,
 ];
+/// The errors that faults cause, and after which the manual says that the command is never executed.
+const NEVER: [&str; 2] = ["TRYAGAIN", "CLUSTERDOWN"];
 const STARTS_WITHIN: Duration = Duration::from_secs(30);
 /// Commands that a flood sends before it reads their replies.
 const PIPELINE: usize = 1000;
@@ -70,7 +72,13 @@ impl RedisUser {
     pub fn call(&mut self, shared: &Shared, request: Request) -> Outcome {
         let invoked_ns = shared.now_ns();
         let reply = self.exchange(&[command(&request)]);
-        let outcome = reply.map_or(Outcome::Unknown, |reply| outcome(&request, reply));
+        let outcome = match reply {
+            Ok(reply) => outcome(&request, reply),
+            Err(error) if NEVER.iter().any(|code| error.to_string().starts_with(code)) => {
+                Outcome::Never
+            }
+            Err(_) => Outcome::Unknown,
+        };
         shared.record(&self.name, request, invoked_ns, &outcome);
         outcome
     }

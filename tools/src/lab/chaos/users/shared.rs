@@ -1,7 +1,7 @@
 //! What all users share: the client's folder, the keys, the clock and the history.
 
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::SeqCst};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -23,6 +23,7 @@ pub struct Shared {
     began: Instant,
     keys: Mutex<Keys>,
     pub calls: Mutex<Vec<Call>>,
+    pub refused_writes: AtomicU64,
     pub problems: Mutex<Vec<String>>,
     pub paused: AtomicBool,
     pub ended: AtomicBool,
@@ -38,6 +39,7 @@ impl Shared {
             began: Instant::now(),
             keys: Mutex::default(),
             calls: Mutex::default(),
+            refused_writes: AtomicU64::new(0),
             problems: Mutex::default(),
             paused: AtomicBool::new(false),
             ended: AtomicBool::new(false),
@@ -68,6 +70,12 @@ impl Shared {
         match outcome {
             Outcome::Answered(answer) => (answered_ns, result) = (Some(self.now_ns()), *answer),
             Outcome::Nonsense(answer) => self.complain(format!("{user}: {request:?} got {answer}")),
+            // The history leaves the call out, so no order can explain an effect of it.
+            Outcome::Never => {
+                self.refused_writes
+                    .fetch_add(u64::from(!request.op.only_reads()), SeqCst);
+                return;
+            }
             Outcome::Unknown => {}
         }
         if answered_ns.is_none() {
@@ -90,7 +98,7 @@ impl Shared {
     }
 }
 
-pub fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub fn locked<T: ?Sized>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
