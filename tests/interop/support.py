@@ -18,6 +18,9 @@ from pathlib import Path
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parent.parent
 PATIENCE_S = 60
+COMMITS = {"0.2.0": "ddb22770", "0.3.0": "e06cae16"}
+NEWEST_VERSION = 4
+SWITCH = f"twostep cluster set version={NEWEST_VERSION} --yes --timeout 30s --cluster admin-0"
 # Below the ports that the kernel gives to outgoing connections.
 _ports = itertools.count(random.randrange(10_000, 20_000), 4)
 isolated = unittest.skipUnless(os.environ.get("ISOLATED"), "this machine permits no namespaces")

@@ -21,7 +21,7 @@ import unittest
 from pathlib import Path
 
 import pages
-from support import HERE, PATIENCE_S, ROOT, Cluster, eventually, get, listens
+from support import COMMITS, HERE, NEWEST_VERSION, PATIENCE_S, ROOT, Cluster, eventually, get, listens
 
 MANUAL = ["README.md", "deploy/README.md"]
 MANUAL += sorted(str(page.relative_to(ROOT)) for page in ROOT.glob("docs/**/*.md"))
@@ -70,7 +70,7 @@ STARTS = {
     ),
 }
 # An earlier manual prints its own number here.
-NEWEST_PROTOCOL = re.compile(r"(prints formats: protocol|prints version =) 2")
+NEWEST_PROTOCOL = re.compile(r"(prints formats: protocol|prints version =) [23]")
 PORTS = [6379, 26657, *range(26660, 26664), *range(27100, 27106), *range(27200, 27204)]
 
 
@@ -195,7 +195,7 @@ class Reader(unittest.TestCase):
                     shell.type(f"python - <<'END'\n{block.text}END\n")
                     continue
                 for command in block.commands():
-                    shell.type(NEWEST_PROTOCOL.sub(r"\1 3", command))
+                    shell.type(NEWEST_PROTOCOL.sub(rf"\1 {NEWEST_VERSION}", command))
         eventually("the ports are free again", lambda: not any(map(listens, PORTS)))
 
 
@@ -203,11 +203,18 @@ class Commands(Reader):
     pass
 
 
-class ReleasedCommands(Reader):
+class SecondReleaseCommands(Reader):
     """The manual of 0.2.0, with today's program."""
 
-    edition = "ddb22770:"
-    manual = ["README.md", "deploy/README.md", *pages.below("ddb22770", "docs")]
+    edition = COMMITS["0.2.0"] + ":"
+    manual = ["README.md", "deploy/README.md", *pages.below(COMMITS["0.2.0"], "docs")]
+
+
+class ThirdReleaseCommands(Reader):
+    """The manual of 0.3.0, with today's program."""
+
+    edition = COMMITS["0.3.0"] + ":"
+    manual = ["README.md", "deploy/README.md", *pages.below(COMMITS["0.3.0"], "docs")]
 
 
 class Pages(unittest.TestCase):

@@ -16,7 +16,7 @@ import tomllib
 import unittest
 import urllib.request
 
-from support import HERE, PATIENCE_S, ROOT, Cluster, eventually, free_port, get, listens
+from support import HERE, NEWEST_VERSION, PATIENCE_S, ROOT, Cluster, eventually, free_port, get, listens
 
 
 def expand(name):
@@ -105,6 +105,23 @@ class Released(unittest.TestCase):
             eventually("the gateway listens", lambda: listens(cluster.redis_port))
             self.has("redis", [name for name in RELEASED["redis"] if b"unknown command" not in self.redis(cluster, name)])
 
+    def test_the_order_over_http_and_a_mirror(self):
+        with Cluster("--state-machine null --window 16 --checkpoint-every 8") as cluster:
+            cluster.start_nodes()
+            cluster.start_gateway()
+            mirror = free_port()
+            cluster.start("mirror", f"twostep mirror --cluster ../client-0 --dir . --ops 127.0.0.1:{mirror}")
+            for route in "/order", "/order/batch":
+                with urllib.request.urlopen(cluster.url + route, b'{"operation_base64":"dGVh"}', PATIENCE_S) as response:
+                    self.has_fields(f"POST {route}", json.load(response))
+            lines = get(cluster.http_port, "/order?from=oldest&until=newest&limit=9&progress=1")[1].splitlines()
+            self.has_fields("GET /order", list(map(json.loads, lines)))
+            for name, port in ("gateway", cluster.http_port), ("mirror", mirror):
+                eventually("it is ready", lambda port=port: get(port, "/readyz")[0] == 200)
+                self.has(f"routes of a {name}", [route for route in RELEASED[f"routes of a {name}"] if get(port, route)[0] == 200])
+                self.has(f"/metrics of a {name}", re.findall(r"# TYPE (\w+)", get(port, "/metrics")[1]))
+            self.has("state-machine.toml", tomllib.loads((cluster.path / "mirror/state-machine.toml").read_text()))
+
     def redis(self, cluster, command):
         with socket.create_connection(("127.0.0.1", cluster.redis_port), PATIENCE_S) as stream:
             stream.sendall(f"{command}\r\n".encode())
@@ -116,6 +133,7 @@ class Released(unittest.TestCase):
             "sim --seed 1",
             "sim --rules s1-literal --seeds 0..5000",
             "bench --for 1s --rate 100",
+            "bench --order --for 1s --rate 100",
             "bench --baseline --rounds 1 --for 200ms",
             "bench --laggard --missed 1000 --for 1s --rate 1000",
             "dev --for 2s --rate 100 --misbehave double-voter",
@@ -172,5 +190,5 @@ class Released(unittest.TestCase):
             request = json.dumps({"id": 1, "method": "nothing"}).encode()
             with urllib.request.urlopen(cluster.url, request, PATIENCE_S) as response:
                 self.has_fields("rpc error", json.load(response))
-            cluster.run("twostep cluster set version=3 --yes --timeout 40s --cluster admin-0")
+            cluster.run(f"twostep cluster set version={NEWEST_VERSION} --yes --timeout 40s --cluster admin-0")
             self.assertEqual(cluster.rpc("broadcast_tx_commit", tx="newer=1")["tx_result"]["code"], 0)

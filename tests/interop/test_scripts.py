@@ -1,4 +1,4 @@
-"""A script gets the same exit statuses and the same output from today's program as from release 0.2.0.
+"""A script gets the same exit statuses and the same output from today's program as from releases 0.2.0 and 0.3.0.
 
 Both programs run `SCRIPT` on a cluster of their own. Today's JSON may have more fields.
 """
@@ -76,6 +76,19 @@ SCRIPT = r"""
 0 = twostep passive --store p --store q --store r append one
 0 { twostep passive --store p --store q --store r tail --json
 """
+SINCE_THIRD_RELEASE = r"""
+0 # printf 'one\ntwo\n' | twostep client append
+0 { echo one | twostep client append --key batch --json
+65 = echo two | twostep client append --key batch
+2 = twostep client put empty
+0 { curl -sf -d '{"operation_base64":"dGVh"}' $GATEWAY/order/batch
+0 { curl -sf "$GATEWAY/order?from=oldest&until=newest&progress=1"
+0 = curl -sf "$GATEWAY/order?from=oldest&limit=2" | wc -l
+0 = for path in healthz readyz metrics openapi.json order/nothing; do curl -s -o /dev/null -w '%{http_code} ' $GATEWAY/$path; done
+0 { twostep check proof --json --list --id $(twostep cluster show | sed -n 's/^anchor //p')
+0 # twostep backup later --previous saved --dir node-0 --decree $(twostep cluster snapshot --cluster admin-0)
+0 = twostep restore later --upgrade --dir upgraded > /dev/null && grep -o '^restored_[a-z]*' upgraded/client-0/cluster.toml
+"""
 WITHOUT_NODES = r"""
 69 = twostep client put a 1 --timeout 1s
 69 = twostep client get a --timeout 1s
@@ -100,9 +113,9 @@ def shape(how, output):
     return {"=": output, "#": re.sub(r"\b[0-9a-f]*\d[0-9a-f]*\b", "N", output), "-": ""}[how]
 
 
-def transcript(program):
+def transcript(program, release, script):
     """For each line: the status that it names, the real one, and the shape of the output."""
-    with Cluster(program=released("0.2.0")) as cluster:
+    with Cluster(program=released(release)) as cluster:
         port = cluster.redis_port
         for node in range(4):
             cluster.start(f"node-{node}", f"{program} node --config config.toml")
@@ -119,15 +132,21 @@ def transcript(program):
             done = subprocess.run(["bash", "-c", command], input="", capture_output=True, text=True, **how_run)
             return int(status), done.returncode, shape(how, done.stdout), done.stderr
 
-        results = {line: run(line) for line in SCRIPT.strip().splitlines()}
+        results = {line: run(line) for line in script.strip().splitlines()}
         for node in range(4):
             cluster.stop(f"node-{node}")
         return results | {line: run(line) for line in WITHOUT_NODES.strip().splitlines()}
 
 
 class Scripts(unittest.TestCase):
-    def test_statuses_and_output_are_those_of_the_release(self):
-        old, new = transcript(released("0.2.0")), transcript(shutil.which("twostep"))
+    def test_second_release(self):
+        self.compare("0.2.0", SCRIPT)
+
+    def test_third_release(self):
+        self.compare("0.3.0", SCRIPT.rstrip() + SINCE_THIRD_RELEASE)
+
+    def compare(self, release, script):
+        old, new = (transcript(program, release, script) for program in (released(release), shutil.which("twostep")))
         for line, (wanted, old_status, old_output, _) in old.items():
             with self.subTest(line):
                 _, status, output, errors = new[line]

@@ -9,11 +9,11 @@ import unittest
 
 import pages
 from chains import CHAIN, Chain, run
-from support import eventually, free_port, get, released
+from support import NEWEST_VERSION, eventually, free_port, get, released
 from test_stored import unpack
 
 NODES = [0, 1, 2, 3]
-SWITCH = "twostep cluster set version=3 --yes --timeout 40s --cluster admin-0"
+SWITCH = f"twostep cluster set version={NEWEST_VERSION} --yes --timeout 40s --cluster admin-0"
 
 
 def ask(port, path):
@@ -204,7 +204,12 @@ class Divergence(unittest.TestCase):
 
 class Releases(unittest.TestCase):
     def test_a_chain_and_a_gateway_of_0_2_0_go_on_through_the_upgrade(self):
-        old = released("0.2.0")
+        self.upgrade_from(released("0.2.0"))
+
+    def test_a_chain_and_a_gateway_of_0_3_0_go_on_through_the_upgrade(self):
+        self.upgrade_from(released("0.3.0"))
+
+    def upgrade_from(self, old):
         with Chain(False, "--clients 3 --window 16 --checkpoint-every 8 --snapshot-every 32", program=old) as chain:
             for node in NODES:
                 chain.start_application(node)
@@ -234,7 +239,7 @@ class Releases(unittest.TestCase):
             ports.pop()
             both_serve()
 
-    def test_the_stored_chain_of_the_sdk_goes_on_in_version_3(self):
+    def test_the_stored_chain_of_the_sdk_goes_on_in_the_newest_version(self):
         with Chain(True) as chain:
             unpack(chain, "sdk")
             chain.begin()

@@ -1,6 +1,6 @@
-"""What release 0.2.0 wrote serves today's gateways, mirrors and applications.
+"""What releases 0.2.0 and 0.3.0 wrote serves today's gateways, mirrors and applications.
 
-`tests/processes/formats/README.md` says what the archive holds.
+`tests/processes/formats/README.md` says what the archives hold.
 """
 
 import json
@@ -11,31 +11,33 @@ import unittest
 import urllib.request
 
 import redis
-from support import PATIENCE_S, ROOT, Cluster, eventually, free_port, get
+from support import PATIENCE_S, ROOT, SWITCH, Cluster, eventually, free_port, get
 
 
-def unpack(cluster, folder):
+def unpack(cluster, folder, release="0.2.0"):
     """Puts a folder of the archive in the place of the cluster's own, with the cluster's ports."""
     for old in filter(lambda path: path.is_dir(), list(cluster.path.iterdir())):
         shutil.rmtree(old)
-    with tarfile.open(ROOT / "tests/processes/formats/0.2.0.tar.gz") as archive:
+    with tarfile.open(ROOT / f"tests/processes/formats/{release}.tar.gz") as archive:
         for member in archive:
             first, _, member.name = member.name.partition("/")
             member.linkname = member.linkname.partition("/")[2]
             if first == folder and member.name:
                 archive.extract(member, cluster.path, filter="data")
     for file in cluster.path.glob("*/cluster.toml"):
-        if file.parent.name != "backup":
+        if not file.parent.name.endswith("backup"):
             ports = iter(range(cluster.base_port, cluster.base_port + 4))
             file.write_text(re.sub(r"127\.0\.0\.1:\d+", lambda _, ports=ports: f"127.0.0.1:{next(ports)}", file.read_text()))
     for node in range(4):
         cluster.configure(node, "ops", f"127.0.0.1:{cluster.ops_port + node}")
 
 
-class Stored(unittest.TestCase):
+class SecondRelease(unittest.TestCase):
+    release = "0.2.0"
+
     def test_append_keys_hashes_sorted_sets_and_a_mirror(self):
         with Cluster() as cluster:
-            unpack(cluster, "store")
+            unpack(cluster, "store", self.release)
             cluster.start_nodes()
             cluster.start_gateway()
             for key, first in json.loads((cluster.path / "appended.json").read_text()).items():
@@ -61,7 +63,44 @@ class Stored(unittest.TestCase):
             return [int(cluster.run(f"bank client client-0 deposit {name} 1")) for name in ("ann", "bob")]
 
         with Cluster() as cluster:
-            unpack(cluster, "bank")
+            unpack(cluster, "bank", self.release)
             self.assertEqual(balances(cluster), [71, 31])
             with Cluster(make=f"restore {cluster.path}/backup") as restored:
                 self.assertEqual(balances(restored), [101, 1])
+
+
+class ThirdRelease(SecondRelease):
+    release = "0.3.0"
+
+    def test_the_keys_of_batches_and_a_signed_change(self):
+        with Cluster() as cluster:
+            unpack(cluster, "store", self.release)
+            cluster.start_nodes()
+            cluster.start_gateway()
+            for key, batch in json.loads((cluster.path / "batches.json").read_text()).items():
+                request = urllib.request.Request(f"{cluster.url}/order/batch", batch["body"].encode(), {"Idempotency-Key": key})
+                with urllib.request.urlopen(request, timeout=PATIENCE_S) as response:
+                    self.assertEqual(json.load(response), batch["answer"] | {"repeat": True})
+            cluster.run("twostep cluster submit change --cluster admin-0")
+            self.assertEqual(cluster.run("twostep client get counter --cluster new-client"), "151\n")
+
+    def test_a_chain_continues_before_and_after_the_switch(self):
+        with Cluster() as cluster:
+            unpack(cluster, "abci", self.release)
+            (digests,) = json.loads((cluster.path / "digests.json").read_text())
+            for node in range(4):
+                port = free_port()
+                cluster.start(f"app-{node}", f"abci-store {port}")
+                cluster.start_node(node, f"--abci tcp://127.0.0.1:{port}")
+                if node == 0:
+                    eventually("the state of the release", lambda: cluster.status(0).get("status", {}).get("digests") == digests)
+            cluster.wait_ready()
+            cluster.start_gateway()
+            for tx in json.loads((cluster.path / "chain.json").read_text()):
+                self.assertEqual(cluster.rpc("block", height=int(tx["height"]))["block_id"], tx["block_id"])
+                found = json.loads(get(cluster.http_port, f"/tx?hash=0x{tx['hash']}")[1])
+                self.assertEqual(found["result"]["height"], tx["height"])
+            self.assertEqual(cluster.rpc("broadcast_tx_commit", tx="before=1")["tx_result"]["code"], 0)
+            cluster.run(SWITCH)
+            self.assertEqual(cluster.rpc("broadcast_tx_commit", tx="after=1")["tx_result"]["code"], 0)
+            self.assertEqual(cluster.rpc("abci_query", data="k7")["response"]["value"], "Nw==")

@@ -8,7 +8,7 @@ import unittest
 import urllib.request
 
 import redis
-from support import PATIENCE_S, Cluster, eventually, free_port, get, listens, released
+from support import NEWEST_VERSION, PATIENCE_S, SWITCH, Cluster, eventually, free_port, get, listens, released
 
 
 class Counter(threading.Thread):
@@ -63,7 +63,7 @@ class Upgrade:
             self.addCleanup(setattr, counter, "ends", True)
         return counters
 
-    def test_node_by_node_and_then_to_version_3(self):
+    def test_node_by_node_and_then_to_the_newest_version(self):
         # Each process has an identity of its own: old nodes mix up the reads of old processes that share one.
         with Cluster("--clients 7 --snapshot-every 256", program=self.old) as cluster:
             for node in range(4):
@@ -83,9 +83,8 @@ class Upgrade:
 
             all_go_on()
             self.assertEqual(versions(), [self.release] * 4)
-            switch = "twostep cluster set version=3 --yes --timeout 30s --cluster admin-0"
             for node in range(4):
-                self.assertRaises(AssertionError, cluster.run, switch)
+                self.assertRaises(AssertionError, cluster.run, SWITCH)
                 self.replace(cluster, node, "twostep")
                 all_go_on()
             self.assertNotIn(self.release, versions())
@@ -94,8 +93,8 @@ class Upgrade:
                     self.replace(cluster, node, program)
                     all_go_on()
 
-            cluster.run(switch)
-            self.assertIn("version = 3", cluster.run("twostep cluster show --cluster admin-0"))
+            cluster.run(SWITCH)
+            self.assertIn(f"version = {NEWEST_VERSION}", cluster.run("twostep cluster show --cluster admin-0"))
             all_go_on()
             self.old_recipes_work(cluster)
 
@@ -184,7 +183,7 @@ class FromSecondRelease(Upgrade, unittest.TestCase):
             self.assertEqual(append(), first | {"repeat": True})
             # A mirror is a replica: it follows the cluster up to the switch, and then needs the new program.
             self.assertEqual(cluster.processes["old-mirror"].wait(PATIENCE_S), 1)
-            self.assertIn("the cluster needs protocol version 3", cluster.log("old-mirror"))
+            self.assertIn(f"the cluster needs protocol version {NEWEST_VERSION}", cluster.log("old-mirror"))
             cluster.start("old-mirror", f"twostep mirror --cluster ../client-5 --dir . --ops 127.0.0.1:{port}")
             cluster.run("twostep client put last 1 --cluster client-0")
             for mirror in port, port + 1:
@@ -199,3 +198,7 @@ class FromSecondRelease(Upgrade, unittest.TestCase):
             self.assertTrue(lines("follower") == lines("reader"), "the old follower got another order")
 
         return check
+
+
+class FromThirdRelease(FromSecondRelease):
+    release = "0.3.0"

@@ -21,6 +21,7 @@ const ARCHIVES: &str = "\
 6154be2f935d647b508b1767dc9c85a0a2bf798f0eec43ce377b852c9ce43063  0.1.0-all.tar.gz
 d57a636ac5d88f69650f60b121c786250c0825301a22b05f5e05c25fcac6b60d  0.1.0.tar.gz
 2ca73aaa05321600dbbf5a9024c45c6cc4be08935970e6525c96eaa8a9c34037  0.2.0.tar.gz
+24ccdadce75a58ffc38ad34bd922e46f21b0b3a0eb22a6ce8089b4eb60148566  0.3.0.tar.gz
 70bf7b4cb80fbabd580ab085b2755f01de69ee740fa28c81eacb24c478c0e5fd  687b014.tar.gz
 ";
 /// The fencing number of the lock in `0.1.0-all/first`.
@@ -123,6 +124,8 @@ fn each_journal_replays_to_the_replies_and_the_state_of_the_release() {
         ("0.1.0-all", "first"),
         ("0.1.0-all", "later"),
         ("0.2.0", "store"),
+        ("0.3.0", "store"),
+        ("0.3.0", "restored"),
     ];
     for (archive, cluster) in clusters {
         let mut testnet = Testnet::open(unpack(archive, cluster), 2);
@@ -133,7 +136,7 @@ fn each_journal_replays_to_the_replies_and_the_state_of_the_release() {
             let is_through = |status: &Value| status["digests"]["decree"] == digests["decree"];
             let status = testnet.wait_until(node, "has replayed its journal", is_through);
             assert_eq!(status["digests"], digests, "node {node} of {cluster}");
-            if (archive, node) == ("0.2.0", 1) {
+            if (cluster, node) == ("store", 1) {
                 testnet.wait_log(node, "the state begins on disk");
             }
             testnet.kill(node);
@@ -186,7 +189,21 @@ fn a_passive_log_of_the_release_goes_on() {
 
 #[test]
 fn the_order_and_a_proof_of_the_second_release_read_as_they_did() {
-    let mut testnet = Testnet::open(unpack("0.2.0", "store"), 4);
+    reads_as_it_did("0.2.0", "store");
+}
+
+#[test]
+fn the_order_and_a_proof_of_the_third_release_read_as_they_did() {
+    reads_as_it_did("0.3.0", "store");
+}
+
+#[test]
+fn a_cluster_that_the_third_release_restored_reads_as_it_did() {
+    reads_as_it_did("0.3.0", "restored");
+}
+
+fn reads_as_it_did(archive: &str, cluster: &str) {
+    let mut testnet = Testnet::open(unpack(archive, cluster), 4);
     let file = |name| fs::read_to_string(testnet.dir.path().join(name)).unwrap();
     let (order, id, proved) = (file("order.jsonl"), file("id"), file("proof.txt"));
     let check = format!("check proof --id {id} --list");
@@ -198,7 +215,10 @@ fn the_order_and_a_proof_of_the_second_release_read_as_they_did() {
     administer(&testnet, 0, &switch).ok();
     assert_eq!(testnet.answer("incr counter"), "152\n");
     testnet.wait_learners_equal();
+    assert_order_begins_with(&testnet, &order);
+}
 
+fn assert_order_begins_with(testnet: &Testnet, order: &str) {
     let mut follow = twostep("client follow --from oldest --json --cluster client-0");
     let mut follower = follow.current_dir(testnet.dir.path()).spawn().unwrap();
     let lines = BufReader::new(follower.stdout.take().unwrap()).lines();
@@ -216,4 +236,27 @@ fn a_backup_of_the_second_release_gives_a_new_cluster_its_state() {
     let testnet = restored(&unpack("0.2.0", "store").path().join("backup"));
     assert_eq!(testnet.answer("get first-for-a-century"), "kept\n");
     assert_eq!(testnet.answer("incr counter"), "151\n");
+}
+
+#[test]
+fn an_incremental_backup_of_the_third_release_gives_a_new_cluster_its_order() {
+    let store = unpack("0.3.0", "store");
+    run_in(&store, "backup earlier-backup");
+    let testnet = restored(&store.path().join("backup"));
+    assert_eq!(testnet.answer("incr counter"), "151\n");
+    let order = fs::read_to_string(store.path().join("backup.jsonl")).unwrap();
+    assert_order_begins_with(&testnet, &order);
+}
+
+/// A backup reads each decree from the one node, and compares it with the certificate.
+#[test]
+fn the_order_that_the_third_release_repaired_is_whole() {
+    let store = unpack("0.3.0", "store");
+    for target in ["whole", "incremental --previous earlier-backup"] {
+        let mut backup = twostep(&format!("backup {target} --dir node-3"));
+        backup.current_dir(store.path());
+        let said = run(backup).ok().stderr.clone();
+        assert!(said.contains("the order from decree 1 to"), "{said}");
+        assert!(!said.contains("LACKS"), "{said}");
+    }
 }
