@@ -20,6 +20,7 @@ use twostep_engine::client::SessionPool;
 use crate::exchange::Exchange;
 use crate::http_server::serve_until;
 use crate::order::metrics::Metrics;
+use crate::order::position_events::PositionEvents;
 use crate::order::problem::Problem;
 use crate::order::{Order, refusal_of_stream, routes_of};
 
@@ -80,7 +81,7 @@ impl HttpService {
     }
 
     /// Answers the requests that reach `listener`, until `end`.
-    pub async fn serve(self: Arc<Self>, listener: TcpListener) {
+    pub async fn serve(self: Arc<Self>, listener: TcpListener, positions: PositionEvents) {
         let routes = Router::new()
             .route("/healthz", get(async || "ok\n"))
             .route("/readyz", get(readiness))
@@ -89,7 +90,8 @@ impl HttpService {
                 "/openapi.json",
                 get(async || ([(CONTENT_TYPE, "application/json")], OPENAPI)),
             )
-            .fallback(counted);
+            .fallback(counted)
+            .layer(Extension(positions));
         let metrics = Arc::clone(&self.metrics);
         let count_refusal = move |route: Option<&'static str>| {
             metrics.count(

@@ -18,6 +18,8 @@
 pub mod __private {
     #[cfg(feature = "order")]
     pub use crate::http_service::HttpService;
+    #[cfg(feature = "order")]
+    pub use crate::order::position_events::PositionEvents;
 }
 #[cfg(feature = "abci")]
 pub mod abci;

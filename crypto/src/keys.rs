@@ -219,15 +219,23 @@ impl Identity {
 
     /// An error contains the number of the line and what it should be.
     fn from_text(text: &[u8]) -> Result<Identity, (usize, &'static str)> {
-        if text.len() > FILE_BYTES_MAX {
-            return Err((1, "at most 512 bytes in the file"));
-        }
         let mut lines = text
             .strip_prefix(b"\xef\xbb\xbf")
             .unwrap_or(text)
             .split(|&byte| byte == b'\n')
             .map(|line| std::str::from_utf8(line).unwrap_or("").trim_end());
-        if lines.next() != Some(HEADER) {
+        let header = lines.next();
+        let format = header.and_then(|line| line.strip_prefix("twostep identity v")?.parse().ok());
+        if format > Some(1_u32) {
+            return Err((
+                1,
+                "\"twostep identity v1\", but a newer release wrote this file; use that release",
+            ));
+        }
+        if text.len() > FILE_BYTES_MAX {
+            return Err((1, "at most 512 bytes in the file"));
+        }
+        if header != Some(HEADER) {
             return Err((1, "\"twostep identity v1\""));
         }
         let seed = field(lines.next(), "seed")

@@ -203,7 +203,7 @@ class Commands(Reader):
     pass
 
 
-class SecondReleaseCommands(Reader):
+class ReleasedCommands(Reader):
     """The manual of 0.2.0, with today's program."""
 
     edition = COMMITS["0.2.0"] + ":"

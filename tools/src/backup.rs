@@ -20,6 +20,7 @@ use twostep_engine::node::tunables::StateMachineKind;
 use twostep_engine::types::Decree;
 
 use crate::arguments::{TentativeFlag, duration};
+use crate::exit::{Failure, Status};
 use crate::testnet::TestnetArgs;
 
 #[derive(Args)]
@@ -48,7 +49,17 @@ pub struct RestoreArgs {
     #[arg(long)]
     upgrade: bool,
     #[command(flatten)]
+    order: OrderFlag,
+    #[command(flatten)]
     cluster: TestnetArgs,
+}
+
+#[derive(Args, Clone, Copy)]
+pub struct OrderFlag {
+    /// Take only the state of the backup, and count decrees from 1. Old cursors then get status 409. Use it
+    /// if clients or gateways of release 0.2.0 must connect
+    #[arg(long, requires = "backup")]
+    new_order: bool,
 }
 
 pub fn backup(args: &BackupArgs) -> Result<ExitCode> {
@@ -139,7 +150,13 @@ pub async fn order_snapshot(client: &Client, session: &Session) -> Result<ExitCo
     let due = ordered.next_multiple_of(client.cluster().configuration.limits().checkpoint_every);
     // An idle cluster would not get there. Each of these requests takes a decree.
     for _ in ordered..due {
-        session.administer(&AdminRequest::ShowNext).await?;
+        session
+            .administer(&AdminRequest::ShowNext)
+            .await
+            .map_err(|error| {
+                let what = format!("the snapshot is ordered, but may not be made yet: {error}");
+                Failure(Status::Unknown, what)
+            })?;
     }
     print_line!("{due}");
     Ok(ExitCode::SUCCESS)
@@ -190,24 +207,29 @@ fn tell_order(order: Option<BackedUpOrder>) {
     }
 }
 
-/// Lets a new cluster begin with a backup. Unless it `upgrades`, it has the protocol version of the old
+/// Lets a new cluster begin with a backup. Without a `version` it has that of the old
 /// cluster, so that the same programs can use it.
 pub fn begin_with(
     plan: &mut TestnetPlan,
     backup: &Backup,
-    (tentative, upgrades): (TentativeFlag, bool),
+    version: Option<u32>,
+    tentative: TentativeFlag,
+    order: OrderFlag,
 ) -> Heritage {
     plan.begin_with(backup);
-    let version = if upgrades {
-        PROTOCOL_VERSION
-    } else {
-        backup.cluster().configuration.version()
-    };
+    let version = version.unwrap_or(backup.cluster().configuration.version());
     if !Rule::TentativeByDefault.holds_in(version) && !tentative.is_given() {
         plan.tentative &= backup.cluster().tentative;
     }
+    if order.new_order {
+        return Heritage::at_version(version);
+    }
     let heritage = Heritage::of(backup, version);
-    if !heritage.continues_order() && Heritage::of(backup, PROTOCOL_VERSION).continues_order() {
+    if heritage.continues_order() {
+        print_notice!(
+            "The cluster continues the order of the backup, so its clients and gateways need release 0.3.0 or later. For those of 0.2.0, make it with --new-order."
+        );
+    } else if Heritage::of(backup, PROTOCOL_VERSION).continues_order() {
         print_notice!(
             "A cluster of protocol version {version} begins a new order. To continue that of the backup, make the cluster with `twostep restore --upgrade`, which makes all keys on one machine."
         );
@@ -218,7 +240,14 @@ pub fn begin_with(
 pub fn restore(args: &RestoreArgs) -> Result<ExitCode> {
     let mut plan = args.cluster.plan()?;
     let backup = verify(&args.backup)?;
-    let heritage = begin_with(&mut plan, &backup, (args.cluster.tentative, args.upgrade));
+    let version = args.upgrade.then_some(PROTOCOL_VERSION);
+    let heritage = begin_with(
+        &mut plan,
+        &backup,
+        version,
+        args.cluster.tentative,
+        args.order,
+    );
     let chosen = Vec::from_iter(args.cluster.tunables.overrides()?.iter().map(|one| one.key));
     inherit(&mut plan.options, backup, &chosen)
         .map_err(|why| anyhow!("{}: {why}", args.backup.display()))?;

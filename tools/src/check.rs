@@ -106,7 +106,7 @@ fn verify(args: &CheckArgs, path: &Path, id: ClusterId) -> Result<()> {
         }
         if proven.unmarked > 0 {
             print_notice!(
-                "For {} decrees the proof does not say what was executed. That needs protocol version 3, and a proof written by release 0.3.0 or later.",
+                "For {} decrees the proof does not say what was executed. That needs protocol version 3, and a proof written by release 0.3.0 or later without --no-marks.",
                 grouped(proven.unmarked)
             );
         }

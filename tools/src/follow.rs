@@ -13,8 +13,9 @@ use clap::Args;
 use futures_util::future::{Either, select};
 use tokio::time::{sleep, timeout};
 use twostep_engine::__private::order::newest_decree;
+use twostep_engine::__private::{ProofForm, write_proof};
 use twostep_engine::node::program::start_log;
-use twostep_engine::{Client, Cursor, Decree, OrderedOperation, StreamStart, proof};
+use twostep_engine::{Client, Cursor, Decree, OrderedOperation, StreamStart};
 
 use crate::connection::Connection;
 use crate::exit::{Failure, Status};
@@ -34,6 +35,9 @@ pub struct FollowArgs {
     /// Write the decrees into this file, with all that `twostep check` needs to verify them
     #[arg(long, value_name = "FILE", conflicts_with = "json")]
     proof: Option<PathBuf>,
+    /// Do not mark in the proof what was not executed. Use it if release 0.2.0 must verify the proof
+    #[arg(long, requires = "proof")]
+    no_marks: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -143,7 +147,19 @@ async fn prove(
         file.get_ref().as_file().try_clone()?,
         connection.timeout,
     );
-    let write = proof::write((client, &folder), start, args.until.map(Decree), &mut file);
+    let form = if args.no_marks {
+        ProofForm::Unmarked
+    } else {
+        ProofForm::Marked
+    };
+    let write = write_proof(
+        client,
+        &folder,
+        start,
+        args.until.map(Decree),
+        form,
+        &mut file,
+    );
     match select(pin!(write), pin!(stall)).await {
         Either::Left((written, _)) => drop(written?),
         Either::Right((failure, _)) => bail!(failure),

@@ -4,6 +4,8 @@
 mod http;
 #[cfg(not(feature = "order"))]
 mod no_http;
+mod positions;
+mod refusals;
 
 use std::io::Write;
 use std::net::SocketAddr;
@@ -28,6 +30,8 @@ use twostep_engine::node::{ClientFolder, raise_descriptor_limit};
 use self::http::Http;
 #[cfg(not(feature = "order"))]
 use self::no_http::Http;
+use self::positions::Positions;
+use self::refusals::is_refused;
 use crate::connection::{self, Connection};
 use crate::interrupt::Interrupt;
 
@@ -53,6 +57,12 @@ pub struct GatewayArgs {
     /// A file with the bearer token that HTTP clients must send. Probes and /metrics need none
     #[arg(long, value_name = "FILE", requires = "http", value_parser = crate::arguments::token)]
     http_token_file: Option<BearerToken>,
+    /// The form of the server-sent events `position`. Change it only for an old consumer that ignores the types of events
+    #[arg(long, value_name = "FORM", value_enum, default_value_t = Positions::Json)]
+    position_events: Positions,
+    /// Exit if the cluster does not answer within --timeout after the start. READY then means that the gateway has connected
+    #[arg(long)]
+    require_cluster: bool,
     /// With an ABCI application: make an empty block when there was none for this long, such as 5s
     /// [default: never]
     #[arg(long, value_name = "TIME", requires = "http", value_parser = crate::arguments::duration)]
@@ -132,14 +142,16 @@ async fn serve(args: &GatewayArgs) -> Result<ExitCode> {
         })?;
     }
     let mut http = http
-        .map(|listener| Http::start(listener, args.http_token_file.clone()))
+        .map(|listener| Http::start(listener, args.http_token_file.clone(), args.position_events))
         .transpose()?;
     let interrupted = async {
         while !interrupt.is_raised() {
             sleep(LOOK_EVERY).await;
         }
     };
-    let client = match select(pin!(connect(options, http.as_mut())), pin!(interrupted)).await {
+    let waiting = http.as_mut().filter(|_| !args.require_cluster);
+    let f = folder.cluster.configuration.f();
+    let client = match select(pin!(connect(options, f, waiting)), pin!(interrupted)).await {
         Either::Left((client, _)) => client?,
         Either::Right(_) => return Ok(ExitCode::SUCCESS),
     };
@@ -184,13 +196,18 @@ async fn serve(args: &GatewayArgs) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// With HTTP it waits for the end of an outage, because its probes tell of that.
-async fn connect(options: ClientOptions, mut http: Option<&mut Http>) -> Result<Client> {
+/// With HTTP it waits for the end of an outage or of a refusal, because its probes tell of that.
+async fn connect(options: ClientOptions, f: usize, mut http: Option<&mut Http>) -> Result<Client> {
     loop {
         match (Client::connect(options.clone()).await, &mut http) {
-            (Err(error @ ConnectError::Unreachable(_)), Some(http)) => {
-                warn!("the gateway waits: {error}");
-                http.on_unreachable();
+            (Err(ref error @ ConnectError::Unreachable(ref missing)), Some(http)) => {
+                if is_refused(missing, f) {
+                    warn!("the nodes refuse this gateway, so it waits: {error}");
+                    http.on_refused();
+                } else {
+                    warn!("the gateway waits: {error}");
+                    http.on_unreachable();
+                }
             }
             (connected, _) => return Ok(connected?),
         }

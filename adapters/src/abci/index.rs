@@ -50,10 +50,9 @@ struct Newest {
     last: Option<(i64, Vec<u8>)>,
 }
 
-/// The database also calls a file of a newer format corrupted.
 fn is_damage(error: &Error) -> bool {
     match error {
-        Error::Corrupted(why) => !why.contains("format version"),
+        Error::Corrupted(_) => true,
         Error::Io(why) => matches!(
             why.kind(),
             ErrorKind::InvalidData | ErrorKind::UnexpectedEof

@@ -10,7 +10,7 @@ use redb::{
     StorageBackend, TableDefinition, WriteTransaction,
 };
 use tendermint_proto::v0_38::abci::{ResponseFinalizeBlock, Snapshot};
-use twostep_engine::__private::{Access, open_file};
+use twostep_engine::__private::{Access, NEWER_FILE, open_file};
 use twostep_engine::disk::folder::File;
 
 use super::block::Block;
@@ -37,9 +37,16 @@ pub struct BlockStore(Database, i64);
 /// Without `syncs` a database survives the end of the process, but no power cut.
 pub fn open_database(path: &Path, syncs: bool) -> Result<Database, Error> {
     let file = open_file(path, Access::WriteOrCreate)?;
-    Ok(Builder::new()
+    let opened = Builder::new()
         .set_cache_size(CACHE_BYTES)
-        .create_with_backend(Backend { file, syncs })?)
+        .create_with_backend(Backend { file, syncs });
+    opened.map_err(|error| match error.into() {
+        // The database also calls a file of a newer format corrupted.
+        Error::Corrupted(why) if why.contains("format version") => {
+            Error::Io(io::Error::other(format!("{why}: {NEWER_FILE}")))
+        }
+        error => error,
+    })
 }
 
 impl BlockStore {

@@ -6,6 +6,7 @@ mod batch_lines;
 pub(crate) mod metrics;
 mod newest;
 mod piece;
+pub(crate) mod position_events;
 pub(crate) mod problem;
 mod shared;
 mod shared_tail;

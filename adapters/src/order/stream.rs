@@ -13,6 +13,7 @@ use twostep_engine::__private::order::{check_cursor, newest_decree, passed};
 use twostep_engine::{Client, Decree, FollowError, Follower, StreamStart};
 
 use super::piece::{Piece, Place};
+use super::position_events::PositionEvents;
 use super::problem::Problem;
 use super::shared::Order;
 use super::shared_tail::Pieces;
@@ -227,7 +228,16 @@ impl Output<'_> {
         let text = match (self.wish.has_progress, self.wish.has_events) {
             (true, true) => format!("event: progress\nid: {cursor}\ndata: {progress}\n\n"),
             (true, false) => progress + "\n",
-            (false, true) if lacks_id => format!("event: position\nid: {cursor}\ndata:\n\n"),
+            (false, true) if lacks_id => {
+                let data = match self.wish.positions {
+                    PositionEvents::Off if self.until.is_none() => return false,
+                    PositionEvents::Empty => String::new(),
+                    PositionEvents::Json | PositionEvents::Off => {
+                        format!(r#" {{"cursor":"{cursor}"}}"#)
+                    }
+                };
+                format!("event: position\nid: {cursor}\ndata:{data}\n\n")
+            }
             (false, _) => return false,
         };
         self.send(text).await;

@@ -5,7 +5,7 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use axum::body::{Body, Bytes};
-use axum::extract::{Query, State};
+use axum::extract::{Extension, Query, State};
 use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
@@ -14,6 +14,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout_at;
 use twostep_engine::Cursor;
 
+use super::position_events::PositionEvents;
 use super::problem::Problem;
 use super::shared::{Order, STREAMS_MAX};
 use super::stream::{Stream, last_line};
@@ -22,12 +23,14 @@ use super::wish::{EVENTS, Wish, wants_events};
 pub(super) async fn stream(
     State(order): State<Arc<Order>>,
     Query(parameters): Query<Vec<(String, String)>>,
+    positions: Option<Extension<PositionEvents>>,
     headers: HeaderMap,
 ) -> Response {
+    let Extension(positions) = positions.unwrap_or_default();
     let begun = async {
         begin(
             order,
-            Wish::parse(&parameters, &headers)?,
+            Wish::parse(&parameters, &headers, positions)?,
             last_event_id(&headers),
         )
         .await

@@ -6,6 +6,7 @@ use axum::http::HeaderMap;
 use axum::http::header::ACCEPT;
 use twostep_engine::{Cursor, Decree, StreamStart};
 
+use super::position_events::PositionEvents;
 use super::problem::Problem;
 
 pub(super) const EVENTS: &str = "text/event-stream";
@@ -23,6 +24,7 @@ pub(super) struct Wish {
     pub limit: Option<NonZeroU64>,
     pub has_progress: bool,
     pub has_events: bool,
+    pub positions: PositionEvents,
     /// Whether a client of events connects again.
     pub is_resumed: bool,
 }
@@ -33,13 +35,18 @@ pub(super) fn wants_events(headers: &HeaderMap) -> bool {
 }
 
 impl Wish {
-    pub fn parse(parameters: &[(String, String)], headers: &HeaderMap) -> Result<Wish, Problem> {
+    pub fn parse(
+        parameters: &[(String, String)],
+        headers: &HeaderMap,
+        positions: PositionEvents,
+    ) -> Result<Wish, Problem> {
         let mut wish = Wish {
             from: Bound::At(StreamStart::Newest),
             until: None,
             limit: None,
             has_progress: false,
             has_events: wants_events(headers),
+            positions,
             is_resumed: false,
         };
         let id = headers.get("last-event-id").filter(|id| !id.is_empty());

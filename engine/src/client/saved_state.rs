@@ -17,6 +17,7 @@ use crate::configuration::Configuration;
 use crate::disk::file_system::{self, Access, Stream};
 use crate::disk::folder::File;
 use crate::disk::frame::FrameCodec;
+use crate::disk::newer;
 use crate::execution::session::SessionReader;
 use crate::execution::snapshot::ImageReader;
 use crate::execution::state_machine::{ChunkSource, StateMachine};
@@ -140,6 +141,10 @@ impl ChunkSource for Frames {
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Err(damaged()),
             read => read?.ok_or_else(damaged)?,
         };
+        // The later frames of a newer format may look corrupt, so nobody must reach them.
+        if self.read == 0 && newer::has_newer_magic(chunk, MAGIC) {
+            return Err(newer::error());
+        }
         (self.read, self.has_ended) = (self.read + 1, chunk.is_empty());
         Ok(!self.has_ended)
     }

@@ -10,6 +10,7 @@ pub(crate) mod gradual_removal;
 mod handles;
 pub mod memory;
 pub(crate) mod mounted;
+pub(crate) mod newer;
 pub(crate) mod uncached;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -66,9 +66,8 @@ impl AgentState {
 
     /// None if the bytes are damaged.
     pub fn parse(bytes: &[u8]) -> Option<AgentState> {
-        let (checksum, content) = bytes.split_first_chunk()?;
-        let (next, last) = postcard::from_bytes(content).ok()?;
-        (*checksum == xxh3_64(content).to_le_bytes()).then_some(AgentState { next, last })
+        let (next, last) = postcard::from_bytes(checked_content(bytes)?).ok()?;
+        Some(AgentState { next, last })
     }
 
     fn report(&self) -> Option<Reported> {
@@ -77,6 +76,12 @@ impl AgentState {
             value: digest(value),
         })
     }
+}
+
+/// The bytes behind the checksum, if it is right.
+pub(super) fn checked_content(bytes: &[u8]) -> Option<&[u8]> {
+    let (checksum, content) = bytes.split_first_chunk()?;
+    (*checksum == xxh3_64(content).to_le_bytes()).then_some(content)
 }
 
 fn digest(value: &[u8]) -> Value {

@@ -10,9 +10,10 @@ use futures_util::future::{Either, join_all, select};
 use futures_util::stream::FuturesUnordered;
 use thiserror::Error;
 
-use super::agent::AgentState;
+use super::agent::{AgentState, checked_content};
 use super::clock::Clock;
 use super::memory::{Memory, no_answer};
+use crate::disk::newer::NEWER_FILE;
 use crate::quorum::{FaultModel, Quorums};
 
 /// Says which store of which set this is. A store without it has lost its content, or never had any.
@@ -254,8 +255,12 @@ impl<M: Memory, C: Clock> Leader<M, C> {
     async fn read(&self, place: usize, key: &str) -> io::Result<(AgentState, Option<String>)> {
         let memory = &self.memories[place];
         if let Some(found) = memory.read(key).await? {
-            let state = AgentState::parse(&found.bytes)
-                .ok_or_else(|| io::Error::other(format!("{key} is damaged")))?;
+            let state = AgentState::parse(&found.bytes).ok_or_else(|| {
+                match checked_content(&found.bytes) {
+                    Some(_) => io::Error::other(format!("{key}: {NEWER_FILE}")),
+                    None => io::Error::other(format!("{key} is damaged")),
+                }
+            })?;
             return Ok((state, Some(found.version)));
         }
         Ok(Default::default())

@@ -14,13 +14,16 @@ use super::frames::{
 };
 use super::marks::Marks;
 use super::refuted::Refuted;
-use crate::configuration::Configuration;
+use crate::configuration::{Configuration, PROTOCOL_VERSION};
 use crate::discovery::pages::decode_birth;
+use crate::disk::newer;
 use crate::execution::append_batch::BatchHead;
 use crate::execution::notes::Note;
 use crate::message::batch::{Authenticator, Batch, BundleView, Malformed, RequestKind};
 use crate::message::part::{Append, Part};
 use crate::node::ClusterFile;
+use crate::node::setup::epochs::is_newer_birth;
+use crate::node::setup::format::is_newer;
 use crate::order::{epoch_of, read_certificate};
 use crate::protocol::ordering::learner::chain;
 use crate::quorum::FaultModel;
@@ -66,7 +69,7 @@ pub struct ProvenRequest<'a> {
 
 /// Whether a file with these first bytes is meant as a proof.
 pub fn is_proof(beginning: &[u8]) -> bool {
-    beginning.starts_with(MAGIC)
+    beginning.starts_with(MAGIC) || newer::has_newer_magic(beginning, MAGIC)
 }
 
 /// Checks a proof of the cluster with this id, or with this anchor. `each` gets the operations as they are read: believe
@@ -77,9 +80,27 @@ pub fn is_proof(beginning: &[u8]) -> bool {
 pub fn check(
     mut input: impl Read,
     cluster: ClusterId,
-    mut each: impl FnMut(ProvenRequest<'_>),
+    each: impl FnMut(ProvenRequest<'_>),
 ) -> Result<Proven, Refuted> {
     let (epochs, begin) = read_epochs(&mut input, cluster)?;
+    let last = &epochs[epochs.len() - 1];
+    check_decrees(input, &epochs, &begin, each).map_err(|why| unless_newer(why, last))
+}
+
+/// This release cannot tell an alteration from a rule of a protocol version that it does not speak.
+fn unless_newer(why: Refuted, epoch: &Configuration) -> Refuted {
+    match why {
+        Refuted::Altered(_) if epoch.version() > PROTOCOL_VERSION => newer::error().into(),
+        why => why,
+    }
+}
+
+fn check_decrees(
+    mut input: impl Read,
+    epochs: &[Arc<Configuration>],
+    begin: &[u8],
+    mut each: impl FnMut(ProvenRequest<'_>),
+) -> Result<Proven, Refuted> {
     let begin = begin
         .split_first_chunk()
         .and_then(|(decree, chain)| Some((*decree, chain.try_into().ok()?)));
@@ -98,7 +119,7 @@ pub fn check(
             continue;
         }
         decree = Decree(decree.0.saturating_add(1));
-        let epoch = epoch_of(&epochs, decree).unwrap_or(&epochs[0]);
+        let epoch = epoch_of(epochs, decree).unwrap_or(&epochs[0]);
         let follows = proven.last == Decree::NONE || proven.last.0 == decree.0 - 1;
         let value = match kind {
             VALUE => bytes
@@ -121,7 +142,7 @@ pub fn check(
         digest = chain(&epoch.scope(), digest, decree, value);
     };
     let last = &epochs[epochs.len() - 1];
-    let certificate = read_certificate(&epochs, &certificate).filter(|one| {
+    let certificate = read_certificate(epochs, &certificate).filter(|one| {
         one.decree > last.base()
             && (last.model() != FaultModel::Crash || one.ending.is_at(one.decree))
     });
@@ -137,7 +158,7 @@ pub fn check(
     if input.read(&mut [0])? > 0 {
         return Err(Refuted::Altered("bytes follow its end"));
     }
-    let number = |decree| epoch_of(&epochs, decree).map_or(0, |epoch| epoch.epoch().0);
+    let number = |decree| epoch_of(epochs, decree).map_or(0, |epoch| epoch.epoch().0);
     proven.epochs = number(proven.last) - number(proven.first) + 1;
     Ok(proven)
 }
@@ -149,6 +170,9 @@ fn read_epochs(
 ) -> Result<(Vec<Arc<Configuration>>, Vec<u8>), Refuted> {
     let mut magic = [0; MAGIC.len()];
     input.read_exact(&mut magic)?;
+    if newer::has_newer_magic(&magic, MAGIC) {
+        return Err(newer::error().into());
+    }
     if !is_proof(&magic) {
         return Err(Refuted::NoProof);
     }
@@ -156,12 +180,12 @@ fn read_epochs(
     let text = bytes
         .split_first_chunk()
         .filter(|(check, text)| kind == CLUSTER && xxh3_64(text).to_le_bytes() == **check);
-    let file = text.and_then(|(_, text)| {
-        ClusterFile::parse(Path::new("proof"), str::from_utf8(text).ok()?).ok()
-    });
-    let first = file
-        .ok_or(Refuted::Altered("its cluster file is damaged"))?
-        .configuration;
+    let text = text.and_then(|(_, text)| str::from_utf8(text).ok());
+    let first = match text.map(|text| ClusterFile::parse(Path::new("proof"), text)) {
+        Some(Ok(file)) => file.configuration,
+        Some(Err(error)) if is_newer(&error) => return Err(newer::error().into()),
+        _ => return Err(Refuted::Altered("its cluster file is damaged")),
+    };
     let mut epochs = vec![first];
     loop {
         let (present, (kind, bytes)) = (&epochs[epochs.len() - 1], read_frame(input)?);
@@ -173,10 +197,13 @@ fn read_epochs(
             return Ok((epochs, bytes));
         }
         let birth = decode_birth(&bytes, present).filter(|_| kind == BIRTH);
+        if birth.as_ref().is_some_and(is_newer_birth) {
+            return Err(newer::error().into());
+        }
         let next = birth.and_then(|birth| prove_birth(present, &birth));
-        epochs.push(Arc::new(next.ok_or(Refuted::Altered(
-            "the learners have not signed the end of an epoch",
-        ))?));
+        let unsigned = Refuted::Altered("the learners have not signed the end of an epoch");
+        let next = next.ok_or_else(|| unless_newer(unsigned, present))?;
+        epochs.push(Arc::new(next));
     }
 }
 

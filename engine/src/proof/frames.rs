@@ -3,6 +3,7 @@
 use std::io::{self, Read, Write};
 
 use crate::disk::frame::FrameCodec;
+use crate::disk::newer;
 use crate::message::batch::Batch;
 
 pub(super) const MAGIC: &[u8; 16] = b"twostep proof 1\n";
@@ -23,10 +24,13 @@ pub(super) fn write_frame(out: &mut impl Write, kind: u8, bytes: &[u8]) -> io::R
     out.write_all(bytes)
 }
 
-/// The kind and the bytes.
+/// The kind and the bytes. A later release may add kinds.
 pub(super) fn read_frame(input: &mut impl Read) -> io::Result<(u8, Vec<u8>)> {
     let mut bytes = Vec::new();
     let kind = FRAMES.read(input, &mut bytes)?;
+    if kind > Some(NOTE) {
+        return Err(newer::error());
+    }
     Ok((kind.ok_or(io::ErrorKind::UnexpectedEof)?, bytes))
 }
 

@@ -27,7 +27,7 @@ mod check;
 mod frames;
 mod marks;
 mod refuted;
-mod write;
+pub(crate) mod write;
 
 pub use self::check::{Proven, ProvenRequest, check, is_proof};
 pub use self::refuted::Refuted;

@@ -20,6 +20,7 @@ pub enum Refuted {
     OtherCluster(ClusterId),
     #[error("the proof was altered: {0}")]
     Altered(&'static str),
+    /// The kind `Unsupported` means that the proof has a newer format than this release reads.
     #[error("cannot read the proof: {0}")]
     Io(io::Error),
 }

@@ -56,6 +56,16 @@ pub enum ProofError {
     Io(#[from] io::Error),
 }
 
+/// Whether a proof says which requests were executed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ProofForm {
+    /// It does, from protocol version 3 on.
+    Marked,
+    /// It does not. Release 0.2.0 verifies only this form.
+    Unmarked,
+}
+
 struct Prover<'a> {
     client: &'a Client,
     folder: &'a ClientFolder,
@@ -72,6 +82,21 @@ pub async fn write(
     (client, folder): (&Client, &ClientFolder),
     start: StreamStart,
     until: Option<Decree>,
+    out: &mut impl Write,
+) -> Result<(), ProofError> {
+    write_proof(client, folder, start, until, ProofForm::Marked, out).await
+}
+
+/// Writes a proof in this form.
+///
+/// # Errors
+/// [`ProofError`]. What was written so far proves nothing.
+pub async fn write_proof(
+    client: &Client,
+    folder: &ClientFolder,
+    start: StreamStart,
+    until: Option<Decree>,
+    form: ProofForm,
     out: &mut impl Write,
 ) -> Result<(), ProofError> {
     let newest = client.newest_decree().await?;
@@ -145,7 +170,7 @@ pub async fn write(
     loop {
         for one in follower.read().await? {
             let decree = Decree(one.note.decree);
-            if decree >= first && prover.is_linked(decree) {
+            if form == ProofForm::Marked && decree >= first && prover.is_linked(decree) {
                 if summaries.is_empty() {
                     summaries = prover.summaries(decree, end.decree).await?;
                 }

@@ -85,14 +85,8 @@ fn make_newer(file: &Path, bytes: &mut Vec<u8>) -> &'static str {
     match file.file_name().unwrap().to_str().unwrap() {
         "cluster.toml" | "config.toml" => replace("# twostep format ", "# twostep format 9"),
         "state-machine.toml" => replace("format = 1", "format = 9"),
-        "identity" => {
-            replace("identity v1", "identity v9");
-            return "twostep identity v1";
-        }
-        "birth" => {
-            bytes.insert(0, u8::MAX);
-            return "no birth";
-        }
+        "identity" => replace("identity v1", "identity v9"),
+        "birth" => bytes.insert(0, u8::MAX),
         "snapshot" => {
             let length = u32::from_le_bytes(bytes[..4].try_into().unwrap()) as usize;
             bytes[12 + "twostep state ".len()] = b'9';
@@ -109,13 +103,13 @@ fn make_newer(file: &Path, bytes: &mut Vec<u8>) -> &'static str {
             bytes.extend(1_u32.to_le_bytes());
             bytes.extend(xxh3_64(&[9]).to_le_bytes());
             bytes.push(9);
-            return "a newer release";
         }
         _segment_or_manifest => {
             bytes[8] = 9;
             let check = xxh3_64(&bytes[..4088]);
             bytes[4088..4096].copy_from_slice(&check.to_le_bytes());
+            return "format 9";
         }
     }
-    "format"
+    "a newer release wrote this file"
 }

@@ -8,6 +8,7 @@ use std::process::ExitCode;
 use anyhow::{Context, Result, anyhow, bail};
 use serde::{Deserialize, Serialize};
 use twostep_crypto::{ClientId, PublicIdentity, Signature};
+use twostep_engine::__private::parse_generated;
 use twostep_engine::clients::ClientEntry;
 use twostep_engine::configuration::Successor;
 use twostep_engine::message::admin::{Change, ChangeRefused, NumberedChange, SignedChange};
@@ -26,7 +27,7 @@ struct ChangeFile {
 }
 
 #[derive(Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
+#[serde(rename_all = "kebab-case", deny_unknown_fields)]
 enum ChangeEntry {
     AddClient {
         keys: PublicIdentity,
@@ -79,7 +80,7 @@ impl SignatureEntry {
 
 pub fn read(path: &Path, folder: &ClientFolder) -> Result<SignedChange> {
     let text = twostep_engine::node::file::read(path)?;
-    let file: ChangeFile = twostep_engine::node::file::parse(path, &text)?;
+    let file: ChangeFile = parse_generated(path, &text)?;
     check_cluster(path, &file.cluster, folder)?;
     let change = match file.change {
         ChangeEntry::AddClient {

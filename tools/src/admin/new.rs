@@ -20,7 +20,7 @@ use twostep_engine::quorum::FaultModel;
 
 use super::members::{NewNode, in_words};
 use crate::arguments::{CarrierFlags, LearnersFlag, Mode, TentativeFlag};
-use crate::backup::{begin_with, verify};
+use crate::backup::{OrderFlag, begin_with, verify};
 
 #[derive(Args)]
 pub struct NewArgs {
@@ -49,6 +49,8 @@ pub struct NewArgs {
     /// Begin with the state of this backup. Each node needs a copy in its folder, named `backup`
     #[arg(long, value_name = "DIR")]
     backup: Option<PathBuf>,
+    #[command(flatten)]
+    order: OrderFlag,
     /// Where to write the file
     #[arg(long, value_name = "FILE", default_value = "cluster.toml")]
     out: PathBuf,
@@ -115,7 +117,13 @@ pub fn run(args: &NewArgs) -> Result<ExitCode> {
         backup: None,
     };
     let heritage = match &args.backup {
-        Some(backup) => begin_with(&mut plan, &verify(backup)?, (args.tentative, false)),
+        Some(backup) => begin_with(
+            &mut plan,
+            &verify(backup)?,
+            None,
+            args.tentative,
+            args.order,
+        ),
         None => Heritage::at_version(twostep_engine::configuration::PROTOCOL_VERSION),
     };
     if !(1..=admins).contains(&plan.admins.1) {

@@ -82,7 +82,7 @@ pub fn read(path: &Path, folder: &ClientFolder) -> Result<Option<SkipDecision>> 
     {
         return Ok(None);
     }
-    let file: SkipFile = toml::from_str(&text).with_context(|| path.display().to_string())?;
+    let file: SkipFile = twostep_engine::__private::parse_generated(path, &text)?;
     check_cluster(path, &file.cluster, folder)?;
     Ok(Some(SkipDecision {
         height: file.skip_block,

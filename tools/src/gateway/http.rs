@@ -7,9 +7,11 @@ use std::time::Duration;
 use anyhow::Result;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
-use twostep_adapters::__private::HttpService;
+use twostep_adapters::__private::{HttpService, PositionEvents};
 use twostep_engine::__private::BearerToken;
 use twostep_engine::{ClientFolder, SessionPool};
+
+use super::positions::Positions;
 
 pub struct Http {
     service: Arc<HttpService>,
@@ -19,10 +21,19 @@ pub struct Http {
 }
 
 impl Http {
-    pub fn start(listener: TcpListener, token: Option<BearerToken>) -> Result<Http> {
+    pub fn start(
+        listener: TcpListener,
+        token: Option<BearerToken>,
+        positions: Positions,
+    ) -> Result<Http> {
+        let positions = match positions {
+            Positions::Json => PositionEvents::Json,
+            Positions::Empty => PositionEvents::Empty,
+            Positions::Off => PositionEvents::Off,
+        };
         let (service, address) = (HttpService::new(token), listener.local_addr()?);
         Ok(Http {
-            server: tokio::spawn(Arc::clone(&service).serve(listener)),
+            server: tokio::spawn(Arc::clone(&service).serve(listener, positions)),
             service,
             address,
             is_announced: false,
@@ -32,6 +43,11 @@ impl Http {
     pub fn on_unreachable(&mut self) {
         self.service.on_unreachable();
         self.announce();
+    }
+
+    /// Requests get 503, but scripts that wait for `READY` keep waiting.
+    pub fn on_refused(&self) {
+        self.service.on_unreachable();
     }
 
     #[cfg_attr(

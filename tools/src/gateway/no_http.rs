@@ -8,14 +8,20 @@ use tokio::net::TcpListener;
 use twostep_engine::__private::BearerToken;
 use twostep_engine::{ClientFolder, SessionPool};
 
+use super::positions::Positions;
+
 pub enum Http {}
 
 impl Http {
-    pub fn start(_: TcpListener, _: Option<BearerToken>) -> Result<Http> {
+    pub fn start(_: TcpListener, _: Option<BearerToken>, _: Positions) -> Result<Http> {
         bail!("--http: build twostep with `--features order`")
     }
 
     pub fn on_unreachable(&mut self) {
+        match *self {}
+    }
+
+    pub fn on_refused(&self) {
         match *self {}
     }
 

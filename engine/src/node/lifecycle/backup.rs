@@ -23,7 +23,7 @@ use twostep_protocol::certificates::prove_birth;
 
 use super::durable::SNAPSHOTS_FOLDER;
 use super::first_state;
-use crate::configuration::Origin;
+use crate::configuration::{Configuration, Origin};
 use crate::disk::file_system;
 use crate::disk::folder::DiskFolder;
 use crate::execution::executor::Executor;
@@ -39,6 +39,7 @@ use crate::node::setup::config::NodeConfig;
 use crate::node::setup::epochs::Epochs;
 use crate::node::setup::file::FileError;
 use crate::node::setup::folder::{FolderError, cannot, write_atomically};
+use crate::node::setup::format::newer_version;
 use crate::node::setup::machine_record::MachineRecord;
 use crate::node::setup::tunables::NodeOptions;
 
@@ -136,7 +137,11 @@ impl Backup {
         for (ended, birth) in epochs.since(0).iter().enumerate() {
             if prove_birth(&clusters[ended].configuration, birth).is_none() {
                 let why = io::Error::other("the certificate of this birth does not verify");
-                return Err(BackupError::Unreadable(epochs.folder_of(ended + 1), why));
+                return Err(unreadable(
+                    epochs.folder_of(ended + 1),
+                    &clusters[ended].configuration,
+                    why,
+                ));
             }
         }
         let path = folder.join(SNAPSHOTS_FOLDER);
@@ -161,7 +166,7 @@ impl Backup {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 Err(BackupError::NoSnapshot(path))
             }
-            Err(error) => Err(BackupError::Unreadable(path, error)),
+            Err(error) => Err(unreadable(path, present, error)),
         }
     }
 
@@ -209,12 +214,13 @@ impl Backup {
     pub(crate) fn verify_all(self) -> Result<(u64, Option<BackedUpOrder>), BackupError> {
         let (snapshot, clusters) = (self.snapshot(), self.clusters.iter());
         let epochs = Vec::from_iter(clusters.map(|one| Arc::clone(&one.configuration)));
+        let present = &epochs[epochs.len() - 1];
         let bytes = self.sealed.verify();
-        let bytes = bytes.map_err(|error| BackupError::Unreadable(self.path, error))?;
+        let bytes = bytes.map_err(|error| unreadable(self.path, present, error))?;
         // The folder of a node has no end, and its scrub checks it.
         let order = self.order.filter(|_| !self.is_node).map(|folder| {
             let verified = backed_up::verify(&folder, &epochs, &snapshot);
-            verified.map_err(|error| BackupError::Unreadable(folder, error))
+            verified.map_err(|error| unreadable(folder, present, error))
         });
         Ok((bytes, order.transpose()?))
     }
@@ -279,6 +285,14 @@ impl Backup {
             CLUSTER_FILE,
             self.clusters[0].text().as_bytes(),
         )?)
+    }
+}
+
+/// This program cannot judge the bytes of an epoch whose protocol version it does not speak.
+fn unreadable(path: PathBuf, epoch: &Configuration, error: io::Error) -> BackupError {
+    match newer_version(&path, epoch.version()) {
+        Some(newer) if error.raw_os_error().is_none() => newer.into(),
+        _ => BackupError::Unreadable(path, error),
     }
 }
 

@@ -18,6 +18,7 @@ use twostep_crypto::{ClusterId, Context as DigestContext, Epoch, Scope};
 
 use super::format2_requests::{Bytes, Request};
 use crate::disk::frame::FrameCodec;
+use crate::disk::newer;
 use crate::execution::state_machine::{ChunkSource, Context, StateMachine};
 use crate::types::{ClientId, Decree, Digest, Seq, Timestamp};
 
@@ -91,6 +92,9 @@ pub fn copy(file: &Path, backup: &Path) -> io::Result<()> {
 pub fn load(path: &Path, root: Digest, machine: &mut dyn StateMachine) -> io::Result<()> {
     let (mut file, mut format) = (File::open(path)?, [0; FORMAT.len()]);
     file.read_exact(&mut format)?;
+    if newer::has_newer_magic(&format, FORMAT) {
+        return Err(newer::error());
+    }
     if format != *FORMAT || digest(&mut file)? != root {
         return Err(io::Error::other(
             "this is not the file that the cluster began with",

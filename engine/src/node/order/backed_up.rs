@@ -16,7 +16,7 @@ use super::shelf::Shelf;
 use super::shelf_reader::ShelfReader;
 use crate::configuration::Configuration;
 use crate::disk::aside::{is_damage, naming};
-use crate::disk::file_system;
+use crate::disk::{file_system, newer};
 use crate::execution::link::Summary;
 use crate::execution::notes::Note;
 use crate::message::Snapshot;
@@ -171,6 +171,9 @@ struct Check<'a> {
 
 impl Check<'_> {
     fn take(&mut self, part: &mut Part, decree: u64) -> io::Result<()> {
+        if part.has_unknown_record && decree >= part.end() {
+            return Err(newer::error());
+        }
         let damaged = || wrong(format!("decree {decree} is damaged or missing"));
         let (stored, body) = part
             .whole(decree)

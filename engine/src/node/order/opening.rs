@@ -10,9 +10,10 @@ use tracing::warn;
 
 use super::part::{self, Part, notes_path};
 use super::part_writer::paths;
-use super::shelf::{ORDER_FOLDER, Shelf};
+use super::shelf::{HOLDINGS_FILE, ORDER_FOLDER, Shelf, has_newer_holdings};
 use crate::disk::aside::is_damage;
 use crate::disk::file_system::{self, Access};
+use crate::disk::newer::NEWER_FILE;
 use crate::execution::notes::Note;
 use crate::message::batch::Batch;
 use crate::node::setup::cluster::ClusterFile;
@@ -93,12 +94,14 @@ impl Found {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(found),
             listed => found.parts = listed.map_err(cannot_use(folder))?,
         }
+        if has_newer_holdings(folder) {
+            return Err(FileError::whole(&folder.join(HOLDINGS_FILE), NEWER_FILE));
+        }
         while let Some(&first) = found.parts.last() {
             let [notes, bodies] = paths(folder, first);
             let mut part = Part::open(folder, first).map_err(cannot_use(&notes))?;
             if part.has_unknown_record {
-                let what = "a newer release wrote this file; start that release";
-                return Err(FileError::whole(&notes, what));
+                return Err(FileError::whole(&notes, NEWER_FILE));
             }
             let sound = sound_decrees(&mut part).map_err(cannot_use(&bodies))?;
             if let Some(Range { end, .. }) = sound.last() {

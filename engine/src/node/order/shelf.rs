@@ -16,7 +16,7 @@ use super::part_writer::{PartWriter, paths};
 use crate::disk::folder::DiskFolder;
 use crate::disk::frame::FrameCodec;
 use crate::disk::gradual_removal::remove_later;
-use crate::disk::{aside, file_system, lock};
+use crate::disk::{aside, file_system, lock, newer};
 
 /// The folder of the order in that of a node or a backup.
 pub(crate) const ORDER_FOLDER: &str = "order";
@@ -142,11 +142,19 @@ fn read_saved(folder: &Path) -> io::Result<Saved> {
     let read = || {
         let mut bytes = Vec::new();
         let frame = FRAME.read(&mut &file_system::read(&path)?[..], &mut bytes)?;
+        if frame.is_some() && bytes.first() > Some(&FORMAT) {
+            return Err(newer::error());
+        }
         let saved = frame.and_then(|_| postcard::from_bytes::<Saved>(&bytes).ok());
         let saved = saved.filter(|saved| saved.0 == FORMAT);
         saved.ok_or(io::ErrorKind::InvalidData.into())
     };
     read().map_err(aside::naming(&path))
+}
+
+/// Whether a newer release wrote the file `holdings`. A node would replace it as a corrupt one.
+pub(super) fn has_newer_holdings(folder: &Path) -> bool {
+    read_saved(folder).is_err_and(|error| error.kind() == io::ErrorKind::Unsupported)
 }
 
 impl Shelf {

@@ -203,8 +203,13 @@ impl ClusterFile {
 
     /// Checks the text of a cluster file. Errors name `path`.
     pub(crate) fn parse(path: &Path, text: &str) -> Result<ClusterFile, FileError> {
-        format::check(path, text)?;
-        let document: Document = file::parse(path, text)?;
+        // A client may use a cluster of a newer version, so the version only explains a failure.
+        ClusterFile::parse_known(path, text)
+            .map_err(|error| format::newer_cluster(path, text).unwrap_or(error))
+    }
+
+    fn parse_known(path: &Path, text: &str) -> Result<ClusterFile, FileError> {
+        let document: Document = format::parse_generated(path, text)?;
         let wrong = |what: String| FileError::whole(path, what);
         let carrier = document.carrier().map_err(wrong)?;
         let ancestry = document.ancestry().map_err(wrong)?;

@@ -21,9 +21,10 @@ use super::file::FileError;
 use super::folder::{self, FolderError, cannot};
 use crate::client::epochs::addresses;
 use crate::clients::ClientDirectory;
-use crate::configuration::Configuration;
+use crate::configuration::{Configuration, Successor};
 use crate::discovery::pages::{decode_birth, encode_birth};
 use crate::disk::file_system;
+use crate::disk::newer::NEWER_FILE;
 use crate::message::Birth;
 use crate::quorum::FaultModel;
 use crate::types::NodeId;
@@ -62,7 +63,7 @@ impl Epochs {
             };
             let present = clusters.last().expect("there is the first one");
             let Some(birth) = decode_birth(&bytes, &present.configuration) else {
-                let what = "this is no birth of an epoch; copy this file from another node, or from a backup";
+                let what = "this release finds no birth of an epoch here. If a newer release wrote this file, use that release; otherwise copy the file from another node, or from a backup";
                 return Err(FileError::whole(&path, what));
             };
             let clients = Arc::clone(present.configuration.clients());
@@ -138,6 +139,11 @@ pub(crate) fn destroy_old_keys(path: Option<&Path>, present: &Identity) {
     }
 }
 
+/// Whether a birth has the very definition that its certificate names, but this release cannot read it.
+pub(crate) fn is_newer_birth(birth: &Birth) -> bool {
+    birth.is_consistent() && Successor::parse(&birth.successor).is_err()
+}
+
 impl ClusterFile {
     /// The member with these keys.
     pub(crate) fn find(&self, public: &PublicIdentity) -> Result<NodeId, FileError> {
@@ -166,6 +172,9 @@ impl ClusterFile {
         birth: &Birth,
         clients: Arc<ClientDirectory>,
     ) -> Result<ClusterFile, String> {
+        if is_newer_birth(birth) {
+            return Err(format!("cannot read the next epoch: {NEWER_FILE}"));
+        }
         let next = self
             .configuration
             .succeed(&birth.successor, birth.origin(), clients);

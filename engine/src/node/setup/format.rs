@@ -8,10 +8,12 @@
 use std::path::Path;
 
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use twostep_crypto::{ClusterId, Context, PublicIdentity, digest_unscoped};
 
-use super::file::FileError;
-use crate::configuration::{Admission, Limits};
+use super::file::{self, FileError};
+use crate::configuration::{Admission, Limits, PROTOCOL_VERSION};
+use crate::disk::newer::{NEWER_FILE, other_format};
 use crate::journal::format::VERSION;
 use crate::quorum::FaultModel;
 
@@ -27,9 +29,7 @@ pub(crate) fn check(path: &Path, text: &str) -> Result<(), FileError> {
     let first = text.trim_start_matches('\u{feff}').lines().next();
     let named = first.and_then(|line| line.strip_prefix(LINE_BEGINS)?.trim().parse::<u32>().ok());
     let what = match named {
-        Some(found) if found != VERSION => format!(
-            "format {found}, but this version of twostep reads format {VERSION}; run the version that wrote it"
-        ),
+        Some(found) if found != VERSION => other_format(found, VERSION),
         None if Format2Cluster::parse(text).is_some() => {
             "an older version of twostep made this folder (format 2). Stop all nodes, put their folders and \
              those of the clients into one folder OLD, and run `twostep migrate --from OLD --dir NEW`"
@@ -38,6 +38,41 @@ pub(crate) fn check(path: &Path, text: &str) -> Result<(), FileError> {
         _ => return Ok(()),
     };
     Err(FileError::whole(path, what))
+}
+
+/// Parses a file that a command wrote. A name that this release does not know is no sign of damage.
+pub fn parse_generated<T: DeserializeOwned>(path: &Path, text: &str) -> Result<T, FileError> {
+    check(path, text)?;
+    file::parse(path, text).map_err(|mut error| {
+        if error.what.starts_with("unknown ") {
+            error.what = format!("{}. Unless it was edited, {NEWER_FILE}", error.what);
+        }
+        error
+    })
+}
+
+/// Why a file of this protocol version may be unreadable. None if this program speaks that version.
+pub(crate) fn newer_version(path: &Path, version: u32) -> Option<FileError> {
+    (version > PROTOCOL_VERSION).then(|| {
+        let what = format!(
+            "protocol version {version}, but this program speaks at most version {PROTOCOL_VERSION}; {NEWER_FILE}"
+        );
+        FileError::whole(path, what)
+    })
+}
+
+/// The same for the version that the text of a cluster file names.
+pub(crate) fn newer_cluster(path: &Path, text: &str) -> Option<FileError> {
+    #[derive(Deserialize)]
+    struct Named {
+        version: u32,
+    }
+    newer_version(path, toml::from_str::<Named>(text).ok()?.version)
+}
+
+/// Whether a file was refused as one of a newer release.
+pub(crate) fn is_newer(error: &FileError) -> bool {
+    error.what.ends_with(NEWER_FILE)
 }
 
 /// A cluster file of format 2.

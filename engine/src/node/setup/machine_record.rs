@@ -20,6 +20,7 @@ use super::settings::StateMachineKind;
 use super::tunables::NodeOptions;
 use crate::discovery::profile::Profile;
 use crate::disk::file_system;
+use crate::disk::newer::other_format;
 use crate::execution::kind::MachineKind;
 
 pub(crate) const MACHINE_FILE: &str = "state-machine.toml";
@@ -78,10 +79,7 @@ impl MachineRecord {
         } = file::parse(&path, &text).map_err(with_advice)?
             && found != FORMAT
         {
-            let what = format!(
-                "format {found}, but this version of twostep reads format {FORMAT}; run the version that wrote it"
-            );
-            return Err(FileError::whole(&path, what));
+            return Err(FileError::whole(&path, other_format(found, FORMAT)));
         }
         file::parse(&path, &text).map(Some).map_err(with_advice)
     }

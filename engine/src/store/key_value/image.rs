@@ -9,6 +9,7 @@
 use std::io;
 
 use super::codec::KEY_BYTES_MAX;
+use crate::disk::newer;
 use crate::execution::state_machine::{ChunkSource, SnapshotReader};
 
 /// The length of all chunks but the last. Bytes.
@@ -142,6 +143,9 @@ fn read_header(unread: &mut &[u8]) -> io::Result<Option<[u64; 3]>> {
         Some(&MAGIC_WITHOUT_DEADLINES) => 1,
         Some(&MAGIC) => 2,
         Some(&MAGIC_WITH_LEASES) => 3,
+        Some(found) if newer::has_newer_magic(found, &MAGIC_WITH_LEASES) => {
+            return Err(newer::error());
+        }
         Some(_) => return Err(broken("it has another header")),
     };
     Ok(unread.split_off(..MAGIC.len() + 8 * numbers).map(|header| {

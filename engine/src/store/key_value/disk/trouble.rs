@@ -4,6 +4,7 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
+use crate::disk::newer;
 use crate::execution::state_machine::{StateTrouble, TroubleKind};
 
 /// The first failure, shared by the store and its threads.
@@ -48,6 +49,8 @@ impl Trouble {
 pub(super) fn io_error(error: impl Into<redb::Error>) -> io::Error {
     match error.into() {
         redb::Error::Io(error) => error,
+        // The database also calls a file of a newer format corrupted.
+        redb::Error::Corrupted(why) if why.contains("format version") => newer::error(),
         error @ redb::Error::Corrupted(_) => io::Error::new(io::ErrorKind::InvalidData, error),
         error => io::Error::other(error),
     }

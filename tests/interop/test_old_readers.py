@@ -1,0 +1,192 @@
+"""The commands, gateways and examples of releases, and stock clients of events, read what today's program writes."""
+
+import contextlib
+import json
+import sqlite3
+import subprocess
+import sys
+import unittest
+import urllib.request
+
+import pages
+import redis
+from support import COMMITS, HERE, PATIENCE_S, Cluster, eventually, free_port, get, released
+
+SMALL = "--window 16 --checkpoint-every 8"
+
+
+def append(port, operation):
+    request = urllib.request.Request(f"http://127.0.0.1:{port}/order", operation.encode(), {"Idempotency-Key": operation})
+    with urllib.request.urlopen(request, timeout=PATIENCE_S) as response:
+        return json.load(response)
+
+
+def first_after(port, start):
+    with urllib.request.urlopen(f"http://127.0.0.1:{port}/order?from={start}", timeout=PATIENCE_S) as stream:
+        return json.loads(stream.readline())
+
+
+def start_gateway(cluster, program, flags=""):
+    port = free_port()
+    cluster.start(f"gateway-{port}", f"{program} gateway --cluster ../client-0 --timeout 30s --http 127.0.0.1:{port} {flags}")
+    eventually("the gateway is ready", lambda: "READY for HTTP" in cluster.log(f"gateway-{port}"))
+    return port
+
+
+def back_up(cluster, program, target):
+    decree = cluster.run(f"{program} cluster snapshot --cluster admin-0")
+    return cluster.run(f"{program} backup {target} --dir node-1 --decree {decree}")
+
+
+def copied(path):
+    """The operations that a replica has stored."""
+    with contextlib.closing(sqlite3.connect(path)) as copy, contextlib.suppress(sqlite3.OperationalError):
+        return [row[0] for row in copy.execute("select bytes from operations order by rowid")]
+
+
+class OldReaders:
+    """What holds for each `release`, with the options that docs/upgrading.md names for it."""
+
+    def setUp(self):
+        self.old = released(self.release)
+
+    def both(self, cluster, words):
+        """The output of a command, which both programs must agree on."""
+        output = cluster.run(f"twostep {words}")
+        self.assertEqual(cluster.run(f"{self.old} {words}"), output)
+        return output
+
+    def uses(self, cluster):
+        """Calls, the stream, a proof and the status. Returns the port of an old gateway."""
+        port = start_gateway(cluster, self.old, f"--redis 127.0.0.1:{cluster.redis_port}")
+        with redis.Redis(port=cluster.redis_port) as store:
+            self.assertEqual(f"{store.incr('n')}\n", self.both(cluster, "client get n --fresh --cluster client-0"))
+        (cluster.path / "batch.sh").write_text("printf 'one\\ntwo\\n' | twostep client append --cluster client-0")
+        cluster.run("sh batch.sh")
+        place = append(port, "tea")
+        self.assertEqual(append(port, "tea"), place | {"repeat": True})
+        self.assertEqual(first_after(port, place["decree"])["cursor"], place["cursor"])
+        order = self.both(cluster, f"client follow --from 1 --until {place['decree']} --json --cluster client-0")
+        self.assertEqual([bytes.fromhex(json.loads(line)["operation"]) for line in order.splitlines()[-3:]], [b"one", b"two", b"tea"])
+
+        name = json.loads(cluster.run(f"{self.old} cluster show --json --cluster admin-0"))["cluster"]
+        cluster.run(f"twostep client follow --proof proof {self.proof_flags} --cluster client-0")
+        self.assertIn("tea", cluster.run(f"{self.old} check proof --id {name} --list"))
+        for source in "--dir .", f"--ops 127.0.0.1:{cluster.ops_port}":
+            status = [self.old, "status", *source.split()]
+            eventually(source, lambda status=status: subprocess.run(status, cwd=cluster.path, capture_output=True).returncode == 0)
+        return port
+
+    def test_the_cluster_file_of_each_kind_of_cluster(self):
+        for flags in "--mode fab", "--mode crash", "--state-machine null --trusted-clients 1 --transport udp --encryption on":
+            with self.subTest(flags), Cluster(flags) as cluster:
+                cluster.run(f"{self.old} keygen new --cluster client-0/cluster.toml")
+                self.assertEqual(*[(cluster.path / folder / "cluster.toml").read_text() for folder in ("new", "client-0")])
+
+    def test_changes_folders_and_a_mirror_of_a_later_epoch(self):
+        with Cluster(f"{SMALL} --admins 2 --admins-needed 2") as cluster:
+            cluster.start_nodes()
+
+            def change(file, words):
+                cluster.run(f"twostep cluster {words} --out {file} --yes --cluster admin-0")
+                cluster.run(f"{self.old} cluster sign {file} --cluster admin-1")
+                cluster.run(f"{self.old} cluster submit {file} --timeout 40s --cluster admin-1")
+
+            change("limit", "set sessions_per_client_max=100")
+            cluster.run("twostep client put a 1 --cluster client-0")
+            change("addition", f"clients add {cluster.run('twostep keygen new --cluster client-0/cluster.toml')}")
+            self.assertTrue((cluster.path / "new/epoch-1/birth").exists())
+            self.assertEqual(cluster.run(f"{self.old} client incr a --cluster new"), "2\n")
+            self.both(cluster, "cluster clients list --cluster admin-0")
+            self.uses(cluster)
+            port = free_port()
+            cluster.start("mirror", f"twostep mirror --cluster ../new --dir . --ops 127.0.0.1:{port}")
+            eventually("the mirror is current", lambda: get(port, "/readyz")[0] == 200)
+            self.assertEqual(self.both(cluster, f"client get a --mirror 127.0.0.1:{port}"), "2\n")
+
+    def test_backups_and_a_restored_cluster(self):
+        with Cluster(SMALL) as lost:
+            lost.start_nodes()
+            port = start_gateway(lost, "twostep")
+            lost.run(f"{self.old} client put a kept --cluster client-0")
+            cursors = [append(port, operation)["cursor"] for operation in ("read", "unread")]
+            for target in "first", "second --previous first":
+                self.assertEqual(back_up(lost, "twostep", target), lost.run(f"{self.old} backup {target.split()[0]}"))
+            self.assertEqual(back_up(lost, self.old, "third"), lost.run("twostep backup third"))
+            for name in lost.processes:
+                lost.stop(name)
+            with Cluster(f"{SMALL} {self.restore_flags}", make=f"restore {lost.path}/second") as cluster:
+                cluster.start_nodes()
+                self.assertEqual(self.both(cluster, "client get a --cluster client-0"), "kept\n")
+                self.check_old_cursors(self.uses(cluster), *cursors)
+
+    def test_the_examples(self):
+        with Cluster("--state-machine null") as cluster:
+            cluster.start_nodes()
+            cluster.start_gateway()
+            (cluster.path / "replica.py").write_text(self.replica())
+            cluster.start("replica", f"{sys.executable} ../replica.py {cluster.url} copy.db")
+            producer = [sys.executable, "-c", pages.read(f"{COMMITS['0.3.0']}:examples/order/producer.py"), cluster.url]
+            expected = []
+            for _ in range(2):
+                subprocess.run(producer, input=b"tea\nmilk\n", check=True, capture_output=True, timeout=PATIENCE_S)
+                expected += [b"tea", b"milk"]
+                eventually("the replica has all", lambda: (cluster.path / "replica/copy.db-wal").exists() and copied(cluster.path / "replica/copy.db") == expected)
+                cluster.terminate("gateway")
+                cluster.start_gateway()
+
+
+class SecondRelease(OldReaders, unittest.TestCase):
+    release, proof_flags, restore_flags = "0.2.0", "--no-marks", "--new-order"
+
+    def replica(self):
+        return pages.blocks(f"{COMMITS[self.release]}:docs/ordering.md", "python")[0].text
+
+    def check_old_cursors(self, port, read, _):
+        self.assertEqual(get(port, f"/order?from={read}")[0], 409)
+
+
+class ThirdRelease(OldReaders, unittest.TestCase):
+    release, proof_flags, restore_flags = "0.3.0", "", ""
+
+    def replica(self):
+        return pages.read(f"{COMMITS[self.release]}:examples/order/replica.py")
+
+    def check_old_cursors(self, port, read, unread):
+        self.assertEqual(first_after(port, read)["cursor"], unread)
+
+
+class GoExamples(unittest.TestCase):
+    def test_those_of_the_third_release(self):
+        with Cluster("--state-machine null") as cluster:
+            for name in "producer", "replica":
+                (cluster.path / f"{name}.go").write_text(pages.read(f"{COMMITS['0.3.0']}:examples/order/{name}.go"))
+                subprocess.run(["go", "build", f"{name}.go"], cwd=cluster.path, check=True)
+            cluster.start_nodes()
+            cluster.start_gateway()
+            cluster.start("copy", f"../replica {cluster.url} lines")
+            subprocess.run([cluster.path / "producer", cluster.url], input=b"tea\nmilk\n", check=True, capture_output=True, timeout=PATIENCE_S)
+            copy = cluster.path / "copy/lines"
+            eventually("the replica has all", lambda: copy.exists() and "bWlsaw==" in copy.read_text())
+            self.assertEqual(copy.read_text().count("dGVh"), 1)
+
+
+class Events(unittest.TestCase):
+    def test_each_habit_of_a_consumer_is_served(self):
+        python = f"{sys.executable} {HERE}/event_consumer.py"
+        consumers = {
+            "": [f"node {HERE}/events.js", f"{python} sseclient by-field", f"{python} httpx-sse by-type"],
+            "--position-events empty": [f"{python} sseclient by-data"],
+            "--position-events off": [f"{python} sseclient each", f"{python} httpx-sse by-data"],
+        }
+        with Cluster("--state-machine null") as cluster:
+            cluster.start_nodes()
+            names = []
+            for flags, commands in consumers.items():
+                port = start_gateway(cluster, "twostep", flags)
+                for command in commands:
+                    names.append(f"consumer-{len(names)}")
+                    cluster.start(names[-1], f"{command} http://127.0.0.1:{port}/order")
+            eventually("all have connected", lambda: all("open\n" in cluster.log(name) for name in names))
+            append(port, "tea")
+            eventually("all have the operation", lambda: all("dGVh" in cluster.log(name) for name in names))
