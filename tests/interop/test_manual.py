@@ -21,7 +21,17 @@ import unittest
 from pathlib import Path
 
 import pages
-from support import COMMITS, HERE, NEWEST_VERSION, PATIENCE_S, ROOT, Cluster, eventually, get, listens
+from support import (
+    COMMITS,
+    HERE,
+    NEWEST_VERSION,
+    PATIENCE_S,
+    ROOT,
+    Cluster,
+    eventually,
+    get,
+    listens,
+)
 
 MANUAL = ["README.md", "deploy/README.md"]
 MANUAL += sorted(str(page.relative_to(ROOT)) for page in ROOT.glob("docs/**/*.md"))

@@ -10,7 +10,16 @@ import urllib.request
 
 import pages
 import redis
-from support import COMMITS, HERE, PATIENCE_S, Cluster, eventually, free_port, get, released
+from support import (
+    COMMITS,
+    HERE,
+    PATIENCE_S,
+    Cluster,
+    eventually,
+    free_port,
+    get,
+    released,
+)
 
 SMALL = "--window 16 --checkpoint-every 8"
 
@@ -39,7 +48,9 @@ def back_up(cluster, program, target):
 
 
 def copied(path):
-    """The operations that a replica has stored."""
+    """The operations that a replica has stored. A reader must not lock the database before the replica has set it up."""
+    if not path.with_suffix(".db-wal").exists():
+        return None
     with contextlib.closing(sqlite3.connect(path)) as copy, contextlib.suppress(sqlite3.OperationalError):
         return [row[0] for row in copy.execute("select bytes from operations order by rowid")]
 
@@ -127,11 +138,10 @@ class OldReaders:
             (cluster.path / "replica.py").write_text(self.replica())
             cluster.start("replica", f"{sys.executable} ../replica.py {cluster.url} copy.db")
             producer = [sys.executable, "-c", pages.read(f"{COMMITS['0.3.0']}:examples/order/producer.py"), cluster.url]
-            expected = []
-            for _ in range(2):
+            copy = cluster.path / "replica/copy.db"
+            for count in 1, 2:
                 subprocess.run(producer, input=b"tea\nmilk\n", check=True, capture_output=True, timeout=PATIENCE_S)
-                expected += [b"tea", b"milk"]
-                eventually("the replica has all", lambda: (cluster.path / "replica/copy.db-wal").exists() and copied(cluster.path / "replica/copy.db") == expected)
+                eventually("the replica has all", lambda count=count: copied(copy) == [b"tea", b"milk"] * count)
                 cluster.terminate("gateway")
                 cluster.start_gateway()
 

@@ -16,7 +16,17 @@ import tomllib
 import unittest
 import urllib.request
 
-from support import HERE, NEWEST_VERSION, PATIENCE_S, ROOT, Cluster, eventually, free_port, get, listens
+from support import (
+    HERE,
+    NEWEST_VERSION,
+    PATIENCE_S,
+    ROOT,
+    Cluster,
+    eventually,
+    free_port,
+    get,
+    listens,
+)
 
 
 def expand(name):

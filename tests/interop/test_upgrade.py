@@ -8,7 +8,17 @@ import unittest
 import urllib.request
 
 import redis
-from support import NEWEST_VERSION, PATIENCE_S, SWITCH, Cluster, eventually, free_port, get, listens, released
+from support import (
+    NEWEST_VERSION,
+    PATIENCE_S,
+    SWITCH,
+    Cluster,
+    eventually,
+    free_port,
+    get,
+    listens,
+    released,
+)
 
 
 class Counter(threading.Thread):

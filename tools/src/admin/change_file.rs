@@ -27,7 +27,7 @@ struct ChangeFile {
 }
 
 #[derive(Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case", deny_unknown_fields)]
+#[serde(rename_all = "kebab-case")]
 enum ChangeEntry {
     AddClient {
         keys: PublicIdentity,

@@ -44,7 +44,7 @@ pub(crate) fn check(path: &Path, text: &str) -> Result<(), FileError> {
 pub fn parse_generated<T: DeserializeOwned>(path: &Path, text: &str) -> Result<T, FileError> {
     check(path, text)?;
     file::parse(path, text).map_err(|mut error| {
-        if error.what.starts_with("unknown ") {
+        if error.what.starts_with("unknown ") || error.what.starts_with("unexpected keys") {
             error.what = format!("{}. Unless it was edited, {NEWER_FILE}", error.what);
         }
         error
