@@ -42,7 +42,9 @@ fn a_node_with_a_damaged_or_foreign_journal_comes_back_as_its_error_says() {
     // "Move the folder away and start the node."
     testnet.kill(3);
     let mut damaged = fs::read(&file).unwrap();
+    // A start would repair one page of the last write.
     damaged[4096 + 100] ^= 1;
+    damaged[2 * 4096 + 132] ^= 2;
     fs::write(&file, &damaged).unwrap();
     let advice = format!("move the folder {} away and start", journal.display());
     run(testnet.node_command(3, ""))

@@ -25,6 +25,7 @@ use super::format::{self, ENTRY_HEADER_BYTES, HEADER_BYTES, entry_bytes, write_e
 use super::layout::JournalLayout;
 use super::manifest::{Manifest, SegmentSpan};
 use super::pages::Pages;
+use super::parity::{self, Parity};
 use super::preamble::Preamble;
 use super::record;
 use super::scan::{ScannedJournal, UsedSegment};
@@ -34,9 +35,9 @@ use crate::disk::uncached::PAGE_BYTES;
 use crate::message::record::Record;
 use crate::types::Decree;
 
-/// Records leave this room at the end of a segment for marks and prune entries. If old segments are
-/// small, several of them must go before the next one fits. Bytes.
-const RESERVED_BYTES: usize = 32 * (ENTRY_HEADER_BYTES + 8);
+/// Records leave this room at the end of a segment for their parity, marks and prune entries. If old
+/// segments are small, several of them must go before the next one fits. Bytes.
+const RESERVED_BYTES: usize = parity::BYTES_MAX + 32 * (ENTRY_HEADER_BYTES + 8);
 /// A write of fewer bytes of entries is short.
 const SHORT_BYTES: usize = 16 << 10;
 pub const SHORT_WRITES: u32 = 16;
@@ -255,8 +256,14 @@ impl Appender {
     /// The buffer, the range of the pages to write, and their offset in the file.
     fn lend(&mut self, may_add_zeros: bool) -> (Vec<u8>, Range<usize>, u64) {
         self.lent_bytes = self.buffered();
-        let begin = (self.end() - self.lent_bytes) / PAGE_BYTES * PAGE_BYTES;
-        let mut end = self.end().next_multiple_of(PAGE_BYTES);
+        let length = usize::try_from(self.active.header.length).unwrap_or(usize::MAX);
+        let entries = self.end() - self.lent_bytes..self.end();
+        let begin = entries.start / PAGE_BYTES * PAGE_BYTES;
+        let salt = self.active.header.salt;
+        // Only a mark or a prune entry can lack the space. Records leave it free.
+        let parity = Some(Parity { entries, salt }).filter(|it| it.write_end() <= length);
+        let pages_end = self.end().next_multiple_of(PAGE_BYTES);
+        let mut end = parity.as_ref().map_or(pages_end, Parity::write_end);
         let is_short = self.lent_bytes < SHORT_BYTES;
         self.short_writes = if is_short {
             self.short_writes.saturating_add(1)
@@ -264,11 +271,13 @@ impl Appender {
             0
         };
         if may_add_zeros && self.short_writes > SHORT_WRITES && end > self.written_to {
-            let length = usize::try_from(self.active.header.length).unwrap_or(usize::MAX);
             // Segments end at a page boundary.
             end = length.min(end + ZEROS_AHEAD_BYTES);
         }
-        let (buffer, range) = self.pages.lend(end - begin);
+        let (mut buffer, range) = self.pages.lend(end - begin);
+        if let Some(parity) = parity {
+            parity.encode(&mut buffer[range.clone()]);
+        }
         (buffer, range, begin as u64)
     }
 

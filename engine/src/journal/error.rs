@@ -39,13 +39,22 @@ pub enum JournalError {
         expected: String,
     },
     #[error(
-        "{path}: format {found}, but this program reads format {VERSION}; run the version that wrote it, or for format 2 `twostep migrate`", path = path.display()
+        "{path}: format {found}, but this program reads format {VERSION}; {advice}",
+        path = path.display(), advice = other_format(*found)
     )]
     Version { path: PathBuf, found: u32 },
     #[error("{path}: already holds a journal", path = path.display())]
     Exists { path: PathBuf },
     #[error("cannot start a thread for the journal: {0}")]
     Thread(io::Error),
+}
+
+fn other_format(found: u32) -> &'static str {
+    if found > VERSION {
+        "a newer release wrote this file, so run the version that wrote it"
+    } else {
+        "run the version that wrote it, or for format 2 `twostep migrate`"
+    }
 }
 
 fn folder_of(file: &Path) -> &Path {

@@ -1,7 +1,7 @@
 //! The bytes of a segment: a header, then entries.
 //!
 //! ```text
-//! segment  header (4096 bytes) | entry … | zeros, or old bytes of a recycled file
+//! segment  header (4096 bytes) | entry … | parity of the last write | zeros, or old bytes of a recycled file
 //! header   magic [8] | version u32 | node u16 | 0 u16 | epoch u32 | 0 u32 | number u64 | length u64 | cluster [32] | salt u64 | 0 … | check u64
 //! entry    header | payload | zeros up to a multiple of 8
 //!          └ check u64 | payload check u64 | length u32 | kind u8 | 0 [3] | seq u64 | durable u64

@@ -1,8 +1,8 @@
 //! The entries that wait for their write, in memory from which the disk can read them.
 //!
 //! ```text
-//! buffer   unused | the front of the last page | entries | zeros
-//!                 └ aligned                                      ┘ whole pages
+//! buffer   unused | the front of the last page | entries | zeros | parity
+//!                 └ aligned                                               ┘ whole pages
 //! ```
 //!
 //! Only whole pages bypass the cache. So each write repeats the entries before it in its page.

@@ -8,8 +8,9 @@
 //!
 //! | found instead of the next entry | meaning |
 //! |---|---|
+//! | one wrong page in the last write | damage or a power cut: `parity` repairs it first |
 //! | no later entry of this segment | the end of the journal |
-//! | a later entry that states that this one was durable | damage: the journal is refused, unless `damage` shows that it does not matter |
+//! | a later entry or parity that states that this one was durable | damage: the journal is refused, unless `damage` shows that it does not matter |
 //! | only other entries | a write that a power cut interrupted: it is removed |
 //! | no entries in a segment that the [manifest](super::manifest) names, or no such file | damage |
 //! | behind those segments: a damaged header | a spare: no entry of it counted as durable, and it is made again |
@@ -21,9 +22,9 @@
 //! removes an interrupted write, since the next one may end where an entry of it begins.
 //!
 //! Every entry states how far the journal was durable when it was written, and a mark states it
-//! when the journal becomes idle. So the scan can tell damage from an interrupted write. One case
-//! is ambiguous: damage to the last write before a crash that came within milliseconds, between its
-//! sync and its mark, looks like an interrupted write, or like the end.
+//! when the journal becomes idle. So the scan can tell damage from an interrupted write, except in
+//! the last write. If the disk loses several pages of that, it looks interrupted, or like the end
+//! (protocol.md section 5.5).
 
 use std::ops::Range;
 
@@ -36,6 +37,7 @@ use super::damage::{Damage, Detours, Tolerance};
 use super::error::JournalError;
 use super::format::{self, ENTRY_HEADER_BYTES, Entry, EntryHeader, HEADER_BYTES, Header, Owner};
 use super::manifest::Manifest;
+use super::parity::{self, Parity};
 use super::preamble::Preamble;
 use super::record;
 pub use super::segment::UsedSegment;
@@ -163,6 +165,7 @@ pub(super) fn scan_for(
             }
             read => read?,
         };
+        parity::repair(folder, &segment, &mut scan.bytes)?;
         if scan.begins(segment.header)? || scan.continues(segment.header) {
             scan.walk(segment)?;
         } else {
@@ -222,7 +225,7 @@ pub(super) fn scan_for(
     });
     if let Some(tail) = scan.tail.take() {
         let number = active.header.number;
-        if tail.known_durable {
+        if tail.known_durable && !tolerance.is_some_and(|it| it.is_ended) {
             return Err(segment::damaged(folder, number, tail.offset, tail.what()));
         }
         cut = Some(wipe(folder, &active, &tail)?);
@@ -311,7 +314,7 @@ struct Scan<'a> {
     cut_short: Vec<u64>,
 }
 
-/// Entries behind the last valid one of a segment.
+/// Entries and their parity behind the last valid entry of a segment.
 struct Tail {
     offset: usize,
     /// The end of the last header.
@@ -319,6 +322,8 @@ struct Tail {
     /// The record that should stand there.
     seq: u64,
     known_durable: bool,
+    /// False if only a parity is left.
+    has_entries: bool,
 }
 
 impl Tail {
@@ -327,15 +332,23 @@ impl Tail {
         let headers = (offset..bytes.len())
             .step_by(8)
             .filter_map(|at| Some((at, EntryHeader::at(&bytes[at..], salt, at)?)));
-        headers.fold(None, |earlier: Option<Tail>, (at, header)| {
-            Some(Tail {
-                offset,
-                end: at + ENTRY_HEADER_BYTES,
-                seq: seq + 1,
-                known_durable: header.durable > seq
-                    || earlier.is_some_and(|earlier| earlier.known_durable),
-            })
-        })
+        let mut tail = Tail {
+            offset,
+            end: offset,
+            seq: seq + 1,
+            known_durable: false,
+            has_entries: false,
+        };
+        for (at, header) in headers {
+            tail.end = at + ENTRY_HEADER_BYTES;
+            tail.known_durable |= header.durable > seq;
+            tail.has_entries = true;
+        }
+        for parity in Parity::all(bytes, salt).filter(|it| it.entries.end > offset) {
+            tail.end = tail.end.max(parity.header().end);
+            tail.known_durable |= parity.entries.start > offset;
+        }
+        (tail.end > offset).then_some(tail)
     }
 
     fn what(&self) -> String {
@@ -406,7 +419,7 @@ impl<'a> Scan<'a> {
             && !self.kept.is_empty()
             && header().is_some_and(|it| it.kind == format::PREAMBLE && it.seq == self.seq)
             && Tail::find(&self.bytes, salt, HEADER_BYTES, self.seq)
-                .is_some_and(|it| it.known_durable)
+                .is_some_and(|it| it.known_durable && it.has_entries)
     }
 
     /// The entry with this header is lost, or any number of records.
@@ -464,7 +477,8 @@ impl<'a> Scan<'a> {
                 kept.end += entry.bytes();
             }
             self.tail = Tail::find(&bytes, salt, kept.end, self.seq);
-            let is_damaged = |tail: &mut Tail| tail.known_durable && self.damage.is_some();
+            let is_damaged =
+                |tail: &mut Tail| tail.known_durable && tail.has_entries && self.damage.is_some();
             match self.tail.take_if(is_damaged) {
                 Some(tail) => self.pass_over(&bytes, &mut kept, &tail)?,
                 None => break,

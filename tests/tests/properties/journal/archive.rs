@@ -16,7 +16,7 @@ use twostep_engine::message::record::Record;
 use twostep_engine::types::{Decree, NodeId, Value};
 use twostep_net::pool::Pool;
 
-use crate::journal::samples::{SEGMENT_BYTES, batch, files, open, shape, store, vote};
+use crate::journal::samples::{SEGMENT_BYTES, batch, end, files, open, shape, store, vote};
 
 const ASKER: NodeId = NodeId(1);
 
@@ -150,7 +150,7 @@ fn damaged_and_unwritten_bodies_are_not_read_back() {
     appender.commit().unwrap();
     holds(&mut archive, &all);
     folder.damage("segment-0000000001", |content| {
-        let places = 0..content.len() - 400;
+        let places = 0..end(&appender) - 400;
         let at = places.rev().find(|at| content[*at..at + 400] == [7; 400]);
         content[at.expect("a body") + 200] ^= 1;
     });

@@ -1,5 +1,5 @@
-//! One damaged byte anywhere is detected, or cut off where nothing durable stood. It is never
-//! applied.
+//! One damaged byte that no parity repairs is detected, or cut off where nothing durable stood. It
+//! is never applied.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -11,7 +11,7 @@ use twostep_engine::journal::format::{ENTRY_HEADER_BYTES, write_entry};
 use twostep_engine::journal::{Journal, JournalError};
 
 use crate::journal::samples::{
-    BEGINNINGS, SEGMENT_BYTES, create, end, files, open, read, records, shape, store,
+    BEGINNINGS, SEGMENT_BYTES, create, end, files, open, read, records, remove_parity, shape, store,
 };
 
 /// A journal that was closed properly, in one segment, and where its entries end.
@@ -23,7 +23,9 @@ fn closed(begin: fn(&Arc<MemoryFolder>) -> Appender) -> (Arc<MemoryFolder>, usiz
     }
     appender.mark();
     appender.commit().unwrap();
-    (folder, end(&appender))
+    let end = end(&appender);
+    folder.damage("segment-0000000001", |bytes| remove_parity(bytes, end));
+    (folder, end)
 }
 
 #[test]
@@ -96,6 +98,9 @@ fn an_earlier_segment_may_not_be_damaged_even_without_a_mark() {
     let all = records();
     store(&mut appender, &all);
     let first_end = end(&appender);
+    folder.damage("segment-0000000001", |bytes| {
+        remove_parity(bytes, first_end)
+    });
     let next = appender.make_next().unwrap();
     appender.begin_segment(next);
     store(&mut appender, &all[..2]);

@@ -55,7 +55,23 @@ fn pins() -> Vec<(String, Vec<u8>)> {
     folder.damage("manifest", |bytes| {
         pins.push(("entries of a manifest".to_owned(), bytes[4096..].to_vec()));
     });
+    pins.push(("parity".to_owned(), parity(header.salt)));
     pins
+}
+
+/// The parity of the first write to a segment with this salt.
+fn parity(salt: u64) -> Vec<u8> {
+    let folder = MemoryFolder::new();
+    let mut appender = create(&folder);
+    let mut next = appender.make_next().unwrap();
+    next.header.salt = salt;
+    appender.begin_segment(next);
+    appender.commit().unwrap();
+    let mut parity = Vec::new();
+    folder.damage("segment-0000000002", |bytes| {
+        parity = bytes[8192..][..96].to_vec()
+    });
+    parity
 }
 
 #[test]

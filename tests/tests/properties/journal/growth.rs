@@ -36,13 +36,14 @@ fn segments(folder: &MemoryFolder) -> Vec<String> {
 fn many_segments_read_back_in_order_and_each_body_is_written_once() {
     let folder = MemoryFolder::new();
     let all = long(200);
-    store(&mut create(&folder), &all);
+    let mut appender = create(&folder);
+    store(&mut appender, &all);
     assert!(segments(&folder).len() > 3, "{:?}", segments(&folder));
     assert_eq!(read(&folder).unwrap(), all);
     let mut bodies = 0;
-    for name in segments(&folder) {
-        folder.damage(&name, |content| {
-            bodies += content
+    for kept in appender.kept() {
+        folder.damage(&file_name(kept.number), |content| {
+            bodies += content[..kept.end]
                 .windows(404)
                 .filter(|bytes| bytes[..4] == 400_u32.to_le_bytes() && bytes[4..] == [7; 400])
                 .count();

@@ -8,5 +8,6 @@ mod golden;
 mod growth;
 mod recycling;
 mod samples;
+mod sectors;
 mod torn;
 mod trouble;

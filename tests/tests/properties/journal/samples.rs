@@ -24,7 +24,7 @@ use twostep_sim::testing::{
 use twostep_sim::topology::{Topology, roles};
 
 /// Segments of a test: small, so that every byte can be damaged in turn. Bytes.
-pub const SEGMENT_BYTES: u64 = 16 << 10;
+pub const SEGMENT_BYTES: u64 = 24 << 10;
 
 pub fn configuration() -> Configuration {
     let roles = roles(FaultModel::Fab, 1, Topology::Shared).into_iter();
@@ -200,6 +200,11 @@ pub const BEGINNINGS: [fn(&Arc<MemoryFolder>) -> Appender; 2] = [create, create_
 /// Where the entries of the newest segment end.
 pub fn end(appender: &Appender) -> usize {
     appender.kept().last().expect("one is active").end
+}
+
+/// Removes the parity behind the entries that end here, so that no start can repair them.
+pub fn remove_parity(segment: &mut [u8], end: usize) {
+    segment[end.next_multiple_of(4096)..][..2 * 4096].fill(0);
 }
 
 /// Stores records as one group, durable when this returns.

@@ -10,30 +10,32 @@ use twostep_engine::disk::memory::MemoryFolder;
 use twostep_engine::journal::appender::Appender;
 use twostep_engine::message::record::Record;
 
-use crate::journal::samples::{BEGINNINGS, batch, end, open, read, records, store, vote};
+use crate::journal::samples::{
+    BEGINNINGS, batch, end, open, read, records, remove_parity, store, vote,
+};
 
 type Begin = fn(&Arc<MemoryFolder>) -> Appender;
 
-const FILE: &str = "segment-0000000001";
+pub const FILE: &str = "segment-0000000001";
 
-fn content(folder: &MemoryFolder) -> Vec<u8> {
+pub fn content(folder: &MemoryFolder) -> Vec<u8> {
     let mut content = Vec::new();
     folder.damage(FILE, |bytes| content = bytes.clone());
     content
 }
 
 /// A journal with two groups of records.
-struct TwoGroups {
-    folder: Arc<MemoryFolder>,
+pub struct TwoGroups {
+    pub folder: Arc<MemoryFolder>,
     /// The bytes of its segment before and after the second group.
-    before: Vec<u8>,
-    after: Vec<u8>,
+    pub before: Vec<u8>,
+    pub after: Vec<u8>,
     /// Where the second group stands.
-    second: Range<usize>,
+    pub second: Range<usize>,
 }
 
 impl TwoGroups {
-    fn new(begin: Begin, first: &[Record], second: &[Record]) -> TwoGroups {
+    pub fn new(begin: Begin, first: &[Record], second: &[Record]) -> TwoGroups {
         let folder = MemoryFolder::new();
         let mut appender = begin(&folder);
         store(&mut appender, first);
@@ -91,9 +93,10 @@ fn records_behind_a_lost_one_do_not_come_back() {
     let all = records();
     for begin in BEGINNINGS {
         let TwoGroups { folder, second, .. } = TwoGroups::new(begin, &all[..2], &all[2..7]);
-        // The first record of the second group is lost, the others were written.
+        // The first record of the second group and its parity are lost, the others were written.
         let place = second.start;
         folder.damage(FILE, |bytes| bytes[place..place + 8].fill(0));
+        folder.damage(FILE, |bytes| remove_parity(bytes, second.end));
         let journal = open(&folder).unwrap().unwrap();
         let cut = journal.cut().expect("it is reported");
         assert_eq!(cut.offset, place as u64);

@@ -6,6 +6,8 @@ use std::time::{Duration, Instant};
 use twostep_engine::disk::faults::{DiskFaultHandle, DiskFaults, FaultyFolder};
 use twostep_engine::disk::folder::Folder;
 use twostep_engine::disk::memory::MemoryFolder;
+use twostep_engine::journal::scan::scan;
+use twostep_engine::journal::segment::file_name;
 use twostep_engine::journal::writer::QUIET;
 use twostep_engine::journal::{HUNG_AFTER, Journal, Recorder};
 use twostep_engine::machine::JournalState;
@@ -13,7 +15,7 @@ use twostep_engine::message::record::Record;
 use twostep_engine::types::{Decree, RecordSeq, Regency};
 use twostep_net::WakeUp;
 
-use crate::journal::samples::{batch, read, records, shape, vote};
+use crate::journal::samples::{batch, read, records, remove_parity, shape, vote};
 
 const PATIENCE: Duration = Duration::from_secs(20);
 
@@ -210,20 +212,12 @@ fn groups_are_synced_together_and_a_mark_follows() {
     // damage, although the journal was not closed.
     std::thread::sleep(Duration::from_millis(700));
     let left = journal.below.copy();
-    // The last one may have been made ahead, with nothing behind its header.
-    let last_end = |name: &String| {
-        let mut end = 0;
-        left.damage(name, |bytes| {
-            end = bytes.iter().rposition(|byte| *byte != 0).unwrap();
-        });
-        (end > 4096).then_some(end)
-    };
-    let names = left.list().unwrap();
-    let mut used = names.iter().rev();
-    let (name, end) = used
-        .find_map(|name| Some((name, last_end(name)?)))
-        .expect("a segment with entries");
-    left.damage(name, |bytes| bytes[end - 60] ^= 1);
+    let found = scan(&*left, shape().owner, 16).unwrap().unwrap();
+    let active = found.kept.last().expect("a segment with entries");
+    left.damage(&file_name(active.number), |bytes| {
+        remove_parity(bytes, active.end);
+        bytes[active.end - 60] ^= 1;
+    });
     read(&left).expect_err("it was durable, and the mark knows");
 }
 
