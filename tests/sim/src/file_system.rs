@@ -10,6 +10,7 @@
 
 mod content;
 mod rot;
+mod sector;
 #[cfg(test)]
 mod tests;
 mod tree;
@@ -25,12 +26,15 @@ use twostep_engine::disk::folder::{File, Folder};
 
 use self::content::Content;
 pub(crate) use self::rot::Bit;
+pub(crate) use self::sector::Remains;
 use self::tree::{Inode, Tree};
 use crate::disk::DiskFate;
 use crate::random::Random;
 
 /// The free space of a disk that is not full.
 const FREE_BYTES: u64 = 1 << 40;
+/// What Linux answers if a disk cannot read a sector.
+const EIO: i32 = 5;
 
 /// Clones share the disk.
 #[derive(Clone)]
@@ -330,7 +334,11 @@ impl File for SimFile {
         if bytes.len() as u64 > (content.len as u64).saturating_sub(offset) {
             return Err(ErrorKind::UnexpectedEof.into());
         }
-        content.read(bytes, position(offset)?);
+        let offset = position(offset)?;
+        if content.unreadable.start < offset + bytes.len() && offset < content.unreadable.end {
+            return Err(io::Error::from_raw_os_error(EIO));
+        }
+        content.read(bytes, offset);
         Ok(())
     }
 

@@ -435,7 +435,8 @@ fn run_phases(world: &mut World<'_>, seed: u64, on_step: OnStep<'_>) -> Result<R
         })?;
     }
 
-    while let Some(calls) = next_step(world)? {
+    let mut sector_seed = Some(seed);
+    while let Some(calls) = next_step(world, &mut sector_seed)? {
         let committed = world.committed + calls;
         let goal = Goal {
             committed,
@@ -490,12 +491,19 @@ fn run_phases(world: &mut World<'_>, seed: u64, on_step: OnStep<'_>) -> Result<R
     Ok(recovery)
 }
 
-/// Begins the next step of the years. Returns for how many calls it lasts.
-fn next_step(world: &mut World<'_>) -> Result<Option<u64>, Violation> {
+/// Begins the next step of the years. Returns for how many calls it lasts. The last step takes
+/// `sector_seed`.
+fn next_step(world: &mut World<'_>, sector_seed: &mut Option<u64>) -> Result<Option<u64>, Violation> {
     if world.operate()? {
         return Ok(Some(CALLS_PER_STEP));
     }
-    Ok(world.delay_messages())
+    if let Some(calls) = world.delay_messages() {
+        return Ok(Some(calls));
+    }
+    match sector_seed.take() {
+        Some(seed) => Ok(world.destroy_sector(seed)?.then_some(CALLS_PER_STEP)),
+        None => Ok(None),
+    }
 }
 
 fn run_endings(world: &mut World<'_>, seed: u64) -> Result<(), Failure> {

@@ -22,6 +22,8 @@ pub(super) struct Content {
     pub inode: u64,
     pub modified: SystemTime,
     pub len: usize,
+    /// Reads of these bytes fail.
+    pub unreadable: Range<usize>,
     /// All bytes from `len` on are zeros.
     pages: Vec<Option<Box<[u8]>>>,
     /// The oldest first. The first `synced` ones are durable.
@@ -43,6 +45,7 @@ impl Content {
             inode,
             modified: wall_clock(),
             len: 0,
+            unreadable: 0..0,
             pages: Vec::new(),
             changes: VecDeque::new(),
             synced: 0,
@@ -70,6 +73,17 @@ impl Content {
     /// All bytes after these are zeros.
     pub fn written_bytes(&self) -> usize {
         self.stored(&(0..self.len))
+    }
+
+    pub fn last_change(&self) -> Option<Range<usize>> {
+        self.changes.back().map(|change| change.range.clone())
+    }
+
+    /// What a byte was before the last change to it. Zero if the log no longer has that change.
+    pub fn earlier_byte(&self, offset: usize) -> u8 {
+        let change = self.changes.iter().rfind(|it| it.range.contains(&offset));
+        let byte = change.and_then(|it| it.before.get(offset - it.range.start));
+        byte.copied().unwrap_or(0)
     }
 
     pub fn write(&mut self, bytes: &[u8], offset: usize) {

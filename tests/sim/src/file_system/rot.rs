@@ -60,14 +60,6 @@ impl SimFileSystem {
         })
     }
 
-    /// The offset of the last one that is not zero.
-    #[cfg(test)]
-    pub fn last_byte(&self, file: &Path) -> Option<usize> {
-        let content = lock(&self.disk).tree.file(file).ok()?;
-        let content = lock(&content);
-        (0..content.written_bytes()).rfind(|offset| content.byte(*offset) > Some(0))
-    }
-
     /// Does nothing if the byte has changed since it was drawn.
     pub fn flip(&self, bit: &Bit) {
         let content = lock(&self.disk).tree.file(&bit.file);

@@ -1,5 +1,7 @@
 //! A bit flips in a file of a correct node. Its scrub must find that, or its next start.
 
+mod sector;
+
 use std::path::{Path, PathBuf};
 
 use twostep_engine::__private::FileSystem;
@@ -16,7 +18,7 @@ use crate::random::Random;
 /// The scrub rests for five seconds between two passes, and reads 2 MiB a second.
 const REST_SECONDS: u64 = 5;
 const BYTES_PER_SECOND: u64 = 2 << 20;
-/// The calls after which the journal knows that a record was durable.
+/// How many calls keep a cluster busy around the damage.
 const CALLS: u64 = 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -85,7 +87,6 @@ impl World<'_> {
         };
         let restarts = may_restart && random.chance(400);
         if restarts {
-            self.serve(CALLS)?;
             self.crash(node, DiskFate::TailLost);
         }
         let found_before = self.storage(node).damage_found;
@@ -128,7 +129,7 @@ impl World<'_> {
     /// A node refuses a journal that may have lost a vote. Then its operator gives it a new disk.
     fn start_with_rot(&mut self, node: NodeId, store: Store) -> Result<(), Finding> {
         match self.start(node) {
-            Err((_, why)) if store == Store::Journal && why.contains("damaged") => {
+            Err((_, why)) if store == Store::Journal && is_refusal(&why) => {
                 self.trace.line(|| why);
                 self.reached.note("damaged journal refused");
                 self.crash(node, DiskFate::AllLost);
@@ -192,6 +193,12 @@ impl World<'_> {
     }
 }
 
+/// Whether a start has ended because a segment is corrupt or unreadable.
+fn is_refusal(why: &str) -> bool {
+    why.contains("damaged at byte")
+        || why.contains("/journal/segment-") && why.contains("cannot read")
+}
+
 #[cfg(test)]
 mod tests {
     use std::ops::Range;
@@ -203,7 +210,7 @@ mod tests {
     use crate::scenario::Scenario;
     use crate::topology::Topology;
 
-    /// Flips a bit at this distance from the journal's end, and counts the starts that refuse the journal.
+    /// Flips a bit at this distance from the journal's last write, and counts the starts that refuse the journal.
     /// No start may lose a vote.
     fn refusals(before_end: Range<usize>, seeds: u64) -> usize {
         let refuses = |seed: &u64| {
@@ -214,7 +221,7 @@ mod tests {
             world.crash(node, DiskFate::TailLost);
             let disk = world.nodes[node].computer.disk.clone();
             let segment = world.files_of(node, Store::Journal).remove(1);
-            let end = disk.last_byte(&segment).unwrap();
+            let end = disk.last_write(&segment).unwrap().start;
             let offsets = end - before_end.end..end - before_end.start;
             let bit = disk
                 .draw_bit_among(&segment, offsets, &mut Random::new(*seed))
@@ -247,7 +254,7 @@ mod tests {
 
     fn flip_recent_and_old_bits(seeds: u64) {
         twostep_crypto::remember_signatures();
-        let (recent, old) = (refusals(600..1200, seeds), refusals(20_000..60_000, seeds));
+        let (recent, old) = (refusals(0..600, seeds), refusals(20_000..60_000, seeds));
         assert!(recent > 0 && old == 0, "{recent} and {old} of {seeds}");
     }
 }
