@@ -20,8 +20,6 @@ use crate::file_system::Remains;
 use crate::random::Random;
 use crate::world::World;
 
-/// How many of 1000 seeds with an operator destroy sectors.
-const PER_MILLE: u64 = 150;
 const SECTOR_BYTES: [usize; 2] = [512, 4096];
 /// How far an earlier sector may be from the last write.
 const EARLIER_BYTES_MAX: usize = 8192;
@@ -38,36 +36,39 @@ enum Harm {
 impl World<'_> {
     /// Draws whether and where sectors are destroyed. False if none is.
     pub(crate) fn destroy_sector(&mut self, seed: u64) -> Result<bool, Violation> {
-        let mut random = Random::fork(seed, "sectors");
-        if !self.has_operator() || !random.chance(PER_MILLE) {
+        if !self.has_operator() {
             return Ok(false);
         }
-        self.draw_harm(&mut random)
-            .map_err(|finding| self.violation(finding))?;
+        let random = &mut Random::fork(seed, "sectors");
+        let is_sound = |node: &NodeId| self.nodes[*node].is_up && self.is_correct(*node);
+        let sound = Vec::from_iter(self.configuration.nodes().iter().filter(is_sound));
+        let node = *random.pick(&sound);
+        let restarted = match self.draw_harm(node, random) {
+            None => return Ok(false),
+            Some(Harm::LastSector) if random.chance(500) => {
+                self.reached.note("sectors destroyed at all nodes");
+                self.restart_without_last_sectors(&sound, random)
+            }
+            Some(Harm::LastSector) => self.restart_without_last_sectors(&[node], random),
+            Some(harm) => self.restart_as_faulty(node, harm, random),
+        };
+        restarted.map_err(|finding| self.violation(finding))?;
         self.set_clients_busy(true);
         Ok(true)
     }
 
-    fn draw_harm(&mut self, random: &mut Random) -> Result<(), Finding> {
-        let is_sound = |node: &NodeId| self.nodes[*node].is_up && self.is_correct(*node);
-        let sound = Vec::from_iter(self.configuration.nodes().iter().filter(is_sound));
-        let node = *random.pick(&sound);
-        let mut harms = vec![Harm::LastSector];
+    /// Few seeds tolerate one more faulty node, so many of these draw one.
+    fn draw_harm(&self, node: NodeId, random: &mut Random) -> Option<Harm> {
         if self.may_lose_disk() && self.tolerates_one_more(node) {
-            harms.extend([Harm::EarlierSector, Harm::Unreadable]);
             // Mode `crash` tolerates no node that contradicts itself.
-            if self.configuration.model() != FaultModel::Crash {
-                harms.extend([Harm::LastWrite; 2]);
+            if self.configuration.model() != FaultModel::Crash && random.chance(500) {
+                return Some(Harm::LastWrite);
+            }
+            if random.chance(200) {
+                return Some(*random.pick(&[Harm::EarlierSector, Harm::Unreadable]));
             }
         }
-        match *random.pick(&harms) {
-            Harm::LastSector if random.chance(500) => {
-                self.reached.note("sectors destroyed at all nodes");
-                self.restart_without_last_sectors(&sound, random)
-            }
-            Harm::LastSector => self.restart_without_last_sectors(&[node], random),
-            harm => self.restart_as_faulty(node, harm, random),
-        }
+        random.chance(150).then_some(Harm::LastSector)
     }
 
     /// The checkers excuse nothing here.
@@ -95,7 +96,6 @@ impl World<'_> {
         self.nodes[node].has_old_disk |= harm == Harm::LastWrite;
         self.start_with_rot(node, Store::Journal)?;
         if harm == Harm::LastWrite && !self.nodes[node].faulty {
-            self.statements.may_forget(node);
             self.forged.insert(node);
             self.nodes[node].faulty = true;
             self.nodes[node].disk_history = DiskHistory::LostDisk;
