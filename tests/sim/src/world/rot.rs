@@ -218,10 +218,17 @@ mod tests {
             (scenario.limits.window, scenario.limits.checkpoint_every) = (16, 8);
             let (mut world, node) = (World::new(scenario, *seed, &Honest, false), NodeId(1));
             world.serve(1000).unwrap();
-            world.crash(node, DiskFate::TailLost);
             let disk = world.nodes[node].computer.disk.clone();
             let segment = world.files_of(node, Store::Journal).remove(1);
-            let end = disk.last_write(&segment).unwrap().start;
+            let mut end = disk.last_write(&segment).unwrap().start;
+            // A start repairs the last write, so votes that matter must stand in the page before it.
+            world.set_clients_busy(true);
+            let has_left_votes = world.run(world.repair_bound(), |world| {
+                let before = std::mem::replace(&mut end, disk.last_write(&segment).unwrap().start);
+                before < end && world.decrees().since(world.nodes[node].low) >= 6
+            });
+            assert_eq!(has_left_votes, Ok(true));
+            world.crash(node, DiskFate::TailLost);
             let offsets = end - before_end.end..end - before_end.start;
             let bit = disk
                 .draw_bit_among(&segment, offsets, &mut Random::new(*seed))
