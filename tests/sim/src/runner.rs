@@ -493,7 +493,10 @@ fn run_phases(world: &mut World<'_>, seed: u64, on_step: OnStep<'_>) -> Result<R
 
 /// Begins the next step of the years. Returns for how many calls it lasts. The last step takes
 /// `sector_seed`.
-fn next_step(world: &mut World<'_>, sector_seed: &mut Option<u64>) -> Result<Option<u64>, Violation> {
+fn next_step(
+    world: &mut World<'_>,
+    sector_seed: &mut Option<u64>,
+) -> Result<Option<u64>, Violation> {
     if world.operate()? {
         return Ok(Some(CALLS_PER_STEP));
     }

@@ -40,6 +40,8 @@ pub struct StatementChecker {
     nodes: PerNode<NodeState>,
     window: u64,
     byzantine: NodeSet,
+    /// Nodes that may send a second value, because their disks have lost the first one.
+    forgetful: NodeSet,
     /// By epoch.
     electorates: Vec<Electorate>,
     /// By epoch: whether new leaders show vouchers.
@@ -74,6 +76,7 @@ impl StatementChecker {
             nodes: PerNode(vec![NodeState::default(); nodes]),
             window,
             byzantine,
+            forgetful: NodeSet::EMPTY,
             electorates: Vec::new(),
             vouches: Vec::new(),
             chains_from: usize::MAX,
@@ -267,6 +270,11 @@ impl StatementChecker {
         Ok(())
     }
 
+    /// The disk of a node has lost its whole last write, so the node counts among the f (docs/disks.md).
+    pub(crate) fn may_forget(&mut self, node: NodeId) {
+        self.forgetful.insert(node);
+    }
+
     pub fn corrupted(&mut self, node: NodeId) {
         self.corrupt.insert(node);
     }
@@ -381,7 +389,7 @@ impl StatementChecker {
     ) -> Result<(), Finding> {
         let (state, place) = (&mut self.nodes[node], (regency, decree));
         let before = state.ever_proposed.insert(place, value);
-        if before.is_some_and(|before| before != value) {
+        if before.is_some_and(|before| before != value) && !self.forgetful.contains(node) {
             let what = format!(
                 "n{} sent two proposals for decree {decree} in regency {regency}",
                 node.0
@@ -413,7 +421,7 @@ impl StatementChecker {
             return found(Property::OneValue, what);
         }
         let electorate = &self.electorates[epoch];
-        if !votes.insert(node, regency, value) {
+        if !votes.insert(node, regency, value) && !self.forgetful.contains(node) {
             let what =
                 format!("n{id} voted for two values of decree {decree} in regency {regency}");
             return found(Property::OneValue, what);

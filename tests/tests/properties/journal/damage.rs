@@ -99,7 +99,7 @@ fn an_earlier_segment_may_not_be_damaged_even_without_a_mark() {
     store(&mut appender, &all);
     let first_end = end(&appender);
     folder.damage("segment-0000000001", |bytes| {
-        remove_parity(bytes, first_end)
+        remove_parity(bytes, first_end);
     });
     let next = appender.make_next().unwrap();
     appender.begin_segment(next);

@@ -69,7 +69,7 @@ fn parity(salt: u64) -> Vec<u8> {
     appender.commit().unwrap();
     let mut parity = Vec::new();
     folder.damage("segment-0000000002", |bytes| {
-        parity = bytes[8192..][..96].to_vec()
+        parity = bytes[8192..][..96].to_vec();
     });
     parity
 }

@@ -17,7 +17,7 @@ const PAGE: usize = 4096;
 fn with(folder: &MemoryFolder, range: Range<usize>, source: &[u8]) -> Arc<MemoryFolder> {
     let copy = folder.copy();
     copy.damage(FILE, |bytes| {
-        bytes[range.clone()].copy_from_slice(&source[range])
+        bytes[range.clone()].copy_from_slice(&source[range]);
     });
     copy
 }

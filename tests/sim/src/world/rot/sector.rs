@@ -96,6 +96,7 @@ impl World<'_> {
         self.nodes[node].has_old_disk |= harm == Harm::LastWrite;
         self.start_with_rot(node, Store::Journal)?;
         if harm == Harm::LastWrite && !self.nodes[node].faulty {
+            self.statements.may_forget(node);
             self.forged.insert(node);
             self.nodes[node].faulty = true;
             self.nodes[node].disk_history = DiskHistory::LostDisk;
