@@ -132,12 +132,16 @@ fn a_pool_sends_no_call_after_its_deadline() {
     let repeat = block_on(connect(&testnet, 0).0.append(b"tea", Some(b"a")));
     assert!(!repeat.unwrap().is_repeat);
 
-    // A call that never gets its turn ends, too.
-    block_on(async {
-        twostep_engine::__private::drain(&pool).await;
-        let ended = tokio::time::timeout(PATIENCE, pool.call(b"tea")).await;
-        assert!(ended.unwrap().unwrap_err().to_string().starts_with("busy"));
-    });
+    // The time in the queue of a pool does not count.
+    let mut queued = Vec::from_iter((0..=1024).map(|_| Box::pin(pool.call(b"tea"))));
+    (2..4).for_each(|node| testnet.signal(node, Signal::STOP));
+    for call in &mut queued {
+        assert_eq!(call.now_or_never(), None);
+    }
+    (2..4).for_each(|node| testnet.signal(node, Signal::CONT));
+    thread::sleep(DEADLINE);
+    let mut last = queued.pop().unwrap();
+    assert_eq!((&mut last).now_or_never(), None);
 }
 
 #[test]

@@ -4,7 +4,7 @@
 //! one from the session table. The client bundles the calls of all sessions, and signs once for each bundle.
 //!
 //! A session returns to the pool only if all that it has sent is executed. Learners rely on that:
-//! they date an append by the call before it (`execution/append_keys.rs`).
+//! they date an append by the call before it (`execution/append_keys/`).
 //!
 //! A call moves to another session only if the last one provably cannot execute it. Only the
 //! caller's future does that, so a call that has ended or was dropped is never sent again.
@@ -92,6 +92,7 @@ impl From<CallError> for PoolError {
 impl SessionPool {
     /// `timeout`: how long the pool repeats what has had no effect. Each try waits for room on the links
     /// for as long as the deadline of the client allows. No try begins after the longer of these two times.
+    /// A call that queues behind 1,024 others has the deadline of the client from its turn on.
     pub fn new(client: Client, timeout: Duration) -> SessionPool {
         SessionPool {
             idle: Mutex::default(),
@@ -161,9 +162,14 @@ impl SessionPool {
         operation: &[u8],
     ) -> Result<Committed, PoolError> {
         let deadline = self.deadline();
+        // Programs may queue any number of calls, so this wait has no limit.
+        let mut permit = self
+            .call_permits
+            .acquire()
+            .await
+            .expect("the pool never closes its permits");
         // A short timeout forbids repeats, but leaves the first try time to get a session.
         let last_try = deadline.max(Instant::now() + self.client.call_timeout.min(PROLONGED_MAX));
-        let mut permit = self.permit(last_try).await?;
         loop {
             time_left(last_try)?;
             let pooled = self.idle().pop();

@@ -5,7 +5,7 @@ use twostep_engine::node::orders::listed;
 use twostep_engine::node::status::NodeStatus;
 
 /// Each version after the first, and the faults that it mends.
-const MENDS: [(u32, &str); 7] = [
+const MENDS: [(u32, &str); 10] = [
     (2, "a lying leader can run a request at an old time"),
     (2, "an agreed time that ran ahead cannot be set back"),
     (
@@ -25,6 +25,12 @@ const MENDS: [(u32, &str); 7] = [
         3,
         "the gateways of an ABCI chain race for its blocks, and build on results that may differ",
     ),
+    (
+        4,
+        "a late copy of an append can run again after its key is forgotten",
+    ),
+    (4, "a restore forgets the keys of appends"),
+    (4, "the client of a removed node keeps its open sessions"),
 ];
 
 pub fn due_switch(known: &[&NodeStatus]) -> Option<String> {
@@ -65,5 +71,6 @@ mod tests {
         assert!(due.contains("cluster set version=4") && due.contains("old time"));
         assert_eq!(due_switch(&[&upgraded, &switched]), None);
         assert_eq!(due_switch(&[]), None);
+        assert!(MENDS.iter().any(|(since, _)| *since == PROTOCOL_VERSION));
     }
 }

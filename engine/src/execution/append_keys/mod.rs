@@ -150,17 +150,18 @@ impl ClientKeys {
         self.pages.push_back(Arc::new(page));
     }
 
-    /// A decree by which all keys of the oldest page had `later_keys` behind them, or were a day old.
-    /// None if the keys show no such decree.
-    fn end_of_oldest_page(&self, later_keys: usize) -> Option<u64> {
+    /// A key that was appended when all keys of the oldest page were a day old.
+    fn end_by_age(&self) -> Option<&Entry> {
         let oldest = self.pages[0].last()?;
-        let by_count = self.pages.get(later_keys.div_ceil(self.pages[0].len()));
         let mut ends = self.pages.iter().filter_map(|page| page.last());
-        let end = by_count.filter(|_| self.places.len() - self.pages[0].len() >= later_keys);
-        let end = end.and_then(|page| page.last());
-        let end = end.filter(|end| !oldest.is_older(LIFETIME, end));
-        end.or_else(|| ends.find(|end| oldest.is_older(LIFETIME, end)))
-            .map(|end| end.decree)
+        ends.find(|end| oldest.is_older(LIFETIME, end))
+    }
+
+    /// A key with which all keys of the oldest page had `later_keys` behind them.
+    fn end_by_count(&self, later_keys: usize) -> Option<&Entry> {
+        let page_keys = self.pages[0].len();
+        let place = page_keys - 1 + later_keys;
+        self.pages.get(place / page_keys)?.get(place % page_keys)
     }
 }
 
@@ -184,25 +185,36 @@ impl AppendKeys {
     /// Adds a key that the client does not have, by the rules of this protocol version.
     pub fn add(&mut self, client: ClientId, entry: Entry, limits: KeyLimits, version: u32) {
         let has_horizons = Rule::KeyHorizon.holds_in(version);
-        let (kept, kept_for) = if has_horizons {
-            (limits.with_grace(), LIFETIME + GRACE)
+        let kept = if has_horizons {
+            limits.with_grace()
         } else {
-            (limits, LIFETIME)
+            limits
+        };
+        // The grace begins with a key, since only the decree of a key can be the horizon. Otherwise
+        // the first append after a quiet day would close all other sessions.
+        let is_too_old = |keys: &ClientKeys| {
+            keys.pages[0]
+                .last()
+                .is_some_and(|last| last.is_older(LIFETIME, &entry))
+                && (!has_horizons
+                    || keys
+                        .end_by_age()
+                        .is_some_and(|end| end.is_older(GRACE, &entry)))
         };
         let forget = |table: &mut AppendKeys, client: ClientId, later_keys: usize| {
             if has_horizons {
-                let end = table.clients[&client].end_of_oldest_page(later_keys);
-                let horizon = table
-                    .horizon(client)
-                    .max(Decree(end.unwrap_or(entry.decree)));
-                table.horizons.insert(client, horizon);
+                let keys = &table.clients[&client];
+                let ends = [keys.end_by_count(later_keys), keys.end_by_age()];
+                let end = ends.into_iter().flatten().map(|end| end.decree).min();
+                let end = Decree(end.unwrap_or(entry.decree));
+                table
+                    .horizons
+                    .insert(client, table.horizon(client).max(end));
             }
             table.drop_page(client);
         };
         while let Some(keys) = self.clients.get(&client)
-            && let Some(last) = keys.pages[0].last()
-            && (keys.places.len() >= kept.client_keys + kept.page_keys
-                || last.is_older(kept_for, &entry))
+            && (keys.places.len() >= kept.client_keys + kept.page_keys || is_too_old(keys))
         {
             forget(self, client, limits.client_keys);
         }

@@ -151,3 +151,15 @@ fn the_horizon_stays_well_behind_a_busy_client() {
     }
     assert!(keys.horizon(ALICE) > Decree(470));
 }
+
+#[test]
+fn the_horizon_stays_behind_the_first_appends_after_a_quiet_day() {
+    let mut keys = AppendKeys::default();
+    let horizons = [(1, 0), (2, 0), (3, 50), (4, 50), (5, 50), (6, 52)].map(|(number, hours)| {
+        let entry = entry(number, Timestamp(hours * HOUR_NS));
+        keys.add(ALICE, entry, KeyLimits::small(100), 4);
+        keys.horizon(ALICE).0
+    });
+    assert_eq!(horizons, [0, 0, 0, 0, 0, 4]);
+    assert_eq!([2, 3].map(|key| decree(&keys, key)), [None, Some(3)]);
+}

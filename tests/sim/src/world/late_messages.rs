@@ -19,7 +19,7 @@ use crate::scenario::{Fault, FaultKind};
 
 /// Of the mixed seeds that use the store.
 const LATE_PER_MILLE: u64 = 300;
-const SMALL_TABLE_PER_MILLE: u64 = 400;
+const SMALL_TABLE_PER_MILLE: u64 = 600;
 /// Of the messages that are sent while the network holds appends back.
 const COPIED_PER_MILLE: u64 = 50;
 const COPIES_MAX: usize = 200;
@@ -39,6 +39,7 @@ enum Stage {
     Early,
     Holding,
     Repeating,
+    Ageing,
     Forgetting,
     Arrived,
 }
@@ -51,7 +52,8 @@ impl World<'_> {
         }
         let mut random = Random::fork(seed, "late messages");
         if random.chance(SMALL_TABLE_PER_MILLE) {
-            let later_keys = random.count(3, 12);
+            // No run fills the largest table, so its keys go by their age.
+            let later_keys = *random.pick(&[3, 4, 6, 8, 12, 1000, 1000]);
             self.key_limits = KeyLimits::small(later_keys);
             self.judging.key_lifetime.later_keys = later_keys;
             self.reached.note("small table of keys");
@@ -77,12 +79,14 @@ impl World<'_> {
             Stage::Holding => (Stage::Repeating, 40),
             Stage::Repeating => {
                 if late.random.chance(700) {
-                    let by_ns = HOUR_NS * *late.random.pick(&[24, 26, 26, 1000]);
-                    let (at, what) = (self.committed, FaultKind::Clocks { by_ns });
-                    self.faults.push(Fault { at, what });
+                    self.skip_hours(*late.random.pick(&[24, 26, 1000]));
                     self.reached.note("messages a day late");
                 }
-                (Stage::Forgetting, 100)
+                (Stage::Ageing, 50)
+            }
+            Stage::Ageing => {
+                self.skip_hours(*late.random.pick(&[1, 2, 5]));
+                (Stage::Forgetting, 50)
             }
             Stage::Forgetting => {
                 self.release(&mut late);
@@ -117,6 +121,16 @@ impl World<'_> {
         {
             late.copies.push(message.clone());
         }
+    }
+
+    fn skip_hours(&mut self, hours: i64) {
+        let what = FaultKind::Clocks {
+            by_ns: hours * HOUR_NS,
+        };
+        self.faults.push(Fault {
+            at: self.committed,
+            what,
+        });
     }
 
     fn release(&mut self, late: &mut LateMessages) {
