@@ -18,6 +18,7 @@ use futures_util::stream::FuturesUnordered;
 use super::Learners;
 use super::fetcher::Fetcher;
 use super::messages::{Answer, Content, Question, Topic};
+use super::subscription::View;
 use crate::equal_answers::EqualAnswers;
 use crate::execution::link::NoteDigest;
 use crate::execution::notes::ExecutedDecree;
@@ -125,8 +126,8 @@ impl Reader {
                 offset: self.wanted.map_or(0, |wanted| wanted.max(next)),
                 ..Question::about(Topic::Digests, next)
             };
-            let answers = survey(learners, question).await;
-            self.judge(learners, &answers, is_patient)?;
+            let (view, answers) = survey_in_one_epoch(learners, question).await;
+            self.judge(view, &answers, is_patient)?;
         }
         while let Some(&source) = self.holders.last() {
             if let Some(decrees) = self.fetcher.fetch(learners, source).await {
@@ -144,11 +145,11 @@ impl Reader {
 
     fn judge(
         &mut self,
-        learners: &impl Learners,
+        view: View,
         answers: &EqualAnswers<Answer>,
         is_patient: bool,
     ) -> Result<(), Missing> {
-        let (configuration, leader) = learners.view();
+        let (configuration, leader) = view;
         let quorum = configuration.quorums().reply;
         let mut executed: Vec<u64> = answers.iter().map(|answer| answer.executed).collect();
         executed.sort_unstable();
@@ -215,9 +216,23 @@ fn agree(answers: &EqualAnswers<Answer>, quorum: usize) -> (VecDeque<NoteDigest>
     )
 }
 
+/// Asks again if the epoch changes meanwhile: the liars of one epoch may be a quorum of another.
+async fn survey_in_one_epoch(
+    learners: &impl Learners,
+    question: Question,
+) -> (View, EqualAnswers<Answer>) {
+    loop {
+        let view = learners.view();
+        let answers = survey(learners, &view, question).await;
+        if learners.view().0.epoch() == view.0.epoch() {
+            return (view, answers);
+        }
+    }
+}
+
 /// Asks until the answers settle whether a quorum has the decree. A silent learner costs one pause.
-async fn survey(learners: &impl Learners, question: Question) -> EqualAnswers<Answer> {
-    let (configuration, leader) = learners.view();
+async fn survey(learners: &impl Learners, view: &View, question: Question) -> EqualAnswers<Answer> {
+    let (configuration, leader) = view.clone();
     let (nodes, quorum) = (configuration.learners(), configuration.quorums().reply);
     let ask = |node| async move { Some((node, learners.ask(node, question).await?)) };
     let others = nodes.iter().filter(|node| *node != leader);

@@ -16,7 +16,13 @@ pub(crate) async fn summaries_below(
     nodes: NodeSet,
     (below, results): (u64, Option<Digest>),
 ) -> Vec<(Summary, NodeSet)> {
-    let quorum = holders.view().0.quorums().reply;
+    let (epoch, _) = holders.view();
+    // A long repair may have chosen its nodes in an earlier epoch, which tolerated more liars.
+    let nodes = nodes
+        .iter()
+        .filter(|node| epoch.learners().contains(*node))
+        .collect();
+    let quorum = epoch.quorums().reply;
     let is_proven = |answers: &_| is_settled(answers, (quorum, results));
     let answers = inquire_all(holders, (nodes, Inquiry::Summaries { below }), is_proven).await;
     let (mut found, mut results) = (Vec::new(), results);
@@ -66,8 +72,17 @@ fn proven(
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
+    use futures_util::FutureExt;
+
     use super::*;
+    use crate::configuration::testing::cluster;
+    use crate::configuration::{Admission, Configuration, Limits};
     use crate::execution::link::Link;
+    use crate::order::Learners;
+    use crate::order::messages::{Answer, Question};
+    use crate::quorum::FaultModel;
     use crate::types::NodeId;
 
     fn summary(note: u8, outcome: u8) -> Summary {
@@ -86,6 +101,43 @@ mod tests {
 
     fn judge(sent: &[Summary], results: Option<Digest>) -> Option<(Summary, usize)> {
         proven(&answers(sent), 0, (2, results)).map(|(one, senders)| (one, senders.len()))
+    }
+
+    /// All nodes send the same summary. Only the first four are learners.
+    struct Unanimous;
+
+    impl Learners for Unanimous {
+        fn view(&self) -> (Arc<Configuration>, NodeId) {
+            let epoch = cluster(FaultModel::Fab, 1, Admission::Mac, Limits::default());
+            (Arc::new(epoch), NodeId(0))
+        }
+
+        async fn ask(&self, _: NodeId, _: Question) -> Option<Answer> {
+            None
+        }
+
+        async fn pause(&self) {}
+    }
+
+    impl Holders for Unanimous {
+        async fn inquire(&self, _: NodeId, _: Inquiry) -> Option<Answer> {
+            Some(Answer {
+                executed: 1,
+                content: Content::Bytes(summary(1, 1).to_bytes().into()),
+            })
+        }
+    }
+
+    #[test]
+    fn a_former_learner_has_no_vote() {
+        let proven_by = |nodes: [u16; 2]| {
+            let nodes = nodes.into_iter().map(NodeId).collect();
+            summaries_below(&Unanimous, nodes, (2, None))
+                .now_or_never()
+                .unwrap()
+                .len()
+        };
+        assert_eq!([proven_by([2, 3]), proven_by([3, 4])], [1, 0]);
     }
 
     #[test]
