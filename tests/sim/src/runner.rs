@@ -8,8 +8,8 @@
 //!    proposer knows of work, every correct learner must learn a decree above all earlier ones
 //!    within [`World::progress_bound`] and [`World::catch_up_bound`], else the seed stalls;
 //! 3. **service**: on links with a rate, clients get answers about as fast as the links carry them;
-//! 4. **years**: an operator restarts, replaces and backs up nodes, and makes mistakes. Then
-//!    messages arrive a day late;
+//! 4. **years**: a few orders grow by thousands of decrees. An operator restarts, replaces and backs
+//!    up nodes, and makes mistakes. Then messages arrive a day late;
 //! 5. **rest**: clients make no more calls. Every call must end, every live learner must execute
 //!    everything, and all states must be equal;
 //! 6. **endings**: a lying leader must serve lone calls in time, and a distant follower must begin. Then all
@@ -435,6 +435,7 @@ fn run_phases(world: &mut World<'_>, seed: u64, on_step: OnStep<'_>) -> Result<R
         })?;
     }
 
+    run_long_order(world, seed, on_step)?;
     let mut sector_seed = Some(seed);
     while let Some(calls) = next_step(world, &mut sector_seed)? {
         let committed = world.committed + calls;
@@ -507,6 +508,40 @@ fn next_step(
         Some(seed) => Ok(world.destroy_sector(seed)?.then_some(CALLS_PER_STEP)),
         None => Ok(None),
     }
+}
+
+/// Each lone call makes a decree, at the least cost. A learner that has missed them must catch up.
+fn run_long_order(world: &mut World<'_>, seed: u64, on_step: OnStep<'_>) -> Result<(), Failure> {
+    let Some(order) = world.begin_long_order(seed) else {
+        return Ok(());
+    };
+    let limit = world.scenario.tuning.t0 * FAULTS_T0_MAX;
+    let goal = Goal {
+        committed: 0,
+        decree: order.end,
+    };
+    while world.decrees() < order.end {
+        world.ask(0, 1);
+        let served =
+            |world: &World<'_>| world.has_served_client_0() || world.decrees() >= order.end;
+        run_until(world, (limit, goal), on_step, served, |world| {
+            format!("a lone call after decree {} has no answer", world.decrees())
+        })?;
+    }
+    world.end_long_order(&order)?;
+    let has_caught_up = |world: &World<'_>| {
+        order
+            .absent
+            .is_none_or(|node| world.executed_by(node) >= order.end)
+    };
+    run_until(world, (limit, goal), on_step, has_caught_up, |world| {
+        let behind = behind(
+            world.live_learners(),
+            |node| world.executed_by(node),
+            order.end,
+        );
+        format!("of {} decrees executed: {behind}", order.end)
+    })
 }
 
 fn run_endings(world: &mut World<'_>, seed: u64) -> Result<(), Failure> {

@@ -526,8 +526,8 @@ fn is_restart(fault: &Fault) -> bool {
 fn corrupt_some(random: &mut Random, roles: &[Roles], faults: &mut [Fault]) {
     for fault in faults {
         if let FaultKind::Crash { node, .. } = fault.what
-            && roles[usize::from(node.0)].learner
             && !is_restart(fault)
+            && roles[usize::from(node.0)].learner
             && random.chance(250)
         {
             fault.what = FaultKind::Corrupt { node };

@@ -11,6 +11,7 @@
 
 mod about_order;
 mod admin;
+mod answer_times;
 mod archive;
 mod clients;
 mod clocks;
@@ -25,6 +26,7 @@ mod judging;
 mod last_reader;
 mod late_messages;
 mod lives;
+mod long_order;
 mod mirror;
 mod node;
 mod nodes;
@@ -37,6 +39,7 @@ mod retried;
 mod rot;
 mod scale;
 mod situations;
+mod slow_links;
 mod standstill;
 mod states;
 mod watch;
@@ -56,6 +59,7 @@ use twostep_engine::types::{ClientId, Decree, Digest, NodeId, NodeSet, Regency, 
 use twostep_net::pool::{Body, Pool};
 
 use self::admin::Admin;
+use self::answer_times::AnswerTimes;
 pub use self::clocks::CLOCKS_BEGIN;
 use self::clocks::Clocks;
 use self::epochs::Epochs;
@@ -124,6 +128,8 @@ pub struct World<'f> {
     snapshot_random: Random,
     /// For the messages about the order between nodes. Only a world with an operator carries them.
     order_random: Option<Random>,
+    /// None if learners answer questions about the order at once.
+    answer_times: Option<AnswerTimes>,
     /// The decrees whose last copy a fault or a change has taken before any repair.
     forfeited: BTreeSet<u64>,
     faults: Vec<Fault>,
@@ -295,6 +301,7 @@ impl<'f> World<'f> {
             execution_random: Random::fork(seed, "execution"),
             snapshot_random: Random::fork(seed, "keeping"),
             order_random: has_operator.then(|| Random::fork(seed, "about the order")),
+            answer_times: AnswerTimes::draw(seed, nodes, byzantine).filter(|_| has_operator),
             forfeited: BTreeSet::new(),
             faults: scenario.faults.clone(),
             intercepts: Vec::new(),

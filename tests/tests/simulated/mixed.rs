@@ -7,7 +7,9 @@ use twostep_engine::types::{NodeId, Time};
 use twostep_sim::disk::DiskFate;
 use twostep_sim::factory::{Honest, NodeFactory};
 use twostep_sim::runner::{SeedReport, run_byzantine, run_scenario, run_seed};
-use twostep_sim::scenario::{EpochChanges, Fault, FaultKind, Faults, Mix, Scenario, SimOptions};
+use twostep_sim::scenario::{
+    ClientMix, EpochChanges, Fault, FaultKind, Faults, Mix, Scenario, SimOptions,
+};
 use twostep_sim::testing::UNIT_NS;
 use twostep_sim::topology::Topology;
 
@@ -103,6 +105,59 @@ fn clusters_of_version_1_switch_under_faults() {
     reach(seeds, run, |report| {
         report.reached.times("version switched") > 0
     });
+}
+
+#[test]
+fn clusters_of_versions_2_and_3_switch_under_faults() {
+    let mix = Mix::default();
+    for (version, switch) in [
+        (2, "switch past a version"),
+        (3, "switch to the next version"),
+    ] {
+        let may_switch = |seed: &u64| {
+            let scenario = mix.scenario(*seed);
+            scenario.version == version
+                && scenario.f == 1
+                && scenario.faults.iter().any(|fault| fault.what.ends_epoch())
+        };
+        reach(
+            (0..1000).filter(may_switch),
+            |seed| run_byzantine(mix.scenario(seed), seed),
+            |report| report.reached.times(switch) > 0,
+        );
+    }
+}
+
+/// If tentative answers named only their own decree, clients would accept false replies here.
+#[test]
+fn no_client_accepts_replies_that_rest_on_a_value_that_lost() {
+    twostep_crypto::remember_signatures();
+    let splits = |(_, scenario): &(u64, Scenario)| {
+        let mut liars = scenario.byzantine_nodes.iter();
+        scenario.f == 1
+            && scenario.version >= 3
+            && liars.any(|liar| liar.strategies == ["chain-splitter"])
+    };
+    let worlds = (0..5000).map(|seed| (seed, Mix::default().scenario(seed)));
+    let mut false_chains = 0;
+    for (seed, scenario) in worlds.filter(splits).take(4) {
+        let report = run_byzantine(scenario, seed);
+        assert!(report.is_clean(), "{report:?}");
+        false_chains += report.reached.times("tentative chain on a value that lost");
+    }
+    assert!(false_chains > 0);
+}
+
+#[test]
+#[ignore = "slow"]
+fn an_order_of_thousands_of_decrees_is_judged() {
+    is_clean_and_reaches(89, "order of thousands of decrees");
+}
+
+/// The runner gives an operator only to worlds with a mix of clients.
+#[test]
+fn each_mixed_world_has_a_mix_of_clients() {
+    assert!((0..200).all(|seed| Mix::default().scenario(seed).clients.mix != ClientMix::default()));
 }
 
 /// The admin gives up a change while the Open of its new node is on its way. The learners refuse

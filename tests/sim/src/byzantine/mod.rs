@@ -23,6 +23,7 @@
 //! | `restless-leader` | proposer | hands its place over as often as it can, and tells only some | no second hand-over before W decrees; no new time (4) |
 //! | `lead-keeper` | proposer | hands the lead back to the first liar before a correct proposer has its turn | no hand-over while work waits, or during a probation (4) |
 //! | `tag-padder` | proposer | sends each node the same value with another number of tags, and signs no snapshot | snapshots are due by what the value covers (5.4) |
+//! | `chain-splitter` | proposer | lets f learners execute a value that is not decided, and the next decree after it | tentative answers name their chain (lean.md) |
 //! | `lying-learner` | learner | sends wrong values, acks, checkpoints, replies and statuses | f+1 equal answers, 2f+1 checkpoints (5) |
 //! | `snapshot-liar` | learner | signs invented snapshots, forges certificates, sends wrong chunks or none | f+1 signatures, every chunk under the signed root (5.4) |
 //! | `censoring-leader` | proposer | ignores the requests of some clients | overdue requests (4) |
@@ -63,6 +64,7 @@ pub mod padding;
 pub mod rejoining;
 pub mod replica;
 pub mod sharding;
+mod splitting;
 pub mod twins;
 pub mod voting;
 
@@ -89,6 +91,7 @@ use self::padding::TagPadder;
 use self::rejoining::{BirthForger, PromiseLiar};
 use self::replica::Context;
 use self::sharding::{ShardForger, ShardLiar};
+use self::splitting::ChainSplitter;
 use self::twins::Twins;
 use self::voting::{DoubleVoter, FalseDoubter, Reporter, Silent, Withholder};
 
@@ -175,7 +178,8 @@ const REPEATED_SIGNER: Entry = entry("repeated-signer", proposer, make::<Repeate
 const BACKDATER: Entry = entry("backdating-learner", learner, make::<BackdatingLearner>);
 
 /// These need a world that suits them, so only `Scenario::add_scheme` draws them.
-const SCHEMES: [Entry; 2] = [
+const SCHEMES: [Entry; 3] = [
+    entry("chain-splitter", proposer, make::<ChainSplitter>),
     entry("lead-keeper", proposer, make::<LeadKeeper>),
     entry("tag-padder", proposer, make::<TagPadder>),
 ];

@@ -93,6 +93,8 @@ impl Scenario {
             .count();
         let mut mix = ClientMix {
             old: *random.pick(&[OldRelease::Nobody, OldRelease::Clients, OldRelease::Nodes]),
+            // A world with the default mix would have no operator, and nobody would judge its copies.
+            ttl_ms_max: 1,
             ..ClientMix::default()
         };
         if honest >= 2 && random.chance(400) {

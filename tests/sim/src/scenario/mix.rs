@@ -27,6 +27,9 @@ impl Mix {
         if wanted.is_none() {
             scenario.add_scheme(&mut Random::fork(seed, "schemes"));
         }
+        if wanted.is_none() && scenario.byzantine_nodes == liars {
+            scenario.split_chains(&mut Random::fork(seed, "mix chains"));
+        }
         let full = Random::fork(seed, "mix links").chance(120) || wanted == Some(SHARD_LIAR);
         if full {
             scenario.fill_links();
@@ -36,6 +39,8 @@ impl Mix {
             scenario.add_rare_lies(wanted, full, &mut Random::fork(seed, "mix lies"));
         }
         scenario.draw_version(&mut Random::fork(seed, "mix versions"));
+        scenario.draw_later_version(&mut Random::fork(seed, "later versions"));
+        scenario.mix_corruption(&mut Random::fork(seed, "mix corruption"));
         scenario.mix_clients(seed);
         // The results of an external state cover it, so it knows no silent damage.
         let is_damage = |fault: &Fault| matches!(fault.what, FaultKind::Corrupt { .. });

@@ -3,10 +3,10 @@
 use twostep_engine::quorum::FaultModel;
 use twostep_engine::types::NodeId;
 
-use super::{Fault, FaultKind, OPERATIONS_MIN, Scenario, is_restart};
+use super::{ClientLoad, Fault, FaultKind, OPERATIONS_MIN, Scenario, corrupt_some, is_restart};
 use crate::byzantine::clients::{BAD_SIGNATURE, ByzantineClient};
 use crate::random::Random;
-use crate::topology::node_id;
+use crate::topology::{Topology, node_id};
 
 /// How liars that keep the lead leave work undone. With the first one no request is tracked.
 const NEGLECTS: [&str; 4] = [
@@ -15,6 +15,9 @@ const NEGLECTS: [&str; 4] = [
     "censoring-leader",
     "slow-leader",
 ];
+
+/// Nodes whose messages take this long are not on a LAN. Nanoseconds.
+const DISTANT_NS: u64 = 1_000_000;
 
 impl Scenario {
     /// Turns some scenarios into one of these.
@@ -40,6 +43,50 @@ impl Scenario {
             self.damage_a_state(random);
         } else if self.model != FaultModel::Crash && lies(0) && same_members && random.chance(150) {
             self.hold_calls(random);
+        }
+    }
+
+    /// In some worlds with tentative execution, the first leader splits the chains of the learners.
+    /// Chains grow only between distant nodes, and while several decrees are in flight.
+    pub(super) fn split_chains(&mut self, random: &mut Random) {
+        let is_fit = self.tuning.tentative
+            && self.topology == Topology::Shared
+            && self.links.delay_max_ns >= DISTANT_NS
+            && self.clients.late_max.is_none()
+            && self.limits.checkpoint_every > 5
+            && self.byzantine_nodes.iter().any(|one| one.node == NodeId(0));
+        if !is_fit || !random.chance(500) {
+            return;
+        }
+        self.keep_liars(|node| node == NodeId(0));
+        self.byzantine_nodes[0].strategies = vec!["chain-splitter"];
+        self.byzantine_clients.clear();
+        // On even links, tentative answers arrive before the final ones.
+        self.links.delay_min_ns = self.links.delay_max_ns * 9 / 10;
+        self.syncs.delay_max_ns /= 16;
+        self.execution_max_ns /= 16;
+        self.links.loss_per_mille = 0;
+        self.links.late_per_mille = 0;
+        // The other faults wait, because most of them would cost the liar its lead.
+        for fault in &mut self.faults {
+            fault.at += OPERATIONS_MIN;
+        }
+        self.tuning.in_flight_max = self.tuning.in_flight_max.max(4);
+        // Most bundles increment the shared counter, so their replies depend on the decree before.
+        self.clients = ClientLoad {
+            sessions: 1,
+            pipeline: 6,
+            rest_max_ns: self.links.delay_max_ns * 4,
+            put_per_mille: 0,
+            read_per_mille: 0,
+            ..self.clients
+        };
+    }
+
+    /// Corrupts the state of some learners that would stop, also in mode `lean` and beside liars.
+    pub(super) fn mix_corruption(&mut self, random: &mut Random) {
+        if self.model != FaultModel::Crash {
+            corrupt_some(random, &self.roles(), &mut self.faults);
         }
     }
 

@@ -43,9 +43,14 @@ impl World<'_> {
             );
         }
         let ends = (End::Node(from), End::Node(to));
-        if let Some(at) = self.network.side_arrival(self.now, ends, random) {
-            self.schedule(to, at, NodeEvent::AboutOrder(from, bytes));
+        let Some(mut at) = self.network.side_arrival(self.now, ends, random) else {
+            return;
+        };
+        if KINDS[usize::from(bytes[1])] == "answer" && self.answer_times.is_some() {
+            at = at + self.second().mul_f64(self.answer_time(from).as_secs_f64());
+            self.reached.note("slow answer to a repair");
         }
+        self.schedule(to, at, NodeEvent::AboutOrder(from, bytes));
     }
 
     pub(super) fn receive_about_order(

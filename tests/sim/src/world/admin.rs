@@ -24,6 +24,8 @@ use crate::topology::{client_identity, node_id, node_identity};
 
 pub(super) struct Admin {
     random: Random,
+    /// Chooses between the next protocol version and the newest one.
+    version_random: Random,
     /// Nodes that no change has named yet.
     spares: NodeSet,
     /// The change that waits for a learner, as the admins' tool does.
@@ -43,6 +45,7 @@ impl Admin {
         let spares = (scenario.roles().len()..).take(scenario.spares);
         Admin {
             random: Random::fork(seed, "admin"),
+            version_random: Random::fork(seed, "version steps"),
             spares: spares.map(node_id).collect(),
             held: None,
             sent: None,
@@ -217,7 +220,8 @@ impl World<'_> {
         });
         let mut next = next.successor(&self.configuration, self.leader());
         if self.configuration.version() < PROTOCOL_VERSION && self.admin.random.chance(700) {
-            next.version = Some(PROTOCOL_VERSION);
+            let versions = [self.configuration.version() + 1, PROTOCOL_VERSION];
+            next.version = Some(*self.admin.version_random.pick(&versions));
         }
         Change::NextEpoch(next.to_bytes())
     }

@@ -1,6 +1,7 @@
 //! The held questions of the simulator's mirror and watch. Their answers come late or never, links break,
 //! and liars lie.
 
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,6 +28,8 @@ pub(super) struct HeldQuestion {
     asked: NodeSet,
     /// Its clock gains this much on the world's, so its time-outs also come in a world at rest.
     ahead: Duration,
+    /// The answers on each link, in their order, with the time at which each can arrive.
+    in_flight: BTreeMap<NodeId, VecDeque<(Time, Vec<u8>)>>,
     random: Random,
 }
 
@@ -37,6 +40,7 @@ impl HeldQuestion {
             id: 0,
             asked: NodeSet::EMPTY,
             ahead: Duration::ZERO,
+            in_flight: BTreeMap::new(),
             random,
         }
     }
@@ -108,6 +112,7 @@ impl World<'_> {
             link.take_if(|_| random.chance(5));
             let Some(link) = link else {
                 held.asked.remove(node);
+                held.in_flight.remove(&node);
                 on_answer(node, None, now);
                 continue;
             };
@@ -116,7 +121,16 @@ impl World<'_> {
             } else {
                 link.take_answers()
             };
+            let in_flight = held.in_flight.entry(node).or_default();
             for message in answers {
+                let takes = match held.holder {
+                    Holder::Mirror => self.answer_time(node),
+                    // One turn of the watch lasts longer than any answer.
+                    Holder::Watch => Duration::ZERO,
+                };
+                in_flight.push_back((now + takes, message));
+            }
+            while let Some((_, message)) = in_flight.pop_front_if(|(at, _)| *at <= now) {
                 let (id, mut answer) = Answer::parse(&message).expect("a correct host wrote it");
                 if lies && random.chance(500) {
                     falsify(&mut answer, random);

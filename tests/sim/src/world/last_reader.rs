@@ -19,8 +19,6 @@ use crate::workload::{self, Counter};
 const PER_MILLE: (u64, u64) = (800, 250);
 /// The most calls that writers complete before they die.
 const CALLS_MAX: u64 = 20;
-/// The most counters that the reader reads.
-const COUNTERS_MAX: usize = 32;
 /// A follower may need 500 attempts to call a decree gone. They take no time here.
 const ATTEMPTS_AT_ONCE: u32 = 600;
 /// The client whose identity reads. It never lies, and nobody revokes it.
@@ -123,7 +121,7 @@ impl World<'_> {
 
     fn read_afresh(&mut self, until: Time) -> Result<(), Unread> {
         let (acknowledged, links) = (self.acknowledged(), self.nodes_up());
-        let counters = acknowledged.keys().copied().take(COUNTERS_MAX);
+        let counters = acknowledged.keys().copied();
         self.clients[READER].restart_as_reader((&self.configuration, links), counters, self.now);
         self.schedule_turn(READER, self.now);
         let is_answered = |world: &World<'_>| {

@@ -3,7 +3,7 @@
 //! reach the world.
 
 use std::cell::RefCell;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
@@ -24,6 +24,8 @@ use twostep_engine::types::{ClientId, Decree, NodeId};
 use super::World;
 use super::external::Application;
 use super::held::{HeldQuestion, Holder};
+use super::long_order::DECREES_MIN;
+use super::slow_links::SlowLinks;
 use crate::checkers::{Finding, Property, found};
 use crate::computer::Computer;
 use crate::disk::DiskFate;
@@ -34,6 +36,8 @@ use crate::random::Random;
 const STREAM_BYTES: usize = 16 << 20;
 /// How many of 1000 mirrors start with the cluster. The others start late.
 const PER_MILLE: u64 = 200;
+/// The same where answers take time.
+const SLOW_PER_MILLE: u64 = 600;
 /// The events between two of its turns.
 const EVENTS: u32 = 200;
 /// In how many of 1000 turns its process ends.
@@ -44,7 +48,11 @@ const STALLED_MAX: u32 = 80;
 const FILE: &str = "/snapshot";
 
 pub(super) struct SimMirror {
+    /// While a slow read has the real one, this only knows the next decree.
     reader: Reader,
+    reading: Option<SlowRead>,
+    /// Whether enough learners had the next decree in each turn of the present read.
+    was_available: bool,
     tail: Option<Tail>,
     held: HeldQuestion,
     /// The turns in a row without a decree, although enough learners had it.
@@ -57,10 +65,18 @@ pub(super) struct SimMirror {
     durable: Decree,
     random: Random,
     events: u32,
-    /// It starts when the run has come to rest, and only if retention has removed the first decree.
+    /// It starts when the run has come to rest, if the order is long or has lost its first decree.
     is_late: bool,
     /// Other checkers name the cause, so this is reported last.
     finding: Option<Finding>,
+}
+
+type Decrees = Result<Vec<ExecutedDecree>, Missing>;
+
+/// A read that may last for several turns.
+struct SlowRead {
+    links: Rc<SlowLinks>,
+    work: Pin<Box<dyn Future<Output = (Reader, Decrees)>>>,
 }
 
 impl SimMirror {
@@ -140,7 +156,8 @@ pub(super) fn complete<T>(future: impl Future<Output = T>) -> T {
 impl World<'_> {
     pub(super) fn draw_mirror(&self, seed: u64) -> Option<SimMirror> {
         let mut random = Random::fork(seed, "mirror");
-        let is_late = !random.chance(PER_MILLE);
+        let is_slow = self.answer_times.is_some();
+        let is_late = !random.chance(if is_slow { SLOW_PER_MILLE } else { PER_MILLE });
         // Only an operator sets a retention.
         (!is_late || self.has_operator()).then(|| {
             let fork = |what| Random::fork(seed, what);
@@ -151,6 +168,8 @@ impl World<'_> {
             let _entered = computer.enter();
             SimMirror {
                 reader: Reader::new(1, random.count(0, 9)),
+                reading: None,
+                was_available: false,
                 tail: None,
                 held: HeldQuestion::new(Holder::Mirror, fork("mirror questions")),
                 stalled: 0,
@@ -215,6 +234,7 @@ impl World<'_> {
 
     /// The mirror goes on behind its durable state.
     fn move_mirror(&mut self, mirror: &mut SimMirror) {
+        mirror.reading = None;
         mirror.reader.go_to(mirror.durable.0 + 1);
         (mirror.tail, mirror.stalled) = (None, 0);
         self.end_question(&mut mirror.held);
@@ -222,7 +242,9 @@ impl World<'_> {
 
     /// One step of what a real mirror does to get its next decrees.
     fn follow(&mut self, mirror: &mut SimMirror) -> Result<Vec<ExecutedDecree>, Missing> {
-        if let Some(tail) = &mut mirror.tail {
+        if let Some(tail) = &mut mirror.tail
+            && mirror.reading.is_none()
+        {
             let now = self.take_answers((&mut mirror.held, TURN), |node, it, now| {
                 tail.on_answer(node, it, now);
             });
@@ -241,11 +263,39 @@ impl World<'_> {
                 TailStep::Read => {}
             }
         }
-        let decrees = self.read_order(&mut mirror.reader, &mut mirror.random)?;
+        let Some(decrees) = self.continue_read(mirror).transpose()? else {
+            return Ok(Vec::new());
+        };
         if mirror.tail.is_none() && !mirror.reader.is_behind() && self.holds_questions() {
             mirror.tail = Some(Tail::new(&mirror.reader));
         }
         Ok(decrees)
+    }
+
+    /// Lets the mirror's reader work for one turn. None while it waits for answers.
+    fn continue_read(&mut self, mirror: &mut SimMirror) -> Option<Decrees> {
+        let next = mirror.reader.next_decree();
+        let is_available = self.holders_of(next) >= self.configuration.quorums().reply;
+        mirror.was_available = is_available && (mirror.was_available || mirror.reading.is_none());
+        if self.answer_times.is_none() {
+            return Some(self.read_order(&mut mirror.reader, &mut mirror.random));
+        }
+        let read = mirror.reading.get_or_insert_with(|| {
+            let mut reader = std::mem::replace(&mut mirror.reader, Reader::new(next, 0));
+            let links = Rc::new(self.slow_links());
+            SlowRead {
+                links: Rc::clone(&links),
+                work: Box::pin(async move {
+                    let decrees = reader.read(&*links, true).await;
+                    (reader, decrees)
+                }),
+            }
+        });
+        let (reader, decrees) =
+            self.run_slowly(&read.links, read.work.as_mut(), TURN, &mut mirror.random)?;
+        mirror.reader = reader;
+        mirror.reading = None;
+        Some(decrees)
     }
 
     /// What each node keeps of the order in memory, unless the seed draws that.
@@ -268,21 +318,36 @@ impl World<'_> {
         Some(Answer::parse(&answer).expect("a correct host wrote it").1)
     }
 
-    /// Lets a follower ask the learners once.
-    pub(super) fn read_order(
-        &mut self,
-        reader: &mut Reader,
-        random: &mut Random,
-    ) -> Result<Vec<ExecutedDecree>, Missing> {
+    /// Runs `work` with learners that answer at once, and counts their lies.
+    fn ask_at_once<T>(&mut self, random: &mut Random, work: impl FnOnce(&Asked<'_, '_>) -> T) -> T {
         let asked = Asked {
             world: self,
             random: RefCell::new(random),
             lies: RefCell::new(0),
         };
-        let read = complete(reader.read(&asked, true));
+        let done = work(&asked);
         let lies = asked.lies.into_inner();
         self.reached.note_times("lie to a mirror", lies);
-        read
+        done
+    }
+
+    /// What a node tells a follower. None if the answer is lost.
+    pub(super) fn answer_follower(
+        &mut self,
+        node: NodeId,
+        question: Question,
+        random: &mut Random,
+    ) -> Option<Answer> {
+        self.ask_at_once(random, |asked| complete(asked.ask(node, question)))
+    }
+
+    /// Lets a follower ask the learners once.
+    pub(super) fn read_order(&mut self, reader: &mut Reader, random: &mut Random) -> Decrees {
+        if self.answer_times.is_none() {
+            return self.ask_at_once(random, |asked| complete(reader.read(asked, true)));
+        }
+        let links = self.slow_links();
+        self.finish_slowly(&links, reader.read(&links, true), random)
     }
 
     fn stream(&self, node: NodeId) -> &SharedDecrees {
@@ -316,6 +381,7 @@ impl World<'_> {
             mirror.saving().finish();
         }
         let decrees = match self.follow(mirror) {
+            Ok(_) if mirror.reading.is_some() => return Ok(()),
             Ok(decrees) => decrees,
             Err(Missing::Withheld) => {
                 return found(
@@ -383,27 +449,30 @@ impl World<'_> {
     fn judge_gone(&mut self, mirror: &mut SimMirror) -> Result<(), Finding> {
         let decree = mirror.reader.next_decree();
         let holders = self.holders_of(decree);
-        if holders >= self.configuration.quorums().reply {
+        if mirror.was_available {
             return found(
                 Property::Conduct,
                 format!("a mirror calls decree {decree} gone, but {holders} learners have it"),
             );
         }
         self.reached.note("decree gone for a mirror");
-        let asked = Asked {
-            world: self,
-            random: RefCell::new(&mut mirror.random),
-            lies: RefCell::new(0),
-        };
         let saving = mirror.saving.as_mut().expect("its process runs");
-        if asked.random.borrow_mut().chance(300) {
-            let calls = asked.random.borrow_mut().below(12);
+        if mirror.random.chance(300) {
+            let calls = mirror.random.below(12);
             mirror
                 .computer
                 .disk
                 .fail_after(u32::try_from(calls).expect("few calls"));
         }
-        let fetched = complete(saving.fetch(&asked, mirror.replay.executor.executed()));
+        let after = mirror.replay.executor.executed();
+        let fetched = if self.answer_times.is_some() {
+            let links = self.slow_links();
+            self.finish_slowly(&links, saving.fetch(&links, after), &mut mirror.random)
+        } else {
+            self.ask_at_once(&mut mirror.random, |asked| {
+                complete(saving.fetch(asked, after))
+            })
+        };
         let kept = fetched.and_then(|fetched| {
             let Some(fetched) = fetched else {
                 return Ok(false);
@@ -428,7 +497,8 @@ impl World<'_> {
         &mut self,
         top: Decree,
     ) -> Result<Option<twostep_engine::Digest>, Finding> {
-        if self.mirror.as_ref().is_some_and(|one| one.is_late) && self.floor() == 1 {
+        let is_plain = self.floor() == 1 && top.0 < DECREES_MIN;
+        if self.mirror.as_ref().is_some_and(|one| one.is_late) && is_plain {
             return Ok(None);
         }
         for _ in 0..100 {
@@ -437,6 +507,10 @@ impl World<'_> {
                 .as_ref()
                 .is_some_and(|mirror| mirror.reader.next_decree() <= top.0)
             {
+                self.let_mirror_read();
+            }
+            let is_reading = |one: &SimMirror| one.reading.is_some() && one.finding.is_none();
+            while self.mirror.as_ref().is_some_and(is_reading) {
                 self.let_mirror_read();
             }
         }

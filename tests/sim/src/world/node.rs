@@ -1,7 +1,7 @@
 //! What a world knows of one node.
 
 use std::cell::RefCell;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use twostep_engine::execution::recent::SharedDecrees;
 use twostep_engine::machine::JournalState;
 use twostep_engine::node::NodeOptions;
 use twostep_engine::protocol::DiskHistory;
-use twostep_engine::types::{Decree, Time};
+use twostep_engine::types::{Decree, Time, Value};
 use twostep_net::WakeUp;
 
 use super::external::Application;
@@ -48,6 +48,8 @@ pub(super) struct Node {
     /// The decree of its state, and the changes of the clients up to there.
     pub executed: Decree,
     pub changes: u64,
+    /// The decrees that it has executed tentatively and not learned yet, with their values.
+    pub tentative: BTreeMap<Decree, Value>,
     pub stream: Option<SharedDecrees>,
     pub followers: Option<RefCell<FollowerLink>>,
     /// The links with held questions: of the mirror, and of the watch.
@@ -103,6 +105,7 @@ impl Node {
             records: 0,
             executed: Decree::NONE,
             changes: 0,
+            tentative: BTreeMap::new(),
             stream: None,
             followers: None,
             held: [None, None],
@@ -151,6 +154,7 @@ impl Node {
             std::mem::take(&mut self.held),
         ));
         self.backlog.clear();
+        self.tentative.clear();
         (self.is_up, self.has_disk_fault) = (false, false);
         (self.tick_at, self.journal) = (None, JournalState::Ok);
         self.run += 1;

@@ -110,6 +110,12 @@ impl Operator {
             outdated: NodeSet::EMPTY,
         }
     }
+
+    /// Gives steps to an operator who has drawn none.
+    pub fn ensure_steps(&mut self) {
+        self.steps = self.steps.max(STEPS.0);
+        self.has_steps = true;
+    }
 }
 
 impl World<'_> {
@@ -220,9 +226,8 @@ impl World<'_> {
         liars.any(|liar| liar.strategy == BAD_SIGNATURE.name)
     }
 
-    /// A later epoch may have a liar, and drawn changes only know the victims of the scenario.
     pub(super) fn may_lose_disk(&self) -> bool {
-        self.scenario.spares == 0 && !self.trusts_a_liar()
+        !self.trusts_a_liar()
     }
 
     fn has_admin(&self) -> bool {

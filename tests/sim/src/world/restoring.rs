@@ -67,11 +67,7 @@ impl World<'_> {
             !saved.decrees.contains(decree) || saved.gaps.iter().any(|gap| gap.contains(decree))
         };
         let kept = Vec::from_iter((1..=snapshot.decree.0).filter(|decree| holdings.has(*decree)));
-        if let Some(decree) = kept
-            .iter()
-            .find(|decree| lacks(decree))
-            .filter(|_| !self.nodes[node].has_old_disk)
-        {
+        if let Some(decree) = kept.iter().find(|decree| lacks(decree)) {
             return Err(format!("it lacks decree {decree}").into());
         }
         self.reached.note("backup");
@@ -82,9 +78,8 @@ impl World<'_> {
             return Ok(());
         }
         // The world sees no state of a decree that all learners first executed during a start.
-        let Some(expected) = self.backed_up.get(&snapshot.decree) else {
-            return Ok(());
-        };
+        // Then both starts must at least agree.
+        let mut expected = self.backed_up.get(&snapshot.decree).copied();
         let first = &self.epochs.first;
         let cluster = heritage.given_to(ClusterFile {
             backup: Some(snapshot.root),
@@ -115,7 +110,7 @@ impl World<'_> {
             {
                 return Err(format!("a new cluster has {holdings:?} of {saved:?}").into());
             }
-            if *expected != digest {
+            if *expected.get_or_insert(digest) != digest {
                 return Err(format!(
                     "a new cluster begins with another state than that of decree {}",
                     snapshot.decree

@@ -3,6 +3,7 @@
 
 use twostep_engine::message::Message;
 use twostep_engine::quorum::FaultModel;
+use twostep_engine::types::{Decree, NodeId, Value};
 
 use super::World;
 use crate::network::End;
@@ -25,13 +26,7 @@ impl World<'_> {
             reached.note_times("2f+1 learners", u64::from(few));
             reached.note_times("f above 1", u64::from(cluster.f() > 1));
         }
-        let versions = self.epochs.clusters.iter().map(|cluster| cluster.version());
-        let old = versions.filter(|version| *version == 1).count();
-        reached.note_times("version 1", old as u64);
-        reached.note_times(
-            "version switched",
-            u64::from(old > 0 && old < self.epochs.clusters.len()),
-        );
+        self.note_versions(&mut reached);
         let births = self.epochs.clusters.len() as u64 - 1;
         reached.note_times("epoch began", births);
         reached.note_times("barred Open at a full table", self.history.barred_opens);
@@ -47,6 +42,36 @@ impl World<'_> {
         );
         reached.note_times("read without order", self.reads()[0]);
         reached
+    }
+
+    fn note_versions(&self, reached: &mut Reached) {
+        let versions = Vec::from_iter(self.epochs.clusters.iter().map(|cluster| cluster.version()));
+        for version in &versions {
+            match version {
+                1 => reached.note("version 1"),
+                2 => reached.note("version 2"),
+                3 => reached.note("version 3"),
+                _ => {}
+            }
+        }
+        for pair in versions.windows(2).filter(|pair| pair[0] < pair[1]) {
+            reached.note("version switched");
+            reached.note(match pair[1] - pair[0] {
+                1 => "switch to the next version",
+                _ => "switch past a version",
+            });
+        }
+    }
+
+    /// A learner delivers a decree. It may have executed another value, and the next decree after that.
+    pub(super) fn note_false_chain(&mut self, node: NodeId, decree: Decree, decided: Value) {
+        let tentative = &mut self.nodes[node].tentative;
+        let was_wrong = tentative
+            .remove(&decree)
+            .is_some_and(|value| value != decided);
+        if was_wrong && tentative.contains_key(&decree.next()) && !self.byzantine.contains(node) {
+            self.reached.note("tentative chain on a value that lost");
+        }
     }
 
     /// A message of a correct node shows that it takes a rare path.

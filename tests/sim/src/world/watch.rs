@@ -155,8 +155,14 @@ impl World<'_> {
 
     /// The world is at rest.
     pub(super) fn judge_watch(&mut self) -> Result<(), Finding> {
-        if self.watch.is_none() || !(0..QUESTIONS_AT_REST).all(|_| self.let_watch_ask()) {
+        if self.watch.is_none() {
             return Ok(());
+        }
+        if !(0..QUESTIONS_AT_REST).all(|_| self.let_watch_ask()) {
+            return found(
+                Property::Conduct,
+                "no learner at rest answers a watch".to_owned(),
+            );
         }
         self.reached.note("watch compared at the end");
         let values = self

@@ -196,7 +196,10 @@ impl Simulator for Watcher<'_, '_> {
             Question::Succeed(ended) => {
                 self.check(|world, node| world.on_birth(node, &ended.birth));
             }
-            Question::Tentative { decree, .. } => {
+            Question::Tentative { decree, batch } => {
+                self.world.nodes[self.node]
+                    .tentative
+                    .insert(*decree, batch.value());
                 self.world.reached.note("tentative execution");
                 if *decree > self.world.nodes[self.node].executed.next() {
                     self.world.reached.note("tentative chain");
@@ -254,6 +257,7 @@ impl World<'_> {
 
     fn deliver(&mut self, node: NodeId, decree: Decree, batch: &Batch) -> Result<(), Finding> {
         self.nodes[node].backlog.push_back(batch.len());
+        self.note_false_chain(node, decree, batch.value());
         if self.byzantine.contains(node) {
             return Ok(());
         }
