@@ -88,7 +88,7 @@ impl Replica {
             match &self.example.language {
                 _ if !self.file.exists() => {}
                 Language::Python { interpreter } => {
-                    self.read_new_rows(site, command(interpreter))?
+                    self.read_new_rows(site, command(interpreter))?;
                 }
                 Language::Go => self.read_new_lines(site)?,
             }
