@@ -77,6 +77,7 @@ fn a_backup_from_a_later_epoch_is_checked_and_gives_a_new_cluster_its_state() {
 }
 
 #[test]
+#[ignore = "in .ci/run"]
 fn consumers_continue_from_their_cursors_after_a_restore() {
     let old = Testnet::running(4, &format!("{SMALL} --order-bytes 0"));
     let in_old = |arguments: &str| {

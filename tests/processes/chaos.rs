@@ -83,6 +83,7 @@ fn users_of_one_folder_get_right_answers_around_idle_spells() {
 }
 
 #[test]
+#[ignore = "in .ci/run"]
 fn all_nodes_lose_their_power_again_and_again() {
     let (_, verdict) = sound_run("--only kill-all --rounds 3 --disk-fault lose-unsynced");
     assert_eq!(verdict["kills"], 3 * 4);

@@ -255,6 +255,7 @@ fn keys_say_what_they_did_in_lines_that_fit() {
 }
 
 #[test]
+#[ignore = "in .ci/run"]
 fn a_tour_of_the_keys_ends_clean() {
     let rest = press(&[
         ("quit", ""),

@@ -85,6 +85,7 @@ fn acknowledged_calls_survive_a_power_cut_of_all_nodes() {
 
 /// Otherwise the test above could not fail.
 #[test]
+#[ignore = "in .ci/run"]
 fn journals_that_do_not_sync_or_report_too_early_lose_acknowledged_calls() {
     for bugs in [
         r#""lose_unsynced":true,"ignored_syncs":true"#,

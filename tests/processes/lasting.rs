@@ -67,6 +67,7 @@ fn with_one_copy() -> (Testnet, String, Vec<Value>) {
 }
 
 #[test]
+#[ignore = "in .ci/run"]
 fn the_last_copy_may_not_leave_and_refills_all_nodes() {
     let (mut testnet, range, order) = with_one_copy();
     let (new, member) = testnet.newcomer();
@@ -91,6 +92,7 @@ fn the_last_copy_may_not_leave_and_refills_all_nodes() {
 }
 
 #[test]
+#[ignore = "in .ci/run"]
 fn a_forced_change_loses_the_last_copy_and_status_says_so() {
     let (mut testnet, range, _) = with_one_copy();
     let (new, member) = testnet.newcomer();
@@ -106,6 +108,7 @@ fn a_forced_change_loses_the_last_copy_and_status_says_so() {
 }
 
 #[test]
+#[ignore = "in .ci/run"]
 fn a_quiet_cluster_mends_each_kind_of_file_and_then_survives_a_power_cut() {
     let mut testnet = Testnet::running(4, &format!("{SMALL} --order-bytes 0"));
     change(&testnet, "set sessions_per_client_max=100");

@@ -96,6 +96,7 @@ impl Drop for Running {
 }
 
 #[test]
+#[ignore = "in .ci/run"]
 fn the_order_outlasts_snapshots_epochs_a_kill_of_all_nodes_and_two_nodes_that_lack_it() {
     let mut testnet = Testnet::running(4, SMALL);
     let mut operations = fill(&testnet);
@@ -125,6 +126,7 @@ fn the_order_outlasts_snapshots_epochs_a_kill_of_all_nodes_and_two_nodes_that_la
 }
 
 #[test]
+#[ignore = "in .ci/run"]
 fn the_oldest_order_goes_and_a_mirror_that_needs_it_takes_a_snapshot() {
     let testnet = Testnet::running(4, &format!("{SMALL} --order-bytes 1"));
     testnet.answer("put early 1");
@@ -257,6 +259,7 @@ fn a_client_begins_at_a_snapshot_and_gets_each_decree_after_it() {
 }
 
 #[test]
+#[ignore = "in .ci/run"]
 fn admins_withhold_the_order_and_give_it_back() {
     let mut testnet = Testnet::running(4, SMALL);
     let keys = ClientFolder::load(&testnet.client(0))

@@ -16,6 +16,7 @@ fn status(port: u16, line: &str, headers: &str) -> Option<u16> {
 }
 
 #[test]
+#[ignore = "in .ci/run"]
 fn it_starts_during_an_outage_and_tells_whether_it_is_ready() {
     let mut testnet = Testnet::new(4, "--state-machine null");
     let client = testnet.client(0);

@@ -120,6 +120,7 @@ fn a_stream_ends_where_it_is_told_to() {
 }
 
 #[test]
+#[ignore = "in .ci/run"]
 fn a_client_of_events_has_an_id_at_once_and_is_never_told_to_give_up() {
     let mut testnet = Testnet::running(4, "--state-machine null");
     let client = testnet.client(0);
@@ -156,6 +157,7 @@ fn a_client_of_events_has_an_id_at_once_and_is_never_told_to_give_up() {
 }
 
 #[test]
+#[ignore = "in .ci/run"]
 fn a_stream_goes_on_whichever_learner_is_silent() {
     let mut testnet = Testnet::running(4, "--state-machine null");
     let (_, port) = gateway(&mut testnet);

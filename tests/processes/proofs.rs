@@ -32,6 +32,7 @@ fn frames(proof: &[u8]) -> Vec<usize> {
 }
 
 #[test]
+#[ignore = "in .ci/run"]
 fn a_proof_of_three_epochs_verifies_offline_and_no_altered_one_does() {
     alter_a_proof(37);
 }

@@ -30,6 +30,7 @@ fn missed_by_node_3(arguments: &str) {
 }
 
 #[test]
+#[ignore = "in .ci/run"]
 fn a_node_without_a_journal_installs_a_snapshot() {
     missed_by_node_3("--durability memory");
 }

@@ -88,7 +88,7 @@ pub enum HistoryError {
     #[error("cannot read: {0}")]
     Io(#[from] io::Error),
     #[error(
-        "line 1: expected \"{HEAD}\", found \"{0:.60}\"; it is no history, or a newer release wrote it"
+        "line 1: expected \"{HEAD}\", found \"{0:.60}\"; is it a history of this version? A newer release may have written it"
     )]
     Head(String),
     #[error("line {line}: expected {expected}, found \"{found:.60}\"")]

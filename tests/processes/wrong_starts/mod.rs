@@ -116,6 +116,7 @@ fn refuses_each(testnet: &mut Testnet, kinds: &[&str]) {
 }
 
 #[test]
+#[ignore = "in .ci/run"]
 fn a_node_that_cannot_use_a_file_names_it_and_keeps_all() {
     let kinds = [
         "config.toml",
@@ -134,12 +135,14 @@ fn a_node_that_cannot_use_a_file_names_it_and_keeps_all() {
 }
 
 #[test]
+#[ignore = "in .ci/run"]
 fn a_node_that_cannot_use_its_database_names_it_and_keeps_it() {
     let mut testnet = filled("--state disk");
     refuses_each(&mut testnet, &["key-value.sums", "key-value.redb"]);
 }
 
 #[test]
+#[ignore = "in .ci/run"]
 fn a_wrong_program_keeps_all_also_in_folders_that_record_nothing() {
     for flags in ["", "--state disk"] {
         at_one_and_at_all(&mut filled(flags), |testnet, node| {

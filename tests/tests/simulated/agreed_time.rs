@@ -87,6 +87,7 @@ fn bears_clock(model: FaultModel, rules: RuleSet, offset_ns: i64) -> bool {
 }
 
 #[test]
+#[ignore = "in .ci/run"]
 fn one_wrong_clock_does_nothing() {
     for model in MODELS {
         for offset_ns in [YEAR_NS, -YEAR_NS, 2_000_000_000, -2_000_000_000] {

@@ -99,6 +99,7 @@ fn one_liar(strategy: &'static str, check: impl Fn(&Outcome)) {
 }
 
 #[test]
+#[ignore = "in .ci/run"]
 fn a_bad_tag_for_one_acceptor_costs_nobody_anything() {
     for strategy in ["bad-tag-one", "bad-tag-one-mute"] {
         one_liar(strategy, |outcome| {
@@ -125,6 +126,7 @@ fn many_clients_with_one_bad_tag_each_cannot_stop_a_decree_together() {
 }
 
 #[test]
+#[ignore = "in .ci/run"]
 fn a_client_that_signs_when_asked_costs_no_leader_change() {
     for strategy in ["bad-tags-f1", "bad-tags-all-but-leader"] {
         one_liar(strategy, |outcome| {

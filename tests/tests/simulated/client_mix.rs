@@ -39,6 +39,7 @@ fn has_wrong_answer(report: &SeedReport) -> bool {
 }
 
 #[test]
+#[ignore = "in .ci/run"]
 fn all_answers_are_right_if_the_nodes_or_the_clients_are_new() {
     let olds = [OldRelease::Nobody, OldRelease::Clients, OldRelease::Nodes];
     let worlds = MODELS

@@ -202,6 +202,7 @@ impl Cluster {
 }
 
 #[test]
+#[ignore = "in .ci/run"]
 fn liars_hide_no_decided_decree() {
     Cluster::new(FaultModel::Lean, 1, 6).check("lean, n = 4");
 }

@@ -157,6 +157,7 @@ fn went_back(world: &mut World<'_>) -> (usize, usize) {
 
 /// The node restarts with the first part of its journal. The checkers find a second vote.
 #[test]
+#[ignore = "in .ci/run"]
 fn a_node_with_an_old_copy_of_its_journal_does_not_vote_twice() {
     restart_with_old_copies(1);
 }

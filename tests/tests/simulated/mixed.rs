@@ -57,6 +57,7 @@ fn is_tolerated_from(
 }
 
 #[test]
+#[ignore = "in .ci/run"]
 fn lies_in_shards_are_tolerated() {
     for (model, first) in [(FaultModel::Lean, 92), (FaultModel::Fab, 0)] {
         is_tolerated_from(first, "shard-liar", model, 1, "shard of a correct leader");
@@ -108,6 +109,7 @@ fn clusters_of_version_1_switch_under_faults() {
 }
 
 #[test]
+#[ignore = "in .ci/run"]
 fn clusters_of_versions_2_and_3_switch_under_faults() {
     let mix = Mix::default();
     for (version, switch) in [
@@ -254,6 +256,7 @@ fn a_panic_is_a_violation_of_its_seed() {
 
 /// A lying leader served one correct learner, and a lying learner called the requests settled too.
 #[test]
+#[ignore = "in .ci/run"]
 fn a_request_that_one_correct_learner_executed_keeps_waiting() {
     let seed = 810_002_872;
     let report = run_byzantine(Mix::default().scenario(seed), seed);

@@ -11,6 +11,7 @@ use twostep_sim::world::World;
 
 /// A decree takes up to a second, however many calls it has. Each of 64 clients rests between its calls.
 #[test]
+#[ignore = "in .ci/run"]
 fn one_decree_takes_all_that_waits_and_the_leader_stays() {
     for model in [FaultModel::Lean, FaultModel::Fab, FaultModel::Crash] {
         let mut scenario = Scenario::unit(model, 1, Topology::Shared, 1_000_000);

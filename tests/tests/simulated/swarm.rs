@@ -90,6 +90,7 @@ fn acceptors_ask_for_the_bound_proposals_that_they_lack() {
 }
 
 #[test]
+#[ignore = "in .ci/run"]
 fn fixed_seeds_are_clean_in_mode_crash() {
     for seed in [
         // All nodes stopped before one had executed a snapshot's decree. After the restart they
@@ -154,6 +155,7 @@ fn clients_may_come_and_go() {
 
 /// Epochs end while links and disks fail, nodes restart, and leaders change.
 #[test]
+#[ignore = "in .ci/run"]
 fn the_order_goes_on_in_the_next_epoch() {
     let options = |model, f| SimOptions {
         epochs: EpochChanges::Renewals,
@@ -222,6 +224,7 @@ fn the_cluster_changes_while_nodes_fail_and_lie() {
 }
 
 #[test]
+#[ignore = "in .ci/run"]
 fn seeds_in_which_changes_found_a_fault_are_clean() {
     let run = run_changes;
     // A learner lost decrees that it had acknowledged, and no leader proposed them again.

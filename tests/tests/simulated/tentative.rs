@@ -10,6 +10,7 @@ use twostep_sim::topology::Topology;
 use twostep_sim::world::World;
 
 #[test]
+#[ignore = "in .ci/run"]
 fn liars_and_crashes_take_no_answer_back() {
     lie_and_crash(3);
 }

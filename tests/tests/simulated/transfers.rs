@@ -124,6 +124,7 @@ fn installed_after_a_long_cut(log_decrees: usize, is_external: bool) -> u64 {
 
 /// On its way it signs snapshots that the others have left behind.
 #[test]
+#[ignore = "in .ci/run"]
 fn a_learner_within_the_logs_installs_no_snapshot() {
     for is_external in [false, true] {
         assert_eq!(installed_after_a_long_cut(1 << 20, is_external), 0);

@@ -237,7 +237,10 @@ fn learned_values_wait_for_other_records_but_not_for_ever() {
 /// What frees space depends on records that are on their way when the room ends.
 #[test]
 fn what_was_stored_before_the_quota_becomes_durable() {
-    let mut journal = Recording::new(MemoryFolder::new(), DiskFaults::default(), 300_000);
+    // Each of these tiny segments keeps two pages free for parity. Ten of them hold only about the
+    // 300 votes that stay in the end.
+    let quota_bytes = 300_000 + 14 * 2 * 4096;
+    let mut journal = Recording::new(MemoryFolder::new(), DiskFaults::default(), quota_bytes);
     let mut decree = 20;
     while journal.recorder.state() != JournalState::Full {
         journal.store(&votes(decree..decree + 20));
