@@ -461,3 +461,24 @@ fn is_clean_and_reaches(seed: u64, situation: &'static str) {
     let times = report.reached.times(situation);
     assert!(report.is_clean() && times > 0, "{report:?}");
 }
+
+/// Without the horizon of keys, such a copy appends a second time.
+#[test]
+#[ignore = "in .ci/run"]
+fn a_late_copy_meets_a_small_table_of_keys() {
+    let mix = Mix::default();
+    let appends = |seed: &u64| {
+        let scenario = mix.scenario(*seed);
+        scenario.version >= 4 && scenario.f == 1 && scenario.clients.mix.store_per_mille > 0
+    };
+    let situations = [
+        "small table of keys",
+        "messages a day late",
+        "late copy of an append",
+    ];
+    reach(
+        (0..1000).filter(appends),
+        |seed| run_byzantine(mix.scenario(seed), seed),
+        |report| situations.iter().all(|one| report.reached.times(one) > 0),
+    );
+}

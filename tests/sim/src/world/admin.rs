@@ -26,6 +26,9 @@ pub(super) struct Admin {
     random: Random,
     /// Chooses between the next protocol version and the newest one.
     version_random: Random,
+    /// It stays until the cluster has it. A second change may be ordered after the first one has
+    /// taken effect, and learners refuse a lower version.
+    wanted_version: u32,
     /// Nodes that no change has named yet.
     spares: NodeSet,
     /// The change that waits for a learner, as the admins' tool does.
@@ -46,6 +49,7 @@ impl Admin {
         Admin {
             random: Random::fork(seed, "admin"),
             version_random: Random::fork(seed, "version steps"),
+            wanted_version: 0,
             spares: spares.map(node_id).collect(),
             held: None,
             sent: None,
@@ -221,7 +225,10 @@ impl World<'_> {
         let mut next = next.successor(&self.configuration, self.leader());
         if self.configuration.version() < PROTOCOL_VERSION && self.admin.random.chance(700) {
             let versions = [self.configuration.version() + 1, PROTOCOL_VERSION];
-            next.version = Some(*self.admin.version_random.pick(&versions));
+            if self.admin.wanted_version <= self.configuration.version() {
+                self.admin.wanted_version = *self.admin.version_random.pick(&versions);
+            }
+            next.version = Some(self.admin.wanted_version);
         }
         Change::NextEpoch(next.to_bytes())
     }
