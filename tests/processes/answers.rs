@@ -183,6 +183,7 @@ fn an_input_that_is_appended_in_part_is_not_called_refused() {
 }
 
 #[test]
+#[ignore = "in .ci/run"]
 fn keys_that_are_removed_in_part_are_not_called_unchanged() {
     let mut testnet = Testnet::running(4, "");
     let (store, folder, port) = (connect(&testnet, 0), testnet.client(0), base_port(1));

@@ -178,6 +178,7 @@ fn operations_expire_on_a_quiet_cluster() {
 }
 
 #[test]
+#[ignore = "in .ci/run"]
 fn a_node_that_is_no_learner_removes_its_ended_epochs() {
     let mut testnet = Testnet::running(4, &format!("{SMALL} --learners 3"));
     change(&testnet, "set sessions_per_client_max=100");
@@ -192,6 +193,7 @@ fn a_node_that_is_no_learner_removes_its_ended_epochs() {
 }
 
 #[test]
+#[ignore = "in .ci/run"]
 fn the_scrub_of_a_database_needs_no_log_and_no_damage_stops_a_start() {
     let mut testnet = Testnet::running(4, &format!("{SMALL} --state disk --log-filter off"));
     fill(&testnet);

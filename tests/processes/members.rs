@@ -40,6 +40,7 @@ pub fn change(testnet: &Testnet, arguments: &str) -> String {
 }
 
 #[test]
+#[ignore = "in .ci/run"]
 fn a_new_node_takes_the_place_of_a_dead_one() {
     let mut testnet = Testnet::running(6, "");
     under_load(&mut testnet, |testnet| {

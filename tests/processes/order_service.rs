@@ -69,6 +69,7 @@ fn it_starts_during_an_outage_and_tells_whether_it_is_ready() {
 }
 
 #[test]
+#[ignore = "in .ci/run"]
 fn gateways_and_mirrors_are_not_ready_while_the_nodes_hang() {
     let mut testnet = Testnet::running(4, "--state-machine null");
     let (port, ops) = (gateway(&mut testnet).1, base_port(1));

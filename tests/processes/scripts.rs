@@ -23,6 +23,7 @@ fn ends_with(status: i32, command: Command) -> Ended {
 }
 
 #[test]
+#[ignore = "in .ci/run"]
 fn statuses_tell_absent_refused_and_busy_apart() {
     let mut net = Testnet::running(4, "");
     for (status, arguments) in [
@@ -101,6 +102,7 @@ fn keys_by_prefix_values_from_the_input_and_no_keys_of_bench() {
 }
 
 #[test]
+#[ignore = "in .ci/run"]
 fn a_standby_a_barrier_and_a_watch_outlast_an_outage() {
     let mut net = Testnet::running(4, "");
     let start = |arguments: &str| {

@@ -265,6 +265,7 @@ fn damaged_snapshots_stay_until_the_node_has_a_sound_one() {
 }
 
 #[test]
+#[ignore = "in .ci/run"]
 fn a_mirror_and_a_restore_that_cannot_use_a_file_name_it_and_keep_all() {
     let (testnet, saboteur) = (filled(""), Saboteur::new());
     let mut mirror = Running::start(&testnet);

@@ -139,6 +139,7 @@ fn a_client_that_signs_when_asked_costs_no_leader_change() {
 }
 
 #[test]
+#[ignore = "in .ci/run"]
 fn a_client_that_never_signs_costs_at_most_one_leader_change() {
     for (strategy, changes) in [("bad-tags-f1-mute", 0), ("bad-tags-all-but-leader-mute", 1)] {
         one_liar(strategy, |outcome| {

@@ -94,6 +94,7 @@ fn lies_in_births_are_tolerated() {
 }
 
 #[test]
+#[ignore = "in .ci/run"]
 fn lies_in_promises_are_tolerated() {
     is_tolerated("promise-liar", FaultModel::Lean, 2, "false promises");
 }
@@ -132,6 +133,7 @@ fn clusters_of_versions_2_and_3_switch_under_faults() {
 
 /// If tentative answers named only their own decree, clients would accept false replies here.
 #[test]
+#[ignore = "in .ci/run"]
 fn no_client_accepts_replies_that_rest_on_a_value_that_lost() {
     twostep_crypto::remember_signatures();
     let splits = |(_, scenario): &(u64, Scenario)| {

@@ -50,6 +50,7 @@ fn a_leader_that_hoards_calls_is_replaced_although_it_orders_old_ones() {
 }
 
 #[test]
+#[ignore = "in .ci/run"]
 fn a_leader_that_stays_below_each_time_out_keeps_the_median_call_within_two_t0() {
     for model in WITH_LIARS {
         let (median, changes) = under(model, "call-holder");

@@ -50,6 +50,7 @@ fn ranges_of_seeds_are_clean() {
 }
 
 #[test]
+#[ignore = "in .ci/run"]
 fn fixed_seeds_are_clean_in_mode_fab() {
     for seed in [
         // A learner knew a value from votes alone and asked for its body where that was pruned.
@@ -80,6 +81,7 @@ fn fixed_seeds_are_clean_in_mode_lean() {
 /// A liar fills the window, and a fifth of all messages is lost. No acceptor had all 199 bound proposals
 /// before its leader was replaced, because the leaders repeated them blindly.
 #[test]
+#[ignore = "in .ci/run"]
 fn acceptors_ask_for_the_bound_proposals_that_they_lack() {
     let options = SimOptions {
         model: Some(FaultModel::Lean),

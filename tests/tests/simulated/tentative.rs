@@ -53,6 +53,7 @@ fn mean_time(clients: usize, tentative: bool) -> Duration {
 }
 
 #[test]
+#[ignore = "in .ci/run"]
 fn over_distance_answers_come_sooner() {
     for (clients, per_cent) in [(1, 60), (5, 95)] {
         let [without, with] = [false, true].map(|tentative| mean_time(clients, tentative));

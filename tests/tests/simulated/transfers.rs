@@ -158,6 +158,7 @@ fn a_learner_that_lies_about_snapshots_delays_nobody_for_long() {
 }
 
 #[test]
+#[ignore = "in .ci/run"]
 fn a_node_without_its_disk_learns_from_a_snapshot() {
     let lost = |_: &Scenario| FaultKind::Crash {
         node: LAGGARD,

@@ -237,10 +237,7 @@ fn learned_values_wait_for_other_records_but_not_for_ever() {
 /// What frees space depends on records that are on their way when the room ends.
 #[test]
 fn what_was_stored_before_the_quota_becomes_durable() {
-    // Each of these tiny segments keeps two pages free for parity. Ten of them hold only about the
-    // 300 votes that stay in the end.
-    let quota_bytes = 300_000 + 14 * 2 * 4096;
-    let mut journal = Recording::new(MemoryFolder::new(), DiskFaults::default(), quota_bytes);
+    let mut journal = Recording::new(MemoryFolder::new(), DiskFaults::default(), 300_000);
     let mut decree = 20;
     while journal.recorder.state() != JournalState::Full {
         journal.store(&votes(decree..decree + 20));
@@ -256,7 +253,9 @@ fn what_was_stored_before_the_quota_becomes_durable() {
 
 #[test]
 fn old_segments_go_and_a_quota_holds() {
-    let mut journal = Recording::new(MemoryFolder::new(), DiskFaults::default(), 300_000);
+    // The quota holds twelve tiny segments, and each keeps two pages free for parity.
+    let quota_bytes = 300_000 + 12 * 2 * 4096;
+    let mut journal = Recording::new(MemoryFolder::new(), DiskFaults::default(), quota_bytes);
     let mut decree = 20;
     let mut most = 0;
     for _ in 0..60 {

@@ -9,6 +9,7 @@ use twostep_sim::membership::Membership;
 use crate::epochs::{T0, changing, finish, members, replaced, run_until, scenario};
 
 #[test]
+#[ignore = "in .ci/run"]
 fn the_power_of_one_node_may_fail_at_each_record() {
     cut_at_each_record(Lean, &replaced(Lean), &[0]);
     cut_at_each_record(Crash, &members(Lean), &[1]);
