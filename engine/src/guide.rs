@@ -3,6 +3,7 @@
 #[doc = include_str!("../docs/protocol.md")]
 #[doc = include_str!("../docs/clients.md")]
 #[doc = include_str!("../docs/epochs.md")]
+#[doc = include_str!("../docs/producers.md")]
 #[doc = include_str!("../docs/tests.md")]
 pub mod protocol {}
 

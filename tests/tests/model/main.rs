@@ -15,7 +15,7 @@
 //! Mode L has a model of its own in `model/lean/`, described in `model/lean/decree.rs`. Another one,
 //! `model/boundary/`, has many decrees and two epochs; `two_epochs.rs` there describes it.
 //! `model/clocks.rs` has the clocks of mode L. `model/tentative.rs` searches chains of tentative answers.
-//! `model/late_copies.rs` has appends that outlive their keys.
+//! `model/late_copies.rs` has appends that outlive their keys, and `model/producers.rs` named producers.
 //! The rest of this page is about one decree in modes F and C.
 //!
 //! # What a state is
@@ -95,6 +95,7 @@ mod lean {
 mod learners;
 mod one_sync;
 mod passive;
+mod producers;
 mod properties;
 mod regency_votes;
 mod safe;
