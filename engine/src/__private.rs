@@ -243,6 +243,16 @@ pub mod order {
     }
 }
 
+/// Named producers, for the gateway and the simulator.
+pub mod producers {
+    pub use crate::client::pipeline::{Fate, Pipeline, Settled};
+    pub use crate::client::producer::names::{Names, Opened, Produced};
+    pub use crate::execution::producers::wire::{
+        Form, Generation, NamedAppend, Place, ProducerAnswer, ProducerRequest, ProducerState,
+        Refusal, is_valid_name,
+    };
+}
+
 /// Waits for the calls of a pool that are under way. No later one begins.
 pub async fn drain(sessions: &crate::SessionPool) {
     sessions.drain().await;

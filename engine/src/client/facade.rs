@@ -27,12 +27,14 @@ use super::epochs::Cluster;
 use super::inbox::Inbox;
 use super::order_questions::{HOLDS_MAX, Hold, OrderQuestion};
 use super::order_timeout::OrderTimeout;
+use super::pipelines::{NewPipeline, PipelineHandle};
 use super::service::{
     AdminError, Answer, Call, CallError, CallKind, ClientOptions, Command, Committed, ConnectError,
     Read, ReadError, SessionError, serve,
 };
 use super::{CallRefused, Freshness, SessionHandle};
 use crate::configuration::Configuration;
+use crate::execution::producers::wire::Generation;
 use crate::message::admin::{AdminReply, AdminRequest};
 use crate::order::held::Held;
 use crate::order::messages;
@@ -60,6 +62,8 @@ pub struct Session {
     shared: Shared,
     handle: SessionHandle,
     id: SessionId,
+    /// A pipeline has taken the session over, and closes it.
+    is_handed_over: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -161,6 +165,7 @@ impl Client {
             shared: self.shared.clone(),
             handle,
             id,
+            is_handed_over: false,
         })
     }
 
@@ -226,6 +231,11 @@ impl Client {
             .send(Command::AskAboutOrder(asked))
             .ok()?;
         answered.await.ok()
+    }
+
+    /// The protocol version of the present epoch.
+    pub(super) fn version(&self) -> u32 {
+        self.clusters.borrow().configuration.version()
     }
 
     /// The present epoch, and its leader.
@@ -320,6 +330,30 @@ impl Session {
         }
     }
 
+    /// Lets the loop run a producer in this session. None if the client has ended.
+    pub(super) async fn into_pipeline(
+        mut self,
+        name: &str,
+        generation: Generation,
+        next: u64,
+    ) -> Option<PipelineHandle> {
+        let (answer, started) = oneshot::channel();
+        let new = NewPipeline {
+            name: name.to_owned(),
+            generation,
+            next,
+            session: self.handle,
+            answer,
+            _permit: self.shared.permit().await?,
+        };
+        self.shared
+            .commands
+            .send(Command::Produce(Box::new(new)))
+            .ok()?;
+        self.is_handed_over = true;
+        started.await.ok()
+    }
+
     pub(super) async fn make_call(
         &self,
         kind: CallKind,
@@ -344,6 +378,9 @@ impl Session {
 
 impl Drop for Session {
     fn drop(&mut self) {
+        if self.is_handed_over {
+            return;
+        }
         // The queue has a place for one Close per session. If the loop has ended, there is nothing
         // to close.
         let _ = self.shared.commands.send(Command::Close(self.handle));

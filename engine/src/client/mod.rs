@@ -43,7 +43,10 @@ mod matching;
 mod order_questions;
 mod order_timeout;
 mod page_follower;
+pub(crate) mod pipeline;
+mod pipelines;
 mod pool;
+pub(crate) mod producer;
 mod reads;
 pub(crate) mod saved_state;
 mod sender;
@@ -84,6 +87,7 @@ pub use cursor::{BadCursor, Cursor};
 pub use direct::DirectError;
 pub use follow_error::FollowError;
 pub use follower::{Follower, OrderedDecree, StreamStart};
+pub use producer::{Delivery, Producer, ProducerError};
 pub use saved_state::SavedState;
 
 /// One session of a [`ClientCore`]. The core refuses the handle once the session is closed.

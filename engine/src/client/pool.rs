@@ -47,7 +47,7 @@ pub struct SessionPool {
     /// One, because large operations share the room of their client.
     large_permit: Semaphore,
     client: Client,
-    timeout: Duration,
+    pub(super) timeout: Duration,
 }
 
 /// The cluster drops a new session if the client has too many, and also if it may not write. Only the second
@@ -136,15 +136,8 @@ impl SessionPool {
             .await
     }
 
-    /// A client that has just connected may not know the newest epoch yet. A read shows it.
     pub(super) async fn has_rule(&self, rule: Rule) -> Result<bool, PoolError> {
-        let holds = || rule.holds_in(self.client.epoch_and_leader().0.version());
-        if !holds() {
-            let retry_after = self.timeout;
-            let read = timer::within(self.timeout, Box::pin(self.client.newest_decree())).await;
-            read.ok_or(CallError::Busy { retry_after })?.ok();
-        }
-        Ok(holds())
+        Ok(self.client.has_rule(rule, self.timeout).await?)
     }
 
     pub(super) async fn request(
@@ -296,8 +289,24 @@ impl SessionPool {
     }
 }
 
+impl Client {
+    /// A client that has just connected may not know the newest epoch yet. A read shows it.
+    pub(super) async fn has_rule(&self, rule: Rule, timeout: Duration) -> Result<bool, CallError> {
+        if !rule.holds_in(self.version()) {
+            let read =
+                timer::within(timeout.min(PROLONGED_MAX), Box::pin(self.newest_decree())).await;
+            read.ok_or(CallError::Busy {
+                retry_after: timeout,
+            })?
+            .ok();
+            return Ok(rule.holds_in(self.version()));
+        }
+        Ok(true)
+    }
+}
+
 /// Fails as busy at the deadline. So the caller must have no try that may still be executed.
-fn time_left(deadline: Instant) -> Result<Duration, CallError> {
+pub(super) fn time_left(deadline: Instant) -> Result<Duration, CallError> {
     let left = deadline.checked_duration_since(Instant::now());
     left.ok_or(CallError::Busy {
         retry_after: RETRY_AFTER,

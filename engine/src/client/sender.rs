@@ -9,6 +9,7 @@ use super::sent_bundles::SentBundles;
 use super::setup::{AuthenticatorKeys, ClientTuning};
 use crate::configuration::{Admission, Configuration};
 use crate::execution::append_batch::requests_of;
+use crate::execution::producers::wire::NamedAppend;
 use crate::message::Message;
 use crate::message::batch::{
     Batch, BundleClaim, BundleWriter, Request, RequestKind, TAG_BYTES, request_bytes,
@@ -120,7 +121,7 @@ impl Sender {
         let bundle_bytes_max = self.bundle_bytes_max;
         let writer = self.writer(proof);
         let room = writer.len() + request_bytes(request.operation.len()) <= bundle_bytes_max;
-        if let Some(batch) = requests_of(request) {
+        if let Some(batch) = requests_of(request).or_else(|| NamedAppend::requests_of(request)) {
             let fits = room && writer.count() + batch.len() <= u16::MAX.into();
             let sent = if fits {
                 0

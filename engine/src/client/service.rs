@@ -11,13 +11,14 @@ use twostep_net::{Address, NetError, queue};
 use super::epochs::Cluster;
 use super::host::{Application, ClientLoop, ClientTurn, LoopTuning};
 use super::order_questions::{HOLDS_MAX, Hold, OrderQuestion, OrderQuestions};
+use super::pipelines::{NewPipeline, Pipelines};
 use super::{
     CallOutcome, CallRefused, ClientCore, ClientEffects, ClientSetup, Freshness, OpenError,
     ReadOutcome, Rejection, SessionHandle,
 };
 use crate::message::admin::ChangeRefused;
 use crate::message::{Message, WireError};
-use crate::types::{Decree, NodeId, NodeSet, Seq, SessionId, Time};
+use crate::types::{Decree, NodeId, NodeSet, Seq, SessionId, Time, earlier};
 
 /// The options of a [`Client`](super::Client).
 #[derive(Clone, Debug)]
@@ -188,6 +189,7 @@ pub(super) enum Command {
     Read(Read),
     AskAboutOrder(OrderQuestion),
     Hold(Hold),
+    Produce(Box<NewPipeline>),
     Close(SessionHandle),
     /// The last command. Closed sessions are told to the cluster before the loop ends.
     Stop,
@@ -215,7 +217,7 @@ pub(super) enum CallKind {
     Again(Seq),
     /// A question that the cluster orders.
     Question,
-    /// A request of an admin.
+    /// A request of an admin, or one about a named producer.
     Admin,
 }
 
@@ -249,6 +251,7 @@ pub(super) fn serve(options: ClientOptions, report: Report, clusters: watch::Sen
         waiting_reads: VecDeque::new(),
         order_questions: OrderQuestions::default(),
         pending: Pending::default(),
+        pipelines: Pipelines::new(client.waker()),
         clusters,
         stopped: false,
     };
@@ -268,6 +271,7 @@ struct ClientService {
     waiting_reads: VecDeque<Read>,
     order_questions: OrderQuestions,
     pending: Pending,
+    pipelines: Pipelines,
     clusters: watch::Sender<Cluster>,
     stopped: bool,
 }
@@ -280,11 +284,17 @@ impl Application for ClientService {
         token: u64,
         result: Result<SessionId, OpenError>,
     ) {
-        self.pending.opened(session, token, result);
+        match self.pipelines.of_token(token) {
+            Some(pipeline) => pipeline.on_opened(session, result),
+            None => self.pending.opened(session, token, result),
+        }
     }
 
     fn done(&mut self, _: Time, session: SessionHandle, token: u64, outcome: CallOutcome<'_>) {
-        self.pending.done(session, token, outcome);
+        match self.pipelines.of_token(token) {
+            Some(pipeline) => pipeline.on_done(token, outcome),
+            None => self.pending.done(session, token, outcome),
+        }
     }
 
     fn answered(&mut self, _: Time, token: u64, outcome: ReadOutcome<'_>) {
@@ -306,13 +316,15 @@ impl Application for ClientService {
         for session in sessions {
             self.call_waiting(client.core, client.now, session);
         }
+        self.pipelines.turn(client.core, client.now);
         for session in std::mem::take(&mut self.pending.orphans) {
             client.core.close_session(session, &mut self.pending);
         }
     }
 
     fn deadline(&self, _: &ClientCore) -> Option<Time> {
-        self.connecting.as_ref().map(|(_, _, until)| *until)
+        let connecting = self.connecting.as_ref().map(|(_, _, until)| *until);
+        earlier(connecting, self.pipelines.deadline())
     }
 
     fn stopping(&self) -> bool {
@@ -351,6 +363,7 @@ impl ClientService {
         match command {
             Command::AskAboutOrder(question) => self.order_questions.ask(client, question),
             Command::Hold(hold) => self.order_questions.hold(client, hold),
+            Command::Produce(new) => self.pipelines.start(*new),
             Command::Open { answer, permit } => match core.open_session(self.pending.next, now) {
                 Ok(_) => self.pending.put(Waiter::Open(answer), permit),
                 Err(why) => drop(answer.send(Err(why.into()))),

@@ -68,6 +68,13 @@ pub fn encode_call(key: Option<Key>, operations: &[impl AsRef<[u8]>]) -> Vec<u8>
     let mut call = Vec::with_capacity(BatchHead::BYTES_MAX + members_bytes(operations));
     call.push(key.map_or(WITHOUT_KEY, |_| WITH_KEY));
     call.extend([0; 16].into_iter().chain(key.into_iter().flatten()));
+    let checksum = write_members(operations, &mut call);
+    call[1..17].copy_from_slice(&checksum.to_le_bytes());
+    call
+}
+
+/// Adds the members to the head of a call, and returns their checksum.
+pub(super) fn write_members(operations: &[impl AsRef<[u8]>], call: &mut Vec<u8>) -> u128 {
     let first = call.len();
     for operation in operations.iter().map(AsRef::as_ref) {
         let length = u32::try_from(operation.len()).expect("it fits a request");
@@ -75,15 +82,18 @@ pub fn encode_call(key: Option<Key>, operations: &[impl AsRef<[u8]>]) -> Vec<u8>
         call.extend([0; BatchHead::MEMBER_BYTES - 4]);
         call.extend_from_slice(operation);
     }
-    let checksum = xxh3_128(&call[first..]);
-    call[1..17].copy_from_slice(&checksum.to_le_bytes());
-    call
+    xxh3_128(&call[first..])
 }
 
 /// The head and the members of a call. None if it is no batch.
 pub fn requests_of<'a>(call: &Request<'a>) -> Option<Vec<Request<'a>>> {
     let mut rest = call.operation;
     (call.kind == RequestKind::Part).then(|| BatchHead::take(&mut rest))??;
+    split_call(call, rest)
+}
+
+/// The requests of a call whose members are in `rest`.
+pub(super) fn split_call<'a>(call: &Request<'a>, mut rest: &'a [u8]) -> Option<Vec<Request<'a>>> {
     let operation = &call.operation[..call.operation.len() - rest.len()];
     let mut requests = vec![Request { operation, ..*call }];
     while !rest.is_empty() {

@@ -10,6 +10,7 @@ pub(crate) mod link;
 pub mod notes;
 pub mod null;
 mod open_transactions;
+pub(crate) mod producers;
 pub mod recent;
 mod registry;
 pub(crate) mod releases;

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use crate::execution::state_machine::{ChunkSource, Context, SnapshotReader, StateMachine};
+use crate::execution::state_machine::{ChunkSource, Context, SnapshotReader, StateMachine, Undo};
 use crate::types::Digest;
 
 /// Has no state, and replies to every operation with no bytes.
@@ -27,6 +27,22 @@ impl StateMachine for Null {
         }
         Ok(())
     }
+
+    fn undo(&mut self) -> Option<&mut dyn Undo> {
+        // A box of no bytes allocates nothing.
+        Some(Box::leak(Box::new(NothingToUndo)))
+    }
+}
+
+/// If `Null` itself were an [`Undo`], programs could find two methods named `release` on it.
+struct NothingToUndo;
+
+impl Undo for NothingToUndo {
+    fn savepoint(&mut self) {}
+
+    fn roll_back(&mut self) {}
+
+    fn release(&mut self) {}
 }
 
 impl SnapshotReader for Null {

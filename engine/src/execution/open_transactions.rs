@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::execution::append_keys::{AppendKeys, KeyFrame, MARK};
+use crate::execution::producers::{FRAME_PREFIX, ProducerFrame, ProducerTable};
 use crate::execution::state_machine::{Context, SnapshotReader};
 use crate::message::part::Part;
 use crate::types::{ClientId, SessionId, Timestamp};
@@ -26,16 +27,18 @@ const PIECE_BYTES: usize = 512 << 10;
 #[derive(Debug, Default)]
 pub struct OpenTransactions {
     open: BTreeMap<Name, Open>,
-    /// Appends are parts, too. Their keys follow the open transactions in an image.
+    /// Appends are parts, too. Their keys and producers follow the open transactions in an image.
     pub(super) keys: AppendKeys,
+    pub(super) producers: ProducerTable,
 }
 
 /// The open transactions after one decree.
 #[derive(Debug, Default)]
-pub struct TransactionImage(
-    VecDeque<(Name, Timestamp, Arc<Vec<u8>>)>,
-    VecDeque<KeyFrame>,
-);
+pub struct TransactionImage {
+    pieces: VecDeque<(Name, Timestamp, Arc<Vec<u8>>)>,
+    keys: VecDeque<KeyFrame>,
+    producers: VecDeque<ProducerFrame>,
+}
 
 type Name = (ClientId, SessionId);
 
@@ -98,11 +101,18 @@ impl OpenTransactions {
                 .iter()
                 .map(|piece| (*name, open.deadline, Arc::clone(piece)))
         });
-        TransactionImage(pieces.collect(), self.keys.image())
+        TransactionImage {
+            pieces: pieces.collect(),
+            keys: self.keys.image(),
+            producers: self.producers.image(),
+        }
     }
 
     /// Takes the next frame of an image.
     pub fn feed(&mut self, frame: &[u8]) -> io::Result<()> {
+        if let Some(producer) = frame.strip_prefix(&FRAME_PREFIX) {
+            return self.producers.feed(producer);
+        }
         if let Some(page) = frame.strip_prefix(&MARK) {
             return self.keys.feed(page);
         }
@@ -137,9 +147,11 @@ impl OpenTransactions {
 
 impl SnapshotReader for TransactionImage {
     fn next(&mut self, chunk: &mut Vec<u8>) -> io::Result<bool> {
-        let Some(((client, session), deadline, piece)) = self.0.pop_front() else {
-            let keys = self.1.pop_front();
-            let written = keys.map(|frame| frame.write(chunk));
+        let Some(((client, session), deadline, piece)) = self.pieces.pop_front() else {
+            let written = match self.keys.pop_front() {
+                Some(frame) => Some(frame.write(chunk)),
+                None => self.producers.pop_front().map(|frame| frame.write(chunk)),
+            };
             return Ok(written.transpose()?.is_some());
         };
         let head = (client.0, session.decree.0, session.index, deadline.0);

@@ -96,6 +96,8 @@ rules! {
     RestoredKeys = 4,
     /// A client that is revoked with its node loses its sessions, as any other does.
     RevocationEndsSessions = 4,
+    /// Learners keep named producers, and execute their appends in sequence.
+    NamedProducers = 4,
 }
 
 /// An epoch needs a newer program.

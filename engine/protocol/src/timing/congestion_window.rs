@@ -164,11 +164,20 @@ impl CongestionWindow {
         let own = self.granted == u64::MAX;
         let measures = self.busy && own && measured && now >= self.measure_at;
         let window = if measures { 0 } else { self.window(now) };
-        let batch = (window / self.batches()).max(self.batch_min);
+        let batch = self.batch_of(window);
         let fits =
             self.in_flight_bytes + batch.min(waiting as u64) <= window && self.next_at <= now;
         let batch = usize::try_from(batch).unwrap_or(usize::MAX);
         (fits || self.in_flight.is_empty()).then_some(batch)
+    }
+
+    /// The largest batch while the window has room. Bytes.
+    pub(crate) fn batch_bytes(&self, now: Time) -> usize {
+        usize::try_from(self.batch_of(self.window(now))).unwrap_or(usize::MAX)
+    }
+
+    fn batch_of(&self, window: u64) -> u64 {
+        (window / self.batches()).max(self.batch_min)
     }
 
     /// How many of the largest batches share the window.

@@ -109,6 +109,13 @@ impl Pacer {
         }
     }
 
+    /// How many bytes an item may have, if it must fit into one of the next batches.
+    pub fn item_bytes(&self, now: Time) -> usize {
+        self.window
+            .batch_bytes(now)
+            .min(FULL_BYTES_PER_NODE * self.nodes)
+    }
+
     /// When a small batch leaves at the latest, unless the links are full.
     pub fn gathers_until(&self) -> Time {
         if self.window.is_empty() {

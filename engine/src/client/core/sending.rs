@@ -1,12 +1,16 @@
 //! Sends new calls to the leader, as far as the links have room.
 
+use std::time::Duration;
+
 use twostep_protocol::__private::Room;
 
 use super::ClientCore;
 use super::retries::TIMEOUTS_MAX;
-use crate::client::ClientEffects;
+use crate::client::{ClientEffects, SessionHandle};
 use crate::message::batch::request_bytes;
 use crate::types::{NodeSet, Time};
+
+const ASK_AGAIN_AFTER: Duration = Duration::from_millis(2);
 
 impl ClientCore {
     /// Closes sessions, and sends bundles of calls while the pacer allows it.
@@ -43,6 +47,41 @@ impl ClientCore {
             }
         }
         self.counters.bundles += self.sender.send_all(false, leader, fx);
+    }
+
+    /// How many bytes a call may have without making its bundle larger than the pacer wants.
+    pub(in crate::client) fn bundle_bytes(&self, now: Time) -> usize {
+        self.pacer.item_bytes(now)
+    }
+
+    /// Whether the next flush could send another call of this session with so many bytes.
+    pub(in crate::client) fn room_behind(
+        &mut self,
+        session: SessionHandle,
+        bytes: usize,
+        now: Time,
+    ) -> Room {
+        let room = self.pacer.room(self.fresh_bytes + bytes, now);
+        let has_unsent = self
+            .session(session)
+            .is_some_and(|session| session.unsent != 0);
+        match room {
+            Room::Bytes(_) if has_unsent && !self.links.contains(self.leader()) => {
+                Room::Until(None)
+            }
+            // The flush sends the earlier calls, and the next turn asks again.
+            Room::Bytes(_) if has_unsent => Room::Until(Some(now + ASK_AGAIN_AFTER)),
+            room => room,
+        }
+    }
+
+    pub(in crate::client) fn request_bytes_max(&self) -> usize {
+        self.request_bytes_max
+    }
+
+    /// The present timeout of a call.
+    pub(in crate::client) fn retry_wait(&self) -> Duration {
+        self.retry_time.wait()
     }
 
     pub(super) fn on_bundle_sent(&mut self, bytes: usize, is_busy: bool, now: Time) {

@@ -28,7 +28,7 @@ use crate::types::{ClientId, Decree, Timestamp};
 const LIFETIME: Duration = Duration::from_secs(24 * 3600);
 const GRACE: Duration = Duration::from_secs(3600);
 /// The longest reply that learners keep for a repeat. Bytes.
-const REPLY_BYTES_MAX: usize = 256;
+pub(super) const REPLY_BYTES_MAX: usize = 256;
 /// Images share whole pages, and keys go a page at a time.
 const PAGE_KEYS: usize = 256;
 /// No client has this id, so a frame of an open transaction never begins with it.
@@ -71,6 +71,14 @@ impl KeyLimits {
     }
 }
 
+/// Keys of any clients that the table may get next, and the agreed times of the first and the last.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct NewKeys {
+    pub count: usize,
+    pub since: Timestamp,
+    pub until: Timestamp,
+}
+
 /// One frame of an image.
 #[derive(Debug)]
 pub(super) enum KeyFrame {
@@ -103,8 +111,8 @@ pub struct Entry {
 }
 
 impl Entry {
-    fn is_older(&self, than: Duration, later: &Entry) -> bool {
-        Timestamp(self.time) + than < Timestamp(later.time)
+    fn is_older(&self, than: Duration, now: Timestamp) -> bool {
+        Timestamp(self.time) + than < now
     }
 }
 
@@ -121,7 +129,8 @@ struct ClientKeys {
     /// None is empty, and all but the last one are full.
     pages: VecDeque<Page>,
     /// The page of each key, counted from the first one ever, times [`PAGE_KEYS`], plus its place there.
-    places: BTreeMap<Key, usize>,
+    #[expect(clippy::disallowed_types, reason = "nothing iterates over it")]
+    places: std::collections::HashMap<Key, usize>,
     dropped_pages: usize,
 }
 
@@ -150,11 +159,25 @@ impl ClientKeys {
         self.pages.push_back(Arc::new(page));
     }
 
+    /// Whether all keys of the oldest page are a day old.
+    fn has_lived(&self, now: Timestamp) -> bool {
+        self.pages[0]
+            .last()
+            .is_some_and(|last| last.is_older(LIFETIME, now))
+    }
+
+    /// The grace begins with a key, since only the decree of a key can be the horizon. Otherwise the
+    /// first append after a quiet day would close all other sessions.
+    fn has_had_grace(&self, now: Timestamp) -> bool {
+        self.end_by_age()
+            .is_some_and(|end| end.is_older(GRACE, now))
+    }
+
     /// A key that was appended when all keys of the oldest page were a day old.
     fn end_by_age(&self) -> Option<&Entry> {
         let oldest = self.pages[0].last()?;
         let mut ends = self.pages.iter().filter_map(|page| page.last());
-        ends.find(|end| oldest.is_older(LIFETIME, end))
+        ends.find(|end| oldest.is_older(LIFETIME, Timestamp(end.time)))
     }
 
     /// A key with which all keys of the oldest page had `later_keys` behind them.
@@ -182,6 +205,25 @@ impl AppendKeys {
         self.horizons.remove(&client);
     }
 
+    /// Whether the last of these keys, which is of `client`, may move a horizon if the others move none.
+    pub(super) fn may_move_horizon(
+        &self,
+        client: ClientId,
+        new: NewKeys,
+        limits: KeyLimits,
+        version: u32,
+    ) -> bool {
+        let kept = limits.with_grace();
+        let own = self.clients.get(&client);
+        let own_keys = own.map_or(0, |keys| keys.places.len());
+        Rule::KeyHorizon.holds_in(version)
+            && (self.len + new.count > kept.all_keys
+                || own_keys + new.count > kept.client_keys + kept.page_keys
+                || new.since + GRACE < new.until
+                || own
+                    .is_some_and(|keys| keys.has_lived(new.until) && keys.has_had_grace(new.until)))
+    }
+
     /// Adds a key that the client does not have, by the rules of this protocol version.
     pub fn add(&mut self, client: ClientId, entry: Entry, limits: KeyLimits, version: u32) {
         let has_horizons = Rule::KeyHorizon.holds_in(version);
@@ -190,17 +232,9 @@ impl AppendKeys {
         } else {
             limits
         };
-        // The grace begins with a key, since only the decree of a key can be the horizon. Otherwise
-        // the first append after a quiet day would close all other sessions.
-        let is_too_old = |keys: &ClientKeys| {
-            keys.pages[0]
-                .last()
-                .is_some_and(|last| last.is_older(LIFETIME, &entry))
-                && (!has_horizons
-                    || keys
-                        .end_by_age()
-                        .is_some_and(|end| end.is_older(GRACE, &entry)))
-        };
+        let now = Timestamp(entry.time);
+        let is_too_old =
+            |keys: &ClientKeys| keys.has_lived(now) && (!has_horizons || keys.has_had_grace(now));
         let forget = |table: &mut AppendKeys, client: ClientId, later_keys: usize| {
             if has_horizons {
                 let keys = &table.clients[&client];
@@ -254,6 +288,7 @@ impl AppendKeys {
             self.len -= 1;
         }
         keys.dropped_pages += 1;
+        keys.places.shrink_to(4 * keys.places.len());
         if keys.pages.is_empty() {
             self.clients.remove(&client);
         }

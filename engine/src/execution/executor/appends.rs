@@ -1,70 +1,108 @@
-//! Executes appends: operations whose reply names their place in the order, and that may have a key.
-
-use xxhash_rust::xxh3::xxh3_128;
+//! Executes appends: operations whose answer names their place in the order.
+//!
+//! The tables *admit* an append, the state machine *runs* it, and the executor *answers* it. An
+//! external state machine runs it at the end of the decree, and a tentative one has run it before.
 
 use super::Executor;
-use super::external::{Deferred, DeferredAppend};
-use crate::execution::append_batch::BatchHead;
+use super::external::Deferred;
+use super::ordered_append::{Guard, OrderedAppend};
 use crate::execution::append_keys::{Entry, Key};
+use crate::execution::producers::Receipt;
+use crate::execution::producers::wire::{NamedAppend, ProducerAnswer, Refusal};
 use crate::execution::session::Fingerprint;
-use crate::execution::state_machine::{Context, Invocation, StateMachine};
+use crate::execution::state_machine::{Context, StateMachine};
 use crate::message::batch::Request;
-use crate::message::part::{Append, AppendFate, AppendReply};
+use crate::message::part::{AppendFate, AppendReply};
 use crate::types::Decree;
 
 impl<S: StateMachine> Executor<S> {
     pub(super) fn execute_append<'a>(
         &mut self,
         context: &Context,
-        (request, append): (&Request<'a>, Append<'a>),
-        index: u32,
+        request: &Request<'a>,
+        append: OrderedAppend<'a>,
         deferred: &mut Deferred<'a>,
     ) {
-        let keyed = append.key.map(|key| (key, xxh3_128(append.operation)));
-        if self.is_new_append(context, request, (keyed, index)) {
-            self.invoke(
-                context,
-                &[append.operation],
-                (index, append.key, true),
-                deferred,
-            );
+        if !self.admit_append(context, request, &append) {
+            append.indexes.for_each(|index| self.recent.skip(index));
+        } else if self.machine.is_external() {
+            deferred.add_append(context, append);
         } else {
-            self.recent.skip(index);
+            self.run_append(context, &append);
+            let mut reply = std::mem::take(&mut self.reply);
+            self.answer_append(context, &append, &reply);
+            reply.clear();
+            reply.shrink_to(self.reply_bytes_max);
+            self.reply = reply;
         }
     }
 
-    /// `index` is that of the head.
-    pub(super) fn execute_batch<'a>(
+    /// Enters an append into the tables. Returns false for a duplicate or a refused append, after
+    /// answering it.
+    pub(super) fn admit_append(
         &mut self,
         context: &Context,
-        (request, head, members): (&Request<'a>, BatchHead, &[&'a [u8]]),
-        index: u32,
-        deferred: &mut Deferred<'a>,
-    ) {
-        let (keyed, first) = (head.key.map(|key| (key, head.checksum)), index + 1);
-        if self.is_new_append(context, request, (keyed, first)) {
-            // All replies together could take gigabytes.
-            let early = if self.machine.is_external() {
-                0
-            } else {
-                members.len() - 1
-            };
-            self.caller = Some(context.client);
-            for operation in &members[..early] {
-                self.reply.clear();
-                self.machine.execute(context, operation, &mut self.reply);
-            }
-            (self.caller, self.operations) = (None, self.operations + early as u64);
-            self.invoke(context, &members[early..], (first, None, false), deferred);
-        } else {
-            (first..)
-                .zip(members)
-                .for_each(|(index, _)| self.recent.skip(index));
+        request: &Request<'_>,
+        append: &OrderedAppend<'_>,
+    ) -> bool {
+        if let Guard::Key(key) = &append.guard
+            && self.may_be_late_copy(context, key)
+        {
+            // A caller that still waits sends the append again in a new session.
+            self.close(context.client, request, context.decree);
+            return false;
         }
+        if !self.admit(context, request, Fingerprint::of(request.operation)) {
+            return false;
+        }
+        let objection = match &append.guard {
+            Guard::None => None,
+            Guard::Key(key) => self.use_key(context, *key, append),
+            Guard::Name(head) => self.use_sequence(context, head, append),
+        };
+        match &objection {
+            Some(answer) => self.answer_admitted(context, answer),
+            None => self.operations += u64::from(append.count()),
+        }
+        objection.is_none()
+    }
+
+    /// Leaves only the last reply in `self.reply`, because all together could take gigabytes.
+    pub(super) fn run_append(&mut self, context: &Context, append: &OrderedAppend<'_>) {
+        self.caller = Some(context.client);
+        for operation in append.operations() {
+            self.reply.clear();
+            self.machine.execute(context, operation, &mut self.reply);
+        }
+        self.caller = None;
+    }
+
+    /// Answers an append that has run, and keeps its reply for a repeat.
+    pub(super) fn answer_append(
+        &mut self,
+        context: &Context,
+        append: &OrderedAppend<'_>,
+        reply: &[u8],
+    ) {
+        if append.has_reply() {
+            let tables = &mut self.transactions;
+            match &append.guard {
+                Guard::None => {}
+                Guard::Key(key) => tables.keys.set_reply(context.client, key, reply),
+                Guard::Name(head) => {
+                    tables
+                        .producers
+                        .set_reply(context.client, head, append.first(context), reply);
+                }
+            }
+        }
+        let mut answer = Vec::new();
+        append.write_answer(context, reply, &mut answer);
+        self.answer_admitted(context, &answer);
     }
 
     /// Whether this append may repeat one whose key was alive when it was sent, and is forgotten now.
-    fn may_be_late_copy(&self, context: &Context, key: &Key) -> bool {
+    pub(super) fn may_be_late_copy(&self, context: &Context, key: &Key) -> bool {
         let Context {
             client,
             session,
@@ -72,82 +110,32 @@ impl<S: StateMachine> Executor<S> {
             ..
         } = *context;
         let keys = &self.transactions.keys;
-        let sent_after = self.sessions.decree_before(client, session, seq);
-        sent_after.is_some_and(|decree| decree < keys.horizon(client))
+        let horizon = keys.horizon(client);
+        // An append is at least as new as its session.
+        session.decree < horizon
+            && self
+                .sessions
+                .decree_before(client, session, seq)
+                .is_some_and(|sent_after| sent_after < horizon)
             && keys.get(client, key).is_none()
     }
 
-    /// Returns false for a duplicate or a refused append, after answering it.
-    /// `keyed`: its key, and the checksum of its operations.
-    fn is_new_append(
+    /// Returns the answer if the key was used before. Otherwise the key names this place from now on.
+    fn use_key(
         &mut self,
         context: &Context,
-        request: &Request<'_>,
-        (keyed, index): (Option<(Key, u128)>, u32),
-    ) -> bool {
-        if keyed.is_some_and(|(key, _)| self.may_be_late_copy(context, &key)) {
-            // A caller that still waits sends the append again in a new session.
-            self.close(context.client, request, context.decree);
-            return false;
-        }
-        let (mut own, fingerprint) = (Deferred::default(), Fingerprint::of(request.operation));
-        self.defer(context, request, fingerprint, &mut own);
-        let Some(invocation) = own.invocations.first_mut() else {
-            return false;
-        };
-        let Some(reply) = keyed.and_then(|keyed| self.repeated(context, keyed, index)) else {
-            return true;
-        };
-        invocation.reply = reply;
-        self.answer_deferred(&own.invocations);
-        false
-    }
-
-    fn invoke<'a>(
-        &mut self,
-        context: &Context,
-        operations: &[&'a [u8]],
-        (index, key, has_reply): (u32, Option<Key>, bool),
-        deferred: &mut Deferred<'a>,
-    ) {
-        let first = deferred.invocations.len();
-        deferred
-            .invocations
-            .extend(operations.iter().map(|operation| Invocation {
-                context: *context,
-                operation,
-                reply: Vec::new(),
-            }));
-        self.operations += operations.len() as u64;
-        deferred.appends.push(DeferredAppend {
-            invocations: first..deferred.invocations.len(),
-            index,
-            key,
-            has_reply,
-        });
-        if self.machine.is_external() {
-            deferred.indexes.extend((index..).take(operations.len()));
-        } else {
-            self.execute_deferred(std::mem::take(deferred));
-        }
-    }
-
-    /// The reply, if the key was used before. Otherwise the key names this place from now on.
-    fn repeated(
-        &mut self,
-        context: &Context,
-        (key, operation): (Key, u128),
-        index: u32,
+        key: Key,
+        append: &OrderedAppend<'_>,
     ) -> Option<Vec<u8>> {
         let keys = &mut self.transactions.keys;
+        let operation = append.checksum();
         let Some(first) = keys.get(context.client, &key) else {
-            let (decree, time) = (context.decree.0, context.time.0);
             let entry = Entry {
                 key,
                 operation,
-                decree,
-                index,
-                time,
+                decree: context.decree.0,
+                index: append.indexes.start,
+                time: context.time.0,
                 reply: None,
             };
             keys.add(context.client, entry, self.key_limits, self.version);
@@ -165,5 +153,34 @@ impl<S: StateMachine> Executor<S> {
             reply: first.reply.as_deref().filter(|_| is_same),
         };
         Some(reply.to_bytes(self.reply_bytes_max))
+    }
+
+    /// Returns the answer unless the append is the next one of its producer.
+    fn use_sequence(
+        &mut self,
+        context: &Context,
+        head: &NamedAppend<'_>,
+        append: &OrderedAppend<'_>,
+    ) -> Option<Vec<u8>> {
+        let producers = &mut self.transactions.producers;
+        let receipt = Receipt {
+            sequence: head.sequence,
+            count: append.count(),
+            checksum: append.checksum().to_le_bytes(),
+            first: append.first(context),
+            reply: None,
+        };
+        let objection = if self.registry.clients().is_read_only(context.client) {
+            Some(ProducerAnswer::Refused(Refusal::Forbidden))
+        } else {
+            producers.objection(context.client, head, &receipt)
+        };
+        let Some(objection) = objection else {
+            producers.add(context.client, head, receipt);
+            return None;
+        };
+        let mut answer = Vec::new();
+        objection.write(self.reply_bytes_max, &mut answer);
+        Some(answer)
     }
 }

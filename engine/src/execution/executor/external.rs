@@ -3,16 +3,14 @@
 //! The session table judges each request at its place in the order, and records it without a reply.
 //! The replies follow when the state machine has executed them all.
 
-use std::ops::Range;
 use std::sync::Arc;
 
 use super::Executor;
+use super::ordered_append::OrderedAppend;
 use super::reply_budget::shortened;
-use crate::execution::append_keys::Key;
 use crate::execution::session::{Fingerprint, SessionVerdict};
 use crate::execution::state_machine::{Context, Invocation, StateMachine};
 use crate::message::batch::Request;
-use crate::message::part::{AppendFate, AppendReply};
 use crate::message::{Outcome, Reply};
 use crate::types::Digest;
 
@@ -24,17 +22,27 @@ pub(super) struct Deferred<'a> {
     pub indexes: Vec<u32>,
     /// The operations that came in parts, with their places among the invocations.
     pub assembled: Vec<(usize, Arc<Vec<u8>>)>,
-    pub appends: Vec<DeferredAppend>,
+    /// The appends, with the places of their first operations among the invocations.
+    appends: Vec<(usize, OrderedAppend<'a>)>,
 }
 
-pub(super) struct DeferredAppend {
-    /// Its places among the invocations.
-    pub invocations: Range<usize>,
-    /// That of its first operation among the requests.
-    pub index: u32,
-    pub key: Option<Key>,
-    /// The replies to the operations of a batch are dropped.
-    pub has_reply: bool,
+impl<'a> Deferred<'a> {
+    pub fn add_append(&mut self, context: &Context, append: OrderedAppend<'a>) {
+        let first = self.invocations.len();
+        for operation in append.operations() {
+            self.add(context, operation);
+        }
+        self.indexes.extend(append.indexes.clone());
+        self.appends.push((first, append));
+    }
+
+    fn add(&mut self, context: &Context, operation: &'a [u8]) {
+        self.invocations.push(Invocation {
+            context: *context,
+            operation,
+            reply: Vec::new(),
+        });
+    }
 }
 
 impl<S: StateMachine> Executor<S> {
@@ -46,12 +54,21 @@ impl<S: StateMachine> Executor<S> {
         fingerprint: Fingerprint,
         deferred: &mut Deferred<'a>,
     ) -> bool {
-        let Request {
-            session,
-            seq,
-            operation,
-            ..
-        } = *request;
+        let is_new = self.admit(context, request, fingerprint);
+        if is_new {
+            deferred.add(context, request.operation);
+        }
+        is_new
+    }
+
+    /// Records a new request without a reply, and answers any other one. Returns whether it is new.
+    pub(super) fn admit(
+        &mut self,
+        context: &Context,
+        request: &Request<'_>,
+        fingerprint: Fingerprint,
+    ) -> bool {
+        let Request { session, seq, .. } = *request;
         match self
             .sessions
             .judge(context.client, session, seq, fingerprint)
@@ -59,11 +76,6 @@ impl<S: StateMachine> Executor<S> {
             SessionVerdict::Execute(ticket) => {
                 self.sessions
                     .record(ticket, context.decree, fingerprint, None);
-                deferred.invocations.push(Invocation {
-                    context: *context,
-                    operation,
-                    reply: Vec::new(),
-                });
                 true
             }
             // The first copy gets the reply.
@@ -87,22 +99,11 @@ impl<S: StateMachine> Executor<S> {
             self.recent.substitute(by_index.collect());
         }
         let mut answered = 0;
-        for append in deferred.appends {
-            let first = append.invocations.start;
-            let Invocation { context, reply, .. } = &mut invocations[first];
-            let own = append.has_reply.then_some(&reply[..]);
-            if let Some((key, own)) = append.key.zip(own) {
-                self.transactions.keys.set_reply(context.client, &key, own);
-            }
-            *reply = AppendReply {
-                fate: AppendFate::Appended,
-                decree: context.decree,
-                index: append.index,
-                reply: own,
-            }
-            .to_bytes(self.reply_bytes_max);
-            self.answer_deferred(&invocations[answered..=first]);
-            answered = append.invocations.end;
+        for (first, append) in deferred.appends {
+            self.answer_deferred(&invocations[answered..first]);
+            let Invocation { context, reply, .. } = &invocations[first];
+            self.answer_append(context, &append, reply);
+            answered = first + append.operations().len();
         }
         self.answer_deferred(&invocations[answered..]);
         state
@@ -110,31 +111,36 @@ impl<S: StateMachine> Executor<S> {
 
     pub(super) fn answer_deferred(&mut self, invocations: &[Invocation<'_>]) {
         for Invocation { context, reply, .. } in invocations {
-            let Context {
-                client,
-                session,
-                seq,
-                decree,
-                ..
-            } = *context;
-            let fits = reply.len() <= self.reply_bytes_max && self.budget.take(client, reply.len());
-            let outcome = if fits {
-                self.sessions.record_reply(client, session, seq, reply);
-                Outcome::Executed(reply)
-            } else {
-                Outcome::ExecutedReplyGone
-            };
-            let reply = Reply {
-                session,
-                seq,
-                decree,
-                outcome,
-            };
-            let room = self
-                .decree_reply_bytes_max
-                .saturating_sub(self.replies.bytes().len());
-            self.replies
-                .push(client, &shortened(reply, room, &self.scope));
+            self.answer_admitted(context, reply);
         }
+    }
+
+    /// Sends the reply to a request that was recorded without one, and keeps it for retries.
+    pub(super) fn answer_admitted(&mut self, context: &Context, reply: &[u8]) {
+        let Context {
+            client,
+            session,
+            seq,
+            decree,
+            ..
+        } = *context;
+        let fits = reply.len() <= self.reply_bytes_max && self.budget.take(client, reply.len());
+        let outcome = if fits {
+            self.sessions.record_reply(client, session, seq, reply);
+            Outcome::Executed(reply)
+        } else {
+            Outcome::ExecutedReplyGone
+        };
+        let reply = Reply {
+            session,
+            seq,
+            decree,
+            outcome,
+        };
+        let room = self
+            .decree_reply_bytes_max
+            .saturating_sub(self.replies.bytes().len());
+        self.replies
+            .push(client, &shortened(reply, room, &self.scope));
     }
 }

@@ -2,6 +2,7 @@
 
 use super::Executor;
 use crate::execution::append_batch::{BatchHead, is_member};
+use crate::execution::producers::wire::ProducerRequest;
 use crate::execution::state_machine::StateMachine;
 use crate::machine::Replies;
 use crate::message::batch::{Bundle, Request, RequestKind};
@@ -20,7 +21,7 @@ impl<S: StateMachine> Executor<S> {
             if head.is_some_and(|head| is_member(&head, &request)) {
                 continue;
             }
-            head = BatchHead::of(&request).map(|_| request);
+            head = is_head(&request).then_some(request);
             let Request { session, seq, .. } = request;
             let found = match request.kind {
                 RequestKind::Open => self
@@ -96,6 +97,16 @@ impl<S: StateMachine> Executor<S> {
         self.sessions
             .settled_open(client, nonce, recent, self.executed)
     }
+}
+
+/// Whether members may follow this request.
+fn is_head(request: &Request<'_>) -> bool {
+    BatchHead::of(request).is_some()
+        || request.kind == RequestKind::Admin
+            && matches!(
+                ProducerRequest::parse(request.operation),
+                Some(ProducerRequest::Append { .. })
+            )
 }
 
 /// The decree and the outcome of an Open. The decree is [`Decree::NONE`] if it was refused.

@@ -35,7 +35,9 @@ mod appends;
 mod body_length;
 mod digests;
 mod external;
+mod forecast;
 mod lookups;
+mod ordered_append;
 mod parts;
 mod queries;
 mod read_back;
@@ -54,6 +56,7 @@ use twostep_protocol::__private::Rule;
 
 use self::body_length::BodyLength;
 pub(crate) use self::digests::image_digest;
+use self::forecast::Forecast;
 use self::read_back::ReadBack;
 use self::reply_budget::ReplyBudget;
 use self::resumption::Keeping;
@@ -146,6 +149,7 @@ pub struct Executor<S: StateMachine> {
     image: Option<Image>,
     /// The decrees that the state machine executed before they were decided.
     chain: Chain,
+    forecast: Forecast,
     recent: RecentDecrees,
     /// These four buffers are reused.
     replies: Replies,
@@ -202,6 +206,7 @@ impl<S: StateMachine> Executor<S> {
             operations: 0,
             image: None,
             chain: Chain::default(),
+            forecast: Forecast::default(),
             recent,
             replies: Replies::default(),
             found: Replies::default(),
@@ -400,13 +405,17 @@ impl<S: StateMachine> Executor<S> {
     /// cluster continues that order.
     pub fn begin_with(&mut self, snapshot: SealedSnapshot) -> io::Result<()> {
         let (decree, results) = (snapshot.snapshot.decree, snapshot.snapshot.results);
-        let (time, keys) = snapshot.load_state_and_keys(&mut self.machine)?;
+        let (time, mut tables) = snapshot.load_state_and_tables(&mut self.machine)?;
         if self.stream().lock().needed == decree.0 {
             self.continue_after(decree, results);
             if Rule::RestoredKeys.holds_in(self.version) {
-                self.transactions.keys = keys;
+                self.transactions.keys = tables.keys;
             }
+        } else {
+            tables.producers.drop_receipts();
         }
+        tables.producers.fence_all(&self.scope);
+        self.transactions.producers = tables.producers;
         self.may_hold_kept = false;
         // The time of the other cluster may have run ahead.
         if !Rule::TimeSetBack.holds_in(self.version) {

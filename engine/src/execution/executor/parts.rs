@@ -1,7 +1,6 @@
 //! Executes the parts of a large operation. The state machine gets it whole, with the last part.
 
 use std::sync::Arc;
-use twostep_protocol::__private::Rule;
 
 use super::Executor;
 use super::external::Deferred;
@@ -23,10 +22,8 @@ impl<S: StateMachine> Executor<S> {
         index: u32,
         deferred: &mut Deferred<'a>,
     ) {
-        if let Some(append) = Append::parse(request.operation) {
-            if Rule::Appends.holds_in(self.version) {
-                return self.execute_append(context, (request, append), index, deferred);
-            }
+        // Followers would take it for an append, which this protocol version does not have.
+        if Append::parse(request.operation).is_some() {
             self.recent.skip(index);
         }
         let is_external = self.machine.is_external();

@@ -2,7 +2,10 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use twostep_protocol::__private::Rule;
+
 use super::Executor;
+use crate::execution::producers::wire::ProducerRequest;
 use crate::execution::state_machine::{StateMachine, Unsupported};
 use crate::execution::stream::PageQuestion;
 use crate::machine::Input;
@@ -23,13 +26,23 @@ impl<S: StateMachine> Executor<S> {
         number: u64,
         question: &[u8],
     ) -> Option<Input<'_>> {
-        self.undo_tentative();
         self.reply.clear();
         let answers = if let Some(page) = PageQuestion::parse(question) {
             let recent = self.recent.shared().lock();
             page.answer(&recent, client, self.reply_bytes_max, &mut self.reply);
             true
+        } else if Rule::NamedProducers.holds_in(self.version)
+            && let Some(request) = ProducerRequest::parse_question(question)
+        {
+            self.transactions
+                .producers
+                .read(client, request)
+                .write(self.reply_bytes_max, &mut self.reply);
+            true
         } else {
+            // Only the state machine has tentative state.
+            self.undo_tentative();
+            self.reply.clear();
             answers(|| self.machine.query_at(self.time, question, &mut self.reply))
         };
         let answers = answers && self.reply.len() <= self.reply_bytes_max;

@@ -4,9 +4,11 @@ use arrayvec::ArrayVec;
 use twostep_protocol::__private::Rule;
 
 use super::external::Deferred;
+use super::ordered_append::OrderedAppend;
 use super::reply_budget::shortened;
 use super::{Duplicates, Executor, queries};
-use crate::execution::append_batch::{BatchHead, is_member};
+use crate::execution::append_batch::is_member;
+use crate::execution::producers::wire::ProducerRequest;
 use crate::execution::session::{Fingerprint, SessionVerdict};
 use crate::execution::state_machine::{Context, StateMachine};
 use crate::message::batch::{Batch, Request, RequestKind};
@@ -74,6 +76,21 @@ impl<S: StateMachine> Executor<S> {
                 }
                 next = requests.next();
                 let index = position.advance(&mut self.machine);
+                let next_member = || {
+                    let (member, _) = next.filter(|(next, _)| is_member(&request, next))?;
+                    position.advance(&mut self.machine);
+                    next = requests.next();
+                    Some(member.operation)
+                };
+                // A named append of a read-only client gets an answer that says so.
+                if may_run
+                    && (!read_only || request.kind == RequestKind::Admin)
+                    && let Some(append) =
+                        OrderedAppend::read(&request, index, self.version, next_member)
+                {
+                    self.execute_append(&context, &request, append, &mut deferred);
+                    continue;
+                }
                 match request.kind {
                     // The leader chose an old time. The request counts as lost, and its client repeats it.
                     _ if !may_run => self.recent.skip(index),
@@ -99,25 +116,6 @@ impl<S: StateMachine> Executor<S> {
                         if !is_new {
                             self.recent.skip(index);
                         }
-                    }
-                    RequestKind::Part
-                        if let Some(head) = BatchHead::of(&request)
-                            && next.is_some_and(|(next, _)| is_member(&request, &next))
-                            && Rule::BatchedAppends.holds_in(self.version) =>
-                    {
-                        let mut members = Vec::new();
-                        while let Some((member, _)) = next.filter(|one| is_member(&request, &one.0))
-                        {
-                            position.advance(&mut self.machine);
-                            members.push(member.operation);
-                            next = requests.next();
-                        }
-                        self.execute_batch(
-                            &context,
-                            (&request, head, &members),
-                            index,
-                            &mut deferred,
-                        );
                     }
                     RequestKind::Part => {
                         self.execute_part(&context, &request, index, &mut deferred);
@@ -280,9 +278,22 @@ impl<S: StateMachine> Executor<S> {
                 let mut outcome = if request.kind == RequestKind::Admin {
                     reply.clear();
                     let bytes_max = context.reply_bytes_max;
-                    revoked = self
-                        .registry
-                        .execute(decree, client, operation, bytes_max, reply);
+                    let producers = &mut self.transactions.producers;
+                    match ProducerRequest::parse(operation)
+                        .filter(|_| Rule::NamedProducers.holds_in(self.version))
+                    {
+                        Some(request) if self.registry.clients().is_read_only(client) => {
+                            producers.read(client, request).write(bytes_max, reply);
+                        }
+                        Some(request) => producers
+                            .execute(context, &self.scope, request)
+                            .write(bytes_max, reply),
+                        None => {
+                            revoked = self
+                                .registry
+                                .execute(decree, client, operation, bytes_max, reply);
+                        }
+                    }
                     Outcome::Executed(reply)
                 } else {
                     run(machine, context, request, reply)
@@ -319,6 +330,9 @@ impl<S: StateMachine> Executor<S> {
         }
         if self.registry.clients().changes() != changes {
             self.drop_revoked();
+            self.transactions
+                .producers
+                .reclaim(|client| self.registry.may_open(client));
         }
         is_new
     }

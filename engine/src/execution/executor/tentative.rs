@@ -15,22 +15,22 @@
 //! where a snapshot may be due, and at [`DECREES_MAX`] or [`BYTES_MAX`]. The next one begins once all of
 //! it is decided.
 //!
-//! The session table follows decided decrees only, so the answer to a retry has no tentative reply.
-//! In return, the executor must know in advance that the table lets it execute each request. It
-//! leaves all other decrees until they are decided: those that open or close sessions, repeat a
-//! request, or have long replies.
+//! The tables of sessions, keys and producers follow decided decrees only, so the answer to a retry
+//! has no tentative reply. In return, the executor must know in advance that they admit each call
+//! (`forecast.rs`). It leaves all other decrees until they are decided: those that open or close
+//! sessions or names, repeat a request, have a refused append, or have long replies.
 
-use std::collections::BTreeMap;
-
+use super::forecast::Forecast;
+use super::ordered_append::{OrderedCall, calls_of};
 use super::requests::run;
-use super::{Duplicates, Executor, time_after};
+use super::{Executor, time_after};
 use crate::execution::session::SessionVerdict;
-use crate::execution::state_machine::{StateMachine, Undo};
+use crate::execution::state_machine::{Context, StateMachine, Undo};
 use crate::machine::{Input, Replies};
-use crate::message::batch::{Batch, RequestKind};
+use crate::message::batch::Batch;
 use crate::message::wire::reply_bytes_max;
 use crate::message::{Outcome, Reply, TENTATIVE_BYTES_MAX};
-use crate::types::{ClientId, Decree, Seq, SessionId, Timestamp};
+use crate::types::{ClientId, Decree, Timestamp};
 
 /// A chain with this many decrees, or bytes of bodies, grows no more.
 const DECREES_MAX: usize = 128;
@@ -43,8 +43,6 @@ pub(super) struct Chain {
     /// How many of them are decided. The last one is not.
     decided: usize,
     bytes: usize,
-    /// The highest number of each session in them.
-    highest: BTreeMap<SessionId, Seq>,
 }
 
 #[derive(Debug)]
@@ -59,12 +57,6 @@ impl Chain {
     /// Whether the state is that after the last decided decree.
     pub fn is_empty(&self) -> bool {
         self.links.is_empty()
-    }
-
-    fn clear(&mut self) {
-        self.links.clear();
-        self.highest.clear();
-        (self.decided, self.bytes) = (0, 0);
     }
 }
 
@@ -93,7 +85,7 @@ impl<S: StateMachine> Executor<S> {
         replies.begin(self.replies_bytes_max);
         let bytes_max = TENTATIVE_BYTES_MAX.min(self.decree_reply_bytes_max);
         let mut fits = true;
-        self.run_operations((decree, time), batch, |client, reply| {
+        self.run_calls(decree, time, batch, |client, reply| {
             fits &= matches!(reply.outcome, Outcome::Executed(_))
                 && replies.bytes().len() + reply_bytes_max(reply) <= bytes_max;
             if fits {
@@ -112,28 +104,42 @@ impl<S: StateMachine> Executor<S> {
         }
     }
 
-    /// Lets the state machine execute a whole batch, without the session table.
-    fn run_operations(
+    /// Lets the state machine execute a whole batch, without the tables.
+    fn run_calls(
         &mut self,
-        (decree, time): (Decree, Timestamp),
+        decree: Decree,
+        time: Timestamp,
         batch: &Batch,
         mut on_reply: impl FnMut(ClientId, &Reply<'_>),
     ) {
         self.machine.begin(time);
-        for bundle in batch.bundles() {
-            for request in bundle.requests() {
-                let context = self.context(bundle.client, &request, decree, time);
-                self.caller = Some(bundle.client);
-                let outcome = run(&mut self.machine, &context, &request, &mut self.reply);
-                self.caller = None;
-                let reply = Reply {
-                    session: request.session,
-                    seq: request.seq,
+        let mut answer = Vec::new();
+        for call in calls_of(batch, self.version) {
+            let context = self.context(call.client, &call.request, decree, time);
+            let outcome = if let Some(append) = &call.append {
+                self.run_append(&context, append);
+                append.write_answer(&context, &self.reply, &mut answer);
+                // After the decision, the tables take the state machine's reply from the answer.
+                let is_whole = append.has_reply() == append.reply_in(&answer).is_some();
+                if is_whole && answer.len() <= self.reply_bytes_max {
+                    Outcome::Executed(&answer)
+                } else {
+                    Outcome::ExecutedReplyGone
+                }
+            } else {
+                self.caller = Some(call.client);
+                run(&mut self.machine, &context, &call.request, &mut self.reply)
+            };
+            self.caller = None;
+            on_reply(
+                call.client,
+                &Reply {
+                    session: context.session,
+                    seq: context.seq,
                     decree,
                     outcome,
-                };
-                on_reply(bundle.client, &reply);
-            }
+                },
+            );
         }
     }
 
@@ -159,33 +165,46 @@ impl<S: StateMachine> Executor<S> {
             return false;
         };
         let replies = std::mem::take(&mut oldest.replies);
+        let Link { decree, time, .. } = *oldest;
         self.chain.decided += 1;
         if self.chain.decided == self.chain.links.len() {
-            self.chain.clear();
+            self.end_chain();
             self.machine.undo().into_iter().for_each(Undo::release);
         }
-        let decree = self.executed.next();
         let groups = replies.groups();
         let mut entries = groups.flat_map(|(_, entries)| entries.iter()).flatten();
-        for bundle in batch.bundles() {
-            for (request, is_first) in bundle.marked_requests() {
-                let (session, seq) = (request.session, request.seq);
-                let operation = self.sessions.fingerprint(bundle.client, &request, is_first);
-                let verdict = self.sessions.judge(bundle.client, session, seq, operation);
-                let (SessionVerdict::Execute(ticket), Some(reply)) = (verdict, entries.next())
-                else {
-                    unreachable!("the session table lets all of its requests execute");
-                };
-                let Outcome::Executed(reply) = reply.outcome else {
-                    unreachable!("all of its requests were executed");
-                };
-                self.sessions.record(ticket, decree, operation, Some(reply));
-                self.operations += 1;
-            }
+        for call in calls_of(batch, self.version) {
+            let Some(Outcome::Executed(reply)) = entries.next().map(|entry| entry.outcome) else {
+                unreachable!("all of its calls were executed");
+            };
+            let context = self.context(call.client, &call.request, decree, time);
+            self.record_tentative(&context, &call, reply);
         }
         drop(entries);
         self.replies = replies;
         true
+    }
+
+    /// Enters a call of a decided decree into the tables, with the reply that it has got in advance.
+    fn record_tentative(&mut self, context: &Context, call: &OrderedCall<'_>, reply: &[u8]) {
+        if let Some(append) = &call.append {
+            let is_admitted = self.admit_append(context, &call.request, append);
+            assert!(is_admitted, "the tables admit each append of the forecast");
+            self.answer_append(context, append, append.reply_in(reply).unwrap_or_default());
+            return self.forecast.on_decided(call.client, append);
+        }
+        let operation = self
+            .sessions
+            .fingerprint(call.client, &call.request, call.is_first);
+        let SessionVerdict::Execute(ticket) =
+            self.sessions
+                .judge(call.client, context.session, context.seq, operation)
+        else {
+            unreachable!("the session table admits each call of the forecast");
+        };
+        self.sessions
+            .record(ticket, context.decree, operation, Some(reply));
+        self.operations += 1;
     }
 
     /// Returns to the state after the last decided decree.
@@ -194,34 +213,16 @@ impl<S: StateMachine> Executor<S> {
             self.machine.undo().into_iter().for_each(Undo::roll_back);
             let links = std::mem::take(&mut self.chain.links);
             for link in &links[..self.chain.decided] {
-                self.run_operations((link.decree, link.time), &link.batch, |_, _| {});
+                self.run_calls(link.decree, link.time, &link.batch, |_, _| {});
             }
         }
-        self.chain.clear();
+        self.end_chain();
     }
 
-    /// Whether the session table will let each request of the next decree execute. It will if all of them
-    /// are new operations, their numbers rise within each session along the chain, and no session expires
-    /// until the decree begins.
-    fn will_execute_all(&mut self, decree: Decree, time: Timestamp, batch: &Batch) -> bool {
-        let (highest, clients) = (&mut self.chain.highest, self.registry.clients());
-        let all_new = batch.bundles().all(|bundle| {
-            !clients.is_read_only(bundle.client)
-                && bundle.may_run_at(time)
-                && bundle.requests().all(|request| {
-                    let (session, seq) = (request.session, request.seq);
-                    let is_new = request.kind == RequestKind::Operation
-                        && !self.sessions.settled(bundle.client, session, seq)
-                        && highest.get(&session).is_none_or(|before| *before < seq);
-                    if is_new {
-                        highest.insert(session, seq);
-                    }
-                    is_new
-                })
-        });
-        all_new
-            && batch.bundles().any(|bundle| bundle.count > 0)
-            && self.sessions.expired(decree).is_none()
-            && self.duplicates == Duplicates::Suppressed
+    fn end_chain(&mut self) {
+        self.chain.links.clear();
+        self.chain.decided = 0;
+        self.chain.bytes = 0;
+        self.forecast = Forecast::default();
     }
 }

@@ -6,7 +6,6 @@ use std::io;
 use super::CHUNK_BYTES_MAX;
 use super::resting::OrderedSince;
 use crate::disk::frame::FrameCodec;
-use crate::execution::append_keys::AppendKeys;
 use crate::execution::open_transactions::{OpenTransactions, TransactionImage};
 use crate::execution::session::SessionImage;
 use crate::execution::state_machine::{ChunkSource, SnapshotReader, StateMachine};
@@ -202,17 +201,17 @@ impl ImageReader<'_> {
     }
 
     /// Gives the state to `machine`, without clients and sessions. Returns its agreed time, and the
-    /// keys of appends.
+    /// tables that follow it.
     pub(crate) fn restore_only(
         mut self,
         machine: &mut impl StateMachine,
-    ) -> io::Result<(Timestamp, AppendKeys)> {
+    ) -> io::Result<(Timestamp, OpenTransactions)> {
         let (time, mut frame) = (self.time()?, Vec::new());
         for _part in ["clients", "sessions"] {
             while self.next_frame(&mut frame)? {}
         }
         machine.restore(&mut self)?;
-        self.finish().map(|open| (time, open.keys))
+        self.finish().map(|open| (time, open))
     }
 
     /// Skips the rest of the state, and reads what follows it.

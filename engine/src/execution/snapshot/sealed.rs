@@ -14,7 +14,7 @@ use super::manifest::{CheckedChunks, Manifest};
 use super::store::Store;
 use crate::configuration::{Configuration, Limits};
 use crate::disk::folder::Folder;
-use crate::execution::append_keys::AppendKeys;
+use crate::execution::open_transactions::OpenTransactions;
 use crate::execution::session::SessionReader;
 use crate::execution::state_machine::{ChunkSource, StateMachine};
 use crate::message::Snapshot;
@@ -93,13 +93,13 @@ impl SealedSnapshot {
 
     /// Gives the state to `machine`, without clients and sessions. Returns its agreed time.
     pub fn load_state(self, machine: &mut impl StateMachine) -> io::Result<Timestamp> {
-        self.load_state_and_keys(machine).map(|(time, _)| time)
+        self.load_state_and_tables(machine).map(|(time, _)| time)
     }
 
-    pub(crate) fn load_state_and_keys(
+    pub(crate) fn load_state_and_tables(
         mut self,
         machine: &mut impl StateMachine,
-    ) -> io::Result<(Timestamp, AppendKeys)> {
+    ) -> io::Result<(Timestamp, OpenTransactions)> {
         let session_bytes_max = SessionReader::session_bytes_max(&self.limits);
         ImageReader::new(&mut self.chunks, session_bytes_max).restore_only(machine)
     }

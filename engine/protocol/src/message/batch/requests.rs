@@ -28,7 +28,8 @@ pub enum RequestKind {
     Open,
     /// Close the session. Its client uses the number for nothing else.
     Close,
-    /// Apply the operation to the cluster itself ([`crate::message::admin`]).
+    /// Apply the operation to the cluster itself: an admin's request ([`crate::message::admin`]), or
+    /// one about a named producer.
     Admin,
     /// Ask the state machine. The operation is the question ([`crate::protocol::reads`]).
     Query,

@@ -26,8 +26,9 @@
 //! table follow decided decrees only. The journal has no tentative state, so a restart loses it.
 //!
 //! *Cost.* One more message to each client of a decree, from each node. Under load, throughput counts
-//! more. So a node does nothing of this for more than 32 requests. On a LAN, where a delay costs as
-//! little as a message, it does so only for a lone bundle.
+//! more. So a node does nothing of this for more than 32 calls, or 1,024 requests with the members
+//! of batches. On a LAN, where a delay costs as little as a message, it does so only for a lone bundle
+//! of up to 32 requests.
 
 use crate::machine::{Question, Replies, To};
 use crate::message::batch::Batch;
@@ -38,8 +39,9 @@ use crate::protocol::turn::Turn;
 use crate::protocol::vote::Vote;
 use crate::types::Decree;
 
-/// The most requests of a decree that is executed tentatively.
-const REQUESTS_MAX: usize = 32;
+/// The most calls of a decree that is executed tentatively, and the most requests.
+const CALLS_MAX: usize = 32;
+const REQUESTS_MAX: usize = 1024;
 
 /// What a learner has executed tentatively. It tries each decree once.
 #[derive(Debug, Default)]
@@ -113,7 +115,11 @@ impl Ordering {
     fn pays_off(&self, decree: Decree, batch: &Batch) -> bool {
         let requests: usize = batch.bundles().map(|bundle| bundle.count).sum();
         let is_lone = batch.len() == 1 && self.own_votes().decree == decree;
-        (1..=REQUESTS_MAX).contains(&requests) && (is_lone || !self.is_near)
+        if self.is_near {
+            is_lone && (1..=CALLS_MAX).contains(&requests)
+        } else {
+            (1..=REQUESTS_MAX).contains(&requests) && calls(batch) <= CALLS_MAX
+        }
     }
 
     /// The host executed a decree that this node has voted for.
@@ -130,6 +136,16 @@ impl Ordering {
         // The next decree may have its vote already.
         turn.agenda.learn = true;
     }
+}
+
+/// The members of a batch of appends share its session and seq, and have no replies of their own.
+fn calls(batch: &Batch) -> usize {
+    let mut last = None;
+    let requests = batch.bundles().flat_map(|bundle| bundle.requests());
+    let names = requests.map(|request| (request.session, request.seq));
+    names
+        .filter(|name| last.replace(*name) != Some(*name))
+        .count()
 }
 
 fn message(vote: Vote, entries: ReplyEntries<'_>) -> Message<'_> {

@@ -1,0 +1,152 @@
+//! Named producers: appends in order, each once, without a time limit.
+
+mod error;
+pub(crate) mod names;
+
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use tokio::sync::{Mutex, oneshot};
+use tokio::task::coop::unconstrained;
+
+pub use self::error::ProducerError;
+use self::names::Names;
+use super::cursor::Cursor;
+use super::facade::Client;
+use super::pipeline::Fate;
+use super::pipelines::{End, PipelineHandle};
+use super::service::SessionError;
+use crate::execution::append_batch::BatchHead;
+use crate::execution::producers::wire::{NamedAppend, is_valid_name};
+use crate::types::Decree;
+
+/// Appends operations under a name. The order holds a prefix of what it has sent, each operation once.
+///
+/// It batches by itself, keeps several batches in flight, and retries until it is fenced or dropped.
+/// The thread of its [`Client`] does that work, so nobody has to poll the [`Delivery`] futures.
+/// Call [`flush`](Self::flush) before you drop the producer or its client.
+///
+/// ```no_run
+/// # async fn example(client: twostep_engine::Client, lines: Vec<String>) -> Result<(), Box<dyn std::error::Error>> {
+/// let producer = client.producer("orders").await?;
+/// let appended = usize::try_from(producer.next_sequence())?;
+/// for line in lines.into_iter().skip(appended) {
+///     producer.send(line).await?;
+/// }
+/// producer.flush().await?;
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Debug)]
+pub struct Producer {
+    pipeline: PipelineHandle,
+    /// Callers get it in the order of their arrival, and keep it while they wait for capacity.
+    turn: Mutex<()>,
+    operation_bytes_max: usize,
+    /// Names the cluster for the cursors of all operations.
+    any_cursor: Cursor,
+}
+
+/// The future cursor of an operation. Dropping it does not cancel the operation.
+#[derive(Debug)]
+pub struct Delivery {
+    fate: oneshot::Receiver<Fate>,
+    any_cursor: Cursor,
+}
+
+impl Client {
+    /// Opens a name of this client. That creates the name at sequence 0, or fences its earlier holder.
+    ///
+    /// # Errors
+    /// [`ProducerError`]. It is safe to open the name again.
+    pub async fn producer(&self, name: &str) -> Result<Producer, ProducerError> {
+        if !is_valid_name(name) {
+            return Err(ProducerError::BadName);
+        }
+        let session = self.session().await.map_err(ProducerError::of_call)?;
+        let opened = Names::in_session(self, &session).open(name).await?;
+        let any_cursor = self.cursor(session.id().decree, 0);
+        let pipeline = session
+            .into_pipeline(name, opened.generation, opened.next)
+            .await;
+        let bytes_max = NamedAppend::bytes_max(name, self.request_bytes_max());
+        Ok(Producer {
+            pipeline: pipeline.ok_or(ProducerError::Unknown)?,
+            turn: Mutex::new(()),
+            operation_bytes_max: bytes_max.saturating_sub(BatchHead::MEMBER_BYTES),
+            any_cursor,
+        })
+    }
+}
+
+impl Producer {
+    /// The sequence that the next operation gets. Before the first [`send`](Self::send), this is
+    /// how many operations all earlier holders of the name have appended.
+    pub fn next_sequence(&self) -> u64 {
+        self.pipeline.next()
+    }
+
+    /// The longest operation that [`send`](Self::send) takes.
+    pub fn operation_bytes_max(&self) -> usize {
+        self.operation_bytes_max
+    }
+
+    /// Queues an operation, and returns the future of its cursor. It waits while the producers of
+    /// this client have 32 MiB without an answer. Concurrent calls queue in the order of their first
+    /// polls. If you drop this future before it returns, nothing is queued.
+    ///
+    /// # Errors
+    /// This operation was not queued. The producer continues after [`ProducerError::TooLarge`], and
+    /// has ended after any other error.
+    pub async fn send(&self, operation: impl Into<Vec<u8>>) -> Result<Delivery, ProducerError> {
+        let operation = operation.into();
+        if operation.len() > self.operation_bytes_max {
+            return Err(ProducerError::TooLarge(self.operation_bytes_max));
+        }
+        // Otherwise tokio could suspend the task before this call has its place in line.
+        let _turn = unconstrained(self.turn.lock()).await;
+        match self.pipeline.push(operation).await {
+            Ok(fate) => Ok(Delivery {
+                fate,
+                any_cursor: self.any_cursor,
+            }),
+            Err(End::Refused(refusal)) => Err(ProducerError::of_refusal(refusal)),
+            Err(End::Stopped) => Err(ProducerError::of_call(SessionError::Stopped)),
+        }
+    }
+
+    /// Waits until all operations that were queued so far are appended.
+    ///
+    /// # Errors
+    /// The error of the first operation that has failed. The producer has ended.
+    pub async fn flush(&self) -> Result<(), ProducerError> {
+        let turn = unconstrained(self.turn.lock()).await;
+        let end = self.pipeline.next();
+        drop(turn);
+        match self.pipeline.failure_below(end).await {
+            Some(failure) => cursor_of(failure, self.any_cursor).map(drop),
+            None => Ok(()),
+        }
+    }
+}
+
+impl Future for Delivery {
+    type Output = Result<Cursor, ProducerError>;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        let fate = Pin::new(&mut self.fate).poll(context);
+        fate.map(|fate| cursor_of(fate.unwrap_or(Fate::Unknown), self.any_cursor))
+    }
+}
+
+fn cursor_of(fate: Fate, mut cursor: Cursor) -> Result<Cursor, ProducerError> {
+    match fate {
+        Fate::Appended(place) => {
+            cursor.decree = Decree(place.decree);
+            cursor.index = place.index;
+            Ok(cursor)
+        }
+        Fate::Never(refusal) => Err(ProducerError::of_refusal(refusal)),
+        Fate::Unknown => Err(ProducerError::Unknown),
+    }
+}

@@ -1,0 +1,234 @@
+//! Single requests about named producers. Gateways make them in a pool of sessions.
+
+use std::time::Duration;
+
+use twostep_protocol::__private::Rule;
+
+use super::error::ProducerError;
+use crate::client::cursor::Cursor;
+use crate::client::facade::{Client, Session};
+use crate::client::pool::{PoolError, SessionPool, time_left};
+use crate::client::reads::Freshness;
+use crate::client::service::{CallError, CallKind, Committed};
+use crate::execution::append_batch::BatchHead;
+use crate::execution::producers::wire::{
+    Generation, NamedAppend, ProducerAnswer, ProducerRequest, ProducerState, is_valid_name,
+};
+use crate::platform;
+use crate::types::Decree;
+
+/// The names of one client. An error covers one request.
+#[derive(Clone, Copy, Debug)]
+pub struct Names<'a> {
+    client: &'a Client,
+    sessions: Sessions<'a>,
+    /// No further try of a request begins after this time.
+    timeout: Duration,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Sessions<'a> {
+    Pool(&'a SessionPool),
+    One(&'a Session),
+}
+
+/// What the new holder of a name gets.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(missing_docs, reason = "the names of the fields say it")]
+pub struct Opened {
+    pub generation: Generation,
+    pub next: u64,
+}
+
+/// An append that the order has.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(missing_docs, reason = "the names of the fields say it")]
+pub struct Produced {
+    pub first: Cursor,
+    pub next: u64,
+    pub is_repeat: bool,
+    pub reply: Option<Vec<u8>>,
+}
+
+impl<'a> Names<'a> {
+    /// Makes its calls in this pool.
+    pub fn of(pool: &'a SessionPool) -> Names<'a> {
+        Names {
+            client: pool.client(),
+            sessions: Sessions::Pool(pool),
+            timeout: pool.timeout,
+        }
+    }
+
+    pub(super) fn in_session(client: &'a Client, session: &'a Session) -> Names<'a> {
+        Names {
+            client,
+            sessions: Sessions::One(session),
+            timeout: client.call_timeout,
+        }
+    }
+
+    /// Creates the name, or fences its holder.
+    pub async fn open(self, name: &str) -> Result<Opened, ProducerError> {
+        self.check(name).await?;
+        match answer(
+            &self
+                .change(|seen| ProducerRequest::Open { name, seen })
+                .await?,
+        )? {
+            ProducerAnswer::Opened { generation, next } => Ok(Opened { generation, next }),
+            _ => Err(ProducerError::Unknown),
+        }
+    }
+
+    /// Returns whether the name existed.
+    pub async fn delete(self, name: &str) -> Result<bool, ProducerError> {
+        self.check(name).await?;
+        match answer(
+            &self
+                .change(|seen| ProducerRequest::Delete { name, seen })
+                .await?,
+        )? {
+            ProducerAnswer::Deleted { existed } => Ok(existed),
+            _ => Err(ProducerError::Unknown),
+        }
+    }
+
+    /// Tries an append once: a gap is an error. Panics unless it has 1 to 10,000 operations. They
+    /// must fit into [`NamedAppend::bytes_max`].
+    pub async fn append(
+        self,
+        head: NamedAppend<'_>,
+        operations: &[impl AsRef<[u8]>],
+    ) -> Result<Produced, ProducerError> {
+        assert!(
+            (1..=BatchHead::MEMBERS_MAX).contains(&operations.len()),
+            "the caller has counted the operations"
+        );
+        self.check(head.name).await?;
+        match answer(&self.call(head.encode_call(operations)).await?.reply)? {
+            ProducerAnswer::Appended {
+                first,
+                next,
+                is_repeat,
+                reply,
+            } => Ok(Produced {
+                first: self.client.cursor(Decree(first.decree), first.index),
+                next,
+                is_repeat,
+                reply: reply.map(<[u8]>::to_vec),
+            }),
+            _ => Err(ProducerError::Unknown),
+        }
+    }
+
+    /// None if the name is absent.
+    pub async fn show(
+        self,
+        name: &str,
+        freshness: Freshness,
+    ) -> Result<Option<ProducerState>, ProducerError> {
+        self.check(name).await?;
+        Ok(self
+            .read(ProducerRequest::Show { name }, freshness)
+            .await?
+            .pop())
+    }
+
+    /// All names in ascending order. Each page of them is a fresh read.
+    pub async fn list(self) -> Result<Vec<ProducerState>, ProducerError> {
+        self.check_version().await?;
+        let mut all = Vec::<ProducerState>::new();
+        loop {
+            let after = all.last().map_or("", |last| &last.name);
+            let page = self
+                .read(ProducerRequest::List { after }, Freshness::Fresh)
+                .await?;
+            if page.is_empty() {
+                return Ok(all);
+            }
+            all.extend(page);
+        }
+    }
+
+    /// Fails if the name is malformed, or the cluster has no named producers.
+    pub async fn check(self, name: &str) -> Result<(), ProducerError> {
+        if !is_valid_name(name) {
+            return Err(ProducerError::BadName);
+        }
+        self.check_version().await
+    }
+
+    async fn check_version(self) -> Result<(), ProducerError> {
+        let has_rule = self
+            .client
+            .has_rule(Rule::NamedProducers, self.timeout)
+            .await;
+        has_rule
+            .map_err(ProducerError::of_call)?
+            .then_some(())
+            .ok_or(ProducerError::Unsupported)
+    }
+
+    /// Only this future makes the next try, so a request whose caller has gone stays outdated.
+    async fn change<'b>(
+        self,
+        request: impl Fn(u64) -> ProducerRequest<'b>,
+    ) -> Result<Vec<u8>, ProducerError> {
+        let deadline = platform::now().checked_add(self.timeout);
+        let mut seen = 0;
+        loop {
+            let committed = self.call(request(seen).to_bytes()).await?;
+            if answer(&committed.reply)? != ProducerAnswer::Outdated {
+                return Ok(committed.reply);
+            }
+            deadline
+                .map(time_left)
+                .transpose()
+                .map_err(ProducerError::of_call)?;
+            seen = committed.decree.0;
+        }
+    }
+
+    async fn read(
+        self,
+        request: ProducerRequest<'_>,
+        freshness: Freshness,
+    ) -> Result<Vec<ProducerState>, ProducerError> {
+        let reply = match self.client.try_read(request.to_question(), freshness).await {
+            Ok(Some(read)) => read.reply,
+            // Learners may differ while a producer is busy.
+            _ => match self.call(request.to_bytes()).await {
+                // A read has no effect that could be unknown.
+                Err(ProducerError::Unknown) => {
+                    return Err(ProducerError::of_call(CallError::Busy {
+                        retry_after: Duration::from_secs(1),
+                    }));
+                }
+                ordered => ordered?.reply,
+            },
+        };
+        match answer(&reply)? {
+            ProducerAnswer::Names(names) => Ok(names),
+            _ => Err(ProducerError::Unknown),
+        }
+    }
+
+    async fn call(self, request: Vec<u8>) -> Result<Committed, ProducerError> {
+        let ended = match self.sessions {
+            Sessions::Pool(pool) => pool.request(CallKind::Admin, &request).await,
+            Sessions::One(session) => session
+                .make_call(CallKind::Admin, request)
+                .await
+                .map_err(PoolError::from),
+        };
+        ended.map_err(ProducerError::of_call)
+    }
+}
+
+fn answer(reply: &[u8]) -> Result<ProducerAnswer<'_>, ProducerError> {
+    match ProducerAnswer::parse(reply).ok_or(ProducerError::Unknown)? {
+        ProducerAnswer::Refused(refusal) => Err(ProducerError::of_refusal(refusal)),
+        answer => Ok(answer),
+    }
+}

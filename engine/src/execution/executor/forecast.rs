@@ -1,0 +1,109 @@
+//! Tells in advance whether the tables will admit each call of a decree.
+//!
+//! The tables of sessions, keys and producers follow decided decrees only. The forecast has what the
+//! tentative decrees will add to them. If in doubt it says no, and the decree waits for its decision.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::ordered_append::{Guard, OrderedAppend, OrderedCall, calls_of};
+use super::{Duplicates, Executor};
+use crate::execution::append_keys::{Key, NewKeys};
+use crate::execution::producers::wire::{Generation, NamedAppend};
+use crate::execution::state_machine::{Context, StateMachine};
+use crate::message::batch::{Batch, RequestKind};
+use crate::types::{ClientId, Decree, Seq, SessionId, Timestamp};
+
+#[derive(Debug, Default)]
+pub(super) struct Forecast {
+    /// The highest seq of each session.
+    highest: BTreeMap<SessionId, Seq>,
+    /// The keys that the table does not have yet.
+    keys: BTreeSet<(ClientId, Key)>,
+    /// The agreed time of the first key.
+    keys_since: Option<Timestamp>,
+    /// The next sequence of each producer. No two names have the same generation.
+    next: BTreeMap<Generation, u64>,
+    /// The forecast has a part of a decree that it has refused, so it is void until the chain ends.
+    is_void: bool,
+}
+
+impl Forecast {
+    /// The tables have this append now.
+    pub fn on_decided(&mut self, client: ClientId, append: &OrderedAppend<'_>) {
+        if let Guard::Key(key) = append.guard {
+            self.keys.remove(&(client, key));
+        }
+    }
+}
+
+impl<S: StateMachine> Executor<S> {
+    /// Whether each call of the decree after the chain will be executed. If so, the forecast includes them.
+    pub(super) fn will_execute_all(
+        &mut self,
+        decree: Decree,
+        time: Timestamp,
+        batch: &Batch,
+    ) -> bool {
+        let clients = self.registry.clients();
+        let will = !self.forecast.is_void
+            && self.duplicates == Duplicates::Suppressed
+            && self.sessions.expired(decree).is_none()
+            && batch.bundles().any(|bundle| bundle.count > 0)
+            && batch
+                .bundles()
+                .all(|bundle| !clients.is_read_only(bundle.client) && bundle.may_run_at(time))
+            && calls_of(batch, self.version).all(|call| {
+                let context = self.context(call.client, &call.request, decree, time);
+                self.will_execute(&context, &call)
+            });
+        self.forecast.is_void = !will;
+        will
+    }
+
+    fn will_execute(&mut self, context: &Context, call: &OrderedCall<'_>) -> bool {
+        let Context {
+            client,
+            session,
+            seq,
+            ..
+        } = *context;
+        let before = self.forecast.highest.insert(session, seq);
+        if before.is_some_and(|before| before >= seq) || self.sessions.settled(client, session, seq)
+        {
+            return false;
+        }
+        let Some(append) = &call.append else {
+            return call.request.kind == RequestKind::Operation;
+        };
+        match &append.guard {
+            Guard::None => true,
+            Guard::Key(key) => self.will_take_key(context, key),
+            Guard::Name(head) => self.will_take_sequence(client, head, append.count()),
+        }
+    }
+
+    fn will_take_key(&mut self, context: &Context, key: &Key) -> bool {
+        let keys = &self.transactions.keys;
+        let is_new = self.forecast.keys.insert((context.client, *key))
+            && keys.get(context.client, key).is_none();
+        let new = NewKeys {
+            count: self.forecast.keys.len(),
+            since: *self.forecast.keys_since.get_or_insert(context.time),
+            until: context.time,
+        };
+        // A horizon that moved could refuse a later append of the chain.
+        is_new
+            && !self.may_be_late_copy(context, key)
+            && !keys.may_move_horizon(context.client, new, self.key_limits, self.version)
+    }
+
+    fn will_take_sequence(&mut self, client: ClientId, head: &NamedAppend<'_>, count: u32) -> bool {
+        let Some(decided) = self.transactions.producers.next(client, head) else {
+            return false;
+        };
+        let next = self.forecast.next.entry(head.generation).or_insert(decided);
+        let is_next = *next == head.sequence;
+        *next += u64::from(count);
+        is_next
+    }
+}

@@ -1,0 +1,181 @@
+//! One view of all appends in a body: single ones and batches, with a key, a name or neither.
+
+use std::ops::Range;
+
+use twostep_protocol::__private::Rule;
+use xxhash_rust::xxh3::xxh3_128;
+
+use crate::execution::append_batch::{BatchHead, is_member};
+use crate::execution::append_keys::Key;
+use crate::execution::producers::wire::{
+    Form, NamedAppend, Place, ProducerAnswer, ProducerRequest,
+};
+use crate::execution::state_machine::Context;
+use crate::message::batch::{Batch, Request, RequestKind};
+use crate::message::part::{Append, AppendFate, AppendReply};
+use crate::types::ClientId;
+
+/// What keeps an append from running twice, beside its session.
+#[derive(Clone, Copy)]
+pub(super) enum Guard<'a> {
+    None,
+    Key(Key),
+    Name(NamedAppend<'a>),
+}
+
+pub(super) struct OrderedAppend<'a> {
+    pub guard: Guard<'a>,
+    /// The places of its operations among the requests.
+    pub indexes: Range<u32>,
+    content: Content<'a>,
+}
+
+enum Content<'a> {
+    Inline(&'a [u8]),
+    Members {
+        operations: Vec<&'a [u8]>,
+        checksum: u128,
+    },
+}
+
+impl<'a> OrderedAppend<'a> {
+    /// None unless the request at `index` begins an append in this protocol version. `next_member`
+    /// takes the next request of the bundle if that is a member.
+    pub fn read(
+        request: &Request<'a>,
+        index: u32,
+        version: u32,
+        next_member: impl FnMut() -> Option<&'a [u8]>,
+    ) -> Option<OrderedAppend<'a>> {
+        let (guard, checksum) = match request.kind {
+            RequestKind::Part if let Some(append) = Append::parse(request.operation) => {
+                return Rule::Appends.holds_in(version).then(|| OrderedAppend {
+                    guard: append.key.map_or(Guard::None, Guard::Key),
+                    indexes: index..index + 1,
+                    content: Content::Inline(append.operation),
+                });
+            }
+            RequestKind::Part if Rule::BatchedAppends.holds_in(version) => {
+                let head = BatchHead::of(request)?;
+                (head.key.map_or(Guard::None, Guard::Key), head.checksum)
+            }
+            RequestKind::Admin if Rule::NamedProducers.holds_in(version) => {
+                let ProducerRequest::Append { head, checksum } =
+                    ProducerRequest::parse(request.operation)?
+                else {
+                    return None;
+                };
+                (Guard::Name(head), u128::from_le_bytes(checksum))
+            }
+            _ => return None,
+        };
+        let operations = Vec::from_iter(std::iter::from_fn(next_member));
+        let count = u32::try_from(operations.len()).expect("a bundle has few requests");
+        (count > 0).then_some(OrderedAppend {
+            guard,
+            indexes: index + 1..index + 1 + count,
+            content: Content::Members {
+                operations,
+                checksum,
+            },
+        })
+    }
+
+    pub fn operations(&self) -> &[&'a [u8]] {
+        match &self.content {
+            Content::Inline(operation) => std::slice::from_ref(operation),
+            Content::Members { operations, .. } => operations,
+        }
+    }
+
+    pub fn count(&self) -> u32 {
+        self.indexes.end - self.indexes.start
+    }
+
+    pub fn checksum(&self) -> u128 {
+        match self.content {
+            Content::Inline(operation) => xxh3_128(operation),
+            Content::Members { checksum, .. } => checksum,
+        }
+    }
+
+    pub fn first(&self, context: &Context) -> Place {
+        Place {
+            decree: context.decree.0,
+            index: self.indexes.start,
+        }
+    }
+
+    /// Whether its answer has the reply of the state machine. The replies to a batch are dropped.
+    pub fn has_reply(&self) -> bool {
+        match self.guard {
+            Guard::Name(head) => head.form == Form::Single && self.count() == 1,
+            _ => matches!(self.content, Content::Inline(_)),
+        }
+    }
+
+    /// Replaces `answer` by the one that says that this was executed with `reply`.
+    pub fn write_answer(&self, context: &Context, reply: &[u8], answer: &mut Vec<u8>) {
+        let reply = self.has_reply().then_some(reply);
+        if let Guard::Name(head) = self.guard {
+            let next = head.sequence + u64::from(self.count());
+            ProducerAnswer::Appended {
+                first: self.first(context),
+                next,
+                is_repeat: false,
+                reply,
+            }
+            .write(context.reply_bytes_max, answer);
+        } else {
+            *answer = AppendReply {
+                fate: AppendFate::Appended,
+                decree: context.decree,
+                index: self.indexes.start,
+                reply,
+            }
+            .to_bytes(context.reply_bytes_max);
+        }
+    }
+
+    /// The reply of the state machine in such an answer, unless it was left out.
+    pub fn reply_in<'b>(&self, answer: &'b [u8]) -> Option<&'b [u8]> {
+        if !matches!(self.guard, Guard::Name(_)) {
+            return AppendReply::parse(answer)?.reply;
+        }
+        match ProducerAnswer::parse(answer)? {
+            ProducerAnswer::Appended { reply, .. } => reply,
+            _ => None,
+        }
+    }
+}
+
+/// A request that has an answer of its own.
+pub(super) struct OrderedCall<'a> {
+    pub client: ClientId,
+    pub request: Request<'a>,
+    /// Whether it is the first operation under its seq.
+    pub is_first: bool,
+    pub append: Option<OrderedAppend<'a>>,
+}
+
+pub(super) fn calls_of(batch: &Batch, version: u32) -> impl Iterator<Item = OrderedCall<'_>> {
+    let mut start = 0;
+    batch.bundles().flat_map(move |bundle| {
+        let mut requests = (start..).zip(bundle.marked_requests()).peekable();
+        start += u32::try_from(bundle.count).expect("a bundle has few requests");
+        std::iter::from_fn(move || {
+            let (index, (request, is_first)) = requests.next()?;
+            let append = OrderedAppend::read(&request, index, version, || {
+                let (_, (member, _)) =
+                    requests.next_if(|(_, (next, _))| is_member(&request, next))?;
+                Some(member.operation)
+            });
+            Some(OrderedCall {
+                client: bundle.client,
+                request,
+                is_first,
+                append,
+            })
+        })
+    })
+}

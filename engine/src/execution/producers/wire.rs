@@ -1,0 +1,228 @@
+//! The requests about named producers, and their answers.
+//!
+//! ```text
+//! request    TAG | ProducerRequest                   a request of kind `Admin`, in postcard's format
+//! append     request | members                       what a client keeps, as in `append_batch.rs`
+//! question   MARK | request                          a read without an order
+//! ```
+//!
+//! The position of a variant is its number on the wire.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::execution::append_batch::{members_bytes, split_call, write_members};
+use crate::message::batch::{Request, RequestKind};
+
+/// No request of an admin begins with this byte.
+const TAG: u8 = b'p';
+/// A question that begins with these bytes is not for the state machine.
+const MARK: &[u8] = b"\0twostep/producers\0";
+const NAME_BYTES_MAX: usize = 128;
+/// The most bytes of a head beside its name.
+const HEAD_BYTES: usize = 47;
+
+pub fn is_valid_name(name: &str) -> bool {
+    (1..=NAME_BYTES_MAX).contains(&name.len()) && !name.contains(char::is_control)
+}
+
+/// Identifies one holder of a name. Its text is 32 hexadecimal digits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Generation(pub [u8; 16]);
+
+impl Generation {
+    pub fn parse(text: &str) -> Option<Generation> {
+        hex::FromHex::from_hex(text).ok().map(Generation)
+    }
+}
+
+impl fmt::Display for Generation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&hex::encode(self.0))
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ProducerRequest<'a> {
+    Append {
+        #[serde(borrow)]
+        head: NamedAppend<'a>,
+        checksum: [u8; 16],
+    },
+    /// `seen` is a decree. The request does nothing if the name has changed hands since.
+    Open {
+        name: &'a str,
+        seen: u64,
+    },
+    Delete {
+        name: &'a str,
+        seen: u64,
+    },
+    Show {
+        name: &'a str,
+    },
+    /// Asks for some of the names above this one. The answer is empty only if there are none.
+    List {
+        after: &'a str,
+    },
+}
+
+/// Says where in the sequence of a producer some operations belong.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NamedAppend<'a> {
+    pub name: &'a str,
+    pub generation: Generation,
+    pub sequence: u64,
+    pub form: Form,
+}
+
+/// What the sender of an append needs to know later.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Form {
+    /// One operation, whose answer has the reply of the state machine.
+    Single,
+    Batch,
+    /// A batch of a `Producer`, which has more of them in flight.
+    Pipelined,
+}
+
+impl Form {
+    /// How many receipts the name keeps after such an append.
+    pub const fn receipts(self) -> usize {
+        match self {
+            Form::Single | Form::Batch => 16,
+            Form::Pipelined => 64,
+        }
+    }
+}
+
+impl NamedAppend<'_> {
+    /// The most bytes of the operations of one append, with 25 for each.
+    pub fn bytes_max(name: &str, request_bytes_max: usize) -> usize {
+        request_bytes_max.saturating_sub(HEAD_BYTES + name.len())
+    }
+
+    /// The call that appends these operations, for [`ClientCore::administer`](crate::client::ClientCore::administer).
+    pub fn encode_call(self, operations: &[impl AsRef<[u8]>]) -> Vec<u8> {
+        let mut call = ProducerRequest::Append {
+            head: self,
+            checksum: [0; 16],
+        }
+        .to_bytes();
+        let head_bytes = call.len();
+        call.reserve_exact(members_bytes(operations));
+        let checksum = write_members(operations, &mut call).to_le_bytes();
+        call[head_bytes - checksum.len()..head_bytes].copy_from_slice(&checksum);
+        call
+    }
+
+    /// The head and the members of such a call. None for any other call.
+    pub fn requests_of<'a>(call: &Request<'a>) -> Option<Vec<Request<'a>>> {
+        let mut rest = call.operation;
+        let is_append = call.kind == RequestKind::Admin
+            && matches!(
+                ProducerRequest::take(&mut rest),
+                Some(ProducerRequest::Append { .. })
+            );
+        is_append.then(|| split_call(call, rest))?
+    }
+}
+
+impl<'a> ProducerRequest<'a> {
+    pub fn to_bytes(self) -> Vec<u8> {
+        postcard::to_extend(&self, vec![TAG]).expect("memory takes any request")
+    }
+
+    pub fn parse(mut bytes: &'a [u8]) -> Option<ProducerRequest<'a>> {
+        ProducerRequest::take(&mut bytes).filter(|_| bytes.is_empty())
+    }
+
+    /// Removes a request from the front of a call.
+    pub fn take(bytes: &mut &'a [u8]) -> Option<ProducerRequest<'a>> {
+        let (request, rest) = postcard::take_from_bytes(bytes.strip_prefix(&[TAG])?).ok()?;
+        *bytes = rest;
+        Some(request)
+    }
+
+    pub fn to_question(self) -> Vec<u8> {
+        [MARK, &self.to_bytes()].concat()
+    }
+
+    pub fn parse_question(question: &'a [u8]) -> Option<ProducerRequest<'a>> {
+        ProducerRequest::parse(question.strip_prefix(MARK)?)
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Place {
+    pub decree: u64,
+    pub index: u32,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProducerState {
+    pub name: String,
+    pub generation: Generation,
+    pub next: u64,
+    /// The place of its newest operation.
+    pub last: Option<Place>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ProducerAnswer<'a> {
+    Appended {
+        first: Place,
+        next: u64,
+        is_repeat: bool,
+        #[serde(borrow)]
+        reply: Option<&'a [u8]>,
+    },
+    Opened {
+        generation: Generation,
+        next: u64,
+    },
+    Deleted {
+        existed: bool,
+    },
+    /// The name may have changed hands after the decree that the request has seen.
+    Outdated,
+    Names(Vec<ProducerState>),
+    Refused(Refusal),
+}
+
+/// Why a request has changed nothing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Refusal {
+    Fenced,
+    Gap { next: u64 },
+    Taken { next: u64 },
+    Reused { next: u64 },
+    TooManyNames,
+    Forbidden,
+    Malformed,
+}
+
+impl<'a> ProducerAnswer<'a> {
+    /// Replaces the content of `out`. Leaves out a reply of the state machine, or the last names of
+    /// a list, if they do not fit into `bytes_max`.
+    pub fn write(mut self, bytes_max: usize, out: &mut Vec<u8>) {
+        loop {
+            out.clear();
+            postcard::to_io(&self, &mut *out).expect("memory takes any answer");
+            match &mut self {
+                _ if out.len() <= bytes_max => return,
+                ProducerAnswer::Appended {
+                    reply: reply @ Some(_),
+                    ..
+                } => *reply = None,
+                ProducerAnswer::Names(names) if names.len() > 1 => names.truncate(names.len() / 2),
+                _ => return,
+            }
+        }
+    }
+
+    pub fn parse(bytes: &'a [u8]) -> Option<ProducerAnswer<'a>> {
+        postcard::from_bytes(bytes).ok()
+    }
+}
