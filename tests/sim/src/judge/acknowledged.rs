@@ -6,7 +6,7 @@ use super::{Answer, Breach, Guarantee, Moment, Place};
 /// Adds what answers say to the order: places that nobody has read, and when users knew of them.
 pub(super) fn add(order: &mut Order<'_>) -> Result<(), Breach> {
     for sent in acknowledged(order) {
-        let ended = sent.call.ended.unwrap_or(Moment(u64::MAX));
+        let ended = sent.call.ended.unwrap_or(Moment::NEVER);
         let receipt = sent.receipt();
         let from = receipt.as_ref().map_or(START, |told| *told.start());
         let is_exact = receipt.as_ref().is_some_and(|told| *told.end() == from);

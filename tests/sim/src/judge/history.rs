@@ -2,7 +2,8 @@
 //!
 //! Each [`Moment`] comes from one clock, that of the recorder. The judge tells operations apart by
 //! their client and their bytes. So two calls of a client have the same bytes only if one repeats
-//! the other, with the same key and, in a batch, the same operations.
+//! the other, with the same key and, in a batch, the same operations. Calls under one name may
+//! share bytes freely.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -13,6 +14,8 @@ use super::answer::Answer;
 #[derive(Clone, Debug, Default)]
 pub struct History {
     pub calls: Vec<Call>,
+    /// It must have each open and delete of the names that it or `calls` mentions.
+    pub name_calls: Vec<NameCall>,
     pub streams: Vec<Stream>,
     pub key_lifetime: KeyLifetime,
     /// The decrees up to this one have a protocol version before 4.
@@ -45,6 +48,7 @@ pub struct Call {
     /// As streams name it.
     pub client: String,
     pub key: Option<Vec<u8>>,
+    pub sequenced: Option<Sequenced>,
     pub operations: Vec<Vec<u8>>,
     pub packing: Packing,
     pub began: Moment,
@@ -53,6 +57,74 @@ pub struct Call {
     pub answer: Answer,
     /// The places that the user was told, from the first operation on.
     pub receipts: Vec<Receipt>,
+}
+
+/// What a [`Call`] has in addition if it appends under a name.
+#[derive(Clone, Debug, Default)]
+pub struct Sequenced {
+    pub producer: String,
+    pub generation: String,
+    /// The sequence of its first operation.
+    pub sequence: u64,
+    /// None if the answer gave no reason, or did not tell a repeat from a new append.
+    pub verdict: Option<Verdict>,
+    /// The `next` in the answer.
+    pub next: Option<u64>,
+}
+
+/// What an answer says beside *appended* or *never*.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    New,
+    Repeat,
+    Fenced,
+    Gap,
+    Taken,
+    Reused,
+}
+
+/// A call that opens, deletes or reads the name of a producer.
+#[derive(Clone, Debug, Default)]
+pub struct NameCall {
+    /// Names the call in a verdict.
+    pub name: String,
+    /// How many restores preceded the cluster that it went to.
+    pub cluster: usize,
+    pub client: String,
+    pub producer: String,
+    pub request: NameRequest,
+    pub began: Moment,
+    /// When it returned, or the process that talks to the nodes died. None while it is open.
+    pub ended: Option<Moment>,
+    pub answer: NameAnswer,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum NameRequest {
+    #[default]
+    Open,
+    Delete,
+    /// A fresh read.
+    Show,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum NameAnswer {
+    /// An open has succeeded, or a read has found the name.
+    Held {
+        generation: String,
+        next: u64,
+        /// The place of its newest operation, if the answer has one.
+        last: Option<Place>,
+    },
+    /// A read or a delete has not found the name.
+    Absent,
+    /// A delete has found the name, and removed it.
+    Deleted,
+    /// It changes nothing, now or later.
+    Never,
+    #[default]
+    Unknown,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -135,6 +207,28 @@ impl Call {
     pub(super) fn ended_before(&self, moment: Moment) -> bool {
         self.ended.is_some_and(|ended| ended < moment)
     }
+}
+
+impl NameCall {
+    /// The generation in its answer.
+    pub(super) fn generation(&self) -> Option<&str> {
+        match &self.answer {
+            NameAnswer::Held { generation, .. } => Some(generation),
+            _ => None,
+        }
+    }
+
+    pub(super) fn has_succeeded(&self) -> bool {
+        !matches!(self.answer, NameAnswer::Never | NameAnswer::Unknown)
+    }
+
+    pub(super) fn end(&self) -> Moment {
+        self.ended.unwrap_or(Moment::NEVER)
+    }
+}
+
+impl Moment {
+    pub(super) const NEVER: Moment = Moment(u64::MAX);
 }
 
 impl Place {

@@ -9,7 +9,7 @@
 //! ```
 //!
 //! A new guarantee is a variant of [`Guarantee`], a function in `RULES`, and a falsified history
-//! in `tests.rs`.
+//! in `tests/`.
 
 mod acknowledged;
 mod answer;
@@ -17,6 +17,7 @@ mod history;
 mod keys;
 mod order;
 mod origins;
+mod producers;
 mod sequence;
 #[cfg(test)]
 mod tests;
@@ -25,7 +26,8 @@ use std::fmt;
 
 pub use self::answer::{Answer, Scope};
 pub use self::history::{
-    Call, Entry, History, KeyLifetime, Moment, Packing, Place, Receipt, Restore, Stream,
+    Call, Entry, History, KeyLifetime, Moment, NameAnswer, NameCall, NameRequest, Packing, Place,
+    Receipt, Restore, Sequenced, Stream, Verdict,
 };
 use self::order::Order;
 
@@ -47,6 +49,12 @@ pub enum Guarantee {
     Never,
     /// A call without a key appends once. So does a key, unless a call outlasts its lifetime.
     Once,
+    /// The order holds a prefix of what each holder of a name sent, from the `next` of its open on.
+    Prefix,
+    /// A generation never repeats, and appends nothing after a later open, delete or restore.
+    Fenced,
+    /// An answer about a name fits a state that the name had during the call.
+    TrueVerdict,
 }
 
 /// A guarantee that a history breaks.
@@ -71,7 +79,7 @@ pub struct Tally {
 
 type Rule = fn(&Order<'_>) -> Result<(), Breach>;
 
-const RULES: [Rule; 8] = [
+const RULES: [Rule; 9] = [
     acknowledged::are_in_the_order,
     acknowledged::are_in_current_streams,
     origins::calls_append_once,
@@ -80,12 +88,16 @@ const RULES: [Rule; 8] = [
     sequence::follows_real_time,
     keys::append_once,
     keys::were_taken,
+    producers::leave_prefixes,
 ];
 
 /// Returns the first breach that it finds.
 pub fn judge(history: &History) -> Result<Tally, Breach> {
     let of_calls = history.calls.iter().map(|call| call.cluster);
-    let mut clusters = of_calls.chain(history.streams.iter().map(|stream| stream.cluster));
+    let of_names = history.name_calls.iter().map(|call| call.cluster);
+    let mut clusters = of_calls
+        .chain(of_names)
+        .chain(history.streams.iter().map(|stream| stream.cluster));
     assert!(
         clusters.all(|cluster| cluster <= history.restores.len()),
         "the history lists the restore of each cluster"

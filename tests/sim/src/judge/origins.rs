@@ -70,7 +70,7 @@ fn senders<'h>(calls: &[&'h Call]) -> BTreeMap<Content<'h>, Vec<Sent<'h>>> {
 }
 
 /// A call that outlasts the lifetime of its key may append twice, so `keys.rs` judges its places.
-fn may_be_at(sent: Sent<'_>, place: Place) -> bool {
+pub(super) fn may_be_at(sent: Sent<'_>, place: Place) -> bool {
     let fits = sent.receipt().is_none_or(|told| told.contains(&place));
     sent.call.may_append() && (fits || sent.call.key.is_some())
 }

@@ -1,41 +1,46 @@
 //! Where operations stand among each other: batches are whole, and the order follows real time.
 
-use super::order::{Order, START, Sent};
+use super::order::{Content, Order, START, Sent};
 use super::{Breach, Call, Guarantee, Packing, Place};
 
-/// Each operation of a batch stands between its neighbours.
+/// Each operation of a batch stands between its neighbours. Calls under a name may cut the same
+/// operations into other batches, so `producers/` judges those.
 pub(super) fn batches_are_whole(order: &Order<'_>) -> Result<(), Breach> {
     for (place, operation) in &order.operations {
-        let origin = operation
-            .origin
-            .filter(|one| one.call.packing == Packing::Whole);
-        let Some(Sent { call, position }) = origin else {
-            continue;
-        };
-        for step in [-1_i8, 1] {
-            let neighbour = position.checked_add_signed(step.into());
-            let Some(position) = neighbour.filter(|one| *one < call.operations.len()) else {
-                continue;
-            };
-            let content = Sent { call, position }.content();
-            let may_be_at = |index| {
-                let beside = Place { index, ..*place };
-                match order.operations.get(&beside) {
-                    Some(other) => other.content == content,
-                    None => !order.covers(beside, beside),
-                }
-            };
-            if !place
-                .index
-                .checked_add_signed(step.into())
-                .is_some_and(may_be_at)
-            {
-                let what = format!("the batch of {} lacks {content} beside {place}", call.name);
-                return Guarantee::WholeBatches.broken(what);
-            }
+        if let Some(sent) = operation.origin.filter(|one| one.call.sequenced.is_none())
+            && let Some(content) = missing_neighbour(order, sent, *place)
+        {
+            let what = format!(
+                "the batch of {} lacks {content} beside {place}",
+                sent.call.name
+            );
+            return Guarantee::WholeBatches.broken(what);
         }
     }
     Ok(())
+}
+
+/// An operation of the same batch that should stand beside this place, and does not.
+pub(super) fn missing_neighbour<'h>(
+    order: &Order<'h>,
+    sent: Sent<'h>,
+    place: Place,
+) -> Option<Content<'h>> {
+    let call = Some(sent.call).filter(|call| call.packing == Packing::Whole)?;
+    [-1_i8, 1].into_iter().find_map(|step| {
+        let neighbour = sent.position.checked_add_signed(step.into());
+        let position = neighbour.filter(|one| *one < call.operations.len())?;
+        let content = Sent { call, position }.content();
+        let may_be_at = |index| {
+            let beside = Place { index, ..place };
+            match order.operations.get(&beside) {
+                Some(other) => other.content == content,
+                None => !order.covers(beside, beside),
+            }
+        };
+        let index = place.index.checked_add_signed(step.into());
+        (!index.is_some_and(may_be_at)).then_some(content)
+    })
 }
 
 /// Each operation of a split input stands behind its predecessor.

@@ -60,10 +60,14 @@ impl World<'_> {
         }
         self.judging.tally = judge(&history).map_err(|breach| {
             let property = match breach.guarantee {
-                Guarantee::OneOrder | Guarantee::WholeBatches => Property::Order,
+                Guarantee::OneOrder | Guarantee::WholeBatches | Guarantee::Prefix => {
+                    Property::Order
+                }
                 Guarantee::NoInvention => Property::Validity,
-                Guarantee::RealTime | Guarantee::Acknowledged => Property::Linearizability,
-                Guarantee::Never | Guarantee::Once => Property::ExactlyOnce,
+                Guarantee::RealTime | Guarantee::Acknowledged | Guarantee::TrueVerdict => {
+                    Property::Linearizability
+                }
+                Guarantee::Never | Guarantee::Once | Guarantee::Fenced => Property::ExactlyOnce,
             };
             self.violation((property, breach.to_string()))
         })?;

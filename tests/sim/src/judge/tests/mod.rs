@@ -1,5 +1,7 @@
 //! Each test shows that a history is clean, and then falsifies it.
 
+mod producers;
+
 use super::Guarantee::{Acknowledged, Never, NoInvention, Once, OneOrder, RealTime, WholeBatches};
 use super::*;
 
@@ -279,13 +281,20 @@ fn a_restore_loses_what_follows_its_backup_and_before_version_4_the_keys() {
 #[test]
 fn the_judge_imports_nothing_of_the_engine_or_the_simulator() {
     let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/src/judge");
-    for file in std::fs::read_dir(directory).unwrap() {
+    let mut files = Vec::from_iter(std::fs::read_dir(directory).unwrap());
+    while let Some(file) = files.pop() {
         let path = file.unwrap().path();
-        if path.ends_with("tests.rs") {
+        if path.ends_with("tests") {
             continue;
         }
-        let source = std::fs::read_to_string(&path).unwrap();
-        let parent = if path.ends_with("mod.rs") {
+        if path.is_dir() {
+            files.extend(std::fs::read_dir(path).unwrap());
+            continue;
+        }
+        let source = std::fs::read_to_string(&path)
+            .unwrap()
+            .replace("crate::judge::", "");
+        let parent = if path.ends_with("judge/mod.rs") {
             "super::"
         } else {
             "super::super"
