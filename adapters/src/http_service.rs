@@ -22,7 +22,7 @@ use crate::http_server::serve_until;
 use crate::order::metrics::Metrics;
 use crate::order::position_events::PositionEvents;
 use crate::order::problem::Problem;
-use crate::order::{Order, refusal_of_stream, routes_of};
+use crate::order::{Order, producers, refusal_of_stream, routes_of};
 
 const OPENAPI: &str = include_str!("order/openapi.json");
 const OTHER_ROUTE: &str = "other";
@@ -136,6 +136,9 @@ impl HttpService {
         let Ok(Cluster::Connected(_, routes)) = known else {
             return match route(&request) {
                 "stream" => refusal_of_stream(request.headers(), Problem::cut_off()),
+                "producer_append" | "producer_batch" => {
+                    Problem::cut_off().of_named_append().into_response()
+                }
                 _ => Problem::cut_off()
                     .of_append(request.headers())
                     .into_response(),
@@ -164,7 +167,7 @@ fn route(request: &Request) -> &'static str {
         ("/order", &Method::GET) => "stream",
         ("/order", _) => "append",
         ("/order/batch", _) => "batch",
-        _ => OTHER_ROUTE,
+        (path, method) => producers::route_label(path, method).unwrap_or(OTHER_ROUTE),
     }
 }
 

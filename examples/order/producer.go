@@ -1,7 +1,6 @@
-// Appends each line of the standard input once: go run producer.go http://127.0.0.1:26657
-//
-// An empty line, or 100 kB, ends a batch. TWOSTEP_TOKEN may hold the gateway's token.
-// A second run appends the lines again. So does a retry after its client has used 250,000 later keys.
+// Appends each line of the standard input once, in order: go run producer.go URL[,URL...] NAME
+// A second run fences the first one, and skips as many lines as NAME has. Without NAME it appends all again.
+// An empty line, or 100 kB, ends a batch. TWOSTEP_TOKEN may hold the gateways' token.
 package main
 
 import (
@@ -13,66 +12,69 @@ import (
 	"io"
 	"log"
 	"net/http"
+	"net/url"
 	"os"
 	"slices"
+	"strings"
 	"time"
 )
 
-// A refusal covers only one request. An earlier attempt may have appended the batch.
-const stopped = "the printed batches are appended, and the next one may be"
+var gateways, isNamed = strings.Split(os.Args[1], ","), len(os.Args) > 2
 
-func appendBatch(gateway string, lines []byte) {
-	// Each retry has the same key, so the cluster appends the batch once.
+// Each retry has the same sequence, or a key that outlasts 250,000 later ones. So a batch is appended once.
+func post(path string, body []byte) (text []byte) {
 	key, client := rand.Text(), http.Client{Timeout: time.Minute}
-	for until := time.Now().Add(5 * time.Minute); len(lines) > 0; time.Sleep(time.Second) {
-		if time.Now().After(until) { // The cluster forgets old keys.
-			log.Fatal(stopped, "; no attempt succeeded for five minutes")
-		}
-		request, err := http.NewRequest("POST", gateway+"/order/batch", bytes.NewReader(lines))
+	for until := time.Now().Add(5 * time.Minute); ; time.Sleep(time.Second) {
+		request, err := http.NewRequest("POST", gateways[0]+path, bytes.NewReader(body))
 		if err != nil {
 			log.Fatal(err)
+		} else if !isNamed {
+			request.Header.Set("Idempotency-Key", key)
 		}
-		request.Header.Set("Idempotency-Key", key)
 		request.Header.Set("Authorization", "Bearer "+os.Getenv("TWOSTEP_TOKEN"))
 		answer, err := client.Do(request)
-		if err != nil {
-			log.Print("trying again: ", err)
-			continue
+		if text = nil; err == nil {
+			text, err = io.ReadAll(answer.Body)
+			answer.Body.Close()
 		}
-		body, err := io.ReadAll(answer.Body)
-		answer.Body.Close()
-		if err != nil || slices.Contains([]int{408, 502, 503, 504}, answer.StatusCode) {
-			log.Print("trying again: ", answer.Status)
-			continue
-		} else if answer.StatusCode != 200 {
-			log.Fatal(stopped, "; its last attempt got: ", string(body))
+		if err == nil && answer.StatusCode == 200 {
+			return text
+		} else if time.Now().After(until) || err == nil && !slices.Contains([]int{408, 502, 503, 504}, answer.StatusCode) {
+			log.Fatalf("the printed batches are appended, and the next one may be; its last attempt got: %s (error: %v)", text, err)
 		}
-		fmt.Println(string(body))
-		return
+		log.Printf("trying again: %s (error: %v)", text, err)
+		gateways = append(gateways[1:], gateways[0])
 	}
 }
 
 func main() {
-	input, lines := bufio.NewScanner(os.Stdin), new(bytes.Buffer)
+	path, opened := "/order", map[string]any{"generation": "", "next": 0.0} // /order/batch ignores both.
+	if isNamed {
+		path += "/producers/" + url.PathEscape(os.Args[2])
+		json.Unmarshal(post(path, nil), &opened)
+	}
+	input, batch, read, appended := bufio.NewScanner(os.Stdin), new(bytes.Buffer), 0, int(opened["next"].(float64))
 	input.Buffer(nil, 1<<20)
-	for first := true; input.Scan() && input.Err() == nil; first = false {
+	for first, more := true, true; more; first = false {
+		more = input.Scan() && input.Err() == nil
 		operation := input.Bytes()
 		if first && (bytes.HasPrefix(operation, []byte("\xff\xfe")) || bytes.HasPrefix(operation, []byte("\xfe\xff"))) {
 			log.Fatal("the input is UTF-16; save it as UTF-8")
 		} else if first {
 			operation = bytes.TrimPrefix(operation, []byte("\ufeff"))
 		}
-		if len(operation) == 0 || lines.Len()+len(operation) > 100_000 {
-			appendBatch(os.Args[1], lines.Bytes())
-			lines = new(bytes.Buffer)
+		if batch.Len() > 0 && (!more || len(operation) == 0 || batch.Len()+len(operation) > 100_000) {
+			route := fmt.Sprintf("%s/batch?generation=%s&sequence=%d", path, opened["generation"], appended)
+			fmt.Println(string(post(route, batch.Bytes())))
+			batch, appended = new(bytes.Buffer), read
 		}
-		if len(operation) > 0 {
-			// Bytes become Base64.
-			json.NewEncoder(lines).Encode(map[string][]byte{"operation_base64": operation})
+		if read += min(len(operation), 1); len(operation) > 0 && read > appended {
+			json.NewEncoder(batch).Encode(map[string][]byte{"operation_base64": operation}) // Bytes become Base64.
 		}
 	}
-	appendBatch(os.Args[1], lines.Bytes())
 	if input.Err() != nil {
 		log.Fatal("only the printed batches are appended: ", input.Err())
+	} else if read < appended {
+		log.Fatalf("the name has %d lines, but the input has only %d", appended, read)
 	}
 }

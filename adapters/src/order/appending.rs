@@ -13,7 +13,7 @@ use futures_util::StreamExt;
 use serde::Serialize;
 use tokio::time::{Instant, timeout};
 use twostep_engine::__private::order::BatchHead;
-use twostep_engine::{AppendError, BatchError};
+use twostep_engine::{AppendError, BatchError, Cursor};
 
 use super::batch_lines::operations;
 use super::problem::{IDEMPOTENCY_KEY, Problem, check_plain_body};
@@ -28,19 +28,31 @@ const LINE_BYTES: usize = 256;
 
 #[derive(Serialize)]
 pub(super) struct Place {
-    decree: u64,
-    index: u32,
-    cursor: String,
-    reply_base64: Option<String>,
-    repeat: bool,
+    pub decree: u64,
+    pub index: u32,
+    pub cursor: String,
+    pub reply_base64: Option<String>,
+    pub repeat: bool,
+}
+
+impl Place {
+    pub fn new(cursor: Cursor, reply: Option<Vec<u8>>) -> Place {
+        Place {
+            decree: cursor.decree.0,
+            index: cursor.index,
+            cursor: cursor.to_string(),
+            reply_base64: reply.map(|reply| BASE64_STANDARD.encode(reply)),
+            repeat: false,
+        }
+    }
 }
 
 #[derive(Serialize)]
 pub(super) struct Places {
-    count: usize,
-    first: String,
-    last: String,
-    repeat: bool,
+    pub count: usize,
+    pub first: String,
+    pub last: String,
+    pub repeat: bool,
 }
 
 pub(super) async fn append(
@@ -72,18 +84,14 @@ async fn append_body(order: &Order, head: &Parts, body: Body) -> Result<Json<Pla
     let appended = order.sessions.append(&operation, key).await?;
     count(order, began, usize::from(!appended.is_repeat));
     Ok(Json(Place {
-        decree: appended.cursor.decree.0,
-        index: appended.cursor.index,
-        cursor: appended.cursor.to_string(),
-        reply_base64: appended.reply.map(|reply| BASE64_STANDARD.encode(reply)),
         repeat: appended.is_repeat,
+        ..Place::new(appended.cursor, appended.reply)
     }))
 }
 
 async fn append_lines(order: &Order, head: &Parts, body: Body) -> Result<Json<Places>, Problem> {
     let (key, bytes_max) = (key(&head.headers)?, order.sessions.batch_bytes_max());
-    let lines = read(body, 2 * bytes_max + LINE_BYTES * BatchHead::MEMBERS_MAX).await?;
-    let operations = operations(&lines.ok_or(BatchError::TooLarge(bytes_max))?)?;
+    let operations = read_batch(body, bytes_max).await?;
     let began = Instant::now();
     let _passed_on = pass_on(head)?;
     let appended = order.sessions.append_batch(&operations, key).await?;
@@ -105,7 +113,7 @@ async fn append_lines(order: &Order, head: &Parts, body: Body) -> Result<Json<Pl
 }
 
 /// None if a program serves these routes with a server of its own.
-fn pass_on(head: &Parts) -> Result<Option<PassedOn>, Problem> {
+pub(super) fn pass_on(head: &Parts) -> Result<Option<PassedOn>, Problem> {
     let pass = |exchange: &Exchange| {
         exchange
             .pass_on()
@@ -114,7 +122,7 @@ fn pass_on(head: &Parts) -> Result<Option<PassedOn>, Problem> {
     head.extensions.get().map(pass).transpose()
 }
 
-fn count(order: &Order, began: Instant, operations: usize) {
+pub(super) fn count(order: &Order, began: Instant, operations: usize) {
     order.metrics.appended.inc_by(operations as u64);
     order
         .metrics
@@ -122,8 +130,14 @@ fn count(order: &Order, began: Instant, operations: usize) {
         .observe(began.elapsed().as_secs_f64());
 }
 
+/// The caller still has to compare the operations with `bytes_max`.
+pub(super) async fn read_batch(body: Body, bytes_max: usize) -> Result<Vec<Vec<u8>>, Problem> {
+    let lines = read(body, 2 * bytes_max + LINE_BYTES * BatchHead::MEMBERS_MAX).await?;
+    operations(&lines.ok_or(BatchError::TooLarge(bytes_max))?)
+}
+
 /// None if it is longer.
-async fn read(body: Body, bytes_max: usize) -> Result<Option<Vec<u8>>, Problem> {
+pub(super) async fn read(body: Body, bytes_max: usize) -> Result<Option<Vec<u8>>, Problem> {
     if body.size_hint().lower() > bytes_max as u64 {
         return Ok(None);
     }
@@ -146,13 +160,18 @@ async fn read(body: Body, bytes_max: usize) -> Result<Option<Vec<u8>>, Problem> 
         .map_err(|_| incomplete("came too slowly"))?
 }
 
-/// Checks the headers. The key may stand in quotes, as a structured field.
-fn key(headers: &HeaderMap) -> Result<Option<&[u8]>, Problem> {
+/// Checks the headers of any request that changes something.
+pub(super) fn check_write(headers: &HeaderMap) -> Result<(), Problem> {
     if headers.contains_key(ORIGIN) {
         let why = "web pages may not append, because any page could; send no Origin header";
         return Err(Problem(StatusCode::FORBIDDEN, why.to_owned()));
     }
-    check_plain_body(headers)?;
+    check_plain_body(headers)
+}
+
+/// Checks the headers. The key may stand in quotes, as a structured field.
+fn key(headers: &HeaderMap) -> Result<Option<&[u8]>, Problem> {
+    check_write(headers)?;
     let mut keys = headers.get_all(IDEMPOTENCY_KEY).iter().map(|value| {
         let key = value.as_bytes();
         key.strip_prefix(b"\"")

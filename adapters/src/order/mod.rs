@@ -1,5 +1,5 @@
 //! The order over HTTP: `POST /order` and `POST /order/batch` append, and `GET /order` streams what was
-//! executed. `docs/ordering.md` has the fields and the statuses.
+//! executed. `docs/ordering.md` has the fields and the statuses. `producers/` has the routes of named producers.
 
 mod appending;
 mod batch_lines;
@@ -8,6 +8,8 @@ mod newest;
 mod piece;
 pub(crate) mod position_events;
 pub(crate) mod problem;
+pub(crate) mod producers;
+mod sequencer;
 mod shared;
 mod shared_tail;
 mod stream;
@@ -46,5 +48,6 @@ pub(crate) fn routes_of(order: Arc<Order>) -> Router {
             "/order/batch",
             batch.fallback(async || Problem::method("/order/batch takes POST")),
         )
+        .merge(producers::routes())
         .with_state(order)
 }

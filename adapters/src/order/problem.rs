@@ -55,6 +55,21 @@ impl Problem {
         self
     }
 
+    /// The same for an append of a named producer.
+    pub fn of_named_append(mut self) -> Problem {
+        if matches!(self.0.as_u16(), 403 | 408 | 409 | 412 | 503) {
+            self.1 += ". This request appended nothing, but an earlier request with its sequence may have";
+        }
+        self
+    }
+
+    pub fn respond_with(&self, body: serde_json::Value) -> Response {
+        let again = self.is_passing().then_some([(RETRY_AFTER, "1")]);
+        let is_encoded = self.0 == StatusCode::UNSUPPORTED_MEDIA_TYPE;
+        let accepted = is_encoded.then_some([(ACCEPT_ENCODING, "identity")]);
+        (self.0, again, accepted, Json(body)).into_response()
+    }
+
     pub fn is_passing(&self) -> bool {
         self.0 == StatusCode::SERVICE_UNAVAILABLE
     }
@@ -80,10 +95,7 @@ pub(crate) fn check_plain_body(headers: &HeaderMap) -> Result<(), Problem> {
 
 impl IntoResponse for Problem {
     fn into_response(self) -> Response {
-        let again = self.is_passing().then_some([(RETRY_AFTER, "1")]);
-        let is_encoded = self.0 == StatusCode::UNSUPPORTED_MEDIA_TYPE;
-        let accepted = is_encoded.then_some([(ACCEPT_ENCODING, "identity")]);
-        (self.0, again, accepted, Json(self.to_json())).into_response()
+        self.respond_with(self.to_json())
     }
 }
 

@@ -7,6 +7,7 @@ use twostep_engine::client::SessionPool;
 
 use super::metrics::Metrics;
 use super::newest::Newest;
+use super::sequencer::Sequencer;
 use super::shared_tail::SharedTail;
 
 /// Each stream may hold a piece of the order in memory.
@@ -16,6 +17,7 @@ pub(crate) struct Order {
     pub(super) sessions: Arc<SessionPool>,
     pub(super) streams: Arc<Semaphore>,
     pub(super) tail: SharedTail,
+    pub(super) sequencer: Sequencer,
     pub newest: Newest,
     pub(super) metrics: Arc<Metrics>,
     /// Whether the gateway ends.
@@ -31,6 +33,7 @@ impl Order {
         Arc::new(Order {
             streams: Arc::new(Semaphore::new(STREAMS_MAX)),
             tail: SharedTail::new(Arc::clone(&sessions)),
+            sequencer: Sequencer::new(Arc::clone(&sessions), is_ending.clone()),
             newest: Newest::new(Arc::clone(&sessions)),
             sessions,
             metrics,

@@ -1,0 +1,93 @@
+//! The errors of named producers, as HTTP clients get them.
+
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use twostep_engine::{AppendError, ProducerError};
+
+use crate::order::problem::Problem;
+
+/// A problem, and the fields that tell a program how to continue.
+pub(super) struct Failure {
+    problem: Problem,
+    reason: Option<&'static str>,
+    next: Option<u64>,
+}
+
+impl Failure {
+    /// The reason tells it from the 404 of a gateway without these routes.
+    pub fn absent() -> Failure {
+        let why = "this client has no producer of that name; GET /order/producers lists them";
+        Failure {
+            problem: Problem(StatusCode::NOT_FOUND, why.to_owned()),
+            reason: Some("absent"),
+            next: None,
+        }
+    }
+
+    pub fn of_append(self) -> Failure {
+        Failure {
+            problem: self.problem.of_named_append(),
+            ..self
+        }
+    }
+}
+
+impl From<Problem> for Failure {
+    fn from(problem: Problem) -> Failure {
+        Failure {
+            problem,
+            reason: None,
+            next: None,
+        }
+    }
+}
+
+impl From<ProducerError> for Failure {
+    fn from(error: ProducerError) -> Failure {
+        let (status, reason, next) = match error {
+            ProducerError::Fenced => (StatusCode::PRECONDITION_FAILED, Some("fenced"), None),
+            ProducerError::Gap { next } => {
+                (StatusCode::PRECONDITION_FAILED, Some("gap"), Some(next))
+            }
+            ProducerError::Taken { next } => (StatusCode::CONFLICT, Some("taken"), Some(next)),
+            ProducerError::Reused { next } => {
+                (StatusCode::UNPROCESSABLE_ENTITY, Some("reused"), Some(next))
+            }
+            ProducerError::TooManyNames => (
+                StatusCode::UNPROCESSABLE_ENTITY,
+                Some("too_many_names"),
+                None,
+            ),
+            ProducerError::BadName => (StatusCode::BAD_REQUEST, None, None),
+            ProducerError::TooLarge(_) => (StatusCode::PAYLOAD_TOO_LARGE, None, None),
+            ProducerError::Forbidden => (StatusCode::FORBIDDEN, None, None),
+            ProducerError::Unsupported => (StatusCode::NOT_IMPLEMENTED, None, None),
+            ProducerError::Unavailable(error) => {
+                return Problem::from(AppendError::Pool(error)).into();
+            }
+            // "Unknown" is true of any other error.
+            _ => {
+                let why = "no answer from the cluster in time: this may have been executed; repeat the request";
+                return Problem(StatusCode::GATEWAY_TIMEOUT, why.to_owned()).into();
+            }
+        };
+        Failure {
+            problem: Problem(status, error.to_string()),
+            reason,
+            next,
+        }
+    }
+}
+
+impl IntoResponse for Failure {
+    fn into_response(self) -> Response {
+        let mut body = self.problem.to_json();
+        if let Some(reason) = self.reason {
+            body["reason"] = reason.into();
+        }
+        if let Some(next) = self.next {
+            body["next"] = next.into();
+        }
+        self.problem.respond_with(body)
+    }
+}

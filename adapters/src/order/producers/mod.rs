@@ -1,0 +1,252 @@
+//! The routes below `/order/producers`. `docs/producers.md` has the fields and the statuses.
+
+mod failure;
+mod target;
+
+use std::sync::Arc;
+
+use axum::body::Body;
+use axum::extract::State;
+use axum::http::Method;
+use axum::http::request::Parts;
+use axum::routing::{any, get, post};
+use axum::{Json, Router};
+use serde::Serialize;
+use serde_json::{Value, json};
+use tokio::time::Instant;
+use twostep_engine::__private::order::BatchHead;
+use twostep_engine::__private::producers::{Form, NamedAppend, Names, Produced, ProducerState};
+use twostep_engine::{BatchError, Decree, Freshness, ProducerError};
+
+use self::failure::Failure;
+use self::target::{Name, append_head, check_no_parameters};
+use super::appending::{Place, Places, check_write, count, pass_on, read, read_batch};
+use super::problem::{IDEMPOTENCY_KEY, Problem};
+use super::shared::Order;
+
+/// Enough for `{}` and white space, which some libraries send in place of an empty body.
+const EMPTY_BODY_BYTES_MAX: usize = 16;
+
+/// The answer of `/order` or `/order/batch`, and the next sequence of the name.
+#[derive(Serialize)]
+struct WithNext<T> {
+    #[serde(flatten)]
+    answer: T,
+    next: u64,
+}
+
+pub(super) fn routes() -> Router<Arc<Order>> {
+    let only = |methods: &'static str| move || async move { Problem::method(methods) };
+    let of_name = get(show).post(open).delete(delete);
+    let unnamed = any(async || Failure::from(ProducerError::BadName));
+    Router::new()
+        .route(
+            "/order/producers",
+            get(list).fallback(only("/order/producers takes GET")),
+        )
+        .route("/order/producers/", unnamed)
+        .route(
+            "/order/producers/{name}",
+            of_name.fallback(only("a name takes GET, POST and DELETE")),
+        )
+        .route(
+            "/order/producers/{name}/append",
+            post(append).fallback(only("an append takes POST")),
+        )
+        .route(
+            "/order/producers/{name}/batch",
+            post(append_batch).fallback(only("a batch takes POST")),
+        )
+}
+
+/// The label of one of these routes in metrics. Labels must be few, so none contains a name.
+pub(crate) fn route_label(path: &str, method: &Method) -> Option<&'static str> {
+    let rest = path.strip_prefix("/order/producers")?;
+    if rest.is_empty() {
+        return Some("producer_read");
+    }
+    match (rest.strip_prefix('/')?.split_once('/'), method) {
+        (Some((_, "append")), _) => Some("producer_append"),
+        (Some((_, "batch")), _) => Some("producer_batch"),
+        (Some(_), _) => None,
+        (None, &Method::POST) => Some("producer_open"),
+        (None, &Method::DELETE) => Some("producer_delete"),
+        (None, _) => Some("producer_read"),
+    }
+}
+
+async fn list(State(order): State<Arc<Order>>, request: Parts) -> Result<Json<Value>, Failure> {
+    check_no_parameters(&request.uri)?;
+    let states = Names::of(&order.sessions).list().await?;
+    let producers = Vec::from_iter(states.iter().map(|state| describe(&order, state)));
+    Ok(Json(json!({"producers": producers})))
+}
+
+async fn show(
+    State(order): State<Arc<Order>>,
+    Name(name): Name,
+    request: Parts,
+) -> Result<Json<Value>, Failure> {
+    check_no_parameters(&request.uri)?;
+    let state = Names::of(&order.sessions)
+        .show(&name, Freshness::Fresh)
+        .await?;
+    Ok(Json(describe(&order, &state.ok_or_else(Failure::absent)?)))
+}
+
+async fn open(
+    State(order): State<Arc<Order>>,
+    Name(name): Name,
+    request: Parts,
+    body: Body,
+) -> Result<Json<Value>, Failure> {
+    check_change(&request, body).await?;
+    let _passed_on = pass_on(&request)?;
+    let opened = Names::of(&order.sessions).open(&name).await?;
+    Ok(Json(
+        json!({"generation": opened.generation.to_string(), "next": opened.next}),
+    ))
+}
+
+/// The answer has the state from a read just before. Only the deletion tells whether the name existed.
+async fn delete(
+    State(order): State<Arc<Order>>,
+    Name(name): Name,
+    request: Parts,
+    body: Body,
+) -> Result<Json<Value>, Failure> {
+    check_change(&request, body).await?;
+    let names = Names::of(&order.sessions);
+    let state = names.show(&name, Freshness::Fresh).await?;
+    let _passed_on = pass_on(&request)?;
+    if !names.delete(&name).await? {
+        return Err(Failure::absent());
+    }
+    Ok(Json(match state {
+        Some(state) => describe(&order, &state),
+        None => json!({"name": name, "generation": null, "next": 0, "cursor": null}),
+    }))
+}
+
+async fn append(
+    State(order): State<Arc<Order>>,
+    Name(name): Name,
+    request: Parts,
+    body: Body,
+) -> Result<Json<WithNext<Place>>, Failure> {
+    let appended = async {
+        check_headers(&request)?;
+        let head = append_head(&name, &request.uri, Form::Single)?;
+        let bytes_max = bytes_max(&order, &name).saturating_sub(BatchHead::MEMBER_BYTES);
+        let operation = read(body, bytes_max).await?;
+        let operation = operation.ok_or(ProducerError::TooLarge(bytes_max))?;
+        let produced = produce(&order, &request, head, &[operation]).await?;
+        let answer = Place {
+            repeat: produced.is_repeat,
+            ..Place::new(produced.first, produced.reply)
+        };
+        Ok(Json(WithNext {
+            answer,
+            next: produced.next,
+        }))
+    };
+    appended.await.map_err(Failure::of_append)
+}
+
+async fn append_batch(
+    State(order): State<Arc<Order>>,
+    Name(name): Name,
+    request: Parts,
+    body: Body,
+) -> Result<Json<WithNext<Places>>, Failure> {
+    let appended = async {
+        check_headers(&request)?;
+        let head = append_head(&name, &request.uri, Form::Batch)?;
+        let bytes_max = bytes_max(&order, &name);
+        let operations = read_batch(body, bytes_max).await?;
+        check_size(&operations, bytes_max).map_err(Problem::from)?;
+        let produced = produce(&order, &request, head, &operations).await?;
+        let mut last = produced.first;
+        last.index += u32::try_from(operations.len() - 1).expect("they fit a request");
+        let answer = Places {
+            count: operations.len(),
+            first: produced.first.to_string(),
+            last: last.to_string(),
+            repeat: produced.is_repeat,
+        };
+        Ok(Json(WithNext {
+            answer,
+            next: produced.next,
+        }))
+    };
+    appended.await.map_err(Failure::of_append)
+}
+
+async fn produce(
+    order: &Order,
+    request: &Parts,
+    head: NamedAppend<'_>,
+    operations: &[Vec<u8>],
+) -> Result<Produced, Failure> {
+    let began = Instant::now();
+    let _passed_on = pass_on(request)?;
+    let ended = order.sequencer.append(head, operations).await;
+    let produced = ended.ok_or_else(Problem::ending)??;
+    count(
+        order,
+        began,
+        if produced.is_repeat {
+            0
+        } else {
+            operations.len()
+        },
+    );
+    Ok(produced)
+}
+
+fn describe(order: &Order, state: &ProducerState) -> Value {
+    let client = order.sessions.client();
+    let cursor = state
+        .last
+        .map(|last| client.cursor(Decree(last.decree), last.index).to_string());
+    json!({"name": state.name, "generation": state.generation.to_string(), "next": state.next, "cursor": cursor})
+}
+
+fn bytes_max(order: &Order, name: &str) -> usize {
+    NamedAppend::bytes_max(name, order.sessions.client().request_bytes_max())
+}
+
+fn check_size(operations: &[Vec<u8>], bytes_max: usize) -> Result<(), BatchError> {
+    let bytes: usize = operations
+        .iter()
+        .map(|one| BatchHead::MEMBER_BYTES + one.len())
+        .sum();
+    match operations.len() {
+        0 => Err(BatchError::Empty),
+        1..=BatchHead::MEMBERS_MAX if bytes <= bytes_max => Ok(()),
+        _ => Err(BatchError::TooLarge(bytes_max)),
+    }
+}
+
+/// The cluster would not remember a key, so the gateway must not seem to accept one.
+fn check_headers(request: &Parts) -> Result<(), Problem> {
+    check_write(&request.headers)?;
+    if request.headers.contains_key(IDEMPOTENCY_KEY) {
+        return Err(Problem::bad(
+            "a named producer takes no Idempotency-Key, because its sequence identifies a repeat",
+        ));
+    }
+    Ok(())
+}
+
+/// An append that lacks the end of its path must not get 200, or fence its own producer.
+async fn check_change(request: &Parts, body: Body) -> Result<(), Problem> {
+    check_headers(request)?;
+    check_no_parameters(&request.uri)?;
+    match read(body, EMPTY_BODY_BYTES_MAX).await? {
+        Some(body) if matches!(body.trim_ascii(), b"" | b"{}") => Ok(()),
+        _ => Err(Problem::bad(
+            "this request takes no body; append with POST /order/producers/NAME/append",
+        )),
+    }
+}

@@ -1,0 +1,84 @@
+//! The name, generation and sequence in the URL of a request.
+
+use axum::extract::{FromRequestParts, Path, Query};
+use axum::http::Uri;
+use axum::http::request::Parts;
+use twostep_engine::__private::producers::{Form, Generation, NamedAppend, is_valid_name};
+use twostep_engine::ProducerError;
+
+use crate::order::problem::Problem;
+
+/// A valid name, after percent-decoding.
+pub(super) struct Name(pub String);
+
+impl<S: Send + Sync> FromRequestParts<S> for Name {
+    type Rejection = Problem;
+
+    async fn from_request_parts(request: &mut Parts, state: &S) -> Result<Name, Problem> {
+        // The decoder would pass a stray `%` through.
+        let is_escape = |rest: &str| rest.bytes().take_while(u8::is_ascii_hexdigit).count() >= 2;
+        if !request.uri.path().split('%').skip(1).all(is_escape) {
+            return Err(Problem::bad(
+                "the producer's name has a % without two hexadecimal digits; write % as %25",
+            ));
+        }
+        match Path::<String>::from_request_parts(request, state).await {
+            Ok(Path(name)) if is_valid_name(&name) => Ok(Name(name)),
+            _ => Err(Problem::bad(ProducerError::BadName.to_string())),
+        }
+    }
+}
+
+pub(super) fn append_head<'a>(
+    name: &'a str,
+    uri: &Uri,
+    form: Form,
+) -> Result<NamedAppend<'a>, Problem> {
+    let (mut generation, mut sequence) = (None, None);
+    for (parameter, value) in parameters(uri)? {
+        let slot = match &parameter[..] {
+            "generation" => &mut generation,
+            "sequence" => &mut sequence,
+            _ => return Err(unknown(&parameter, "`generation` and `sequence`")),
+        };
+        if slot.replace(value).is_some() {
+            return Err(Problem::bad(format!(
+                "the parameter `{parameter}` is repeated"
+            )));
+        }
+    }
+    let missing = |parameter| Problem::bad(format!("the parameter `{parameter}` is missing"));
+    let generation = generation.ok_or_else(|| missing("generation"))?;
+    let sequence = sequence.ok_or_else(|| missing("sequence"))?;
+    let generation = Generation::parse(&generation).ok_or_else(|| {
+        Problem::bad("generation: expected the string that POST /order/producers/NAME returned")
+    })?;
+    let sequence = sequence.parse().ok().filter(|_| !sequence.starts_with('+'));
+    let sequence = sequence
+        .ok_or_else(|| Problem::bad("sequence: expected a whole number from 0 to 2^64 - 1"))?;
+    Ok(NamedAppend {
+        name,
+        generation,
+        sequence,
+        form,
+    })
+}
+
+pub(super) fn check_no_parameters(uri: &Uri) -> Result<(), Problem> {
+    match parameters(uri)?.first() {
+        Some((parameter, _)) => Err(unknown(parameter, "none on this path")),
+        None => Ok(()),
+    }
+}
+
+fn parameters(uri: &Uri) -> Result<Vec<(String, String)>, Problem> {
+    let Query(parameters) =
+        Query::try_from_uri(uri).map_err(|why| Problem::bad(why.body_text()))?;
+    Ok(parameters)
+}
+
+fn unknown(parameter: &str, expected: &str) -> Problem {
+    Problem::bad(format!(
+        "unknown parameter `{parameter:.40}`; expected {expected}"
+    ))
+}
