@@ -73,7 +73,7 @@ fn change_addresses(testnet: &Testnet) {
 }
 
 /// A new cluster that runs from a backup.
-fn restored(backup: &Path) -> Testnet {
+pub fn restored(backup: &Path) -> Testnet {
     let mut testnet = Testnet::open(TempDir::new().unwrap(), 4);
     let (backup, port) = (backup.display(), base_port(4));
     let restore = format!("restore {backup} --dir . --base-port {port} --t0-ms 200");

@@ -43,6 +43,8 @@ mod order_http;
 mod order_service;
 mod order_streams;
 mod passive;
+mod producer_command;
+mod producer_state;
 mod proofs;
 mod recipes;
 mod repeats;

@@ -12,12 +12,12 @@ use crate::order::{SMALL, executed};
 use crate::order_http::{append, gateway};
 use crate::support::{Testnet, run, twostep};
 
-fn id(testnet: &Testnet) -> ClusterId {
+pub fn id(testnet: &Testnet) -> ClusterId {
     let folder = ClientFolder::load(&testnet.client(0)).unwrap();
     folder.cluster.configuration.shared_scope().cluster()
 }
 
-fn prove(testnet: &Testnet, arguments: &str) -> Vec<u8> {
+pub fn prove(testnet: &Testnet, arguments: &str) -> Vec<u8> {
     let file = testnet.dir.path().join("proof");
     testnet.answer(&format!("follow --proof {} {arguments}", file.display()));
     fs::read(file).unwrap()

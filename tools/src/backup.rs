@@ -221,6 +221,11 @@ pub fn begin_with(
     if !Rule::TentativeByDefault.holds_in(version) && !tentative.is_given() {
         plan.tentative &= backup.cluster().tentative;
     }
+    if Rule::NamedProducers.holds_in(backup.cluster().configuration.version()) {
+        print_notice!(
+            "Producers must keep their old client folders: a new client lacks their names and idempotency keys, and would append their operations again. Add each with `twostep cluster clients add KEYS`, remove `epoch-*` from its folder, and give it the new cluster.toml."
+        );
+    }
     if order.new_order {
         return Heritage::at_version(version);
     }
@@ -263,7 +268,9 @@ pub fn restore(args: &RestoreArgs) -> Result<ExitCode> {
         };
         telling(backup, format!("copying to node {node}")).write(&copy)?;
     }
-    print_notice!("This is a new cluster with new keys. Give its client folders to your programs.");
+    print_notice!(
+        "This is a new cluster with new keys. Give its client folders to your programs, except to producers that keep their own."
+    );
     args.cluster.print_next_steps(&plan, &configuration);
     Ok(ExitCode::SUCCESS)
 }

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use twostep_engine::ProducerError;
 use twostep_engine::client::{
     AdminError, CallError, CallRefused, ConnectError, OpenError, PoolError, ReadError, SessionError,
 };
@@ -54,6 +55,7 @@ impl Status {
                 cause.downcast_ref().map(|Failure(status, _)| *status),
                 cause.downcast_ref().map(Status::of_recipe),
                 cause.downcast_ref().map(of_pool),
+                cause.downcast_ref().map(of_producer),
                 cause.downcast_ref().map(of_call),
                 cause.downcast_ref().map(of_read),
                 cause.downcast_ref().map(of_session),
@@ -87,6 +89,14 @@ fn of_pool(error: &PoolError) -> Status {
         PoolError::Aborted => Status::Busy,
         PoolError::Session(error) => of_session(error),
         PoolError::Call(error) => of_call(error),
+    }
+}
+
+fn of_producer(error: &ProducerError) -> Status {
+    match error {
+        ProducerError::Unknown => Status::Unknown,
+        ProducerError::Unavailable(error) => of_pool(error),
+        _ => Status::Refused,
     }
 }
 

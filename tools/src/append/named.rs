@@ -1,0 +1,246 @@
+//! `client append --producer`: the lines go through a [`Producer`].
+//!
+//! One task sends lines and collects their places alternately. The producer's capacity bounds the
+//! lines in flight, and a blocked output stops the input.
+
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
+use std::task::{self, Poll};
+use std::time::Duration;
+
+use anyhow::{Context, Error, Result, bail};
+use futures_util::future::maybe_done;
+use tokio::task::coop::unconstrained;
+use tokio::task::yield_now;
+use tokio::time::sleep;
+use twostep_engine::__private::producers::{NamedAppend, Names};
+use twostep_engine::node::program::explained;
+use twostep_engine::{Delivery, Producer, ProducerError, SessionPool};
+
+use super::input::{Batching, Input, Lines, Position, no_line, read_in_background};
+use super::places::{Format, Places};
+use super::progress::Progress;
+use crate::connection::Connection;
+use crate::exit::{Failure, Status};
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Start {
+    FirstLine,
+    /// After as many lines as the name has operations.
+    Resume,
+}
+
+/// One run of the command, from the moment at which it holds the name.
+struct Run {
+    producer: Producer,
+    /// How many operations the name had when this run opened it.
+    earlier: u64,
+    start: Start,
+    in_flight: RefCell<VecDeque<SentLine>>,
+    /// The last line that is surely appended, by this run or an earlier one.
+    reached: Cell<Position>,
+    has_appended: Cell<bool>,
+}
+
+struct SentLine {
+    delivery: Delivery,
+    position: Position,
+}
+
+pub async fn append(
+    connection: &Connection,
+    sessions: &SessionPool,
+    name: &str,
+    start: Start,
+    format: Format,
+) -> Result<()> {
+    let client = sessions.client();
+    let cannot_open =
+        || format!("cannot open the producer {name:?}, so this run has appended nothing");
+    Names::of(sessions)
+        .check(name)
+        .await
+        .with_context(cannot_open)?;
+    let is_restored = connection.folder()?.cluster.backup.is_some();
+    let mut progress = Progress::new();
+    let bytes_max = NamedAppend::bytes_max(name, client.request_bytes_max());
+    let mut input = read_in_background(bytes_max, Batching::AsTheyCome)?;
+    // Opening the name fences its holder, so an unusable input must fail before that.
+    let first = input.recv().await.ok_or_else(no_line)?;
+    let first = first.context("cannot append the input")?;
+    let run = Run::new(
+        client.producer(name).await.with_context(cannot_open)?,
+        start,
+    );
+    if is_restored && start == Start::Resume && run.earlier == 0 {
+        print_notice!(
+            "twostep: starting at line 1, because this client has appended nothing as {name:?}. The cluster was restored, and the names of its backup belong to the old clients."
+        );
+    }
+    let work = run.drive(
+        run.send_all(first, input),
+        connection.timeout,
+        format,
+        &mut progress,
+    );
+    // Otherwise tokio would interrupt each run of places after 128 lines.
+    let count = unconstrained(work)
+        .await
+        .map_err(|error| run.failure(&error))?;
+    if count < run.skipped() {
+        progress.hide();
+        let why = format!(
+            "the producer {name:?} has {} operations, but the input has only {count}; this run has appended nothing. Resume with the whole input, or use another name",
+            run.earlier
+        );
+        bail!(Failure(Status::Refused, why));
+    }
+    progress.complete(run.reached.get());
+    drop(progress);
+    if count == run.skipped() {
+        print_notice!("nothing to append: the producer {name:?} already has the whole input");
+    }
+    Ok(())
+}
+
+impl Run {
+    fn new(producer: Producer, start: Start) -> Run {
+        Run {
+            earlier: producer.next_sequence(),
+            producer,
+            start,
+            in_flight: RefCell::default(),
+            reached: Cell::default(),
+            has_appended: Cell::new(false),
+        }
+    }
+
+    /// How many operations of the input this run leaves out.
+    fn skipped(&self) -> u64 {
+        match self.start {
+            Start::FirstLine => 0,
+            Start::Resume => self.earlier,
+        }
+    }
+
+    /// Returns the number of operations in the input.
+    async fn send_all(&self, mut lines: Lines, mut input: Input) -> Result<u64> {
+        let (skipped, mut count) = (self.skipped(), 0);
+        loop {
+            for (operation, position) in lines.operations.into_iter().zip(lines.positions) {
+                count += 1;
+                if count <= skipped {
+                    self.reached.set(position);
+                } else {
+                    let delivery = self.producer.send(operation).await?;
+                    self.in_flight
+                        .borrow_mut()
+                        .push_back(SentLine { delivery, position });
+                }
+            }
+            // If neither the input nor the producer ever waited, uncollected places would pile up.
+            yield_now().await;
+            match input.recv().await {
+                Some(next) => lines = next?,
+                None => return Ok(count),
+            }
+        }
+    }
+
+    /// Prints places while `sending` runs. Its result, also an error, waits for the lines in flight.
+    async fn drive(
+        &self,
+        sending: impl Future<Output = Result<u64>>,
+        timeout: Duration,
+        format: Format,
+        progress: &mut Progress,
+    ) -> Result<u64> {
+        let mut sending = pin!(maybe_done(sending));
+        let mut deadline = pin!(sleep(timeout));
+        // The deadline belongs to the oldest line in flight.
+        let mut awaited_line = 0;
+        poll_fn(|context| {
+            let _ = sending.as_mut().poll(context);
+            let mut runs = Vec::new();
+            let collected = self.collect(context, &mut runs);
+            for places in runs {
+                progress.hide();
+                places.print(format);
+            }
+            progress.show(self.reached.get());
+            collected?;
+            let Some(oldest) = self
+                .in_flight
+                .borrow()
+                .front()
+                .map(|sent| sent.position.line)
+            else {
+                return sending
+                    .as_mut()
+                    .take_output()
+                    .map_or(Poll::Pending, Poll::Ready);
+            };
+            if oldest != awaited_line {
+                awaited_line = oldest;
+                deadline.set(sleep(timeout));
+            }
+            task::ready!(deadline.as_mut().poll(context));
+            let why = format!(
+                "no answer within --timeout, so the lines from {oldest} on may be appended or not"
+            );
+            Poll::Ready(Err(Failure(Status::Unknown, why).into()))
+        })
+        .await
+    }
+
+    /// Takes the places of the oldest lines, up to the first line that waits or has failed.
+    fn collect(
+        &self,
+        context: &mut task::Context<'_>,
+        runs: &mut Vec<Places>,
+    ) -> Result<(), ProducerError> {
+        let mut in_flight = self.in_flight.borrow_mut();
+        while let Some(oldest) = in_flight.front_mut()
+            && let Poll::Ready(outcome) = Pin::new(&mut oldest.delivery).poll(context)
+        {
+            let cursor = outcome?;
+            if !runs.last_mut().is_some_and(|run| run.extend(cursor)) {
+                runs.push(Places::of(cursor));
+            }
+            self.reached.set(oldest.position);
+            self.has_appended.set(true);
+            in_flight.pop_front();
+        }
+        Ok(())
+    }
+
+    /// Says what is appended, why the run has ended, and how to continue.
+    fn failure(&self, error: &Error) -> Failure {
+        let status = match self.has_appended.get() {
+            true => Status::Unknown,
+            false => Status::of(error).unwrap_or(Status::Failed),
+        };
+        let done = match self.reached.get().line {
+            0 if status == Status::Unknown => "no line is surely appended".to_owned(),
+            0 => "this run has appended nothing".to_owned(),
+            line => format!("the input is appended up to line {line}"),
+        };
+        let why = match error.downcast_ref() {
+            Some(ProducerError::Fenced) => "fenced: another process has opened or deleted this name, and may still be appending".to_owned(),
+            _ => explained(error),
+        };
+        // `--resume` counts from the name's first operation, so it could skip lines of this input.
+        let input = match self.earlier - self.skipped() {
+            0 => "the same input".to_owned(),
+            earlier => format!(
+                "an input that has the name's {earlier} earlier operations before these lines"
+            ),
+        };
+        Failure(
+            status,
+            format!("{done}: {why}. To continue, use --resume with {input}"),
+        )
+    }
+}
