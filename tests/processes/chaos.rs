@@ -69,7 +69,12 @@ fn users_of_one_folder_get_right_answers_around_idle_spells() {
         assert!(users[counted].as_u64() > Some(0), "{counted}: {verdict}");
     }
     let order = &verdict["order"];
-    for way in ["/order", "/order/batch", "client append"] {
+    for way in [
+        "/order",
+        "/order/batch",
+        "/order/producers/NAME/append",
+        "client append",
+    ] {
         assert!(order["calls"][way].as_u64() > Some(0), "{way}: {order}");
     }
     for counted in ["appended", "repeats", "resumptions"] {

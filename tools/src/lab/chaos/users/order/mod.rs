@@ -5,6 +5,7 @@
 //! |---|---|
 //! | six [`producers`] over HTTP | append with and without keys, hang up, and repeat through the other [`gateway`] |
 //! | `twostep client append` | the same, and sends lines one by one |
+//! | two [`named`] producers | keep several appends in flight through both gateways, and fence each other |
 //! | a [`follower`] over HTTP, and `twostep client follow` | stop every few seconds, and resume at their cursors |
 //! | the producers of the [`examples`], and each [`replica`] | the same through a [`proxy`], with `--examples` |
 //!
@@ -15,6 +16,7 @@ mod examples;
 mod follower;
 mod gateway;
 mod http;
+mod named;
 mod producers;
 mod proxy;
 mod replica;
@@ -46,6 +48,7 @@ use super::shared::{ANSWER_WITHIN, Shared, locked};
 
 /// Each producer has one call in flight when a fault hits.
 const HTTP_PRODUCERS: usize = 6;
+const NAMED_PRODUCERS: usize = 2;
 /// The least pauses after a turn of each kind of user.
 const HTTP_PAUSE: Duration = Duration::from_millis(60);
 const PROCESS_PAUSE: Duration = Duration::from_millis(400);
@@ -123,6 +126,9 @@ impl OrderUsers {
         }
         let pause = pause.max(PROCESS_PAUSE);
         users.push(self.user("client append", pause, producers::with_command));
+        for number in 0..NAMED_PRODUCERS {
+            users.push(self.user(&format!("named producer {number}"), pause, named::take_turn));
+        }
         for example in self.example_producers.iter().cloned() {
             users.push(self.user(example.name, pause, move |site, random| {
                 example.produce(site, random)
@@ -167,6 +173,7 @@ impl OrderUsers {
         let site = &self.site;
         let history = History {
             calls: std::mem::take(&mut locked(&site.calls)),
+            name_calls: std::mem::take(&mut locked(&site.name_calls)),
             streams: self
                 .consumers
                 .iter()
@@ -266,6 +273,9 @@ fn write_history(path: &Path, history: &History) -> io::Result<()> {
     for call in &history.calls {
         let operations = call.operations.join(&b' ');
         writeln!(file, "{}: {call:?}", operations.escape_ascii())?;
+    }
+    for call in &history.name_calls {
+        writeln!(file, "{call:?}")?;
     }
     for stream in &history.streams {
         for entry in &stream.entries {

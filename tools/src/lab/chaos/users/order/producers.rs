@@ -44,11 +44,7 @@ pub fn through_gateways(site: &Site, random: &mut Random) -> Result<()> {
     let gateways =
         (first..first + GATEWAYS).filter_map(|number| locked(&site.gateways)[number % GATEWAYS]);
     for gateway in gateways {
-        let patience = if random.chance(IMPATIENT_PER_MILLE) {
-            random.times(Duration::from_millis(1), 1, 5)
-        } else {
-            ANSWER_WITHIN
-        };
+        let patience = draw_patience(random);
         let receipt = post(site, gateway, call.clone(), patience)?;
         if receipt.is_some() || call.key.is_none() || site.shared.rests() {
             break;
@@ -64,15 +60,9 @@ pub fn post(
     mut call: Call,
     patience: Duration,
 ) -> Result<Option<Receipt>> {
-    let line = |bytes| {
-        format!(
-            "{}\n",
-            json!({"operation_base64": BASE64_STANDARD.encode(bytes)})
-        )
-    };
     let (route, body) = match &call.operations[..] {
         [one] => ("/order", String::from_utf8(one.clone())?),
-        batch => ("/order/batch", batch.iter().map(line).collect()),
+        batch => ("/order/batch", batch_body(batch)),
     };
     let mut request = Request::post(route);
     if let Some(key) = &call.key {
@@ -124,6 +114,25 @@ pub fn receipts_in(lines: &[String]) -> Result<Vec<Receipt>> {
     answers.map(|line| receipt(line)).collect()
 }
 
+/// How long a user waits for the answer to an append.
+pub fn draw_patience(random: &mut Random) -> Duration {
+    if random.chance(IMPATIENT_PER_MILLE) {
+        random.times(Duration::from_millis(1), 1, 5)
+    } else {
+        ANSWER_WITHIN
+    }
+}
+
+pub fn batch_body(operations: &[Vec<u8>]) -> String {
+    let line = |bytes| {
+        format!(
+            "{}\n",
+            json!({"operation_base64": BASE64_STANDARD.encode(bytes)})
+        )
+    };
+    operations.iter().map(line).collect()
+}
+
 /// A new call with or without a key, a repeat of any earlier call, or other bytes under a used key.
 fn draw_call(site: &Site, random: &mut Random) -> Call {
     let batch = random.count(2, BATCH_OPERATIONS_MAX);
@@ -145,7 +154,7 @@ fn draw_call(site: &Site, random: &mut Random) -> Call {
     call
 }
 
-fn read_response(call: &mut Call, status: u16, body: &str) -> Result<()> {
+pub fn read_response(call: &mut Call, status: u16, body: &str) -> Result<()> {
     let answer = Answer::of_http_status(status);
     let answer = answer.with_context(|| format!("the manual has no status {status}: {body}"))?;
     if answer == Answer::Appended {

@@ -150,7 +150,8 @@ impl Replica {
 impl Consumer for Replica {
     fn resume(&mut self, site: &Site, random: &mut Random, stop: Stop<'_>) -> Result<()> {
         let before = self.stream.through;
-        let copies = (0..random.count(1, 2)).map(|_| self.example.start(Some(&self.file)));
+        let copies =
+            (0..random.count(1, 2)).map(|_| self.example.start(Some(self.file.as_os_str())));
         let mut copies = copies.collect::<Result<Vec<_>>>()?;
         let watched = self.watch(site, &mut copies, stop);
         copies.iter().for_each(|copy| copy.signal(Signal::KILL));

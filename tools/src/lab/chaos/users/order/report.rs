@@ -17,7 +17,7 @@ pub struct OrderReport {
     pub appended: u64,
     pub never: u64,
     pub unknown: u64,
-    /// Calls with the key and the bytes of an earlier call.
+    /// Calls with the key or the sequence, and the bytes, of an earlier call.
     pub repeats: u64,
     /// By consumer: how many of the producers' operations it got.
     pub consumed: BTreeMap<String, u64>,

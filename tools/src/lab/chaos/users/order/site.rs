@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 
 use anyhow::{Context, Result};
 use twostep_engine::ClientFolder;
-use twostep_sim::__private::judge::{Call, Moment, Place};
+use twostep_sim::__private::judge::{Call, Moment, NameCall, Place};
 use twostep_sim::random::Random;
 
 use super::report::OrderReport;
@@ -26,6 +26,7 @@ pub struct Site {
     /// None while a gateway is down.
     pub gateways: Mutex<[Option<SocketAddr>; GATEWAYS]>,
     pub calls: Mutex<Vec<Call>>,
+    pub name_calls: Mutex<Vec<NameCall>>,
     pub report: Mutex<OrderReport>,
     /// Stops the gateways and the proxy, which outlast the users for the final reads.
     pub is_closed: AtomicBool,
@@ -44,6 +45,7 @@ impl Site {
             folder,
             gateways: Mutex::default(),
             calls: Mutex::default(),
+            name_calls: Mutex::default(),
             report: Mutex::default(),
             is_closed: AtomicBool::new(false),
             names: AtomicU64::new(0),
