@@ -13,7 +13,7 @@ import time
 import unittest
 import urllib.request
 
-from support import PATIENCE_S, ROOT, Cluster, eventually, get
+from support import PATIENCE_S, ROOT, Cluster, eventually, free_port, get
 
 EXAMPLES = ROOT / "examples/order"
 
@@ -44,6 +44,8 @@ class LosesAnswerThenRefuses(http.server.BaseHTTPRequestHandler):
 
 
 class Examples(unittest.TestCase):
+    built: str
+
     @classmethod
     def setUpClass(cls):
         cls.built = cls.enterClassContext(tempfile.TemporaryDirectory())
@@ -77,6 +79,37 @@ class Examples(unittest.TestCase):
 
     def test_a_second_go_replica_doubles_nothing_and_takes_over(self):
         self.check_rolling_deployment(f"{self.built}/replica", rows_of_file)
+
+    def check_named_producer(self, program: list[str]) -> None:
+        with Cluster("--state-machine null") as cluster:
+            cluster.start_nodes()
+            cluster.start_gateway()
+            # The first gateway is down.
+            command = [*program, f"http://127.0.0.1:{free_port()},{cluster.url}", "till {1}/é%"]
+            lines = [b"line %d" % number for number in range(20_000)]
+
+            def run(count: int) -> subprocess.CompletedProcess[bytes]:
+                text = b"\r\n".join([b"", *lines[:count]])
+                return subprocess.run(command, input=text, check=False, capture_output=True, timeout=PATIENCE_S)
+
+            with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE, bufsize=0) as zombie:
+                assert zombie.stdin and zombie.stdout
+                zombie.stdin.write(b"line 0\nline 1\n\n")
+                self.assertEqual(json.loads(zombie.stdout.readline())["next"], 2)
+                complete = run(2)
+                self.assertEqual((complete.returncode, complete.stdout), (0, b""))
+                self.assertIn(b'"reason":"fenced"', zombie.communicate(b"zombie\n", PATIENCE_S)[1])
+            self.assertEqual((zombie.returncode, run(len(lines)).returncode), (1, 0))
+            short = run(3)
+            self.assertTrue(short.returncode == 1 and b"has only 3" in short.stderr, short)
+            with urllib.request.urlopen(f"{cluster.url}/order?from=oldest&until=newest", timeout=PATIENCE_S) as stream:
+                self.assertTrue([base64.b64decode(json.loads(line)["operation_base64"]) for line in stream] == lines)
+
+    def test_the_python_producer_fails_over_resumes_and_stops_when_fenced(self) -> None:
+        self.check_named_producer([sys.executable, f"{EXAMPLES}/producer.py"])
+
+    def test_the_go_producer_fails_over_resumes_and_stops_when_fenced(self) -> None:
+        self.check_named_producer([f"{self.built}/producer"])
 
     def test_a_producer_whose_retry_is_refused_says_that_the_batch_may_be_appended(self):
         server = self.enterContext(http.server.HTTPServer(("127.0.0.1", 0), LosesAnswerThenRefuses))

@@ -8,10 +8,12 @@ import os
 import random
 import re
 import sqlite3
+import ssl
 import subprocess
 import sys
 import time
 import unittest
+import urllib.error
 import urllib.request
 from unittest import mock
 
@@ -65,8 +67,8 @@ class Followers(unittest.TestCase):
             steady = {
                 "reference": "twostep client follow --from 1 --json --timeout 60s --cluster client",
                 "events": f"node {HERE}/events.js {url}/order?from=1",
-                "go-producer": f"go-producer {url}",
-                "python-producer": f"{sys.executable} {EXAMPLES}/producer.py {url}",
+                "go-producer": f"go-producer {url} go",
+                "python-producer": f"{sys.executable} {EXAMPLES}/producer.py {url} python",
             }
             for name, command in steady.items():
                 self.enterContext(self.start_piped(host, name, command, stdin=subprocess.PIPE).stdin)
@@ -170,6 +172,51 @@ class Routes(unittest.TestCase):
             command += ["--checks", checks, "--max-examples", "50", "--header", "Authorization: Bearer s3cret"]
             done = subprocess.run(command, cwd=cluster.path, capture_output=True, text=True, timeout=600)
             self.assertEqual(done.returncode, 0, done.stdout + done.stderr)
+
+    def test_the_proxy_keeps_a_name_at_one_gateway_while_that_one_answers(self) -> None:
+        with Cluster("--state-machine null") as cluster:
+            cluster.start_nodes()
+            ports = [free_port(), free_port()]
+            for port in ports:
+                cluster.start(str(port), f"twostep gateway --cluster ../client-0 --http 127.0.0.1:{port}")
+            eventually("both are ready", lambda: all(get(port, "/readyz")[0] == 200 for port in ports))
+            url = start_nginx(cluster, ports)
+            tls = ssl.create_default_context(cafile=cluster.path / "tls.crt")
+
+            def ask(method: str, path: str) -> dict[str, object]:
+                with urllib.request.urlopen(urllib.request.Request(url + path, method=method), timeout=60, context=tls) as response:
+                    return json.load(response)
+
+            def served(route: str) -> list[int]:
+                return [port for port in ports if f'route="{route}"' in get(port, "/metrics")[1]]
+
+            name = "/order/producers/a%2Fb"
+            generation = ask("POST", name)["generation"]
+            for sequence in range(4):
+                ask("POST", f"{name}/append?generation={generation}&sequence={sequence}")
+            for _ in range(4):
+                ask("POST", "/order")
+            self.assertEqual(served("append"), ports)
+            (chosen,) = served("producer_append")
+            cluster.stop(str(chosen))
+            listed, deleted = ask("GET", "/order/producers"), ask("DELETE", name)
+            self.assertEqual((listed, deleted["name"], deleted["next"]), ({"producers": [deleted]}, "a/b", 4))
+
+    def test_names_get_501_until_the_cluster_switches_to_version_4(self) -> None:
+        with Cluster("--state-machine null", program=released("0.3.0")) as cluster:
+            cluster.start_nodes()
+            cluster.start_gateway()
+            names, query = f"{cluster.url}/order/producers", f"?generation={'0' * 32}&sequence=0"
+            requests = [urllib.request.Request(f"{names}/p", method=method) for method in ("GET", "POST", "DELETE")]
+            requests += [urllib.request.Request(f"{names}/p/{route}{query}", b'{"operation_base64":""}') for route in ("append", "batch")]
+            for request in urllib.request.Request(names), *requests:
+                with self.assertRaises(urllib.error.HTTPError) as refusal:
+                    urllib.request.urlopen(request, timeout=60)
+                with refusal.exception as error:
+                    self.assertEqual((error.code, b"version=4" in error.read()), (501, True))
+            cluster.run("twostep cluster set version=4 --yes --timeout 30s --cluster admin-0")
+            with urllib.request.urlopen(f"{names}/p", b"", 60) as response:
+                self.assertEqual(json.load(response)["next"], 0)
 
     def test_a_follower_of_the_second_release_gets_the_operations_of_a_batch(self):
         old = released("0.2.0")

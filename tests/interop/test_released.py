@@ -132,6 +132,26 @@ class Released(unittest.TestCase):
                 self.has(f"/metrics of a {name}", re.findall(r"# TYPE (\w+)", get(port, "/metrics")[1]))
             self.has("state-machine.toml", tomllib.loads((cluster.path / "mirror/state-machine.toml").read_text()))
 
+    def test_named_producers_over_http(self) -> None:
+        with Cluster("--state-machine null") as cluster:
+            cluster.start_nodes()
+            cluster.start_gateway()
+
+            def check(place: str, query: str = "", body: bytes | None = None) -> dict[str, object]:
+                method, path = place.split()
+                request = urllib.request.Request(cluster.url + path + query, body, method=method)
+                with urllib.request.urlopen(request, timeout=PATIENCE_S) as response:
+                    answer = json.load(response)
+                self.has_fields(place, answer)
+                return answer
+
+            generation = check("POST /order/producers/NAME")["generation"]
+            for sequence, route in enumerate(["append", "batch"]):
+                query = f"?generation={generation}&sequence={sequence}"
+                check(f"POST /order/producers/NAME/{route}", query, b'{"operation_base64":"dGVh"}')
+            for place in "GET /order/producers", "GET /order/producers/NAME", "DELETE /order/producers/NAME":
+                check(place)
+
     def redis(self, cluster, command):
         with socket.create_connection(("127.0.0.1", cluster.redis_port), PATIENCE_S) as stream:
             stream.sendall(f"{command}\r\n".encode())

@@ -40,6 +40,7 @@ mod old_readers;
 mod order;
 mod order_batches;
 mod order_http;
+mod order_producers;
 mod order_service;
 mod order_streams;
 mod passive;
