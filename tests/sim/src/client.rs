@@ -9,6 +9,7 @@ mod gullible;
 mod last_reads;
 mod numbers;
 mod processes;
+pub(crate) mod producing;
 mod reading;
 mod recording;
 mod storing;
@@ -19,6 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use twostep_crypto::Identity;
+use twostep_engine::__private::Rule;
 use twostep_engine::client::call_history;
 use twostep_engine::client::{ClientCore, ClientSetup, ClientTuning, Cluster, SessionHandle};
 use twostep_engine::configuration::Configuration;
@@ -33,6 +35,7 @@ use self::gullible::ToldAnswer;
 use self::last_reads::LastReads;
 use self::numbers::OldNumbers;
 use self::processes::Impatience;
+use self::producing::{Producing, Records};
 use self::reading::Read;
 use self::recording::{Appended, Intent};
 use self::storing::{Parts, StoreUser};
@@ -60,6 +63,7 @@ pub struct SimClient {
     /// The number of its present links. Messages on earlier ones are lost.
     pub link: u32,
     pub store: StoreUser,
+    producing: Option<Producing>,
     /// Whether the cluster orders a read that got no answer. One with an external state does not.
     pub(crate) orders_questions: bool,
     random: Random,
@@ -239,6 +243,7 @@ impl SimClient {
             link: 0,
             orders_questions: true,
             store: StoreUser::new(seed, place),
+            producing: None,
             random,
             visit,
             impatience: None,
@@ -266,12 +271,27 @@ impl SimClient {
                 actions: Vec::new(),
                 ends: Vec::new(),
                 answers: Vec::new(),
+                produced: Vec::new(),
                 floors: BTreeMap::new(),
                 old_numbers: load.mix.old.has_clients().then(OldNumbers::default),
                 hook,
                 leader: NodeId(0),
             },
         }
+    }
+
+    /// Gives the client named producers, before its first turn.
+    pub(crate) fn add_producers(&mut self, delay_ns: u64, seed: u64) {
+        self.producing = Some(Producing::new(self.id(), self.place, delay_ns, seed));
+        self.die_and_return(Time(0));
+    }
+
+    pub(crate) fn produced(&self) -> Option<&Records> {
+        self.producing.as_ref().map(|producing| &producing.records)
+    }
+
+    fn may_produce(&self) -> bool {
+        self.busy && Rule::NamedProducers.holds_in(self.cluster.configuration.version())
     }
 
     pub fn id(&self) -> ClientId {
@@ -344,7 +364,7 @@ impl SimClient {
 
     /// The number of calls and Opens that have not ended.
     pub fn unresolved(&self) -> usize {
-        self.core.unresolved()
+        self.core.unresolved() + self.producing.as_ref().map_or(0, Producing::unresolved)
     }
 
     pub fn is_open(&self) -> bool {
@@ -412,6 +432,13 @@ impl SimClient {
                 self.call(handle, now);
             }
         }
+        let may_produce = self.may_produce();
+        if let Some(producing) = &mut self.producing {
+            if may_produce {
+                producing.draw_work(now);
+            }
+            producing.turn(&mut self.core, &mut self.fx, now);
+        }
         self.fx.leader = self.core.leader();
         self.core.set_clock(self.wall_clock(now), now);
         self.core.flush(now, &mut self.fx);
@@ -431,10 +458,21 @@ impl SimClient {
         let open = (closes || self.sessions.len() < self.load.sessions).then_some(now);
         let visit = self.visit.as_ref();
         let link = visit.and_then(|visit| visit.next_link(now));
-        [call, open, link, self.core.deadline()]
-            .into_iter()
-            .flatten()
-            .min()
+        let producing = self.producing.as_ref();
+        let work = producing
+            .filter(|_| self.may_produce())
+            .and_then(Producing::work_at);
+        [
+            call,
+            open,
+            link,
+            work,
+            producing.and_then(Producing::deadline),
+            self.core.deadline(),
+        ]
+        .into_iter()
+        .flatten()
+        .min()
     }
 
     pub fn take_actions(&mut self, into: &mut Vec<ClientAction>) {
@@ -530,6 +568,12 @@ impl SimClient {
     }
 
     fn handle_ends(&mut self, now: Time) {
+        if let Some(producing) = &mut self.producing {
+            for (token, outcome) in self.fx.produced.drain(..) {
+                producing.on_outcome(token, &outcome, now);
+            }
+            self.fx.actions.append(&mut producing.records.actions);
+        }
         for (token, answer) in std::mem::take(&mut self.fx.answers) {
             if self.last_reads.is_empty() {
                 self.handle_answer(token, answer, now);

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use twostep_engine::__private::order::BatchHead;
+use twostep_engine::__private::producers::ProducerRequest;
 use twostep_engine::execution::notes::ExecutedDecree;
 use twostep_engine::message::batch::{Request, RequestKind};
 use twostep_engine::message::part::Append;
@@ -14,6 +15,8 @@ pub(crate) struct OrderedRequest<'a> {
     pub index: u32,
     /// The head of the batch that the request belongs to.
     pub head: Option<BatchHead>,
+    /// Whether the request is the head or a member of a named append.
+    pub is_named: bool,
     /// The operations of a batch count from 1. Other requests have 0.
     pub member: u32,
     /// What a follower gets for the request.
@@ -41,7 +44,7 @@ pub(crate) fn requests_of(decree: &ExecutedDecree) -> Vec<OrderedRequest<'_>> {
         for request in bundle.requests() {
             let index = u32::try_from(all.len()).expect("a decree has fewer requests");
             let before = all[first..].last().filter(|before| {
-                before.head.is_some()
+                (before.head.is_some() || before.is_named)
                     && request.kind == RequestKind::Operation
                     && (before.request.session, before.request.seq)
                         == (request.session, request.seq)
@@ -51,6 +54,7 @@ pub(crate) fn requests_of(decree: &ExecutedDecree) -> Vec<OrderedRequest<'_>> {
                 request,
                 index,
                 head: before.map_or(BatchHead::of(&request), |before| before.head),
+                is_named: before.map_or(is_named_append(&request), |before| before.is_named),
                 member: before.map_or(0, |before| before.member + 1),
                 streamed: streamed.remove(&index),
             });
@@ -62,6 +66,10 @@ pub(crate) fn requests_of(decree: &ExecutedDecree) -> Vec<OrderedRequest<'_>> {
 impl OrderedRequest<'_> {
     /// None if a follower gets nothing for the request.
     pub fn label(&self) -> Option<Vec<u8>> {
+        // The bytes of a producer name their sequence themselves.
+        if self.is_named {
+            return self.streamed.clone();
+        }
         let name = CallName::of(&self.request, self.head);
         Some(name.label(self.member, self.streamed.as_ref()?))
     }
@@ -90,6 +98,23 @@ impl CallName {
         };
         label.into_bytes()
     }
+}
+
+pub(crate) fn producer_request<'a>(request: &Request<'a>) -> Option<ProducerRequest<'a>> {
+    ProducerRequest::parse(request.operation).filter(|_| request.kind == RequestKind::Admin)
+}
+
+pub(crate) fn is_named_append(request: &Request<'_>) -> bool {
+    matches!(
+        producer_request(request),
+        Some(ProducerRequest::Append { .. })
+    )
+}
+
+pub(crate) fn has_key(request: &Request<'_>) -> bool {
+    let append = Append::parse(request.operation).filter(|_| request.kind == RequestKind::Part);
+    append.is_some_and(|append| append.key.is_some())
+        || BatchHead::of(request).is_some_and(|head| head.key.is_some())
 }
 
 /// How the judge names a client.

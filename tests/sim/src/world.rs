@@ -31,6 +31,7 @@ mod mirror;
 mod node;
 mod nodes;
 mod operator;
+mod producers;
 mod progress;
 mod promptness;
 mod queue;
@@ -69,6 +70,7 @@ use self::late_messages::LateMessages;
 use self::mirror::SimMirror;
 use self::node::Node;
 use self::operator::Operator;
+use self::producers::Producers;
 use self::queue::{NodeEvent, Queue, ScheduledEvent};
 use self::retried::RetriedRequests;
 pub use self::standstill::{Goal, Milestones};
@@ -104,6 +106,7 @@ pub struct World<'f> {
     /// Only the worlds of mixed seeds have one.
     operator: Option<Operator>,
     late: Option<LateMessages>,
+    producers: Producers,
     key_limits: KeyLimits,
     mirror: Option<SimMirror>,
     watch: Option<SimWatch>,
@@ -223,11 +226,16 @@ impl<'f> World<'f> {
 
     /// With an operator, the seed also draws the options of the nodes, a distant client, and an ending.
     pub(crate) fn with_operator(
-        scenario: Scenario,
+        mut scenario: Scenario,
         seed: u64,
         factory: &'f dyn NodeFactory,
         (keep_lines, has_operator): (bool, bool),
     ) -> World<'f> {
+        let producing = if has_operator {
+            scenario.add_producers(seed)
+        } else {
+            0..0
+        };
         let (model, f, roles) = (scenario.model, scenario.f, scenario.roles());
         let configuration = configuration_of(model, f, roles.clone(), scenario.limits);
         let configuration = configuration.map(|one| one.with_version(scenario.version));
@@ -263,6 +271,9 @@ impl<'f> World<'f> {
             )
         };
         let mut clients: Vec<SimClient> = (0..scenario.clients.count).map(client).collect();
+        for client in &mut clients[producing] {
+            client.add_producers(scenario.links.delay_max_ns, seed);
+        }
         let is_external =
             has_operator && scenario.tuning.snapshots_may_differ && !scenario.tuning.tentative;
         for client in &mut clients {
@@ -283,6 +294,7 @@ impl<'f> World<'f> {
             admin: Admin::new(&scenario, seed),
             operator: has_operator.then(|| Operator::draw(seed)),
             late: None,
+            producers: Producers::new(seed),
             key_limits: KeyLimits::STATED,
             mirror: None,
             watch: (mix.store_per_mille > 0).then(|| SimWatch::new(seed)),

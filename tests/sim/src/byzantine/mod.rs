@@ -24,6 +24,7 @@
 //! | `lead-keeper` | proposer | hands the lead back to the first liar before a correct proposer has its turn | no hand-over while work waits, or during a probation (4) |
 //! | `tag-padder` | proposer | sends each node the same value with another number of tags, and signs no snapshot | snapshots are due by what the value covers (5.4) |
 //! | `chain-splitter` | proposer | lets f learners execute a value that is not decided, and the next decree after it | tentative answers name their chain (lean.md) |
+//! | `reordering-leader` | proposer | orders the newest bundles first | only the next sequence of a producer appends (15) |
 //! | `lying-learner` | learner | sends wrong values, acks, checkpoints, replies and statuses | f+1 equal answers, 2f+1 checkpoints (5) |
 //! | `snapshot-liar` | learner | signs invented snapshots, forges certificates, sends wrong chunks or none | f+1 signatures, every chunk under the signed root (5.4) |
 //! | `censoring-leader` | proposer | ignores the requests of some clients | overdue requests (4) |
@@ -62,6 +63,7 @@ pub mod nodes;
 mod pacing;
 pub mod padding;
 pub mod rejoining;
+mod reordering;
 pub mod replica;
 pub mod sharding;
 mod splitting;
@@ -89,6 +91,7 @@ use self::learning::{BackdatingLearner, LyingLearner, SnapshotLiar};
 use self::pacing::PaceLiar;
 use self::padding::TagPadder;
 use self::rejoining::{BirthForger, PromiseLiar};
+use self::reordering::Reorderer;
 use self::replica::Context;
 use self::sharding::{ShardForger, ShardLiar};
 use self::splitting::ChainSplitter;
@@ -177,8 +180,9 @@ const REPEATED_SIGNER: Entry = entry("repeated-signer", proposer, make::<Repeate
 /// Nor this one: only there do clients believe it.
 const BACKDATER: Entry = entry("backdating-learner", learner, make::<BackdatingLearner>);
 
-/// These need a world that suits them, so only `Scenario::add_scheme` draws them.
-const SCHEMES: [Entry; 3] = [
+/// These need a world that suits them, so only the mixed draw has them.
+const SCHEMES: [Entry; 4] = [
+    entry("reordering-leader", proposer, make::<Reorderer>),
     entry("chain-splitter", proposer, make::<ChainSplitter>),
     entry("lead-keeper", proposer, make::<LeadKeeper>),
     entry("tag-padder", proposer, make::<TagPadder>),

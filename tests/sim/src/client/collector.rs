@@ -14,6 +14,7 @@ use twostep_net::pool::Pool;
 
 use super::ClientAction;
 use super::numbers::OldNumbers;
+use super::producing::outcome::{FIRST_TOKEN, Outcome};
 use super::reading::Answer;
 use crate::byzantine::clients::{ClientMessage, ClientSendHook};
 
@@ -24,6 +25,8 @@ pub(super) struct Collector {
     pub actions: Vec<ClientAction>,
     pub ends: Vec<(SessionHandle, End)>,
     pub answers: Vec<(u64, Option<Answer>)>,
+    /// The outcomes for named producers, with their tokens.
+    pub produced: Vec<(u64, Outcome)>,
     /// The least decree of each read, for gullible clients.
     pub floors: BTreeMap<u64, Decree>,
     /// None unless it counts its reads from 1.
@@ -76,16 +79,19 @@ impl ClientEffects for Collector {
         self.actions.push(ClientAction::Send(sent));
     }
 
-    fn opened(
-        &mut self,
-        session: SessionHandle,
-        _token: u64,
-        result: Result<SessionId, OpenError>,
-    ) {
+    fn opened(&mut self, session: SessionHandle, token: u64, result: Result<SessionId, OpenError>) {
+        if token >= FIRST_TOKEN {
+            return self
+                .produced
+                .push((token, Outcome::Opened(session, result)));
+        }
         self.ends.push((session, End::Open(result.ok())));
     }
 
     fn done(&mut self, session: SessionHandle, token: u64, outcome: CallOutcome<'_>) {
+        if token >= FIRST_TOKEN {
+            return self.produced.push((token, Outcome::of_call(outcome)));
+        }
         let end = match outcome {
             CallOutcome::Committed { decree, reply } => call_history::End::Committed {
                 decree,
@@ -103,6 +109,10 @@ impl ClientEffects for Collector {
             ReadOutcome::Answered { decree, reply } => Some((decree, reply.map(<[u8]>::to_vec))),
             ReadOutcome::Unanswered => None,
         };
+        if token >= FIRST_TOKEN {
+            let reply = answer.and_then(|(_, reply)| reply);
+            return self.produced.push((token, Outcome::Read(reply)));
+        }
         self.answers.push((token, answer));
     }
 }

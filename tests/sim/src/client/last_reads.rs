@@ -32,6 +32,9 @@ impl SimClient {
         (self.gone, self.busy, self.asked) = (false, false, 0);
         self.link += 1;
         self.sessions.clear();
+        if let Some(producing) = &mut self.producing {
+            producing.on_death(now);
+        }
         for counter in counters {
             self.last_reads.insert(counter, None);
             self.read_last(counter, now);

@@ -6,6 +6,7 @@ use twostep_engine::client::call_history;
 use twostep_engine::types::Time;
 
 use super::numbers::OldNumbers;
+use super::producing::Producing;
 use super::{SimClient, new_core};
 use crate::random::Random;
 use crate::scenario::{ClientLoad, ClientMix};
@@ -96,9 +97,13 @@ impl SimClient {
 
     /// The new process has no links yet.
     pub(super) fn replace_process(&mut self, now: Time) {
-        let load = self
+        let mut load = self
             .impatience
             .map_or(self.load, |one| one.applied_to(self.load));
+        if let Some(producing) = &mut self.producing {
+            producing.on_death(now);
+            load = Producing::added_to(load);
+        }
         let (configuration, seed) = (&self.fx.configuration, self.random.word());
         self.core = new_core(configuration, &load, self.place, &self.identity, seed);
         let unanswered = std::mem::take(&mut self.changes).into_values().next_back();

@@ -35,13 +35,17 @@ impl Mix {
             scenario.fill_links();
         }
         // Further lies would hide a scheme.
-        if scenario.byzantine_nodes == liars {
+        let has_scheme = scenario.byzantine_nodes != liars;
+        if !has_scheme {
             scenario.add_rare_lies(wanted, full, &mut Random::fork(seed, "mix lies"));
         }
         scenario.draw_version(&mut Random::fork(seed, "mix versions"));
         scenario.draw_later_version(&mut Random::fork(seed, "later versions"));
         scenario.mix_corruption(&mut Random::fork(seed, "mix corruption"));
         scenario.mix_clients(seed);
+        if wanted.is_none() && !has_scheme && !full {
+            scenario.oppose_producers(seed);
+        }
         // The results of an external state cover it, so it knows no silent damage.
         let is_damage = |fault: &Fault| matches!(fault.what, FaultKind::Corrupt { .. });
         scenario.tuning.snapshots_may_differ = Random::fork(seed, "mix external").chance(150)

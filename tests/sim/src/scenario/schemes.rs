@@ -47,17 +47,23 @@ impl Scenario {
     }
 
     /// In some worlds with tentative execution, the first leader splits the chains of the learners.
-    /// Chains grow only between distant nodes, and while several decrees are in flight.
     pub(super) fn split_chains(&mut self, random: &mut Random) {
-        let is_fit = self.tuning.tentative
+        if self.can_split_chains() && random.chance(500) {
+            self.add_chain_splitter();
+        }
+    }
+
+    /// Chains grow only between distant nodes, and while several decrees are in flight.
+    pub(super) fn can_split_chains(&self) -> bool {
+        self.tuning.tentative
             && self.topology == Topology::Shared
             && self.links.delay_max_ns >= DISTANT_NS
             && self.clients.late_max.is_none()
             && self.limits.checkpoint_every > 5
-            && self.byzantine_nodes.iter().any(|one| one.node == NodeId(0));
-        if !is_fit || !random.chance(500) {
-            return;
-        }
+            && self.byzantine_nodes.iter().any(|one| one.node == NodeId(0))
+    }
+
+    pub(super) fn add_chain_splitter(&mut self) {
         self.keep_liars(|node| node == NodeId(0));
         self.byzantine_nodes[0].strategies = vec!["chain-splitter"];
         self.byzantine_clients.clear();

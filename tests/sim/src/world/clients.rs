@@ -89,6 +89,7 @@ impl World<'_> {
             self.apply_action(client, action)?;
         }
         self.actions = actions;
+        self.release_producer_bundles(client);
         if let Some(deadline) = self.clients[client].deadline(self.now) {
             let earliest = Time(self.now.0 + self.scenario.turn_ns);
             self.schedule_turn(client, deadline.max(earliest));
@@ -101,7 +102,9 @@ impl World<'_> {
             ClientAction::Send(ClientMessage { to, bytes, bundle }) => {
                 if let Some(bundle) = &bundle {
                     self.order.submitted(&bundle.view());
-                    if self.holds_back(client, bundle, &bytes) {
+                    if self.holds_back(client, bundle, &bytes)
+                        || self.holds_back_producer(client, bundle, &bytes)
+                    {
                         self.clients[client].die_and_return(self.now);
                         return Ok(());
                     }

@@ -58,6 +58,7 @@ impl World<'_> {
                 history.calls.extend(client.recorded_calls().cloned());
             }
         }
+        self.add_producers_to(&mut history);
         self.judging.tally = judge(&history).map_err(|breach| {
             let property = match breach.guarantee {
                 Guarantee::OneOrder | Guarantee::WholeBatches | Guarantee::Prefix => {
@@ -71,7 +72,10 @@ impl World<'_> {
             };
             self.violation((property, breach.to_string()))
         })?;
-        Ok(())
+        let mut witnessed = history.streams.iter().filter(|one| one.name == WITNESS);
+        witnessed
+            .try_for_each(|stream| self.check_producer_replies(&stream.entries))
+            .map_err(|finding| self.violation(finding))
     }
 
     /// Lets the witness execute the next decree.

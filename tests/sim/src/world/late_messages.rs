@@ -5,15 +5,15 @@
 //! copies of other messages of that time.
 
 use twostep_engine::__private::host::NodeExecutor;
-use twostep_engine::__private::order::{BatchHead, KeyLimits, limit_keys};
-use twostep_engine::message::batch::{Bundle, Request, RequestKind};
-use twostep_engine::message::part::Append;
+use twostep_engine::__private::order::{KeyLimits, limit_keys};
+use twostep_engine::message::batch::Bundle;
 use twostep_net::pool::Body;
 
 use super::World;
 use super::queue::ScheduledEvent;
 use crate::network::End;
 use crate::random::Random;
+use crate::requests::has_key;
 use crate::scale_model::ClientPart;
 use crate::scenario::{Fault, FaultKind};
 
@@ -140,20 +140,13 @@ impl World<'_> {
         }
         for (client, bytes) in late.appends.drain(..) {
             self.reached.note("late copy of an append");
-            for node in self.configuration.nodes().iter() {
-                self.send(
-                    End::Client(client),
-                    End::Node(node),
-                    &bytes,
-                    ClientPart::All,
-                );
-            }
+            self.send_late(client, &bytes);
         }
     }
-}
 
-fn has_key(request: &Request<'_>) -> bool {
-    let append = Append::parse(request.operation).filter(|_| request.kind == RequestKind::Part);
-    append.is_some_and(|append| append.key.is_some())
-        || BatchHead::of(request).is_some_and(|head| head.key.is_some())
+    pub(super) fn send_late(&mut self, client: usize, bytes: &Body) {
+        for node in self.configuration.nodes().iter() {
+            self.send(End::Client(client), End::Node(node), bytes, ClientPart::All);
+        }
+    }
 }

@@ -9,9 +9,10 @@ use twostep_engine::__private::Holdings;
 use twostep_engine::__private::host::{FollowerLink, Host};
 use twostep_engine::execution::recent::SharedDecrees;
 use twostep_engine::machine::JournalState;
+use twostep_engine::message::batch::Batch;
 use twostep_engine::node::NodeOptions;
 use twostep_engine::protocol::DiskHistory;
-use twostep_engine::types::{Decree, Time, Value};
+use twostep_engine::types::{Decree, Time};
 use twostep_net::WakeUp;
 
 use super::external::Application;
@@ -48,8 +49,8 @@ pub(super) struct Node {
     /// The decree of its state, and the changes of the clients up to there.
     pub executed: Decree,
     pub changes: u64,
-    /// The decrees that it has executed tentatively and not learned yet, with their values.
-    pub tentative: BTreeMap<Decree, Value>,
+    /// The decrees that it has executed tentatively and not learned yet, with their batches.
+    pub tentative: BTreeMap<Decree, Batch>,
     pub stream: Option<SharedDecrees>,
     pub followers: Option<RefCell<FollowerLink>>,
     /// The links with held questions: of the mirror, and of the watch.

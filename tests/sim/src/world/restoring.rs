@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use twostep_engine::__private::host::{self, Machines, NodeExecutor, Start, Surroundings};
-use twostep_engine::__private::{Heritage, Holdings, verify_backup};
+use twostep_engine::__private::{Heritage, Holdings, Rule, verify_backup};
 use twostep_engine::disk::folder::DiskFolder;
 use twostep_engine::execution::executor::Executor;
 use twostep_engine::execution::state_machine::StateMachine;
@@ -15,10 +15,19 @@ use twostep_engine::store::key_value::KeyValue;
 use twostep_engine::types::{Digest, NodeId};
 
 use super::World;
+use super::producers::RestoredNames;
 use crate::checkers::{Finding, Property, found};
 use crate::computer::LOOP;
 use crate::disk::DiskFate;
+use crate::judge::{NameAnswer, NameCall};
 use crate::topology::node_identity;
+
+/// What a learner of the new cluster begins with.
+struct FirstState {
+    digest: Digest,
+    holdings: Holdings,
+    names: Vec<NameCall>,
+}
 
 impl World<'_> {
     /// The new cluster has its folder on the disk of `node`.
@@ -99,9 +108,20 @@ impl World<'_> {
         )?;
         // Its second start has no snapshot of its own either.
         for first_start in [true, false] {
-            let (digest, holdings) =
-                self.first_state(node, (folder, &cluster, learner), first_start)?;
+            let FirstState {
+                digest,
+                holdings,
+                names,
+            } = self.first_state(node, (folder, &cluster, learner), first_start)?;
             self.nodes[node].computer.disk.crash(DiskFate::TailLost);
+            if !names.is_empty() {
+                let is_held = names.iter().any(|read| read.answer != NameAnswer::Absent);
+                self.reached.note_times("producer restored", is_held.into());
+                self.producers.restored = Some(RestoredNames {
+                    backup: snapshot.decree,
+                    reads: names,
+                });
+            }
             if heritage.continues_order()
                 && saved
                     .decrees
@@ -128,7 +148,7 @@ impl World<'_> {
         node: NodeId,
         (folder, cluster, learner): (&Path, &ClusterFile, NodeId),
         first_start: bool,
-    ) -> Result<(Digest, Holdings), NodeError> {
+    ) -> Result<FirstState, NodeError> {
         let identity = node_identity(usize::from(learner.0));
         let config = host::config(folder, cluster.clone(), &identity, NodeOptions::default())?;
         let (start, mut store) = (Start::new(config, None, |_| None)?, KeyValue::new());
@@ -145,7 +165,16 @@ impl World<'_> {
         let host = start.host(executor, &checked, around)?;
         let digest = host.with_executor(|executor| executor.machine().digest());
         let holdings = host.order().holdings();
+        let names = if Rule::NamedProducers.holds_in(cluster.configuration.version()) {
+            host.with_executor(|executor| self.read_restored_names(executor))
+        } else {
+            Vec::new()
+        };
         computer.kill(host);
-        Ok((digest, holdings))
+        Ok(FirstState {
+            digest,
+            holdings,
+            names,
+        })
     }
 }

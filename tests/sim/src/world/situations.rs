@@ -2,12 +2,14 @@
 //! shows.
 
 use twostep_engine::message::Message;
+use twostep_engine::message::batch::Batch;
 use twostep_engine::quorum::FaultModel;
 use twostep_engine::types::{Decree, NodeId, Value};
 
 use super::World;
 use crate::network::End;
 use crate::reached::Reached;
+use crate::requests::{has_key, is_named_append};
 
 impl World<'_> {
     pub fn situations(&self) -> Reached {
@@ -16,6 +18,18 @@ impl World<'_> {
         for client in &self.clients {
             reached.merge(&client.reached);
         }
+        for records in self.producer_records() {
+            reached.merge(&records.reached);
+        }
+        reached.note_times(
+            "generation shared by two processes",
+            self.has_shared_generation().into(),
+        );
+        let has_produced = reached.times("named append") > 0;
+        reached.note_times(
+            "named append to an external state",
+            (has_produced && self.is_external).into(),
+        );
         for cluster in &self.epochs.clusters {
             reached.note(match cluster.model() {
                 FaultModel::Fab => "mode fab",
@@ -66,10 +80,22 @@ impl World<'_> {
     /// A learner delivers a decree. It may have executed another value, and the next decree after that.
     pub(super) fn note_false_chain(&mut self, node: NodeId, decree: Decree, decided: Value) {
         let tentative = &mut self.nodes[node].tentative;
-        let was_wrong = tentative
-            .remove(&decree)
-            .is_some_and(|value| value != decided);
-        if was_wrong && tentative.contains_key(&decree.next()) && !self.byzantine.contains(node) {
+        let is_lost = |batch: &Batch| batch.value() != decided && !self.byzantine.contains(node);
+        let Some(lost) = tentative.remove(&decree).filter(is_lost) else {
+            return;
+        };
+        for bundle in lost.bundles() {
+            for request in bundle.requests() {
+                if is_named_append(&request) {
+                    self.reached
+                        .note("named append in a tentative value that lost");
+                } else if has_key(&request) {
+                    self.reached
+                        .note("keyed append in a tentative value that lost");
+                }
+            }
+        }
+        if tentative.contains_key(&decree.next()) {
             self.reached.note("tentative chain on a value that lost");
         }
     }

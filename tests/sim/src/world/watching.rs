@@ -199,7 +199,7 @@ impl Simulator for Watcher<'_, '_> {
             Question::Tentative { decree, batch } => {
                 self.world.nodes[self.node]
                     .tentative
-                    .insert(*decree, batch.value());
+                    .insert(*decree, batch.clone());
                 self.world.reached.note("tentative execution");
                 if *decree > self.world.nodes[self.node].executed.next() {
                     self.world.reached.note("tentative chain");

@@ -11,7 +11,7 @@ use twostep_engine::types::{ClientId, Decree, Seq, SessionId};
 use super::{HistoryChecker, OnAdmin};
 use crate::checkers::store::{ExecutedDecree, ExecutedRequest};
 use crate::checkers::{Finding, Property, found};
-use crate::requests::{OrderedRequest, requests_of};
+use crate::requests::{OrderedRequest, producer_request, requests_of};
 
 pub(crate) type Name = (SessionId, Seq);
 
@@ -65,6 +65,8 @@ impl HistoryChecker {
                     continue;
                 }
                 RequestKind::Close => continue,
+                // The members of a named append show whether it ran.
+                RequestKind::Admin if one.is_named => continue,
                 RequestKind::Query | RequestKind::Admin => {
                     (!is_skipped).then_some(request.operation)
                 }
@@ -79,6 +81,7 @@ impl HistoryChecker {
             }
             let operation = effect.unwrap_or_default();
             match request.kind {
+                RequestKind::Admin if producer_request(&request).is_some() => continue,
                 RequestKind::Admin => {
                     self.administer(client, operation, on_admin);
                     continue;
