@@ -1,11 +1,13 @@
 """The commands, gateways and examples of releases, and stock clients of events, read what today's program writes."""
 
+import base64
 import contextlib
 import json
 import sqlite3
 import subprocess
 import sys
 import unittest
+import urllib.error
 import urllib.request
 
 import pages
@@ -30,14 +32,51 @@ def append(port, operation):
         return json.load(response)
 
 
+def post(port, path, body=b""):
+    """The status code and the body."""
+    try:
+        with urllib.request.urlopen(f"http://127.0.0.1:{port}{path}", body, PATIENCE_S) as response:
+            return response.status, response.read()
+    except urllib.error.HTTPError as error:
+        return error.code, error.read()
+
+
+def append_with_names(cluster):
+    """Orders named appends of each form, between refused ones. Returns the executed operations, and their last decree."""
+    command = "twostep client append --producer p --cluster client-0"
+    subprocess.run(command.split(), input=b"one\ntwo\n", cwd=cluster.path, check=True, capture_output=True, timeout=PATIENCE_S)
+    port = start_gateway(cluster, "twostep", timeout="3s")
+    fenced, holder = (json.loads(post(port, "/order/producers/p")[1])["generation"] for _ in range(2))
+    for route, generation, sequence, body, expected in [
+        ("append", fenced, 2, b"fenced", 412),
+        ("append", holder, 2, b"three", 200),
+        ("append", holder, 2, b"three", 200),
+        ("append", holder, 2, b"reused", 422),
+        ("batch", holder, 9, b"a gap", 412),
+        ("batch", holder, 3, b"four five", 200),
+        ("batch", holder, 3, b"four five", 200),
+        ("append", holder, 4, b"taken", 409),
+        ("append", holder, 5, b"six", 200),
+    ]:
+        if route == "batch":
+            body = b"".join(b'{"operation_base64":"%s"}\n' % base64.b64encode(word) for word in body.split())
+        status, answer = post(port, f"/order/producers/p/{route}?generation={generation}&sequence={sequence}", body)
+        assert status == expected, (body, status, answer)
+    return b"one two three four five six".split(), json.loads(answer)["decree"]
+
+
+def placed(operations):
+    return [(one["decree"], one["index"], one["operation"]) for one in operations]
+
+
 def first_after(port, start):
     with urllib.request.urlopen(f"http://127.0.0.1:{port}/order?from={start}", timeout=PATIENCE_S) as stream:
         return json.loads(stream.readline())
 
 
-def start_gateway(cluster, program, flags=""):
+def start_gateway(cluster, program, flags="", timeout="30s"):
     port = free_port()
-    cluster.start(f"gateway-{port}", f"{program} gateway --cluster ../client-0 --timeout 30s --http 127.0.0.1:{port} {flags}")
+    cluster.start(f"gateway-{port}", f"{program} gateway --cluster ../client-0 --timeout {timeout} --http 127.0.0.1:{port} {flags}")
     eventually("the gateway is ready", lambda: "READY for HTTP" in cluster.log(f"gateway-{port}"))
     return port
 
@@ -131,6 +170,41 @@ class OldReaders:
                 self.assertEqual(self.both(cluster, "client get a --cluster client-0"), "kept\n")
                 self.check_old_cursors(self.uses(cluster), *cursors)
 
+    def test_named_appends(self):
+        with Cluster(SMALL) as cluster:
+            cluster.start_nodes()
+            cluster.start("follower", f"{self.old} client follow --from 1 --json --cluster ../client-0")
+            port = start_gateway(cluster, self.old)
+            for route in "p", f"p/append?generation={'0' * 32}&sequence=0", f"p/batch?generation={'0' * 32}&sequence=0":
+                self.assertEqual(post(port, f"/order/producers/{route}", b"never")[0], 404)
+            self.assertEqual(get(port, "/order/producers")[0], 404)
+            executed, decree = append_with_names(cluster)
+
+            order = self.both(cluster, f"client follow --from 1 --until {decree} --json --cluster client-0")
+            self.assertEqual([bytes.fromhex(json.loads(line)["operation"]) for line in order.splitlines()], executed)
+            eventually("the live follower has the same", lambda: cluster.log("follower") == order)
+            with urllib.request.urlopen(f"http://127.0.0.1:{port}/order?from=1", timeout=PATIENCE_S) as stream:
+                self.assertEqual([base64.b64decode(json.loads(stream.readline())["operation_base64"]) for _ in executed], executed)
+
+            name = json.loads(cluster.run("twostep cluster show --json --cluster admin-0"))["cluster"]
+            for writer in f"twostep client follow {self.proof_flags}", f"{self.old} client follow":
+                cluster.run(f"{writer} --proof proof --cluster client-0")
+                listed = cluster.run(f"{self.old} check proof --id {name} --list --json").splitlines()[:-1]
+                self.check_proof([json.loads(line) for line in listed], order)
+            self.check_snapshot_with_names(cluster)
+
+    def check_snapshot_with_names(self, cluster):
+        """The release verifies and copies it, but executes nothing on top of it."""
+        self.assertEqual(back_up(cluster, "twostep", "new"), cluster.run(f"{self.old} backup new"))
+        self.assertEqual(back_up(cluster, self.old, "old"), cluster.run("twostep backup old"))
+        cluster.run("twostep client put after 1 --cluster client-0")
+        cluster.run(f"{self.old} restore new --dir restored --base-port {free_port()}")
+        cluster.start("restored", f"{self.old} node --config node-0/config.toml")
+        cluster.start("mirror", f"{self.old} mirror --cluster ../client-0 --dir . --ops 127.0.0.1:{free_port()}")
+        for name in "restored", "mirror":
+            self.assertEqual(cluster.processes[name].wait(PATIENCE_S), 1)
+            self.assertIn("the cluster needs protocol version 4", cluster.log(name))
+
     def test_the_examples(self):
         with Cluster("--state-machine null") as cluster:
             cluster.start_nodes()
@@ -152,6 +226,10 @@ class SecondRelease(OldReaders, unittest.TestCase):
     def replica(self):
         return pages.blocks(f"{COMMITS[self.release]}:docs/ordering.md", "python")[0].text
 
+    def check_proof(self, listed, order):
+        """This release lists all that was ordered, and does not say what was executed."""
+        self.assertLess(set(placed(map(json.loads, order.splitlines()))), set(placed(listed)))
+
     def check_old_cursors(self, port, read, _):
         self.assertEqual(get(port, f"/order?from={read}")[0], 409)
 
@@ -161,6 +239,11 @@ class ThirdRelease(OldReaders, unittest.TestCase):
 
     def replica(self):
         return pages.read(f"{COMMITS[self.release]}:examples/order/replica.py")
+
+    def check_proof(self, listed, order):
+        self.assertEqual(placed(one for one in listed if one["executed"]), placed(map(json.loads, order.splitlines())))
+        refused = {bytes.fromhex(one["operation"]) for one in listed if not one["executed"]}
+        self.assertLessEqual({b"taken", b"fenced", b"reused", b"gap", b"three", b"five"}, refused)
 
     def check_old_cursors(self, port, read, unread):
         self.assertEqual(first_after(port, read)["cursor"], unread)
