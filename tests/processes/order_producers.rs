@@ -476,7 +476,7 @@ fn a_name_beyond_the_bound_is_refused_until_one_is_deleted() {
         has(
             &ask(port, &format!("POST /{name}"), ""),
             &json!({"next": 0}),
-        )
+        );
     });
     has(
         &ask(port, "POST /p", ""),

@@ -122,7 +122,7 @@ impl Sequencer {
                 .await;
             self.in_lane(holder, |lane| match read {
                 Ok(Some(state)) if state.generation == holder.generation => {
-                    lane.on_next(state.next)
+                    lane.on_next(state.next);
                 }
                 // Appends wait only after a gap in their generation, and no read is older than that answer.
                 Ok(_) => lane.on_fenced(),
