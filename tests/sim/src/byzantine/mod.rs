@@ -25,6 +25,7 @@
 //! | `tag-padder` | proposer | sends each node the same value with another number of tags, and signs no snapshot | snapshots are due by what the value covers (5.4) |
 //! | `chain-splitter` | proposer | lets f learners execute a value that is not decided, and the next decree after it | tentative answers name their chain (lean.md) |
 //! | `reordering-leader` | proposer | orders the newest bundles first | only the next sequence of a producer appends (15) |
+//! | `batch-skipper` | proposer | lets f learners roll back a batch of a producer, and then proposes the next one | a rollback discards the forecast (15) |
 //! | `lying-learner` | learner | sends wrong values, acks, checkpoints, replies and statuses | f+1 equal answers, 2f+1 checkpoints (5) |
 //! | `snapshot-liar` | learner | signs invented snapshots, forges certificates, sends wrong chunks or none | f+1 signatures, every chunk under the signed root (5.4) |
 //! | `censoring-leader` | proposer | ignores the requests of some clients | overdue requests (4) |
@@ -66,6 +67,7 @@ pub mod rejoining;
 mod reordering;
 pub mod replica;
 pub mod sharding;
+mod skipping;
 mod splitting;
 pub mod twins;
 pub mod voting;
@@ -94,6 +96,7 @@ use self::rejoining::{BirthForger, PromiseLiar};
 use self::reordering::Reorderer;
 use self::replica::Context;
 use self::sharding::{ShardForger, ShardLiar};
+use self::skipping::BatchSkipper;
 use self::splitting::ChainSplitter;
 use self::twins::Twins;
 use self::voting::{DoubleVoter, FalseDoubter, Reporter, Silent, Withholder};
@@ -181,7 +184,8 @@ const REPEATED_SIGNER: Entry = entry("repeated-signer", proposer, make::<Repeate
 const BACKDATER: Entry = entry("backdating-learner", learner, make::<BackdatingLearner>);
 
 /// These need a world that suits them, so only the mixed draw has them.
-const SCHEMES: [Entry; 4] = [
+const SCHEMES: [Entry; 5] = [
+    entry("batch-skipper", proposer, make::<BatchSkipper>),
     entry("reordering-leader", proposer, make::<Reorderer>),
     entry("chain-splitter", proposer, make::<ChainSplitter>),
     entry("lead-keeper", proposer, make::<LeadKeeper>),

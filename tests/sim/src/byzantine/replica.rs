@@ -152,9 +152,29 @@ impl LocalNode {
     }
 
     pub fn client_of(&self, bundle: &[u8]) -> Option<ClientId> {
-        let limits = self.configuration.limits();
-        let bundle = Bundle::parse(self.pool.copy(bundle), &self.scope, limits).ok()?;
-        Some(bundle.view().client)
+        Some(self.bundle(bundle)?.view().client)
+    }
+
+    pub(super) fn bundle(&self, bytes: &[u8]) -> Option<Bundle> {
+        Bundle::parse(
+            self.pool.copy(bytes),
+            &self.scope,
+            self.configuration.limits(),
+        )
+        .ok()
+    }
+
+    /// A batch with the time of `body`, and only this bundle.
+    pub(super) fn with_only(&self, body: &Body, bundle: Bundle) -> Option<Batch> {
+        let (time, mut bundles) = (self.parse(body)?.time(), VecDeque::from([bundle]));
+        let most = self.configuration.limits().body_bytes_max as usize - self.noop().body().len();
+        Some(Batch::assemble(
+            time,
+            &self.pool,
+            &self.scope,
+            &mut bundles,
+            most,
+        ))
     }
 
     /// Another batch of authentic requests, the same one for the same `number`: an empty batch for

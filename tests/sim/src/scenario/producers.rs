@@ -5,7 +5,8 @@ use std::ops::Range;
 use twostep_engine::__private::Rule;
 use twostep_engine::types::NodeId;
 
-use super::Scenario;
+use super::{FaultKind, Scenario};
+use crate::byzantine::nodes::ByzantineNode;
 use crate::random::Random;
 
 /// The sessions that the producers of one process need.
@@ -36,8 +37,9 @@ impl Scenario {
         if !self.has_producers(seed) || !Rule::NamedProducers.holds_in(self.version) {
             return;
         }
-        if self.can_split_chains() && random.chance(800) {
-            self.add_chain_splitter();
+        if self.grows_chains() && (self.first_node_lies() || self.spares == 0) && random.chance(900)
+        {
+            self.add_batch_skipper();
         } else if self.roles()[0].proposer
             && random.chance(400)
             && let Some(liar) = self
@@ -49,10 +51,31 @@ impl Scenario {
         }
     }
 
+    fn add_batch_skipper(&mut self) {
+        if !self.first_node_lies() {
+            self.remove_faulty_nodes();
+            // A wrong clock counts among the f, too.
+            self.faults.retain(|fault| match fault.what {
+                FaultKind::Slips(_) => false,
+                FaultKind::Crash { node, .. } | FaultKind::Journal { node, .. } => {
+                    node != NodeId(0)
+                }
+                _ => true,
+            });
+            self.byzantine_nodes.push(ByzantineNode {
+                node: NodeId(0),
+                strategies: Vec::new(),
+            });
+        }
+        self.mislead_learners("batch-skipper");
+        // Faults strike by the count of calls. Few other calls leave the liar more rounds before them.
+        self.clients.pipeline = 1;
+    }
+
     /// The worlds with a single client need it to make one call at a time.
     fn has_producers(&self, seed: u64) -> bool {
         let (first, last) = self.clients.mix.shared;
-        let per_mille = if self.can_split_chains() {
+        let per_mille = if self.grows_chains() {
             800
         } else if first < last {
             500

@@ -48,24 +48,31 @@ impl Scenario {
 
     /// In some worlds with tentative execution, the first leader splits the chains of the learners.
     pub(super) fn split_chains(&mut self, random: &mut Random) {
-        if self.can_split_chains() && random.chance(500) {
-            self.add_chain_splitter();
+        if self.grows_chains()
+            && self.limits.checkpoint_every > 5
+            && self.first_node_lies()
+            && random.chance(500)
+        {
+            self.mislead_learners("chain-splitter");
         }
     }
 
     /// Chains grow only between distant nodes, and while several decrees are in flight.
-    pub(super) fn can_split_chains(&self) -> bool {
+    pub(super) fn grows_chains(&self) -> bool {
         self.tuning.tentative
             && self.topology == Topology::Shared
             && self.links.delay_max_ns >= DISTANT_NS
             && self.clients.late_max.is_none()
-            && self.limits.checkpoint_every > 5
-            && self.byzantine_nodes.iter().any(|one| one.node == NodeId(0))
     }
 
-    pub(super) fn add_chain_splitter(&mut self) {
+    pub(super) fn first_node_lies(&self) -> bool {
+        self.byzantine_nodes.iter().any(|one| one.node == NodeId(0))
+    }
+
+    /// The first leader, which lies, becomes the only liar and plays this strategy on calm links.
+    pub(super) fn mislead_learners(&mut self, strategy: &'static str) {
         self.keep_liars(|node| node == NodeId(0));
-        self.byzantine_nodes[0].strategies = vec!["chain-splitter"];
+        self.byzantine_nodes[0].strategies = vec![strategy];
         self.byzantine_clients.clear();
         // On even links, tentative answers arrive before the final ones.
         self.links.delay_min_ns = self.links.delay_max_ns * 9 / 10;
@@ -166,7 +173,7 @@ impl Scenario {
         self.faults.sort_by_key(|fault| fault.at);
     }
 
-    fn remove_faulty_nodes(&mut self) {
+    pub(super) fn remove_faulty_nodes(&mut self) {
         self.keep_liars(|_| false);
         self.faults.retain(|fault| match fault.what {
             FaultKind::Crash { .. } => is_restart(fault),
