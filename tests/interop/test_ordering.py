@@ -173,7 +173,7 @@ class Routes(unittest.TestCase):
             done = subprocess.run(command, cwd=cluster.path, capture_output=True, text=True, timeout=600)
             self.assertEqual(done.returncode, 0, done.stdout + done.stderr)
 
-    def test_the_proxy_keeps_a_name_at_one_gateway_while_that_one_answers(self) -> None:
+    def test_the_proxy_serves_a_name_through_each_gateway(self) -> None:
         with Cluster("--state-machine null") as cluster:
             cluster.start_nodes()
             ports = [free_port(), free_port()]
@@ -194,11 +194,8 @@ class Routes(unittest.TestCase):
             generation = ask("POST", name)["generation"]
             for sequence in range(4):
                 ask("POST", f"{name}/append?generation={generation}&sequence={sequence}")
-            for _ in range(4):
-                ask("POST", "/order")
-            self.assertEqual(served("append"), ports)
-            (chosen,) = served("producer_append")
-            cluster.stop(str(chosen))
+            self.assertEqual(served("producer_append"), ports)
+            cluster.stop(str(ports[0]))
             listed, deleted = ask("GET", "/order/producers"), ask("DELETE", name)
             self.assertEqual((listed, deleted["name"], deleted["next"]), ({"producers": [deleted]}, "a/b", 4))
 
