@@ -73,7 +73,7 @@ impl Gateway {
                     self.session = Session::Opening;
                 }
                 Session::Open(session) if core.room(session) > 0 => {
-                    self.send_next(core, session, now)
+                    self.send_next(core, session, now);
                 }
                 Session::Open(session) | Session::Spent(session) if self.in_flight.is_empty() => {
                     core.close_session(session, fx);

@@ -220,7 +220,7 @@ impl Records {
             Some(ProducerAnswer::Refused(refusal)) => self.on_refused(index, refusal),
             Some(other) => panic!("{} got {other:?}", self.appends[index].name),
             None if outcome.is_never() => {
-                self.appends[index].answer = Answer::Never(Scope::Request)
+                self.appends[index].answer = Answer::Never(Scope::Request);
             }
             None => {}
         }

@@ -84,10 +84,10 @@ impl Streamer {
             }) => records.reached.note("pipeline repeated a batch"),
             Some(ProducerAnswer::Appended { .. }) => records.reached.note("pipeline appended"),
             Some(ProducerAnswer::Refused(Refusal::Gap { .. })) => {
-                records.reached.note("pipeline met a gap")
+                records.reached.note("pipeline met a gap");
             }
             Some(ProducerAnswer::Refused(Refusal::Fenced)) => {
-                records.reached.note("pipeline fenced")
+                records.reached.note("pipeline fenced");
             }
             _ => {}
         }
@@ -109,7 +109,7 @@ impl Streamer {
                     ),
                     Fate::Never(refusal) => records.on_refused(call, refusal),
                     Fate::Unknown => {
-                        assert!(refusal.is_some(), "a pipeline retries until it is refused")
+                        assert!(refusal.is_some(), "a pipeline retries until it is refused");
                     }
                 }
             }
