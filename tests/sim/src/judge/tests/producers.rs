@@ -70,7 +70,7 @@ fn a_holder_leaves_a_prefix_and_one_writer_wins_each_sequence() {
         breaks(&clean, Prefix, |it| it.streams[0] = current(wrong));
     }
     breaks(&clean, WholeBatches, |it| {
-        it.streams[0] = current("a|b|c|d")
+        it.streams[0] = current("a|b|c|d");
     });
 }
 
@@ -108,7 +108,7 @@ fn a_deleted_name_begins_at_zero_with_a_new_generation() {
     let clean = named(&changes, &[call(20, "a").by("G", 0)], "a");
     breaks(&clean, Fenced, |it| it.name_calls[2].answer = held("G", 0));
     breaks(&clean, TrueVerdict, |it| {
-        it.name_calls[2].answer = held("H", 1)
+        it.name_calls[2].answer = held("H", 1);
     });
     for wrong in [Absent, NameAnswer::Never] {
         breaks(&clean, TrueVerdict, |it| it.name_calls[1].answer = wrong);
@@ -128,7 +128,7 @@ fn a_late_open_or_delete_does_nothing() {
             ),
         ] {
             breaks(&clean, TrueVerdict, |it| {
-                it.name_calls[1].ended = Some(Moment(9))
+                it.name_calls[1].ended = Some(Moment(9));
             });
         }
     }
@@ -159,7 +159,7 @@ fn verdicts_and_places_are_true() {
         breaks(&clean, TrueVerdict, |it| it.calls.push(wrong));
     }
     breaks(&clean, Acknowledged, |it| {
-        it.calls[1].receipts[0].decree = 2
+        it.calls[1].receipts[0].decree = 2;
     });
     breaks(&clean, Never, |it| it.streams[0] = current("ab|x"));
     let misplaced = NameAnswer::Held {
