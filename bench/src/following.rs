@@ -7,7 +7,7 @@ use hdrhistogram::Histogram;
 use serde::Serialize;
 use tokio::sync::watch;
 use tokio::time::timeout;
-use twostep_engine::client::{CallOutcome, Client, ClientOptions, StreamStart};
+use twostep_engine::client::{CallOutcome, Client, ClientOptions, OrderedOperation, StreamStart};
 
 use crate::config::LoadConfig;
 use crate::driver::workload::{Way, Workload};
@@ -17,7 +17,7 @@ use crate::report::{LoadReport, Sample};
 use crate::stages::ClientStages;
 
 /// An operation begins with a mark of its load and the nanoseconds since that began.
-const HEADER_BYTES: usize = 16;
+pub(crate) const HEADER_BYTES: usize = 16;
 /// How often the follower looks whether the load has ended.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
@@ -34,12 +34,21 @@ pub struct FollowerReport {
 }
 
 #[derive(Clone, Copy)]
-struct Clock {
+pub(crate) struct Clock {
     began: Instant,
-    mark: [u8; 8],
+    pub mark: [u8; 8],
 }
 
 impl Clock {
+    pub fn now(self) -> Duration {
+        self.began.elapsed()
+    }
+
+    /// How an operation begins that was due at this time.
+    pub fn header(self, due: Duration) -> [u8; HEADER_BYTES] {
+        (due.as_nanos() << 64 | u128::from(u64::from_le_bytes(self.mark))).to_le_bytes()
+    }
+
     fn now_ns(self) -> u64 {
         u64::try_from(self.began.elapsed().as_nanos()).unwrap_or(u64::MAX)
     }
@@ -58,8 +67,7 @@ impl Workload for Stamped {
     }
 
     fn operation<'a>(&'a mut self, _: usize, (): &'a ()) -> &'a [u8] {
-        let header = [self.clock.mark, self.clock.now_ns().to_le_bytes()];
-        self.operation[..HEADER_BYTES].copy_from_slice(header.as_flattened());
+        self.operation[..HEADER_BYTES].copy_from_slice(&self.clock.header(self.clock.now()));
         &self.operation
     }
 
@@ -77,7 +85,7 @@ impl Workload for Stamped {
 /// # Errors
 /// As [`run`](crate::run), and if the follower fails.
 pub fn run_with_follower(
-    config: LoadConfig,
+    config: &LoadConfig,
     on_second: &mut dyn FnMut(&Sample),
 ) -> Result<(LoadReport, ClientStages, FollowerReport), LoadError> {
     if config.op_bytes < HEADER_BYTES {
@@ -85,6 +93,30 @@ pub fn run_with_follower(
             "an operation needs {HEADER_BYTES} bytes for the time of its call"
         )));
     }
+    let load = |clock| {
+        let stamped = |config: &LoadConfig, _| {
+            Ok(Stamped {
+                clock,
+                operation: vec![0; config.op_bytes],
+            })
+        };
+        drive(vec![config.clone()], None, stamped, on_second)
+    };
+    with_follower(config, load, |_| {})
+}
+
+pub(crate) fn client_options(config: &LoadConfig) -> ClientOptions {
+    let mut options = ClientOptions::new(config.setup.clone(), config.nodes.clone());
+    options.tuning = config.tuning;
+    options
+}
+
+/// Runs `load` once the follower has begun. `on_own` gets each operation with the mark of that load.
+pub(crate) fn with_follower<T>(
+    config: &LoadConfig,
+    load: impl FnOnce(Clock) -> Result<(LoadReport, T), LoadError>,
+    on_own: impl FnMut(&OrderedOperation) + Send,
+) -> Result<(LoadReport, T, FollowerReport), LoadError> {
     let mark = std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), 0).to_le_bytes();
     let (clock, patience) = (
         Clock {
@@ -93,8 +125,7 @@ pub fn run_with_follower(
         },
         config.drain,
     );
-    let mut options = ClientOptions::new(config.setup.clone(), config.nodes.clone());
-    options.tuning = config.tuning;
+    let options = client_options(config);
     let ((begun, has_begun), (committed, expected)) = (channel(), watch::channel(None));
     let failed = |why: String| LoadError::Config(format!("the follower has failed: {why}"));
     std::thread::scope(|scope| {
@@ -106,20 +137,11 @@ pub fn run_with_follower(
                 options,
                 (clock, patience),
                 move || begun.send(()).unwrap_or_default(),
+                on_own,
                 expected,
             ))
         });
-        let stamped = |config: &LoadConfig, _| {
-            Ok(Stamped {
-                clock,
-                operation: vec![0; config.op_bytes],
-            })
-        };
-        let load = has_begun
-            .recv()
-            .ok()
-            .map(|()| drive(vec![config], None, stamped, on_second))
-            .transpose();
+        let load = has_begun.recv().ok().map(|()| load(clock)).transpose();
         committed.send_replace(Some(
             load.iter()
                 .flatten()
@@ -130,8 +152,8 @@ pub fn run_with_follower(
             .join()
             .map_err(|_| failed("it panicked".to_owned()))?;
         let followed = followed.map_err(|why| failed(why.to_string()))?;
-        let (report, stages) = load?.expect("the follower has begun");
-        Ok((report, stages, followed))
+        let (report, more) = load?.expect("the follower has begun");
+        Ok((report, more, followed))
     })
 }
 
@@ -140,6 +162,7 @@ async fn follow(
     options: ClientOptions,
     (clock, patience): (Clock, Duration),
     on_begun: impl FnOnce(),
+    mut on_own: impl FnMut(&OrderedOperation),
     expected: watch::Receiver<Option<u64>>,
 ) -> Result<FollowerReport, Box<dyn std::error::Error + Send + Sync>> {
     let client = Client::connect(options).await?;
@@ -163,9 +186,11 @@ async fn follow(
         };
         let own = operations
             .iter()
-            .filter_map(|one| one.operation.strip_prefix(&clock.mark)?.first_chunk());
+            .filter_map(|one| Some((one, one.operation.strip_prefix(&clock.mark)?.first_chunk()?)));
         let now_ns = clock.now_ns();
-        for called_ns in own.map(|stamp| u64::from_le_bytes(*stamp)) {
+        for (one, stamp) in own {
+            on_own(one);
+            let called_ns = u64::from_le_bytes(*stamp);
             times.record(now_ns.saturating_sub(called_ns) / 1000)?;
             (first_ns, last_ns) = (first_ns.min(called_ns), now_ns);
         }

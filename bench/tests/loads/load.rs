@@ -147,3 +147,18 @@ fn an_impossible_load_is_refused_with_the_reason() {
         "{error}"
     );
 }
+
+#[test]
+fn a_follower_gets_all_that_a_producer_has_appended() {
+    let cluster = Cluster::start(FaultModel::Crash);
+    for rate in [None, Some(500)] {
+        let mut load = config(&cluster);
+        load.rate = rate;
+        load.duration = Some(Duration::from_millis(300));
+        let (report, follower) =
+            twostep_bench::__private::run_producers(&[load], &mut |_| {}).unwrap();
+        assert_clean(&report);
+        assert!(report.checked && report.operations > 0);
+        assert_eq!(follower.operations, report.operations);
+    }
+}

@@ -7,10 +7,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use anyhow::{Result, anyhow, bail, ensure};
+use anyhow::{Result, anyhow, bail};
+use clap::builder::ArgPredicate;
 use clap::{Args, value_parser};
 use serde_json::{Value, json};
-use twostep_bench::__private::{run_in_stages, run_with_follower};
+use twostep_bench::__private::run_in_stages;
 use twostep_bench::config::StopFlag;
 use twostep_bench::{LoadConfig, LoadReport, Sample};
 use twostep_engine::client::host::OutgoingHook;
@@ -23,11 +24,12 @@ use twostep_sim::byzantine::live;
 use super::cluster::{LocalCluster, LocalClusterConfig};
 use super::cluster_flags::LocalClusterFlags;
 use super::compare::{Comparison, ComparisonConfig};
+use super::followed;
 use super::growth::{self, GrowthConfig};
 use super::identities::{self, IDENTITIES_MAX};
 use super::key_flags::{KeyFlags, fill, in_words, summary_line};
 use super::laggard;
-use super::load::{LoadDefaults, LoadFlags, Rate, report_lines, sample_line, share_of, time};
+use super::load::{LoadDefaults, LoadFlags, Rate, report_lines, sample_line, share_of};
 use super::measure::{Cost, NodeSums};
 use super::pages;
 use super::stages::Stages;
@@ -57,7 +59,8 @@ const SWEEP_DEFAULTS: (u32, usize) = (128, 64);
 const CATCHES_UP_WITHIN: Duration = Duration::from_secs(120);
 
 #[derive(Args)]
-#[command(mut_arg("op_bytes", |arg| arg.default_value_if("order", "true", "512")))]
+#[command(mut_arg("op_bytes", |arg| arg.default_value_if("order", "true", "512")
+    .default_value_if("producers", ArgPredicate::IsPresent, "512")))]
 pub struct BenchArgs {
     /// The folder of a client of a running cluster [default: start a cluster on this machine]
     #[arg(long, value_name = "DIR/client-K", conflicts_with_all = ["f", "mode", "learners", "tentative"])]
@@ -106,8 +109,15 @@ pub struct BenchArgs {
     /// 128 sessions of 64 calls]
     #[arg(long, conflicts_with_all = ["misbehave", "baseline", "laggard", "growth", "history", "rate"])]
     sweep: bool,
-    /// Measure the order alone, from the producer's call to a follower: no state machine, synced, signed, and
-    /// 512 bytes unless --op-bytes says otherwise
+    /// Measure appends, from this many clients with a named producer each up to a follower, which checks their
+    /// order and completeness: no state machine, synced, signed, 512 bytes, and 8,192 in flight in all.
+    /// --pipeline, times --clients if given, sets how many each producer has in flight. With --cluster
+    /// DIR/client-K, the clients are those of the folders client-K and up
+    #[arg(long, value_name = "N", value_parser = value_parser!(u16).range(1..=IDENTITIES_MAX),
+        conflicts_with_all = ["misbehave", "baseline", "laggard", "growth", "history", "identities", "many_keys", "order"])]
+    producers: Option<u16>,
+    /// Measure plain calls up to a follower: no state machine, synced, signed, and 512 bytes unless --op-bytes
+    /// says otherwise. They have no place, key or name: use --producers to measure appends
     #[arg(long, conflicts_with_all = ["misbehave", "baseline", "laggard", "growth", "sweep", "history", "identities",
         "many_keys"])]
     order: bool,
@@ -141,12 +151,23 @@ pub struct BenchArgs {
 }
 
 impl BenchArgs {
+    /// How many separate clients make the load.
+    fn client_count(&self) -> u16 {
+        self.identities.or(self.producers).unwrap_or(1)
+    }
+
     /// The flags of the load, with what other flags set.
     fn load(&self) -> LoadFlags {
         let mut load = self.keys.load(&self.load);
         if self.identities.is_some() {
             load.signed = true;
             (load.clients, load.pipeline) = (load.clients.or(Some(1)), load.pipeline.or(Some(1)));
+        } else if let Some(count) = self.producers {
+            load.signed = true;
+            load.clients = load.clients.or(Some(1));
+            load.pipeline = load
+                .pipeline
+                .or(Some(followed::IN_FLIGHT / usize::from(count)));
         } else if self.order {
             load.signed = true;
         } else if self.sweep {
@@ -206,7 +227,7 @@ pub fn run(args: &BenchArgs) -> Result<ExitCode> {
         durability: args.keys.durability(),
         ..NodeOptions::default()
     };
-    if args.order {
+    if args.order || args.producers.is_some() {
         (defaults.durability, defaults.state_machine) = (Durability::Sync, StateMachineKind::Null);
     }
     let mut new_cluster = args.new_cluster.config(defaults)?;
@@ -214,7 +235,7 @@ pub fn run(args: &BenchArgs) -> Result<ExitCode> {
     if let Some(decrees) = args.snapshot_every {
         new_cluster.limits.snapshot_every = decrees;
     }
-    new_cluster.clients = args.identities.map_or(1, usize::from);
+    new_cluster.clients = args.client_count().into();
     if args.growth {
         let config = GrowthConfig {
             cluster: new_cluster,
@@ -298,7 +319,7 @@ fn sweep(
     let load = |rate: Option<u64>| {
         let mut config = config.clone();
         // Each client makes at least one call a second.
-        let rate = rate.map(|rate| rate.max(args.identities.map_or(1, u64::from)));
+        let rate = rate.map(|rate| rate.max(args.client_count().into()));
         (config.rate, config.duration) = (rate, Some(args.duration.unwrap_or(EACH_RATE)));
         let load = (!config.stop.is_set()).then(|| make_calls(args, folder, config, None, |_| {}));
         Ok(load.transpose()?.map(|(report, _)| report))
@@ -354,7 +375,7 @@ fn settings<'a>(
     let cores = thread::available_parallelism().map_or(0, std::num::NonZero::get);
     let command: Vec<String> = std::env::args().skip(1).collect();
     let (sessions, pipeline) = (report.sessions, report.pipeline);
-    let identities = args.identities.unwrap_or(1);
+    let identities = args.client_count();
     let clients = format!("{identities}, with {sessions} sessions in all of {pipeline} calls each");
     let signed = args.load().signed;
     let bundles = if signed { "signed" } else { "tagged" };
@@ -452,6 +473,9 @@ fn config(
     if let Some(count) = args.identities {
         fields["identities"] = json!(count);
     }
+    if let Some(count) = args.producers {
+        fields["producers"] = json!(count);
+    }
     if let Some(Rate::OfPeak(percent)) = load.rate {
         let mut peak = load.peak(folder, &stop, LOAD_DEFAULTS)?;
         peak.checked = config.checked;
@@ -477,25 +501,12 @@ fn under_load(
         samples.push(*sample);
         print_lines(args, [sample_line(sample)]);
     };
-    if args.order {
-        let (report, stages, follower) = run_with_follower(config, &mut { each })?;
-        let (rate, [p50, p99, max]) = (
-            grouped_rate(follower.ops_per_s),
-            [follower.p50_us, follower.p99_us, follower.max_us].map(time),
-        );
-        print_lines(
-            args,
-            [format!(
-                "from the call to a follower: {rate} ops/s, p50 {p50}, p99 {p99}, at most {max}"
-            )],
-        );
-        ensure!(
-            follower.missing == 0,
-            "the follower lacks {} operations",
-            grouped(follower.missing)
-        );
+    if args.order || args.producers.is_some() {
+        let (report, stages, follower) =
+            followed::run(&config, folder, args.producers, &mut { each })?;
+        print_lines(args, [followed::line(&follower)]);
         fields["follower"] = serde_json::to_value(follower)?;
-        return Ok((report, samples, Stages::of_client(stages)));
+        return Ok((report, samples, stages));
     }
     let lies = Arc::new(AtomicU64::new(0));
     let strategy = args.misbehave.as_deref();
@@ -516,8 +527,12 @@ fn make_calls(
     hook: Option<Box<dyn OutgoingHook>>,
     mut each: impl FnMut(&Sample),
 ) -> Result<(LoadReport, Stages)> {
+    if args.producers.is_some() {
+        let (report, stages, _) = followed::run(&config, folder, args.producers, &mut each)?;
+        return Ok((report, stages));
+    }
     let configs = match args.identities {
-        Some(count) => identities::configs(&config, folder, count)?,
+        Some(count) => identities::configs(&config, folder, "--identities", count)?,
         None => vec![config],
     };
     let (report, stages) = run_in_stages(configs, hook, args.keys.space(), &mut each)?;

@@ -1,4 +1,4 @@
-//! `bench --identities`: many signing clients, each with links of its own.
+//! `bench --identities` and `--producers`: many signing clients, each with links of its own.
 
 use std::path::{Path, PathBuf};
 
@@ -14,17 +14,22 @@ pub const IDENTITIES_MAX: i64 = 2000;
 
 /// The load of `first` for each of `count` clients, which share its rate. `folder` is that of the first
 /// one, and the others have the following numbers.
-pub fn configs(first: &LoadConfig, folder: &Path, count: u16) -> Result<Vec<LoadConfig>> {
+pub fn configs(
+    first: &LoadConfig,
+    folder: &Path,
+    flag: &str,
+    count: u16,
+) -> Result<Vec<LoadConfig>> {
     raise_descriptor_limit();
     if first.tuning.carrier.transport != Transport::Tcp {
-        bail!("--identities needs a cluster with --transport tcp");
+        bail!("{flag} needs a cluster with --transport tcp");
     }
     if first.rate.is_some_and(|rate| rate < u64::from(count)) {
-        bail!("--identities {count} needs a rate of at least {count} calls per second");
+        bail!("{flag} {count} needs a rate of at least {count} calls per second");
     }
     let config = |place: u16| {
-        let own = of_client(&following(folder, place)?).with_context(|| {
-            format!("--identities {count} needs as many folders of clients (`twostep testnet --clients`)")
+        let own = of_client(&following(folder, flag, place)?).with_context(|| {
+            format!("{flag} {count} needs as many folders of clients (`twostep testnet --clients`)")
         })?;
         let mut config = first.clone();
         config.setup = own.setup;
@@ -38,13 +43,13 @@ pub fn configs(first: &LoadConfig, folder: &Path, count: u16) -> Result<Vec<Load
 }
 
 /// The folder `client-(K + places)` beside the folder `client-K`.
-fn following(folder: &Path, places: u16) -> Result<PathBuf> {
+fn following(folder: &Path, flag: &str, places: u16) -> Result<PathBuf> {
     let folder = std::path::absolute(folder)?;
     let name = folder.file_name().and_then(|name| name.to_str());
     let number = name.and_then(|name| name.strip_prefix("client-")?.parse::<u32>().ok());
     let Some(number) = number else {
         bail!(
-            "--identities needs a folder that is named client-K, not {}",
+            "{flag} needs a folder that is named client-K, not {}",
             folder.display()
         );
     };

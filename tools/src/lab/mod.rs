@@ -10,6 +10,7 @@ mod cluster_flags;
 mod compare;
 pub mod dev;
 mod faults;
+mod followed;
 mod growth;
 mod identities;
 mod key_flags;

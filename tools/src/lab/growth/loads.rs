@@ -49,7 +49,7 @@ pub fn clients(config: &GrowthConfig<'_>) -> Result<Growth> {
             pipeline: 1,
             ..config.load(&cluster)?
         };
-        let loads = identities::configs(&first, &cluster.client(0), count)?;
+        let loads = identities::configs(&first, &cluster.client(0), "--growth", count)?;
         let calls = || twostep_bench::run_many(loads, None, |_| {});
         measure(config, count.into(), &mut cluster, calls)
     };
