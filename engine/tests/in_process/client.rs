@@ -14,7 +14,7 @@ use twostep_engine::types::{Decree, Seq};
 
 use crate::cluster::Cluster;
 
-fn options(cluster: &Cluster) -> ClientOptions {
+pub fn options(cluster: &Cluster) -> ClientOptions {
     let mut options = cluster.client().options().unwrap();
     options.connect_timeout = Duration::from_secs(20);
     options
@@ -39,7 +39,7 @@ async fn number(session: &Session, key: &str) -> i64 {
     }
 }
 
-fn block_on<T>(future: impl Future<Output = T>) -> T {
+pub fn block_on<T>(future: impl Future<Output = T>) -> T {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_time()
         .build()

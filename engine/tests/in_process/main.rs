@@ -10,5 +10,6 @@ mod changed_files;
 mod client;
 #[path = "../cluster/mod.rs"]
 mod cluster;
+mod producer;
 mod programs;
 mod shared_identity;

@@ -10,7 +10,7 @@ const KEY: Option<[u8; 16]> = Some([7; 16]);
 /// The fate, the decree, the index and the reply.
 type Place = (AppendFate, u64, u32, String);
 
-struct Chunks(Image);
+pub(super) struct Chunks(pub Image);
 
 impl ChunkSource for Chunks {
     fn next(&mut self, chunk: &mut Vec<u8>) -> io::Result<bool> {

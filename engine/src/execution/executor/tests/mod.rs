@@ -4,6 +4,7 @@ mod admin;
 mod appends;
 mod external;
 mod parts;
+mod producers;
 mod replies;
 mod runs;
 mod stream;

@@ -22,7 +22,7 @@ fn requests() -> impl Strategy<Value = Vec<(bool, u64, u8)>> {
     prop::collection::vec((any::<bool>(), step, 1u8..4), 0..5)
 }
 
-fn increment(key: u8) -> Vec<u8> {
+pub(super) fn increment(key: u8) -> Vec<u8> {
     let (key, mut bytes) = (&[key], Vec::new());
     let increment = Operation::Increment {
         key,
@@ -34,7 +34,11 @@ fn increment(key: u8) -> Vec<u8> {
 }
 
 /// The replies of `executor` to a batch that may be decided as the next decree.
-fn ask(executor: &mut Executor<KeyValue>, decree: u64, batch: &Batch) -> Option<Vec<Line>> {
+pub(super) fn ask(
+    executor: &mut Executor<KeyValue>,
+    decree: u64,
+    batch: &Batch,
+) -> Option<Vec<Line>> {
     let question = Question::Tentative {
         decree: Decree(decree),
         batch: batch.clone(),
