@@ -26,8 +26,10 @@ use crate::types::{NodeSet, SessionId, Time};
 
 /// The cluster has a receipt for each batch that the pipeline may send again.
 const WINDOW_MAX: usize = Form::Pipelined.receipts();
+/// About this many bundles in flight fill the links.
+const FILLING_BUNDLES: usize = 8;
 /// Other processes of the client may displace a new session, but hardly so often in a row.
-const REFUSED_SESSIONS_MAX: u32 = 3;
+pub(super) const REFUSED_SESSIONS_MAX: u32 = 3;
 
 /// The operations of one holder of a name, until they are settled. Its host bounds their number.
 #[derive(Debug)]
@@ -299,7 +301,7 @@ impl Pipeline {
             return false;
         }
         // A smaller window has larger batches, so that it still carries what the links can.
-        let wanted = core.bundle_bytes(now) * WINDOW_MAX / self.window;
+        let wanted = core.bundle_bytes(now) * FILLING_BUNDLES.div_ceil(self.window);
         let bytes_max = wanted.min(NamedAppend::bytes_max(&self.name, core.request_bytes_max()));
         if self.waiting_bytes < bytes_max
             && let Room::Until(until) = core.room_behind(session, self.waiting_bytes, now)

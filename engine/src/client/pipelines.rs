@@ -86,12 +86,15 @@ impl PipelineHandle {
     pub async fn push(&self, operation: Vec<u8>) -> Result<oneshot::Receiver<Fate>, End> {
         let cost = u32::try_from(operation.capacity() + OPERATION_BYTES)
             .map_or(CAPACITY_BYTES, |cost| cost.min(CAPACITY_BYTES));
-        let permits = self
-            .0
-            .capacity
-            .acquire_many(cost)
-            .await
-            .expect("nobody closes the capacity");
+        let permits = match self.0.capacity.try_acquire_many(cost) {
+            Ok(permits) => permits,
+            Err(_) => self
+                .0
+                .capacity
+                .acquire_many(cost)
+                .await
+                .expect("nobody closes the capacity"),
+        };
         let (fate, settled) = oneshot::channel();
         let mut queue = lock(&self.0.queue);
         if let Some(end) = queue.end {

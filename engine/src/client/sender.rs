@@ -14,7 +14,7 @@ use crate::message::Message;
 use crate::message::batch::{
     Batch, BundleClaim, BundleWriter, Request, RequestKind, TAG_BYTES, request_bytes,
 };
-use crate::types::{ClientId, Digest, NodeSet, Party, Timestamp};
+use crate::types::{ClientId, Digest, NodeSet, Party, SessionId, Timestamp};
 
 /// Tags may be this long, or as long as their bundle. The leader sends them to every node, so beyond
 /// that a signature alone costs less.
@@ -130,7 +130,9 @@ impl Sender {
             };
             let writer = self.writer(proof);
             assert!(
-                batch.iter().all(|one| writer.push(one)),
+                batch
+                    .iter()
+                    .all(|one| writer.push_marked(one, one.session == SessionId::NONE)),
                 "there is room for all of a batch"
             );
             return sent;

@@ -369,9 +369,11 @@ impl ClientService {
                 Err(why) => drop(answer.send(Err(why.into()))),
             },
             Command::Call(call) => {
-                let session = call.session;
-                self.waiting.entry(session).or_default().push_back(call);
-                self.call_waiting(core, now, session);
+                if let Some(queue) = self.waiting.get_mut(&call.session) {
+                    queue.push_back(call);
+                } else if let Some(call) = self.pending.call(core, now, call) {
+                    self.waiting.insert(call.session, VecDeque::from([call]));
+                }
             }
             Command::Read(read) => self.waiting_reads.push_back(read),
             Command::Close(session) => {
@@ -405,26 +407,8 @@ impl ClientService {
             return;
         };
         while let Some(call) = queue.pop_front() {
-            // The future was dropped before the client sent anything.
-            if call.answer.is_closed() {
-                continue;
-            }
-            let token = self.pending.next;
-            let operation = &call.operation;
-            let taken = match call.kind {
-                CallKind::Operation => core.call(session, operation, token, now),
-                CallKind::Again(seq) => core.call_again(session, seq, operation, token, now),
-                CallKind::Question => core.ask(session, operation, token, now),
-                CallKind::Part => core.send_part(session, operation, token, now),
-                CallKind::Admin => core.administer(session, operation, token, now),
-            };
-            match taken {
-                Ok(_) => self.pending.put(Waiter::Call(call.answer), call.permit),
-                Err(CallRefused::WouldBlock) => {
-                    queue.push_front(call);
-                    return;
-                }
-                Err(why) => drop(call.answer.send(Err(why.into()))),
+            if let Some(call) = self.pending.call(core, now, call) {
+                return queue.push_front(call);
             }
         }
         self.waiting.remove(&session);
@@ -447,6 +431,30 @@ struct Pending {
 }
 
 impl Pending {
+    /// Makes a call, or returns it if its session has no room.
+    fn call(&mut self, core: &mut ClientCore, now: Time, call: Call) -> Option<Call> {
+        // The future was dropped before the client sent anything.
+        if call.answer.is_closed() {
+            return None;
+        }
+        let session = call.session;
+        let token = self.next;
+        let operation = &call.operation;
+        let taken = match call.kind {
+            CallKind::Operation => core.call(session, operation, token, now),
+            CallKind::Again(seq) => core.call_again(session, seq, operation, token, now),
+            CallKind::Question => core.ask(session, operation, token, now),
+            CallKind::Part => core.send_part(session, operation, token, now),
+            CallKind::Admin => core.administer(session, operation, token, now),
+        };
+        match taken {
+            Ok(_) => self.put(Waiter::Call(call.answer), call.permit),
+            Err(CallRefused::WouldBlock) => return Some(call),
+            Err(why) => drop(call.answer.send(Err(why.into()))),
+        }
+        None
+    }
+
     /// Adds the future of the call that was made with the token `next`.
     fn put(&mut self, waiter: Waiter, permit: OwnedSemaphorePermit) {
         self.waiters.insert(self.next, (waiter, permit));

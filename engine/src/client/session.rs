@@ -248,6 +248,15 @@ impl Session {
         call.sent = call.sent.saturating_add(1);
     }
 
+    /// Whether an early retry of the new call at `place` is harmless. That of a named append would pass
+    /// the earlier ones at the leader, and learners would refuse it and all later ones.
+    pub(super) fn may_overtake(&self, place: usize) -> bool {
+        self.calls[place].kind != RequestKind::Admin
+            || self
+                .in_order(self.active)
+                .all(|other| other == place || self.calls[other].is_hurried)
+    }
+
     /// The request that closes the session. Its number is one that no call has.
     pub(super) fn closing(&self) -> Option<Request<'static>> {
         let State::Open(session) = self.state else {

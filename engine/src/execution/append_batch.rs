@@ -7,12 +7,13 @@
 //! call    head | for each member: length u32 | zeros | operation           what a client keeps
 //! ```
 //!
-//! The zeros give a call the length that it has in a bundle.
+//! The zeros give a call the most bytes that it has in a bundle.
 
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::append_keys::Key;
 use crate::message::batch::{Request, RequestKind};
+use crate::types::SessionId;
 
 const WITHOUT_KEY: u8 = 4;
 const WITH_KEY: u8 = 5;
@@ -52,10 +53,12 @@ impl BatchHead {
     }
 }
 
-/// Whether a request belongs to this head, if only members stand between them.
+/// Whether a request belongs to this head, if only members stand between them. Those of a named
+/// append need no session, so that they can form a run.
 pub fn is_member(head: &Request<'_>, request: &Request<'_>) -> bool {
     request.kind == RequestKind::Operation
-        && (request.session, request.seq) == (head.session, head.seq)
+        && (head.kind == RequestKind::Admin && request.session == SessionId::NONE
+            || (request.session, request.seq) == (head.session, head.seq))
 }
 
 pub(crate) fn members_bytes(operations: &[impl AsRef<[u8]>]) -> usize {
@@ -111,7 +114,7 @@ pub(super) fn split_call<'a>(call: &Request<'a>, mut rest: &'a [u8]) -> Option<V
 mod tests {
     use super::*;
     use crate::message::batch::request_bytes;
-    use crate::types::{Seq, SessionId};
+    use crate::types::Seq;
 
     #[test]
     fn a_call_is_as_long_as_its_requests() {

@@ -3,6 +3,8 @@
 use std::fmt;
 use std::str::FromStr;
 
+use twostep_crypto::Scope;
+
 use super::{Configuration, Origin};
 use crate::types::{Decree, Digest};
 
@@ -47,7 +49,12 @@ impl Ancestry {
 
     /// How cursors name this cluster.
     pub fn short_id(cluster: &Configuration) -> u32 {
-        let [a, b, c, d, ..] = cluster.shared_scope().cluster().0;
+        // Each cursor needs this, and a new scope would derive all its keys.
+        let [a, b, c, d, ..] = cluster
+            .shared_scope
+            .as_ref()
+            .map_or(cluster.cluster(), Scope::cluster)
+            .0;
         u32::from_be_bytes([a, b, c, d])
     }
 

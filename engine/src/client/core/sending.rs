@@ -70,7 +70,9 @@ impl ClientCore {
                 Room::Until(None)
             }
             // The flush sends the earlier calls, and the next turn asks again.
-            Room::Bytes(_) if has_unsent => Room::Until(Some(now + ASK_AGAIN_AFTER)),
+            Room::Bytes(room) if has_unsent && room < self.fresh_bytes + bytes => {
+                Room::Until(Some(now + ASK_AGAIN_AFTER))
+            }
             room => room,
         }
     }

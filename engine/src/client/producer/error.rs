@@ -8,7 +8,7 @@ use crate::client::{OpenError, Rejection};
 use crate::execution::producers::wire::Refusal;
 
 /// Why a producer did not open, or an operation has no place. After all errors but
-/// [`Unknown`](Self::Unknown), that operation is not appended and never will be.
+/// [`Unknown`](Self::Unknown), this request has appended nothing, and never will.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 #[allow(missing_docs, reason = "`next` is the next sequence of the name")]

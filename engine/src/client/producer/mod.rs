@@ -10,12 +10,13 @@ use tokio::sync::{Mutex, oneshot};
 use tokio::task::coop::unconstrained;
 
 pub use self::error::ProducerError;
-use self::names::Names;
+use self::names::{Names, Opened};
 use super::cursor::Cursor;
-use super::facade::Client;
-use super::pipeline::Fate;
+use super::facade::{Client, Session};
+use super::pipeline::{Fate, REFUSED_SESSIONS_MAX};
 use super::pipelines::{End, PipelineHandle};
-use super::service::SessionError;
+use super::pool::PoolError;
+use super::service::{CallError, SessionError};
 use crate::execution::append_batch::BatchHead;
 use crate::execution::producers::wire::{NamedAppend, is_valid_name};
 use crate::types::Decree;
@@ -63,8 +64,18 @@ impl Client {
         if !is_valid_name(name) {
             return Err(ProducerError::BadName);
         }
-        let session = self.session().await.map_err(ProducerError::of_call)?;
-        let opened = Names::in_session(self, &session).open(name).await?;
+        let mut tries = 0;
+        let (session, opened) = loop {
+            tries += 1;
+            match self.open_in_new_session(name).await {
+                // Another process of this client may have displaced the session.
+                Err(
+                    ProducerError::Forbidden
+                    | ProducerError::Unavailable(PoolError::Call(CallError::Rejected(_))),
+                ) if tries < REFUSED_SESSIONS_MAX => {}
+                opened => break opened?,
+            }
+        };
         let any_cursor = self.cursor(session.id().decree, 0);
         let pipeline = session
             .into_pipeline(name, opened.generation, opened.next)
@@ -76,6 +87,12 @@ impl Client {
             operation_bytes_max: bytes_max.saturating_sub(BatchHead::MEMBER_BYTES),
             any_cursor,
         })
+    }
+
+    async fn open_in_new_session(&self, name: &str) -> Result<(Session, Opened), ProducerError> {
+        let session = self.session().await.map_err(ProducerError::of_call)?;
+        let opened = Names::in_session(self, &session).open(name).await?;
+        Ok((session, opened))
     }
 }
 
@@ -103,8 +120,11 @@ impl Producer {
         if operation.len() > self.operation_bytes_max {
             return Err(ProducerError::TooLarge(self.operation_bytes_max));
         }
-        // Otherwise tokio could suspend the task before this call has its place in line.
-        let _turn = unconstrained(self.turn.lock()).await;
+        let _turn = match self.turn.try_lock() {
+            Ok(turn) => turn,
+            // Otherwise tokio could suspend the task before this call has its place in line.
+            Err(_) => unconstrained(self.turn.lock()).await,
+        };
         match self.pipeline.push(operation).await {
             Ok(fate) => Ok(Delivery {
                 fate,

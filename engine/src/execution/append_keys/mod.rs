@@ -140,6 +140,11 @@ impl ClientKeys {
         Some((place / PAGE_KEYS - self.dropped_pages, place % PAGE_KEYS))
     }
 
+    fn place_if_newest(&self, key: &Key) -> Option<(usize, usize)> {
+        let page = self.pages.back()?;
+        (page.last()?.key == *key).then(|| (self.pages.len() - 1, page.len() - 1))
+    }
+
     fn push(&mut self, entry: Entry, page_keys: usize) {
         let number = self.dropped_pages + self.pages.len();
         match self.pages.back_mut().filter(|page| page.len() < page_keys) {
@@ -273,7 +278,7 @@ impl AppendKeys {
     pub fn set_reply(&mut self, client: ClientId, key: &Key, reply: &[u8]) {
         if reply.len() <= REPLY_BYTES_MAX
             && let Some(keys) = self.clients.get_mut(&client)
-            && let Some((page, place)) = keys.place(key)
+            && let Some((page, place)) = keys.place_if_newest(key).or_else(|| keys.place(key))
         {
             Arc::make_mut(&mut keys.pages[page])[place].reply = Some(reply.into());
         }

@@ -5,6 +5,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use twostep_protocol::__private::Rule;
 
 use super::Executor;
+use crate::execution::producers::PAGE_NAMES;
 use crate::execution::producers::wire::ProducerRequest;
 use crate::execution::state_machine::{StateMachine, Unsupported};
 use crate::execution::stream::PageQuestion;
@@ -36,7 +37,7 @@ impl<S: StateMachine> Executor<S> {
         {
             self.transactions
                 .producers
-                .read(client, request)
+                .read(client, request, PAGE_NAMES)
                 .write(self.reply_bytes_max, &mut self.reply);
             true
         } else {

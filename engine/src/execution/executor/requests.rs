@@ -8,6 +8,7 @@ use super::ordered_append::OrderedAppend;
 use super::reply_budget::shortened;
 use super::{Duplicates, Executor, queries};
 use crate::execution::append_batch::is_member;
+use crate::execution::producers::ORDERED_PAGE_NAMES;
 use crate::execution::producers::wire::ProducerRequest;
 use crate::execution::session::{Fingerprint, SessionVerdict};
 use crate::execution::state_machine::{Context, StateMachine};
@@ -283,7 +284,9 @@ impl<S: StateMachine> Executor<S> {
                         .filter(|_| Rule::NamedProducers.holds_in(self.version))
                     {
                         Some(request) if self.registry.clients().is_read_only(client) => {
-                            producers.read(client, request).write(bytes_max, reply);
+                            producers
+                                .read(client, request, ORDERED_PAGE_NAMES)
+                                .write(bytes_max, reply);
                         }
                         Some(request) => producers
                             .execute(context, &self.scope, request)
@@ -332,7 +335,7 @@ impl<S: StateMachine> Executor<S> {
             self.drop_revoked();
             self.transactions
                 .producers
-                .reclaim(|client| self.registry.may_open(client));
+                .reclaim(|client| self.registry.clients().has_revoked(client));
         }
         is_new
     }

@@ -1,7 +1,7 @@
 //! The producer table: the names under which clients append in sequence (protocol.md section 15).
 //! This is replicated state.
 //!
-//! *Memory.* A name takes up to 6 KiB: 16 receipts with replies, or 64 without.
+//! *Memory.* A name takes up to 8 KiB: 64 receipts, 16 of them with replies.
 
 mod image;
 pub(crate) mod wire;
@@ -27,7 +27,9 @@ const CLIENT_NAMES_MAX: usize = 4096;
 /// From this many names of all clients on, a client gets no more than its reserve.
 const ALL_NAMES_MAX: usize = 65_536;
 const RESERVED_NAMES: usize = 8;
-const PAGE_NAMES: usize = 256;
+/// The most names of one answer. A decree can have thousands of requests for a list, so their pages are short.
+pub(super) const PAGE_NAMES: usize = 256;
+pub(super) const ORDERED_PAGE_NAMES: usize = 16;
 
 #[derive(Debug, Default)]
 pub(crate) struct ProducerTable {
@@ -166,13 +168,18 @@ impl ProducerTable {
                 ProducerAnswer::Refused(Refusal::Malformed)
             }
             ProducerRequest::Show { .. } | ProducerRequest::List { .. } => {
-                self.read(context.client, request)
+                self.read(context.client, request, ORDERED_PAGE_NAMES)
             }
         }
     }
 
     /// Answers a request that changes nothing, and refuses all others.
-    pub fn read(&self, client: ClientId, request: ProducerRequest<'_>) -> ProducerAnswer<'static> {
+    pub fn read(
+        &self,
+        client: ClientId,
+        request: ProducerRequest<'_>,
+        names_max: usize,
+    ) -> ProducerAnswer<'static> {
         let range = match request {
             ProducerRequest::Show { name } => (Bound::Included(name), Bound::Included(name)),
             ProducerRequest::List { after } => (Bound::Excluded(after), Bound::Unbounded),
@@ -180,26 +187,24 @@ impl ProducerTable {
         };
         let own = self.clients.get(&client).into_iter();
         let names = own.flat_map(|own| own.names.range::<str, _>(range));
-        let states = names
-            .take(PAGE_NAMES)
-            .map(|(name, producer)| ProducerState {
-                name: name.to_string(),
-                generation: producer.generation,
-                next: producer.next,
-                last: producer.receipts.back().map(|last| Place {
-                    index: last.first.index + last.count - 1,
-                    ..last.first
-                }),
-            });
+        let states = names.take(names_max).map(|(name, producer)| ProducerState {
+            name: name.to_string(),
+            generation: producer.generation,
+            next: producer.next,
+            last: producer.receipts.back().map(|last| Place {
+                index: last.first.index + last.count - 1,
+                ..last.first
+            }),
+        });
         ProducerAnswer::Names(states.collect())
     }
 
-    /// A full table drops the names of clients that cannot call any more. Until then they stay,
+    /// A full table drops the names of revoked clients. Until then they stay,
     /// because admins may add such a client again.
-    pub fn reclaim(&mut self, may_call: impl Fn(ClientId) -> bool) {
+    pub fn reclaim(&mut self, is_revoked: impl Fn(ClientId) -> bool) {
         let is_full = self.len >= ALL_NAMES_MAX;
         self.clients
-            .retain(|client, own| may_call(*client) || !is_full && !own.names.is_empty());
+            .retain(|client, own| !is_revoked(*client) || !is_full && !own.names.is_empty());
         self.len = self.clients.values().map(|own| own.names.len()).sum();
     }
 

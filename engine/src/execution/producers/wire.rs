@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::execution::append_batch::{members_bytes, split_call, write_members};
 use crate::message::batch::{Request, RequestKind};
+use crate::types::{Seq, SessionId};
 
 /// No request of an admin begins with this byte.
 const TAG: u8 = b'p';
@@ -125,7 +126,12 @@ impl NamedAppend<'_> {
                 ProducerRequest::take(&mut rest),
                 Some(ProducerRequest::Append { .. })
             );
-        is_append.then(|| split_call(call, rest))?
+        let mut requests = is_append.then(|| split_call(call, rest))??;
+        for (member, seq) in requests[1..].iter_mut().zip(1..) {
+            member.session = SessionId::NONE;
+            member.seq = Seq(seq);
+        }
+        Some(requests)
     }
 }
 

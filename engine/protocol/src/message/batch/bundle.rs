@@ -8,7 +8,7 @@ use twostep_net::pool::Body;
 use super::malformed::{Malformed, Reader};
 use super::requests::{FIRST, Request, RequestKind, RequestReader};
 use crate::configuration::Limits;
-use crate::types::{ClientId, Digest, Timestamp};
+use crate::types::{ClientId, Digest, SessionId, Timestamp};
 
 /// The length of one tag of an authenticator.
 pub const TAG_BYTES: usize = 16;
@@ -83,8 +83,26 @@ impl<'a> BundleView<'a> {
         scope.digest(Context::Bundle, self.content)
     }
 
+    /// The members of a named append have no session on the wire. Here they have the session and
+    /// seq of their head, as the members of other batches do.
     pub fn requests(&self) -> impl Iterator<Item = Request<'a>> + use<'a> {
-        self.marked_requests().map(|(request, _)| request)
+        let mut head = None;
+        self.marked_requests().map(move |(request, _)| match head {
+            Some((session, seq))
+                if request.kind == RequestKind::Operation && request.session == SessionId::NONE =>
+            {
+                Request {
+                    session,
+                    seq,
+                    ..request
+                }
+            }
+            _ => {
+                head =
+                    (request.kind == RequestKind::Admin).then_some((request.session, request.seq));
+                request
+            }
+        })
     }
 
     pub(crate) fn encoded_len(&self) -> usize {
@@ -98,7 +116,7 @@ impl<'a> BundleView<'a> {
         out.extend_from_slice(self.content);
     }
 
-    /// Each request, and whether it is the first operation that its client has sent under its seq.
+    /// Each request as it was sent, and whether it is the first operation that its client has sent under its seq.
     pub fn marked_requests(&self) -> impl Iterator<Item = (Request<'a>, bool)> + use<'a> {
         let mut reader = RequestReader::new(self.requests);
         (0..self.count).map_while(move |_| reader.read().ok())

@@ -246,10 +246,10 @@ fn names_are_bounded_and_no_client_displaces_another() {
         (0..5000).take_while(is_opened).count()
     };
     assert_eq!(fill(table, 0), 4096);
-    table.reclaim(|_| false);
+    table.reclaim(|_| true);
     assert!((1..16).all(|client| fill(table, client) == 4096));
     assert_eq!([16, 0].map(|client| fill(table, client)), [8, 4096]);
-    table.reclaim(|client| client != ALICE);
+    table.reclaim(|client| client == ALICE);
     assert_eq!(fill(table, 16), 4096);
 }
 
@@ -342,6 +342,24 @@ fn the_bytes_of_requests_and_answers_are_pinned() {
             .encode_call(&[vec![0; NamedAppend::bytes_max(name, 1000) - 25]])
             .len(),
         1000
+    );
+}
+
+#[test]
+fn the_frames_of_a_snapshot_are_pinned() {
+    let mut learner = Learner::new(4);
+    let (generation, _) = learner.open("tea");
+    let call = head(generation, 0, Form::Batch).encode_call(&["a", "b"]);
+    learner.call(0, &call);
+    let mut bytes = Vec::new();
+    for frame in learner.executor.transactions.producers.image() {
+        frame.write(&mut bytes).unwrap();
+    }
+    let start = format!("{}00{}", "ff".repeat(32), "01".repeat(16));
+    let checksum = hex::encode(&call[24..40]);
+    assert_eq!(
+        hex::encode(bytes),
+        format!("{start}0003746561{generation}0202010002{checksum}030100{start}0100")
     );
 }
 
