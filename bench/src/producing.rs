@@ -198,6 +198,7 @@ struct Run<'a> {
     clock: Clock,
     began: Duration,
     waker: Waker,
+    operation: Vec<u8>,
     last_answer: Duration,
     latencies: Latencies,
     places: Places,
@@ -211,6 +212,7 @@ impl Run<'_> {
             clock,
             began: clock.now(),
             waker: Arc::new(Unpark(thread::current())).into(),
+            operation: vec![0; config.op_bytes],
             last_answer: Duration::ZERO,
             latencies: Latencies::new(),
             places: Places::default(),
@@ -283,11 +285,12 @@ impl Run<'_> {
                 next = Some(due);
                 break;
             }
-            let mut operation = Vec::with_capacity(self.config.op_bytes);
-            operation.extend_from_slice(&self.clock.header(self.began + due));
-            operation.extend_from_slice(&label(lane.number, lane.sent).to_le_bytes());
-            operation.resize(self.config.op_bytes, 0);
-            match pin!(lane.producer.send(operation)).poll(&mut Context::from_waker(&self.waker)) {
+            self.operation[..HEADER_BYTES].copy_from_slice(&self.clock.header(self.began + due));
+            self.operation[HEADER_BYTES..OPERATION_BYTES_MIN]
+                .copy_from_slice(&label(lane.number, lane.sent).to_le_bytes());
+            let sent = pin!(lane.producer.send(&self.operation))
+                .poll(&mut Context::from_waker(&self.waker));
+            match sent {
                 Poll::Ready(Ok(delivery)) => lane.in_flight.push_back((due, delivery)),
                 Poll::Ready(Err(error)) => {
                     self.fail(&error);

@@ -20,6 +20,7 @@
 #![deny(missing_docs)]
 
 mod appending;
+mod backlog;
 mod belief;
 /// Has no items. Programs of earlier releases may name it.
 pub mod bundling {}
@@ -30,6 +31,7 @@ mod dates;
 mod direct;
 pub(crate) mod epochs;
 pub mod facade;
+mod fates;
 mod follow_error;
 mod follower;
 pub(crate) mod following;

@@ -13,9 +13,11 @@
 //! | any other refusal | lets all calls end, and fails all operations without a place |
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use twostep_protocol::__private::Room;
 
+use super::backlog::Backlog;
 use super::{CallOutcome, ClientCore, ClientEffects, OpenError, Rejection, SessionHandle};
 use crate::execution::append_batch::BatchHead;
 use crate::execution::producers::wire::{
@@ -38,8 +40,9 @@ pub struct Pipeline {
     generation: Generation,
     /// The sequence of the first waiting operation.
     next: u64,
-    waiting: VecDeque<Vec<u8>>,
-    waiting_bytes: usize,
+    waiting: Backlog,
+    /// Buffers of settled batches. Fresh pages would cost more than the copies into them.
+    spare: Vec<Vec<u8>>,
     batches: VecDeque<SealedBatch>,
     /// How many of them, from the front, are in flight or have had their try in this round.
     tried: usize,
@@ -60,7 +63,9 @@ pub struct Pipeline {
 struct SealedBatch {
     token: u64,
     count: usize,
-    call: Vec<u8>,
+    /// The bytes of its members, with their headers.
+    bytes: usize,
+    call: Arc<Vec<u8>>,
     first: Option<Place>,
     /// Whether a try has ended without an answer.
     is_in_doubt: bool,
@@ -117,8 +122,8 @@ impl Pipeline {
             name: name.to_owned(),
             generation,
             next,
-            waiting: VecDeque::new(),
-            waiting_bytes: 0,
+            waiting: Backlog::default(),
+            spare: Vec::new(),
             batches: VecDeque::new(),
             tried: 0,
             in_flight: 0,
@@ -134,15 +139,24 @@ impl Pipeline {
     }
 
     /// Queues an operation that fits into [`NamedAppend::bytes_max`].
-    pub fn push(&mut self, operation: Vec<u8>) {
-        self.waiting_bytes += BatchHead::MEMBER_BYTES + operation.len();
-        self.waiting.push_back(operation);
+    pub fn push(&mut self, operation: &[u8]) {
+        self.waiting.push(operation);
         self.due = Some(Time(0));
     }
 
     /// Whether operations wait for a batch. Then a few more would not leave any sooner.
     pub fn is_gathering(&self) -> bool {
         !self.waiting.is_empty()
+    }
+
+    /// The bytes of all operations that are not settled, with `overhead` for each.
+    pub(super) fn bytes_with(&self, overhead: usize) -> usize {
+        let of = |bytes, count| bytes + count * overhead - count * BatchHead::MEMBER_BYTES;
+        let batches = self
+            .batches
+            .iter()
+            .map(|batch| of(batch.bytes, batch.count));
+        of(self.waiting.bytes(), self.waiting.len()) + batches.sum::<usize>()
     }
 
     /// Why the pipeline has ended.
@@ -170,7 +184,8 @@ impl Pipeline {
         }
         let is_idle = self.batches.is_empty() && self.waiting.is_empty();
         if is_idle {
-            self.waiting.shrink_to(WINDOW_MAX);
+            self.waiting = Backlog::default();
+            self.spare.clear();
         }
         if is_idle || self.recovery.is_some() || self.refusal.is_some() {
             return;
@@ -185,7 +200,7 @@ impl Pipeline {
             let batch = &mut self.batches[self.tried];
             if batch.first.is_none() {
                 if core
-                    .administer(session, &batch.call, batch.token, now)
+                    .call_shared(session, &batch.call, batch.token, now)
                     .is_err()
                 {
                     self.recovery = Some(Recovery::ReplaceSession);
@@ -254,7 +269,6 @@ impl Pipeline {
         let Some(oldest) = self.batches.front() else {
             let fate = Fate::Never(refusal?);
             let count = std::mem::take(&mut self.waiting).len();
-            self.waiting_bytes = 0;
             return (count > 0).then_some(Settled { count, fate });
         };
         let fate = match oldest.first {
@@ -263,7 +277,10 @@ impl Pipeline {
             None => Fate::Never(refusal?),
         };
         let count = oldest.count;
-        self.batches.pop_front();
+        let buffer = Arc::into_inner(self.batches.pop_front()?.call);
+        if self.spare.len() < FILLING_BUNDLES {
+            self.spare.extend(buffer);
+        }
         self.tried = self.tried.saturating_sub(1);
         Some(Settled { count, fate })
     }
@@ -303,21 +320,11 @@ impl Pipeline {
         // A smaller window has larger batches, so that it still carries what the links can.
         let wanted = core.bundle_bytes(now) * FILLING_BUNDLES.div_ceil(self.window);
         let bytes_max = wanted.min(NamedAppend::bytes_max(&self.name, core.request_bytes_max()));
-        if self.waiting_bytes < bytes_max
-            && let Room::Until(until) = core.room_behind(session, self.waiting_bytes, now)
+        if self.waiting.bytes() < bytes_max
+            && let Room::Until(until) = core.room_behind(session, self.waiting.bytes(), now)
         {
             self.due = Some(until.unwrap_or(now + core.retry_wait()));
             return false;
-        }
-        let mut operations = Vec::new();
-        let mut bytes = 0;
-        while operations.len() < BatchHead::MEMBERS_MAX
-            && let Some(operation) = self.waiting.pop_front_if(|one| {
-                bytes == 0 || bytes + BatchHead::MEMBER_BYTES + one.len() <= bytes_max
-            })
-        {
-            bytes += BatchHead::MEMBER_BYTES + operation.len();
-            operations.push(operation);
         }
         let head = NamedAppend {
             name: &self.name,
@@ -325,10 +332,14 @@ impl Pipeline {
             sequence: self.next,
             form: Form::Pipelined,
         };
+        let mut call = self.spare.pop().unwrap_or_default();
+        let bytes_before = self.waiting.bytes();
+        let count = head.write_call(&mut call, |call| self.waiting.take(bytes_max, call));
         self.batches.push_back(SealedBatch {
             token: self.first_token + self.sealed % Pipeline::TOKENS,
-            count: operations.len(),
-            call: head.encode_call(&operations),
+            count,
+            bytes: bytes_before - self.waiting.bytes(),
+            call: Arc::new(call),
             first: None,
             is_in_doubt: false,
             was_oldest: false,
@@ -338,8 +349,7 @@ impl Pipeline {
             "each batch has its own token and receipt"
         );
         self.sealed += 1;
-        self.next += operations.len() as u64;
-        self.waiting_bytes -= bytes;
+        self.next += count as u64;
         true
     }
 }

@@ -1,11 +1,13 @@
 //! Runs the pipelines of a client's producers on its loop, and completes their futures.
 
-use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::task::Waker;
 
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot, watch};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit, oneshot, watch};
 use twostep_net::WakeUp;
 
+use super::fates::{AwaitedFate, Fates};
 use super::pipeline::{Fate, Pipeline, Settled};
 use super::{ClientCore, SessionHandle};
 use crate::disk::lock;
@@ -14,12 +16,10 @@ use crate::types::Time;
 
 /// What the unsettled operations of all producers of one client may take. Bytes.
 const CAPACITY_BYTES: u32 = 32 << 20;
-/// What an operation takes beside its bytes: its header, its future, and its places in the queues.
+/// What an operation counts beside its bytes: its header, its future, and what its caller keeps with that.
 const OPERATION_BYTES: usize = 192;
 /// While a pipeline gathers a batch, only this many more bytes wake the loop.
-const GATHERED_BYTES: usize = 64 << 10;
-/// An empty queue keeps memory for this many operations.
-const KEPT_MAX: usize = 64;
+const GATHERED_BYTES: usize = 128 << 10;
 /// The other calls of a client count their tokens from 0.
 const FIRST_TOKEN: u64 = 1 << 63;
 
@@ -46,26 +46,22 @@ pub(super) struct PipelineHandle(Arc<Shared>);
 
 #[derive(Debug)]
 struct Shared {
-    queue: Mutex<Queue>,
+    state: Mutex<State>,
     capacity: Arc<Semaphore>,
     progress: watch::Sender<Progress>,
     waker: WakeUp,
 }
 
-#[derive(Debug, Default)]
-struct Queue {
-    operations: Vec<(Vec<u8>, Waiter)>,
-    bytes: usize,
-    /// The loop wants a turn once the queue has more bytes.
+#[derive(Debug)]
+struct State {
+    pipeline: Pipeline,
+    fates: Fates,
+    /// What its operations have taken from the capacity.
+    permits: usize,
+    /// The loop wants a turn once they have taken more.
     wake_above: usize,
     next: u64,
-    end: Option<End>,
-}
-
-#[derive(Debug)]
-struct Waiter {
-    fate: oneshot::Sender<Fate>,
-    cost: u32,
+    is_stopped: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -79,14 +75,14 @@ struct Progress {
 impl PipelineHandle {
     /// The sequence of the next operation.
     pub fn next(&self) -> u64 {
-        lock(&self.0.queue).next
+        lock(&self.0.state).next
     }
 
-    /// Waits for capacity, and queues the operation.
-    pub async fn push(&self, operation: Vec<u8>) -> Result<oneshot::Receiver<Fate>, End> {
-        let cost = u32::try_from(operation.capacity() + OPERATION_BYTES)
+    /// Waits until there is capacity for an operation of this length. A huge one takes all of it.
+    pub async fn reserve(&self, bytes: usize) -> SemaphorePermit<'_> {
+        let cost = u32::try_from(bytes + OPERATION_BYTES)
             .map_or(CAPACITY_BYTES, |cost| cost.min(CAPACITY_BYTES));
-        let permits = match self.0.capacity.try_acquire_many(cost) {
+        match self.0.capacity.try_acquire_many(cost) {
             Ok(permits) => permits,
             Err(_) => self
                 .0
@@ -94,22 +90,31 @@ impl PipelineHandle {
                 .acquire_many(cost)
                 .await
                 .expect("nobody closes the capacity"),
-        };
-        let (fate, settled) = oneshot::channel();
-        let mut queue = lock(&self.0.queue);
-        if let Some(end) = queue.end {
-            return Err(end);
         }
-        permits.forget();
-        queue.next += 1;
-        queue.bytes += cost as usize;
-        queue.operations.push((operation, Waiter { fate, cost }));
-        if queue.bytes > queue.wake_above {
-            queue.wake_above = usize::MAX;
-            drop(queue);
+    }
+
+    pub fn push(
+        &self,
+        operation: &[u8],
+        reserved: SemaphorePermit<'_>,
+    ) -> Result<AwaitedFate, End> {
+        let mut state = lock(&self.0.state);
+        if let Some(refusal) = state.pipeline.refusal() {
+            return Err(End::Refused(refusal));
+        } else if state.is_stopped {
+            return Err(End::Stopped);
+        }
+        state.permits += reserved.num_permits();
+        reserved.forget();
+        state.next += 1;
+        state.pipeline.push(operation);
+        let fate = state.fates.add();
+        if state.permits > state.wake_above {
+            state.wake_above = usize::MAX;
+            drop(state);
             self.0.waker.wake();
         }
-        Ok(settled)
+        Ok(fate)
     }
 
     /// Waits for the operations below `end`. Returns the fate of the first one that has failed.
@@ -125,7 +130,7 @@ impl PipelineHandle {
 
 impl Drop for PipelineHandle {
     fn drop(&mut self) {
-        lock(&self.0.queue).end = Some(End::Stopped);
+        lock(&self.0.state).is_stopped = true;
         self.0.waker.wake();
     }
 }
@@ -140,10 +145,8 @@ pub(super) struct Pipelines {
 }
 
 struct Running {
-    pipeline: Pipeline,
-    /// One for each operation in the pipeline.
-    waiters: VecDeque<Waiter>,
     shared: Arc<Shared>,
+    due: Option<Time>,
 }
 
 impl Pipelines {
@@ -157,11 +160,22 @@ impl Pipelines {
     }
 
     pub fn start(&mut self, new: NewPipeline) {
+        let state = State {
+            pipeline: Pipeline::new(
+                &new.name,
+                new.generation,
+                new.next,
+                Some(new.session),
+                self.next_token,
+            ),
+            fates: Fates::default(),
+            permits: 0,
+            wake_above: 0,
+            next: new.next,
+            is_stopped: false,
+        };
         let shared = Arc::new(Shared {
-            queue: Mutex::new(Queue {
-                next: new.next,
-                ..Queue::default()
-            }),
+            state: Mutex::new(state),
             capacity: Arc::clone(&self.capacity),
             progress: watch::Sender::new(Progress {
                 appended: new.next,
@@ -171,44 +185,30 @@ impl Pipelines {
         });
         // If the future is gone, the handle drops, and the next turn ends the pipeline.
         let _ = new.answer.send(PipelineHandle(Arc::clone(&shared)));
-        let pipeline = Pipeline::new(
-            &new.name,
-            new.generation,
-            new.next,
-            Some(new.session),
-            self.next_token,
-        );
-        self.running.insert(
-            self.next_token,
-            Running {
-                pipeline,
-                waiters: VecDeque::new(),
-                shared,
-            },
-        );
+        self.running
+            .insert(self.next_token, Running { shared, due: None });
         self.next_token += Pipeline::TOKENS;
     }
 
-    /// The pipeline that has made the call with this token, if any.
-    pub fn of_token(&mut self, token: u64) -> Option<&mut Pipeline> {
-        let running = self.running.get_mut(&(token - token % Pipeline::TOKENS))?;
-        Some(&mut running.pipeline)
+    /// Gives an outcome to the pipeline that has made the call with this token. False if none has.
+    pub fn tell(&mut self, token: u64, outcome: impl FnOnce(&mut Pipeline)) -> bool {
+        let Some(running) = self.running.get_mut(&(token - token % Pipeline::TOKENS)) else {
+            return false;
+        };
+        let pipeline = &mut lock(&running.shared.state).pipeline;
+        outcome(pipeline);
+        running.due = pipeline.deadline();
+        true
     }
 
     pub fn turn(&mut self, core: &mut ClientCore, now: Time) {
-        self.running.retain(|_, running| {
-            let continues = running.turn(core, now);
-            if !continues {
-                running.pipeline.close(core);
-            }
-            continues
-        });
+        self.running.retain(|_, running| running.turn(core, now));
     }
 
     pub fn deadline(&self) -> Option<Time> {
         self.running
             .values()
-            .filter_map(|running| running.pipeline.deadline())
+            .filter_map(|running| running.due)
             .min()
     }
 }
@@ -216,76 +216,58 @@ impl Pipelines {
 impl Running {
     /// Returns whether the pipeline continues.
     fn turn(&mut self, core: &mut ClientCore, now: Time) -> bool {
-        let mut queue = lock(&self.shared.queue);
-        if let Some(End::Stopped) = queue.end {
-            drop(queue);
-            self.settle_all();
-            return false;
+        let mut state = lock(&self.shared.state);
+        let settled = Vec::from_iter(std::iter::from_fn(|| state.pipeline.take_settled()));
+        let held = state.pipeline.bytes_with(OPERATION_BYTES);
+        let has_ended = state.is_stopped || held == 0 && state.pipeline.refusal().is_some();
+        if has_ended {
+            state.pipeline.close(core);
+        } else {
+            state.pipeline.turn(core, now);
         }
-        queue.end = self.pipeline.refusal().map(End::Refused);
-        queue.bytes = 0;
-        let operations = std::mem::take(&mut queue.operations);
-        drop(queue);
-        for (operation, waiter) in operations {
-            self.pipeline.push(operation);
-            self.waiters.push_back(waiter);
-        }
-        self.settle_all();
-        self.pipeline.turn(core, now);
-        let mut queue = lock(&self.shared.queue);
-        queue.wake_above = if self.pipeline.is_gathering() {
-            GATHERED_BYTES
+        self.due = state.pipeline.deadline();
+        state.wake_above = if state.pipeline.is_gathering() {
+            held + GATHERED_BYTES
         } else {
             0
         };
-        if queue.bytes > queue.wake_above {
-            self.shared.waker.wake();
+        if !settled.is_empty() {
+            self.publish(state, &settled, held);
         }
-        self.pipeline.refusal().is_none() || !self.waiters.is_empty()
+        !has_ended
     }
 
-    fn settle_all(&mut self) {
-        while let Some(settled) = self.pipeline.take_settled() {
-            self.settle(settled);
+    /// Completes futures, and frees all capacity above `held`.
+    fn publish(&self, mut state: MutexGuard<'_, State>, settled: &[Settled], held: usize) {
+        let mut wakers = Vec::new();
+        for one in settled {
+            state.fates.settle(*one, &mut wakers);
         }
-        if self.waiters.is_empty() {
-            self.waiters.shrink_to(KEPT_MAX);
-        }
-    }
-
-    fn settle(&mut self, settled: Settled) {
-        let mut fate = settled.fate;
-        let mut freed = 0;
-        for waiter in self.waiters.drain(..settled.count) {
-            // The future may be gone.
-            let _ = waiter.fate.send(fate);
-            freed += waiter.cost as usize;
-            if let Fate::Appended(place) = &mut fate {
-                place.index += 1;
-            }
-        }
+        let freed = state.permits.saturating_sub(held);
+        state.permits -= freed;
+        drop(state);
         self.shared.capacity.add_permits(freed);
-        self.shared.progress.send_modify(|progress| match fate {
-            _ if progress.failure.is_some() => {}
-            Fate::Appended(_) => progress.appended += settled.count as u64,
-            failure => progress.failure = Some(failure),
+        self.shared.progress.send_modify(|progress| {
+            for one in settled {
+                match one.fate {
+                    _ if progress.failure.is_some() => {}
+                    Fate::Appended(_) => progress.appended += one.count as u64,
+                    failure => progress.failure = Some(failure),
+                }
+            }
         });
+        wakers.into_iter().for_each(Waker::wake);
     }
 }
 
 impl Drop for Running {
     fn drop(&mut self) {
-        let mut queue = lock(&self.shared.queue);
-        queue.end.get_or_insert(End::Stopped);
-        self.waiters.extend(
-            std::mem::take(&mut queue.operations)
-                .into_iter()
-                .map(|(_, waiter)| waiter),
-        );
-        drop(queue);
-        self.settle(Settled {
-            count: self.waiters.len(),
+        let mut state = lock(&self.shared.state);
+        state.is_stopped = true;
+        let rest = Settled {
+            count: state.fates.len(),
             fate: Fate::Unknown,
-        });
+        };
+        self.publish(state, &[rest], 0);
     }
 }

@@ -284,16 +284,20 @@ impl Application for ClientService {
         token: u64,
         result: Result<SessionId, OpenError>,
     ) {
-        match self.pipelines.of_token(token) {
-            Some(pipeline) => pipeline.on_opened(session, result),
-            None => self.pending.opened(session, token, result),
+        if !self
+            .pipelines
+            .tell(token, |pipeline| pipeline.on_opened(session, result))
+        {
+            self.pending.opened(session, token, result);
         }
     }
 
     fn done(&mut self, _: Time, session: SessionHandle, token: u64, outcome: CallOutcome<'_>) {
-        match self.pipelines.of_token(token) {
-            Some(pipeline) => pipeline.on_done(token, outcome),
-            None => self.pending.done(session, token, outcome),
+        if !self
+            .pipelines
+            .tell(token, |pipeline| pipeline.on_done(token, outcome))
+        {
+            self.pending.done(session, token, outcome);
         }
     }
 

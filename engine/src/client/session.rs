@@ -5,6 +5,8 @@
 //! numbers below the oldest unresolved number + 64, and at most 64 above the largest number whose
 //! commit it knows.
 
+use std::sync::Arc;
+
 use crate::execution::session::Fingerprint;
 use crate::message::batch::{Request, RequestKind};
 use crate::types::{Decree, Seq, SessionId, Time};
@@ -53,6 +55,8 @@ pub(super) struct Call {
     pub(super) kind: RequestKind,
     /// A short one stays after the call has ended.
     pub(super) operation: Vec<u8>,
+    /// The batch of a producer, in place of `operation`.
+    pub(super) shared: Option<Arc<Vec<u8>>>,
     /// The first operation that was sent under this number, unless `operation` still holds it.
     first: Option<Fingerprint>,
     /// Whether `operation` is that one. Only then may learners go without its fingerprint.
@@ -61,6 +65,10 @@ pub(super) struct Call {
 }
 
 impl Call {
+    pub(super) fn bytes(&self) -> &[u8] {
+        self.shared.as_deref().unwrap_or(&self.operation)
+    }
+
     pub(super) fn set_operation(&mut self, operation: &[u8]) {
         let first = || {
             self.first
@@ -76,6 +84,7 @@ impl Call {
 
     /// Frees the memory of a long operation.
     fn shrink(&mut self) {
+        self.shared = None;
         if self.operation.capacity() > KEPT_BYTES_MAX {
             self.first
                 .get_or_insert_with(|| Fingerprint::of(&self.operation));
@@ -283,7 +292,7 @@ impl Session {
             kind,
             session,
             seq: call.seq,
-            operation: &call.operation,
+            operation: call.bytes(),
         };
         (request, call.is_first)
     }

@@ -55,6 +55,7 @@ impl BatchHead {
 
 /// Whether a request belongs to this head, if only members stand between them. Those of a named
 /// append need no session, so that they can form a run.
+#[inline]
 pub fn is_member(head: &Request<'_>, request: &Request<'_>) -> bool {
     request.kind == RequestKind::Operation
         && (head.kind == RequestKind::Admin && request.session == SessionId::NONE
@@ -71,21 +72,26 @@ pub fn encode_call(key: Option<Key>, operations: &[impl AsRef<[u8]>]) -> Vec<u8>
     let mut call = Vec::with_capacity(BatchHead::BYTES_MAX + members_bytes(operations));
     call.push(key.map_or(WITHOUT_KEY, |_| WITH_KEY));
     call.extend([0; 16].into_iter().chain(key.into_iter().flatten()));
-    let checksum = write_members(operations, &mut call);
+    let first = call.len();
+    write_members(operations, &mut call);
+    let checksum = xxh3_128(&call[first..]);
     call[1..17].copy_from_slice(&checksum.to_le_bytes());
     call
 }
 
-/// Adds the members to the head of a call, and returns their checksum.
-pub(super) fn write_members(operations: &[impl AsRef<[u8]>], call: &mut Vec<u8>) -> u128 {
-    let first = call.len();
+pub(super) fn write_members(operations: &[impl AsRef<[u8]>], call: &mut Vec<u8>) {
+    call.reserve_exact(members_bytes(operations));
     for operation in operations.iter().map(AsRef::as_ref) {
-        let length = u32::try_from(operation.len()).expect("it fits a request");
-        call.extend(length.to_le_bytes());
-        call.extend([0; BatchHead::MEMBER_BYTES - 4]);
+        call.extend_from_slice(&member_header(operation));
         call.extend_from_slice(operation);
     }
-    xxh3_128(&call[first..])
+}
+
+pub(crate) fn member_header(operation: &[u8]) -> [u8; BatchHead::MEMBER_BYTES] {
+    let length = u32::try_from(operation.len()).expect("it fits a request");
+    let mut header = [0; BatchHead::MEMBER_BYTES];
+    header[..4].copy_from_slice(&length.to_le_bytes());
+    header
 }
 
 /// The head and the members of a call. None if it is no batch.

@@ -84,7 +84,7 @@ impl Fetcher {
             let Some((entry, behind)) = behind.split_at_checked(note + body) else {
                 break;
             };
-            let Some(decree) = check(entry, digest, limits) else {
+            let Some(decree) = check(&Body::from_vec(entry.to_vec()), digest, limits) else {
                 return Some(decrees).filter(|good| !good.is_empty());
             };
             decrees.push(decree);
@@ -110,17 +110,20 @@ fn note_bytes([.., a, b, c, d]: &NoteDigest) -> usize {
 }
 
 /// `entry` is a note and its body.
-pub(super) fn check(entry: &[u8], digest: &NoteDigest, limits: &Limits) -> Option<ExecutedDecree> {
-    let (note, body) = entry.split_at_checked(note_bytes(digest))?;
+pub(super) fn check(entry: &Body, digest: &NoteDigest, limits: &Limits) -> Option<ExecutedDecree> {
+    let note = entry.get(..note_bytes(digest))?;
+    let body = entry.slice(note.len()..);
     let note = Note::parse(note).filter(|_| digest_of_note(note) == *digest)?;
-    let batch = batch_of(&note, body.to_vec(), limits)?;
+    let batch = parse_body(&note, body, limits)?;
     Some(ExecutedDecree { note, batch })
 }
 
 /// None unless the body has the value of this note.
 pub(crate) fn batch_of(note: &Note, body: Vec<u8>, limits: &Limits) -> Option<Batch> {
-    let batch = Batch::parse(Body::from_vec(body), &note.scope(), limits, |_, _| {
-        Ok::<(), Malformed>(())
-    });
+    parse_body(note, Body::from_vec(body), limits)
+}
+
+fn parse_body(note: &Note, body: Body, limits: &Limits) -> Option<Batch> {
+    let batch = Batch::parse(body, &note.scope(), limits, |_, _| Ok::<(), Malformed>(()));
     batch.ok().filter(|batch| batch.value() == note.value())
 }

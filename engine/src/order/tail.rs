@@ -12,6 +12,8 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use twostep_net::pool::Body;
+
 use super::fetcher::check;
 use super::held::{Held, RENEW_EVERY};
 use super::messages::{Answer, DECREES_MAX, PIECE_BYTES_MAX, number};
@@ -55,7 +57,7 @@ pub struct Tail {
     source: Option<NodeId>,
     turn: usize,
     /// Notes and bodies from the source, unchecked. Empty if it sent only the digest.
-    bodies: BTreeMap<u64, Vec<u8>>,
+    bodies: BTreeMap<u64, Body>,
     body_bytes: usize,
     has_receipt: bool,
     /// How long it waits for a body. That grows on slow links.
@@ -91,7 +93,7 @@ impl Tail {
 
     /// None stands for a lost link.
     pub fn on_answer(&mut self, node: NodeId, answer: Option<Answer>, now: Time) {
-        let Some(mut bytes) = self.subscription.on_answer(node, answer, now) else {
+        let Some(bytes) = self.subscription.on_answer(node, answer, now) else {
             return;
         };
         let rest = &mut &bytes[..];
@@ -121,7 +123,7 @@ impl Tail {
         if digests.senders(|other| *other == digest).len() >= self.subscription.quorum {
             agreed_at.get_or_insert(now);
         }
-        let body = bytes.split_off(size_of::<u64>() + size_of::<NoteDigest>());
+        let body = Body::from_vec(bytes).slice(size_of::<u64>() + size_of::<NoteDigest>()..);
         // A new source sends bodies only after its receipt.
         let counts = !body.is_empty() || !self.subscription.awaits(node);
         if self.source == Some(node) && counts && self.body_bytes < 2 * WINDOW_BYTES {

@@ -511,7 +511,7 @@ impl ClientCore {
         let call = &mut session.calls[place];
         (call.token, call.since, call.due, call.deadline) = (token, now, due, deadline);
         (call.begun, call.is_hurried, call.looked_up) = (now, is_hurried, false);
-        self.fresh_bytes += request_bytes(call.operation.len());
+        self.fresh_bytes += request_bytes(call.bytes().len());
         self.list(index);
         self.unresolved += 1;
         self.sweep_at = earlier(self.sweep_at, Some(due.min(deadline)));

@@ -39,7 +39,7 @@ impl ClientCore {
                     self.sweep_at = earlier(self.sweep_at, Some(due.min(end)));
                     continue;
                 }
-                let len = request_bytes(call.operation.len());
+                let len = request_bytes(call.bytes().len());
                 let fits = room.is_some_and(|room| fresh == 0 || fresh + len <= room);
                 let Session { calls, unsent, .. } = &mut self.sessions[index];
                 let call = &mut calls[place];
@@ -156,7 +156,7 @@ impl ClientCore {
         let call = &session.calls[at.place];
         let (token, seq, sent) = (call.token, call.seq, call.sent > 0);
         if !sent {
-            let len = request_bytes(call.operation.len());
+            let len = request_bytes(call.bytes().len());
             self.fresh_bytes = self.fresh_bytes.saturating_sub(len);
         }
         match session.state {

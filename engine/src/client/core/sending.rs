@@ -1,12 +1,13 @@
 //! Sends new calls to the leader, as far as the links have room.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use twostep_protocol::__private::Room;
 
 use super::ClientCore;
 use super::retries::TIMEOUTS_MAX;
-use crate::client::{ClientEffects, SessionHandle};
+use crate::client::{CallRefused, ClientEffects, SessionHandle};
 use crate::message::batch::request_bytes;
 use crate::types::{NodeSet, Time};
 
@@ -77,6 +78,26 @@ impl ClientCore {
         }
     }
 
+    /// As [`administer`](Self::administer), but the session does not copy the call.
+    pub(in crate::client) fn call_shared(
+        &mut self,
+        handle: SessionHandle,
+        call: &Arc<Vec<u8>>,
+        token: u64,
+        now: Time,
+    ) -> Result<(), CallRefused> {
+        assert!(
+            call.len() <= self.request_bytes_max,
+            "this limit only grows"
+        );
+        let seq = self.administer(handle, &[], token, now)?;
+        let session = &mut self.sessions[handle.index()];
+        let place = session.find(seq).expect("the call was just made");
+        session.calls[place].shared = Some(Arc::clone(call));
+        self.fresh_bytes += call.len();
+        Ok(())
+    }
+
     pub(in crate::client) fn request_bytes_max(&self) -> usize {
         self.request_bytes_max
     }
@@ -105,7 +126,7 @@ impl ClientCore {
             let session = &mut self.sessions[*index as usize];
             let before = bytes;
             for place in session.in_order(session.unsent) {
-                let len = request_bytes(session.calls[place].operation.len());
+                let len = request_bytes(session.calls[place].bytes().len());
                 if bytes > 0 && bytes + len > room {
                     // Sessions take turns, or one that always has calls would keep all room.
                     self.fresh.rotate_left(usize::from(bytes > before));

@@ -6,13 +6,14 @@ pub(crate) mod names;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use tokio::sync::{Mutex, oneshot};
+use tokio::sync::Mutex;
 use tokio::task::coop::unconstrained;
 
 pub use self::error::ProducerError;
 use self::names::{Names, Opened};
 use super::cursor::Cursor;
 use super::facade::{Client, Session};
+use super::fates::AwaitedFate;
 use super::pipeline::{Fate, REFUSED_SESSIONS_MAX};
 use super::pipelines::{End, PipelineHandle};
 use super::pool::PoolError;
@@ -51,7 +52,7 @@ pub struct Producer {
 /// The future cursor of an operation. Dropping it does not cancel the operation.
 #[derive(Debug)]
 pub struct Delivery {
-    fate: oneshot::Receiver<Fate>,
+    fate: AwaitedFate,
     any_cursor: Cursor,
 }
 
@@ -63,6 +64,9 @@ impl Client {
     pub async fn producer(&self, name: &str) -> Result<Producer, ProducerError> {
         if !is_valid_name(name) {
             return Err(ProducerError::BadName);
+        }
+        if NamedAppend::bytes_max(name, self.request_bytes_max()) < BatchHead::MEMBER_BYTES {
+            return Err(ProducerError::TooLarge(0));
         }
         let mut tries = 0;
         let (session, opened) = loop {
@@ -115,8 +119,8 @@ impl Producer {
     /// # Errors
     /// This operation was not queued. The producer continues after [`ProducerError::TooLarge`], and
     /// has ended after any other error.
-    pub async fn send(&self, operation: impl Into<Vec<u8>>) -> Result<Delivery, ProducerError> {
-        let operation = operation.into();
+    pub async fn send(&self, operation: impl AsRef<[u8]>) -> Result<Delivery, ProducerError> {
+        let operation = operation.as_ref();
         if operation.len() > self.operation_bytes_max {
             return Err(ProducerError::TooLarge(self.operation_bytes_max));
         }
@@ -125,7 +129,8 @@ impl Producer {
             // Otherwise tokio could suspend the task before this call has its place in line.
             Err(_) => unconstrained(self.turn.lock()).await,
         };
-        match self.pipeline.push(operation).await {
+        let reserved = self.pipeline.reserve(operation.len()).await;
+        match self.pipeline.push(operation, reserved) {
             Ok(fate) => Ok(Delivery {
                 fate,
                 any_cursor: self.any_cursor,
@@ -153,9 +158,9 @@ impl Producer {
 impl Future for Delivery {
     type Output = Result<Cursor, ProducerError>;
 
-    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let fate = Pin::new(&mut self.fate).poll(context);
-        fate.map(|fate| cursor_of(fate.unwrap_or(Fate::Unknown), self.any_cursor))
+    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        let fate = self.fate.poll(context);
+        fate.map(|fate| cursor_of(fate, self.any_cursor))
     }
 }
 

@@ -39,13 +39,12 @@ enum Content<'a> {
 }
 
 impl<'a> OrderedAppend<'a> {
-    /// None unless the request at `index` begins an append in this protocol version. `next_member`
-    /// takes the next request of the bundle if that is a member.
+    /// None unless the request at `index` begins an append in this protocol version.
     pub fn read(
         request: &Request<'a>,
         index: u32,
         version: u32,
-        next_member: impl FnMut() -> Option<&'a [u8]>,
+        take_members: impl FnOnce() -> Vec<&'a [u8]>,
     ) -> Option<OrderedAppend<'a>> {
         let (guard, checksum) = match request.kind {
             RequestKind::Part if let Some(append) = Append::parse(request.operation) => {
@@ -69,7 +68,7 @@ impl<'a> OrderedAppend<'a> {
             }
             _ => return None,
         };
-        let operations = Vec::from_iter(std::iter::from_fn(next_member));
+        let operations = take_members();
         let count = u32::try_from(operations.len()).expect("a bundle has few requests");
         (count > 0).then_some(OrderedAppend {
             guard,
@@ -161,15 +160,18 @@ pub(super) struct OrderedCall<'a> {
 pub(super) fn calls_of(batch: &Batch, version: u32) -> impl Iterator<Item = OrderedCall<'_>> {
     let mut start = 0;
     batch.bundles().flat_map(move |bundle| {
-        let mut requests = (start..).zip(bundle.marked_requests()).peekable();
+        let mut requests = bundle.marked_requests();
+        let mut next = requests.next();
+        let mut index = start;
         start += u32::try_from(bundle.count).expect("a bundle has few requests");
         std::iter::from_fn(move || {
-            let (index, (request, is_first)) = requests.next()?;
+            let (request, is_first) = std::mem::replace(&mut next, requests.next())?;
             let append = OrderedAppend::read(&request, index, version, || {
-                let (_, (member, _)) =
-                    requests.next_if(|(_, (next, _))| is_member(&request, next))?;
-                Some(member.operation)
+                take_members(&request, &mut next, &mut requests)
             });
+            index = append
+                .as_ref()
+                .map_or(index + 1, |append| append.indexes.end);
             Some(OrderedCall {
                 client: bundle.client,
                 request,
@@ -178,4 +180,27 @@ pub(super) fn calls_of(batch: &Batch, version: u32) -> impl Iterator<Item = Orde
             })
         })
     })
+}
+
+/// A request, and whether it is the first operation under its seq.
+pub(super) type Marked<'a> = (Request<'a>, bool);
+
+/// Takes the members of `head` from `next` and `rest`. Leaves the first other request in `next`.
+pub(super) fn take_members<'a>(
+    head: &Request<'_>,
+    next: &mut Option<Marked<'a>>,
+    rest: &mut impl Iterator<Item = Marked<'a>>,
+) -> Vec<&'a [u8]> {
+    let Some((first, _)) = next.take_if(|(next, _)| is_member(head, next)) else {
+        return Vec::new();
+    };
+    let mut members = vec![first.operation];
+    for (request, is_first) in rest {
+        if !is_member(head, &request) {
+            *next = Some((request, is_first));
+            break;
+        }
+        members.push(request.operation);
+    }
+    members
 }

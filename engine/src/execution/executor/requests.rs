@@ -4,10 +4,9 @@ use arrayvec::ArrayVec;
 use twostep_protocol::__private::Rule;
 
 use super::external::Deferred;
-use super::ordered_append::OrderedAppend;
+use super::ordered_append::{Marked, OrderedAppend, take_members};
 use super::reply_budget::shortened;
 use super::{Duplicates, Executor, queries};
-use crate::execution::append_batch::is_member;
 use crate::execution::producers::ORDERED_PAGE_NAMES;
 use crate::execution::producers::wire::ProducerRequest;
 use crate::execution::session::{Fingerprint, SessionVerdict};
@@ -20,9 +19,6 @@ use crate::types::{ClientId, Decree, Digest, SessionId, Timestamp};
 const LOOKS_AHEAD_BYTES: u64 = 256 << 10;
 /// The state machine looks at this many operations at once.
 const AHEAD: usize = 16;
-
-/// A request, and whether it is the first operation under its seq.
-type Marked<'a> = (Request<'a>, bool);
 
 /// How far the execution of a batch has come.
 struct Position<I> {
@@ -77,17 +73,18 @@ impl<S: StateMachine> Executor<S> {
                 }
                 next = requests.next();
                 let index = position.advance(&mut self.machine);
-                let next_member = || {
-                    let (member, _) = next.filter(|(next, _)| is_member(&request, next))?;
-                    position.advance(&mut self.machine);
-                    next = requests.next();
-                    Some(member.operation)
+                let members = || {
+                    let members = take_members(&request, &mut next, &mut requests);
+                    for _ in &members {
+                        position.advance(&mut self.machine);
+                    }
+                    members
                 };
                 // A named append of a read-only client gets an answer that says so.
                 if may_run
                     && (!read_only || request.kind == RequestKind::Admin)
                     && let Some(append) =
-                        OrderedAppend::read(&request, index, self.version, next_member)
+                        OrderedAppend::read(&request, index, self.version, members)
                 {
                     self.execute_append(&context, &request, append, &mut deferred);
                     continue;

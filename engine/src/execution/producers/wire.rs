@@ -11,8 +11,9 @@
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_128;
 
-use crate::execution::append_batch::{members_bytes, split_call, write_members};
+use crate::execution::append_batch::{split_call, write_members};
 use crate::message::batch::{Request, RequestKind};
 use crate::types::{Seq, SessionId};
 
@@ -106,16 +107,28 @@ impl NamedAppend<'_> {
 
     /// The call that appends these operations, for [`ClientCore::administer`](crate::client::ClientCore::administer).
     pub fn encode_call(self, operations: &[impl AsRef<[u8]>]) -> Vec<u8> {
-        let mut call = ProducerRequest::Append {
+        let mut call = Vec::new();
+        self.write_call(&mut call, |call| write_members(operations, call));
+        call
+    }
+
+    /// Replaces the content of `call` by such a call.
+    pub(crate) fn write_call<T>(
+        self,
+        call: &mut Vec<u8>,
+        add_members: impl FnOnce(&mut Vec<u8>) -> T,
+    ) -> T {
+        ProducerRequest::Append {
             head: self,
             checksum: [0; 16],
         }
-        .to_bytes();
+        .to_bytes()[..]
+            .clone_into(call);
         let head_bytes = call.len();
-        call.reserve_exact(members_bytes(operations));
-        let checksum = write_members(operations, &mut call).to_le_bytes();
+        let added = add_members(call);
+        let checksum = xxh3_128(&call[head_bytes..]).to_le_bytes();
         call[head_bytes - checksum.len()..head_bytes].copy_from_slice(&checksum);
-        call
+        added
     }
 
     /// The head and the members of such a call. None for any other call.

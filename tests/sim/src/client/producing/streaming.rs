@@ -57,7 +57,7 @@ impl Streamer {
             let bytes = operation(STREAM, &format!("{next} of {generation}"));
             self.unsettled
                 .push_back(records.begin_append(head, vec![bytes.clone()], now));
-            self.pipeline.push(bytes);
+            self.pipeline.push(&bytes);
             self.holding.next += 1;
         }
     }
