@@ -50,16 +50,18 @@ pub fn run_producers(
             .iter()
             .zip(0..)
             .map(|(config, number)| Lane::open(config, number, &name));
-        let mut lanes = runtime
-            .block_on(join_all(opening))
-            .into_iter()
-            .collect::<Result<Vec<_>, _>>()?;
-        let bytes_max = lanes[0].producer.operation_bytes_max();
-        let ended = if configs[0].op_bytes <= bytes_max {
+        let mut lanes = Vec::new();
+        let mut opened = Ok(());
+        for lane in runtime.block_on(join_all(opening)) {
+            opened = opened.and(lane.map(|lane| lanes.push(lane)));
+        }
+        let ended = opened.and_then(|()| {
+            let bytes_max = lanes[0].producer.operation_bytes_max();
+            if configs[0].op_bytes > bytes_max {
+                return Err(failed(ProducerError::TooLarge(bytes_max)));
+            }
             Ok(Run::new(&configs[0], clock).drive(&mut lanes, on_second))
-        } else {
-            Err(failed(ProducerError::TooLarge(bytes_max)))
-        };
+        });
         // A cluster that has stopped keeps the names.
         let deleting = join_all(lanes.iter().map(|lane| Names::of(&lane.pool).delete(&name)));
         runtime.block_on(async { drop(tokio::time::timeout(configs[0].drain, deleting).await) });

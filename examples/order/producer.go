@@ -48,21 +48,20 @@ func post(path string, body []byte) (text []byte) {
 }
 
 func main() {
+	stdin := bufio.NewReader(os.Stdin)
+	if mark, _ := stdin.Peek(2); string(mark) == "\xff\xfe" || string(mark) == "\xfe\xff" {
+		log.Fatal("the input is UTF-16; save it as UTF-8")
+	}
 	path, opened := "/order", map[string]any{"generation": "", "next": 0.0} // /order/batch ignores both.
 	if isNamed {
 		path += "/producers/" + url.PathEscape(os.Args[2])
 		json.Unmarshal(post(path, nil), &opened)
 	}
-	input, batch, read, appended := bufio.NewScanner(os.Stdin), new(bytes.Buffer), 0, int(opened["next"].(float64))
+	input, batch, read, appended := bufio.NewScanner(stdin), new(bytes.Buffer), 0, int(opened["next"].(float64))
 	input.Buffer(nil, 1<<20)
-	for first, more := true, true; more; first = false {
+	for mark, more := "\ufeff", true; more; mark = "" {
 		more = input.Scan() && input.Err() == nil
-		operation := input.Bytes()
-		if first && (bytes.HasPrefix(operation, []byte("\xff\xfe")) || bytes.HasPrefix(operation, []byte("\xfe\xff"))) {
-			log.Fatal("the input is UTF-16; save it as UTF-8")
-		} else if first {
-			operation = bytes.TrimPrefix(operation, []byte("\ufeff"))
-		}
+		operation := bytes.TrimPrefix(input.Bytes(), []byte(mark))
 		if batch.Len() > 0 && (!more || len(operation) == 0 || batch.Len()+len(operation) > 100_000) {
 			route := fmt.Sprintf("%s/batch?generation=%s&sequence=%d", path, opened["generation"], appended)
 			fmt.Println(string(post(route, batch.Bytes())))

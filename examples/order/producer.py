@@ -49,6 +49,9 @@ def post(path: str, body: bytes) -> Any:
     sys.exit(f"{STOPPED}; no attempt succeeded for five minutes")
 
 
+first = sys.stdin.buffer.readline()
+if first.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
+    sys.exit("the input is UTF-16; save it as UTF-8")
 route, appended = "/order/batch", 0
 if is_named:
     producer = "/order/producers/" + urllib.parse.quote(os.fsencode(sys.argv[2]), safe="")
@@ -57,10 +60,8 @@ if is_named:
     appended = opened["next"]
 
 batch, size, read = bytearray(), 0, 0
-for number, line in enumerate(itertools.chain(sys.stdin.buffer, [b""])):
-    if number == 0 and line.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
-        sys.exit("the input is UTF-16; save it as UTF-8")
-    operation = line.removeprefix(codecs.BOM_UTF8 if number == 0 else b"").removesuffix(b"\n").removesuffix(b"\r")
+for line in itertools.chain([first.removeprefix(codecs.BOM_UTF8)], sys.stdin.buffer, [b""]):
+    operation = line.removesuffix(b"\n").removesuffix(b"\r")
     if batch and (not operation or size + len(operation) > 100_000):
         print(json.dumps(post(route.format(appended), bytes(batch))), flush=True)
         batch, size, appended = bytearray(), 0, read

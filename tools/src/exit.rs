@@ -94,7 +94,7 @@ fn of_pool(error: &PoolError) -> Status {
 
 fn of_producer(error: &ProducerError) -> Status {
     match error {
-        ProducerError::Unknown => Status::Unknown,
+        ProducerError::Unknown | ProducerError::FencedInDoubt => Status::Unknown,
         ProducerError::Unavailable(error) => of_pool(error),
         _ => Status::Refused,
     }

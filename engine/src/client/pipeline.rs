@@ -102,7 +102,9 @@ pub enum Fate {
     Appended(Place),
     /// They are not appended, and never will be.
     Never(Refusal),
-    /// A try without an answer may have appended them before the pipeline was refused.
+    /// A try without an answer may have appended them before the pipeline was fenced.
+    FencedInDoubt,
+    /// The same if the pipeline has ended for another reason.
     Unknown,
 }
 
@@ -273,7 +275,10 @@ impl Pipeline {
         };
         let fate = match oldest.first {
             Some(first) => Fate::Appended(first),
-            None if oldest.is_in_doubt => refusal.and(Some(Fate::Unknown))?,
+            None if oldest.is_in_doubt => match refusal? {
+                Refusal::Fenced => Fate::FencedInDoubt,
+                _ => Fate::Unknown,
+            },
             None => Fate::Never(refusal?),
         };
         let count = oldest.count;

@@ -16,6 +16,7 @@ use super::{CallRefused, SessionHandle};
 
 /// When a call ends, the client keeps up to this much of its buffer for the next call.
 const KEPT_BYTES_MAX: usize = 8192;
+const TAKEN_ALONG_BYTES_MAX: usize = 64 << 10;
 
 /// The most unresolved numbers of one session (protocol.md section 5.1).
 pub(super) const UNRESOLVED_MAX: u64 = 64;
@@ -257,13 +258,24 @@ impl Session {
         call.sent = call.sent.saturating_add(1);
     }
 
-    /// Whether an early retry of the new call at `place` is harmless. That of a named append would pass
-    /// the earlier ones at the leader, and learners would refuse it and all later ones.
-    pub(super) fn may_overtake(&self, place: usize) -> bool {
-        self.calls[place].kind != RequestKind::Admin
-            || self
-                .in_order(self.active)
-                .all(|other| other == place || self.calls[other].is_hurried)
+    /// Whether an early retry of the new call at `place` is cheap, with the calls that it takes along.
+    pub(super) fn may_hurry(&self, place: usize) -> bool {
+        let open_bytes = || {
+            self.in_order(self.active)
+                .map(|place| self.calls[place].bytes().len())
+                .sum::<usize>()
+        };
+        self.calls[place].kind != RequestKind::Admin || open_bytes() <= TAKEN_ALONG_BYTES_MAX
+    }
+
+    /// The number of the last named append whose early retry is due. It takes the earlier calls along.
+    /// Otherwise it would pass them at the leader, and learners would refuse it and all later ones.
+    pub(super) fn hurried_append(&self, now: Time) -> Option<Seq> {
+        let calls = self.in_order(self.active).map(|place| &self.calls[place]);
+        let due = calls.filter(|call| {
+            call.kind == RequestKind::Admin && call.is_hurried && call.sent == 1 && call.due <= now
+        });
+        due.map(|call| call.seq).max()
     }
 
     /// The request that closes the session. Its number is one that no call has.

@@ -228,7 +228,7 @@ impl Run {
             line => format!("the input is appended up to line {line}"),
         };
         let why = match error.downcast_ref() {
-            Some(ProducerError::Fenced) => "fenced: another process has opened or deleted this name, and may still be appending".to_owned(),
+            Some(ProducerError::Fenced | ProducerError::FencedInDoubt) => "fenced: another process has opened or deleted this name, and may still be appending".to_owned(),
             _ => explained(error),
         };
         // `--resume` counts from the name's first operation, so it could skip lines of this input.

@@ -500,7 +500,7 @@ impl ClientCore {
 
     /// Starts the timers of a call, and lists it for the next flush.
     fn begin_call(&mut self, index: u32, place: usize, token: u64, now: Time) {
-        let is_hurried = self.sessions[index as usize].may_overtake(place) && self.hurry.take();
+        let is_hurried = self.sessions[index as usize].may_hurry(place) && self.hurry.take();
         let wait = if is_hurried {
             self.tuning.retry
         } else {

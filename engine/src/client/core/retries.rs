@@ -27,6 +27,7 @@ impl ClientCore {
         let (start, mut next) = (self.first_swept, self.first_swept);
         for index in (start..self.sessions.len()).chain(0..start) {
             let session = u32::try_from(index).expect("below sessions_max");
+            let hurried = self.sessions[index].hurried_append(now);
             for place in self.sessions[index].in_order(self.sessions[index].active) {
                 let call = &self.sessions[index].calls[place];
                 let end = self.end_of(call);
@@ -35,7 +36,8 @@ impl ClientCore {
                     continue;
                 }
                 let due = self.due(call, serves, now);
-                if due > now {
+                let is_taken_along = call.sent == 1 && Some(call.seq) < hurried;
+                if due > now && !is_taken_along {
                     self.sweep_at = earlier(self.sweep_at, Some(due.min(end)));
                     continue;
                 }
@@ -51,7 +53,7 @@ impl ClientCore {
                     self.sweep_at = earlier(self.sweep_at, Some(end));
                     continue;
                 } else {
-                    if call.sent == 1 && !call.looked_up && !call.is_hurried {
+                    if call.sent == 1 && !call.looked_up && !call.is_hurried && due <= now {
                         self.retry_time.timed_out(call.since, now);
                     }
                     call.due = now + self.retry_time.wait_after(call.sent);

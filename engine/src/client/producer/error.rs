@@ -8,7 +8,8 @@ use crate::client::{OpenError, Rejection};
 use crate::execution::producers::wire::Refusal;
 
 /// Why a producer did not open, or an operation has no place. After all errors but
-/// [`Unknown`](Self::Unknown), this request has appended nothing, and never will.
+/// [`Unknown`](Self::Unknown) and [`FencedInDoubt`](Self::FencedInDoubt), this
+/// request has appended nothing, and never will.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 #[allow(missing_docs, reason = "`next` is the next sequence of the name")]
@@ -18,6 +19,11 @@ pub enum ProducerError {
         "fenced: this producer's name was opened again, deleted or restored; stop, or open the name to take it over"
     )]
     Fenced,
+    /// The same, but a try without an answer may have appended the operation before that.
+    #[error(
+        "fenced: this producer's name was opened again, deleted or restored; this operation may have been appended before that"
+    )]
+    FencedInDoubt,
     /// The request may have been executed. Open the name again to learn its next sequence.
     #[error(
         "no answer from the cluster: this may have been executed; open the producer again to learn its next sequence"

@@ -172,6 +172,7 @@ fn cursor_of(fate: Fate, mut cursor: Cursor) -> Result<Cursor, ProducerError> {
             Ok(cursor)
         }
         Fate::Never(refusal) => Err(ProducerError::of_refusal(refusal)),
+        Fate::FencedInDoubt => Err(ProducerError::FencedInDoubt),
         Fate::Unknown => Err(ProducerError::Unknown),
     }
 }

@@ -89,7 +89,9 @@ impl<'a> BundleView<'a> {
         let mut head = None;
         self.marked_requests().map(move |(request, _)| match head {
             Some((session, seq))
-                if request.kind == RequestKind::Operation && request.session == SessionId::NONE =>
+                if request.kind == RequestKind::Operation
+                    && (request.session == SessionId::NONE
+                        || (request.session, request.seq) == (session, seq)) =>
             {
                 Request {
                     session,

@@ -17,6 +17,7 @@ use crate::quorum::FaultModel;
 use crate::types::{Decree, Digest};
 
 mod bundles;
+mod pipelines;
 mod reads;
 mod retries;
 mod tentative;

@@ -108,7 +108,7 @@ impl Streamer {
                         },
                     ),
                     Fate::Never(refusal) => records.on_refused(call, refusal),
-                    Fate::Unknown => {
+                    Fate::Unknown | Fate::FencedInDoubt => {
                         assert!(refusal.is_some(), "a pipeline retries until it is refused");
                     }
                 }
