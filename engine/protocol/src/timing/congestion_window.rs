@@ -172,7 +172,7 @@ impl CongestionWindow {
     }
 
     /// The largest batch while the window has room. Bytes.
-    pub(crate) fn batch_bytes(&self, now: Time) -> usize {
+    pub(super) fn batch_bytes(&self, now: Time) -> usize {
         usize::try_from(self.batch_of(self.window(now))).unwrap_or(usize::MAX)
     }
 

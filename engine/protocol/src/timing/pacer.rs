@@ -109,11 +109,9 @@ impl Pacer {
         }
     }
 
-    /// How many bytes an item may have, if it must fit into one of the next batches.
+    /// The most bytes of an item that the links can take as one batch.
     pub fn item_bytes(&self, now: Time) -> usize {
-        self.window
-            .batch_bytes(now)
-            .min(FULL_BYTES_PER_NODE * self.nodes)
+        self.window.batch_bytes(now)
     }
 
     /// When a small batch leaves at the latest, unless the links are full.
