@@ -32,11 +32,16 @@ def bench(flags: str) -> dict[str, float]:
     }
 
 
+def appends() -> Rows:
+    return {
+        "512 bytes, 8,192 in flight": bench("--producers 1 --snapshot-every 1024 --for 20s"),
+        "512 bytes, 1,000 a second": bench("--producers 1 --snapshot-every 256 --rate 1000 --for 6s"),
+        "64 bytes, 8,192 in flight": bench("--producers 1 --snapshot-every 1024 --op-bytes 64 --for 10s"),
+    }
+
+
 def main() -> Rows:
     return {
-        "appends of 512 bytes, up to a follower: one producer, 8,192 in flight": bench("--producers 1 --snapshot-every 1024 --for 20s"),
-        "the same at 1,000 a second": bench("--producers 1 --snapshot-every 256 --rate 1000 --for 6s"),
-        "appends of 64 bytes, 8,192 in flight": bench("--producers 1 --snapshot-every 1024 --op-bytes 64 --for 10s"),
         "the standard load, puts of 512 bytes on a million keys: one client, 1,024 in flight": bench("--standard --for 80s"),
         "100 clients, each with one call of 64 bytes": bench("--durability sync --identities 100 --snapshot-every 256 --for 15s"),
     }

@@ -22,7 +22,8 @@ ROOT = Path(__file__).resolve().parents[2]
 PAGE = ROOT / "bench/measurements.md"
 # The heading of the first column, and what measures each row once.
 TABLES: dict[str, tuple[str, Callable[[], Rows]]] = {
-    "main": ("four nodes, synced and signed", loads.main),
+    "appends": ("appends of one producer, up to a follower", loads.appends),
+    "main": ("calls of the key-value store", loads.main),
     "loads": ("flags", loads.others),
     "modes": ("flags", loads.modes),
     "links": ("flags", peers.slow_links),
@@ -48,7 +49,7 @@ def caption(runs: int) -> str:
 def write(name: str, runs: list[Rows]) -> None:
     text = f"{table(TABLES[name][0], runs)}\n\n{caption(len(runs))}"
     replace(PAGE, name, text)
-    if name == "main":
+    if name in ("appends", "main"):
         replace(ROOT / "README.md", name, table(TABLES[name][0], runs, ["a second", "p50, ms", "p99, ms"]))
     elif name == "peers":
         (ROOT / "docs/peers.svg").write_text(chart.draw(PAGE.read_text()))

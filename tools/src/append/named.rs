@@ -76,7 +76,7 @@ pub async fn append(
     );
     if is_restored && start == Start::Resume && run.earlier == 0 {
         print_notice!(
-            "twostep: starting at line 1, because this client has appended nothing as {name:?}. The cluster was restored, and the names of its backup belong to the old clients."
+            "twostep: starting at line 1, because this client has appended nothing as {name:?}. The cluster was restored, and the names of its backup belong to the old clients. Ignore this if the name is new."
         );
     }
     let work = run.drive(
@@ -228,7 +228,7 @@ impl Run {
             line => format!("the input is appended up to line {line}"),
         };
         let why = match error.downcast_ref() {
-            Some(ProducerError::Fenced | ProducerError::FencedInDoubt) => "fenced: another process has opened or deleted this name, and may still be appending".to_owned(),
+            Some(ProducerError::Fenced | ProducerError::FencedInDoubt) => "fenced: another process has opened or deleted this name, and may still be appending. Wait until it has ended".to_owned(),
             _ => explained(error),
         };
         // `--resume` counts from the name's first operation, so it could skip lines of this input.

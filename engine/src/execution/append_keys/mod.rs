@@ -20,6 +20,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use indexmap::IndexMap;
 use serde::{Deserialize, Serialize};
 use twostep_protocol::__private::Rule;
 
@@ -129,8 +130,8 @@ struct ClientKeys {
     /// None is empty, and all but the last one are full.
     pages: VecDeque<Page>,
     /// The page of each key, counted from the first one ever, times [`PAGE_KEYS`], plus its place there.
-    #[expect(clippy::disallowed_types, reason = "nothing iterates over it")]
-    places: std::collections::HashMap<Key, usize>,
+    /// Its order does not depend on the hashes.
+    places: IndexMap<Key, usize>,
     dropped_pages: usize,
 }
 
@@ -289,7 +290,7 @@ impl AppendKeys {
             return;
         };
         for entry in keys.pages.pop_front().unwrap_or_default().iter() {
-            keys.places.remove(&entry.key);
+            keys.places.swap_remove(&entry.key);
             self.len -= 1;
         }
         keys.dropped_pages += 1;

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use files::{Crate, File, crates};
 
 /// Files of the engine that host the protocol: they have the files, sockets, clocks and threads.
-const HOSTS: [&str; 29] = [
+const HOSTS: [&str; 32] = [
     "__private.rs",
     "node",
     "discovery",
@@ -37,6 +37,9 @@ const HOSTS: [&str; 29] = [
     "execution/type_check/omissions.rs",
     "mirror",
     "client/pool.rs",
+    "client/fates.rs",
+    "client/pipelines.rs",
+    "client/producer",
     "store/key_value/disk",
     "store/recipes",
     "client/transaction.rs",
