@@ -457,6 +457,12 @@ fn a_watch_learns_of_keys_that_wait_for_their_removal() {
     is_clean_and_reaches(614_414_022, "watch compared at the end");
 }
 
+#[test]
+#[ignore = "slow"]
+fn a_node_without_its_disk_rejoins_after_its_first_peers_have_died_or_left() {
+    is_clean_and_reaches(742_338_915, "operator named a member");
+}
+
 #[track_caller]
 fn is_clean_and_reaches(seed: u64, situation: &'static str) {
     let report = run_byzantine(Mix::default().scenario(seed), seed);

@@ -172,11 +172,18 @@ impl World<'_> {
             self.epoch_of(End::Node(other)) > self.nodes[node].epoch
                 && !self.cluster_of(other).nodes().contains(other)
         };
-        self.nodes[node].is_up && known.iter().all(has_left)
+        // A dead node never learns that admins have replaced it.
+        let is_replaced =
+            |other| !self.is_correct(other) && !self.configuration.nodes().contains(other);
+        self.nodes[node].is_up
+            && known
+                .iter()
+                .all(|other| has_left(other) || is_replaced(other))
     }
 
     /// Its operator brings it the next birth, as `twostep join --from` does.
     pub(super) fn bring_birth(&mut self, node: NodeId) -> Result<(), Finding> {
+        self.reached.note("operator named a member");
         let birth = self.epochs.births[self.nodes[node].epoch].0.clone();
         self.call_before_turn(node, |host, _| host.follow(birth))
     }
