@@ -463,6 +463,12 @@ fn a_node_without_its_disk_rejoins_after_its_first_peers_have_died_or_left() {
     is_clean_and_reaches(742_338_915, "operator named a member");
 }
 
+#[test]
+#[ignore = "slow"]
+fn new_learners_of_version_1_lose_power_before_they_have_saved_any_order() {
+    is_clean_and_reaches(742_339_511, "order of version 1 not kept");
+}
+
 #[track_caller]
 fn is_clean_and_reaches(seed: u64, situation: &'static str) {
     let report = run_byzantine(Mix::default().scenario(seed), seed);

@@ -184,7 +184,12 @@ impl World<'_> {
             _ => Some(0),
         });
         let is_whole = self.promised_from() == floor && self.forfeited.is_empty();
-        if floor > 1
+        // The manual promises an order on disk only from protocol version 2 on.
+        let mut epochs = self.epochs.clusters.iter();
+        let epoch = epochs.rfind(|epoch| epoch.base().0 + 1 < floor);
+        if epoch.is_some_and(|epoch| epoch.version() == 1) {
+            self.reached.note("order of version 1 not kept");
+        } else if floor > 1
             && is_whole
             && kept
                 .min()
