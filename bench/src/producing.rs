@@ -111,7 +111,7 @@ fn label(producer: u16, sequence: u64) -> u64 {
     sequence << 16 | u64::from(producer)
 }
 
-/// A checksum of which operation has which place. The order of additions does not matter.
+/// Sums a hash of each operation and its place, in any order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Places(u64);
 

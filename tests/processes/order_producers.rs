@@ -454,7 +454,7 @@ fn bad_input_names_its_cause_and_changes_nothing() {
     }
 }
 
-/// Does the work for each number below `count`, with so many in flight.
+/// Does the work for each number below `count`, for several numbers at a time.
 fn in_parallel(count: u64, in_flight: usize, work: impl Fn(u64) + Sync) {
     let next = AtomicU64::new(0);
     let numbers = || {

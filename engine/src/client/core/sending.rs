@@ -55,7 +55,7 @@ impl ClientCore {
         self.pacer.item_bytes(now)
     }
 
-    /// Whether the next flush could send another call of this session with so many bytes.
+    /// Whether the next flush could send another call of this session with this length.
     pub(in crate::client) fn room_behind(
         &mut self,
         session: SessionHandle,
