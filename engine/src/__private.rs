@@ -253,6 +253,17 @@ pub mod producers {
     };
 }
 
+/// The agreed retention and named consumers, for the gateway, the tools and the simulator.
+pub mod retention {
+    pub use crate::execution::retention::setting::{
+        AdminSignature, Retention, RetentionChange, RetentionSetting, nonce_for_order, only_orders,
+    };
+    pub use crate::execution::retention::wire::{
+        ConsumerId, ConsumerState, Report, RetentionAnswer, RetentionRefusal, RetentionRequest,
+        RetentionState,
+    };
+}
+
 /// Waits for the calls of a pool that are under way. No later one begins.
 pub async fn drain(sessions: &crate::SessionPool) {
     sessions.drain().await;

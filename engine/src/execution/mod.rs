@@ -16,6 +16,7 @@ mod registry;
 pub(crate) mod releases;
 pub mod replicated;
 pub mod responder;
+pub(crate) mod retention;
 pub mod safe_change;
 pub mod session;
 pub mod snapshot;

@@ -56,23 +56,14 @@ impl Note {
     pub fn assembled_bytes(&self) -> usize {
         self.assembled.iter().map(|(_, whole)| whole.len()).sum()
     }
-}
 
-/// A decree as a learner has executed it.
-#[derive(Clone, Debug)]
-pub struct ExecutedDecree {
-    pub note: Note,
-    pub batch: Batch,
-}
-
-impl ExecutedDecree {
-    /// Calls `each` with the index, the client and the bytes of all that the state machine got.
-    pub fn operations(&self, mut each: impl FnMut(u32, ClientId, &[u8])) {
-        let (mut assembled, mut index) = (self.note.assembled.iter().peekable(), 0_u32);
-        for bundle in self.batch.bundles() {
+    /// As [`ExecutedDecree::operations`], for the batch of this note.
+    pub(crate) fn operations_in(&self, batch: &Batch, mut each: impl FnMut(u32, ClientId, &[u8])) {
+        let (mut assembled, mut index) = (self.assembled.iter().peekable(), 0_u32);
+        for bundle in batch.bundles() {
             for request in bundle.requests() {
                 let own = match request.kind {
-                    _ if self.note.skipped.binary_search(&index).is_ok() => None,
+                    _ if self.skipped.binary_search(&index).is_ok() => None,
                     RequestKind::Operation => Some(request.operation),
                     RequestKind::Part => Append::parse(request.operation).map(|one| one.operation),
                     _ => None,
@@ -84,5 +75,19 @@ impl ExecutedDecree {
                 index += 1;
             }
         }
+    }
+}
+
+/// A decree as a learner has executed it.
+#[derive(Clone, Debug)]
+pub struct ExecutedDecree {
+    pub note: Note,
+    pub batch: Batch,
+}
+
+impl ExecutedDecree {
+    /// Calls `each` with the index, the client and the bytes of all that the state machine got.
+    pub fn operations(&self, each: impl FnMut(u32, ClientId, &[u8])) {
+        self.note.operations_in(&self.batch, each);
     }
 }

@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use crate::execution::append_keys::{AppendKeys, KeyFrame, MARK};
 use crate::execution::producers::{FRAME_PREFIX, ProducerFrame, ProducerTable};
+use crate::execution::retention::{self, RetentionFrame, RetentionTable};
 use crate::execution::state_machine::{Context, SnapshotReader};
 use crate::message::part::Part;
 use crate::types::{ClientId, SessionId, Timestamp};
@@ -30,6 +31,8 @@ pub struct OpenTransactions {
     /// Appends are parts, too. Their keys and producers follow the open transactions in an image.
     pub(super) keys: AppendKeys,
     pub(super) producers: ProducerTable,
+    /// What an image has brought, until the executor shares it with the threads of the order.
+    pub(super) loaded_retention: RetentionTable,
 }
 
 /// The open transactions after one decree.
@@ -38,6 +41,7 @@ pub struct TransactionImage {
     pieces: VecDeque<(Name, Timestamp, Arc<Vec<u8>>)>,
     keys: VecDeque<KeyFrame>,
     producers: VecDeque<ProducerFrame>,
+    pub(super) retention: VecDeque<RetentionFrame>,
 }
 
 type Name = (ClientId, SessionId);
@@ -105,6 +109,7 @@ impl OpenTransactions {
             pieces: pieces.collect(),
             keys: self.keys.image(),
             producers: self.producers.image(),
+            retention: VecDeque::new(),
         }
     }
 
@@ -112,6 +117,9 @@ impl OpenTransactions {
     pub fn feed(&mut self, frame: &[u8]) -> io::Result<()> {
         if let Some(producer) = frame.strip_prefix(&FRAME_PREFIX) {
             return self.producers.feed(producer);
+        }
+        if let Some(retention) = frame.strip_prefix(&retention::FRAME_PREFIX) {
+            return self.loaded_retention.feed(retention);
         }
         if let Some(page) = frame.strip_prefix(&MARK) {
             return self.keys.feed(page);
@@ -148,10 +156,9 @@ impl OpenTransactions {
 impl SnapshotReader for TransactionImage {
     fn next(&mut self, chunk: &mut Vec<u8>) -> io::Result<bool> {
         let Some(((client, session), deadline, piece)) = self.pieces.pop_front() else {
-            let written = match self.keys.pop_front() {
-                Some(frame) => Some(frame.write(chunk)),
-                None => self.producers.pop_front().map(|frame| frame.write(chunk)),
-            };
+            let written = (self.keys.pop_front().map(|frame| frame.write(chunk)))
+                .or_else(|| self.producers.pop_front().map(|frame| frame.write(chunk)))
+                .or_else(|| self.retention.pop_front().map(|frame| frame.write(chunk)));
             return Ok(written.transpose()?.is_some());
         };
         let head = (client.0, session.decree.0, session.index, deadline.0);

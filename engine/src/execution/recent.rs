@@ -13,6 +13,8 @@ use twostep_net::WakeUp;
 use super::changes::{ChangedKeys, Ranges};
 use super::link::{Link, Summary};
 use super::notes::{Assembled, ExecutedDecree, Note};
+use super::retention::RetentionTable;
+use super::retention::weight::Weight;
 use super::state_machine::SnapshotReader;
 use crate::clients::ClientDirectory;
 use crate::configuration::Configuration;
@@ -54,6 +56,7 @@ struct Watched {
     steps: AtomicU64,
     /// Of the task that saves notes.
     saver: Mutex<Option<WakeUp>>,
+    retention: Mutex<RetentionTable>,
 }
 
 #[derive(Debug, Default)]
@@ -136,6 +139,11 @@ impl RecentDecrees {
         }
         skipped.sort_unstable();
         assembled.sort_unstable_by_key(|(index, _)| *index);
+    }
+
+    /// What the next decree counts, once all its requests are executed.
+    pub(crate) fn weight(&self, batch: &Batch, length: usize) -> Weight {
+        Weight::of(&self.next, batch, length)
     }
 
     /// `length` is that of the body, as all learners count it.
@@ -296,6 +304,11 @@ impl Recent {
 impl SharedDecrees {
     pub fn lock(&self) -> MutexGuard<'_, Recent> {
         lock(&self.0.recent)
+    }
+
+    /// Only the executor changes it. It waits for this lock after each decree, so hold it briefly.
+    pub(crate) fn retention(&self) -> MutexGuard<'_, RetentionTable> {
+        lock(&self.0.retention)
     }
 
     fn on_step(&self, recent: &mut Recent) {

@@ -63,6 +63,10 @@ impl Registry {
         }
     }
 
+    pub fn configuration(&self) -> &Configuration {
+        &self.configuration
+    }
+
     pub fn clients(&self) -> &ClientDirectory {
         &self.clients
     }

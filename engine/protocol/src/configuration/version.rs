@@ -98,6 +98,8 @@ rules! {
     RevocationEndsSessions = 4,
     /// Learners keep named producers, and execute their appends in sequence.
     NamedProducers = 4,
+    /// Learners keep the retention and the named consumers, and agree on what has expired.
+    AgreedRetention = 4,
 }
 
 /// An epoch needs a newer program.

@@ -63,7 +63,7 @@ impl<S: StateMachine> Executor<S> {
         self.sessions.write_canonical(|bytes| {
             hasher.update(bytes);
         });
-        let (mut open, mut piece) = (self.transactions.image(), Vec::new());
+        let (mut open, mut piece) = (self.tables_image(), Vec::new());
         while let Ok(true) = open.next(&mut piece) {
             hasher.update(&piece);
             piece.clear();

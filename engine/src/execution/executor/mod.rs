@@ -36,6 +36,7 @@ mod body_length;
 mod digests;
 mod external;
 mod forecast;
+mod images;
 mod lookups;
 mod ordered_append;
 mod parts;
@@ -47,7 +48,6 @@ mod resumption;
 mod schedule;
 mod tentative;
 
-use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 
@@ -70,14 +70,15 @@ use crate::execution::epoch_plan::PlannedSuccessor;
 use crate::execution::open_transactions::OpenTransactions;
 use crate::execution::recent::{RecentDecrees, SharedDecrees};
 use crate::execution::registry::Registry;
-use crate::execution::session::{SessionReader, SessionTable};
+use crate::execution::retention::RetentionTable;
+use crate::execution::session::SessionTable;
+use crate::execution::snapshot::Image;
 use crate::execution::snapshot::resting::OrderedSince;
-use crate::execution::snapshot::{Image, ImageReader, SealedSnapshot, chunk_bytes};
-use crate::execution::state_machine::{ChunkSource, SnapshotReader, StateMachine, StateTrouble};
+use crate::execution::state_machine::{StateMachine, StateTrouble};
 use crate::machine::{Input, Question, Replies};
+use crate::message::EpochDecision;
 use crate::message::batch::Batch;
 use crate::message::wire::Bounds;
-use crate::message::{EpochDecision, Snapshot};
 use crate::protocol::client_auth::verifier::RequestVerifier;
 use crate::types::{ClientId, Decree, Digest, Timestamp};
 
@@ -172,6 +173,7 @@ impl<S: StateMachine> Executor<S> {
         machine.enter_epoch(configuration);
         let mut recent = RecentDecrees::default();
         recent.enter(configuration);
+        *recent.shared().retention() = RetentionTable::new(configuration);
         let mut registry = Registry::new(configuration);
         if machine.makes_blocks() {
             registry.admit_learners();
@@ -285,6 +287,10 @@ impl<S: StateMachine> Executor<S> {
         if let Some(state) = state {
             hasher.update(&state.0);
         }
+        if Rule::AgreedRetention.holds_in(self.version) {
+            let weight = self.recent.weight(batch, length);
+            self.stream().retention().on_decree(decree, time, weight);
+        }
         self.recent.changed.add_those_of(&mut self.machine);
         let is_linked = Rule::LinkedNotes.holds_in(self.version);
         self.results = self.recent.finish(
@@ -314,14 +320,6 @@ impl<S: StateMachine> Executor<S> {
         self.keep_if_due(length as u64);
     }
 
-    /// An image of the last decree, with this as its state.
-    fn image_with(&self, state: Box<dyn SnapshotReader>) -> Image {
-        let (chunk_bytes, clients) = (chunk_bytes(&self.limits), self.registry.to_bytes());
-        let (after, sessions) = ((self.executed, self.time), self.sessions.image());
-        Image::new(after, chunk_bytes, clients, sessions, state)
-            .with_transactions(&self.transactions)
-    }
-
     fn executed_last(&mut self) -> Executed<'_> {
         Executed {
             epoch: self.registry.take_decision(),
@@ -338,90 +336,6 @@ impl<S: StateMachine> Executor<S> {
 
     pub fn stream(&self) -> &SharedDecrees {
         self.recent.shared()
-    }
-
-    /// An image of the last decree, out of turn.
-    pub(crate) fn image_now(&mut self) -> Image {
-        self.undo_tentative();
-        self.image_with(self.machine.snapshot())
-    }
-
-    /// Takes the newest image. None if it was taken already.
-    pub fn take_image(&mut self) -> Option<Image> {
-        self.image.take()
-    }
-
-    /// Loads the state and the sessions of a certified snapshot. Execution goes on after its
-    /// decree. After an error, clients and sessions are as they were. So is the state, if the state
-    /// machine has refused it and [keeps its promise](StateMachine::restore).
-    pub fn install(&mut self, snapshot: &Snapshot, chunks: &mut dyn ChunkSource) -> io::Result<()> {
-        self.load((snapshot.decree, snapshot.results), chunks, S::restore)
-    }
-
-    /// Loads the image of a decree with these results. `restore` gets the chunks of its state.
-    pub(crate) fn load(
-        &mut self,
-        (decree, results): (Decree, Digest),
-        chunks: &mut dyn ChunkSource,
-        restore: impl FnOnce(&mut S, &mut dyn ChunkSource) -> io::Result<()>,
-    ) -> io::Result<()> {
-        self.undo_tentative();
-        let session_bytes_max = SessionReader::session_bytes_max(&self.limits);
-        let mut image = ImageReader::new(chunks, session_bytes_max);
-        let time = image.time()?;
-        let mut sessions = SessionReader::new(&self.limits);
-        let (mut frame, mut registry) = (Vec::new(), Vec::new());
-        let broken = |why| io::Error::new(io::ErrorKind::InvalidData, why);
-        while image.next_frame(&mut frame)? {
-            registry.extend_from_slice(&frame);
-            if registry.len() > 2 * self.limits.body_bytes_max as usize {
-                break;
-            }
-        }
-        while image.next_frame(&mut frame)? {
-            sessions.feed(&frame).map_err(broken)?;
-        }
-        let sessions = sessions.finish().map_err(broken)?;
-        let registry = Registry::parse(&registry).ok_or_else(broken_registry)?;
-        restore(&mut self.machine, &mut image)?;
-        self.may_hold_kept = false;
-        (self.transactions, self.sessions) = (image.finish()?, sessions);
-        self.registry.install(registry);
-        self.continue_after(decree, results);
-        self.schedule.bytes = 0;
-        self.keep_soon();
-        self.image = None;
-        self.time = time;
-        Ok(())
-    }
-
-    fn continue_after(&mut self, decree: Decree, results: Digest) {
-        (self.executed, self.results) = (decree, results);
-        self.recent.resume(decree, self.registry.shared_clients());
-        self.stream().lock().results = Some(results);
-    }
-
-    /// Begins with the state of another cluster's snapshot: before decree 1, or after its decree if this
-    /// cluster continues that order.
-    pub fn begin_with(&mut self, snapshot: SealedSnapshot) -> io::Result<()> {
-        let (decree, results) = (snapshot.snapshot.decree, snapshot.snapshot.results);
-        let (time, mut tables) = snapshot.load_state_and_tables(&mut self.machine)?;
-        if self.stream().lock().needed == decree.0 {
-            self.continue_after(decree, results);
-            if Rule::RestoredKeys.holds_in(self.version) {
-                self.transactions.keys = tables.keys;
-            }
-        } else {
-            tables.producers.drop_receipts();
-        }
-        tables.producers.fence_all(&self.scope);
-        self.transactions.producers = tables.producers;
-        self.may_hold_kept = false;
-        // The time of the other cluster may have run ahead.
-        if !Rule::TimeSetBack.holds_in(self.version) {
-            self.time = time;
-        }
-        Ok(())
     }
 
     /// Takes the replies of the last decree. The executor reuses the memory of `spare` for the next
@@ -532,6 +446,7 @@ impl<S: StateMachine> Executor<S> {
             && self.executed == configuration.base()
         {
             self.time = self.time.min(time);
+            self.stream().retention().set_time_back(time);
         }
         self.limits = *configuration.limits();
         self.reply_bytes_max = self.limits.reply_bytes_max as usize;
@@ -542,6 +457,7 @@ impl<S: StateMachine> Executor<S> {
         self.scope = configuration.scope();
         self.schedule.enter(configuration);
         self.recent.enter(configuration);
+        self.stream().retention().enter(configuration);
         self.keep_soon();
         self.body_length = BodyLength::new(configuration);
         self.registry.enter(configuration, verifier);
@@ -568,14 +484,12 @@ impl<S: StateMachine> Executor<S> {
     /// When the state machine wants a decree. No time that has passed: such a decree is already there.
     pub fn wake_at(&self) -> Option<Timestamp> {
         let next = Timestamp(self.time.0.saturating_add(1));
-        let mut wanted = self.machine.wake_at();
-        if !self.transactions.is_empty() {
-            wanted = wanted
-                .into_iter()
-                .chain(self.transactions.next_deadline())
-                .min();
-        }
-        wanted.map(|at| at.max(next))
+        let wanted = [
+            self.machine.wake_at(),
+            self.transactions.next_deadline(),
+            self.stream().retention().wake_at(),
+        ];
+        wanted.into_iter().flatten().min().map(|at| at.max(next))
     }
 
     /// The running digest of all replies up to [`Executor::executed`].
@@ -587,10 +501,6 @@ impl<S: StateMachine> Executor<S> {
 /// The agreed time of the next decree: it rises, even if clocks were set back.
 fn time_after(time: Timestamp, batch: &Batch) -> Timestamp {
     Timestamp(time.0.saturating_add(1)).max(batch.time())
-}
-
-fn broken_registry() -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, "these are no clients")
 }
 
 #[cfg(test)]

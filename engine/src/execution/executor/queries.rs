@@ -7,6 +7,7 @@ use twostep_protocol::__private::Rule;
 use super::Executor;
 use crate::execution::producers::PAGE_NAMES;
 use crate::execution::producers::wire::ProducerRequest;
+use crate::execution::retention::wire::RetentionRequest;
 use crate::execution::state_machine::{StateMachine, Unsupported};
 use crate::execution::stream::PageQuestion;
 use crate::machine::Input;
@@ -38,6 +39,14 @@ impl<S: StateMachine> Executor<S> {
             self.transactions
                 .producers
                 .read(client, request, PAGE_NAMES)
+                .write(self.reply_bytes_max, &mut self.reply);
+            true
+        } else if Rule::AgreedRetention.holds_in(self.version)
+            && let Some(request) = RetentionRequest::parse_question(question)
+        {
+            let table = self.recent.shared().retention();
+            table
+                .read(client, self.registry.clients(), &request)
                 .write(self.reply_bytes_max, &mut self.reply);
             true
         } else {

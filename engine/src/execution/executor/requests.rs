@@ -9,6 +9,7 @@ use super::reply_budget::shortened;
 use super::{Duplicates, Executor, queries};
 use crate::execution::producers::ORDERED_PAGE_NAMES;
 use crate::execution::producers::wire::ProducerRequest;
+use crate::execution::retention::wire::RetentionRequest;
 use crate::execution::session::{Fingerprint, SessionVerdict};
 use crate::execution::state_machine::{Context, StateMachine};
 use crate::message::batch::{Batch, Request, RequestKind};
@@ -288,6 +289,20 @@ impl<S: StateMachine> Executor<S> {
                         Some(request) => producers
                             .execute(context, &self.scope, request)
                             .write(bytes_max, reply),
+                        None if Rule::AgreedRetention.holds_in(self.version)
+                            && let Some(request) = RetentionRequest::parse(operation) =>
+                        {
+                            let registry = &self.registry;
+                            let mut table = self.recent.shared().retention();
+                            table
+                                .execute(
+                                    context,
+                                    registry.configuration(),
+                                    registry.clients(),
+                                    request,
+                                )
+                                .write(bytes_max, reply);
+                        }
                         None => {
                             revoked = self
                                 .registry
@@ -346,6 +361,8 @@ impl<S: StateMachine> Executor<S> {
                 self.sessions.drop_client(client);
                 self.transactions.keys.drop_horizon(client);
             }
+            let is_revoked = |client| self.registry.clients().has_revoked(client);
+            self.stream().retention().drop_revoked(is_revoked);
         }
     }
 }

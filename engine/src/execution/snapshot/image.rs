@@ -69,9 +69,9 @@ impl Image {
         }
     }
 
-    pub(crate) fn with_transactions(self, open: &OpenTransactions) -> Image {
+    pub(crate) fn with_transactions(self, transactions: TransactionImage) -> Image {
         Image {
-            transactions: open.image(),
+            transactions,
             ..self
         }
     }

@@ -23,7 +23,7 @@ use crate::execution::link::{Link, Summary};
 use crate::execution::state_machine::Context;
 use crate::execution::state_machine::{ChunkSource, SnapshotReader, TroubleKind};
 use crate::message::batch::{Bundle, BundleWriter, Request, RequestKind};
-use crate::message::{Outcome, RequestNames, reply_digest};
+use crate::message::{Outcome, RequestNames, Snapshot, reply_digest};
 use crate::quorum::FaultModel;
 use crate::store::key_value::{KeyValue, Operation};
 use crate::types::{Seq, SessionId, Timestamp};

@@ -1,0 +1,126 @@
+//! Makes images of the executor's state, and loads those of snapshots and backups.
+
+use std::io;
+
+use twostep_protocol::__private::Rule;
+
+use super::Executor;
+use crate::execution::open_transactions::TransactionImage;
+use crate::execution::registry::Registry;
+use crate::execution::session::SessionReader;
+use crate::execution::snapshot::{Image, ImageReader, SealedSnapshot, chunk_bytes};
+use crate::execution::state_machine::{ChunkSource, SnapshotReader, StateMachine};
+use crate::message::Snapshot;
+use crate::types::{Decree, Digest};
+
+impl<S: StateMachine> Executor<S> {
+    /// An image of the last decree, with this as its state.
+    pub(super) fn image_with(&self, state: Box<dyn SnapshotReader>) -> Image {
+        let (chunk_bytes, clients) = (chunk_bytes(&self.limits), self.registry.to_bytes());
+        let (after, sessions) = ((self.executed, self.time), self.sessions.image());
+        Image::new(after, chunk_bytes, clients, sessions, state)
+            .with_transactions(self.tables_image())
+    }
+
+    /// All that follows the state in an image.
+    pub(super) fn tables_image(&self) -> TransactionImage {
+        let mut image = self.transactions.image();
+        image.retention = self.stream().retention().image();
+        image
+    }
+
+    /// An image of the last decree, out of turn.
+    pub(crate) fn image_now(&mut self) -> Image {
+        self.undo_tentative();
+        self.image_with(self.machine.snapshot())
+    }
+
+    /// Takes the newest image. None if it was taken already.
+    pub fn take_image(&mut self) -> Option<Image> {
+        self.image.take()
+    }
+
+    /// Loads the state and the sessions of a certified snapshot. Execution goes on after its
+    /// decree. After an error, clients and sessions are as they were. So is the state, if the state
+    /// machine has refused it and [keeps its promise](StateMachine::restore).
+    pub fn install(&mut self, snapshot: &Snapshot, chunks: &mut dyn ChunkSource) -> io::Result<()> {
+        self.load((snapshot.decree, snapshot.results), chunks, S::restore)
+    }
+
+    /// Loads the image of a decree with these results. `restore` gets the chunks of its state.
+    pub(crate) fn load(
+        &mut self,
+        (decree, results): (Decree, Digest),
+        chunks: &mut dyn ChunkSource,
+        restore: impl FnOnce(&mut S, &mut dyn ChunkSource) -> io::Result<()>,
+    ) -> io::Result<()> {
+        self.undo_tentative();
+        let session_bytes_max = SessionReader::session_bytes_max(&self.limits);
+        let mut image = ImageReader::new(chunks, session_bytes_max);
+        let time = image.time()?;
+        let mut sessions = SessionReader::new(&self.limits);
+        let (mut frame, mut registry) = (Vec::new(), Vec::new());
+        let broken = |why| io::Error::new(io::ErrorKind::InvalidData, why);
+        while image.next_frame(&mut frame)? {
+            registry.extend_from_slice(&frame);
+            if registry.len() > 2 * self.limits.body_bytes_max as usize {
+                break;
+            }
+        }
+        while image.next_frame(&mut frame)? {
+            sessions.feed(&frame).map_err(broken)?;
+        }
+        let sessions = sessions.finish().map_err(broken)?;
+        let registry = Registry::parse(&registry).ok_or_else(broken_registry)?;
+        restore(&mut self.machine, &mut image)?;
+        self.may_hold_kept = false;
+        (self.transactions, self.sessions) = (image.finish()?, sessions);
+        *self.recent.shared().retention() = std::mem::take(&mut self.transactions.loaded_retention);
+        self.registry.install(registry);
+        self.continue_after(decree, results);
+        self.schedule.bytes = 0;
+        self.keep_soon();
+        self.image = None;
+        self.time = time;
+        Ok(())
+    }
+
+    fn continue_after(&mut self, decree: Decree, results: Digest) {
+        (self.executed, self.results) = (decree, results);
+        self.recent.resume(decree, self.registry.shared_clients());
+        self.stream().lock().results = Some(results);
+    }
+
+    /// Begins with the state of another cluster's snapshot: before decree 1, or after its decree if this
+    /// cluster continues that order.
+    pub fn begin_with(&mut self, snapshot: SealedSnapshot) -> io::Result<()> {
+        let (decree, results) = (snapshot.snapshot.decree, snapshot.snapshot.results);
+        let (time, mut tables) = snapshot.load_state_and_tables(&mut self.machine)?;
+        if self.stream().lock().needed == decree.0 {
+            self.stream()
+                .retention()
+                .inherit_all(tables.loaded_retention);
+            self.continue_after(decree, results);
+            if Rule::RestoredKeys.holds_in(self.version) {
+                self.transactions.keys = tables.keys;
+            }
+        } else {
+            self.stream()
+                .retention()
+                .inherit_setting(&tables.loaded_retention);
+            tables.producers.drop_receipts();
+        }
+        tables.producers.fence_all(&self.scope);
+        self.transactions.producers = tables.producers;
+        self.may_hold_kept = false;
+        // The time of the other cluster may have run ahead.
+        if !Rule::TimeSetBack.holds_in(self.version) {
+            self.time = time;
+        }
+        Ok(())
+    }
+}
+
+fn broken_registry() -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, "these are no clients")
+}

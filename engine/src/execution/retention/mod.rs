@@ -1,0 +1,202 @@
+//! What the cluster keeps of its order: replicated state (protocol.md section 16).
+//!
+//! The table holds the admins' setting and the named consumers. After each decree it decides which
+//! operations have expired, so all learners agree on that. `node/order/retention/` deletes the files.
+
+mod consumers;
+mod image;
+mod marks;
+mod requests;
+pub(crate) mod setting;
+pub(crate) mod weight;
+pub(crate) mod wire;
+
+use serde::{Deserialize, Serialize};
+use twostep_protocol::__private::Rule;
+
+use self::consumers::{CommitRate, Consumers};
+pub(crate) use self::image::{FRAME_PREFIX, RetentionFrame};
+use self::marks::{Mark, Marks, nanos, tick};
+use self::setting::{Retention, RetentionSetting, only_orders};
+use self::weight::Weight;
+use self::wire::{ConsumerId, ConsumerState, RetentionState};
+use crate::configuration::Configuration;
+use crate::types::{ClientId, Decree, Timestamp};
+
+/// Enough for most orders, so that execution allocates nothing.
+const MARKS_RESERVED: usize = 512;
+
+#[derive(Debug, Default)]
+pub(crate) struct RetentionTable {
+    head: Head,
+    consumers: Consumers,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct Head {
+    setting: Option<RetentionSetting>,
+    changes: u64,
+    /// The last decree before protocol version 4. It and earlier ones have no marks.
+    unmarked: u64,
+    marks: Marks,
+    /// The sum of [`Weight::wasted`].
+    wasted_bytes: u64,
+    rate: CommitRate,
+}
+
+impl RetentionTable {
+    /// The table before the first decree of this cluster.
+    pub fn new(cluster: &Configuration) -> RetentionTable {
+        let mut table = RetentionTable::default();
+        table.head.setting = only_orders(cluster).then_some(RetentionSetting::USUAL);
+        table.head.marks.kept.reserve(MARKS_RESERVED);
+        table.enter(cluster);
+        table
+    }
+
+    /// The next decrees belong to this epoch. Reads may come before its first one.
+    pub fn enter(&mut self, epoch: &Configuration) {
+        if Rule::AgreedRetention.holds_in(epoch.version()) && self.head.marks.now.decree == 0 {
+            self.head.unmarked = epoch.base().0;
+        }
+    }
+
+    /// A restored cluster with a new order takes only the setting of its backup.
+    pub fn inherit_setting(&mut self, backup: &RetentionTable) {
+        self.head.setting = backup.setting().or(self.setting());
+    }
+
+    /// A restored cluster continues the order of its backup.
+    pub fn inherit_all(&mut self, mut backup: RetentionTable) {
+        if backup.is_in_use() {
+            backup.head.setting = backup.setting().or(self.setting());
+            *self = backup;
+        }
+    }
+
+    /// False until the first decree of protocol version 4, unless the cluster began with a setting.
+    fn is_in_use(&self) -> bool {
+        self.head.marks.now.decree > 0 || self.setting().is_some()
+    }
+
+    pub fn setting(&self) -> Option<RetentionSetting> {
+        self.head.setting
+    }
+
+    /// All requests of this decree are executed.
+    pub fn on_decree(&mut self, decree: Decree, time: Timestamp, weight: Weight) {
+        let head = &mut self.head;
+        if head.marks.now.decree == 0 {
+            head.unmarked = decree.0 - 1;
+        }
+        head.wasted_bytes += weight.wasted;
+        let age = head.setting.and_then(|setting| setting.retention.age());
+        head.marks.advance(decree.0, time.0, weight.counted, age);
+        if let Some(mark) = self.setting().and_then(|setting| self.expiry(setting)) {
+            self.head.marks.expire_up_to(mark);
+        }
+    }
+
+    /// Admins have set the agreed time back.
+    pub fn set_time_back(&mut self, time: Timestamp) {
+        self.head.marks.set_back(time.0);
+    }
+
+    pub fn drop_revoked(&mut self, is_revoked: impl Fn(ClientId) -> bool) {
+        self.consumers
+            .remove_clients(|client| is_revoked(ClientId(client)));
+    }
+
+    /// The newest kept mark that expires under this setting.
+    fn expiry(&self, setting: RetentionSetting) -> Option<Mark> {
+        let marks = &self.head.marks;
+        let beyond = marks.beyond(setting.retention);
+        let last = beyond.last()?;
+        // A consumer before one of these marks needs more than the hold.
+        let unheld =
+            beyond.partition_point(|mark| last.bytes - mark.bytes >= setting.consumer_hold);
+        let overruns_below = beyond[..unheld].last().unwrap_or(&marks.expired).decree;
+        let slowest = self.consumers.first_from(overruns_below);
+        let unneeded = beyond.partition_point(|mark| slowest.is_none_or(|at| mark.decree <= at));
+        beyond[..unneeded].last().copied()
+    }
+
+    /// When an idle cluster needs a decree, so that its operations age.
+    pub fn wake_at(&self) -> Option<Timestamp> {
+        let retention = self.setting()?.retention;
+        let marks = &self.head.marks;
+        let next = marks.now.time.saturating_add(nanos(tick(retention.age()?)));
+        (marks.beyond(retention).len() < marks.kept.len()).then_some(Timestamp(next))
+    }
+
+    pub fn state(&self) -> RetentionState {
+        self.state_with(self.setting(), None)
+    }
+
+    fn state_with(
+        &self,
+        setting: Option<RetentionSetting>,
+        expiry: Option<Mark>,
+    ) -> RetentionState {
+        let marks = &self.head.marks;
+        let expired = expiry.unwrap_or(marks.expired);
+        RetentionState {
+            setting,
+            changes: self.head.changes,
+            expired: expired.decree,
+            expired_time: expired.time,
+            newest_operation: self.newest_operation(),
+            kept_bytes: marks.now.bytes - expired.bytes,
+        }
+    }
+
+    fn newest_operation(&self) -> u64 {
+        let (newest, _) = self.head.marks.around(u64::MAX);
+        newest.decree.max(self.head.unmarked)
+    }
+
+    /// Ascending. The default id is below all others.
+    pub fn consumers_after(
+        &self,
+        id: &ConsumerId,
+    ) -> impl Iterator<Item = ConsumerState> + use<'_> {
+        let marks = &self.head.marks;
+        let beyond = self
+            .setting()
+            .and_then(|it| marks.beyond(it.retention).last());
+        let newest = self.newest_operation();
+        self.consumers.after(id).map(move |(id, consumer)| {
+            let decree = consumer.place.decree;
+            let is_overrun = decree < marks.expired.decree;
+            let (before, after) = marks.around(decree);
+            let held = beyond.filter(|_| !is_overrun);
+            let next = if is_overrun { Some(before) } else { after };
+            ConsumerState {
+                id: id.clone(),
+                place: consumer.place,
+                report: consumer.reports.back().cloned(),
+                lag_decrees: newest.saturating_sub(decree),
+                waiting_since: next.map(|mark| mark.time),
+                held_bytes: held.map_or(0, |last| last.bytes.saturating_sub(before.bytes)),
+                is_overrun,
+                is_diverged: consumer.is_diverged,
+            }
+        })
+    }
+
+    /// A decree after which the operations count at least `bytes`. None if the marks do not reach that far.
+    pub fn decree_before(&self, bytes: u64) -> Option<u64> {
+        Some(
+            self.head
+                .marks
+                .beyond(Retention::Bytes(bytes))
+                .last()?
+                .decree,
+        )
+    }
+
+    /// What all decrees since protocol version 4 have taken on disk beyond what they count.
+    pub fn wasted_bytes(&self) -> u64 {
+        self.head.wasted_bytes
+    }
+}

@@ -1,0 +1,173 @@
+//! What admins decide about the stored order, and how they sign that.
+
+use std::fmt;
+use std::str::FromStr;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use twostep_crypto::{Context, Identity, Scope, Signable, Signature, Signed};
+use twostep_protocol::__private::Rule;
+
+use crate::configuration::Configuration;
+use crate::types::{ClientId, Party};
+
+/// Begins the nonce of a cluster that only orders. The cluster's id must cover this choice, and clients
+/// of earlier releases refuse a cluster file with a new key.
+const ORDER_MARK: [u8; 8] = *b"order:7d";
+const SECONDS: [(&str, u64); 4] = [("d", 86_400), ("h", 3600), ("m", 60), ("s", 1)];
+const BYTES: [(&str, u64); 9] = [
+    ("TiB", 1 << 40),
+    ("TB", 1_000_000_000_000),
+    ("GiB", 1 << 30),
+    ("GB", 1_000_000_000),
+    ("MiB", 1 << 20),
+    ("MB", 1_000_000),
+    ("KiB", 1 << 10),
+    ("kB", 1000),
+    ("B", 1),
+];
+
+/// How long an operation stays readable. Its text is `forever`, a time such as `7d`, or a size such as `500GiB`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Retention {
+    Forever,
+    Seconds(u64),
+    /// Until later operations [count](super::weight) this much.
+    Bytes(u64),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RetentionSetting {
+    pub retention: Retention,
+    /// How much the cluster keeps beyond its retention for a named consumer. Bytes.
+    pub consumer_hold: u64,
+}
+
+impl RetentionSetting {
+    /// That of a cluster that was made with `--order`.
+    pub const USUAL: RetentionSetting = RetentionSetting {
+        retention: Retention::Seconds(7 * 86_400),
+        consumer_hold: 4 << 30,
+    };
+
+    pub fn is_valid(self) -> bool {
+        !matches!(self.retention, Retention::Seconds(0) | Retention::Bytes(0))
+    }
+}
+
+/// Turns a random nonce into that of a cluster which only orders, and begins with the usual setting.
+pub fn nonce_for_order(mut nonce: [u8; 16]) -> [u8; 16] {
+    nonce[..ORDER_MARK.len()].copy_from_slice(&ORDER_MARK);
+    nonce
+}
+
+pub fn only_orders(cluster: &Configuration) -> bool {
+    cluster.nonce().starts_with(&ORDER_MARK) && Rule::AgreedRetention.holds_in(cluster.version())
+}
+
+impl Retention {
+    pub fn age(self) -> Option<Duration> {
+        match self {
+            Retention::Seconds(seconds) => Some(Duration::from_secs(seconds)),
+            Retention::Forever | Retention::Bytes(_) => None,
+        }
+    }
+}
+
+impl FromStr for Retention {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Retention, String> {
+        let wrong = |cause: &str| {
+            format!(
+                "{text:?} {cause}; expected a time such as 7d, a size such as 500GiB, or forever"
+            )
+        };
+        let unknown = || wrong("is no number with a known unit");
+        let retention = if text == "forever" {
+            Retention::Forever
+        } else if text.ends_with(['B', 'b']) {
+            Retention::Bytes(parse_size::parse_size(text).map_err(|_| unknown())?)
+        } else if text.contains('M') {
+            return Err(wrong("could mean minutes, months or megabytes"));
+        } else {
+            let time = humantime::parse_duration(text).map_err(|_| unknown())?;
+            if time.subsec_nanos() > 0 {
+                return Err(wrong("is no whole number of seconds"));
+            }
+            Retention::Seconds(time.as_secs())
+        };
+        match retention {
+            Retention::Seconds(0) | Retention::Bytes(0) => Err(wrong("would keep nothing")),
+            retention => Ok(retention),
+        }
+    }
+}
+
+impl fmt::Display for Retention {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (number, units) = match *self {
+            Retention::Forever => return f.write_str("forever"),
+            Retention::Seconds(seconds) => (seconds, &SECONDS[..]),
+            Retention::Bytes(bytes) => (bytes, &BYTES[..]),
+        };
+        let exact = units.iter().find(|(_, unit)| number.is_multiple_of(*unit));
+        let (name, unit) = exact.expect("the last unit is 1");
+        write!(f, "{}{name}", number / unit)
+    }
+}
+
+/// What admins sign. A number counts once, so a late or concurrent change is refused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RetentionChange {
+    /// One more than the changes of the setting so far.
+    pub number: u64,
+    pub setting: RetentionSetting,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AdminSignature {
+    pub admin: [u8; 16],
+    pub signature: Vec<u8>,
+}
+
+impl Signable for RetentionChange {
+    const CONTEXT: Context = Context::Change;
+
+    fn write_signable(&self, out: &mut Vec<u8>) {
+        // No change of the clients has the number 0, and a skipped block has another tag.
+        out.extend_from_slice(&0_u64.to_le_bytes());
+        out.push(b'r');
+        postcard::to_io(self, out).expect("memory takes any change");
+    }
+}
+
+impl RetentionChange {
+    /// `scope` is the one that all epochs share.
+    pub fn sign(self, scope: &Scope, admin: &Identity) -> AdminSignature {
+        let client = admin.public().client_id();
+        let signed = admin.signing().sign(scope, Party::Client(client), self);
+        AdminSignature {
+            admin: client.0,
+            signature: signed.signed().signature.0.to_vec(),
+        }
+    }
+
+    /// Whether enough admins of this epoch have signed it.
+    pub fn is_signed(self, signatures: &[AdminSignature], now: &Configuration) -> bool {
+        let scope = now.shared_scope();
+        let verified = |one: &AdminSignature| {
+            let admin = ClientId(one.admin);
+            let signed = Signed {
+                signer: Party::Client(admin),
+                content: self,
+                signature: Signature(one.signature[..].try_into().ok()?),
+            };
+            let is_valid = signed.check(&scope, &now.admins().get(admin)?.sign).is_ok();
+            is_valid.then_some(admin)
+        };
+        let checked = signatures.iter().take(usize::from(u8::MAX));
+        let signers = std::collections::BTreeSet::from_iter(checked.filter_map(verified));
+        signers.len() >= now.admins().needed.max(1)
+    }
+}
