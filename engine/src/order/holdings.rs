@@ -81,10 +81,9 @@ pub fn even_ranges<'a>(
     cuts.windows(2).map(|pair| pair[0]..pair[1]).collect()
 }
 
-/// How many of these learners have the decree. Retention reaches one learner before the others, so a
-/// learner that has removed it counts, too.
+/// How many of these learners have the decree.
 pub fn copies<'a>(all: impl IntoIterator<Item = &'a Holdings>, decree: u64) -> usize {
-    all.into_iter().filter(|one| !one.lacks(decree)).count()
+    all.into_iter().filter(|one| one.has(decree)).count()
 }
 
 #[cfg(test)]
@@ -100,7 +99,7 @@ mod tests {
         let counts = ranges
             .iter()
             .map(|range| (range.start, copies(&all, range.start)));
-        let expected = [(5, 3), (8, 3), (10, 2), (15, 1), (20, 2), (30, 3), (40, 2)];
+        let expected = [(5, 2), (8, 3), (10, 2), (15, 1), (20, 2), (30, 3), (40, 2)];
         assert_eq!(Vec::from_iter(counts), expected);
     }
 

@@ -101,11 +101,12 @@ fn first_endangered(
     let oldest = floors.fold(common_floor(all.clone(), quorum), u64::min);
     let ranges = even_ranges(all, oldest.max(1)..end);
     ranges.into_iter().find_map(|range| {
-        let would_keep = |one: &&Holdings| one.has_room && range.start < one.floor;
-        let found = copies(of(staying).filter(|one| !would_keep(one)), range.start);
+        // Waiting is useless for a learner whose retention has passed these decrees.
+        let expired = of(staying).filter(|one| range.start < one.floor && !one.has_room);
+        let found = copies(of(staying), range.start);
         // A learner that is silent may have it.
         let lacking = of(leaving).filter(|holdings| !holdings.has(range.start));
-        (found < quorum.min(staying.len()) && lacking.count() < leaving.len())
+        (found + expired.count() < quorum.min(staying.len()) && lacking.count() < leaving.len())
             .then_some((range, found))
     })
 }

@@ -49,17 +49,16 @@ pub(crate) fn copy(
     let source = Arc::new(Shelf::open(from, found.parts, found.last + 1));
     let end = last.0 + 1;
     let (floor, target) = (
-        source.lock().floor.min(end),
+        source.lock().floor().min(end),
         Shelf::open(to, BTreeSet::new(), end),
     );
     target.lock().raise_floor(floor);
-    target.lock().add_gap(floor..end);
     file_system::create_folder_all(to)?;
     if let Some(previous) = previous {
         share(previous, &target)?;
     }
     let mut reader = ShelfReader::new(Arc::clone(&source));
-    let lacking = target.lock().gaps.clone();
+    let lacking = target.lock().gaps().clone();
     for Range { mut start, end } in lacking {
         start = source.lock().next_held(start);
         while start < end.min(found.last + 1) {
@@ -71,8 +70,8 @@ pub(crate) fn copy(
     // The node's retention may have overtaken the copy.
     let now = Shelf::open(from, super::part::list(from).unwrap_or_default(), end);
     let mut contents = target.lock();
-    let kept_from = now.lock().floor;
-    let removed = contents.gaps.iter().rfind(|gap| gap.start < kept_from);
+    let kept_from = now.lock().floor();
+    let removed = contents.gaps().iter().rfind(|gap| gap.start < kept_from);
     let floor = removed.map_or(0, |gap| gap.end.min(kept_from));
     contents.raise_floor(floor);
     drop(contents);
@@ -84,15 +83,15 @@ fn share(previous: &Path, target: &Shelf) -> io::Result<()> {
     let found = Found::read(previous).map_err(io::Error::other)?;
     let earlier = Shelf::open_exactly(previous, found.last + 1)?;
     let (earlier, mut contents) = (earlier.lock(), target.lock());
-    for &first in earlier.parts.keys() {
+    for &first in earlier.parts().keys() {
         let held = earlier
-            .gaps
+            .gaps()
             .gaps(&earlier.extent(first))
             .next()
             .unwrap_or_default();
         // Older decrees from the node would hide such a part.
-        let is_cut = first < earlier.floor && contents.floor < earlier.floor;
-        if is_cut || held.end <= contents.floor || held.end > contents.end {
+        let is_cut = first < earlier.floor() && contents.floor() < earlier.floor();
+        if is_cut || held.end <= contents.floor() || held.end > contents.end() {
             continue;
         }
         let mut names = paths(previous, first)
@@ -103,7 +102,7 @@ fn share(previous: &Path, target: &Shelf) -> io::Result<()> {
             .try_for_each(|(old, new)| file_system::link(&old, &new))
             .is_ok()
         {
-            contents.parts.insert(first, None);
+            contents.add_part(first..first, None);
             contents.fill_gap(held);
         }
     }
@@ -118,20 +117,20 @@ pub(crate) fn verify(
 ) -> io::Result<BackedUpOrder> {
     let shelf = Shelf::open_exactly(folder, snapshot.decree.0 + 1)?;
     let contents = shelf.lock();
-    let decrees = contents.floor..snapshot.decree.0 + 1;
+    let decrees = contents.floor()..snapshot.decree.0 + 1;
     let mut check = Check {
         epochs,
         chain: None,
         results: None,
         order: BackedUpOrder {
-            gaps: contents.gaps.iter().cloned().collect(),
+            gaps: contents.gaps().iter().cloned().collect(),
             linked_from: decrees.end,
             decrees: decrees.clone(),
             bytes: 0,
         },
     };
     let mut part: Option<Part> = None;
-    for run in contents.gaps.gaps(&decrees) {
+    for run in contents.gaps().gaps(&decrees) {
         (check.chain, check.results) = ((run.start == 1).then_some(Digest::ZERO), None);
         for decree in run {
             let missing = || wrong(format!("{}: no file has decree {decree}", folder.display()));
@@ -144,7 +143,7 @@ pub(crate) fn verify(
             check.take(part, decree).map_err(naming(&path))?;
         }
     }
-    let is_at_end = !contents.gaps.contains(&snapshot.decree.0);
+    let is_at_end = !contents.gaps().contains(&snapshot.decree.0);
     let differs = check.chain.is_some_and(|chain| chain != snapshot.chain)
         || check
             .results

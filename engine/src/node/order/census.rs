@@ -1,6 +1,7 @@
 //! Tells the other nodes what this one has, and counts the copies of the order.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
 
@@ -88,12 +89,12 @@ impl KeptOrder {
     /// None without a disk.
     pub fn storage(&self) -> Option<StorageStatus> {
         let gaps = self.holdings().gaps;
-        let count = |ranges: &mut dyn Iterator<Item = &std::ops::Range<u64>>| -> u64 {
+        let count = |ranges: &mut dyn Iterator<Item = &Range<u64>>| -> u64 {
             ranges.map(|range| range.end - range.start).sum()
         };
         let contents = self.shelf.as_ref()?.lock();
-        let lost = count(&mut contents.lost.iter());
-        let last_lost = contents.lost.last().map_or(0, |range| range.end - 1);
+        let lost = count(&mut contents.lost().iter());
+        let last_lost = contents.lost().last().map_or(0, |range| range.end - 1);
         drop(contents);
         let now = self.configuration();
         let heard = now.learners().minus(self.unheard());
@@ -139,10 +140,50 @@ impl Windows {
     }
 }
 
+/// The floors of the learners in the last rounds. Retention reaches one learner before another, so
+/// a deletion costs a copy only if this node's retention has not followed within these rounds.
+#[derive(Default)]
+struct RecentFloors(VecDeque<BTreeMap<NodeId, u64>>);
+
+impl RecentFloors {
+    /// Takes the bulletins of a round. Returns the least copies of a kept decree below the end of `owed`.
+    fn least_copies(
+        &mut self,
+        told: &[(NodeId, Holdings)],
+        quorum: usize,
+        owed: Range<u64>,
+    ) -> Option<usize> {
+        if self.0.len() > FRESH_ROUNDS as usize {
+            self.0.pop_front();
+        }
+        self.0
+            .push_back(told.iter().map(|(node, it)| (*node, it.floor)).collect());
+        let counted = Vec::from_iter(told.iter().map(|(node, holdings)| {
+            let floor = self.0.iter().filter_map(|round| round.get(node)).min();
+            Holdings {
+                floor: floor
+                    .copied()
+                    .filter(|floor| *floor > owed.start)
+                    .unwrap_or(0),
+                ..holdings.clone()
+            }
+        }));
+        let mut oldest = Vec::from_iter(told.iter().filter_map(|(_, it)| it.oldest()));
+        oldest.sort_unstable();
+        let readable = oldest
+            .get(quorum - 1)
+            .map_or(u64::MAX, |oldest| owed.start.max(*oldest));
+        let start = common_floor(told.iter().map(|(_, it)| it), quorum).min(readable);
+        let ranges = even_ranges(&counted, start..owed.end).into_iter();
+        ranges.map(|range| copies(&counted, range.start)).min()
+    }
+}
+
 pub(super) async fn run(upkeep: &Upkeep) {
     // How far the order was in the last rounds. Fresh bulletins are newer than the first of these.
     let (mut ends, mut epoch) = (VecDeque::new(), None);
     let mut windows = Windows::default();
+    let mut floors = RecentFloors::default();
     for round in 0_u64.. {
         for (age, _) in upkeep.order.peers.lock().heard.values_mut() {
             *age = age.saturating_add(1);
@@ -187,11 +228,13 @@ pub(super) async fn run(upkeep: &Upkeep) {
                 .map_or(own.end, |end| *end),
         );
 
-        let span = common_floor(all.iter().copied(), quorum)..ends[0];
-        let ranges = even_ranges(all.iter().copied(), span).into_iter();
-        let least = ranges
-            .map(|range| copies(all.iter().copied(), range.start))
-            .min();
+        let mut told = peers.clone();
+        told.extend(is_learner.then(|| (upkeep.order.me, own.clone())));
+        let owed_from = match is_learner {
+            true => upkeep.shelf.expiry().owed_from,
+            false => u64::MAX,
+        };
+        let least = floors.least_copies(&told, quorum, owed_from..ends[0]);
         let is_known = ends.len() > FRESH_ROUNDS as usize
             && ends.pop_front().is_some()
             && now.learners().minus(upkeep.order.unheard()) == now.learners();
@@ -233,16 +276,29 @@ fn note_lost(upkeep: &Upkeep, own: &Holdings, all: &[&Holdings]) {
         }
     }
     let mut contents = upkeep.shelf.lock();
-    for range in lost.iter().filter(|range| !contents.lost.overlaps(range)) {
+    for range in lost.iter().filter(|range| !contents.lost().overlaps(range)) {
         let (first, last) = (range.start, range.end - 1);
         warn!("DECREES {first} TO {last} ARE LOST: too few learners have them for a repair");
     }
-    contents.lost = lost.intersection(&contents.gaps).collect();
+    contents.set_lost(&lost);
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_deleted_decree_is_no_copy_unless_the_retention_has_passed_it() {
+        let least = |floors: [u64; 4], owed_from| {
+            let all = floors.map(|floor| Holdings::new(floor..100, &RangeSet::new()));
+            let told = Vec::from_iter((0..).map(NodeId).zip(all));
+            RecentFloors::default().least_copies(&told, 2, owed_from..100)
+        };
+        assert_eq!(least([1, 1, 1, 50], 0), Some(3));
+        assert_eq!(least([1, 1, 50, 50], 0), Some(2));
+        assert_eq!(least([1, 20, 40, 50], 50), Some(4));
+        assert_eq!(least([1, 20, 40, 51], 50), Some(3));
+    }
 
     #[test]
     fn a_node_that_always_wants_a_window_gets_one_an_hour_and_holds_up_no_other() {

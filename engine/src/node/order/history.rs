@@ -93,7 +93,7 @@ impl History {
     pub fn release(&mut self) {
         if let Some(reader) = &mut self.shelf {
             reader.release();
-            if !reader.shelf.lock().suspects.is_empty() {
+            if reader.shelf.lock().has_suspects() {
                 self.order.peers.wake_upkeep();
             }
         }

@@ -16,7 +16,7 @@ use tracing::{info, warn};
 
 use super::part::{Place, Stored};
 use super::part_writer::{PartWriter, paths};
-use super::retention::PartLimits;
+use super::retention::{OwnLimits, PartLimits};
 use super::shared::KeptOrder;
 use super::shelf::Shelf;
 use crate::disk::aside::is_rot;
@@ -42,6 +42,7 @@ const LINKED_BYTES_MIN: usize = 4 << 10;
 pub(super) struct Keeper {
     order: Arc<KeptOrder>,
     shelf: Arc<Shelf>,
+    own_limits: OwnLimits,
     limits: PartLimits,
     /// How far it has come, and how far that is durable.
     written: Position,
@@ -73,6 +74,9 @@ impl Task for Keeper {
     fn turn(&mut self, now: Instant, is_stopping: bool) -> Next {
         let is_awaited = self.order.recent.lock().is_awaited();
         let syncs = is_stopping || is_awaited || now >= self.synced_at + SYNC_EVERY;
+        self.limits = self
+            .own_limits
+            .of_parts(self.order.recent.retention().setting());
         let saved = self.save(now, syncs);
         let is_hurried = saved.is_ok() && self.order.recent.lock().is_awaited();
         let is_overflowing = saved.is_err() && self.order.recent.lock().is_half_full();
@@ -105,24 +109,25 @@ impl Keeper {
         order: Arc<KeptOrder>,
         shelf: Arc<Shelf>,
         holes: RangeSet<u64>,
-        limits: PartLimits,
+        own_limits: OwnLimits,
     ) -> Keeper {
         let mut contents = shelf.lock();
         let start = Position {
-            decree: contents.end - 1,
+            decree: contents.end() - 1,
             certified: 0,
         };
         // The scrub leaves that part alone until the holes are settled.
-        let last = contents.parts.keys().next_back().copied();
-        contents.open = last.map(|last| (last, false));
-        contents.suspects.extend(last.filter(|_| !holes.is_empty()));
+        if let Some(last) = contents.reopen_last_part().filter(|_| !holes.is_empty()) {
+            contents.suspect(last);
+        }
         drop(contents);
         let first_hole = holes.first().map_or(u64::MAX, |hole| hole.start);
         order.recent.on_saved(start.decree.min(first_hole - 1));
         Keeper {
             order,
             shelf,
-            limits,
+            own_limits,
+            limits: own_limits.of_parts(None),
             written: start,
             synced: start,
             unsynced: VecDeque::new(),
@@ -154,9 +159,9 @@ impl Keeper {
         let emptied = part.and_then(|part| Some(part.decrees.start).filter(|_| !part.abandon()));
         (self.written, self.added) = (self.synced, 0);
         let mut contents = self.shelf.lock();
-        emptied.map(|first| contents.parts.remove(&first));
-        (contents.end, contents.open) = (self.synced.decree + 1, None);
-        contents.generation += 1;
+        contents.close_part();
+        emptied.map(|first| contents.remove_part(first));
+        contents.rewind(self.synced.decree + 1);
     }
 
     fn save(&mut self, now: Instant, syncs: bool) -> io::Result<()> {
@@ -173,13 +178,13 @@ impl Keeper {
         drop(recent);
         if !has_unsaved && has_started {
             if self.holes.take().is_some() && self.part.is_none() {
-                self.shelf.lock().open = None;
+                self.shelf.lock().close_part();
             }
             // A snapshot has taken the place of these decrees.
             self.leave_gap(executed)?;
         }
         let is_old = |(_, begun): &(_, Instant)| now.duration_since(*begun) >= self.limits.age;
-        let is_wanted = self.shelf.lock().open.is_some_and(|(_, wanted)| wanted);
+        let is_wanted = self.shelf.lock().is_close_requested();
         if self.part.as_ref().is_some_and(|it| is_wanted || is_old(it)) {
             self.close_part()?;
         }
@@ -229,8 +234,11 @@ impl Keeper {
         let mut to_link = None;
         if note.length >= LINKED_BYTES_MIN && number > self.linked {
             self.linked = number;
-            to_link =
-                segment().filter(|it| file_system::metadata(it).is_ok_and(|it| it.links == 1));
+            // The file would keep all that stands before this body, too.
+            let unused = place.map_or(0, |place| place.offset as u64);
+            to_link = segment().filter(|path| {
+                file_system::metadata(path).is_ok_and(|it| it.links == 1 && unused <= it.bytes / 8)
+            });
         }
         let salt = place.map(|place| place.salt);
         let fits = |(part, _): &(PartWriter, _)| {
@@ -285,9 +293,8 @@ impl Keeper {
     fn leave_gap(&mut self, up_to: u64) -> io::Result<()> {
         if up_to > self.written.decree {
             self.close_part()?;
-            let mut contents = self.shelf.lock();
-            contents.add_gap(self.written.decree + 1..up_to + 1);
-            (self.written.decree, contents.end) = (up_to, up_to + 1);
+            self.shelf.lock().skip(self.written.decree + 1..up_to + 1);
+            self.written.decree = up_to;
         }
         Ok(())
     }
@@ -297,10 +304,7 @@ impl Keeper {
         let (folder, first) = (&self.shelf.folder, self.written.decree + 1);
         let part = PartWriter::create(paths(folder, first), first, segment)?;
         self.part = Some((part, now));
-        let mut contents = self.shelf.lock();
-        contents.generation += u64::from(contents.parts.insert(first, None).is_some());
-        (contents.end, contents.open) = (first, Some((first, false)));
-        drop(contents);
+        self.shelf.lock().begin_part(first);
         file_system::sync_folder(folder)
     }
 
@@ -309,14 +313,13 @@ impl Keeper {
             self.sync()?;
         }
         if let Some((part, _)) = self.part.take() {
-            let (first, bytes) = (part.decrees.start, part.bytes);
+            let first = part.decrees.start;
             let is_empty = part.decrees.is_empty() && !part.abandon();
             let mut contents = self.shelf.lock();
-            contents.open = None;
-            match is_empty {
-                true => contents.parts.remove(&first),
-                false => contents.parts.insert(first, Some(bytes)),
-            };
+            contents.close_part();
+            if is_empty {
+                contents.remove_part(first);
+            }
         }
         Ok(())
     }
@@ -331,9 +334,8 @@ impl Keeper {
             }
             part.write(syncs)?;
             let mut contents = self.shelf.lock();
-            contents.end = self.written.decree + 1;
-            // An attempt that failed may have left a gap here.
-            contents.fill_gap(part.decrees.clone());
+            contents.on_written(part.decrees.clone());
+            contents.set_bytes(part.decrees.start, Some(part.bytes));
         }
         Ok(())
     }
@@ -352,6 +354,14 @@ impl Keeper {
             self.order.forget_epochs_before(note.epoch);
         }
         if self.holes.as_ref().is_none_or(RangeSet::is_empty) {
+            assert!(
+                self.part.as_ref().is_none_or(|(part, _)| part.is_synced())
+                    && self
+                        .unsynced
+                        .front()
+                        .is_none_or(|(note, _)| note.decree > self.synced.decree),
+                "a decree counts as saved only after its sync"
+            );
             self.order.recent.on_saved(self.synced.decree);
         }
         Ok(())

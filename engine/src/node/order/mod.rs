@@ -7,7 +7,7 @@
 //!                                 upkeep: retention, repair, scrub, census, space
 //! ```
 //!
-//! *Cost.* About 250 bytes on disk for each decree, a copy of each small body, and two syncs a second.
+//! *Cost.* About 280 bytes on disk for each decree, a copy of each small body, and two syncs a second.
 //! The loops pass messages on, and hold questions (`held`). [`crate::order`] has the questions and the side of the clients.
 
 #![expect(
@@ -18,6 +18,7 @@
 pub(crate) mod backed_up;
 mod census;
 mod client_links;
+mod contents;
 mod exchanges;
 mod health;
 mod held;
@@ -53,7 +54,7 @@ pub(crate) use self::opening::has_requests_after;
 use self::peers::Peers;
 pub use self::peers::{Bulletin, PeerMessage};
 pub(crate) use self::port::OrderPort;
-use self::retention::PartLimits;
+use self::retention::OwnLimits;
 use self::server::Server;
 pub(crate) use self::shared::KeptOrder;
 pub(crate) use self::shelf::ORDER_FOLDER;
@@ -128,7 +129,7 @@ impl OrderThreads {
         if let Some((shelf, holes, upkeep)) = disk {
             let keeping = Background::new("keeper");
             recent.begin_saving_in(keeping.waker());
-            let limits = PartLimits::of(options);
+            let limits = OwnLimits::of(options);
             let keeper = Keeper::new(Arc::clone(&order), Arc::clone(&shelf), holes, limits);
             workers.push(keeping.start(keeper));
             let task = UpkeepTask::new(Upkeep::new(Arc::clone(&order), shelf), options);

@@ -82,8 +82,8 @@ pub(super) struct Stored<'a> {
     pub link: Option<Link>,
 }
 
-/// What a decree counts for `order_bytes`. All learners find the same.
-pub(super) fn counted_bytes(note: &[u8], length: usize) -> u64 {
+/// About what a decree takes on disk. All learners find the same.
+pub(super) fn stored_bytes(note: &[u8], length: usize) -> u64 {
     (note.len() + length) as u64 + DECREE_BYTES
 }
 

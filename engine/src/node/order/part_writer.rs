@@ -4,7 +4,7 @@ use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-use super::part::{BODIES_MAGIC, Place, Record, Stored, bodies_path, counted_bytes, notes_path};
+use super::part::{BODIES_MAGIC, Place, Record, Stored, bodies_path, notes_path, stored_bytes};
 use crate::disk::file_system::{self, Access};
 use crate::disk::folder::File;
 use crate::execution::notes::Note;
@@ -22,7 +22,7 @@ const UNWRITTEN_BYTES: usize = 256 << 10;
 
 pub(super) struct PartWriter {
     pub decrees: Range<u64>,
-    /// As `order_bytes` counts them.
+    /// The sum of their [`stored_bytes`].
     pub bytes: u64,
     /// Of its notes and its bodies.
     pub paths: [PathBuf; 2],
@@ -129,6 +129,11 @@ impl PartWriter {
         self.bodies.is_none().then_some(self.salt)
     }
 
+    pub fn is_synced(&self) -> bool {
+        let mut files = self.bodies.iter().chain([&self.notes]);
+        self.decrees.is_empty() || files.all(|file| file.synced == file.len())
+    }
+
     pub fn is_full(&self, bytes_max: u64) -> bool {
         self.notes.len() >= NOTES_BYTES_MAX || self.bodies.is_some() && self.bytes >= bytes_max
     }
@@ -160,7 +165,7 @@ impl PartWriter {
         };
         record.write(stored.link, &mut self.notes.unwritten);
         self.decrees.end += 1;
-        self.bytes += counted_bytes(note, length);
+        self.bytes += stored_bytes(note, length);
         Ok(())
     }
 

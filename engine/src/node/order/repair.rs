@@ -106,11 +106,11 @@ impl Repair<'_> {
             return Vec::new();
         }
         let (saved, contents) = (order.saved().0, self.upkeep.shelf.lock());
-        let gaps = contents.gaps.iter().filter(|gap| gap.end <= saved + 1);
+        let gaps = contents.gaps().iter().filter(|gap| gap.end <= saved + 1);
         let mut wanted = Vec::from_iter(gaps.rev().cloned());
         let oldest = peers.iter().map(|(_, it)| it.floor.max(1)).min();
-        if contents.parts.keys().next() == Some(&contents.floor) {
-            wanted.extend(oldest.map(|oldest| oldest..contents.floor));
+        if contents.first_part() == Some(contents.floor()) {
+            wanted.extend(oldest.map(|oldest| oldest..contents.floor()));
         }
         let offers = |gap: &Range<u64>| {
             peers.iter().any(|(_, it)| {
@@ -125,14 +125,14 @@ impl Repair<'_> {
     }
 
     async fn fill(&mut self, range: Range<u64>) -> io::Result<()> {
-        let is_extra = range.end <= self.upkeep.shelf.lock().floor;
+        let is_extra = range.end <= self.upkeep.shelf.lock().floor();
         let (mut below, mut unproven) = (range.end, Vec::new());
         loop {
             let has_room = lock(self.retention).apply(self.upkeep);
             let oldest = match has_room {
                 _ if self.upkeep.order.health.figures().is_low_on_space() => return Ok(()),
                 Some(true) if is_extra => range.start,
-                Some(_) => range.start.max(self.upkeep.shelf.lock().floor),
+                Some(_) => range.start.max(self.upkeep.shelf.lock().floor()),
                 None => return Ok(()),
             };
             if below <= oldest {
@@ -178,7 +178,7 @@ impl Repair<'_> {
 
     /// The last decrees of this range, as far as they are proven, and at most those of one part.
     async fn agree(&mut self, range: Range<u64>) -> Span {
-        let bytes_max = lock(self.retention).part_limits.bytes;
+        let bytes_max = lock(self.retention).part_limits().bytes;
         let (mut first, mut results) = (range.end, self.results(range.end - 1));
         let (mut decrees, mut bytes, mut notes) = (Vec::new(), 0, 0);
         'span: while first > range.start {

@@ -64,8 +64,9 @@ impl Server {
 
     /// Where the order continues, if the question is about operations that have expired.
     fn first_unexpired(&self, question: Question) -> Option<u64> {
-        let contents = self.history.order.shelf.as_ref()?.lock();
-        let (expired, kept_from) = (contents.expired, contents.floor.min(contents.expired));
+        let shelf = self.history.order.shelf.as_ref()?;
+        let expired = shelf.expiry().expired;
+        let kept_from = shelf.lock().floor().min(expired);
         match question.topic {
             Topic::Digests if (1..=expired).contains(&question.offset) => Some(expired + 1),
             Topic::Digests | Topic::Decrees if question.decree < kept_from => Some(kept_from),
@@ -104,8 +105,8 @@ impl Saved for History {
 
     fn next_after(&self, decree: u64) -> Option<u64> {
         let contents = self.order.shelf.as_ref()?.lock();
-        let next = decree.max(contents.floor);
-        Some(contents.lost.get(&next).map_or(next, |lost| lost.end))
+        let next = decree.max(contents.floor());
+        Some(contents.lost().get(&next).map_or(next, |lost| lost.end))
     }
 
     fn expects(&self, decree: u64) -> bool {

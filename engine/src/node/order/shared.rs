@@ -82,7 +82,9 @@ impl KeptOrder {
         if let Some(shelf) = self.shelf.as_ref().filter(|_| !self.is_promised(resumed)) {
             // Release 0.1.0 has saved no order, so what lies before its snapshot is no loss.
             let mut contents = shelf.lock();
-            if contents.is_unsurveyed && contents.parts.range(..=resumed).next().is_none() {
+            if shelf.is_unsurveyed.load(Ordering::Relaxed)
+                && contents.parts().range(..=resumed).next().is_none()
+            {
                 contents.raise_floor(resumed + 1);
             }
         }
@@ -203,28 +205,30 @@ impl KeptOrder {
     /// The oldest decree that the node serves.
     pub fn oldest(&self) -> Option<u64> {
         let in_memory = self.recent.lock().oldest();
-        let Some(contents) = self.shelf.as_ref().map(|shelf| shelf.lock()) else {
+        let Some(shelf) = &self.shelf else {
             return in_memory;
         };
-        let saved = Some(contents.next_held(1)).filter(|oldest| *oldest < contents.end);
+        let contents = shelf.lock();
+        let saved = Some(contents.next_held(1)).filter(|oldest| *oldest < contents.end());
         let oldest = saved.into_iter().chain(in_memory).min()?;
-        Some(oldest.max(contents.floor.min(contents.expired)))
+        Some(oldest.max(contents.floor().min(shelf.expiry().expired)))
     }
 
     pub fn holdings(&self) -> Holdings {
         let recent = self.recent.lock();
         let (resumed, end, oldest) = (recent.resumed, recent.executed + 1, recent.oldest());
         drop(recent);
-        let Some(contents) = self.shelf.as_ref().map(|shelf| shelf.lock()) else {
+        let Some(shelf) = &self.shelf else {
             return Holdings::new(oldest.unwrap_or(end)..end, &Default::default());
         };
-        let mut gaps = contents.gaps.clone();
+        let contents = shelf.lock();
+        let mut gaps = contents.gaps().clone();
         // The keeper has not seen this snapshot yet.
-        let unseen = contents.end.max(contents.floor)..resumed + 1;
+        let unseen = contents.end()..resumed + 1;
         gaps.extend(Some(unseen).filter(|gap| !gap.is_empty()));
         Holdings {
-            has_room: contents.has_room,
-            ..Holdings::new(contents.floor..end, &gaps)
+            has_room: shelf.expiry().has_room,
+            ..Holdings::new(contents.floor()..end, &gaps)
         }
     }
 }

@@ -36,7 +36,7 @@ impl ShelfReader {
 
     /// The part that begins at `first`, with the notes up to `needed` if it has them.
     fn part(&mut self, first: u64, needed: u64) -> io::Result<&mut Part> {
-        let (generation, parts) = (self.shelf.lock().generation, &mut self.parts);
+        let (generation, parts) = (self.shelf.lock().generation(), &mut self.parts);
         if std::mem::replace(&mut self.generation, generation) != generation {
             parts.clear();
         }
@@ -74,7 +74,7 @@ impl ShelfReader {
         );
         let found = self.part(first, decree).and_then(look);
         if found.is_err() {
-            shelf.lock().suspects.insert(first);
+            shelf.lock().suspect(first);
         }
         found
     }
@@ -93,8 +93,10 @@ impl ShelfReader {
     /// The certificates of these decrees, ascending, until they have about `bytes_max` bytes.
     pub fn certificates(&mut self, decrees: Range<u64>, bytes_max: usize) -> Vec<(u64, Vec<u8>)> {
         let contents = self.shelf.lock();
-        let first = contents.parts.range(..=decrees.start).next_back();
-        let later = contents.parts.range(first.map_or(0, |(first, _)| *first)..);
+        let first = contents.parts().range(..=decrees.start).next_back();
+        let later = contents
+            .parts()
+            .range(first.map_or(0, |(first, _)| *first)..);
         let searched: Vec<u64> = later.map(|(first, _)| *first).take(SEARCHED_MAX).collect();
         drop(contents);
         let (mut found, mut bytes, mut beyond) = (Vec::<(u64, Vec<u8>)>::new(), 0, 0);

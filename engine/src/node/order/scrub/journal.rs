@@ -103,9 +103,9 @@ fn suspect_second_name(upkeep: &Upkeep, segment: &Path) {
     let is_same = |first: &u64| {
         metadata(&bodies_path(&shelf.folder, *first)).is_ok_and(|it| it.inode == segment.inode)
     };
-    let newest_first = Vec::from_iter(shelf.lock().parts.keys().rev().copied());
+    let newest_first = Vec::from_iter(shelf.lock().parts().keys().rev().copied());
     if let Some(first) = newest_first.into_iter().find(is_same) {
-        shelf.lock().suspects.insert(first);
+        shelf.lock().suspect(first);
         upkeep.order.peers.wake_upkeep();
     }
 }

@@ -25,15 +25,15 @@ const SUSPECTS_EVERY: Duration = Duration::from_millis(250);
 
 pub(in crate::node::order) async fn order(upkeep: &Upkeep) {
     let (shelf, mut pace) = (&upkeep.shelf, Pace::new(upkeep, false));
-    let (mut next, mut noted_at) = (shelf.lock().scrubbed, platform::now());
+    let (mut next, mut noted_at) = (shelf.scrubbed.load(Ordering::Relaxed), platform::now());
     loop {
-        let first = shelf.lock().parts.range(next..).next().map(|it| *it.0);
+        let first = shelf.lock().parts().range(next..).next().map(|it| *it.0);
         next = first.map_or(0, |first| first + 1);
         match first {
             Some(first) => check(first, &mut pace).await,
             None => {
-                shelf.lock().scrubbed = 0;
-                if !shelf.lock().parts.is_empty() {
+                shelf.scrubbed.store(0, Ordering::Relaxed);
+                if !shelf.lock().parts().is_empty() {
                     // The next pass tries again.
                     let _ = shelf.mend();
                 }
@@ -42,7 +42,8 @@ pub(in crate::node::order) async fn order(upkeep: &Upkeep) {
             }
         }
         if platform::since(noted_at) >= NOTED_EVERY {
-            (shelf.lock().scrubbed, noted_at) = (next, platform::now());
+            shelf.scrubbed.store(next, Ordering::Relaxed);
+            noted_at = platform::now();
         }
     }
 }
@@ -50,10 +51,10 @@ pub(in crate::node::order) async fn order(upkeep: &Upkeep) {
 /// Finds the gaps between the parts of a folder that did not name them. It reads only notes.
 pub(in crate::node::order) async fn survey(upkeep: &Upkeep) {
     let shelf = &upkeep.shelf;
-    if !std::mem::take(&mut shelf.lock().is_unsurveyed) {
+    if !shelf.is_unsurveyed.swap(false, Ordering::Relaxed) {
         return;
     }
-    let firsts = Vec::from_iter(shelf.lock().parts.keys().copied());
+    let firsts = Vec::from_iter(shelf.lock().parts().keys().copied());
     for pair in firsts.windows(2) {
         // The scrub judges a part that it cannot read.
         if let Ok(part) = Part::open(&shelf.folder, pair[0]) {
@@ -67,10 +68,8 @@ pub(in crate::node::order) async fn survey(upkeep: &Upkeep) {
 pub(in crate::node::order) async fn suspects(upkeep: &Upkeep) {
     let mut pace = Pace::new(upkeep, true);
     loop {
-        upkeep
-            .until(|| !upkeep.shelf.lock().suspects.is_empty())
-            .await;
-        let first = upkeep.shelf.lock().suspects.pop_first();
+        upkeep.until(|| upkeep.shelf.lock().has_suspects()).await;
+        let first = upkeep.shelf.lock().take_suspect();
         if let Some(first) = first {
             check(first, &mut pace).await;
         }
@@ -93,7 +92,7 @@ async fn check(first: u64, pace: &mut Pace<'_>) {
     let path = notes_path(&shelf.folder, first);
     let (extent, generation) = {
         let contents = shelf.lock();
-        (contents.extent(first), contents.generation)
+        (contents.extent(first), contents.generation())
     };
     let mut checked = read(first, extent.clone(), pace).await;
     if checked.as_ref().is_ok_and(|it| it.has_read_error) {
@@ -105,22 +104,22 @@ async fn check(first: u64, pace: &mut Pace<'_>) {
         Err(error) => return warn!("{}: cannot check it: {error}", path.display()),
     };
     let mut contents = shelf.lock();
-    if !contents.parts.contains_key(&first) || extent.is_empty() {
+    if !contents.parts().contains_key(&first) || extent.is_empty() {
         return;
     }
-    let extent = extent.start.max(contents.floor)..extent.end;
+    let extent = extent.start.max(contents.floor())..extent.end;
     let unsound = checked.sound.gaps(&extent);
     let missed = unsound
-        .flat_map(|range| Vec::from_iter(contents.gaps.gaps(&range)))
+        .flat_map(|range| Vec::from_iter(contents.gaps().gaps(&range)))
         .next();
     let is_damaged = missed.is_some() || checked.damaged_from.is_some();
     // The keeper may have continued this part meanwhile, or begun one in the place of its end.
     let end = contents.extent(first).end;
-    let is_outdated = contents.generation != generation || end < extent.end;
+    let is_outdated = contents.generation() != generation || end < extent.end;
     if is_outdated || is_damaged && (end > extent.end || contents.is_open(first)) {
-        contents.suspects.extend(is_damaged.then_some(first));
-        if let Some((_, is_wanted)) = contents.open.as_mut().filter(|open| open.0 == first) {
-            *is_wanted |= is_damaged;
+        if is_damaged {
+            contents.suspect(first);
+            contents.request_close(first);
         }
         return;
     }
@@ -220,12 +219,12 @@ fn split(shelf: &Arc<Shelf>, first: u64, extent: Range<u64>, checked: &Checked) 
         } else if from > first {
             let notes = file_system::open(&notes_path(&shelf.folder, first), Access::Write)?;
             notes.set_len(length as u64).and_then(|()| notes.sync())?;
-            shelf.lock().parts.insert(first, None);
+            shelf.lock().set_bytes(first, None);
         }
     }
     let mut contents = shelf.lock();
     unsound.into_iter().for_each(|gap| contents.add_gap(gap));
-    contents.generation += 1;
+    contents.invalidate_readers();
     drop(contents);
     shelf.save()
 }

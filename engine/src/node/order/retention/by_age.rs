@@ -1,0 +1,99 @@
+//! Finds the operations that are older than `order_age_s`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::disk::lock;
+use crate::execution::notes::Note;
+use crate::message::batch::Batch;
+use crate::node::order::history::History;
+use crate::node::order::shared::KeptOrder;
+use crate::node::order::shelf::Shelf;
+
+/// The most decrees that one turn reads to find the last expired operation.
+const SEARCHED_MAX: u64 = 4096;
+
+pub(super) struct AgeLimit {
+    history: History,
+    /// The first decree that may be young enough.
+    young: u64,
+    /// The time of the decree before it.
+    aged_time: Duration,
+    /// The last decree with an expired operation, or 0.
+    pub expired: u64,
+}
+
+impl AgeLimit {
+    pub fn new(order: &Arc<KeptOrder>) -> AgeLimit {
+        AgeLimit {
+            history: History::new(order),
+            young: 1,
+            aged_time: Duration::ZERO,
+            expired: 0,
+        }
+    }
+
+    /// Lets the operations from before `oldest` expire.
+    pub fn advance(&mut self, shelf: &Shelf, oldest: Duration) {
+        if oldest < self.aged_time {
+            // The clocks were ahead. What is still on disk is served again.
+            *self = AgeLimit::new(&self.history.order);
+        }
+        let before = self.young.max(shelf.lock().floor());
+        self.young = before;
+        // The agreed time can fall where an epoch begins. A decree before an old one is old, too.
+        let epochs = lock(&self.history.order.configurations).clone();
+        for epoch in epochs {
+            let may_fall = epoch.time_set_back().is_some() || epoch.epoch().0 == 0;
+            if may_fall && epoch.base().0 >= self.young {
+                self.pass_if_old(epoch.base().0 + 1, oldest);
+            }
+        }
+        let mut step = 1;
+        while step > 0 {
+            let decree = shelf.lock().next_held(self.young + step - 1);
+            step = if self.pass_if_old(decree, oldest) {
+                2 * step
+            } else {
+                step / 2
+            };
+        }
+        let searched = self.young.saturating_sub(SEARCHED_MAX).max(before);
+        let last = (searched..self.young).rfind(|decree| self.may_have_operations(*decree));
+        let unsearched = (searched > before).then(|| searched - 1);
+        self.expired = self.expired.max(last.or(unsearched).unwrap_or(0));
+        self.history.release();
+    }
+
+    fn pass_if_old(&mut self, decree: u64, oldest: Duration) -> bool {
+        let Some(time) = self.time_of(decree).filter(|time| *time < oldest) else {
+            return false;
+        };
+        self.young = decree + 1;
+        self.aged_time = time;
+        true
+    }
+
+    /// A restored cluster counts from 0 until its leader knows the clocks. Such a decree takes the time of
+    /// the first one that has any, so it lets nothing of the backup expire.
+    fn time_of(&mut self, decree: u64) -> Option<Duration> {
+        let reader = self.history.shelf.as_mut()?;
+        let mut notes =
+            (decree..decree + SEARCHED_MAX).map_while(|at| Note::parse(reader.decree(at)?.note));
+        let timed = notes.find(|note| note.time > note.decree)?;
+        Some(Duration::from_nanos(timed.time))
+    }
+
+    fn may_have_operations(&mut self, decree: u64) -> bool {
+        let stored = self.history.shelf.as_mut().and_then(|it| it.decree(decree));
+        if stored.is_some_and(|stored| stored.length <= Batch::HEADER_BYTES) {
+            return false;
+        }
+        let limits = *self.history.order.configuration().limits();
+        self.history.decree(decree, &limits).is_none_or(|one| {
+            let mut has_any = false;
+            one.operations(|_, _, _| has_any = true);
+            has_any
+        })
+    }
+}

@@ -1,0 +1,101 @@
+//! Finds what `order_bytes` lets a node delete.
+
+use twostep_protocol::__private::Rule;
+
+use crate::node::order::part::{Part, stored_bytes};
+use crate::node::order::shelf::Shelf;
+use crate::node::order::upkeep::Upkeep;
+
+/// The most parts that one turn reads to find their size.
+const MEASURED_MAX: usize = 8;
+/// What is no operation may take this much beyond `order_bytes`. Only a cluster with an agreed retention
+/// bounds it at the source.
+const WASTED_BYTES_MAX: u64 = 1 << 30;
+
+#[derive(Default)]
+pub(super) struct SizeLimit {
+    /// The operations after this decree fill the limit. It never falls, although marks thin out.
+    filled_after: u64,
+}
+
+/// The first decree that stays, or 0.
+#[derive(Clone, Copy, Default)]
+pub(super) struct SizeFloor {
+    pub floor: u64,
+    /// A learner with the same limit keeps the decrees from here on, wherever its parts begin.
+    pub common: u64,
+}
+
+impl SizeLimit {
+    /// None while the sizes of parts are unknown.
+    pub fn floor(&mut self, upkeep: &Upkeep, bytes_max: u64) -> Option<SizeFloor> {
+        let shelf = &*upkeep.shelf;
+        let mut floor = newest_part_with(shelf, bytes_max, Open::Uncounted)?;
+        if Rule::AgreedRetention.holds_in(upkeep.order.configuration().version()) {
+            let table = upkeep.order.recent.retention();
+            let filled_after = table.decree_before(bytes_max).unwrap_or(0);
+            let wasted = table.wasted_bytes().min(WASTED_BYTES_MAX);
+            drop(table);
+            self.filled_after = self.filled_after.max(filled_after);
+            let earlier = shelf
+                .lock()
+                .parts()
+                .range(..=self.filled_after)
+                .next_back()
+                .map(|it| *it.0);
+            // This also covers the decrees from before the marks.
+            let with_waste =
+                newest_part_with(shelf, bytes_max.saturating_add(wasted), Open::Uncounted)?;
+            floor = floor.min(earlier.unwrap_or(0).max(with_waste));
+        }
+        let common = match newest_part_with(shelf, bytes_max, Open::Counted)? {
+            0 => 0,
+            first => shelf.lock().extent(first).end,
+        };
+        Some(SizeFloor { floor, common })
+    }
+}
+
+/// What becomes of the part that the keeper writes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Open {
+    Counted,
+    Uncounted,
+}
+
+/// The newest part that stores `bytes_min` together with the later ones, or 0. None while sizes are unknown.
+fn newest_part_with(shelf: &Shelf, bytes_min: u64, open: Open) -> Option<u64> {
+    let contents = shelf.lock();
+    let mut parts = contents.parts().clone();
+    parts.retain(|first, bytes| {
+        !contents.is_open(*first) || open == Open::Counted && bytes.is_some()
+    });
+    drop(contents);
+    let mut sum = 0;
+    let mut measured = 0;
+    for (first, bytes) in parts.into_iter().rev() {
+        sum += match bytes {
+            Some(bytes) => bytes,
+            None if measured == MEASURED_MAX => return None,
+            None => {
+                measured += 1;
+                measure(shelf, first)
+            }
+        };
+        if sum >= bytes_min {
+            return Some(first);
+        }
+    }
+    Some(0)
+}
+
+/// A part that cannot be read counts for nothing, so that more of the others stays.
+fn measure(shelf: &Shelf, first: u64) -> u64 {
+    let end = shelf.lock().extent(first).end;
+    let bytes = Part::open(&shelf.folder, first).map_or(0, |part| {
+        let stored = (first..end.min(part.end())).filter_map(|decree| part.decree(decree));
+        stored.map(|one| stored_bytes(one.note, one.length)).sum()
+    });
+    shelf.lock().set_bytes(first, Some(bytes));
+    bytes
+}

@@ -1,0 +1,67 @@
+//! The node's own options of retention, and the size of parts that follows from a retention.
+
+use std::time::Duration;
+
+use crate::execution::retention::setting::{Retention, RetentionSetting};
+use crate::node::setup::tunables::NodeOptions;
+
+/// The largest part with bodies of its own. Bytes.
+pub(in crate::node::order) const PART_BYTES_MAX: u64 = 64 << 20;
+
+/// `order_bytes` and `order_age_s`. None is no limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::node::order) struct OwnLimits {
+    pub bytes: Option<u64>,
+    pub age: Option<Duration>,
+    has_default_bytes: bool,
+}
+
+/// When the keeper begins another part. Whole parts are removed, so each is a share of the retention.
+#[derive(Clone, Copy)]
+pub(in crate::node::order) struct PartLimits {
+    pub bytes: u64,
+    pub age: Duration,
+}
+
+impl OwnLimits {
+    pub fn of(options: &NodeOptions) -> OwnLimits {
+        OwnLimits {
+            bytes: Some(options.order_bytes).filter(|bytes| *bytes > 0),
+            age: (options.order_age_s > 0).then(|| Duration::from_secs(options.order_age_s)),
+            has_default_bytes: options.order_bytes == NodeOptions::default().order_bytes,
+        }
+    }
+
+    /// What the options ask for beside this setting. An agreed retention replaces their defaults.
+    pub fn beside(self, setting: Option<RetentionSetting>) -> Option<OwnLimits> {
+        match setting {
+            Some(_) if self.has_default_bytes => self.age.map(|_| OwnLimits {
+                bytes: None,
+                ..self
+            }),
+            _ => Some(self),
+        }
+    }
+
+    pub fn of_parts(self, setting: Option<RetentionSetting>) -> PartLimits {
+        let share = |bytes: Option<u64>, age: Option<Duration>, parts: u32| PartLimits {
+            bytes: (bytes.unwrap_or(u64::MAX) / u64::from(parts)).clamp(16 << 10, PART_BYTES_MAX),
+            age: age.map_or(Duration::MAX, |age| {
+                (age / parts).max(Duration::from_secs(60))
+            }),
+        };
+        let own = self.beside(setting).map(|own| share(own.bytes, own.age, 4));
+        let agreed = setting.map(|setting| match setting.retention {
+            Retention::Bytes(bytes) => share(Some(bytes), None, 8),
+            other => share(None, other.age(), 8),
+        });
+        let larger = own
+            .into_iter()
+            .chain(agreed)
+            .reduce(|own, agreed| PartLimits {
+                bytes: own.bytes.max(agreed.bytes),
+                age: own.age.max(agreed.age),
+            });
+        larger.expect("without a setting, the options apply")
+    }
+}

@@ -1,0 +1,257 @@
+//! Deletes the oldest decrees (protocol.md section 16): those that the cluster's retention and the node's
+//! own options both give up. A full disk deletes none.
+//!
+//! The decrees after the newest snapshot stay, so that a mirror can begin there. The journal holds their
+//! bodies anyway. So does the last decree with an expired operation, because the cursor of a consumer
+//! that has missed nothing names it. Followers get no expired operation of either.
+
+mod by_age;
+mod by_size;
+mod compaction;
+mod limits;
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use tracing::info;
+use twostep_protocol::__private::Rule;
+
+use self::by_age::AgeLimit;
+use self::by_size::{SizeFloor, SizeLimit};
+use self::compaction::Compaction;
+pub(super) use self::limits::{OwnLimits, PART_BYTES_MAX, PartLimits};
+use super::part::Part;
+use super::shared::KeptOrder;
+use super::shelf::{Expiry, Shelf};
+use super::upkeep::Upkeep;
+use crate::disk::folder::DiskFolder;
+use crate::disk::lock;
+use crate::execution::snapshot::folder_store::FolderStore;
+use crate::node::setup::tunables::NodeOptions;
+use crate::order::holdings::{Holdings, common_floor};
+use crate::types::NodeId;
+
+const EVERY: Duration = Duration::from_secs(1);
+
+pub(super) struct Retention {
+    order: Arc<KeptOrder>,
+    own: OwnLimits,
+    by_size: SizeLimit,
+    by_age: AgeLimit,
+    /// The newest snapshot so far. An epoch begins without one.
+    snapshot: u64,
+    /// What has raised the floor last, for the log.
+    reason: String,
+}
+
+/// What the node should keep.
+struct Wanted {
+    /// The first decree, or 0.
+    floor: u64,
+    /// As in [`Expiry`].
+    expired: u64,
+    owed_from: u64,
+    reason: String,
+}
+
+pub(super) async fn run(upkeep: &Upkeep, retention: &Mutex<Retention>) {
+    let mut compaction = Compaction::default();
+    loop {
+        while lock(retention).apply(upkeep).is_none() {
+            upkeep.sleep(Duration::ZERO).await;
+        }
+        compaction.turn(upkeep, lock(retention).part_limits());
+        upkeep.sleep(EVERY).await;
+    }
+}
+
+/// The oldest decree that a repair can fetch, even if f learners lie. A repair needs one correct holder
+/// for a decree of version 3 or later, and f+1 correct holders for an older decree.
+fn kept_by_others(order: &KeptOrder, peers: &[(NodeId, Holdings)], quorum: usize) -> Option<u64> {
+    let mut oldest = Vec::from_iter(peers.iter().filter_map(|(_, it)| it.oldest()));
+    oldest.sort_unstable();
+    let is_linked = |decree: &&u64| order.had_rule(Rule::LinkedNotes, **decree);
+    let linked = oldest.get(quorum - 1).filter(is_linked);
+    linked.or(oldest.get(2 * (quorum - 1))).copied()
+}
+
+impl Retention {
+    pub fn new(order: &Arc<KeptOrder>, options: &NodeOptions) -> Retention {
+        Retention {
+            order: Arc::clone(order),
+            own: OwnLimits::of(options),
+            by_size: SizeLimit::default(),
+            by_age: AgeLimit::new(order),
+            snapshot: 0,
+            reason: "the retention before this start".to_owned(),
+        }
+    }
+
+    pub fn part_limits(&self) -> PartLimits {
+        self.own.of_parts(self.order.recent.retention().setting())
+    }
+
+    /// Returns whether the node would keep decrees below its floor. None until it has measured its parts.
+    pub fn apply(&mut self, upkeep: &Upkeep) -> Option<bool> {
+        let shelf = &*upkeep.shelf;
+        if !self.knows_setting(shelf) {
+            return Some(false);
+        }
+        let wanted = self.wanted(upkeep)?;
+        let before = shelf.lock().floor();
+        let has_room = wanted.floor < before;
+        if wanted.floor > before {
+            let floor = wanted.floor.min(self.needed_from());
+            shelf.lock().raise_floor(floor);
+            self.reason = wanted.reason;
+        } else if has_room {
+            take_back(shelf, wanted.floor);
+        }
+        self.follow_peers(upkeep, has_room.then_some(wanted.floor));
+        shelf.set_expiry(Expiry {
+            expired: wanted.expired,
+            owed_from: wanted.owed_from,
+            has_room: has_room && self.order.is_promised(before - 1),
+        });
+        self.delete_parts(shelf);
+        // A full disk may have no space for that file until the parts are gone. The next turn tries again.
+        let _ = shelf.save();
+        Some(has_room)
+    }
+
+    /// A learner that has lost its journal has decrees on disk that it has not executed again. One of them
+    /// may have set the retention.
+    fn knows_setting(&self, shelf: &Shelf) -> bool {
+        let end = shelf.lock().end();
+        let now = self.order.configuration();
+        let recent = self.order.recent.lock();
+        recent.has_state() && recent.executed + 1 >= end || !now.learners().contains(self.order.me)
+    }
+
+    fn wanted(&mut self, upkeep: &Upkeep) -> Option<Wanted> {
+        let state = self.order.recent.retention().state();
+        let Some(setting) = state.setting else {
+            return self.wanted_by_options(upkeep, self.own);
+        };
+        let mut wanted = Wanted {
+            floor: state.expired,
+            expired: state.expired,
+            owed_from: state.expired,
+            reason: format!("the cluster's retention of {}", setting.retention),
+        };
+        if let Some(own) = self.own.beside(Some(setting)) {
+            let own = self.wanted_by_options(upkeep, own)?;
+            wanted.floor = wanted.floor.min(own.floor);
+            wanted.expired = wanted
+                .expired
+                .min(own.expired.max(own.floor.saturating_sub(1)));
+            wanted.reason = format!("{} and {}", wanted.reason, own.reason);
+        }
+        Some(wanted)
+    }
+
+    fn wanted_by_options(&mut self, upkeep: &Upkeep, own: OwnLimits) -> Option<Wanted> {
+        let by_size = match own.bytes {
+            Some(bytes) => self.by_size.floor(upkeep, bytes)?,
+            None => SizeFloor::default(),
+        };
+        let mut by_age = 0;
+        if let Some(age) = own.age {
+            by_age = match upkeep.shared_clock() {
+                Some(now) => {
+                    self.by_age.advance(&upkeep.shelf, now.saturating_sub(age));
+                    self.by_age.expired
+                }
+                // Without the time, the node takes nothing back.
+                None => self.by_age.expired.max(upkeep.shelf.lock().floor()),
+            };
+        }
+        Some(Wanted {
+            floor: by_size.floor.max(by_age),
+            expired: self.by_age.expired,
+            owed_from: by_size.common.max(by_age),
+            reason: match own.age.filter(|_| by_age > by_size.floor) {
+                Some(age) => format!("this node's order_age_s = {}", age.as_secs()),
+                None => format!("this node's order_bytes = {}", own.bytes.unwrap_or(0)),
+            },
+        })
+    }
+
+    /// Gives up a gap that f+1 others have deleted. If the node `wants` older decrees, and others keep them,
+    /// they become a gap.
+    fn follow_peers(&self, upkeep: &Upkeep, wants: Option<u64>) {
+        let peers = upkeep.peer_holdings();
+        let quorum = self.order.configuration().quorums().reply;
+        let common = common_floor(peers.iter().map(|(_, holdings)| holdings), quorum);
+        let kept = kept_by_others(&self.order, &peers, quorum);
+        let mut contents = upkeep.shelf.lock();
+        let floor = common.min(contents.next_held(1));
+        if floor > contents.floor() {
+            let (first, last) = (contents.floor(), floor - 1);
+            info!("gave up fetching decrees {first} to {last}: other learners have deleted them");
+            contents.raise_floor(floor);
+        }
+        if let Some((wanted, kept)) = wants.zip(kept)
+            && contents.first_part() == Some(contents.floor())
+        {
+            contents.lower_floor(common.max(kept).max(wanted));
+        }
+    }
+
+    fn delete_parts(&self, shelf: &Shelf) {
+        let contents = shelf.lock();
+        let is_unused =
+            |first: &u64| !contents.is_open(*first) && contents.extent(*first).is_empty();
+        let unused = Vec::from_iter(contents.parts().keys().copied().take_while(is_unused));
+        let Some(end) = unused.last().map(|last| contents.extent(*last).end) else {
+            return;
+        };
+        drop(contents);
+        info!(
+            "deleting decrees {} to {} of the order: they are beyond {}",
+            unused[0],
+            end - 1,
+            self.reason
+        );
+        unused.iter().for_each(|first| shelf.remove(*first));
+        shelf.sweep(false);
+    }
+
+    /// The first decree that must stay.
+    fn needed_from(&mut self) -> u64 {
+        let order = &self.order;
+        if !order.configuration().learners().contains(order.me) {
+            return u64::MAX;
+        }
+        let folder = order
+            .files()
+            .and_then(|it| DiskFolder::open_to_read(&it.snapshots).ok());
+        let sealed = folder.and_then(|folder| FolderStore::new(folder, 0).sealed().ok()?.pop());
+        self.snapshot = self.snapshot.max(sealed.unwrap_or_default().0);
+        self.snapshot + 1
+    }
+}
+
+/// Lowers a floor that lies within a part, as far as that part reaches. A repair adds only whole parts.
+fn take_back(shelf: &Shelf, wanted: u64) {
+    let contents = shelf.lock();
+    let floor = contents.floor();
+    let Some((&first, _)) = contents.parts().range(..floor).next_back() else {
+        return;
+    };
+    drop(contents);
+    // The scrub judges a part that cannot be read.
+    let end = Part::open(&shelf.folder, first).map_or(floor, |part| part.end());
+    let held = first.max(wanted)..end.min(floor);
+    if !held.is_empty() {
+        info!(
+            "keeping decrees {} to {} again: the retention is longer now",
+            held.start,
+            held.end - 1
+        );
+        let mut contents = shelf.lock();
+        contents.lower_floor(held.start);
+        contents.fill_gap(held);
+        contents.suspect(first);
+    }
+}
