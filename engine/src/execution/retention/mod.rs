@@ -200,3 +200,6 @@ impl RetentionTable {
         self.head.wasted_bytes
     }
 }
+
+#[cfg(test)]
+mod tests;

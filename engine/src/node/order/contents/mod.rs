@@ -302,3 +302,6 @@ impl OpenPart {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;
