@@ -22,7 +22,7 @@ fn status(testnet: &Testnet) -> Ended {
     )))
 }
 
-fn wait_copies(testnet: &Testnet, node: usize, copies: u64) {
+pub fn wait_copies(testnet: &Testnet, node: usize, copies: u64) {
     testnet.wait_until(node, "has counted the copies", |status| {
         figure(status, "copies") == Some(copies)
     });

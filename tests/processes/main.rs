@@ -23,6 +23,7 @@ mod founding;
 mod full_disks;
 mod greedy;
 mod jobs;
+mod keeping;
 mod lanes;
 mod lasting;
 mod lies;

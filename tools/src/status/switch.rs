@@ -5,7 +5,7 @@ use twostep_engine::node::orders::listed;
 use twostep_engine::node::status::NodeStatus;
 
 /// Each version after the first, and the faults that it mends.
-const MENDS: [(u32, &str); 10] = [
+const MENDS: [(u32, &str); 11] = [
     (2, "a lying leader can run a request at an old time"),
     (2, "an agreed time that ran ahead cannot be set back"),
     (
@@ -31,6 +31,7 @@ const MENDS: [(u32, &str); 10] = [
     ),
     (4, "a restore forgets the keys of appends"),
     (4, "the client of a removed node keeps its open sessions"),
+    (4, "refused requests push operations out of the order"),
 ];
 
 pub fn due_switch(known: &[&NodeStatus]) -> Option<String> {

@@ -80,7 +80,7 @@ tunables! {
     log_decrees: usize = 1 << 20, "DECREES", "Decrees that a learner keeps for peers that lag, beside those above its last two certified snapshots. Lower it to save memory";
     log_bytes: usize = 64 << 20, "BYTES", "Bytes of request bodies that a learner keeps in memory for peers that lag, and twice as many while a peer catches up. Lower it to save memory";
     stream_bytes: usize = 32 << 20, "BYTES", "Bytes of the newest decrees that a learner keeps in memory for clients that follow the order. Raise it if the node has no journal and followers fall behind";
-    order_bytes: u64 = 256 << 20, "BYTES", "Bytes of the order that a learner with a journal keeps on disk for followers and mirrors. 0 is no limit. Raise it if they may be away for long";
+    order_bytes: u64 = 256 << 20, "BYTES", "Bytes of the order that a learner with a journal keeps on disk for followers and mirrors. 0 is no limit. Prefer `cluster set retention=…`: this option can then only keep more";
     order_age_s: u64 = 0, "SECONDS", "How long a learner keeps the order on disk, within `order_bytes`. 0 is no limit. With both at 0 it keeps the order for ever";
     snapshot_bytes: usize = 1 << 30, "BYTES", "Bytes of snapshots that a learner without a journal keeps in memory. It signs and serves no larger ones. Raise it above the size of your state";
     pool_bytes: usize = 512 << 20, "BYTES", "Free buffers that the node keeps for reuse, at least the window times the largest body. Raise it with those limits";
