@@ -20,6 +20,7 @@ pub use crate::mirror::saving::Saving;
 use crate::node::NodeOptions;
 use crate::node::backup::{Backup, BackupError};
 pub use crate::node::lifecycle::heritage::Heritage;
+pub use crate::node::observe::space::SpaceStatus;
 pub use crate::node::observe::storage::StorageStatus;
 pub use crate::node::order::backed_up::BackedUpOrder;
 pub use crate::node::setup::bearer_token::BearerToken;

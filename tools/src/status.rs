@@ -14,7 +14,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use clap::Args;
 use serde_json::{Value, json};
-use twostep_engine::__private::StorageStatus;
+use twostep_engine::__private::{SpaceStatus, StorageStatus};
 use twostep_engine::node::check_format;
 use twostep_engine::node::config::CONFIG_FILE;
 use twostep_engine::node::control::ControlError;
@@ -65,8 +65,8 @@ impl NodesFlags {
     }
 }
 
-/// Ends with status 0 if the cluster orders, no node diverged, waits for its application or repairs its files,
-/// and all nodes that were asked answered.
+/// Ends with status 0 if the cluster orders, no node diverged, waits for its application or for disk space, or
+/// repairs its files, and all nodes that were asked answered.
 pub fn run(args: &StatusArgs) -> Result<ExitCode> {
     let sources = args.nodes.sources()?;
     for source in &sources {
@@ -98,6 +98,7 @@ pub fn run(args: &StatusArgs) -> Result<ExitCode> {
                 .filter(|_| args.details)
                 .map(|status| in_words(status)),
         );
+        notes.extend(first_full_disk(&known));
         notes.extend(nearer_leader(&known));
         notes.extend(due_switch(&known));
         let clients = known
@@ -108,13 +109,28 @@ pub fn run(args: &StatusArgs) -> Result<ExitCode> {
         print_line!("{}", printable(&notes.join("\n\n")));
     }
     let diverged = differing.is_some() || known.iter().any(|node| node.diverged.is_some());
-    let is_stalled = known.iter().any(|node| node.stall().is_some());
+    let is_stalled = known.iter().any(|node| {
+        node.stall().is_some() || SpaceStatus::of(node).is_some_and(|it| it.is_gate_shut)
+    });
     let mut storages = known.iter().filter_map(|node| StorageStatus::of(node));
     // One node speaks for those that were not asked.
     let is_repairing =
         storages.any(|it| it.is_repairing() || known.len() == 1 && it.repairing_peers > 0);
     Ok(exit_code(
         known.len() == asked && overview.orders && !diverged && !is_stalled && !is_repairing,
+    ))
+}
+
+/// The forecast of the disk that fills first, if any is filling.
+fn first_full_disk(known: &[&NodeStatus]) -> Option<String> {
+    let spaces = known
+        .iter()
+        .filter_map(|it| Some((it.node, SpaceStatus::of(it)?)));
+    let filling = spaces.filter(|(_, space)| space.lasts_seconds.is_some());
+    let (node, space) = filling.min_by_key(|(_, space)| space.lasts_seconds)?;
+    Some(format!(
+        "disks: that of node {node} {}",
+        space.forecast_in_words()
     ))
 }
 

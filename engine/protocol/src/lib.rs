@@ -34,7 +34,11 @@ pub mod types;
 pub mod __private {
     pub use crate::configuration::ancestry::{Ancestor, Ancestry};
     pub use crate::configuration::version::Rule;
+    pub use crate::protocol::gate::{
+        DECREE_COST_BYTES, GatePort, GateReadings, GateReport, Notice, Space, Usage,
+    };
     pub use crate::protocol::ordering::reply_routes::claims;
     pub use crate::protocol::restart::rejoin::fill_window;
+    pub use crate::protocol::submitting::gate_port;
     pub use crate::timing::pacer::{Pacer, Room};
 }

@@ -7,6 +7,7 @@ pub(crate) mod epoch_plan;
 pub mod executor;
 pub(crate) mod kind;
 pub(crate) mod link;
+pub(crate) mod meter;
 pub mod notes;
 pub mod null;
 mod open_transactions;

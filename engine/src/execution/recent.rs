@@ -141,6 +141,11 @@ impl RecentDecrees {
         assembled.sort_unstable_by_key(|(index, _)| *index);
     }
 
+    /// What execution has noted of the next decree so far.
+    pub(crate) fn next_note(&self) -> &Note {
+        &self.next
+    }
+
     /// What the next decree counts, once all its requests are executed.
     pub(crate) fn weight(&self, batch: &Batch, length: usize) -> Weight {
         Weight::of(&self.next, batch, length)

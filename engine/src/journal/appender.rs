@@ -406,6 +406,7 @@ impl Appender {
             + RESERVED_BYTES;
         let length = (2 * header.length)
             .min(self.shape.segment_bytes_max)
+            .min(self.index.segment_bytes_max())
             .max(least as u64);
         (
             header.number + 1,

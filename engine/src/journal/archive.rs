@@ -21,7 +21,7 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::io;
 use std::ops::RangeInclusive;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use tracing::warn;
@@ -58,6 +58,10 @@ pub struct Index {
     segments: Mutex<(Vec<UsedSegment>, u64)>,
     /// The writer should leave the segment with this number.
     unwanted: AtomicU64,
+    /// The disk has no space for longer segments than this. 0 means no limit.
+    segment_bytes_max: AtomicU64,
+    /// The writer should remove all retired segments.
+    pub(super) is_purge_wanted: AtomicBool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -120,6 +124,23 @@ impl Index {
     /// Asks the writer to begin another segment, if this one is still active. It tries once.
     pub(crate) fn ask_for_segment(&self, after: u64) {
         self.unwanted.store(after, Ordering::Relaxed);
+    }
+
+    /// New segments get at most this length, unless the largest record needs more.
+    pub(crate) fn limit_segments(&self, bytes: u64) {
+        self.segment_bytes_max.store(bytes, Ordering::Relaxed);
+    }
+
+    pub(super) fn segment_bytes_max(&self) -> u64 {
+        match self.segment_bytes_max.load(Ordering::Relaxed) {
+            0 => u64::MAX,
+            bytes => bytes,
+        }
+    }
+
+    /// Asks the writer to remove the segments that it keeps for recycling.
+    pub(crate) fn ask_for_purge(&self) {
+        self.is_purge_wanted.store(true, Ordering::Relaxed);
     }
 
     pub(super) fn is_unwanted(&self, active: u64) -> bool {

@@ -8,6 +8,8 @@ use crate::types::NodeId;
 
 /// The most bytes that a record adds to the largest message.
 const RECORD_BYTES: usize = 64;
+/// What a segment usually keeps for its header, its parity, and copies of the preamble.
+const PREAMBLES_BYTES: u64 = 64 << 10;
 
 #[derive(Clone, Copy, Debug)]
 pub struct JournalLayout {
@@ -23,6 +25,11 @@ pub struct JournalLayout {
 }
 
 impl JournalLayout {
+    /// About the length of the shortest segment that has space for the largest records.
+    pub(crate) fn segment_bytes_min(&self) -> u64 {
+        (3 * self.payload_bytes_max as u64).max(SEGMENT_BYTES_MIN) + PREAMBLES_BYTES
+    }
+
     pub fn of(configuration: &Configuration, node: NodeId) -> JournalLayout {
         let window = configuration.limits().window;
         let places = usize::try_from(window.saturating_mul(2)).expect("a window fits into memory");

@@ -44,6 +44,7 @@ pub(super) struct Spare {
 enum Task {
     Make { number: u64, length: u64 },
     Retire(Vec<RetiredSegment>),
+    Purge,
 }
 
 impl Maker {
@@ -107,6 +108,12 @@ impl Maker {
         }
     }
 
+    /// Removes all retired segments.
+    pub fn purge(&self) {
+        // If too many tasks wait, the watch over the disk asks again.
+        let _ = self.tasks.send(Task::Purge);
+    }
+
     /// The length of the files that are not recycled or removed yet.
     pub fn retired_bytes(&self) -> u64 {
         self.retired_bytes.load(Ordering::Relaxed)
@@ -141,6 +148,7 @@ impl<W: Fn() + Send + 'static> platform::Task for MakerTask<W> {
                 Err(error) => self.resting = Some((platform::now() + REST, error)),
             },
             Some(Task::Retire(segments)) => self.retired.add(segments),
+            Some(Task::Purge) => self.retired.remove_all(),
             None => return Next::WhenWoken,
         }
         Next::Now

@@ -56,6 +56,10 @@ impl RetiredSegments {
         }
     }
 
+    pub fn remove_all(&mut self) {
+        while self.remove_oldest() {}
+    }
+
     /// Makes the segment `number` from an old one; none if there is none of this length.
     pub fn recycle(&mut self, owner: Owner, number: u64, length: u64) -> Option<Segment> {
         while let Some(oldest) = self.segments.front() {

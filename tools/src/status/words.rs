@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use twostep_engine::__private::StorageStatus;
+use twostep_engine::__private::{SpaceStatus, StorageStatus};
 use twostep_engine::node::status::NodeStatus;
 
 /// The lines of a node, without the last line break.
@@ -168,6 +168,8 @@ fn state(status: &NodeStatus) -> Vec<String> {
             it.lacking, it.repaired, it.repaired_bytes >> 20, it.scrubbed_bytes >> 20, it.damage_found, it.free_bytes >> 20
         )
     }));
+    let space = SpaceStatus::of(status).filter(|_| status.journal.is_some());
+    lines.extend(space.map(|it| format!("the disk {}", it.forecast_in_words())));
     if status.lacks_state {
         lines.push("fetches the state: it is new, or missed a change of the nodes".to_owned());
     }

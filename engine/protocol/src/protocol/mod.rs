@@ -16,6 +16,7 @@
 //! | [`restart`] | goes on after a stop, or after a lost disk |
 //! | `succession` | ends the epoch, if an admin has changed the cluster |
 //! | [`reads`] | answers clients that read without an order |
+//! | `gate` | refuses bundles while disks are short, or clients waste them |
 //!
 //! Each sub-protocol has one struct that owns its fields, and may use those above it in this table.
 //! For those below, it leaves a mark on the `Agenda`, which the step works off at its
@@ -25,6 +26,7 @@
 pub mod client_auth;
 mod dispatch;
 pub mod dispersal;
+pub(crate) mod gate;
 mod laggards;
 pub mod lost_disk;
 mod member;
@@ -40,7 +42,7 @@ pub mod restart;
 mod round_trips;
 pub mod seals;
 pub mod state_transfer;
-mod submitting;
+pub(crate) mod submitting;
 mod succession;
 #[cfg(test)]
 pub(crate) mod testing;
@@ -49,7 +51,7 @@ pub mod verifier;
 pub mod vote;
 pub mod window;
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use twostep_crypto::{Identity, WeakKey};
 use twostep_net::pool::Pool;
@@ -58,6 +60,7 @@ use self::client_auth::ClientAuth;
 use self::client_auth::prechecked::{Horizon, Precheck, Prechecked};
 use self::client_auth::verifier::RequestVerifier;
 use self::dispersal::Dispersal;
+use self::gate::{Gate, GatePort};
 use self::member::Member;
 pub use self::ordering::DiskHistory;
 use self::ordering::Ordering;
@@ -118,6 +121,9 @@ struct SubProtocols {
     restart: Restart,
     succession: Succession,
     reads: Reads,
+    gate: Gate,
+    /// A host reaches a wrapped replica only by a shared reference. No other thread takes this lock.
+    gate_port: Mutex<GatePort>,
     round_trips: RoundTrips,
     /// As leader: the bundles of this turn whose signatures it checks together.
     unchecked: Vec<Bundle>,
@@ -166,6 +172,8 @@ impl Replica {
             restart: Restart::default(),
             succession: Succession::default(),
             reads: Reads::default(),
+            gate: Gate::default(),
+            gate_port: Mutex::default(),
             wake_at: None,
             round_trips: RoundTrips::new(&member),
             unchecked: Vec::new(),
@@ -469,6 +477,12 @@ impl SubProtocols {
     fn on_tick(&mut self, turn: &mut Turn<'_>) {
         self.check_submitted(turn);
         let ordering = &mut self.ordering;
+        let port = self
+            .gate_port
+            .get_mut()
+            .unwrap_or_else(PoisonError::into_inner);
+        self.gate
+            .on_tick(port, ordering, &mut self.regency_change, turn);
         let steps_back = turn.outbox.trouble_begins(turn.now, turn.member.interval());
         let leads = turn.member.leads(ordering.regency) && !turn.member.crash_only();
         turn.agenda.suspect |= steps_back && leads;
@@ -542,11 +556,16 @@ impl SubProtocols {
         let goal = self.ordering.goal(turn.member);
         let dated = self.ordering.fill_for_time(turn);
         let open = self.regency_change.fill_for_open_votes();
-        let wanted = [rejoining, handing, lagging, goal, dated, open];
+        let asked = rejoining.max(lagging).max(open);
+        let asked = self.gate.pace_fill(asked, &self.ordering, turn.now);
+        let wanted = [asked, handing, goal, dated, self.gate.snapshot_goal];
         if let Some(up_to) = wanted.into_iter().flatten().max() {
             self.ordering.fill(up_to, turn);
         }
-        self.wake_at = self.ordering.agreed_time.deadline();
+        self.wake_at = earlier(
+            self.ordering.agreed_time.deadline(),
+            self.gate.fill_deadline(),
+        );
     }
 
     /// Sends the status to all others, and measures how far away they are: at each interval, and four

@@ -1,11 +1,14 @@
 //! What a node does with a bundle that a client submits.
 
+use std::sync::{MutexGuard, PoisonError};
+
 use crate::machine::{Question, Refusal, To};
 use crate::message::batch::Bundle;
 use crate::message::{Message, TOO_EARLY};
-use crate::protocol::SubProtocols;
+use crate::protocol::gate::GatePort;
 use crate::protocol::ordering::proposer::Proposer;
 use crate::protocol::turn::Turn;
+use crate::protocol::{Replica, SubProtocols};
 use crate::types::{ClientId, Party, Regency};
 
 /// How long a client should wait after `Busy`. Milliseconds.
@@ -13,6 +16,12 @@ const BUSY_RETRY_MS: u32 = 20;
 
 /// The leader checks at most this many bundles together. More would hardly be cheaper.
 const UNCHECKED_MAX: usize = 64;
+
+/// What the host and the gate of this replica pass to each other.
+pub fn gate_port(replica: &Replica) -> MutexGuard<'_, GatePort> {
+    let port = &replica.protocols.gate_port;
+    port.lock().unwrap_or_else(PoisonError::into_inner)
+}
 
 impl SubProtocols {
     /// A client sends a bundle that nobody has checked. Signatures cost less if they are checked
@@ -84,6 +93,11 @@ impl SubProtocols {
         if !time.is_due(&view, turn.member.leads(regency), turn.now) {
             return Err(Refusal::EarlyTime);
         }
+        let passes = self.gate.passes(&bundle, turn.member)
+            || self.regency_change.takes_bundles() && self.gate.take_on_credit(&bundle);
+        if !passes {
+            return Err(self.turn_away(retry.then_some(bundle), client, turn));
+        }
         if retry && self.regency_change.suspicion.is_some() {
             self.auth.refuse_tags(&bundle, regency, turn)?;
             return self
@@ -130,6 +144,19 @@ impl SubProtocols {
             turn.fx.send(To::Client(client), &message);
         }
         taken
+    }
+
+    /// The gate does not take a bundle. A `retried` one may have run before, so it is looked up.
+    fn turn_away(&self, retried: Option<Bundle>, client: ClientId, turn: &mut Turn<'_>) -> Refusal {
+        if let Some(bundle) = retried.filter(|_| self.ordering.answers_questions()) {
+            turn.ask(Question::Retried(bundle));
+        }
+        let message = Message::Busy {
+            regency: self.ordering.regency,
+            retry_after_ms: BUSY_RETRY_MS,
+        };
+        turn.fx.send(To::Client(client), &message);
+        Refusal::Share
     }
 
     /// As leader: whether n − f acceptors are known to have left the votes of earlier regencies behind. Until

@@ -77,6 +77,7 @@ impl<S: StateMachine> Executor<S> {
         (self.transactions, self.sessions) = (image.finish()?, sessions);
         *self.recent.shared().retention() = std::mem::take(&mut self.transactions.loaded_retention);
         self.registry.install(registry);
+        self.publish_readings();
         self.continue_after(decree, results);
         self.schedule.bytes = 0;
         self.keep_soon();

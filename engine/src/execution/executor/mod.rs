@@ -38,6 +38,7 @@ mod external;
 mod forecast;
 mod images;
 mod lookups;
+mod metering;
 mod ordered_append;
 mod parts;
 mod queries;
@@ -67,6 +68,7 @@ use crate::clients::ClientDirectory;
 use crate::configuration::{Configuration, Limits};
 use crate::execution::append_keys::KeyLimits;
 use crate::execution::epoch_plan::PlannedSuccessor;
+use crate::execution::meter::Meter;
 use crate::execution::open_transactions::OpenTransactions;
 use crate::execution::recent::{RecentDecrees, SharedDecrees};
 use crate::execution::registry::Registry;
@@ -151,6 +153,7 @@ pub struct Executor<S: StateMachine> {
     /// The decrees that the state machine executed before they were decided.
     chain: Chain,
     forecast: Forecast,
+    meter: Meter,
     recent: RecentDecrees,
     /// These four buffers are reused.
     replies: Replies,
@@ -209,6 +212,7 @@ impl<S: StateMachine> Executor<S> {
             image: None,
             chain: Chain::default(),
             forecast: Forecast::default(),
+            meter: Meter::default(),
             recent,
             replies: Replies::default(),
             found: Replies::default(),
@@ -290,6 +294,7 @@ impl<S: StateMachine> Executor<S> {
         if Rule::AgreedRetention.holds_in(self.version) {
             let weight = self.recent.weight(batch, length);
             self.stream().retention().on_decree(decree, time, weight);
+            self.meter_decree(decree, batch);
         }
         self.recent.changed.add_those_of(&mut self.machine);
         let is_linked = Rule::LinkedNotes.holds_in(self.version);

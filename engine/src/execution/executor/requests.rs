@@ -90,6 +90,7 @@ impl<S: StateMachine> Executor<S> {
                     self.execute_append(&context, &request, append, &mut deferred);
                     continue;
                 }
+                self.meter.has_other_requests = true;
                 match request.kind {
                     // The leader chose an old time. The request counts as lost, and its client repeats it.
                     _ if !may_run => self.recent.skip(index),

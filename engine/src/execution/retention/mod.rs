@@ -42,6 +42,8 @@ struct Head {
     /// The sum of [`Weight::wasted`].
     wasted_bytes: u64,
     rate: CommitRate,
+    /// The decrees of the last two images that were made to free space, ascending.
+    freeing_images: [u64; 2],
 }
 
 impl RetentionTable {
@@ -95,6 +97,20 @@ impl RetentionTable {
         if let Some(mark) = self.setting().and_then(|setting| self.expiry(setting)) {
             self.head.marks.expire_up_to(mark);
         }
+    }
+
+    /// Whether journals may still hold expired decrees. They keep all after the second newest snapshot.
+    pub fn wants_snapshot(&self) -> bool {
+        self.head.marks.expired.decree > self.head.freeing_images[0]
+    }
+
+    /// Returns whether an image follows this empty checkpoint decree (`engine/docs/gate.md`).
+    pub fn take_snapshot_wish(&mut self, decree: Decree) -> bool {
+        let is_wanted = self.wants_snapshot();
+        if is_wanted {
+            self.head.freeing_images = [self.head.freeing_images[1], decree.0];
+        }
+        is_wanted
     }
 
     /// Admins have set the agreed time back.

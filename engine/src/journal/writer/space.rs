@@ -28,6 +28,16 @@ impl Writer {
             || !self.retired.is_empty()
             || self.shared.on_reserve.load(Ordering::Relaxed)
             || self.maker.has_made()
+            || self.is_purge_due()
+    }
+
+    fn is_purge_due(&self) -> bool {
+        self.maker.retired_bytes() > 0
+            && self
+                .appender
+                .index()
+                .is_purge_wanted
+                .load(Ordering::Relaxed)
     }
 
     pub(super) fn begin_segment(&mut self, now: Instant) -> Result<(), Blocked> {
@@ -78,6 +88,13 @@ impl Writer {
             self.report();
         }
         self.maker.retire(&mut self.retired);
+        if self.is_purge_due() {
+            self.appender
+                .index()
+                .is_purge_wanted
+                .store(false, Ordering::Relaxed);
+            self.maker.purge();
+        }
         let due = self.appender.is_half_full() || self.shared.on_reserve.load(Ordering::Relaxed);
         if self.spare.is_none() && !self.pending.asked && due {
             let on_reserve = self.room() < (1 + RESERVED_SEGMENTS) * self.appender.next().1;

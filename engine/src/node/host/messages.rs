@@ -7,6 +7,7 @@ use twostep_net::pool::Body;
 
 use super::client_pauses::cost;
 use super::effects::Sink;
+use super::gating::NOTICE;
 use super::ports::Links;
 use super::replica_host::Host;
 use crate::machine::{Asker, Input, Refusal, To};
@@ -48,7 +49,11 @@ impl Host {
         bytes: &[u8],
     ) {
         if let Some(node) = from.node().filter(|_| is_about_order(bytes)) {
-            if self.outbox.order.on_peer_message(node, bytes).is_none() {
+            let taken = match bytes.strip_prefix(&NOTICE) {
+                Some(notice) => self.on_notice(node, notice),
+                None => self.outbox.order.on_peer_message(node, bytes),
+            };
+            if taken.is_none() {
                 self.outbox.refuse("wire");
             }
             return;

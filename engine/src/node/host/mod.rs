@@ -16,6 +16,7 @@ mod client_pauses;
 pub mod control;
 mod effects;
 pub mod execution;
+mod gating;
 pub mod hosted;
 mod journaling;
 mod messages;

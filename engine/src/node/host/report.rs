@@ -153,6 +153,7 @@ impl Host {
                     ("refused.cpu_us", refused_us_estimate),
                 ])
                 .map(|(name, count)| (name.to_owned(), count))
+                .chain(self.outbox.order.space_status().counters())
                 .chain(links.lanes)
                 .collect(),
             durability: if figures.is_some() { "sync" } else { "memory" }.to_owned(),

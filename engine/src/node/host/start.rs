@@ -40,7 +40,7 @@ use crate::node::observe::control::PendingRequest;
 use crate::node::observe::refused_time::RefusedTime;
 use crate::node::observe::stall::Stall;
 use crate::node::observe::timeline::Timeline;
-use crate::node::order::{EpochHistory, History, KeptOrder, OrderThreads};
+use crate::node::order::{EpochHistory, History, KeptOrder, OrderThreads, spare_for_start};
 use crate::node::setup::epochs::{Epochs, destroy_old_keys};
 use crate::node::setup::folder;
 use crate::node::setup::tunables::{Durability, NodeOptions};
@@ -98,6 +98,7 @@ impl Start {
         ask_cluster: impl FnOnce(&NodeConfig) -> Option<MachineKind>,
     ) -> Result<Start, NodeError> {
         config.epochs.check_newest()?;
+        spare_for_start(&config.folder);
         let expected = Expected::asking(&config, ask_cluster)?;
         kind.map_or(Ok(()), |kind| expected.check(kind))?;
         durable::await_earlier_writes(&config.epochs.newest());
@@ -207,6 +208,7 @@ impl Start {
             // The scrub bounds the votes of a damaged segment by it, and may run before the first turn.
             order.order.on_low(replica.horizon().low);
         }
+        executor.meter_into(Arc::clone(&order.order.space().metered));
         order.order.on_started();
         self.stall.on_started();
         executor.inform(Arc::clone(&self.setup.verifier));

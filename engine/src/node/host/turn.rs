@@ -77,7 +77,9 @@ impl Host {
         if std::mem::replace(&mut self.wake_at, wake_at) != wake_at {
             self.step(links, now, Input::Wake(wake_at));
         }
+        self.feed_gate();
         self.step(links, now, Input::Tick);
+        self.follow_gate(links);
         self.flush_journal(links);
     }
 

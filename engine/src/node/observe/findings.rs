@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use serde::Serialize;
 
 use super::orders::{differing_states, listed};
+use super::space::SpaceStatus;
 use super::status::NodeStatus;
 use super::storage::StorageStatus;
 
@@ -37,6 +38,11 @@ const DISK_FULL: Remedy = Remedy(
     "Disk full",
     "Make room, or repair the disk. The node recovers by itself.",
 );
+const NO_SPACE: Remedy = Remedy(
+    "All disks fill",
+    "Let the consumers catch up, and shorten the retention. Or enlarge the disks.",
+);
+const WASTE: Remedy = Remedy("Wasteful client", "Repair that client, or revoke it.");
 const DISK_LOST: Remedy = Remedy(
     "Disk lost",
     "Let it run: it rejoins by itself. Stop no other node until then.",
@@ -132,6 +138,7 @@ pub fn findings(known: &[&NodeStatus], witness: &NodeStatus, orders: bool) -> Ve
             found.push(ASK_IT.of(format!("Node {node} does not take part: {why}.")));
         }
     }
+    found.extend(space_troubles(known));
     let ahead_s = time_ahead_s(known);
     found.extend(ahead_s.map(|seconds| {
         TIME_AHEAD.of(format!(
@@ -202,6 +209,29 @@ fn lies(known: &[&NodeStatus]) -> impl Iterator<Item = Finding> {
                 listed(&by)
             ))),
         })
+}
+
+fn space_troubles(known: &[&NodeStatus]) -> Vec<Finding> {
+    let (mut found, mut named) = (Vec::new(), BTreeSet::new());
+    for status in known {
+        let (node, space) = (status.node, SpaceStatus::of(status).unwrap_or_default());
+        if space.is_gate_shut {
+            found.push(NO_SPACE.of(format!(
+                "Node {node} TAKES NO OPERATIONS: too few disks have space."
+            )));
+        } else if space.is_filling(status.uptime_s) {
+            found.push(NO_SPACE.of(format!(
+                "The disk of node {node} {}.",
+                space.forecast_in_words()
+            )));
+        }
+        for client in space.rationed {
+            if named.insert(client.clone()) {
+                found.push(WASTE.of(format!("Node {node} rations client {client}: too many of its requests executed no operation.")));
+            }
+        }
+    }
+    found
 }
 
 fn storage_troubles(status: &NodeStatus) -> impl Iterator<Item = Finding> {

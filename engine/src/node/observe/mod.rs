@@ -8,6 +8,7 @@ pub mod orders;
 pub mod overview;
 pub mod public_pages;
 pub mod refused_time;
+pub(crate) mod space;
 pub mod stages;
 pub mod stall;
 pub mod status;

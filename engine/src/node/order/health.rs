@@ -8,11 +8,13 @@ use std::sync::{Mutex, MutexGuard};
 
 use tracing::{info, warn};
 
+use super::space_signals::SpaceSignals;
 use crate::disk::lock;
 use crate::node::observe::storage::StorageStatus;
 
 #[derive(Default)]
 pub(super) struct Health {
+    pub space: SpaceSignals,
     figures: Mutex<StorageStatus>,
     damaged: Mutex<BTreeSet<PathBuf>>,
     /// Damage of the order in files that the journal may share. It counts until the scrub has read the

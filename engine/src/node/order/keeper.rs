@@ -241,8 +241,9 @@ impl Keeper {
             });
         }
         let salt = place.map(|place| place.salt);
+        let bytes_max = self.limits.bytes.min(self.order.file_bytes_max());
         let fits = |(part, _): &(PartWriter, _)| {
-            !part.is_full(self.limits.bytes) && part.segment().is_none_or(|own| Some(own) == salt)
+            !part.is_full(bytes_max) && part.segment().is_none_or(|own| Some(own) == salt)
         };
         if to_link.is_some() || !self.part.as_ref().is_some_and(fits) {
             self.close_part()?;

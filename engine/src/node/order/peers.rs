@@ -4,6 +4,7 @@
 //! TAG | 0 | a question or an inquiry
 //! TAG | 1 | its answer
 //! TAG | 2 | a bulletin, in postcard's format
+//! TAG | 3 | a notice of the gate, which `host/gating.rs` takes
 //! ```
 //!
 //! Releases before 0.3.0 count them as malformed.

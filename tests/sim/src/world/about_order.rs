@@ -15,7 +15,7 @@ use crate::random::Random;
 use crate::trace::TraceEvent;
 
 /// The second byte of a message tells its kind.
-const KINDS: [&str; 3] = ["question", "answer", "bulletin"];
+const KINDS: [&str; 4] = ["question", "answer", "bulletin", "notice"];
 
 impl World<'_> {
     pub(super) fn send_about_order(&mut self, from: NodeId, message: &PeerMessage) {

@@ -409,13 +409,20 @@ impl Proposer {
 
     /// Drops the tagged bundles of a client that wait. The client has to send them again, signed.
     pub fn drop_tagged(&mut self, client: ClientId) {
+        self.drop_waiting(client, |bundle| {
+            matches!(bundle.view().authenticator, Authenticator::Mac(_))
+        });
+    }
+
+    /// Drops the waiting bundles of a client for which `is_unwanted` holds.
+    pub(crate) fn drop_waiting(&mut self, client: ClientId, is_unwanted: impl Fn(&Bundle) -> bool) {
         self.waiting.drop_of(client, |bundle| {
-            let tagged = matches!(bundle.view().authenticator, Authenticator::Mac(_));
-            if tagged {
-                // The signed form has the same digest.
+            let drops = is_unwanted(bundle);
+            if drops {
+                // A retry may have the same digest, also if it is signed.
                 self.seen.remove(&bundle.digest());
             }
-            tagged
+            drops
         });
     }
 

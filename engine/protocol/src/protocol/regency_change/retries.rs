@@ -125,6 +125,7 @@ impl RegencyChange {
         &mut self,
         from: NodeId,
         bytes: &[u8],
+        passes_gate: impl Fn(&Bundle) -> bool,
         ordering: &mut Ordering,
         turn: &mut Turn<'_>,
     ) -> Result<(), Refusal> {
@@ -139,6 +140,9 @@ impl RegencyChange {
         let bundle = Bundle::parse(member.pool.copy(bytes), &member.scope, limits)?;
         if !is_signed(&bundle, member) {
             return Err(Refusal::Unauthentic);
+        }
+        if !passes_gate(&bundle) {
+            return Ok(());
         }
         let leads = member.leads(ordering.regency);
         if !ordering.agreed_time.is_due(&bundle.view(), leads, now) {

@@ -7,6 +7,7 @@ use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder, NoLabelSet, 
 use prometheus_client::metrics::MetricType::{self, Counter, Gauge, Histogram};
 use prometheus_client::registry::Registry;
 
+use crate::node::observe::space::SpaceStatus;
 use crate::node::observe::status::{JournalStatus, NodeStatus, PeerStatus, QuorumStatus};
 use crate::node::observe::storage::StorageStatus;
 
@@ -80,6 +81,16 @@ const OF_STORAGE: &[Metric<StorageStatus>] = &[
 ];
 
 #[rustfmt::skip]
+const OF_SPACE: &[Metric<SpaceStatus>] = &[
+    (Gauge, "disk_lasts_seconds", "How long the disk lasts at the present rate. Absent unless it is filling.", |s| count(s.lasts_seconds?)),
+    (Gauge, "disk_reserve_file_bytes", "The space that the node holds for shortening the retention.", |s| count(s.reserve_file_bytes)),
+    (Gauge, "gate_shut", "Whether the node takes no operations, because too few disks have space.", |s| flag(s.is_gate_shut)),
+    (Counter, "order_wasted_bytes", "Ordered bytes that were no executed operations, under an agreed retention.", |s| count(s.wasted_bytes)),
+    (Gauge, "rationed_clients", "Clients that have wasted too much of the order.", |s| Some(s.rationed.len() as f64)),
+    (Counter, "wasteful_leaders", "How often the node has suspected a leader for wasting space.", |s| count(s.wasteful_leaders)),
+];
+
+#[rustfmt::skip]
 const OF_PEER: &[Metric<PeerStatus>] = &[
     (Gauge, "peer_up", "Whether the link to a peer is up.", |p| flag(p.up)),
     (Gauge, "peer_silence_seconds", "The time since a peer's last status.", |p| seconds(p.heard_ms_ago? as f64)),
@@ -143,6 +154,9 @@ impl Collector for Scrape {
         }
         if let Some(storage) = StorageStatus::of(status) {
             out.table(OF_STORAGE, &storage)?;
+        }
+        if let Some(space) = SpaceStatus::of(status) {
+            out.table(OF_SPACE, &space)?;
         }
         for &(kind, name, help, value) in OF_PEER {
             let values = status.peers.iter().map(|peer| (peer.node, value(peer)));

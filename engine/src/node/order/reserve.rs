@@ -1,0 +1,141 @@
+//! The file `reserve` in a node's directory. It holds the space that shortening the retention needs on
+//! a full disk, so that neither the node nor another program takes it. Its bytes mean nothing.
+
+use std::io;
+use std::path::Path;
+
+use twostep_protocol::__private::Space;
+
+use crate::disk::file_system::{self, Access};
+use crate::disk::folder::DiskFolder;
+use crate::journal::writer::RESERVED_SEGMENTS;
+
+const RESERVE_FILE: &str = "reserve";
+/// For notes, small files, and the blocks of the file system itself.
+const SLACK_BYTES: u64 = 1 << 20;
+/// What a start may write.
+const START_BYTES: u64 = 256 << 10;
+
+/// The sizes from which the reserve follows.
+#[derive(Clone, Copy)]
+pub(super) struct Needs {
+    /// The shortest segment of the journal, and the present one.
+    pub segment_bytes_min: u64,
+    pub segment_bytes: u64,
+    pub snapshot_bytes: u64,
+}
+
+impl Needs {
+    /// With less free space, the journal is about to count as full.
+    fn free_bytes(&self) -> u64 {
+        (1 + RESERVED_SEGMENTS) * self.segment_bytes_min + self.snapshot_bytes + SLACK_BYTES
+    }
+
+    /// Lets the journal begin three more segments, and the node write two snapshots.
+    fn reserve_bytes_min(&self) -> u64 {
+        (3 + RESERVED_SEGMENTS) * self.segment_bytes_min + 2 * self.snapshot_bytes
+    }
+
+    /// If another program fills the disk, the journal still fills its two open segments. The order
+    /// may have to copy these.
+    fn reserve_bytes(&self) -> u64 {
+        self.reserve_bytes_min() + 2 * self.segment_bytes.saturating_sub(self.segment_bytes_min)
+    }
+
+    /// Leaving a shortage takes a little more space than avoiding it, so that the level does not flutter.
+    pub fn ample_bytes(&self, present: Space) -> u64 {
+        let margin = if present == Space::Ample {
+            0
+        } else {
+            SLACK_BYTES
+        };
+        self.reserve_bytes_min() + self.free_bytes() + margin
+    }
+
+    /// `available_bytes` are the free ones and those of the reserve.
+    pub fn level(&self, available_bytes: u64, before: Space) -> Space {
+        if available_bytes + self.segment_bytes_min < self.reserve_bytes_min() {
+            Space::Exhausted
+        } else if available_bytes < self.ample_bytes(before) {
+            Space::Short
+        } else {
+            Space::Ample
+        }
+    }
+
+    /// The length that a reserve of `held_bytes` should have while nobody needs it. It changes
+    /// seldom, since each change syncs the file system.
+    pub fn length(&self, held_bytes: u64, available_bytes: u64) -> u64 {
+        let least = self.reserve_bytes_min();
+        if available_bytes < least + self.segment_bytes_min {
+            return held_bytes;
+        }
+        let most = available_bytes.saturating_sub(self.free_bytes()).max(least);
+        let wanted = self.reserve_bytes().min(most);
+        let is_near = held_bytes.abs_diff(wanted) < SLACK_BYTES.max(wanted / 16);
+        if is_near && held_bytes <= most {
+            held_bytes
+        } else {
+            wanted
+        }
+    }
+}
+
+pub(super) fn held_bytes(node: &Path) -> u64 {
+    file_system::metadata(&node.join(RESERVE_FILE)).map_or(0, |file| file.bytes)
+}
+
+pub(super) fn resize(node: &Path, bytes: u64) -> io::Result<()> {
+    let file = file_system::open(&node.join(RESERVE_FILE), Access::WriteOrCreate)?;
+    let before = file.size()?;
+    if bytes < before || bytes == 0 {
+        // Some file systems reuse the blocks only after a sync.
+        return file.set_len(bytes).and_then(|()| file.sync());
+    }
+    file.preallocate(bytes)
+        .or_else(|error| file.set_len(before).and(Err(error)))
+}
+
+/// Gives a start a little of the reserve, if the disk has nothing else.
+pub(crate) fn spare_for_start(node: &Path) {
+    let held = held_bytes(node);
+    let free = || DiskFolder::open_to_read(node)?.free_bytes();
+    if held > 0 && free().is_ok_and(|free| free < START_BYTES / 2) {
+        // The start reports what it cannot write.
+        let _ = resize(node, held.saturating_sub(START_BYTES));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: u64 = 1 << 20;
+    const NEEDS: Needs = Needs {
+        segment_bytes_min: 3 * MIB,
+        segment_bytes: 64 * MIB,
+        snapshot_bytes: MIB,
+    };
+
+    #[test]
+    fn the_reserve_never_fills_a_disk_that_counts_as_ample() {
+        let mut held = 0;
+        for available in (0..400).chain((0..400).rev()).map(|it| it * MIB) {
+            held = NEEDS.length(held.min(available), available);
+            assert!(held <= available);
+            if NEEDS.level(available, Space::Ample) == Space::Ample {
+                assert!(
+                    available - held >= 9 * MIB && held >= 15 * MIB,
+                    "{held} of {available}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn a_shortage_ends_later_than_it_begins() {
+        let levels = |before| [13, 14, 27, 28, 29].map(|it| NEEDS.level(it * MIB, before) as u8);
+        assert_eq!(levels(Space::Ample), [2, 1, 1, 0, 0]);
+        assert_eq!(levels(Space::Short), [2, 1, 1, 1, 0]);
+    }
+}
