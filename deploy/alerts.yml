@@ -26,6 +26,27 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} is full, almost full, or failing."
           runbook: docs/runbook.md#disk-full
+      - alert: TwostepDiskFilling
+        # The forecast follows the lows of the free space, so a steady retention predicts nothing.
+        expr: twostep_disk_lasts_seconds > 0 < 6 * 3600
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} will be full in {{ $value | humanizeDuration }}."
+          runbook: docs/runbook.md#all-disks-fill
+      - alert: TwostepNoSpace
+        expr: twostep_gate_shut == 1
+        for: 15s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} takes no operations, because too few disks have space."
+          runbook: docs/runbook.md#all-disks-fill
+      - alert: TwostepWastefulClient
+        expr: twostep_rationed_clients > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} rations a client whose requests fill the order and execute nothing."
+          runbook: docs/runbook.md#wasteful-client
       - alert: TwostepDiskLost
         # A node may rejoin between two scrapes. If no old journal explains that, it had lost its disk.
         expr: >-

@@ -65,6 +65,8 @@ NOT_RUN = [
 # The blocks of these pages need a fault first. The file named here asks for them by their headings.
 RUN_BY = {
     "docs/runbook.md": "test_runbook.py",
+    "docs/runbook.md#All disks fill": "full_disks.py",
+    "docs/runbook.md#Wasteful client": "full_disks.py",
     "docs/runbook.md#An ABCI application diverged": "test_second_day.py",
     "docs/abci.md#A chain of the Cosmos SDK": "test_cosmos.py",
     "docs/abci.md#Skip a block": "test_abci.py",
