@@ -17,7 +17,6 @@ pub use crate::equal_answers::EqualAnswers;
 pub use crate::execution::append_batch::BatchHead;
 pub use crate::execution::kind::MachineKind;
 pub use crate::mirror::saving::Saving;
-use crate::node::NodeOptions;
 use crate::node::backup::{Backup, BackupError};
 pub use crate::node::lifecycle::heritage::Heritage;
 pub use crate::node::observe::space::SpaceStatus;
@@ -66,14 +65,6 @@ pub fn awaited_learners(
     crate::execution::safe_change::awaited_learners(now, next, ready)
 }
 
-/// Gives `options` the state machine and the retention of a backup, except those in `chosen`.
-///
-/// # Errors
-/// If they name another state machine.
-pub fn inherit(options: &mut NodeOptions, backup: Backup, chosen: &[&str]) -> Result<(), String> {
-    backup.bequeath(options, chosen)
-}
-
 /// [`testnet::create`] for a cluster with this heritage.
 ///
 /// # Errors
@@ -102,8 +93,15 @@ pub fn backup_after(backup: Backup, previous: &Path) -> Result<Backup, BackupErr
     backup.after(previous)
 }
 
-pub fn without_order(backup: Backup) -> Backup {
-    backup.without_order()
+/// Backups with a tail, and restores from several of them.
+pub mod salvage {
+    pub use crate::node::lifecycle::moved_client::move_client;
+    pub use crate::node::lifecycle::salvage::capture::capture;
+    pub use crate::node::lifecycle::salvage::merged::{OldClients, Salvage};
+    pub use crate::node::lifecycle::salvage::settlement::{Choices, Dispute, Settlement};
+    pub use crate::node::lifecycle::salvage::source::Source;
+    pub use crate::node::order::salvaged::StoredOrder;
+    pub use twostep_protocol::__private::salvageable;
 }
 
 /// What a learner says of its order. None if it is silent, or runs a release before 0.3.0.

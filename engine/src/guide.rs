@@ -6,6 +6,7 @@
 #[doc = include_str!("../docs/producers.md")]
 #[doc = include_str!("../docs/retention.md")]
 #[doc = include_str!("../docs/gate.md")]
+#[doc = include_str!("../docs/salvage.md")]
 #[doc = include_str!("../docs/tests.md")]
 pub mod protocol {}
 

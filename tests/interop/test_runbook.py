@@ -79,6 +79,7 @@ class Runbook(unittest.TestCase):
                 cluster.control(node, request="clock-offset", ms=0)
             case _:
                 variables = {"NODE": name, "K": str(node), "OPS": f"127.0.0.1:{cluster.ops_port + node}", "ADMIN": "admin-0"}
+                variables["CLIENT"] = "client-0"
                 done = subprocess.run(
                     line, shell=True, cwd=cluster.path, env=os.environ | variables, capture_output=True, text=True, timeout=150
                 )
@@ -235,7 +236,19 @@ class Runbook(unittest.TestCase):
 
     def test_backup_and_restore(self):
         self.follow(1, *steps("Make a backup"), *steps("Restore a backup"))
+        self.check_restored()
+
+    def test_salvage(self) -> None:
+        back_up, restore = steps("Salvage the survivors")
+        for node in 0, 2:
+            self.cluster.stop(f"node-{node}")
+        for node in 1, 3:
+            self.follow(node, back_up)
+        self.follow(1, restore, *steps("Restore a backup")[1:])
+        self.check_restored()
+
+    def check_restored(self) -> None:
         for node in range(4):
             self.cluster.stop(f"node-{node}")
             self.cluster.start(f"node-{node}", f"twostep node --config ../restored/node-{node}/config.toml")
-        self.assertEqual(self.cluster.run("twostep client incr calls --cluster restored/client-0"), "2\n")
+        self.assertEqual(self.cluster.run("twostep client incr calls --cluster client-0"), "2\n")

@@ -16,7 +16,7 @@ fn status(testnet: &Testnet) -> Ended {
     )))
 }
 
-fn copy_folder(from: &Path, to: &Path) {
+pub fn copy_folder(from: &Path, to: &Path) {
     let mut command = Command::new("cp");
     command.arg("-a").args([from, to]);
     run(command).ok();

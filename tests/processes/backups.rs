@@ -25,7 +25,6 @@ fn a_backup_from_a_later_epoch_is_checked_and_gives_a_new_cluster_its_state() {
         command.current_dir(old.dir.path());
         run(command)
     };
-    in_old("backup copy --dir node-1").refused("no certified snapshot");
     change(&old, "set window=64");
     (0..20).for_each(|_| drop(old.answer("incr n")));
     in_old("cluster snapshot --cluster client-0").refused("no admin");

@@ -50,6 +50,7 @@ mod producer_state;
 mod proofs;
 mod recipes;
 mod repeats;
+mod salvages;
 mod scripts;
 mod snapshots;
 mod starts;

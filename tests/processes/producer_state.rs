@@ -186,7 +186,6 @@ fn a_mirror_and_a_proof_have_exactly_the_executed_operations() {
 fn a_restore_has_the_names_of_its_backup_and_fences_their_holders() {
     let old = Testnet::running(4, &format!("{SMALL} --state-machine null"));
     let (client, from) = (old.client(0), old.dir.path().display());
-    let keys = ClientFolder::load(&client).unwrap().identity.public();
     append(&client, RESUME, numbers(0..3)).ok();
     let generation = Writer::open(&client).generation;
     let decree = snapshot(&old);
@@ -202,9 +201,8 @@ fn a_restore_has_the_names_of_its_backup_and_fences_their_holders() {
         let made = run(twostep(&format!(
             "restore {from}/saved --dir {to} --base-port {port} --t0-ms 200 {flag}"
         )));
-        assert!(made.ok().stderr.contains("cluster clients add"), "{made:?}");
+        assert!(made.ok().stderr.contains("twostep join"), "{made:?}");
         new.restart(0..4);
-        change(&new, &format!("clients add {keys}"));
         fs::copy(
             new.client(0).join("cluster.toml"),
             client.join("cluster.toml"),
@@ -219,7 +217,7 @@ fn a_restore_has_the_names_of_its_backup_and_fences_their_holders() {
         assert_eq!(order(&new), numbers(expected));
         let stranger = append(&new.client(0), RESUME, numbers(0..7));
         assert!(
-            stranger.stderr.contains("belong to the old clients"),
+            stranger.stderr.contains("Use the old client's folder"),
             "{stranger:?}"
         );
     }

@@ -6,6 +6,7 @@ use std::process::ExitCode;
 use anyhow::{Result, bail};
 use clap::{ArgGroup, Args};
 use twostep_crypto::ClusterId;
+use twostep_engine::__private::salvage::move_client;
 use twostep_engine::node::config::CONFIG_FILE;
 use twostep_engine::node::{ClusterFile, RemoteCluster, testnet};
 use twostep_net::Address;
@@ -17,9 +18,9 @@ use crate::output::quoted;
 #[derive(Args)]
 #[command(group(ArgGroup::new("source").required(true).args(["cluster", "from"])))]
 pub struct JoinArgs {
-    /// The folder that `twostep keygen` made
+    /// The folder that `twostep keygen` made, or that of a client whose cluster was restored
     dir: PathBuf,
-    /// The file of a new cluster, that `twostep cluster new` wrote
+    /// The file of a new cluster, that `twostep cluster new` or `twostep restore` wrote
     #[arg(long, value_name = "FILE")]
     cluster: Option<PathBuf>,
     /// The address of any node of a running cluster. If the folder is that of a node, the node then
@@ -85,15 +86,26 @@ fn join_running(args: &JoinArgs, address: &Address) -> Result<ExitCode> {
 
 /// Puts the cluster file into the folder. A node gets its journal.
 fn join_new(dir: &Path, file: &Path) -> Result<ExitCode> {
-    let node = testnet::join(dir, file)?;
-    let dir = quoted(dir);
     let cluster = ClusterFile::load(file)?;
+    let old_files = move_client(dir, &cluster)?;
+    let node = match old_files {
+        Some(_) => None,
+        None => testnet::join(dir, file)?,
+    };
+    let dir = quoted(dir);
     let configuration = &cluster.configuration;
     print_line!(
         "cluster {}: {}",
         configuration.cluster(),
         in_words(configuration)
     );
+    if let Some(old_files) = old_files {
+        print_notice!(
+            "{dir} belongs to the restored cluster now, with the same keys. Restart the programs that use it. The files of the old cluster are in {}",
+            quoted(&old_files)
+        );
+        return Ok(ExitCode::SUCCESS);
+    }
     match node {
         Some(node) => print_notice!(
             "this is node {node}, at {}. Start it:\n  twostep node --config {dir}/config.toml",

@@ -51,6 +51,7 @@ mod old_names;
 mod output;
 mod passive;
 mod recipes;
+mod restore;
 mod screen;
 mod status;
 mod testnet;
@@ -94,7 +95,7 @@ enum What {
     /// Copy the state with its certificates and without keys, or check such a copy
     Backup(backup::BackupArgs),
     /// Make the folders of a new cluster that begins with the state of a backup
-    Restore(backup::RestoreArgs),
+    Restore(restore::RestoreArgs),
     /// Make the folders of a new cluster from those of a stopped one of format 2
     Migrate(migrate::MigrateArgs),
     /// Let another node lead: one that is nearer to the clients, or any before maintenance
@@ -176,7 +177,7 @@ fn main() -> ExitCode {
         What::Top(nodes) => top::run(&nodes),
         What::Doctor(args) => doctor::run(&args),
         What::Backup(args) => backup::backup(&args),
-        What::Restore(args) => backup::restore(&args),
+        What::Restore(args) => restore::run(&args),
         What::Migrate(args) => migrate::run(&args),
         What::Lead(args) => lead::run(&args),
         What::Cluster(args) => admin::run(&args),

@@ -25,6 +25,7 @@ pub mod machine;
 pub mod message;
 pub mod protocol;
 pub mod quorum;
+mod salvage;
 pub mod snapshot;
 pub mod timing;
 pub mod types;
@@ -40,5 +41,6 @@ pub mod __private {
     pub use crate::protocol::ordering::reply_routes::claims;
     pub use crate::protocol::restart::rejoin::fill_window;
     pub use crate::protocol::submitting::gate_port;
+    pub use crate::salvage::salvageable;
     pub use crate::timing::pacer::{Pacer, Room};
 }

@@ -11,6 +11,7 @@ mod handles;
 pub mod memory;
 pub(crate) mod mounted;
 pub(crate) mod newer;
+pub(crate) mod overlay;
 pub(crate) mod uncached;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -162,6 +162,27 @@ impl Registry {
         }
     }
 
+    /// Adds the clients of the cluster that this one was restored from, but not its nodes. A client that
+    /// both list has its new rights.
+    pub(super) fn inherit(&mut self, old: &Registry) -> Result<(), ChangeRefused> {
+        let mut clients = (*old.clients).clone();
+        if let Some(plan) = &old.plan {
+            plan.dismiss(&old.configuration, &mut clients);
+        }
+        for member in old.configuration.members() {
+            clients.revoke(member.public.client_id());
+        }
+        self.clients
+            .iter()
+            .for_each(|(_, entry)| clients.set(*entry));
+        self.check_room(&clients)?;
+        // Nodes that do not execute fetch the list only if it has changed.
+        clients.count_change();
+        self.clients = Arc::new(clients);
+        self.publish();
+        Ok(())
+    }
+
     /// Lists the learners of this epoch as clients, so that they can order the blocks of a chain.
     pub fn admit_learners(&mut self) {
         if !Rule::AbciMakers.holds_in(self.configuration.version()) {

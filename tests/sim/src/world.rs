@@ -38,6 +38,7 @@ mod queue;
 mod restoring;
 mod retried;
 mod rot;
+mod salvaging;
 mod scale;
 mod situations;
 mod slow_links;
@@ -105,6 +106,7 @@ pub struct World<'f> {
     admin: Admin,
     /// Only the worlds of mixed seeds have one.
     operator: Option<Operator>,
+    disaster: Option<salvaging::Disaster>,
     late: Option<LateMessages>,
     producers: Producers,
     key_limits: KeyLimits,
@@ -293,6 +295,7 @@ impl<'f> World<'f> {
             epochs: Epochs::new(&configuration),
             admin: Admin::new(&scenario, seed),
             operator: has_operator.then(|| Operator::draw(seed)),
+            disaster: salvaging::Disaster::draw(seed).filter(|_| has_operator),
             late: None,
             producers: Producers::new(seed),
             key_limits: KeyLimits::STATED,
@@ -387,6 +390,7 @@ impl<'f> World<'f> {
         }
         self.advance(at);
         let handled = self.handle(event).and_then(|()| self.inject_faults());
+        let handled = handled.and_then(|()| self.salvage_if_due());
         handled.map_err(|finding| self.violation(finding))?;
         self.tend_mirror();
         self.tend_watch();

@@ -16,6 +16,7 @@
 //! `model/boundary/`, has many decrees and two epochs; `two_epochs.rs` there describes it.
 //! `model/clocks.rs` has the clocks of mode L. `model/tentative.rs` searches chains of tentative answers.
 //! `model/late_copies.rs` has appends that outlive their keys, and `model/producers.rs` named producers.
+//! `model/salvage.rs` settles a decree from the votes of a few survivors.
 //! The rest of this page is about one decree in modes F and C.
 //!
 //! # What a state is
@@ -99,6 +100,7 @@ mod producers;
 mod properties;
 mod regency_votes;
 mod safe;
+mod salvage;
 mod search;
 mod tentative;
 mod trusted_learners;

@@ -39,7 +39,7 @@ fn a_restore_fences_all_holders_and_keeps_next() {
 
 /// If a seed has drifted, the seeds after it stand in for it.
 #[track_caller]
-fn is_clean_and_reaches(first: u64, situations: &[&str]) {
+pub fn is_clean_and_reaches(first: u64, situations: &[&str]) {
     twostep_crypto::remember_signatures();
     let reaches = |seed| {
         let report = run_byzantine(Mix::default().scenario(seed), seed);

@@ -20,7 +20,8 @@ use twostep_engine::quorum::FaultModel;
 
 use super::members::{NewNode, in_words};
 use crate::arguments::{CarrierFlags, LearnersFlag, Mode, TentativeFlag};
-use crate::backup::{OrderFlag, begin_with, verify};
+use crate::backup::progress;
+use crate::restore::RestoreFlags;
 
 #[derive(Args)]
 pub struct NewArgs {
@@ -46,11 +47,12 @@ pub struct NewArgs {
     carrier: CarrierFlags,
     #[command(flatten)]
     tentative: TentativeFlag,
-    /// Begin with the state of this backup. Each node needs a copy in its folder, named `backup`
+    /// Begin with the state of this backup. Each node needs a copy in its folder, named `backup`. Repeat this flag
+    /// for the backups of several survivors
     #[arg(long, value_name = "DIR")]
-    backup: Option<PathBuf>,
+    backup: Vec<PathBuf>,
     #[command(flatten)]
-    order: OrderFlag,
+    restore: RestoreFlags,
     /// Where to write the file
     #[arg(long, value_name = "FILE", default_value = "cluster.toml")]
     out: PathBuf,
@@ -116,14 +118,11 @@ pub fn run(args: &NewArgs) -> Result<ExitCode> {
         misbehaviour: false,
         backup: None,
     };
-    let heritage = match &args.backup {
-        Some(backup) => begin_with(
-            &mut plan,
-            &verify(backup)?,
-            None,
-            args.tentative,
-            args.order,
-        ),
+    let salvage = (!args.backup.is_empty())
+        .then(|| args.restore.settle(&args.backup))
+        .transpose()?;
+    let heritage = match &salvage {
+        Some(salvage) => args.restore.begin(&mut plan, salvage, None, args.tentative),
         None => Heritage::at_version(twostep_engine::configuration::PROTOCOL_VERSION),
     };
     if !(1..=admins).contains(&plan.admins.1) {
@@ -133,6 +132,17 @@ pub fn run(args: &NewArgs) -> Result<ExitCode> {
     let cluster =
         define(&plan, &keys, &args.clients, args.admins.clone()).context("no cluster was made")?;
     let cluster = heritage.given_to(cluster);
+    if let Some(salvage) = &salvage {
+        let mut backup = args.backup[0].clone();
+        if args.backup.len() > 1 || args.restore.changes_backup() {
+            backup = args.out.with_extension("backup");
+            salvage.write(&backup, &heritage, progress("copying".to_owned()))?;
+        }
+        print_notice!(
+            "Copy {} to DIR/backup at each node, before its first start.",
+            crate::output::quoted(&backup)
+        );
+    }
     let out = crate::output::quoted(&args.out);
     std::fs::write(&args.out, cluster.text()).with_context(|| format!("cannot write {out}"))?;
     let configuration = &cluster.configuration;

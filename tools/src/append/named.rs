@@ -15,7 +15,9 @@ use futures_util::future::maybe_done;
 use tokio::task::coop::unconstrained;
 use tokio::task::yield_now;
 use tokio::time::sleep;
+use twostep_engine::__private::Rule;
 use twostep_engine::__private::producers::{NamedAppend, Names};
+use twostep_engine::node::ClusterFile;
 use twostep_engine::node::program::explained;
 use twostep_engine::{Delivery, Producer, ProducerError, SessionPool};
 
@@ -49,6 +51,16 @@ struct SentLine {
     position: Position,
 }
 
+/// Whether the client was made with a restored cluster, which may have the names of older clients.
+fn came_with_restore(connection: &Connection) -> Result<bool> {
+    let folder = connection.folder()?;
+    let first = ClusterFile::load(&folder.cluster.path)?;
+    let own = folder.identity.public().client_id();
+    Ok(first.backup.is_some()
+        && Rule::NamedProducers.holds_in(first.configuration.version())
+        && first.configuration.clients().get(own).is_some())
+}
+
 pub async fn append(
     connection: &Connection,
     sessions: &SessionPool,
@@ -63,7 +75,7 @@ pub async fn append(
         .check(name)
         .await
         .with_context(cannot_open)?;
-    let is_restored = connection.folder()?.cluster.backup.is_some();
+    let is_newcomer = came_with_restore(connection)?;
     let mut progress = Progress::new();
     let bytes_max = NamedAppend::bytes_max(name, client.request_bytes_max());
     let mut input = read_in_background(bytes_max, Batching::AsTheyCome)?;
@@ -74,10 +86,11 @@ pub async fn append(
         client.producer(name).await.with_context(cannot_open)?,
         start,
     );
-    if is_restored && start == Start::Resume && run.earlier == 0 {
-        print_notice!(
-            "twostep: starting at line 1, because this client has appended nothing as {name:?}. The cluster was restored, and the names of its backup belong to the old clients. Ignore this if the name is new."
+    if is_newcomer && start == Start::Resume && run.earlier == 0 {
+        let why = format!(
+            "this client has appended nothing as {name:?}, but a client from before the restore may have; this run has appended nothing. Use the old client's folder, after `twostep join OLD --cluster FILE`. If the name is new, leave --resume out once"
         );
+        bail!(Failure(Status::Refused, why));
     }
     let work = run.drive(
         run.send_all(first, input),

@@ -5,13 +5,14 @@ use std::io;
 use twostep_protocol::__private::Rule;
 
 use super::Executor;
+use crate::execution::open_transactions::OpenTransactions;
 use crate::execution::open_transactions::TransactionImage;
 use crate::execution::registry::Registry;
 use crate::execution::session::SessionReader;
 use crate::execution::snapshot::{Image, ImageReader, SealedSnapshot, chunk_bytes};
 use crate::execution::state_machine::{ChunkSource, SnapshotReader, StateMachine};
 use crate::message::Snapshot;
-use crate::types::{Decree, Digest};
+use crate::types::{Decree, Digest, Timestamp};
 
 impl<S: StateMachine> Executor<S> {
     /// An image of the last decree, with this as its state.
@@ -96,7 +97,36 @@ impl<S: StateMachine> Executor<S> {
     /// cluster continues that order.
     pub fn begin_with(&mut self, snapshot: SealedSnapshot) -> io::Result<()> {
         let (decree, results) = (snapshot.snapshot.decree, snapshot.snapshot.results);
-        let (time, mut tables) = snapshot.load_state_and_tables(&mut self.machine)?;
+        let (time, tables) = snapshot.load_state_and_tables(&mut self.machine)?;
+        self.inherit(decree, results, time, tables);
+        Ok(())
+    }
+
+    /// The same with the state machine of an executor of that cluster.
+    pub(crate) fn succeed(&mut self, mut old: Executor<S>) {
+        let retention = std::mem::take(&mut *old.stream().retention());
+        old.transactions.loaded_retention = retention;
+        self.machine = old.machine;
+        self.machine.enter_version(self.version);
+        self.machine.enter_epoch(self.registry.configuration());
+        self.inherit(old.executed, old.results, old.time, old.transactions);
+    }
+
+    /// Admits the clients of that cluster, before the first decree. Returns false if they do not fit.
+    pub(crate) fn inherit_clients(&mut self, old: &Executor<S>) -> bool {
+        let fits = self.registry.inherit(&old.registry).is_ok();
+        self.recent
+            .resume(self.executed, self.registry.shared_clients());
+        fits
+    }
+
+    fn inherit(
+        &mut self,
+        decree: Decree,
+        results: Digest,
+        time: Timestamp,
+        mut tables: OpenTransactions,
+    ) {
         if self.stream().lock().needed == decree.0 {
             self.stream()
                 .retention()
@@ -118,7 +148,6 @@ impl<S: StateMachine> Executor<S> {
         if !Rule::TimeSetBack.holds_in(self.version) {
             self.time = time;
         }
-        Ok(())
     }
 }
 

@@ -66,6 +66,10 @@ impl SealedSnapshot {
         self.chunks.on_progress = tell;
     }
 
+    pub(crate) fn chunks(&mut self) -> &mut dyn ChunkSource {
+        &mut self.chunks
+    }
+
     /// Checks all chunks. Returns their length in bytes.
     pub fn verify(mut self) -> io::Result<u64> {
         let (mut chunk, mut bytes) = (Vec::new(), 0);

@@ -29,13 +29,13 @@ use crate::execution::snapshot::{MemoryStore, SnapshotManager};
 use crate::execution::state_machine::{StateMachine, StateTrouble};
 use crate::journal::Recorder;
 use crate::message::wire::Bounds;
-use crate::node::lifecycle::backup::{adopt_order, load_first_state};
 use crate::node::lifecycle::durable::{self, Durable, Need, StatePlace};
 use crate::node::lifecycle::epoch_removal::{EpochRemoval, remove_epochs};
 use crate::node::lifecycle::kept_state;
 use crate::node::lifecycle::machine_check::{Expected, check_types, digests_image, extends_store};
 use crate::node::lifecycle::replica_setup::{self, Abilities};
 use crate::node::lifecycle::restoration::Restoration;
+use crate::node::lifecycle::salvage::replay::{adopt_order, has_order_to_adopt, load_first_state};
 use crate::node::observe::control::PendingRequest;
 use crate::node::observe::refused_time::RefusedTime;
 use crate::node::observe::stall::Stall;
@@ -47,7 +47,7 @@ use crate::node::setup::tunables::{Durability, NodeOptions};
 use crate::node::{NodeConfig, NodeError};
 use crate::platform;
 use crate::protocol::{DiskHistory, Replica, Setup};
-use crate::types::{NodeId, Regency};
+use crate::types::{Decree, NodeId, Regency};
 use crate::wall_clock::WallClock;
 
 /// A node that has checked its folder. Its owner may listen now, and then makes the host.
@@ -167,7 +167,14 @@ impl Start {
             executor.read_snapshots_back();
         }
         let responder = executor.machine_mut().responder();
-        adopt_order(&self.config.folder, &self.config.clusters[0])?;
+        let (folder, first) = (&self.config.folder, self.config.first_epoch());
+        if has_order_to_adopt(folder, first) {
+            adopt_order(
+                folder,
+                first,
+                self.begins_with_backup()?.then_some(&mut executor),
+            )?;
+        }
         let (node, stream) = (
             (&self.config, &self.options),
             (executor.stream(), responder),
@@ -307,6 +314,17 @@ impl Start {
         }
     }
 
+    fn begins_with_backup(&self) -> Result<bool, NodeError> {
+        let NodeConfig {
+            epochs,
+            clusters,
+            node,
+            ..
+        } = &self.config;
+        Ok(clusters[0].backup.is_some()
+            && epochs.executes_from_start(clusters, *node, self.options.durability)?)
+    }
+
     /// Opens the journal of the present epoch, and brings the executor to where that begins, or to its
     /// kept state. Also returns the folders of the epochs that it has not needed.
     fn open_state(
@@ -321,10 +339,10 @@ impl Start {
             ..
         } = &self.config;
         let (options, me) = (&self.options, (&*self.setup.configuration, *node));
+        // A start that has adopted the order of a backup has its state already.
+        let has_state = executor.executed() > Decree::NONE;
         let begin_with_backup = |executor: &mut NodeExecutor| {
-            if clusters[0].backup.is_some()
-                && epochs.executes_from_start(clusters, *node, options.durability)?
-            {
+            if !has_state && self.begins_with_backup()? {
                 load_first_state(&self.config.folder, &clusters[0], executor)?;
             }
             Ok::<(), NodeError>(())
@@ -337,13 +355,18 @@ impl Start {
             }
             return Ok((None, Vec::new()));
         }
-        let (mut durable, needless) = match kept_state::resume(
-            epochs,
-            me,
-            options,
-            self.disk_faults.clone(),
-            (executor, order),
-        )? {
+        let kept = if has_state {
+            None
+        } else {
+            kept_state::resume(
+                epochs,
+                me,
+                options,
+                self.disk_faults.clone(),
+                (executor, order),
+            )?
+        };
+        let (mut durable, needless) = match kept {
             Some(durable) => (durable, Vec::new()),
             None => {
                 let durable = Durable::open_for(

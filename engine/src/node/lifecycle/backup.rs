@@ -2,7 +2,7 @@
 //! them, and no keys.
 //!
 //! ```text
-//! backup/   cluster.toml   state-machine.toml   epoch-1/birth …   snapshots/   order/
+//! backup/   cluster.toml   manifest   state-machine.toml   epoch-1/birth …   snapshots/   order/   tail
 //! ```
 //!
 //! The id of the cluster proves the file, the file proves the births, the last birth proves the
@@ -12,6 +12,9 @@
 //! A new cluster can begin with the state of a backup. Its file names the snapshot, and its id
 //! covers that name. So no node can begin with another state. From protocol version 3 on it continues the
 //! order, too.
+//!
+//! `twostep backup` adds the `tail`: the decrees and votes after the snapshot. [`Backup`] copies that
+//! file, but only `twostep restore` and `twostep cluster new` use it.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -21,30 +24,28 @@ use thiserror::Error;
 use twostep_protocol::__private::{Ancestry, Rule};
 use twostep_protocol::certificates::prove_birth;
 
+use super::backup_manifest::{Manifest, copy_if_present};
 use super::durable::SNAPSHOTS_FOLDER;
-use super::first_state;
 use crate::configuration::{Configuration, Origin};
 use crate::disk::file_system;
 use crate::disk::folder::DiskFolder;
-use crate::execution::executor::Executor;
 use crate::execution::kind::MachineKind;
-use crate::execution::null::Null;
 use crate::execution::snapshot::SealedSnapshot;
-use crate::execution::state_machine::StateMachine;
-use crate::message::Snapshot;
+use crate::message::{Birth, Snapshot};
 use crate::node::order::ORDER_FOLDER;
 use crate::node::order::backed_up::{self, BackedUpOrder};
 use crate::node::setup::cluster::{CLUSTER_FILE, ClusterFile};
 use crate::node::setup::config::NodeConfig;
 use crate::node::setup::epochs::Epochs;
 use crate::node::setup::file::FileError;
-use crate::node::setup::folder::{FolderError, cannot, write_atomically};
+use crate::node::setup::folder::{FolderError, cannot};
 use crate::node::setup::format::newer_version;
-use crate::node::setup::machine_record::MachineRecord;
-use crate::node::setup::tunables::NodeOptions;
+use crate::node::setup::machine_record::{self, MachineRecord};
+use crate::types::Decree;
 
 /// Where a node keeps the backup that its cluster began with, in its folder.
-pub const BACKUP_FOLDER: &str = "backup";
+pub const BACKUP_FOLDER: &str = machine_record::BACKUP_FOLDER;
+pub(super) const TAIL_FILE: &str = "tail";
 
 /// An open snapshot whose births and certificate verify.
 pub struct Backup {
@@ -134,63 +135,24 @@ impl Backup {
         epochs: Epochs,
         clusters: Vec<ClusterFile>,
     ) -> Result<Backup, BackupError> {
-        for (ended, birth) in epochs.since(0).iter().enumerate() {
-            if prove_birth(&clusters[ended].configuration, birth).is_none() {
-                let why = io::Error::other("the certificate of this birth does not verify");
-                return Err(unreadable(
-                    epochs.folder_of(ended + 1),
-                    &clusters[ended].configuration,
-                    why,
-                ));
-            }
-        }
-        let path = folder.join(SNAPSHOTS_FOLDER);
-        let present = &clusters
-            .last()
-            .expect("there is the first epoch")
-            .configuration;
-        match DiskFolder::open_to_read(&path)
-            .and_then(|files| SealedSnapshot::newest(files, present))
-        {
-            Ok(sealed) => Ok(Backup {
-                record: MachineRecord::load(&epochs.folder_of(0))?,
-                order: Some(epochs.folder_of(0).join(ORDER_FOLDER))
-                    .filter(|it| file_system::exists(it)),
-                previous: None,
-                is_node: false,
-                path,
-                clusters,
-                epochs,
-                sealed,
-            }),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                Err(BackupError::NoSnapshot(path))
-            }
-            Err(error) => Err(unreadable(path, present, error)),
-        }
+        prove_births(&epochs, &clusters)?;
+        let sealed = open_snapshot(folder, &clusters[clusters.len() - 1].configuration)?;
+        Ok(Backup {
+            record: MachineRecord::load(&epochs.folder_of(0))?,
+            order: Some(epochs.folder_of(0).join(ORDER_FOLDER))
+                .filter(|it| file_system::exists(it)),
+            previous: None,
+            is_node: false,
+            path: folder.join(SNAPSHOTS_FOLDER),
+            clusters,
+            epochs,
+            sealed,
+        })
     }
 
     /// The cluster that made the snapshot, in that epoch.
     pub fn cluster(&self) -> &ClusterFile {
         self.clusters.last().expect("there is the first epoch")
-    }
-
-    /// Gives `options` the state machine and the retention of its cluster, except those in `chosen`.
-    pub(crate) fn bequeath(self, options: &mut NodeOptions, chosen: &[&str]) -> Result<(), String> {
-        let profile = match self.record {
-            Some(record) => record.profile(),
-            // Of an old backup it is only known that one without a state is of `null`.
-            None if self.sealed.load_state(&mut Null).is_ok() => options.profile(MachineKind::Null),
-            None => return Ok(()),
-        };
-        options.inherit(profile, chosen);
-        let (ran, own) = (profile.state_machine, options.machine_kind());
-        if ran != own && ran != MachineKind::Embedded {
-            return Err(format!(
-                "this is a backup of {ran}, not of {own}; leave `state_machine` out"
-            ));
-        }
-        Ok(())
     }
 
     /// What its learners signed.
@@ -205,13 +167,36 @@ impl Backup {
         self
     }
 
-    /// Reads and checks the whole state and the order. Returns the length of the state in bytes.
+    /// Reads and checks all files, the whole state and the order. Returns the length of the state in
+    /// bytes. A gap in the order is an error, unless a release before 0.4.0 made the backup.
     pub fn verify(self) -> Result<u64, BackupError> {
-        self.verify_all().map(|(bytes, _)| bytes)
+        let folder = self.epochs.folder_of(0);
+        let (bytes, order) = self.verify_all()?;
+        if let Some(gap) = order.and_then(|order| order.gaps.into_iter().next())
+            && Manifest::load(&folder)?.is_some()
+        {
+            let what = format!("the order lacks decrees {} to {}", gap.start, gap.end - 1);
+            return Err(BackupError::Unreadable(folder, io::Error::other(what)));
+        }
+        Ok(bytes)
     }
 
-    /// The same. It also returns what the backup has of the order.
+    fn check_manifest(&self) -> Result<(), BackupError> {
+        let folder = self.epochs.folder_of(0);
+        let manifest = if self.is_node {
+            Ok(None)
+        } else {
+            Manifest::load(&folder)
+        };
+        let fault = manifest.map_or_else(Some, |it| it?.faults(&folder).next());
+        fault.map_or(Ok(()), |it| {
+            Err(BackupError::Unreadable(it.path, io::Error::other(it.what)))
+        })
+    }
+
+    /// As [`verify`](Self::verify), but it returns what the backup has of the order, with any gaps.
     pub(crate) fn verify_all(self) -> Result<(u64, Option<BackedUpOrder>), BackupError> {
+        self.check_manifest()?;
         let (snapshot, clusters) = (self.snapshot(), self.clusters.iter());
         let epochs = Vec::from_iter(clusters.map(|one| Arc::clone(&one.configuration)));
         let present = &epochs[epochs.len() - 1];
@@ -219,7 +204,14 @@ impl Backup {
         let bytes = bytes.map_err(|error| unreadable(self.path, present, error))?;
         // The folder of a node has no end, and its scrub checks it.
         let order = self.order.filter(|_| !self.is_node).map(|folder| {
-            let verified = backed_up::verify(&folder, &epochs, &snapshot);
+            let Snapshot {
+                decree,
+                chain,
+                results,
+                ..
+            } = snapshot;
+            let verified =
+                backed_up::verify(&folder, &epochs, Origin { decree, chain }, Some(results));
             verified.map_err(|error| unreadable(folder, present, error))
         });
         Ok((bytes, order.transpose()?))
@@ -227,12 +219,7 @@ impl Backup {
 
     /// Lets a copy share the files of the order with an earlier backup of the same cluster.
     pub(crate) fn after(self, previous: &Path) -> Result<Backup, BackupError> {
-        let earlier = Backup::open(previous)?;
-        if earlier.clusters[0].configuration.cluster() != self.clusters[0].configuration.cluster() {
-            let what = "this is a backup of another cluster; name an earlier one of this cluster";
-            return Err(FileError::whole(previous, what).into());
-        }
-        let previous = earlier.order;
+        let previous = order_to_share(previous, &self.clusters[0])?;
         Ok(Backup { previous, ..self })
     }
 
@@ -245,33 +232,90 @@ impl Backup {
             .map(|_| Ancestry::after(cluster, origin))
     }
 
-    pub(crate) fn without_order(self) -> Backup {
-        Backup {
-            order: None,
-            ..self
-        }
-    }
-
     /// Makes a checked and durable copy in a new folder. After an error there is no such folder.
     pub fn write(self, folder: &Path) -> Result<(), BackupError> {
+        // The manifest of the copy would hide what the original has lost.
+        self.check_manifest()?;
+        let original = (!self.is_node).then(|| self.epochs.folder_of(0));
+        self.into_draft().write(folder, || {
+            original.map_or(Ok(()), |it| copy_if_present(&it, folder, TAIL_FILE))
+        })
+    }
+
+    pub(super) fn into_draft(mut self) -> Draft {
+        Draft {
+            from: self.epochs.folder_of(0),
+            first: self.clusters.swap_remove(0),
+            births: self.epochs.since(0).to_vec(),
+            sealed: Some(self.sealed),
+            orders: Vec::from_iter(self.order),
+            previous: self.previous,
+            record: self.record,
+        }
+    }
+}
+
+/// What goes into a new backup.
+pub(super) struct Draft {
+    /// The folder of the node or backup with the state.
+    pub from: PathBuf,
+    pub first: ClusterFile,
+    /// Up to the epoch of the snapshot.
+    pub births: Vec<Birth>,
+    /// Without one, the backup has the state with which its cluster began.
+    pub sealed: Option<SealedSnapshot>,
+    /// Each decree comes from the first of these folders that has it.
+    pub orders: Vec<PathBuf>,
+    /// The order of an earlier backup, whose files it may share.
+    pub previous: Option<PathBuf>,
+    pub record: Option<MachineRecord>,
+}
+
+impl Draft {
+    /// The decree of its state.
+    pub fn start(&self) -> Decree {
+        let sealed = self.sealed.as_ref();
+        sealed.map_or(self.first.configuration.base(), |it| it.snapshot.decree)
+    }
+
+    pub fn share_with(&mut self, previous: &Path) -> Result<(), BackupError> {
+        self.previous = order_to_share(previous, &self.first)?;
+        Ok(())
+    }
+
+    /// Makes the new `folder`, durably. After an error there is no such folder.
+    pub fn write<T>(
+        self,
+        folder: &Path,
+        write_tail: impl FnOnce() -> io::Result<T>,
+    ) -> Result<T, BackupError> {
         let made = file_system::create_folder(folder);
         made.map_err(cannot(folder, "make this new folder"))?;
-        self.fill(folder)
-            .inspect_err(|_| drop(file_system::remove_folder_all(folder)))
+        let fill = || {
+            // The tail comes first, because a running node drops its journal as it makes snapshots.
+            let told = write_tail().map_err(cannot(folder, "copy the newest decrees"))?;
+            self.fill(folder).map(|()| told)
+        };
+        fill().inspect_err(|_| drop(file_system::remove_folder_all(folder)))
     }
 
     fn fill(self, folder: &Path) -> Result<(), BackupError> {
-        let (mut epochs, _) = Epochs::load(folder, self.clusters[0].clone())?;
-        for birth in self.epochs.since(0) {
-            epochs.add(birth.clone())?;
+        let (start, (mut epochs, _)) = (self.start(), Epochs::load(folder, self.first.clone())?);
+        for birth in self.births {
+            epochs.add(birth)?;
         }
-        let decree = self.snapshot().decree;
-        DiskFolder::create(&folder.join(SNAPSHOTS_FOLDER))
-            .and_then(|files| self.sealed.copy_to(files))
-            .map_err(cannot(folder, "copy the snapshot"))?;
-        if let Some(order) = &self.order {
+        let copied = match self.sealed {
+            Some(sealed) => DiskFolder::create(&folder.join(SNAPSHOTS_FOLDER))
+                .and_then(|files| sealed.copy_to(files)),
+            None if self.first.backup.is_some() => {
+                copy_if_present(&self.from, folder, BACKUP_FOLDER)
+            }
+            None => Ok(()),
+        };
+        copied.map_err(cannot(folder, "copy the snapshot"))?;
+        if !self.orders.is_empty() {
             let (previous, copy) = (self.previous.as_deref(), folder.join(ORDER_FOLDER));
-            backed_up::copy(order, previous, &copy, decree)
+            backed_up::copy(&self.orders, previous, &copy, start)
                 .map_err(cannot(folder, "copy the order"))?;
         }
         if let Some(record) = self.record {
@@ -279,74 +323,49 @@ impl Backup {
         }
         let parent = file_system::parent_of(folder);
         file_system::sync_folder(parent).map_err(cannot(parent, "sync"))?;
-        // This comes last, so an interrupted copy is no backup.
-        Ok(write_atomically(
-            folder,
-            CLUSTER_FILE,
-            self.clusters[0].text().as_bytes(),
-        )?)
+        Ok(Manifest::seal(folder, &self.first.text())
+            .map_err(cannot(folder, "write the manifest"))?)
     }
 }
 
+fn order_to_share(previous: &Path, first: &ClusterFile) -> Result<Option<PathBuf>, FileError> {
+    let earlier = ClusterFile::load(&previous.join(CLUSTER_FILE))?;
+    if earlier.configuration.cluster() != first.configuration.cluster() {
+        let what = "this is a backup of another cluster; name an earlier one of this cluster";
+        return Err(FileError::whole(previous, what));
+    }
+    Ok(Some(previous.join(ORDER_FOLDER)).filter(|it| file_system::exists(it)))
+}
+
+pub(super) fn prove_births(epochs: &Epochs, clusters: &[ClusterFile]) -> Result<(), BackupError> {
+    for (ended, birth) in epochs.since(0).iter().enumerate() {
+        let configuration = &clusters[ended].configuration;
+        if prove_birth(configuration, birth).is_none() {
+            let why = io::Error::other("the certificate of this birth does not verify");
+            return Err(unreadable(epochs.folder_of(ended + 1), configuration, why));
+        }
+    }
+    Ok(())
+}
+
+/// The newest snapshot in the folder of a backup, or in that of a node's epoch.
+pub(super) fn open_snapshot(
+    folder: &Path,
+    epoch: &Configuration,
+) -> Result<SealedSnapshot, BackupError> {
+    let path = folder.join(SNAPSHOTS_FOLDER);
+    let sealed =
+        DiskFolder::open_to_read(&path).and_then(|files| SealedSnapshot::newest(files, epoch));
+    sealed.map_err(|error| match error.kind() {
+        io::ErrorKind::NotFound => BackupError::NoSnapshot(path),
+        _ => unreadable(path, epoch, error),
+    })
+}
+
 /// This program cannot judge the bytes of an epoch whose protocol version it does not speak.
-fn unreadable(path: PathBuf, epoch: &Configuration, error: io::Error) -> BackupError {
+pub(super) fn unreadable(path: PathBuf, epoch: &Configuration, error: io::Error) -> BackupError {
     match newer_version(&path, epoch.version()) {
         Some(newer) if error.raw_os_error().is_none() => newer.into(),
         _ => BackupError::Unreadable(path, error),
     }
-}
-
-/// Makes the order of the backup that of the node, if the cluster continues it and the node has none yet.
-pub(crate) fn adopt_order(folder: &Path, first: &ClusterFile) -> Result<(), BackupError> {
-    let (backup, own) = (folder.join(BACKUP_FOLDER), folder.join(ORDER_FOLDER));
-    let old = backup.join(ORDER_FOLDER);
-    if Ancestry::of(&first.configuration).is_none()
-        || file_system::exists(&own)
-        || !file_system::exists(&old)
-    {
-        return Ok(());
-    }
-    if Some(Backup::open(&backup)?.snapshot().root) != first.backup {
-        return Err(BackupError::Missing(backup));
-    }
-    let moved =
-        file_system::rename_durably(&old, &own).and_then(|()| file_system::sync_folder(&backup));
-    Ok(moved.map_err(cannot(&old, "move it into the node's folder"))?)
-}
-
-/// Loads the state before the first decree, if the cluster began with a backup. `folder` is the node's.
-pub(crate) fn load_first_state<S: StateMachine>(
-    folder: &Path,
-    first: &ClusterFile,
-    executor: &mut Executor<S>,
-) -> Result<(), BackupError> {
-    let Some(root) = first.backup else {
-        return Ok(());
-    };
-    if executor.machine().is_external() {
-        return Err(BackupError::External);
-    }
-    let path = folder.join(BACKUP_FOLDER);
-    let migrated = path.join(first_state::FILE);
-    if file_system::exists(&migrated) {
-        executor.discard_kept();
-        let loaded = first_state::load(&migrated, root, executor.machine_mut());
-        return loaded.map_err(|error| BackupError::Unreadable(migrated, error));
-    }
-    let backup = file_system::exists(&path)
-        .then(|| Backup::open(&path))
-        .transpose()?;
-    let Some(backup) = backup.filter(|backup| backup.snapshot().root == root) else {
-        return Err(BackupError::Missing(path));
-    };
-    backup
-        .cluster()
-        .configuration
-        .check_spoken(executor.machine().release())?;
-    executor.begin_with(backup.sealed).map_err(|why| {
-        let what = format!(
-            "this program cannot read the backup: {why}. Start the program, and the `state_machine`, that the old cluster ran"
-        );
-        FileError::whole(&path, what).into()
-    })
 }

@@ -23,8 +23,12 @@ impl Heritage {
 
     /// That of a cluster of this version which begins with a backup.
     pub fn of(backup: &Backup, version: u32) -> Heritage {
-        let continues = Rule::ContinuedOrder.holds_in(version);
-        let ancestry = backup.ancestry().filter(|_| continues);
+        Heritage::after(backup.ancestry(), version)
+    }
+
+    /// The same for the `ancestry` of a backup. That is None if the backup has no order.
+    pub(super) fn after(ancestry: Option<Ancestry>, version: u32) -> Heritage {
+        let ancestry = ancestry.filter(|_| Rule::ContinuedOrder.holds_in(version));
         Heritage { version, ancestry }
     }
 

@@ -1,6 +1,7 @@
 //! How a node begins and continues: new clusters, journals, joining, backups.
 
 pub mod backup;
+mod backup_manifest;
 pub mod durable;
 pub mod epoch_journals;
 pub(crate) mod epoch_removal;
@@ -11,9 +12,11 @@ pub(crate) mod inheritance;
 pub(crate) mod kept_state;
 pub(crate) mod machine_check;
 pub mod migration;
+pub(crate) mod moved_client;
 pub mod newcomer;
 pub mod newcomer_port;
 mod patient_folder;
 pub(crate) mod replica_setup;
 pub(crate) mod restoration;
+pub(crate) mod salvage;
 pub mod testnet;

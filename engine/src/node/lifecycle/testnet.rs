@@ -71,8 +71,12 @@ pub struct TestnetPlan {
 impl TestnetPlan {
     /// Begins with the state of a backup. Its values need the old cluster's sizes, and stay as secret as they were.
     pub fn begin_with(&mut self, backup: &Backup) {
-        let old = backup.cluster();
-        self.backup = Some(backup.snapshot().root);
+        self.begin_after(backup.cluster(), backup.snapshot().root);
+    }
+
+    /// Begins with the state of the `old` cluster that `root` names.
+    pub(super) fn begin_after(&mut self, old: &ClusterFile, root: Digest) {
+        self.backup = Some(root);
         self.carrier.encryption |= old.carrier.encryption;
         self.keep_sizes(old.configuration.limits());
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::ops::Range;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use twostep_protocol::__private::Rule;
@@ -12,14 +12,13 @@ use super::opening::Found;
 use super::part::{Part, notes_path};
 use super::part_writer::paths;
 use super::retention::PART_BYTES_MAX;
+use super::salvaged::{StoredOrder, common_floor};
 use super::shelf::Shelf;
-use super::shelf_reader::ShelfReader;
-use crate::configuration::Configuration;
+use crate::configuration::{Configuration, Origin};
 use crate::disk::aside::{is_damage, naming};
 use crate::disk::{file_system, newer};
 use crate::execution::link::Summary;
 use crate::execution::notes::Note;
-use crate::message::Snapshot;
 use crate::order::fetcher::batch_of;
 use crate::order::{epoch_of, read_certificate};
 use crate::protocol::ordering::learner::chain;
@@ -37,40 +36,43 @@ pub struct BackedUpOrder {
     pub linked_from: u64,
 }
 
-/// Copies the order of a node, which may be running, or of a backup. The parts of a `previous` backup get
-/// second names in place of copies.
+/// Copies the order of a node, which may be running, or merges those of backups. The parts of a `previous`
+/// backup get second names in place of copies.
 pub(crate) fn copy(
-    from: &Path,
+    from: &[PathBuf],
     previous: Option<&Path>,
     to: &Path,
     last: Decree,
 ) -> io::Result<()> {
-    let found = Found::read(from).map_err(io::Error::other)?;
-    let source = Arc::new(Shelf::open(from, found.parts, found.last + 1));
-    let end = last.0 + 1;
-    let (floor, target) = (
-        source.lock().floor().min(end),
-        Shelf::open(to, BTreeSet::new(), end),
-    );
-    target.lock().raise_floor(floor);
+    let sources = from.iter().map(|folder| StoredOrder::open(folder));
+    let (sources, end) = (sources.collect::<io::Result<Vec<_>>>()?, last.0 + 1);
+    let target = Shelf::open(to, BTreeSet::new(), end);
+    target.lock().raise_floor(common_floor(&sources).min(end));
     file_system::create_folder_all(to)?;
     if let Some(previous) = previous {
         share(previous, &target)?;
     }
-    let mut reader = ShelfReader::new(Arc::clone(&source));
-    let lacking = target.lock().gaps().clone();
-    for Range { mut start, end } in lacking {
-        start = source.lock().next_held(start);
-        while start < end.min(found.last + 1) {
-            let copy = reader.copy(start..end, &target, PART_BYTES_MAX)?;
-            start = source.lock().next_held(copy.decrees.end.max(start + 1));
-            target.take(copy)?;
+    for mut source in sources {
+        let (lacking, span) = (target.lock().gaps().clone(), source.span());
+        let reader = &mut source.reader;
+        for Range { mut start, end } in lacking {
+            start = reader.shelf.lock().next_held(start);
+            while start < end.min(span.end) {
+                let copy = reader.copy(start..end, &target, PART_BYTES_MAX)?;
+                start = reader
+                    .shelf
+                    .lock()
+                    .next_held(copy.decrees.end.max(start + 1));
+                target.take(copy)?;
+            }
         }
     }
     // The node's retention may have overtaken the copy.
-    let now = Shelf::open(from, super::part::list(from).unwrap_or_default(), end);
+    let now = from
+        .iter()
+        .map(|it| Shelf::open(it, super::part::list(it).unwrap_or_default(), end));
+    let kept_from = now.map(|shelf| shelf.lock().floor()).min().unwrap_or(0);
     let mut contents = target.lock();
-    let kept_from = now.lock().floor();
     let removed = contents.gaps().iter().rfind(|gap| gap.start < kept_from);
     let floor = removed.map_or(0, |gap| gap.end.min(kept_from));
     contents.raise_floor(floor);
@@ -109,11 +111,13 @@ fn share(previous: &Path, target: &Shelf) -> io::Result<()> {
     file_system::sync_folder(&target.folder)
 }
 
-/// Reads all of the order in a backup, and compares it with its certificates and with that of `snapshot`.
+/// Reads all of the order in a backup, and compares it with its certificates and with the chain and the
+/// `results` of its snapshot.
 pub(crate) fn verify(
     folder: &Path,
     epochs: &[Arc<Configuration>],
-    snapshot: &Snapshot,
+    snapshot: Origin,
+    results: Option<Digest>,
 ) -> io::Result<BackedUpOrder> {
     let shelf = Shelf::open_exactly(folder, snapshot.decree.0 + 1)?;
     let contents = shelf.lock();
@@ -147,14 +151,15 @@ pub(crate) fn verify(
     let differs = check.chain.is_some_and(|chain| chain != snapshot.chain)
         || check
             .results
-            .is_some_and(|results| results != snapshot.results);
+            .zip(results)
+            .is_some_and(|(found, certified)| found != certified);
     if is_at_end && differs {
         let folder = folder.display();
         return Err(wrong(format!(
             "{folder}: this is not the order that the snapshot's certificate names"
         )));
     }
-    if !is_at_end || check.results != Some(snapshot.results) {
+    if !is_at_end || results.is_none() || check.results != results {
         check.order.linked_from = decrees.end;
     }
     Ok(check.order)

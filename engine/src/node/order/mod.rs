@@ -35,6 +35,7 @@ mod port;
 mod repair;
 mod reserve;
 mod retention;
+pub(crate) mod salvaged;
 mod scrub;
 mod server;
 mod shared;

@@ -223,9 +223,13 @@ impl NodeFiles {
         };
         let identity_path = find(&document.identity);
         check_folder(path, &folder, &identity_path)?;
+        let cluster = ClusterFile::load(&find(&document.cluster))?;
+        if cluster.backup.is_some() {
+            options.inherit_from_backup(&folder, cluster.configuration.version(), &chosen);
+        }
         Ok(NodeFiles {
             node: document.node,
-            cluster: ClusterFile::load(&find(&document.cluster))?,
+            cluster,
             identity: Arc::new(Identity::load(&identity_path)?),
             identity_path,
             folder,

@@ -13,6 +13,7 @@
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
+use twostep_protocol::__private::Rule;
 
 use super::file::{self, FileError};
 use super::folder::{FolderError, write_atomically};
@@ -24,6 +25,7 @@ use crate::disk::newer::other_format;
 use crate::execution::kind::MachineKind;
 
 pub(crate) const MACHINE_FILE: &str = "state-machine.toml";
+pub(crate) const BACKUP_FOLDER: &str = "backup";
 const FORMAT: u32 = 1;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -114,6 +116,25 @@ impl NodeOptions {
             state_machine,
             order_bytes: self.order_bytes,
             order_age_s: self.order_age_s,
+        }
+    }
+
+    /// The node in `folder` belongs to a cluster that began with a backup, at this protocol version. It
+    /// takes the state machine and the retention of that backup, except the options in `chosen`.
+    pub(crate) fn inherit_from_backup(&mut self, folder: &Path, version: u32, chosen: &[&str]) {
+        // The start reports a record that it cannot read.
+        let load = |folder: &Path| Some(MachineRecord::load(folder).ok()??.profile());
+        // Earlier releases may have run older clusters, whose nodes keep the options of that time.
+        let is_new = Rule::AgreedRetention.holds_in(version);
+        match (load(&folder.join(BACKUP_FOLDER)), load(folder)) {
+            (Some(backup), own) if is_new || own.is_none_or(|own| own == backup) => {
+                self.inherit(backup, chosen)
+            }
+            // Removing the copy of the backup must not shorten the retention.
+            (None, Some(own)) if is_new && !(1..=self.order_bytes).contains(&own.order_bytes) => {
+                self.inherit(own, chosen)
+            }
+            _ => {}
         }
     }
 

@@ -4,7 +4,8 @@ use std::error::Error;
 use std::path::Path;
 use std::time::Duration;
 
-use twostep_engine::__private::host::{self, Machines, NodeExecutor, Start, Surroundings};
+use twostep_engine::__private::host::{self, Host, Machines, NodeExecutor, Start, Surroundings};
+use twostep_engine::__private::order::{KeyLimits, limit_keys};
 use twostep_engine::__private::{Heritage, Holdings, Rule, verify_backup};
 use twostep_engine::disk::folder::DiskFolder;
 use twostep_engine::execution::executor::Executor;
@@ -17,7 +18,7 @@ use twostep_engine::types::{Digest, NodeId};
 use super::World;
 use super::producers::RestoredNames;
 use crate::checkers::{Finding, Property, found};
-use crate::computer::LOOP;
+use crate::computer::{Computer, LOOP};
 use crate::disk::DiskFate;
 use crate::judge::{NameAnswer, NameCall};
 use crate::topology::node_identity;
@@ -107,12 +108,12 @@ impl World<'_> {
             Some(&NodeOptions::default()),
         )?;
         // Its second start has no snapshot of its own either.
-        for first_start in [true, false] {
+        for _ in 0..2 {
             let FirstState {
                 digest,
                 holdings,
                 names,
-            } = self.first_state(node, (folder, &cluster, learner), first_start)?;
+            } = self.first_state(node, folder, &cluster)?;
             self.nodes[node].computer.disk.crash(DiskFate::TailLost);
             if !names.is_empty() {
                 let is_held = names.iter().any(|read| read.answer != NameAnswer::Absent);
@@ -146,23 +147,11 @@ impl World<'_> {
     fn first_state(
         &self,
         node: NodeId,
-        (folder, cluster, learner): (&Path, &ClusterFile, NodeId),
-        first_start: bool,
+        folder: &Path,
+        cluster: &ClusterFile,
     ) -> Result<FirstState, NodeError> {
-        let identity = node_identity(usize::from(learner.0));
-        let config = host::config(folder, cluster.clone(), &identity, NodeOptions::default())?;
-        let (start, mut store) = (Start::new(config, None, |_| None)?, KeyValue::new());
-        let checked = start.check(&mut store)?;
-        let executor: NodeExecutor = Executor::new(&cluster.configuration, Box::new(store));
         let computer = &self.nodes[node].computer;
-        let around = Surroundings {
-            waker: computer.waker(LOOP),
-            listen: ([127, 0, 0, 1], 1).into(),
-            started: None,
-            first_start,
-            machines: Machines::Real(Box::new(|replica| Box::new(replica))),
-        };
-        let host = start.host(executor, &checked, around)?;
+        let host = start_learner(computer, folder, cluster, self.key_limits)?;
         let digest = host.with_executor(|executor| executor.machine().digest());
         let holdings = host.order().holdings();
         let names = if Rule::NamedProducers.holds_in(cluster.configuration.version()) {
@@ -177,4 +166,28 @@ impl World<'_> {
             names,
         })
     }
+}
+
+/// Starts the first learner of a restored cluster on this machine, which the caller has entered.
+pub(super) fn start_learner(
+    computer: &Computer,
+    folder: &Path,
+    cluster: &ClusterFile,
+    key_limits: KeyLimits,
+) -> Result<Host, NodeError> {
+    let learner = cluster.configuration.learners().iter().next();
+    let identity = node_identity(usize::from(learner.expect("there are learners").0));
+    let config = host::config(folder, cluster.clone(), &identity, NodeOptions::default())?;
+    let (start, mut store) = (Start::new(config, None, |_| None)?, KeyValue::new());
+    let checked = start.check(&mut store)?;
+    let mut executor: NodeExecutor = Executor::new(&cluster.configuration, Box::new(store));
+    limit_keys(&mut executor, key_limits);
+    let around = Surroundings {
+        waker: computer.waker(LOOP),
+        listen: ([127, 0, 0, 1], 1).into(),
+        started: None,
+        first_start: false,
+        machines: Machines::Real(Box::new(|replica| Box::new(replica))),
+    };
+    start.host(executor, &checked, around)
 }

@@ -1,0 +1,271 @@
+//! What a new cluster takes from one or several backups: a state, the order, and the settled tail.
+
+use std::cmp::Reverse;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+
+use rangemap::RangeSet;
+use twostep_crypto::{Context, digest_unscoped};
+use twostep_protocol::__private::Ancestry;
+
+use super::settlement::{Choices, Evidence, Settlement, furthest};
+use super::source::Source;
+use super::tail::{Entry, TailWriter};
+use crate::discovery::pages::encode_birth;
+use crate::execution::kind::MachineKind;
+use crate::execution::null::Null;
+use crate::node::lifecycle::backup::{BackupError, Draft};
+use crate::node::lifecycle::durable::SNAPSHOTS_FOLDER;
+use crate::node::lifecycle::heritage::Heritage;
+use crate::node::lifecycle::testnet::TestnetPlan;
+use crate::node::order::ORDER_FOLDER;
+use crate::node::order::salvaged::{StoredOrder, common_floor};
+use crate::node::setup::cluster::ClusterFile;
+use crate::node::setup::file::FileError;
+use crate::node::setup::machine_record::MachineRecord;
+use crate::node::setup::tunables::NodeOptions;
+use crate::types::Digest;
+
+/// What becomes of the clients of the old cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OldClients {
+    Dropped = 0,
+    Kept = 1,
+}
+
+pub struct Salvage {
+    pub sources: Vec<Source>,
+    /// The source of the state.
+    base: usize,
+    pub tail: Settlement,
+    record: Option<MachineRecord>,
+}
+
+impl Salvage {
+    /// Settles the tail of these backups, of which there is at least one.
+    ///
+    /// # Errors
+    /// If they are of different clusters, contradict each other, or have no state.
+    pub fn settle(sources: Vec<Source>, choices: &Choices) -> Result<Salvage, BackupError> {
+        check_one_cluster(&sources)?;
+        let mut bases = Vec::from_iter((0..sources.len()).filter(|it| sources[*it].has_state()));
+        bases.sort_by_key(|base| Reverse(sources[*base].start().decree));
+        let (mut evidence, held) = (Evidence::of(&sources), held_by(&sources));
+        let mut best: Option<(usize, Settlement)> = None;
+        for base in bases {
+            let (source, start) = (&sources[base], sources[base].start());
+            // An older state is worth its longer replay only if that fills a gap in the order.
+            let is_useful = |(_, newer): &(usize, Settlement)| {
+                let between = start.decree.0 + 1..newer.start.decree.0 + 1;
+                !between.is_empty() && held.gaps(&between).next().is_some()
+            };
+            if best.as_ref().is_none_or(is_useful) {
+                let tail = evidence.settle(start, choices);
+                let tail =
+                    tail.map_err(|why| BackupError::Unreadable(source.folder.clone(), why))?;
+                if best
+                    .as_ref()
+                    .is_none_or(|(_, it)| it.end.decree <= tail.end.decree)
+                {
+                    best = Some((base, tail));
+                }
+            }
+        }
+        let has_any =
+            |(_, tail): &(usize, Settlement)| tail.end.decree.0 > 0 || tail.dispute.is_some();
+        let Some((base, tail)) = best.filter(has_any) else {
+            return Err(BackupError::NoSnapshot(
+                sources[0].folder.join(SNAPSHOTS_FOLDER),
+            ));
+        };
+        let record = longest_retention(&sources);
+        Ok(Salvage {
+            sources,
+            base,
+            tail,
+            record,
+        })
+    }
+
+    pub(super) fn base(&self) -> &Source {
+        &self.sources[self.base]
+    }
+
+    /// The old cluster in its newest epoch.
+    pub fn cluster(&self) -> &ClusterFile {
+        furthest(&self.sources).newest()
+    }
+
+    /// The decrees that the restored order lacks, although the state includes them.
+    pub fn gaps(&self) -> Vec<Range<u64>> {
+        let orders = Vec::from_iter(self.orders().iter().flat_map(|it| StoredOrder::open(it)));
+        let end = self.tail.start.decree.0 + 1;
+        let floor = common_floor(&orders).min(end);
+        held_by(&self.sources).gaps(&(floor..end)).collect()
+    }
+
+    fn orders(&self) -> Vec<PathBuf> {
+        let mut sources = Vec::from_iter(self.sources.iter().filter(|it| it.had_order));
+        // A copy prefers the first one, so those that verify come first.
+        sources.sort_by_key(|source| source.order.is_none());
+        sources
+            .iter()
+            .map(|it| it.folder.join(ORDER_FOLDER))
+            .collect()
+    }
+
+    /// The name of the first state in the cluster file. That of a mere snapshot is its root, as all
+    /// releases expect.
+    pub fn root(&self, clients: OldClients) -> Digest {
+        let root = self.base().snapshot.map(|snapshot| snapshot.root);
+        if let Some(root) =
+            root.filter(|_| self.tail.picks.is_empty() && clients == OldClients::Dropped)
+        {
+            return root;
+        }
+        let parts: [&[u8]; 6] = [
+            b"salvage",
+            &self.base().clusters[0].configuration.cluster().0,
+            &root.unwrap_or(Digest::ZERO).0,
+            &self.tail.end.decree.0.to_le_bytes(),
+            &self.tail.end.chain.0,
+            &[clients as u8],
+        ];
+        digest_unscoped(Context::State, &parts.concat())
+    }
+
+    /// Lets the cluster of `plan` begin with this state.
+    pub fn begin(&self, plan: &mut TestnetPlan, clients: OldClients) {
+        plan.begin_after(self.cluster(), self.root(clients));
+    }
+
+    /// That of a new cluster of this version.
+    pub fn heritage(&self, version: u32) -> Heritage {
+        let ancestry = Ancestry::after(&self.cluster().configuration, self.tail.end);
+        let has_order = self.sources.iter().any(|source| source.had_order)
+            || self.base().snapshot.is_none() && self.tail.start.decree.0 == 0;
+        Heritage::after(has_order.then_some(ancestry), version)
+    }
+
+    /// Whether the file with the state machine and the retention is lost in all backups.
+    pub fn has_lost_record(&self) -> bool {
+        self.record.is_none() && self.sources.iter().any(|it| it.has_lost_record)
+    }
+
+    /// Gives `options` the state machine and the retention of the old cluster, except those in
+    /// `chosen`. Copies name the resulting retention from then on.
+    ///
+    /// # Errors
+    /// If they name another state machine.
+    pub fn bequeath(&mut self, options: &mut NodeOptions, chosen: &[&str]) -> Result<(), String> {
+        if self.has_lost_record() && !chosen.contains(&"order_bytes") {
+            options.order_bytes = 0;
+        }
+        let is_empty = || {
+            self.base()
+                .sealed()
+                .is_ok_and(|it| it.load_state(&mut Null).is_ok())
+        };
+        let profile = match self.record {
+            Some(record) => record.profile(),
+            // Of an old backup it is only known that one without a state is of `null`.
+            None if is_empty() => options.profile(MachineKind::Null),
+            None => return Ok(()),
+        };
+        options.inherit(profile, chosen);
+        let (ran, own) = (profile.state_machine, options.machine_kind());
+        if ran != own && ran != MachineKind::Embedded {
+            return Err(format!(
+                "this is a backup of {ran}, not of {own}; leave `state_machine` out"
+            ));
+        }
+        self.record = self
+            .record
+            .map(|_| MachineRecord::new(options.profile(ran), None));
+        Ok(())
+    }
+
+    /// Writes the one backup that each learner of the new cluster needs.
+    ///
+    /// # Errors
+    /// Those of the disk. There is no such folder then.
+    pub fn write(
+        &self,
+        folder: &Path,
+        heritage: &Heritage,
+        tell: impl FnMut(usize) + Send + 'static,
+    ) -> Result<(), BackupError> {
+        let base = self.base();
+        let mut sealed = base.snapshot.map(|_| base.sealed()).transpose()?;
+        if let Some(sealed) = &mut sealed {
+            sealed.on_progress(Box::new(tell));
+        }
+        let epoch = base.snapshot.map_or(0, |_| base.snapshot_epoch);
+        let (earlier, later) = furthest(&self.sources).births.split_at(epoch);
+        let mut orders = self.orders();
+        if !heritage.continues_order() {
+            orders.clear();
+        } else if orders.is_empty() {
+            // The tail has the whole order, and the learners need a folder for it.
+            orders.push(base.folder.join(ORDER_FOLDER));
+        }
+        let draft = Draft {
+            from: base.folder.clone(),
+            first: base.clusters[0].clone(),
+            births: earlier.to_vec(),
+            sealed,
+            orders,
+            previous: None,
+            record: self.record,
+        };
+        draft.write(folder, || {
+            let (mut out, mut evidence) =
+                (TailWriter::create(folder)?, Evidence::of(&self.sources));
+            for birth in later {
+                out.add(Entry::Birth, &encode_birth(birth))?;
+            }
+            for (decree, pick) in (self.tail.start.decree.0 + 1..).zip(&self.tail.picks) {
+                out.add_decided(decree, &evidence.batch(decree, *pick)?)?;
+            }
+            out.finish()
+        })
+    }
+}
+
+fn check_one_cluster(sources: &[Source]) -> Result<(), FileError> {
+    let furthest = furthest(sources);
+    for source in sources {
+        let expected = &furthest.clusters[source.births.len()].configuration;
+        if source.newest().configuration.cluster() != expected.cluster() {
+            let other = furthest.folder.display();
+            let what = format!("this is a backup of another cluster than {other}; leave one out");
+            return Err(FileError::whole(&source.folder, what));
+        }
+    }
+    Ok(())
+}
+
+fn held_by(sources: &[Source]) -> RangeSet<u64> {
+    sources
+        .iter()
+        .flat_map(|it| it.held.iter().cloned())
+        .collect()
+}
+
+/// Nodes may have had different options. The new ones must delete nothing that one of them kept.
+fn longest_retention(sources: &[Source]) -> Option<MachineRecord> {
+    let longer = |one: u64, other: u64| {
+        if one.min(other) == 0 {
+            0
+        } else {
+            one.max(other)
+        }
+    };
+    let profiles = sources.iter().filter_map(|it| Some(it.record?.profile()));
+    let longest = profiles.reduce(|mut one, other| {
+        one.order_bytes = longer(one.order_bytes, other.order_bytes);
+        one.order_age_s = longer(one.order_age_s, other.order_age_s);
+        one
+    });
+    longest.map(|profile| MachineRecord::new(profile, None))
+}

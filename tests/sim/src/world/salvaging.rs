@@ -1,0 +1,328 @@
+//! All but f+1 nodes are lost amid the calls, and an operator salvages the survivors.
+//!
+//! A backup only reads its node's disk, and the new cluster has a machine of its own. So the disaster
+//! is a branch of the run: the world continues as if it had not happened.
+
+mod producer;
+mod site;
+
+use std::collections::BTreeMap;
+use std::error::Error;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use twostep_engine::__private::host::{self, Host};
+use twostep_engine::__private::mount;
+use twostep_engine::__private::salvage::{
+    Choices, OldClients, Salvage, Source, StoredOrder, capture,
+};
+use twostep_engine::clients::{Admins, ClientDirectory};
+use twostep_engine::configuration::PROTOCOL_VERSION;
+use twostep_engine::disk::folder::DiskFolder;
+use twostep_engine::execution::notes::ExecutedDecree;
+use twostep_engine::node::backup::BACKUP_FOLDER;
+use twostep_engine::node::{ClusterFile, NodeOptions};
+use twostep_engine::protocol::DiskHistory;
+use twostep_engine::types::{Decree, NodeId};
+
+use self::site::TwoDisks;
+use super::World;
+use super::restoring::start_learner;
+use crate::checkers::{Finding, Property, found};
+use crate::computer::Computer;
+use crate::disk::DiskFate;
+use crate::file_system::SimFileSystem;
+use crate::random::Random;
+use crate::requests::{client_name, requests_of};
+use crate::scenario::OPERATIONS_MIN;
+
+/// How many of 1000 seeds have a disaster.
+const PER_MILLE: u64 = 500;
+const RESTORED: &str = "/restored";
+
+type Outcome<T = ()> = Result<T, Box<dyn Error>>;
+
+pub(super) struct Disaster {
+    random: Random,
+    /// It comes right after this many calls have their answers.
+    at: u64,
+    /// For how many more answers it waits for one of which the survivors have only votes.
+    patience: u64,
+}
+
+impl Disaster {
+    pub fn draw(seed: u64) -> Option<Disaster> {
+        let mut random = Random::fork(seed, "disaster");
+        let latest = *random.pick(&[
+            OPERATIONS_MIN / 10,
+            OPERATIONS_MIN,
+            OPERATIONS_MIN,
+            2 * OPERATIONS_MIN,
+        ]);
+        random.chance(PER_MILLE).then(|| Disaster {
+            at: random.between(1, latest),
+            patience: *random.pick(&[0, 50]),
+            random,
+        })
+    }
+}
+
+impl World<'_> {
+    pub(super) fn salvage_if_due(&mut self) -> Result<(), Finding> {
+        let is_due = |it: &mut Disaster| it.at <= self.committed && !self.is_external;
+        let Some(mut disaster) = self.disaster.take_if(is_due) else {
+            return Ok(());
+        };
+        let survivors = self.draw_survivors(&mut disaster.random).filter(|nodes| {
+            disaster.patience == 0
+                || nodes
+                    .iter()
+                    .all(|it| self.delivered_by(*it) < self.answered)
+        });
+        let Some(survivors) = survivors else {
+            disaster.at = self.committed + 1;
+            disaster.patience = disaster.patience.saturating_sub(1);
+            self.disaster = Some(disaster);
+            return Ok(());
+        };
+        self.salvage(&survivors, disaster.random).or_else(|why| {
+            found(
+                Property::Durability,
+                format!("the salvage of {survivors:?}: {why}"),
+            )
+        })
+    }
+
+    /// A learner with the state, and acceptors up to f+1. None if too few nodes are correct.
+    fn draw_survivors(&self, random: &mut Random) -> Option<Vec<NodeId>> {
+        let cluster = &self.configuration;
+        let has_sound_disk = |node: &NodeId| {
+            let own = &self.nodes[*node];
+            let is_only_down = !own.is_up && own.disk_history == DiskHistory::Fresh;
+            (self.is_correct(*node) || is_only_down && !self.byzantine.contains(*node))
+                && !(own.is_new || own.has_old_disk || self.corrupted.contains(*node))
+                && own.epoch >= self.epochs.first_of(*node)
+                && !self.epochs.waiting.contains(*node)
+        };
+        let mut nodes = Vec::from_iter(cluster.nodes().iter().filter(has_sound_disk));
+        let count = nodes.len();
+        let mut nodes = random.draw(&mut nodes, count);
+        let learner = nodes.remove(nodes.iter().position(|node| {
+            let own = &self.nodes[*node];
+            cluster.learners().contains(*node)
+                && !own.lacks_state
+                && own.epoch == cluster.epoch().0 as usize
+        })?);
+        nodes.retain(|node| cluster.acceptors().contains(*node));
+        let others = cluster.f() + usize::from(!cluster.acceptors().contains(learner));
+        Some([nodes.get(..others)?, &[learner]].concat())
+    }
+
+    fn salvage(&mut self, survivors: &[NodeId], mut random: Random) -> Outcome {
+        let site = Computer::new(SimFileSystem::new(Random::new(random.word())), random);
+        let _entered = site.enter();
+        let backups = Vec::from_iter(
+            survivors
+                .iter()
+                .map(|it| PathBuf::from(format!("/saved-{it}"))),
+        );
+        for (node, backup) in survivors.iter().zip(&backups) {
+            let _mounted = mount(Arc::new(TwoDisks {
+                survivor: self.nodes[*node].computer.disk.clone(),
+                site: site.disk.clone(),
+            }));
+            capture(&self.config_of(*node)?, backup, None, drop)?;
+        }
+        site.disk.crash(DiskFate::TailLost);
+        let Some(salvage) = self.settle(&backups)? else {
+            return Ok(());
+        };
+        let cluster = self.found_restored(&salvage)?;
+        let mut states = Vec::new();
+        // The second start executes the tail again, and finds its order in place.
+        for _ in 0..2 {
+            let host = start_learner(&site, Path::new(RESTORED), &cluster, self.key_limits)?;
+            states.push(host.with_executor(|it| (it.results(), it.state_digest())));
+            let judged = match states.len() {
+                1 => Ok(()),
+                _ => self.judge_salvage(&host, &cluster, &salvage, survivors),
+            };
+            site.kill(host);
+            site.disk.crash(DiskFate::TailLost);
+            judged?;
+        }
+        if states[0] != states[1] {
+            return Err("two starts of a new node give different states".into());
+        }
+        self.reached.note("salvage");
+        let (start, base) = (salvage.tail.start.decree, self.configuration.base());
+        self.reached
+            .note_times("salvage without a snapshot", (start == Decree::NONE).into());
+        self.reached
+            .note_times("salvage across epochs", (start < base).into());
+        Ok(())
+    }
+
+    /// In a dispute the operator asks the consumers. None if only a producer knows the answer.
+    fn settle(&mut self, backups: &[PathBuf]) -> Outcome<Option<Salvage>> {
+        let mut choices = Choices::default();
+        loop {
+            let sources = backups.iter().map(|backup| Source::check(backup, drop));
+            let sources = sources.collect::<Result<Vec<_>, _>>()?;
+            if let Some(fault) = sources.iter().find_map(|it| it.faults.first()) {
+                return Err(fault.to_string().into());
+            }
+            let salvage = Salvage::settle(sources, &choices)?;
+            let Some(dispute) = &salvage.tail.dispute else {
+                return Ok(Some(salvage));
+            };
+            let decree = Decree(dispute.decree);
+            if self.byzantine.is_empty() {
+                return Err(format!("decree {decree} is disputed, though nobody lies").into());
+            }
+            self.reached.note("salvage with a choice");
+            if self.decrees() < decree && decree <= self.answered {
+                return Ok(None);
+            }
+            let right = dispute
+                .votes
+                .iter()
+                .find(|(_, it)| self.order.has(decree, it.value()));
+            choices
+                .disputed
+                .insert(decree.0, right.map(|(node, _)| *node));
+        }
+    }
+
+    /// Makes the folder of one learner. The file of its cluster lists no client.
+    fn found_restored(&self, salvage: &Salvage) -> Outcome<ClusterFile> {
+        let (first, folder) = (&self.epochs.first, Path::new(RESTORED));
+        let configuration = (*first.configuration).clone();
+        let configuration =
+            configuration.with_clients(ClientDirectory::default(), Admins::default())?;
+        let learner = configuration
+            .learners()
+            .iter()
+            .next()
+            .expect("there are learners");
+        let heritage = salvage.heritage(PROTOCOL_VERSION);
+        let cluster = heritage.given_to(ClusterFile {
+            backup: Some(salvage.root(OldClients::Kept)),
+            configuration: Arc::new(configuration),
+            ..first.clone()
+        });
+        DiskFolder::create(folder)?;
+        salvage.write(&folder.join(BACKUP_FOLDER), &heritage, drop)?;
+        host::found(
+            folder,
+            (&cluster, &[]),
+            learner,
+            Some(&NodeOptions::default()),
+        )?;
+        Ok(cluster)
+    }
+
+    fn judge_salvage(
+        &mut self,
+        host: &Host,
+        cluster: &ClusterFile,
+        salvage: &Salvage,
+        survivors: &[NodeId],
+    ) -> Outcome {
+        let (end, results) = host.with_executor(|it| (it.executed(), it.results()));
+        let learned = survivors
+            .iter()
+            .map(|it| self.delivered_by(*it))
+            .max()
+            .expect("some survive");
+        if end < self.answered {
+            // The manual's one exception: all survivors were behind a checkpoint, and the restore says so.
+            let durable = survivors
+                .iter()
+                .filter_map(|it| self.nodes[*it].host.as_ref());
+            let durable = durable.map(|it| it.order().saved()).max().unwrap_or(0);
+            if end >= self.certified || end.0 < durable || end.0 >= salvage.tail.known {
+                return Err(format!(
+                    "it ends at decree {end}, but clients know of {}",
+                    self.answered
+                )
+                .into());
+            }
+            self.reached
+                .note("salvage of survivors behind a checkpoint");
+        } else {
+            self.reached.note_times(
+                "answer salvaged from votes",
+                (learned < self.answered).into(),
+            );
+        }
+        let (mut stored, mut order) = (
+            StoredOrder::open(&Path::new(RESTORED).join("order"))?,
+            BTreeMap::new(),
+        );
+        let kept = Vec::from_iter(survivors.iter().map(|it| self.nodes[*it].holdings()));
+        let served = host.order().holdings();
+        for decree in 1..=end.0 {
+            let one = stored.decree(decree, self.configuration.limits())?;
+            let Some(one) = one.filter(|_| served.has(decree)) else {
+                if decree > salvage.tail.start.decree.0 || kept.iter().any(|it| it.has(decree)) {
+                    return Err(format!("its order lacks decree {decree}").into());
+                }
+                continue;
+            };
+            if decree <= self.decrees().0 && !self.order.has(Decree(decree), one.batch.value()) {
+                return Err(format!("it has another value in decree {decree}").into());
+            }
+            order.insert(decree, one);
+        }
+        if end <= self.decrees() {
+            self.history
+                .executed(survivors[0], end, results)
+                .map_err(|(_, what)| what)?;
+        }
+        self.check_places(&order)?;
+        let continued =
+            host.with_executor(|it| producer::continue_all(it, &cluster.configuration, &order))?;
+        self.reached
+            .note_times("producer continued after a salvage", continued);
+        Ok(())
+    }
+
+    /// Each acknowledged operation of these decrees must be at the place that its client was told.
+    fn check_places(&self, order: &BTreeMap<u64, ExecutedDecree>) -> Outcome {
+        let streamed = BTreeMap::from_iter(order.iter().map(|(decree, one)| {
+            let requests = requests_of(one).into_iter();
+            let entries =
+                requests.filter_map(|it| Some((it.index, client_name(it.client), it.label()?)));
+            (*decree, Vec::from_iter(entries))
+        }));
+        let correct = self.clients.iter().filter(|client| !client.is_byzantine());
+        let named = self.producer_records().flat_map(|records| &records.appends);
+        for call in correct
+            .flat_map(crate::client::SimClient::recorded_calls)
+            .chain(named)
+        {
+            let places = call.receipts.iter().flat_map(|receipt| {
+                (0..)
+                    .take(receipt.count)
+                    .map(|nth| (receipt.decree, receipt.index.map(|first| first + nth)))
+            });
+            for ((decree, told), operation) in places.zip(&call.operations) {
+                let is_it = |(index, client, label): &(u32, String, Vec<u8>)| {
+                    told.is_none_or(|told| told == *index)
+                        && *client == call.client
+                        && label == operation
+                };
+                if streamed
+                    .get(&decree)
+                    .is_some_and(|it| !it.iter().any(is_it))
+                {
+                    return Err(
+                        format!("{} is not at its place in decree {decree}", call.name).into(),
+                    );
+                }
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,296 @@
+//! `twostep restore`, and what it shares with `twostep cluster new --backup`.
+
+use std::fmt::Write;
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::str::FromStr;
+
+use anyhow::{Context, Result, anyhow, bail, ensure};
+use clap::Args;
+use twostep_engine::__private::salvage::{Choices, Dispute, OldClients, Salvage, Source};
+use twostep_engine::__private::{Heritage, Rule, create_at};
+use twostep_engine::configuration::PROTOCOL_VERSION;
+use twostep_engine::node::backup::BACKUP_FOLDER;
+use twostep_engine::node::testnet::{TestnetPlan, node_folder};
+use twostep_engine::types::NodeId;
+
+use crate::arguments::TentativeFlag;
+use crate::backup::{check, describe, faults_in_words, progress};
+use crate::testnet::TestnetArgs;
+
+/// How much of a disputed value the operator sees: its first requests, and their last bytes.
+const SHOWN_REQUESTS: usize = 20;
+const SHOWN_BYTES: usize = 60;
+
+#[derive(Args)]
+pub struct RestoreArgs {
+    /// The folder that `twostep backup` wrote. After a disaster, name the backups of all survivors
+    #[arg(required = true)]
+    backup: Vec<PathBuf>,
+    /// Begin with the newest protocol version. Only then can a cluster continue the order of a backup of version 2
+    #[arg(long)]
+    upgrade: bool,
+    #[command(flatten)]
+    restore: RestoreFlags,
+    #[command(flatten)]
+    cluster: TestnetArgs,
+}
+
+#[derive(Args)]
+pub struct RestoreFlags {
+    /// Take only the state of the backup, and count decrees from 1. Old cursors then get status 409. Use it
+    /// if clients or gateways of release 0.2.0 must connect
+    #[arg(long, requires = "backup")]
+    new_order: bool,
+    /// Do not admit the clients of the old cluster. Use it if their keys have leaked, or if one was revoked
+    /// after the backup
+    #[arg(long, requires = "backup")]
+    new_clients: bool,
+    /// Restore what is intact in damaged or incomplete backups, and name the rest
+    #[arg(long, requires = "backup")]
+    partial: bool,
+    /// Leave out all that follows the snapshot. Use it if the new nodes run a release before 0.4.0
+    #[arg(long, requires = "backup", conflicts_with_all = ["choose", "trust_votes"])]
+    snapshot_only: bool,
+    /// Take the votes of fewer than f+1 survivors as decided. The old cluster may have decided otherwise
+    #[arg(long, requires = "backup")]
+    trust_votes: bool,
+    /// Where votes cannot settle a decree: take the vote of this node, or end the order before the decree.
+    /// You can repeat this flag
+    #[arg(long, requires = "backup", value_name = "DECREE=NODE|none")]
+    choose: Vec<Choice>,
+}
+
+#[derive(Clone, Copy)]
+struct Choice {
+    decree: u64,
+    node: Option<NodeId>,
+}
+
+impl FromStr for Choice {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Choice, Self::Err> {
+        let parse = || {
+            let (decree, node) = text.split_once('=')?;
+            let node = match node {
+                "none" => None,
+                number => Some(NodeId(number.parse().ok()?)),
+            };
+            Some(Choice {
+                decree: decree.parse().ok()?,
+                node,
+            })
+        };
+        parse().ok_or("expected DECREE=NODE or DECREE=none, such as 1280=2")
+    }
+}
+
+pub fn run(args: &RestoreArgs) -> Result<ExitCode> {
+    let mut plan = args.cluster.plan()?;
+    let mut salvage = args.restore.settle(&args.backup)?;
+    let version = args.upgrade.then_some(PROTOCOL_VERSION);
+    let heritage = args
+        .restore
+        .begin(&mut plan, &salvage, version, args.cluster.tentative);
+    let chosen = Vec::from_iter(args.cluster.tunables.overrides()?.iter().map(|one| one.key));
+    let inherited = salvage.bequeath(&mut plan.options, &chosen);
+    inherited.map_err(|why| anyhow!("{}: {why}", args.backup[0].display()))?;
+    let made = create_at(&args.cluster.dir, &plan, &heritage);
+    let configuration = made.context("no cluster was made")?;
+    for node in configuration.learners().iter() {
+        let copy = node_folder(&args.cluster.dir, node).join(BACKUP_FOLDER);
+        salvage.write(
+            &copy,
+            &heritage,
+            progress(format!("copying to node {node}")),
+        )?;
+    }
+    print_notice!("This is a new cluster. Its nodes and admins have new keys.");
+    args.cluster.print_next_steps(&plan, &configuration);
+    Ok(ExitCode::SUCCESS)
+}
+
+impl RestoreFlags {
+    /// Whether the new nodes need something else than a copy of a lone backup.
+    pub fn changes_backup(&self) -> bool {
+        self.partial || self.snapshot_only || self.trust_votes
+    }
+
+    /// Checks the backups, and says what a new cluster gets from them.
+    pub fn settle(&self, folders: &[PathBuf]) -> Result<Salvage> {
+        let choices = Choices {
+            disputed: self.choose.iter().map(|it| (it.decree, it.node)).collect(),
+            trusts_votes: self.trust_votes,
+        };
+        ensure!(
+            choices.disputed.len() == self.choose.len(),
+            "--choose: name each decree once"
+        );
+        let salvage = Salvage::settle(self.open(folders)?, &choices)?;
+        if let Some(dispute) = &salvage.tail.dispute {
+            bail!(dispute_in_words(dispute));
+        }
+        let mut chosen = choices.disputed.keys();
+        if let Some(decree) = chosen.find(|it| !salvage.tail.chosen.contains(it)) {
+            bail!("--choose: decree {decree} needs no choice; leave it out");
+        }
+        self.check_losses(&salvage)?;
+        self.tell_reach(&salvage);
+        Ok(salvage)
+    }
+
+    fn open(&self, folders: &[PathBuf]) -> Result<Vec<Source>> {
+        let mut sources = Vec::new();
+        for folder in folders {
+            let mut source = check(folder)?;
+            if self.snapshot_only {
+                source.drop_tail();
+            }
+            match faults_in_words(&source) {
+                faults if faults.is_empty() => describe(&source),
+                faults if self.partial => print_notice!("{faults}"),
+                faults => {
+                    bail!("{faults}\nIf you have no better copy, --partial restores what is intact")
+                }
+            }
+            sources.push(source);
+        }
+        Ok(sources)
+    }
+
+    fn check_losses(&self, salvage: &Salvage) -> Result<()> {
+        let (gaps, end) = (salvage.gaps(), salvage.tail.end.decree.0);
+        let mut losses = Vec::from_iter(gaps.iter().filter(|_| !self.new_order).map(|gap| {
+            let (first, last) = (gap.start, gap.end - 1);
+            format!("THE ORDER LACKS DECREES {first} TO {last}. The state includes them.")
+        }));
+        if end < salvage.tail.known {
+            let (first, last) = (end + 1, salvage.tail.known);
+            losses.push(format!(
+                "DECREES {first} TO {last} ARE LOST, and any later ones: they were decided, but the backups lack some of them."
+            ));
+        }
+        // Earlier releases restored their backups with gaps, and asked for no flag.
+        let is_old = salvage.sources.iter().all(|source| !source.has_manifest);
+        ensure!(
+            losses.is_empty() || self.partial || is_old,
+            "{}\nAdd the backup of another node, or restore the rest with --partial",
+            losses.join("\n")
+        );
+        for loss in losses {
+            print_notice!("{loss}");
+        }
+        if salvage.has_lost_record() {
+            print_notice!(
+                "THE OPTIONS OF THE OLD NODES ARE LOST. Check `state_machine`, `order_bytes` and `order_age_s` in each config.toml before its node starts."
+            );
+        }
+        Ok(())
+    }
+
+    fn tell_reach(&self, salvage: &Salvage) {
+        let (tail, needed) = (&salvage.tail, salvage.cluster().configuration.f() + 1);
+        let (end, witnesses) = (tail.end.decree, tail.witnesses);
+        print_notice!("The new cluster has the state after decree {end}.");
+        if let voted @ 1.. = tail.voted() {
+            print_notice!("Votes have settled {voted} of its decrees.");
+        }
+        if witnesses < needed {
+            print_notice!(
+                "ALL THAT WAS ACKNOWLEDGED AFTER DECREE {end} IS LOST. To lose nothing, a restore needs the votes of {needed} survivors, and these backups have those of {witnesses}."
+            );
+        } else if self.choose.is_empty() && end.0 >= tail.known {
+            print_notice!(
+                "These are the backups of {witnesses} nodes. If those were correct, and the old cluster has ordered nothing since, that state includes each acknowledged operation."
+            );
+        }
+        if let untrusted @ 1.. = tail.untrusted {
+            print_notice!(
+                "Votes for {untrusted} more decrees are left out; --trust-votes takes them."
+            );
+        }
+        if !self.choose.is_empty() || self.trust_votes && witnesses < needed {
+            print_notice!(
+                "The old cluster may have decided otherwise. Compare the last operations of each consumer with the restored order before it continues."
+            );
+        }
+    }
+
+    /// Lets a new cluster begin with the backups. Without a `version` it has that of the old cluster, so
+    /// that the same programs can use it.
+    pub fn begin(
+        &self,
+        plan: &mut TestnetPlan,
+        salvage: &Salvage,
+        version: Option<u32>,
+        tentative: TentativeFlag,
+    ) -> Heritage {
+        let old = salvage.cluster();
+        let version = version.unwrap_or(old.configuration.version());
+        salvage.begin(plan, self.old_clients(version));
+        if !Rule::TentativeByDefault.holds_in(version) && !tentative.is_given() {
+            plan.tentative &= old.tentative;
+        }
+        if let release @ 1.. = old.configuration.release() {
+            print_notice!(
+                "A restored cluster begins at release 0. Run `twostep cluster set release={release}` before its clients come."
+            );
+        }
+        if !Rule::NamedProducers.holds_in(version)
+            && salvage.tail.end.decree > salvage.tail.start.decree
+        {
+            print_notice!(
+                "The nodes execute the decrees after the snapshot, so they need release 0.4.0 or later. For older ones, make the cluster with --snapshot-only."
+            );
+        }
+        if self.new_order {
+            return Heritage::at_version(version);
+        }
+        let heritage = salvage.heritage(version);
+        if heritage.continues_order() {
+            print_notice!(
+                "The cluster continues the order of the backup, so its clients and gateways need release 0.3.0 or later. For those of 0.2.0, make it with --new-order."
+            );
+        } else if salvage.heritage(PROTOCOL_VERSION).continues_order() {
+            print_notice!(
+                "A cluster of protocol version {version} begins a new order. To continue that of the backup, make the cluster with `twostep restore --upgrade`, which makes all keys on one machine."
+            );
+        }
+        heritage
+    }
+
+    /// Older protocol versions must suit the nodes of older releases, which keep no clients.
+    fn old_clients(&self, version: u32) -> OldClients {
+        if self.new_clients || !Rule::NamedProducers.holds_in(version) {
+            print_notice!(
+                "The old clients are not admitted. To keep one, run `twostep cluster clients add KEYS` and `twostep join DIR --cluster FILE`."
+            );
+            return OldClients::Dropped;
+        }
+        print_notice!(
+            "The old clients keep their rights, producers, keys and consumers. Move each one over with `twostep join DIR --cluster FILE` and the new cluster.toml. With a new client, a producer would append its operations again."
+        );
+        OldClients::Kept
+    }
+}
+
+fn dispute_in_words(Dispute { decree, votes }: &Dispute) -> String {
+    let mut text = format!(
+        "the votes cannot settle decree {decree}: its leader lied, and any one of these values may have been acknowledged. Add the backup of another survivor, or ask your producers and consumers, and choose:"
+    );
+    for (node, batch) in votes {
+        let requests = || batch.bundles().flat_map(|bundle| bundle.requests());
+        let (count, time) = (requests().count(), batch.time().0);
+        let _ = write!(
+            text,
+            "\n  --choose {decree}={node}    {count} requests, at {time} ns"
+        );
+        for (index, request) in requests().enumerate().take(SHOWN_REQUESTS) {
+            let hidden = request.operation.len().saturating_sub(SHOWN_BYTES);
+            let shown = request.operation[hidden..].escape_ascii();
+            let _ = write!(text, "\n      {decree}.{index} ends with \"{shown}\"");
+        }
+    }
+    text + &format!("\n  --choose {decree}=none    ends the order before this decree")
+}
