@@ -142,6 +142,12 @@ fn wait_for(dir: &Path, decree: Decree, patience: Duration) -> Result<Backup> {
 
 /// Lets the cluster make a snapshot, and prints its decree.
 pub async fn order_snapshot(client: &Client, session: &Session) -> Result<ExitCode> {
+    print_line!("{}", make_snapshot(client, session).await?);
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Returns the decree of the snapshot, which the learners may still be writing.
+pub async fn make_snapshot(client: &Client, session: &Session) -> Result<u64> {
     let AdminReply::Ordered(Decree(ordered)) = session.administer(&AdminRequest::Snapshot).await?
     else {
         bail!("the cluster made no snapshot; do the nodes have the version of this command?");
@@ -157,8 +163,7 @@ pub async fn order_snapshot(client: &Client, session: &Session) -> Result<ExitCo
                 Failure(Status::Unknown, what)
             })?;
     }
-    print_line!("{due}");
-    Ok(ExitCode::SUCCESS)
+    Ok(due)
 }
 
 /// Reads all of a backup, which may be damaged.
