@@ -22,7 +22,7 @@ use crate::http_server::serve_until;
 use crate::order::metrics::Metrics;
 use crate::order::position_events::PositionEvents;
 use crate::order::problem::Problem;
-use crate::order::{Order, producers, refusal_of_stream, routes_of};
+use crate::order::{Order, consumers, producers, refusal_of_stream, routes_of};
 
 const OPENAPI: &str = include_str!("order/openapi.json");
 const OTHER_ROUTE: &str = "other";
@@ -167,7 +167,9 @@ fn route(request: &Request) -> &'static str {
         ("/order", &Method::GET) => "stream",
         ("/order", _) => "append",
         ("/order/batch", _) => "batch",
-        (path, method) => producers::route_label(path, method).unwrap_or(OTHER_ROUTE),
+        (path, method) => producers::route_label(path, method)
+            .or_else(|| consumers::route_label(path, method))
+            .unwrap_or(OTHER_ROUTE),
     }
 }
 

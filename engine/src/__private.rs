@@ -230,6 +230,11 @@ pub mod order {
         follower.advance().await
     }
 
+    /// A decree that f+1 learners have executed.
+    pub fn served(follower: &Follower<'_>) -> Decree {
+        follower.served_decree()
+    }
+
     /// The follower has given all operations up to this decree.
     pub fn passed(follower: &Follower<'_>) -> Decree {
         Decree(follower.next_decree().0 - 1)
@@ -239,6 +244,27 @@ pub mod order {
     /// Unless the cursor is of this cluster.
     pub fn check_cursor(client: &Client, cursor: Cursor) -> Result<(), FollowError> {
         client.check_cursor(cursor)
+    }
+}
+
+/// What the gateway and the tools need for named consumers, `--order` and `cluster set retention`.
+pub mod consumers {
+    pub use crate::client::consumers::position::consumer_json;
+    pub use crate::client::consumers::requests::{call, read_state, resting_decree};
+    pub use crate::node::observe::consumers::{setting_in_words, status_lines};
+    pub use crate::node::setup::order_only::fit_to_order;
+
+    /// The options of one learner. 0 is no limit.
+    pub struct OwnRetention {
+        pub order_bytes: u64,
+        pub order_age_s: u64,
+    }
+
+    pub fn own_retention(news: &crate::discovery::News) -> Option<OwnRetention> {
+        news.profile.map(|profile| OwnRetention {
+            order_bytes: profile.order_bytes,
+            order_age_s: profile.order_age_s,
+        })
     }
 }
 

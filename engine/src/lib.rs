@@ -155,10 +155,10 @@ pub use twostep_protocol::{
 #[doc(inline)]
 pub use self::client::{
     Answer, AppendError, Appended, AppendedBatch, BadCursor, BatchError, CallError, CallRefused,
-    Client, ClientOptions, ClientSetup, ClientTuning, Committed, ConnectError, Cursor, Delivery,
-    FollowError, Follower, Freshness, OpenError, OrderedDecree, OrderedOperation, PoolError,
-    Producer, ProducerError, ReadError, Rejection, SavedState, Session, SessionError, SessionPool,
-    StreamStart, Transaction,
+    Client, ClientOptions, ClientSetup, ClientTuning, Committed, ConnectError, ConsumerError,
+    ConsumerPosition, Cursor, Delivery, FollowError, Follower, Freshness, OpenError, OrderEnds,
+    OrderedDecree, OrderedOperation, PoolError, Producer, ProducerError, ReadError, Rejection,
+    SavedState, Session, SessionError, SessionPool, StreamStart, Transaction,
 };
 #[doc(inline)]
 pub use self::execution::{

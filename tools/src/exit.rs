@@ -2,7 +2,6 @@
 
 use std::fmt;
 
-use twostep_engine::ProducerError;
 use twostep_engine::client::{
     AdminError, CallError, CallRefused, ConnectError, OpenError, PoolError, ReadError, SessionError,
 };
@@ -10,6 +9,7 @@ use twostep_engine::node::program::explained;
 use twostep_engine::passive::PassiveError;
 use twostep_engine::store::key_value::KeyValueError;
 use twostep_engine::store::recipes::RecipeError;
+use twostep_engine::{ConsumerError, FollowError, ProducerError};
 
 /// Why a command has no result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,6 +56,7 @@ impl Status {
                 cause.downcast_ref().map(Status::of_recipe),
                 cause.downcast_ref().map(of_pool),
                 cause.downcast_ref().map(of_producer),
+                cause.downcast_ref().map(of_consumer),
                 cause.downcast_ref().map(of_call),
                 cause.downcast_ref().map(of_read),
                 cause.downcast_ref().map(of_session),
@@ -96,6 +97,16 @@ fn of_producer(error: &ProducerError) -> Status {
     match error {
         ProducerError::Unknown | ProducerError::FencedInDoubt => Status::Unknown,
         ProducerError::Unavailable(error) => of_pool(error),
+        _ => Status::Refused,
+    }
+}
+
+fn of_consumer(error: &ConsumerError) -> Status {
+    match error {
+        ConsumerError::Unknown => Status::Unknown,
+        ConsumerError::Unavailable(error) => of_pool(error),
+        ConsumerError::Order(FollowError::Read(_)) | ConsumerError::TooOften => Status::Busy,
+        ConsumerError::BadName | ConsumerError::BadDigest => Status::Usage,
         _ => Status::Refused,
     }
 }

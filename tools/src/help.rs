@@ -4,7 +4,7 @@ use clap::Command;
 
 #[rustfmt::skip]
 const GROUPS: [(&str, &[&str]); 6] = [
-    ("Use a cluster", &["client", "lock", "elect", "barrier", "watch", "gateway", "mirror", "check"]),
+    ("Use a cluster", &["client", "consumers", "lock", "elect", "barrier", "watch", "gateway", "mirror", "check"]),
     ("Make one", &["testnet", "keygen", "join", "node", "restore", "migrate"]),
     ("Operate it", &["status", "top", "doctor", "cluster", "lead", "backup"]),
     ("Do without nodes", &["passive"]),

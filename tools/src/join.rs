@@ -6,6 +6,7 @@ use std::process::ExitCode;
 use anyhow::{Result, bail};
 use clap::{ArgGroup, Args};
 use twostep_crypto::ClusterId;
+use twostep_engine::__private::retention::only_orders;
 use twostep_engine::__private::salvage::move_client;
 use twostep_engine::node::config::CONFIG_FILE;
 use twostep_engine::node::{ClusterFile, RemoteCluster, testnet};
@@ -110,6 +111,9 @@ fn join_new(dir: &Path, file: &Path) -> Result<ExitCode> {
         Some(node) => print_notice!(
             "this is node {node}, at {}. Start it:\n  twostep node --config {dir}/config.toml",
             cluster.addresses[usize::from(node.0)]
+        ),
+        None if only_orders(configuration) => print_notice!(
+            "this is a client or an admin. Once the nodes run:\n  echo hello | twostep client append --cluster {dir}"
         ),
         None => print_notice!(
             "this is a client or an admin. Once the nodes run:\n  twostep client put hello world --cluster {dir}"

@@ -31,6 +31,7 @@ mod backup;
 mod check;
 mod client;
 mod connection;
+mod consumers;
 mod doctor;
 mod exit;
 mod follow;
@@ -85,7 +86,7 @@ enum What {
     /// Run one node of a cluster
     Node(node::NodeArgs),
     /// Make the folders of a new cluster, with keys, cluster file and configurations
-    Testnet(testnet::TestnetArgs),
+    Testnet(testnet::NewTestnetArgs),
     /// Say whether the cluster orders, what is wrong, and what to do
     Status(status::StatusArgs),
     /// Show the status live
@@ -108,6 +109,8 @@ enum What {
     Keygen(keygen::KeygenArgs),
     /// Run one operation of the key-value store, or follow the order
     Client(client::ClientArgs),
+    /// List the named consumers of the order with their lag, or set or delete one
+    Consumers(consumers::ConsumersArgs),
     #[command(flatten)]
     Recipe(recipes::Recipe),
     /// Keep a log and locks on three folders or buckets, without any node
@@ -184,6 +187,7 @@ fn main() -> ExitCode {
         What::Join(args) => join::run(&args),
         What::Keygen(args) => keygen::run(&args),
         What::Client(args) => client::run(&args),
+        What::Consumers(args) => consumers::run(&args),
         What::Recipe(recipe) => recipes::run(&recipe),
         What::Passive(args) => passive::run(&args),
         What::Gateway(args) => gateway::run(&args),

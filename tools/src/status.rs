@@ -14,6 +14,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use clap::Args;
 use serde_json::{Value, json};
+use twostep_engine::__private::consumers::status_lines;
 use twostep_engine::__private::{SpaceStatus, StorageStatus};
 use twostep_engine::node::check_format;
 use twostep_engine::node::config::CONFIG_FILE;
@@ -99,6 +100,7 @@ pub fn run(args: &StatusArgs) -> Result<ExitCode> {
                 .map(|status| in_words(status)),
         );
         notes.extend(first_full_disk(&known));
+        notes.extend(status_lines(&known));
         notes.extend(nearer_leader(&known));
         notes.extend(due_switch(&known));
         let clients = known

@@ -5,13 +5,27 @@ use std::process::ExitCode;
 
 use anyhow::{Context, Result, bail};
 use clap::{Args, ValueEnum};
-use twostep_engine::configuration::{Admission, Configuration, Limits};
+use twostep_engine::__private::consumers::fit_to_order;
+use twostep_engine::__private::{Heritage, create_at};
+use twostep_engine::configuration::{Admission, Configuration, Limits, PROTOCOL_VERSION};
 use twostep_engine::node::program::Tunables;
-use twostep_engine::node::testnet::{TestnetPlan, create, nodes_of};
+use twostep_engine::node::testnet::{TestnetPlan, nodes_of};
 use twostep_engine::node::tunables::{Durability, NodeOptions, StateMachineKind};
 use twostep_engine::quorum::FaultModel;
 
 use crate::arguments::{CarrierFlags, LearnersFlag, Mode, TentativeFlag, snapshot_bytes};
+use crate::exit::{Failure, Status};
+
+// `restore` and `migrate` share all flags but `--order`: they continue what the old cluster was.
+#[derive(Args)]
+pub struct NewTestnetArgs {
+    /// Make a cluster that only orders: it runs no state machine, and keeps each operation for seven days.
+    /// `twostep cluster set retention=…` changes that time
+    #[arg(long)]
+    order: bool,
+    #[command(flatten)]
+    cluster: TestnetArgs,
+}
 
 #[derive(Args)]
 pub struct TestnetArgs {
@@ -88,10 +102,26 @@ enum AdmissionFlag {
 }
 
 /// Makes the folders and prints the next steps.
-pub fn run(args: &TestnetArgs) -> Result<ExitCode> {
-    let plan = args.plan()?;
-    let configuration = create(&args.dir, &plan).context("no cluster was made")?;
-    args.print_next_steps(&plan, &configuration);
+pub fn run(args: &NewTestnetArgs) -> Result<ExitCode> {
+    let cluster = &args.cluster;
+    let mut plan = cluster.plan()?;
+    let mut heritage = Heritage::at_version(PROTOCOL_VERSION);
+    if args.order {
+        let chosen = Vec::from_iter(cluster.tunables.overrides()?.iter().map(|one| one.key));
+        fit_to_order(&mut plan.options, &chosen).map_err(|why| Failure(Status::Usage, why))?;
+        heritage.only_orders = true;
+    }
+    let configuration = create_at(&cluster.dir, &plan, &heritage).context("no cluster was made")?;
+    cluster.print_next_steps(&plan, &configuration);
+    if args.order {
+        let dir = crate::output::quoted(&cluster.dir);
+        print_line!(
+            "                  echo hello | twostep client append --cluster {dir}/client-0"
+        );
+        print_notice!(
+            "The cluster keeps each operation for seven days. `twostep cluster set retention=…` changes that."
+        );
+    }
     Ok(ExitCode::SUCCESS)
 }
 

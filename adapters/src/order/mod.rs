@@ -3,6 +3,8 @@
 
 mod appending;
 mod batch_lines;
+mod bookmark;
+pub(crate) mod consumers;
 pub(crate) mod metrics;
 mod newest;
 mod piece;
@@ -49,5 +51,6 @@ pub(crate) fn routes_of(order: Arc<Order>) -> Router {
             batch.fallback(async || Problem::method("/order/batch takes POST")),
         )
         .merge(producers::routes())
+        .merge(consumers::routes())
         .with_state(order)
 }

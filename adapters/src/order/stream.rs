@@ -6,12 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Bytes;
-use futures_util::future::{Either, select};
+use futures_util::future::{BoxFuture, Either, select};
 use tokio::sync::{mpsc, watch};
-use tokio::time::{Instant, sleep};
-use twostep_engine::__private::order::{check_cursor, newest_decree, passed};
+use tokio::time::{Instant, sleep, timeout};
+use twostep_engine::__private::consumers::resting_decree;
+use twostep_engine::__private::order::{check_cursor, newest_decree, passed, served};
 use twostep_engine::{Client, Decree, FollowError, Follower, StreamStart};
 
+use super::bookmark::Bookmark;
 use super::piece::{Piece, Place};
 use super::position_events::PositionEvents;
 use super::problem::Problem;
@@ -25,6 +27,10 @@ const PROBE_EVERY: Duration = Duration::from_secs(5);
 const FAILED_PROBES_MAX: u32 = 2;
 /// A busy stream tells its progress this often.
 const PROGRESS_EVERY: Duration = Duration::from_secs(1);
+/// After this time, a stream with progress begins without knowing the newest decree.
+const QUORUM_WITHIN: Duration = Duration::from_millis(500);
+
+type FreshRead<'a> = BoxFuture<'a, Result<Decree, FollowError>>;
 
 pub(super) struct Stream<'a> {
     source: Source<'a>,
@@ -48,6 +54,9 @@ struct Output<'a> {
     until: Option<Place>,
     left: u64,
     newest: Decree,
+    /// Until a quorum answers this, `newest` may be too low, so the stream does not say that it has caught up.
+    unconfirmed: Option<FreshRead<'a>>,
+    bookmark: Bookmark,
     told_at: Instant,
     was_caught_up: bool,
 }
@@ -64,17 +73,37 @@ impl<'a> Stream<'a> {
             Bound::After(cursor) => (client.follow_after(cursor).await?, Place::of(cursor)),
         };
         let place = place.max(Place::behind(passed(&follower)));
-        let needs_newest = wish.has_progress || wish.until == Some(Bound::At(StreamStart::Newest));
-        let newest = if needs_newest {
-            newest_decree(client).await?
+        let mut newest = place.0;
+        let mut unconfirmed = None;
+        if wish.until == Some(Bound::At(StreamStart::Newest)) {
+            newest = newest_decree(client).await?;
+        } else if wish.has_progress && wish.from != Bound::At(StreamStart::Newest) {
+            let mut asked: FreshRead<'a> = Box::pin(newest_decree(client));
+            if let Ok(confirmed) = timeout(QUORUM_WITHIN, &mut asked).await {
+                newest = confirmed?;
+            } else {
+                newest = served(&follower);
+                unconfirmed = Some(asked);
+            }
+        }
+        let tells_place = wish.has_progress || wish.has_events;
+        let bookmark = if tells_place && wish.from == Bound::At(StreamStart::Newest) {
+            Bookmark::before(place.0, client).await
         } else {
-            place.0
+            Bookmark::at(place.0)
         };
         let until = match wish.until {
             Some(Bound::After(cursor)) => {
                 Some(check_cursor(client, cursor).map(|()| Place::of(cursor))?)
             }
             Some(Bound::At(StreamStart::At(decree))) => Some(Place::behind(decree)),
+            // Ids do not pass the last operation. So this end does not, or no client of events would reach it.
+            Some(_) if wish.has_events => {
+                newest = resting_decree(client)
+                    .await
+                    .map_or(newest, |it| it.min(newest));
+                Some(Place::behind(newest))
+            }
             until => until.map(|_| Place::behind(newest)),
         };
         let out = Output {
@@ -86,6 +115,8 @@ impl<'a> Stream<'a> {
             until,
             left: wish.limit.map_or(u64::MAX, u64::from),
             newest,
+            unconfirmed,
+            bookmark,
             told_at: Instant::now(),
             was_caught_up: false,
         };
@@ -156,30 +187,52 @@ impl Output<'_> {
     }
 
     fn is_caught_up(&self) -> bool {
-        Place::behind(self.newest) <= self.place
+        self.unconfirmed.is_none() && Place::behind(self.newest) <= self.place
     }
 
     /// Shows signs of life until `work` ends, but only while the cluster does.
     async fn idle_until<T>(&mut self, work: impl Future<Output = T>) -> Result<T, Problem> {
         let (mut work, mut failed) = (pin!(work), 0);
         while failed < FAILED_PROBES_MAX {
-            let probe = async {
-                sleep(PROBE_EVERY).await;
-                self.order.newest.recent().await
-            };
-            let newest = match select(&mut work, pin!(probe)).await {
-                Either::Left((done, _)) => return Ok(done),
-                Either::Right((newest, _)) => newest,
+            // The probe comes first, so that a busy stream polls its fresh read, too.
+            let newest = match select(pin!(self.probe()), &mut work).await {
+                Either::Left((newest, _)) => newest,
+                Either::Right((done, _)) => return Ok(done),
             };
             failed = if newest.is_some() { 0 } else { failed + 1 };
             if let Some(newest) = newest {
                 self.newest = self.newest.max(newest);
-                if !self.tell_place().await && self.wish.has_events {
-                    self.send(":\n\n").await;
-                }
+                self.unconfirmed = None;
+                self.show_life().await;
             }
         }
         Err(Problem::cut_off())
+    }
+
+    /// The newest decree, after a pause or once a quorum first answers. None if too few nodes answer.
+    async fn probe(&mut self) -> Option<Decree> {
+        let newest = &self.order.newest;
+        let later = pin!(async {
+            sleep(PROBE_EVERY).await;
+            newest.recent().await
+        });
+        let Some(asked) = &mut self.unconfirmed else {
+            return later.await;
+        };
+        match select(&mut *asked, later).await {
+            Either::Left((Ok(newest), _)) => Some(newest),
+            Either::Left((Err(_), later)) => {
+                *asked = Box::pin(std::future::pending());
+                later.await
+            }
+            Either::Right((newest, _)) => newest,
+        }
+    }
+
+    async fn show_life(&mut self) {
+        if !self.tell_place().await && self.wish.has_events {
+            self.send(":\n\n").await;
+        }
     }
 
     async fn send_lines(&mut self, piece: &Piece) {
@@ -192,14 +245,15 @@ impl Output<'_> {
         self.place = last
             .filter(|_| lines.len() < count)
             .unwrap_or(end.max(self.place));
-        if last.is_none() {
+        let Some(last) = last else {
             // Decrees without operations keep no proxy from ending the stream.
             if self.told_at.elapsed() >= PROBE_EVERY {
-                self.tell_place().await;
+                self.show_life().await;
             }
             return;
-        }
-        self.resumes_at = last;
+        };
+        self.resumes_at = Some(last);
+        self.bookmark.on_operation(last.0);
         self.order.metrics.streamed.inc_by(lines.len() as u64);
         let text = match self.wish.has_events {
             true => piece.as_events(lines, self.order.sessions.client()),
@@ -210,20 +264,28 @@ impl Output<'_> {
 
     /// Sends a line of progress, or the id that a client of events lacks. Returns whether it did.
     async fn tell_place(&mut self) -> bool {
-        let (cursor, is_caught_up) = (
-            self.place.cursor(self.order.sessions.client()),
-            self.is_caught_up(),
-        );
+        if !self.wish.has_progress && !self.wish.has_events {
+            return false;
+        }
+        let client = self.order.sessions.client();
+        // Only an id at the end that the reader has named stops a client of events.
+        let is_at_named_end = self.wish.until != Some(Bound::At(StreamStart::Newest))
+            && self.until.is_some_and(|end| end <= self.place);
+        let place = match is_at_named_end {
+            true => self.place,
+            false => self.bookmark.place(self.place, client).await,
+        };
+        let (cursor, is_caught_up) = (place.cursor(client), self.is_caught_up());
         let newest = self.newest.max(self.place.0).0;
         let progress = format!(
             r#"{{"cursor":"{cursor}","newest_decree":{newest},"caught_up":{is_caught_up}}}"#
         );
         // Retention may remove the decree of an older id, and one before `until` would not end the stream. Some clients ignore an id without data.
         let lacks_id = |at: Place| {
-            at.0 < self.place.0 || self.until.is_some_and(|end| at < end && end <= self.place)
+            at.0 < place.0 || self.until.is_some_and(|end| at < end && end <= self.place)
         };
         let lacks_id = self.resumes_at.is_none_or(lacks_id);
-        self.resumes_at = Some(self.place);
+        self.resumes_at = Some(place);
         (self.told_at, self.was_caught_up) = (Instant::now(), self.was_caught_up || is_caught_up);
         let text = match (self.wish.has_progress, self.wish.has_events) {
             (true, true) => format!("event: progress\nid: {cursor}\ndata: {progress}\n\n"),
@@ -244,7 +306,7 @@ impl Output<'_> {
         true
     }
 
-    async fn send(&self, text: impl Into<Bytes>) {
+    async fn send(&mut self, text: impl Into<Bytes>) {
         // The task ends as soon as the reader has gone.
         let _ = self.sender.send(text.into()).await;
     }

@@ -38,11 +38,12 @@ use crate::execution::producers::wire::Generation;
 use crate::message::admin::{AdminReply, AdminRequest};
 use crate::order::held::Held;
 use crate::order::messages;
-use crate::types::{NodeId, Seq, SessionId};
+use crate::types::{ClientId, NodeId, Seq, SessionId};
 
 /// A client of one cluster with one identity. Dropping it ends its sessions and calls.
 #[derive(Debug)]
 pub struct Client {
+    pub(super) id: ClientId,
     shared: Shared,
     clusters: watch::Receiver<Cluster>,
     thread: Option<JoinHandle<()>>,
@@ -102,6 +103,7 @@ impl Client {
     pub async fn connect(options: ClientOptions) -> Result<Client, ConnectError> {
         let (report, connected) = oneshot::channel();
         let permits = Arc::new(Semaphore::new(options.calls_max));
+        let id = options.setup.identity.public().client_id();
         let call_timeout = options.setup.tuning.deadline;
         let cluster = Cluster::new(&options.setup.configuration, &options.nodes);
         let (changed, clusters) = watch::channel(cluster);
@@ -111,6 +113,7 @@ impl Client {
             .map_err(ConnectError::Thread)?;
         let commands = connected.await.map_err(|_| ConnectError::Stopped)??;
         Ok(Client {
+            id,
             holds: Holds(Shared {
                 commands: commands.clone(),
                 permits: Arc::new(Semaphore::new(HOLDS_MAX)),

@@ -11,7 +11,7 @@ use crate::types::Decree;
 pub enum FollowError {
     /// Retention has removed the decree, or all learners say that no copy is left.
     #[error(
-        "the learners do not keep decree {0} any more; follow from a newer one, or raise their order_bytes (without journals: stream_bytes). If it is lost, `twostep status --dir NODE-FOLDER` says so"
+        "the learners do not keep decree {0} any more. To lose nothing, copy the checkpoint of a peer that has read further, read the missing part from a restored backup, or bring back nodes that keep more. Only if none of these exists, skip the gap: follow from `oldest`, or from a newer decree. A longer retention prevents this (`twostep cluster set retention=…`, or order_bytes; without journals: stream_bytes). If the decree is lost, `twostep status --dir NODE-FOLDER` says so"
     )]
     Gone(Decree),
     /// The nodes do not know the stream, or not this part of it.

@@ -6,8 +6,7 @@ use super::cursor::Cursor;
 use super::facade::Client;
 use super::follow_error::FollowError;
 use super::following::Following;
-use super::page_follower::{PageFollower, newest};
-use super::reads::Freshness;
+use super::page_follower::PageFollower;
 use crate::execution::notes::ExecutedDecree;
 use crate::execution::stream::OrderedOperation;
 use crate::order::reader::Missing;
@@ -56,6 +55,7 @@ pub struct Follower<'a> {
 
 impl Client {
     /// Follows the order. This waits while too few learners answer, and logs a warning after 5 s.
+    /// f+1 learners suffice, except for [`StreamStart::Newest`], which needs a quorum.
     ///
     /// # Errors
     /// [`FollowError`].
@@ -69,18 +69,37 @@ impl Client {
         start: StreamStart,
         wanted: Option<u64>,
     ) -> Result<Follower<'_>, FollowError> {
-        let newest = self.newest_decree().await?;
+        let reached = match start {
+            StreamStart::Oldest => self.reached_decree(Decree::NONE).await?,
+            StreamStart::Newest => self.newest_decree().await?,
+            StreamStart::At(wanted) => {
+                let newest = self
+                    .reached_decree(Decree(wanted.0.saturating_sub(1)))
+                    .await?;
+                if wanted > newest.next() {
+                    return Err(FollowError::Beyond { wanted, newest });
+                }
+                newest
+            }
+        };
+        self.begin_following(start, wanted, reached).await
+    }
+
+    /// The caller knows that the order has `reached` a decree, and that `start` is not beyond the next one.
+    pub(super) async fn begin_following(
+        &self,
+        start: StreamStart,
+        wanted: Option<u64>,
+        reached: Decree,
+    ) -> Result<Follower<'_>, FollowError> {
         let decree = match start {
             StreamStart::Oldest => None,
-            StreamStart::Newest => Some(newest.0 + 1),
-            StreamStart::At(wanted) if wanted > newest.next() => {
-                return Err(FollowError::Beyond { wanted, newest });
-            }
+            StreamStart::Newest => Some(reached.0 + 1),
             StreamStart::At(decree) => Some(decree.0.max(1)),
         };
         let has_pages = !Rule::OrderOnDisk.holds_in(self.epoch_and_leader().0.version());
         let mut follower = Follower {
-            pages: has_pages.then(|| PageFollower::new(self, decree, newest.0)),
+            pages: has_pages.then(|| PageFollower::new(self, decree, reached.0)),
             following: Following::new(self, decree.unwrap_or(1)),
             seeks_oldest: decree.is_none(),
             after: None,
@@ -99,20 +118,15 @@ impl Client {
     /// [`FollowError`].
     pub async fn follow_after(&self, cursor: Cursor) -> Result<Follower<'_>, FollowError> {
         self.check_cursor(cursor)?;
-        let (wanted, newest) = (cursor.decree, self.newest_decree().await?);
-        if wanted > newest {
-            return Err(FollowError::Beyond { wanted, newest });
-        }
+        let wanted = cursor.decree;
+        let reached = self.check_reached(wanted).await?;
         // The decree of the cursor may have expired.
         let start = StreamStart::At(wanted.plus((cursor.index == Cursor::END).into()));
-        let mut follower = self.follow_wanting(start, Some(wanted.0 + 1)).await?;
+        let mut follower = self
+            .begin_following(start, Some(wanted.0 + 1), reached)
+            .await?;
         follower.after = Some((wanted, cursor.index));
         Ok(follower)
-    }
-
-    /// No call that has ended has a later decree.
-    pub(crate) async fn newest_decree(&self) -> Result<Decree, FollowError> {
-        newest(self, Freshness::Fresh).await.map(Decree)
     }
 }
 
@@ -144,6 +158,11 @@ impl Follower<'_> {
         }
         operations.retain(|one| self.after < Some((one.decree, one.index)));
         Ok(operations)
+    }
+
+    /// A decree that f+1 learners have executed.
+    pub(crate) fn served_decree(&self) -> Decree {
+        Decree(self.following.reader.reached.unwrap_or(0))
     }
 
     /// The follower has delivered all operations below this decree.

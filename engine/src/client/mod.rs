@@ -25,11 +25,13 @@ mod belief;
 /// Has no items. Programs of earlier releases may name it.
 pub mod bundling {}
 pub mod call_history;
+pub(crate) mod consumers;
 mod core;
 mod cursor;
 mod dates;
 mod direct;
 pub(crate) mod epochs;
+mod extent;
 pub mod facade;
 mod fates;
 mod follow_error;
@@ -85,6 +87,7 @@ pub use crate::execution::stream::OrderedOperation;
 #[cfg(feature = "store")]
 pub use crate::store::recipes;
 pub use appending::{AppendError, Appended, AppendedBatch, BatchError};
+pub use consumers::{ConsumerError, ConsumerPosition, OrderEnds};
 pub use cursor::{BadCursor, Cursor};
 pub use direct::DirectError;
 pub use follow_error::FollowError;

@@ -166,11 +166,11 @@ impl<S: StateMachine> Mirror<S> {
             self.install(known, false)?;
         }
         let client = self.connect().await?;
-        let newest = client.newest_decree().await?;
+        let reached = client.reached_decree(Decree::NONE).await?;
         if !Rule::OrderOnDisk.holds_in(client.view().0.version()) {
             return Err(FollowError::Unsupported.into());
         }
-        self.fit_cluster(&client, newest)?;
+        self.fit_cluster(&client, reached)?;
         if let Some(saved) = saved {
             self.await_epoch(&client, saved.head.epoch).await?;
             self.install(saved, false)?;
@@ -181,12 +181,8 @@ impl<S: StateMachine> Mirror<S> {
             tokio::time::sleep(RETRY_AFTER).await;
         }
         let executed = self.handle.replay().executor.executed();
-        if executed > newest && !is_new {
-            return Err(FollowError::Beyond {
-                wanted: executed,
-                newest,
-            }
-            .into());
+        if executed > reached && !is_new {
+            client.check_reached(executed).await?;
         }
         let mut following = Following::new(&client, executed.0 + 1);
         loop {

@@ -121,12 +121,7 @@ impl Reader {
         is_patient: bool,
     ) -> Result<Vec<ExecutedDecree>, Missing> {
         if self.holders.is_empty() {
-            let next = self.fetcher.next;
-            let question = Question {
-                offset: self.wanted.map_or(0, |wanted| wanted.max(next)),
-                ..Question::about(Topic::Digests, next)
-            };
-            let (view, answers) = survey_in_one_epoch(learners, question).await;
+            let (view, answers) = survey_in_one_epoch(learners, self.question()).await;
             self.judge(view, &answers, is_patient)?;
         }
         while let Some(&source) = self.holders.last() {
@@ -141,6 +136,24 @@ impl Reader {
             self.holders.pop();
         }
         Ok(Vec::new())
+    }
+
+    /// Asks only whether the learners that answer have removed the next decree, and sets `reached`.
+    pub(crate) async fn locate(&mut self, learners: &impl Learners) -> Result<(), Missing> {
+        let question = Question {
+            count: 1,
+            ..self.question()
+        };
+        let (view, answers) = survey_in_one_epoch(learners, question).await;
+        self.judge(view, &answers, false)
+    }
+
+    fn question(&self) -> Question {
+        let next = self.fetcher.next;
+        Question {
+            offset: self.wanted.map_or(0, |wanted| wanted.max(next)),
+            ..Question::about(Topic::Digests, next)
+        }
     }
 
     fn judge(

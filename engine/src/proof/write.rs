@@ -99,7 +99,12 @@ pub async fn write_proof(
     form: ProofForm,
     out: &mut impl Write,
 ) -> Result<(), ProofError> {
-    let newest = client.newest_decree().await?;
+    // A range with a known end needs no quorum. The errors below name `newest` only if it is too low.
+    let newest = match (start, until) {
+        (StreamStart::Oldest, Some(until)) => client.reached_decree(until).await?,
+        (StreamStart::At(first), Some(until)) => client.reached_decree(until.max(first)).await?,
+        _ => client.newest_decree().await?,
+    };
     let until = until.unwrap_or(newest);
     if !Rule::OrderOnDisk.holds_in(client.view().0.version()) {
         return Err(FollowError::Unsupported.into());

@@ -14,6 +14,8 @@ mod how;
 mod members;
 mod new;
 mod ordering;
+mod retention;
+mod retention_file;
 mod settings;
 mod skip;
 mod survey;
@@ -37,6 +39,7 @@ use self::how::{Force, How};
 use self::members::{Edit, NewNode};
 pub use self::members::{confirm, in_words};
 use self::new::NewArgs;
+use self::retention_file::SignedRetention;
 use self::settings::Setting;
 pub use self::survey::Survey;
 use crate::connection::Connection;
@@ -110,9 +113,11 @@ enum ClusterCommand {
         #[command(flatten)]
         how: How,
     },
-    /// Change the number of faults that the cluster bears, the fault model, limits or versions
+    /// Change the retention, the number of faults that the cluster bears, the fault model, limits or versions
     Set {
         /// f=2, mode=fab|lean|crash, version=N, release=N, or any limit of the cluster file, such as window=512.
+        /// retention=7d|500GiB|forever says how long operations stay readable, and consumer_hold=SIZE how much more
+        /// the cluster keeps for a named consumer.
         /// time=now sets an agreed time that ran ahead back to the clock of this machine.
         /// skip_block=HEIGHT drops the transactions of a block that no ABCI application can take
         #[arg(required = true, value_name = "KEY=VALUE")]
@@ -162,13 +167,15 @@ pub fn run(args: &ClusterArgs) -> Result<ExitCode> {
     let (edit, how, is_forced) = match &args.what {
         ClusterCommand::New(args) => return new::run(args),
         ClusterCommand::Show { json } => {
-            return connection.with_session(async |client, session| {
-                waiting::show_all(connection, client, session, *json).await
-            });
+            return connection
+                .with_pool(async |pool| waiting::show_all(connection, pool, *json).await);
         }
         ClusterCommand::Snapshot => return connection.with_session(crate::backup::order_snapshot),
         ClusterCommand::Clients(what) => return clients::run(what, connection),
         ClusterCommand::Sign { change } => {
+            if let Some(signed) = SignedRetention::read(change, &connection.folder()?)? {
+                return retention::sign(connection, change, signed);
+            }
             if let Some(decision) = skip::read(change, &connection.folder()?)? {
                 return skip::sign(change, decision, &connection.folder()?);
             }
@@ -190,6 +197,9 @@ pub fn run(args: &ClusterArgs) -> Result<ExitCode> {
             return write(change, &signed, &folder);
         }
         ClusterCommand::Submit { change, force } => {
+            if let Some(signed) = SignedRetention::read(change, &connection.folder()?)? {
+                return retention::submit(connection, change, &signed);
+            }
             if let Some(decision) = skip::read(change, &connection.folder()?)? {
                 return skip::submit(connection, change, &decision);
             }
@@ -254,6 +264,9 @@ pub fn run(args: &ClusterArgs) -> Result<ExitCode> {
             how,
             force,
         } => {
+            if let Some(wanted) = retention::Wanted::of(settings, add.len())? {
+                return retention::propose(connection, &wanted, how);
+            }
             if let ([Setting::SkipBlock(height)], []) = (&settings[..], &add[..]) {
                 return skip::propose(connection, *height, how);
             }

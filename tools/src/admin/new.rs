@@ -38,6 +38,10 @@ pub struct NewArgs {
     /// The keys of a client. You can repeat this flag, or add clients later
     #[arg(long = "client", value_name = "KEYS")]
     clients: Vec<PublicIdentity>,
+    /// Make a cluster that only orders: it runs no state machine, and keeps each operation for seven days.
+    /// `twostep cluster set retention=…` changes that time
+    #[arg(long = "order", conflicts_with = "backup")]
+    only_orders: bool,
     /// Which kind of faults the cluster tolerates
     #[arg(long, value_enum, default_value_t = Mode::Lean)]
     mode: Mode,
@@ -121,10 +125,11 @@ pub fn run(args: &NewArgs) -> Result<ExitCode> {
     let salvage = (!args.backup.is_empty())
         .then(|| args.restore.settle(&args.backup))
         .transpose()?;
-    let heritage = match &salvage {
+    let mut heritage = match &salvage {
         Some(salvage) => args.restore.begin(&mut plan, salvage, None, args.tentative),
         None => Heritage::at_version(twostep_engine::configuration::PROTOCOL_VERSION),
     };
+    heritage.only_orders = args.only_orders;
     if !(1..=admins).contains(&plan.admins.1) {
         bail!("--admins-needed {}: expected 1 to {admins}", plan.admins.1);
     }

@@ -7,6 +7,7 @@ use std::time::UNIX_EPOCH;
 use anyhow::{Context, Result, bail};
 use clap::ValueEnum;
 use serde_json::json;
+use twostep_engine::__private::retention::Retention;
 use twostep_engine::configuration::{Configuration, Limits, Successor};
 use twostep_engine::node::file::unknown_key;
 use twostep_engine::quorum::FaultModel;
@@ -15,7 +16,16 @@ use twostep_engine::types::Timestamp;
 use crate::arguments::{Mode, snapshot_bytes};
 
 /// The keys that are no limits.
-const KEYS: &[&str] = &["f", "mode", "version", "release", "time", "skip_block"];
+const KEYS: &[&str] = &[
+    "f",
+    "mode",
+    "version",
+    "release",
+    "time",
+    "skip_block",
+    "retention",
+    "consumer_hold",
+];
 
 /// The limits that can only grow.
 const GROWING: &[&str] = &["request_bytes_max", "reply_bytes_max", "body_bytes_max"];
@@ -32,6 +42,9 @@ pub enum Setting {
     Time,
     /// The height of a block that halts an ABCI application. It stands alone, and ends no epoch.
     SkipBlock(u64),
+    /// These two stand apart from the others, and end no epoch.
+    Retention(Retention),
+    ConsumerHold(u64),
 }
 
 impl FromStr for Setting {
@@ -46,6 +59,8 @@ impl FromStr for Setting {
             "version" => Setting::Version(value.parse().map_err(no_number)?),
             "release" => Setting::Release(value.parse().map_err(no_number)?),
             "skip_block" => Setting::SkipBlock(value.parse().map_err(no_number)?),
+            "retention" => Setting::Retention(value.parse()?),
+            "consumer_hold" => Setting::ConsumerHold(twostep_engine::node::units::size(value)?),
             "time" if value == "now" => Setting::Time,
             "time" => return Err("expected time=now: the clock of this machine".to_owned()),
             "mode" => {
@@ -77,7 +92,10 @@ impl Setting {
             Setting::Version(version) => now.version() == *version,
             Setting::Release(release) => now.release() == *release,
             Setting::Limit(name, value) => by_name(now.limits()).get(name) == Some(value),
-            Setting::Time | Setting::SkipBlock(_) => false,
+            Setting::Time
+            | Setting::SkipBlock(_)
+            | Setting::Retention(_)
+            | Setting::ConsumerHold(_) => false,
         }
     }
 
@@ -103,6 +121,9 @@ impl Setting {
             // The encoding of the successor says it.
             Setting::Time => {}
             Setting::SkipBlock(_) => bail!("give skip_block a command of its own"),
+            Setting::Retention(_) | Setting::ConsumerHold(_) => {
+                bail!("give the retention a command of its own")
+            }
             Setting::Limit(name, value) => {
                 let mut limits = by_name(next.limits.as_ref().unwrap_or(now.limits()));
                 limits.insert(name.clone(), *value);

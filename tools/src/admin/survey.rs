@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::thread;
 
 use anyhow::{Result, bail};
+use twostep_engine::__private::consumers::{OwnRetention, own_retention};
 use twostep_engine::client::Cluster;
 use twostep_engine::configuration::{Configuration, Successor};
 use twostep_engine::discovery::{Announcement, News};
@@ -56,6 +57,13 @@ impl Survey {
 
     pub fn has_answered(&self, node: NodeId) -> bool {
         self.answers.contains_key(&node)
+    }
+
+    /// What the learners that have answered keep by their own options.
+    pub fn own_retentions(&self) -> impl Iterator<Item = (NodeId, OwnRetention)> {
+        self.answers
+            .iter()
+            .filter_map(|(node, news)| Some((*node, own_retention(news)?)))
     }
 
     /// Gives each node that stays the keys that it offers.

@@ -6,7 +6,10 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, anyhow, bail};
 use tokio::time::timeout;
 use twostep_crypto::ClientId;
-use twostep_engine::client::{Client, Cluster, Session};
+use twostep_engine::__private::Rule;
+use twostep_engine::__private::consumers::{read_state, setting_in_words};
+use twostep_engine::__private::retention::RetentionRequest;
+use twostep_engine::client::{Client, Cluster, Session, SessionPool};
 use twostep_engine::configuration::{Member, Successor};
 use twostep_engine::discovery::Reachability;
 use twostep_engine::message::admin::{AdminReply, AdminRequest};
@@ -87,19 +90,31 @@ impl Waiting {
 /// Prints the nodes of a cluster, and those for which a change waits.
 pub async fn show_all(
     connection: &Connection,
-    client: &Client,
-    session: &Session,
+    pool: &SessionPool,
     as_json: bool,
 ) -> Result<ExitCode> {
+    let client = pool.client();
+    let session = &client.session().await?;
+    let retention = match Rule::AgreedRetention.holds_in(client.configuration().version()) {
+        true => read_state(pool, &RetentionRequest::Show).await?.setting,
+        false => None,
+    };
     let transport = connection.folder()?.cluster.carrier.transport;
     let survey = Survey::take(client.cluster(), transport);
     let (cluster, now) = (&survey.cluster, &survey.cluster.configuration);
     if as_json {
         let waits = Waiting::ask(session).await?.is_some();
-        print_line!("{}", to_json(&survey, waits));
+        let mut shown = to_json(&survey, waits);
+        shown["retention"] = retention.map(|it| it.retention.to_string()).into();
+        shown["consumer_hold"] = retention.map(|it| it.consumer_hold).into();
+        print_line!("{shown}");
         return Ok(ExitCode::SUCCESS);
     }
     let shown = members::show(cluster, Some(cluster.leader));
+    match retention {
+        Some(setting) => print_line!("  retention = {}", setting_in_words(setting)),
+        None => print_line!("  retention is not agreed: order_bytes and order_age_s apply"),
+    }
     print_line!("cluster {}", now.shared_scope().cluster());
     print_line!("anchor {}", now.cluster());
     for node in now

@@ -1,7 +1,7 @@
 //! The routes below `/order/producers`. `docs/producers.md` has the fields and the statuses.
 
 mod failure;
-mod target;
+pub(super) mod target;
 
 use std::sync::Arc;
 

@@ -14,19 +14,23 @@ pub(super) struct Name(pub String);
 impl<S: Send + Sync> FromRequestParts<S> for Name {
     type Rejection = Problem;
 
-    async fn from_request_parts(request: &mut Parts, state: &S) -> Result<Name, Problem> {
-        // The decoder would pass a stray `%` through.
-        let is_escape = |rest: &str| rest.bytes().take_while(u8::is_ascii_hexdigit).count() >= 2;
-        if !request.uri.path().split('%').skip(1).all(is_escape) {
-            return Err(Problem::bad(
-                "the producer's name has a % without two hexadecimal digits; write % as %25",
-            ));
-        }
-        match Path::<String>::from_request_parts(request, state).await {
-            Ok(Path(name)) if is_valid_name(&name) => Ok(Name(name)),
-            _ => Err(Problem::bad(ProducerError::BadName.to_string())),
-        }
+    async fn from_request_parts(request: &mut Parts, _: &S) -> Result<Name, Problem> {
+        let name = name_in_path(request).await?.map(Name);
+        name.ok_or_else(|| Problem::bad(ProducerError::BadName.to_string()))
     }
+}
+
+/// The name of a producer or a consumer. None if it is not valid.
+pub(crate) async fn name_in_path(request: &mut Parts) -> Result<Option<String>, Problem> {
+    // The decoder would pass a stray `%` through.
+    let is_escape = |rest: &str| rest.bytes().take_while(u8::is_ascii_hexdigit).count() >= 2;
+    if !request.uri.path().split('%').skip(1).all(is_escape) {
+        return Err(Problem::bad(
+            "the name has a % without two hexadecimal digits; write % as %25",
+        ));
+    }
+    let name = Path::<String>::from_request_parts(request, &()).await.ok();
+    Ok(name.map(|name| name.0).filter(|name| is_valid_name(name)))
 }
 
 pub(super) fn append_head<'a>(
@@ -64,7 +68,7 @@ pub(super) fn append_head<'a>(
     })
 }
 
-pub(super) fn check_no_parameters(uri: &Uri) -> Result<(), Problem> {
+pub(crate) fn check_no_parameters(uri: &Uri) -> Result<(), Problem> {
     match parameters(uri)?.first() {
         Some((parameter, _)) => Err(unknown(parameter, "none on this path")),
         None => Ok(()),

@@ -74,6 +74,8 @@ impl Host {
         // A node that entered this epoch without the state waits for a snapshot, as one whose state diverged.
         let diverged = report.diverged;
         let lacks_state = diverged == Some(configuration.base());
+        let consumers =
+            (roles.learner && diverged.is_none()).then(|| self.outbox.order.consumers().counters());
         Ok(NodeStatus {
             node: who.node.0,
             cluster: configuration.cluster().to_string(),
@@ -155,6 +157,7 @@ impl Host {
                 .map(|(name, count)| (name.to_owned(), count))
                 .chain(self.outbox.order.space_status().counters())
                 .chain(links.lanes)
+                .chain(consumers.into_iter().flatten())
                 .collect(),
             durability: if figures.is_some() { "sync" } else { "memory" }.to_owned(),
             state: who.state.to_string(),

@@ -6,11 +6,14 @@ use twostep_protocol::__private::{Ancestry, Rule};
 
 use super::backup::Backup;
 use crate::node::setup::cluster::ClusterFile;
+use crate::node::setup::order_only::marked;
 
 /// What a new cluster takes over from an earlier one, besides the state.
 #[derive(Clone, Debug)]
 pub struct Heritage {
     pub version: u32,
+    /// Whether it is made with `--order`.
+    pub only_orders: bool,
     ancestry: Option<Ancestry>,
 }
 
@@ -18,7 +21,11 @@ impl Heritage {
     /// That of a cluster which begins with decree 1.
     pub fn at_version(version: u32) -> Heritage {
         let ancestry = None;
-        Heritage { version, ancestry }
+        Heritage {
+            version,
+            only_orders: false,
+            ancestry,
+        }
     }
 
     /// That of a cluster of this version which begins with a backup.
@@ -29,7 +36,11 @@ impl Heritage {
     /// The same for the `ancestry` of a backup. That is None if the backup has no order.
     pub(super) fn after(ancestry: Option<Ancestry>, version: u32) -> Heritage {
         let ancestry = ancestry.filter(|_| Rule::ContinuedOrder.holds_in(version));
-        Heritage { version, ancestry }
+        Heritage {
+            version,
+            only_orders: false,
+            ancestry,
+        }
     }
 
     pub fn continues_order(&self) -> bool {
@@ -39,6 +50,9 @@ impl Heritage {
     /// The file of a new cluster, which has this heritage.
     pub fn given_to(&self, file: ClusterFile) -> ClusterFile {
         let mut first = (*file.configuration).clone().with_version(self.version);
+        if self.only_orders {
+            first = marked(&first);
+        }
         if let Some(ancestry) = self.ancestry.clone() {
             first = ancestry.continued_by(first);
         }

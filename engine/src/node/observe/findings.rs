@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 
 use serde::Serialize;
 
+use super::consumers::ConsumersStatus;
 use super::orders::{differing_states, listed};
 use super::space::SpaceStatus;
 use super::status::NodeStatus;
@@ -85,6 +86,11 @@ const ORDER_LOST: Remedy = Remedy(
     "Too few copies",
     "Bring back a node that has them, with its old folder.",
 );
+const CONSUMER_BEHIND: Remedy = Remedy(
+    "Consumer behind",
+    "`twostep consumers` names them. The nodes are not at fault.",
+);
+const CONSUMER_DIFFERS: Remedy = Remedy("Consumer diverged", CONSUMER_BEHIND.1);
 const SLOW: Remedy = Remedy("Overload", "Look for other users of its disk.");
 const ASK_IT: Remedy = Remedy(
     "First look",
@@ -156,7 +162,27 @@ pub fn findings(known: &[&NodeStatus], witness: &NodeStatus, orders: bool) -> Ve
             "Node {by} reports that {others} other nodes repair their files."
         )));
     }
+    found.extend(consumer_troubles(known));
     found
+}
+
+fn consumer_troubles(known: &[&NodeStatus]) -> impl Iterator<Item = Finding> {
+    let all = ConsumersStatus::median(known).unwrap_or_default();
+    let troubles = [
+        (all.overrun, CONSUMER_BEHIND, "that retention has overrun"),
+        (
+            all.at_risk,
+            CONSUMER_BEHIND,
+            "that need half of consumer_hold or more",
+        ),
+        (
+            all.diverged,
+            CONSUMER_DIFFERS,
+            "whose digest differs from their peers'",
+        ),
+    ];
+    let present = troubles.into_iter().filter(|(count, ..)| *count > 0);
+    present.map(|(count, remedy, which)| remedy.of(format!("Consumers {which}: {count}.")))
 }
 
 /// How far the time of the cluster is ahead of its clocks, if f wrong clocks cannot explain that.

@@ -18,6 +18,7 @@
 pub(crate) mod backed_up;
 mod census;
 mod client_links;
+mod consumers;
 mod contents;
 mod exchanges;
 mod forecast;

@@ -21,7 +21,9 @@ use twostep_crypto::{Identity, KeyError};
 use super::cluster::{CLUSTER_FILE, ClusterFile, IDENTITY_FILE, JOURNAL_FOLDER};
 use super::epochs::Epochs;
 use super::file::{self, FileError};
+use super::order_only::fit_to_order;
 use super::tunables::{NodeOptions, TUNABLES, Tunable};
+use crate::execution::retention::setting::only_orders;
 use crate::types::NodeId;
 
 /// The name of a node's configuration file in its folder.
@@ -226,6 +228,9 @@ impl NodeFiles {
         let cluster = ClusterFile::load(&find(&document.cluster))?;
         if cluster.backup.is_some() {
             options.inherit_from_backup(&folder, cluster.configuration.version(), &chosen);
+        }
+        if only_orders(&cluster.configuration) {
+            fit_to_order(&mut options, &chosen).map_err(|what| FileError::whole(path, what))?;
         }
         Ok(NodeFiles {
             node: document.node,

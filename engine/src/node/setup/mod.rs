@@ -11,6 +11,7 @@ pub mod folder;
 pub mod format;
 pub mod journal_room;
 pub mod machine_record;
+pub(crate) mod order_only;
 pub(crate) mod own_client;
 pub mod remote_cluster;
 pub mod settings;

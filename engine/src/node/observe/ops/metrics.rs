@@ -7,6 +7,7 @@ use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder, NoLabelSet, 
 use prometheus_client::metrics::MetricType::{self, Counter, Gauge, Histogram};
 use prometheus_client::registry::Registry;
 
+use crate::node::observe::consumers::{ConsumersStatus, NamedConsumer};
 use crate::node::observe::space::SpaceStatus;
 use crate::node::observe::status::{JournalStatus, NodeStatus, PeerStatus, QuorumStatus};
 use crate::node::observe::storage::StorageStatus;
@@ -101,6 +102,22 @@ const OF_PEER: &[Metric<PeerStatus>] = &[
 ];
 
 #[rustfmt::skip]
+const OF_CONSUMERS: &[Metric<ConsumersStatus>] = &[
+    (Gauge, "consumers", "Named consumers.", |c| count(c.count)),
+    (Gauge, "consumers_at_risk", "Consumers that need half of the hold or more.", |c| count(c.at_risk)),
+    (Gauge, "consumers_overrun", "Consumers whose cursor the retention has passed.", |c| count(c.overrun)),
+    (Gauge, "consumers_diverged", "Consumers whose digest differs from that of their peers.", |c| count(c.diverged)),
+    (Gauge, "consumer_hold_bytes", "The most that the cluster keeps for a consumer beyond its retention.", |c| count(c.setting?.consumer_hold)),
+];
+
+#[rustfmt::skip]
+const OF_CONSUMER: &[Metric<NamedConsumer>] = &[
+    (Gauge, "consumer_lag_decrees", "Decrees from a consumer's cursor to the newest operation.", |c| count(c.lag_decrees)),
+    (Gauge, "consumer_lag_seconds", "About the age of the next operation that a consumer needs.", |c| count(c.lag_seconds)),
+    (Gauge, "consumer_held_bytes", "What the cluster keeps for a consumer beyond its retention.", |c| count(c.held_bytes)),
+];
+
+#[rustfmt::skip]
 const OF_ROLE: &[Metric<QuorumStatus>] = &[
     (Gauge, "member_nodes", "Nodes with a role.", |role| Some(role.members as f64)),
     (Gauge, "serving_nodes", "Nodes of a role that take part.", |role| Some(role.serving as f64)),
@@ -166,6 +183,13 @@ impl Collector for Scrape {
             let values = status.quorums.iter().map(|role| (&role.role, value(role)));
             out.family(kind, [name, "role", help], values)?;
         }
+        if let Some(consumers) = ConsumersStatus::of(status) {
+            out.table(OF_CONSUMERS, &consumers)?;
+            for &(kind, name, help, value) in OF_CONSUMER {
+                let values = consumers.named.iter().map(|one| (&one.id, value(one)));
+                out.family(kind, [name, "consumer", help], values)?;
+            }
+        }
         out.counters(status)?;
         out.stages(status)
     }
@@ -221,6 +245,7 @@ impl Output<'_> {
     fn counters(&mut self, status: &NodeStatus) -> fmt::Result {
         let mut left = Vec::from_iter(&status.counters);
         left.retain(|(name, _)| !name.starts_with(StorageStatus::PREFIX));
+        left.retain(|(name, _)| !name.starts_with(ConsumersStatus::PREFIX));
         for &[prefix, name, label, help] in OF_COUNTERS {
             let taken = left.extract_if(.., |(name, _)| name.starts_with(prefix));
             self.family(

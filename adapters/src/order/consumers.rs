@@ -1,0 +1,193 @@
+//! `/order/consumers` and `/order/end`. `docs/consumers.md` has the fields and the statuses.
+
+use std::sync::Arc;
+
+use axum::body::Body;
+use axum::extract::State;
+use axum::http::request::Parts;
+use axum::http::{Method, StatusCode};
+use axum::response::{IntoResponse, Response};
+use axum::routing::{any, get, put};
+use axum::{Json, Router};
+use serde::Deserialize;
+use serde_json::{Value, json};
+use twostep_engine::__private::consumers::consumer_json;
+use twostep_engine::{AppendError, ConsumerError, Cursor, FollowError};
+
+use super::appending::{check_write, pass_on, read};
+use super::problem::Problem;
+use super::producers::target::{check_no_parameters, name_in_path};
+use super::shared::Order;
+
+/// Enough for a cursor, and a digest in which each byte is escaped.
+const BODY_BYTES_MAX: usize = 4096;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Commit {
+    cursor: String,
+    digest: Option<String>,
+}
+
+/// A problem, and the fields that tell a program how to continue.
+struct Failure {
+    problem: Problem,
+    reason: Option<&'static str>,
+    cursor: Option<Cursor>,
+}
+
+pub(super) fn routes() -> Router<Arc<Order>> {
+    let only = |methods: &'static str| move || async move { Problem::method(methods) };
+    Router::new()
+        .route(
+            "/order/end",
+            get(ends).fallback(only("/order/end takes GET")),
+        )
+        .route(
+            "/order/consumers",
+            get(list).fallback(only("/order/consumers takes GET")),
+        )
+        .route(
+            "/order/consumers/",
+            any(async || Failure::from(ConsumerError::BadName)),
+        )
+        .route(
+            "/order/consumers/{name}",
+            put(commit)
+                .delete(delete)
+                .fallback(only("a consumer takes PUT and DELETE")),
+        )
+}
+
+/// The label of one of these routes in metrics. Labels must be few, so none contains a name.
+pub(crate) fn route_label(path: &str, method: &Method) -> Option<&'static str> {
+    match (path, method) {
+        ("/order/end", _) => Some("end"),
+        ("/order/consumers", _) => Some("consumer_list"),
+        _ if !path.starts_with("/order/consumers/") => None,
+        (_, &Method::DELETE) => Some("consumer_delete"),
+        _ => Some("consumer_commit"),
+    }
+}
+
+async fn ends(State(order): State<Arc<Order>>, request: Parts) -> Result<Json<Value>, Failure> {
+    check_no_parameters(&request.uri)?;
+    let _turn = order.turn_for_large_read().await?;
+    let ends = order.sessions.order_ends().await?;
+    Ok(Json(
+        json!({"oldest": ends.oldest().to_string(), "newest": ends.newest().to_string()}),
+    ))
+}
+
+async fn list(State(order): State<Arc<Order>>, request: Parts) -> Result<Json<Value>, Failure> {
+    check_no_parameters(&request.uri)?;
+    let _turn = order.turn_for_large_read().await?;
+    let all = order.sessions.consumers().await?;
+    Ok(Json(
+        json!({"consumers": Value::from_iter(all.iter().map(consumer_json))}),
+    ))
+}
+
+async fn commit(
+    State(order): State<Arc<Order>>,
+    mut request: Parts,
+    body: Body,
+) -> Result<Json<Value>, Failure> {
+    let name = check_change(&mut request).await?;
+    let expected = |why: String| {
+        Problem::bad(format!(
+            r#"expected {{"cursor": …}}, and perhaps a "digest": {why:.200}"#
+        ))
+    };
+    let body = read(body, BODY_BYTES_MAX).await?;
+    let body = body.ok_or_else(|| expected(format!("the body exceeds {BODY_BYTES_MAX} bytes")))?;
+    let Commit { cursor, digest } =
+        serde_json::from_slice(&body).map_err(|why| expected(why.to_string()))?;
+    let place = cursor
+        .parse()
+        .map_err(|why| Problem::bad(format!("cursor: {why}")))?;
+    let _passed_on = pass_on(&request)?;
+    order
+        .sessions
+        .commit_consumer(&name, place, digest.as_deref())
+        .await?;
+    Ok(Json(json!({"name": name, "cursor": cursor})))
+}
+
+async fn delete(
+    State(order): State<Arc<Order>>,
+    mut request: Parts,
+) -> Result<Json<Value>, Failure> {
+    let name = check_change(&mut request).await?;
+    let _passed_on = pass_on(&request)?;
+    if order.sessions.delete_consumer(&name, None).await? {
+        return Ok(Json(json!({"name": name})));
+    }
+    let why = "this client has no consumer of that name; GET /order/consumers lists them";
+    Err(Failure {
+        reason: Some("absent"),
+        ..Problem(StatusCode::NOT_FOUND, why.to_owned()).into()
+    })
+}
+
+/// Returns the consumer's name.
+async fn check_change(request: &mut Parts) -> Result<String, Failure> {
+    check_write(&request.headers)?;
+    check_no_parameters(&request.uri)?;
+    Ok(name_in_path(request).await?.ok_or(ConsumerError::BadName)?)
+}
+
+impl From<Problem> for Failure {
+    fn from(problem: Problem) -> Failure {
+        Failure {
+            problem,
+            reason: None,
+            cursor: None,
+        }
+    }
+}
+
+impl From<ConsumerError> for Failure {
+    fn from(error: ConsumerError) -> Failure {
+        let (status, reason) = match &error {
+            ConsumerError::Behind(_) => (StatusCode::CONFLICT, Some("behind")),
+            ConsumerError::Order(FollowError::Beyond { .. }) => {
+                (StatusCode::CONFLICT, Some("beyond"))
+            }
+            ConsumerError::Order(error) => return Problem::from(error.clone()).into(),
+            ConsumerError::BadName | ConsumerError::BadDigest => (StatusCode::BAD_REQUEST, None),
+            ConsumerError::TooManyNames => {
+                (StatusCode::UNPROCESSABLE_ENTITY, Some("too_many_names"))
+            }
+            ConsumerError::TooOften => (StatusCode::SERVICE_UNAVAILABLE, Some("too_often")),
+            ConsumerError::Forbidden => (StatusCode::FORBIDDEN, None),
+            ConsumerError::Unsupported => (StatusCode::NOT_IMPLEMENTED, None),
+            ConsumerError::Unavailable(error) => {
+                return Problem::from(AppendError::Pool(error.clone())).into();
+            }
+            // "Unknown" is true of any other error.
+            _ => (StatusCode::GATEWAY_TIMEOUT, None),
+        };
+        Failure {
+            problem: Problem(status, error.to_string()),
+            reason,
+            cursor: match error {
+                ConsumerError::Behind(last) => Some(last),
+                _ => None,
+            },
+        }
+    }
+}
+
+impl IntoResponse for Failure {
+    fn into_response(self) -> Response {
+        let mut body = self.problem.to_json();
+        if let Some(reason) = self.reason {
+            body["reason"] = reason.into();
+        }
+        if let Some(cursor) = self.cursor {
+            body["cursor"] = cursor.to_string().into();
+        }
+        self.problem.respond_with(body)
+    }
+}

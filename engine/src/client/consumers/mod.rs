@@ -1,0 +1,171 @@
+//! Named consumers: cursors that the cluster stores, and that its retention respects.
+//!
+//! The retention table does not know what nodes delete by their own options. So these calls also ask the
+//! learners what they serve.
+
+mod error;
+pub(crate) mod position;
+pub(crate) mod requests;
+
+pub use self::error::ConsumerError;
+pub use self::position::{ConsumerPosition, OrderEnds};
+use self::requests::{call, check_version, in_time, read, read_state};
+use super::cursor::Cursor;
+use super::follow_error::FollowError;
+use super::follower::StreamStart;
+use super::pool::SessionPool;
+use crate::execution::producers::wire::{Place, is_valid_name};
+use crate::execution::retention::wire::{
+    ConsumerId, RetentionAnswer, RetentionRefusal, RetentionRequest,
+};
+use crate::types::{ClientId, Decree};
+
+impl SessionPool {
+    /// Says that this client's consumer `name` needs everything after `cursor`. The first commit creates
+    /// it. The cluster compares `digest` with those that other clients report for this name and cursor.
+    ///
+    /// # Errors
+    /// [`ConsumerError`].
+    pub async fn commit_consumer(
+        &self,
+        name: &str,
+        cursor: Cursor,
+        digest: Option<&str>,
+    ) -> Result<(), ConsumerError> {
+        let name = checked_name(name)?;
+        if !digest.is_none_or(is_valid_name) {
+            return Err(ConsumerError::BadDigest);
+        }
+        check_version(self).await?;
+        let client = self.client();
+        client.check_cursor(cursor)?;
+        in_time(self, client.check_kept(cursor)).await??;
+        let request = RetentionRequest::Commit {
+            name,
+            place: Place {
+                decree: cursor.decree.0,
+                index: cursor.index,
+            },
+            digest: digest.map(str::to_owned),
+        };
+        let refusal = match call(self, &request).await? {
+            RetentionAnswer::Done => return Ok(()),
+            RetentionAnswer::Refused(refusal) => refusal,
+            _ => return Err(ConsumerError::Unknown),
+        };
+        Err(match refusal {
+            RetentionRefusal::Behind { last } => {
+                ConsumerError::Behind(client.cursor(Decree(last.decree), last.index))
+            }
+            RetentionRefusal::Beyond { newest } => ConsumerError::Order(FollowError::Beyond {
+                wanted: cursor.decree,
+                newest: Decree(newest),
+            }),
+            RetentionRefusal::Gone { expired } => FollowError::Gone(Decree(expired)).into(),
+            RetentionRefusal::TooManyNames => ConsumerError::TooManyNames,
+            RetentionRefusal::TooOften => ConsumerError::TooOften,
+            RetentionRefusal::Malformed => ConsumerError::BadName,
+            _ => ConsumerError::Forbidden,
+        })
+    }
+
+    /// Deletes a consumer of this client, or as an admin one of `owner`. Returns whether it existed.
+    ///
+    /// # Errors
+    /// [`ConsumerError`].
+    pub async fn delete_consumer(
+        &self,
+        name: &str,
+        owner: Option<ClientId>,
+    ) -> Result<bool, ConsumerError> {
+        let id = ConsumerId {
+            name: checked_name(name)?,
+            client: owner.unwrap_or(self.client().id).0,
+        };
+        match call(self, &RetentionRequest::Delete(id)).await? {
+            RetentionAnswer::Deleted { existed } => Ok(existed),
+            RetentionAnswer::Refused(_) => Err(ConsumerError::Forbidden),
+            _ => Err(ConsumerError::Unknown),
+        }
+    }
+
+    /// The consumers of all clients, ascending by name. Each page of them is a fresh read.
+    ///
+    /// # Errors
+    /// [`ConsumerError`]. It is safe to ask again.
+    pub async fn consumers(&self) -> Result<Vec<ConsumerPosition>, ConsumerError> {
+        check_version(self).await?;
+        let client = self.client();
+        // This comes first, so that a consumer which moves meanwhile does not seem overrun.
+        let first_kept = in_time(self, self.first_kept_place()).await??;
+        let mut all = Vec::<ConsumerPosition>::new();
+        loop {
+            let after = all
+                .last()
+                .map(|last| last.state.id.clone())
+                .unwrap_or_default();
+            let RetentionAnswer::Consumers(page) =
+                read(self, &RetentionRequest::List { after }).await?
+            else {
+                return Err(ConsumerError::Forbidden);
+            };
+            if page.is_empty() {
+                return Ok(all);
+            }
+            for mut state in page {
+                state.is_overrun |= state.place < first_kept;
+                all.push(ConsumerPosition::new(client, state));
+            }
+        }
+    }
+
+    /// Where the kept order begins and ends, by a fresh read.
+    ///
+    /// # Errors
+    /// [`ConsumerError`]. It is safe to ask again.
+    pub async fn order_ends(&self) -> Result<OrderEnds, ConsumerError> {
+        let client = self.client();
+        let state = read_state(self, &RetentionRequest::Show).await?;
+        let removed = in_time(self, client.removed_decree()).await??;
+        let oldest = client.cursor(removed.max(Decree(state.expired)), Cursor::END);
+        let last = Decree(state.newest_operation);
+        let newest = if last > oldest.decree {
+            // The cursor of the operation itself, which each stream reaches without a line of progress.
+            let index = match in_time(self, self.last_index(last)).await? {
+                Err(FollowError::Gone(_)) => Cursor::END,
+                index => index?,
+            };
+            client.cursor(last, index)
+        } else {
+            oldest
+        };
+        Ok(OrderEnds { oldest, newest })
+    }
+
+    async fn last_index(&self, decree: Decree) -> Result<u32, FollowError> {
+        let start = StreamStart::At(decree);
+        let mut follower = self.client().begin_following(start, None, decree).await?;
+        let mut last = Cursor::END;
+        follower.read().await?[0].operations(|index, _, _| last = index);
+        Ok(last)
+    }
+
+    /// The first place from which the learners let a follower continue.
+    async fn first_kept_place(&self) -> Result<Place, FollowError> {
+        let client = self.client();
+        let removed = client.removed_decree().await?;
+        // Learners may still serve the rest of that decree.
+        let has_rest =
+            removed > Decree::NONE && client.check_kept(client.cursor(removed, 0)).await.is_ok();
+        Ok(Place {
+            decree: removed.0,
+            index: if has_rest { 0 } else { Cursor::END },
+        })
+    }
+}
+
+fn checked_name(name: &str) -> Result<String, ConsumerError> {
+    is_valid_name(name)
+        .then(|| name.to_owned())
+        .ok_or(ConsumerError::BadName)
+}

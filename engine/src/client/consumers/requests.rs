@@ -1,0 +1,100 @@
+//! Sends requests to the retention table (protocol.md section 16).
+
+use std::time::Duration;
+
+use futures_util::future::join;
+use twostep_protocol::__private::Rule;
+
+use super::error::ConsumerError;
+use crate::client::facade::Client;
+use crate::client::pool::SessionPool;
+use crate::client::reads::Freshness;
+use crate::client::service::{CallError, CallKind};
+use crate::client::timer;
+use crate::execution::retention::wire::{RetentionAnswer, RetentionRequest, RetentionState};
+use crate::types::Decree;
+
+/// A pool's timeout may be zero or endless. Questions to learners wait within these bounds.
+const PATIENCE_MIN: Duration = Duration::from_secs(1);
+const PATIENCE_MAX: Duration = Duration::from_secs(3600);
+
+/// Lets the cluster execute a request. A refusal is an answer.
+pub async fn call(
+    pool: &SessionPool,
+    request: &RetentionRequest,
+) -> Result<RetentionAnswer, ConsumerError> {
+    check_version(pool).await?;
+    let committed = pool.request(CallKind::Admin, &request.to_bytes()).await;
+    RetentionAnswer::parse(&committed.map_err(ConsumerError::of_call)?.reply)
+        .ok_or(ConsumerError::Unknown)
+}
+
+/// The answer to `Show` or `Preview`, by a fresh read.
+pub async fn read_state(
+    pool: &SessionPool,
+    request: &RetentionRequest,
+) -> Result<RetentionState, ConsumerError> {
+    match read(pool, request).await? {
+        RetentionAnswer::State(state) => Ok(state),
+        _ => Err(ConsumerError::Unsupported),
+    }
+}
+
+/// The earliest decree at whose end a consumer that has all operations can stay. None if the learners
+/// differ or are silent, and before protocol version 4.
+pub async fn resting_decree(client: &Client) -> Option<Decree> {
+    if !Rule::AgreedRetention.holds_in(client.version()) {
+        return None;
+    }
+    let shown = client.try_read(RetentionRequest::Show.to_question(), Freshness::Stale);
+    let (shown, removed) = join(shown, client.removed_decree()).await;
+    match RetentionAnswer::parse(&shown.ok()??.reply)? {
+        RetentionAnswer::State(state) => Some(removed.ok()?.max(Decree(state.newest_operation))),
+        _ => None,
+    }
+}
+
+pub(super) async fn read(
+    pool: &SessionPool,
+    request: &RetentionRequest,
+) -> Result<RetentionAnswer, ConsumerError> {
+    check_version(pool).await?;
+    match pool
+        .client()
+        .try_read(request.to_question(), Freshness::Fresh)
+        .await
+    {
+        Ok(Some(read)) => RetentionAnswer::parse(&read.reply).ok_or(ConsumerError::Unsupported),
+        // Learners differ while producers are busy.
+        _ => call(pool, request).await.map_err(|error| match error {
+            // A read has no effect that could be unknown.
+            ConsumerError::Unknown => busy(),
+            error => error,
+        }),
+    }
+}
+
+pub(super) async fn check_version(pool: &SessionPool) -> Result<(), ConsumerError> {
+    match pool.has_rule(Rule::AgreedRetention).await {
+        Ok(true) => Ok(()),
+        Ok(false) => Err(ConsumerError::Unsupported),
+        Err(error) => Err(ConsumerError::of_call(error)),
+    }
+}
+
+/// Bounds a question that would wait for learners for ever.
+pub(super) async fn in_time<T>(
+    pool: &SessionPool,
+    question: impl Future<Output = T>,
+) -> Result<T, ConsumerError> {
+    let patience = pool.timeout.clamp(PATIENCE_MIN, PATIENCE_MAX);
+    timer::within(patience, Box::pin(question))
+        .await
+        .ok_or_else(busy)
+}
+
+fn busy() -> ConsumerError {
+    ConsumerError::of_call(CallError::Busy {
+        retry_after: Duration::from_secs(1),
+    })
+}

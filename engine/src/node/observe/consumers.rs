@@ -1,0 +1,228 @@
+//! What the status of a node says about the agreed retention and the named consumers. The figures
+//! travel among its counters.
+
+use std::cmp::Reverse;
+use std::fmt::Write;
+use std::time::Duration;
+
+use super::status::NodeStatus;
+use crate::execution::retention::setting::{Retention, RetentionSetting};
+use crate::execution::retention::wire::ConsumerState;
+use crate::types::ClientId;
+
+/// Clients choose the names, so a status has only this many: those in the worst state.
+const NAMED_MAX: usize = 20;
+const SECONDS: &str = "keeping.seconds";
+const BYTES: &str = "keeping.bytes";
+const HOLD: &str = "keeping.consumer_hold";
+/// The id of a consumer, a dot and the name of a figure follow.
+const NAMED: &str = "keeping.consumer.";
+
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct ConsumersStatus {
+    pub setting: Option<RetentionSetting>,
+    pub count: u64,
+    /// Those that need half of the hold or more.
+    pub at_risk: u64,
+    pub overrun: u64,
+    pub diverged: u64,
+    pub named: Vec<NamedConsumer>,
+}
+
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct NamedConsumer {
+    /// `NAME@CLIENT`. The name is percent-encoded, so it is safe in labels, pages and terminals.
+    pub id: String,
+    pub lag_decrees: u64,
+    pub lag_seconds: u64,
+    pub held_bytes: u64,
+    /// Each is 0 or 1.
+    pub overrun: u64,
+    pub diverged: u64,
+}
+
+impl ConsumersStatus {
+    /// Begins the names of its counters.
+    #[cfg(feature = "ops")]
+    pub const PREFIX: &str = "keeping.";
+
+    /// `now` counts from 1970.
+    pub fn new(
+        setting: Option<RetentionSetting>,
+        mut all: Vec<ConsumerState>,
+        now: Duration,
+    ) -> ConsumersStatus {
+        let half = setting.map_or(u64::MAX, |it| (it.consumer_hold / 2).max(1));
+        let is_at_risk = |one: &ConsumerState| one.held_bytes >= half;
+        all.sort_by_key(|one| {
+            Reverse((
+                is_at_risk(one),
+                one.is_overrun,
+                one.is_diverged,
+                one.lag_decrees,
+            ))
+        });
+        let named = all.iter().take(NAMED_MAX).map(|one| {
+            let since = one.waiting_since.map_or(now, Duration::from_nanos);
+            NamedConsumer {
+                id: format!(
+                    "{}@{}",
+                    percent_encoded(&one.id.name),
+                    ClientId(one.id.client)
+                ),
+                lag_decrees: one.lag_decrees,
+                lag_seconds: now.saturating_sub(since).as_secs(),
+                held_bytes: one.held_bytes,
+                overrun: one.is_overrun.into(),
+                diverged: one.is_diverged.into(),
+            }
+        });
+        ConsumersStatus {
+            setting,
+            count: all.len() as u64,
+            at_risk: all.iter().filter(|one| is_at_risk(one)).count() as u64,
+            overrun: all.iter().filter(|one| one.is_overrun).count() as u64,
+            diverged: all.iter().filter(|one| one.is_diverged).count() as u64,
+            named: named.collect(),
+        }
+    }
+
+    /// None if the node has no sound state, or runs a release before 0.4.0.
+    pub fn of(status: &NodeStatus) -> Option<ConsumersStatus> {
+        let get = |name: &str| status.counters.get(name).copied();
+        let limit = get(SECONDS)
+            .map(Retention::Seconds)
+            .or(get(BYTES).map(Retention::Bytes));
+        let mut read = ConsumersStatus {
+            setting: get(HOLD).map(|consumer_hold| RetentionSetting {
+                retention: limit.unwrap_or(Retention::Forever),
+                consumer_hold,
+            }),
+            ..ConsumersStatus::default()
+        };
+        for (name, figure) in read.figures() {
+            *figure = get(name)?;
+        }
+        let keys = status.counters.keys();
+        let ids = keys.filter_map(|key| key.strip_prefix(NAMED)?.strip_suffix(".lag_decrees"));
+        for id in ids.take(NAMED_MAX) {
+            let mut one = NamedConsumer {
+                id: id.to_owned(),
+                ..NamedConsumer::default()
+            };
+            for (name, figure) in one.figures() {
+                *figure = get(&format!("{NAMED}{id}.{name}"))?;
+            }
+            read.named.push(one);
+        }
+        Some(read)
+    }
+
+    pub fn counters(mut self) -> Vec<(String, u64)> {
+        let mut all = Vec::from(self.figures().map(|(name, it)| (name.to_owned(), *it)));
+        if let Some(setting) = self.setting {
+            all.push((HOLD.to_owned(), setting.consumer_hold));
+            match setting.retention {
+                Retention::Forever => {}
+                Retention::Seconds(seconds) => all.push((SECONDS.to_owned(), seconds)),
+                Retention::Bytes(bytes) => all.push((BYTES.to_owned(), bytes)),
+            }
+        }
+        for mut one in self.named {
+            let id = std::mem::take(&mut one.id);
+            all.extend(
+                one.figures()
+                    .map(|(name, it)| (format!("{NAMED}{id}.{name}"), *it)),
+            );
+        }
+        all
+    }
+
+    /// Of the nodes that answered, the one with the median of troubles. So a few liars decide nothing.
+    pub fn median(known: &[&NodeStatus]) -> Option<ConsumersStatus> {
+        let mut all = Vec::from_iter(known.iter().filter_map(|it| ConsumersStatus::of(it)));
+        all.sort_by_cached_key(|it| (it.overrun, it.at_risk, it.diverged, it.retention_line()));
+        let middle = all.len() / 2;
+        all.into_iter().nth(middle)
+    }
+
+    pub fn lines(&self) -> Vec<String> {
+        let mut lines = vec![self.retention_line()];
+        lines.extend(self.named.iter().map(NamedConsumer::line));
+        if let more @ 1.. = self.count.saturating_sub(self.named.len() as u64) {
+            lines.push(format!("and {more} more, which `twostep consumers` lists"));
+        }
+        lines
+    }
+
+    fn retention_line(&self) -> String {
+        match self.setting {
+            Some(setting) => format!("retention: {}", setting_in_words(setting)),
+            None => "retention: not agreed, so each node follows its order_bytes and order_age_s"
+                .to_owned(),
+        }
+    }
+
+    fn figures(&mut self) -> [(&'static str, &mut u64); 4] {
+        [
+            ("keeping.consumers", &mut self.count),
+            ("keeping.consumers_at_risk", &mut self.at_risk),
+            ("keeping.consumers_overrun", &mut self.overrun),
+            ("keeping.consumers_diverged", &mut self.diverged),
+        ]
+    }
+}
+
+impl NamedConsumer {
+    fn line(&self) -> String {
+        format!(
+            "consumer {}: lags {} decrees and {} s, holds {} bytes{}{}",
+            self.id,
+            self.lag_decrees,
+            self.lag_seconds,
+            self.held_bytes,
+            if self.overrun > 0 { ", OVERRUN" } else { "" },
+            if self.diverged > 0 {
+                ", DIGEST DIFFERS"
+            } else {
+                ""
+            },
+        )
+    }
+
+    fn figures(&mut self) -> [(&'static str, &mut u64); 5] {
+        [
+            ("lag_decrees", &mut self.lag_decrees),
+            ("lag_seconds", &mut self.lag_seconds),
+            ("held_bytes", &mut self.held_bytes),
+            ("overrun", &mut self.overrun),
+            ("diverged", &mut self.diverged),
+        ]
+    }
+}
+
+/// For example `7d, consumer_hold = 4GiB`.
+pub fn setting_in_words(setting: RetentionSetting) -> String {
+    let hold = match setting.consumer_hold {
+        0 => "0".to_owned(),
+        bytes => Retention::Bytes(bytes).to_string(),
+    };
+    format!("{}, consumer_hold = {hold}", setting.retention)
+}
+
+/// The lines of `twostep status` about the retention and the consumers.
+pub fn status_lines(known: &[&NodeStatus]) -> Option<String> {
+    Some(ConsumersStatus::median(known)?.lines().join("\n"))
+}
+
+fn percent_encoded(name: &str) -> String {
+    let mut text = String::new();
+    for byte in name.bytes() {
+        if byte.is_ascii_alphanumeric() || b"-_.".contains(&byte) {
+            text.push(byte.into());
+        } else {
+            write!(text, "%{byte:02X}").expect("a string takes all text");
+        }
+    }
+    text
+}

@@ -1,0 +1,34 @@
+//! The named consumers, as this learner sees them.
+
+use std::time::UNIX_EPOCH;
+
+use super::shared::KeptOrder;
+use crate::execution::retention::wire::ConsumerId;
+use crate::node::observe::consumers::ConsumersStatus;
+use crate::platform::wall_clock;
+
+impl KeptOrder {
+    pub fn consumers(&self) -> ConsumersStatus {
+        let floor = self.holdings().floor;
+        let table = self.recent.retention();
+        let setting = table.setting();
+        let mut all = Vec::from_iter(table.consumers_after(&ConsumerId::default()));
+        drop(table);
+        if setting.is_none() {
+            // The table does not know what this node's own options have removed.
+            let expired = self
+                .shelf
+                .as_ref()
+                .map_or(0, |shelf| shelf.expiry().expired);
+            for one in &mut all {
+                let needed = one.place.decree + u64::from(one.place.index == u32::MAX);
+                one.is_overrun |= needed < floor || one.place.decree < expired;
+            }
+        }
+        ConsumersStatus::new(
+            setting,
+            all,
+            wall_clock().duration_since(UNIX_EPOCH).unwrap_or_default(),
+        )
+    }
+}

@@ -1,0 +1,129 @@
+//! `twostep consumers`: lists, sets and deletes named consumers.
+
+use std::process::ExitCode;
+
+use anyhow::{Result, bail};
+use clap::{Args, Subcommand};
+use twostep_crypto::ClientId;
+use twostep_engine::__private::consumers::consumer_json;
+use twostep_engine::{ConsumerPosition, Cursor, SessionPool};
+
+use crate::connection::Connection;
+use crate::exit::{Failure, Status};
+
+#[derive(Args)]
+pub struct ConsumersArgs {
+    #[command(subcommand)]
+    what: Option<ConsumersCommand>,
+    /// List each consumer as one line of JSON
+    #[arg(long, global = true)]
+    json: bool,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+#[derive(Subcommand)]
+enum ConsumersCommand {
+    /// Show the consumers of all clients, and how far they lag. This is the default
+    List,
+    /// Create a consumer of this client, or move it forwards. Prints its cursor
+    Set {
+        name: String,
+        /// It needs everything after this: a cursor, `oldest` or `newest`
+        #[arg(value_parser = target)]
+        cursor: Target,
+        /// A digest of its state at that cursor, to compare it with consumers of this name at other clients
+        #[arg(long, value_name = "TEXT")]
+        digest: Option<String>,
+    },
+    /// Forget a consumer. Retention then deletes what only it has needed
+    Delete {
+        name: String,
+        /// The id of its client, as the list shows it. Only an admin can name another client
+        #[arg(long, value_name = "CLIENT")]
+        client: Option<ClientId>,
+    },
+}
+
+#[derive(Clone, Copy)]
+enum Target {
+    Oldest,
+    Newest,
+    After(Cursor),
+}
+
+fn target(text: &str) -> Result<Target, &'static str> {
+    match (text, text.parse()) {
+        ("oldest", _) => Ok(Target::Oldest),
+        ("newest", _) => Ok(Target::Newest),
+        (_, Ok(cursor)) => Ok(Target::After(cursor)),
+        _ => Err("expected oldest, newest, or a cursor such as 5f3a09c1-17.0"),
+    }
+}
+
+pub fn run(args: &ConsumersArgs) -> Result<ExitCode> {
+    args.connection.with_pool(async |pool| {
+        match &args.what {
+            None | Some(ConsumersCommand::List) if args.json => {
+                for one in pool.consumers().await? {
+                    print_line!("{}", consumer_json(&one));
+                }
+            }
+            None | Some(ConsumersCommand::List) => print_table(&pool.consumers().await?),
+            Some(ConsumersCommand::Set {
+                name,
+                cursor,
+                digest,
+            }) => {
+                let cursor = match *cursor {
+                    Target::Oldest => pool.order_ends().await?.oldest(),
+                    Target::Newest => pool.order_ends().await?.newest(),
+                    Target::After(cursor) => cursor,
+                };
+                pool.commit_consumer(name, cursor, digest.as_deref())
+                    .await?;
+                print_line!("{cursor}");
+            }
+            Some(ConsumersCommand::Delete { name, client }) => delete(pool, name, *client).await?,
+        }
+        Ok(ExitCode::SUCCESS)
+    })
+}
+
+async fn delete(pool: &SessionPool, name: &str, owner: Option<ClientId>) -> Result<()> {
+    if !pool.delete_consumer(name, owner).await? {
+        let why = format!(
+            "the client has no consumer {name:?}. `twostep consumers` lists them; an admin deletes that of another client with --client"
+        );
+        bail!(Failure(Status::Refused, why));
+    }
+    print_notice!("consumer {name:?} is deleted");
+    Ok(())
+}
+
+fn print_table(all: &[ConsumerPosition]) {
+    if all.is_empty() {
+        return print_notice!("the cluster has no named consumers");
+    }
+    print_line!(
+        "{:<32}  {:<30}  LAG DECREES  LAG SECONDS  STATE     NAME",
+        "CLIENT",
+        "CURSOR"
+    );
+    for one in all {
+        let state = match (one.is_overrun(), one.is_diverged()) {
+            (true, true) => "OVERRUN,DIVERGED",
+            (true, false) => "OVERRUN",
+            (false, true) => "DIVERGED",
+            (false, false) => "ok",
+        };
+        print_line!(
+            "{}  {:<30}  {:>11}  {:>11}  {state:<8}  {}",
+            one.client(),
+            one.cursor().to_string(),
+            one.lag_decrees(),
+            one.lag().as_secs(),
+            one.name()
+        );
+    }
+}
