@@ -117,3 +117,17 @@ groups:
         annotations:
           summary: "The leader {{ $labels.instance }} answers clients with busy."
           runbook: docs/runbook.md#overload
+      - alert: TwostepConsumerBehind
+        # The median, because a node may lag or lie.
+        expr: quantile by (job) (0.5, twostep_consumers_at_risk + twostep_consumers_overrun) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "A named consumer needs half of consumer_hold or more, or is overrun."
+          runbook: docs/runbook.md#consumer-behind
+      - alert: TwostepConsumerDiverged
+        expr: quantile by (job) (0.5, twostep_consumers_diverged) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Replicas of a named consumer report different digests."
+          runbook: docs/runbook.md#consumer-diverged

@@ -206,12 +206,19 @@ class Routes(unittest.TestCase):
             names, query = f"{cluster.url}/order/producers", f"?generation={'0' * 32}&sequence=0"
             requests = [urllib.request.Request(f"{names}/p", method=method) for method in ("GET", "POST", "DELETE")]
             requests += [urllib.request.Request(f"{names}/p/{route}{query}", b'{"operation_base64":""}') for route in ("append", "batch")]
+            requests += [urllib.request.Request(f"{cluster.url}/order/{route}") for route in ("end", "consumers")]
+            commit = b'{"cursor":"00000000-1.0"}'
+            requests += [urllib.request.Request(f"{cluster.url}/order/consumers/c", commit, method=method) for method in ("PUT", "DELETE")]
             for request in urllib.request.Request(names), *requests:
                 with self.assertRaises(urllib.error.HTTPError) as refusal:
                     urllib.request.urlopen(request, timeout=60)
                 with refusal.exception as error:
                     self.assertEqual((error.code, b"version=4" in error.read()), (501, True))
+            retain = "twostep cluster set retention=forever --cluster admin-0"
+            early = subprocess.run(retain.split(), cwd=cluster.path, capture_output=True, timeout=60)
+            self.assertEqual((early.returncode, b"version=4" in early.stderr), (65, True))
             cluster.run("twostep cluster set version=4 --yes --timeout 30s --cluster admin-0")
+            cluster.run(retain)
             with urllib.request.urlopen(f"{names}/p", b"", 60) as response:
                 self.assertEqual(json.load(response)["next"], 0)
 

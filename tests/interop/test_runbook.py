@@ -86,6 +86,21 @@ class Runbook(unittest.TestCase):
                 self.assertEqual(done.returncode, 0, f"{line}: {done.stdout}{done.stderr}{cluster.log(name)[-2000:]}")
                 return done.stdout
 
+    def test_consumers(self) -> None:
+        run = self.cluster.run
+        run("twostep cluster set retention=1kB consumer_hold=50kB --yes --cluster admin-0")
+        run("twostep consumers set index newest --cluster client-0")
+        for key in range(4):
+            run(f"twostep client put {key} {'v' * 10_000} --cluster client-0")
+        self.alert("ConsumerBehind")
+        self.assertIn("index", self.follow(0, *steps("Consumer behind")))
+        self.alert("ConsumerBehind", fires=False)
+
+        run("twostep consumers set index newest --digest right --cluster client-0")
+        for digest in "wrong", "right":
+            run(f"twostep consumers set index newest --digest {digest} --cluster admin-0")
+            self.alert("ConsumerDiverged", fires=digest == "wrong")
+
     def test_nodes_down(self):
         self.cluster.stop("node-0")
         self.alert("NodeDown")
