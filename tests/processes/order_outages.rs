@@ -62,6 +62,6 @@ fn survivors_serve_the_order_and_claim_nothing_about_its_end() {
     });
 
     let mut waiting = stream("");
-    testnet.restart(0..2);
+    (0..2).for_each(|node| testnet.start(node, ""));
     assert!(waiting.any(|one| one["caught_up"] == true));
 }

@@ -60,9 +60,9 @@ impl Client {
         reader.reached.map(Decree)
     }
 
-    /// The newest decree whose operations the learners no longer serve, or 0.
-    pub(super) async fn removed_decree(&self) -> Result<Decree, FollowError> {
-        let mut reader = Reader::new(1, 0);
+    /// The newest decree whose operations the learners no longer serve, but at least `known`.
+    pub(super) async fn removed_decree(&self, known: Decree) -> Result<Decree, FollowError> {
+        let mut reader = Reader::new(known.0 + 1, 0);
         reader.wanted = Some(1);
         loop {
             match reader.locate(self).await {

@@ -215,7 +215,9 @@ fn warn_of_own_options(survey: &Survey, agreed: Retention) {
         let is_within = match agreed {
             Retention::Forever => true,
             Retention::Seconds(seconds) => (1..=seconds).contains(&own.order_age_s),
-            Retention::Bytes(bytes) => (1..=bytes).contains(&own.order_bytes),
+            Retention::Bytes(bytes) => {
+                own.order_bytes != usual.order_bytes && (1..=bytes).contains(&own.order_bytes)
+            }
         };
         if is_set && !is_within {
             print_notice!(

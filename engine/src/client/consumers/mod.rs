@@ -126,8 +126,8 @@ impl SessionPool {
     pub async fn order_ends(&self) -> Result<OrderEnds, ConsumerError> {
         let client = self.client();
         let state = read_state(self, &RetentionRequest::Show).await?;
-        let removed = in_time(self, client.removed_decree()).await??;
-        let oldest = client.cursor(removed.max(Decree(state.expired)), Cursor::END);
+        let removed = in_time(self, client.removed_decree(Decree(state.expired))).await??;
+        let oldest = client.cursor(removed, Cursor::END);
         let last = Decree(state.newest_operation);
         let newest = if last > oldest.decree {
             // The cursor of the operation itself, which each stream reaches without a line of progress.
@@ -153,7 +153,7 @@ impl SessionPool {
     /// The first place from which the learners let a follower continue.
     async fn first_kept_place(&self) -> Result<Place, FollowError> {
         let client = self.client();
-        let removed = client.removed_decree().await?;
+        let removed = client.removed_decree(Decree::NONE).await?;
         // Learners may still serve the rest of that decree.
         let has_rest =
             removed > Decree::NONE && client.check_kept(client.cursor(removed, 0)).await.is_ok();

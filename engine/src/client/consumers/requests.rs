@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use futures_util::future::join;
 use twostep_protocol::__private::Rule;
 
 use super::error::ConsumerError;
@@ -47,9 +46,11 @@ pub async fn resting_decree(client: &Client) -> Option<Decree> {
         return None;
     }
     let shown = client.try_read(RetentionRequest::Show.to_question(), Freshness::Stale);
-    let (shown, removed) = join(shown, client.removed_decree()).await;
-    match RetentionAnswer::parse(&shown.ok()??.reply)? {
-        RetentionAnswer::State(state) => Some(removed.ok()?.max(Decree(state.newest_operation))),
+    match RetentionAnswer::parse(&shown.await.ok()??.reply)? {
+        RetentionAnswer::State(state) => client
+            .removed_decree(Decree(state.newest_operation))
+            .await
+            .ok(),
         _ => None,
     }
 }

@@ -14,16 +14,14 @@ impl KeptOrder {
         let setting = table.setting();
         let mut all = Vec::from_iter(table.consumers_after(&ConsumerId::default()));
         drop(table);
-        if setting.is_none() {
-            // The table does not know what this node's own options have removed.
-            let expired = self
-                .shelf
-                .as_ref()
-                .map_or(0, |shelf| shelf.expiry().expired);
-            for one in &mut all {
-                let needed = one.place.decree + u64::from(one.place.index == u32::MAX);
-                one.is_overrun |= needed < floor || one.place.decree < expired;
-            }
+        // The table does not know what this node's own options have removed, perhaps before the setting.
+        let expired = self
+            .shelf
+            .as_ref()
+            .map_or(0, |shelf| shelf.expiry().expired);
+        for one in &mut all {
+            let needed = one.place.decree + u64::from(one.place.index == u32::MAX);
+            one.is_overrun |= needed < floor || one.place.decree < expired;
         }
         ConsumersStatus::new(
             setting,
