@@ -76,6 +76,13 @@ impl Consumers {
         later.next().map(|(decree, _)| *decree)
     }
 
+    /// Whether another client has a consumer of this name.
+    pub fn has_peer(&self, id: &ConsumerId) -> bool {
+        let before = self.all.range(..id).next_back();
+        let mut neighbours = before.into_iter().chain(self.after(id).next());
+        neighbours.any(|(other, _)| other.name == id.name)
+    }
+
     pub fn insert(&mut self, id: ConsumerId, consumer: Arc<Consumer>) {
         self.remove(&id);
         self.by_decree.insert((consumer.place.decree, id.clone()));

@@ -69,9 +69,8 @@ impl RetentionTable {
     }
 
     /// A restored cluster continues the order of its backup.
-    pub fn inherit_all(&mut self, mut backup: RetentionTable) {
+    pub fn inherit_all(&mut self, backup: RetentionTable) {
         if backup.is_in_use() {
-            backup.head.setting = backup.setting().or(self.setting());
             *self = backup;
         }
     }
@@ -195,7 +194,7 @@ impl RetentionTable {
                 waiting_since: next.map(|mark| mark.time),
                 held_bytes: held.map_or(0, |last| last.bytes.saturating_sub(before.bytes)),
                 is_overrun,
-                is_diverged: consumer.is_diverged,
+                is_diverged: consumer.is_diverged && self.consumers.has_peer(id),
             }
         })
     }

@@ -246,6 +246,12 @@ fn the_minority_of_replicas_has_diverged_until_it_agrees_again() {
             diverged
         );
     }
+    order.report(1, "ledger", 7, Some("c"));
+    order.report(2, "ledger", 7, Some("x"));
+    order
+        .table
+        .drop_revoked(|client| client != ClientId([1; 16]));
+    assert!(!order.consumers()[0].is_diverged, "no peer is left");
 }
 
 #[test]

@@ -146,12 +146,12 @@ impl Windows {
 struct RecentFloors(VecDeque<BTreeMap<NodeId, u64>>);
 
 impl RecentFloors {
-    /// Takes the bulletins of a round. Returns the least copies of a kept decree below the end of `owed`.
+    /// Takes the bulletins of a round. Returns the least copies of a decree in `span`.
     fn least_copies(
         &mut self,
         told: &[(NodeId, Holdings)],
-        quorum: usize,
-        owed: Range<u64>,
+        span: Range<u64>,
+        owed_from: u64,
     ) -> Option<usize> {
         if self.0.len() > FRESH_ROUNDS as usize {
             self.0.pop_front();
@@ -163,18 +163,12 @@ impl RecentFloors {
             Holdings {
                 floor: floor
                     .copied()
-                    .filter(|floor| *floor > owed.start)
+                    .filter(|floor| *floor > owed_from)
                     .unwrap_or(0),
                 ..holdings.clone()
             }
         }));
-        let mut oldest = Vec::from_iter(told.iter().filter_map(|(_, it)| it.oldest()));
-        oldest.sort_unstable();
-        let readable = oldest
-            .get(quorum - 1)
-            .map_or(u64::MAX, |oldest| owed.start.max(*oldest));
-        let start = common_floor(told.iter().map(|(_, it)| it), quorum).min(readable);
-        let ranges = even_ranges(&counted, start..owed.end).into_iter();
+        let ranges = even_ranges(&counted, span).into_iter();
         ranges.map(|range| copies(&counted, range.start)).min()
     }
 }
@@ -234,7 +228,13 @@ pub(super) async fn run(upkeep: &Upkeep) {
             true => upkeep.shelf.expiry().owed_from,
             false => u64::MAX,
         };
-        let least = floors.least_copies(&told, quorum, owed_from..ends[0]);
+        // What the others have deleted too early counts, if this node's copy can refill them.
+        let refillable = own
+            .oldest()
+            .map(|oldest| oldest.max(owed_from))
+            .filter(|oldest| upkeep.order.had_rule(Rule::LinkedNotes, *oldest));
+        let start = common_floor(all.iter().copied(), quorum).min(refillable.unwrap_or(u64::MAX));
+        let least = floors.least_copies(&told, start..ends[0], owed_from);
         let is_known = ends.len() > FRESH_ROUNDS as usize
             && ends.pop_front().is_some()
             && now.learners().minus(upkeep.order.unheard()) == now.learners();
@@ -292,10 +292,10 @@ mod tests {
         let least = |floors: [u64; 4], owed_from| {
             let all = floors.map(|floor| Holdings::new(floor..100, &RangeSet::new()));
             let told = Vec::from_iter((0..).map(NodeId).zip(all));
-            RecentFloors::default().least_copies(&told, 2, owed_from..100)
+            RecentFloors::default().least_copies(&told, 1..100, owed_from)
         };
         assert_eq!(least([1, 1, 1, 50], 0), Some(3));
-        assert_eq!(least([1, 1, 50, 50], 0), Some(2));
+        assert_eq!(least([1, 50, 50, 50], 0), Some(1));
         assert_eq!(least([1, 20, 40, 50], 50), Some(4));
         assert_eq!(least([1, 20, 40, 51], 50), Some(3));
     }

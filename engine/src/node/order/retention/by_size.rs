@@ -14,8 +14,8 @@ const WASTED_BYTES_MAX: u64 = 1 << 30;
 
 #[derive(Default)]
 pub(super) struct SizeLimit {
-    /// The operations after this decree fill the limit. It never falls, although marks thin out.
-    filled_after: u64,
+    /// The operations from this part on fill the limit. It never falls, although marks thin out and waste grows.
+    filled_from: u64,
 }
 
 /// The first decree that stays, or 0.
@@ -36,17 +36,17 @@ impl SizeLimit {
             let filled_after = table.decree_before(bytes_max).unwrap_or(0);
             let wasted = table.wasted_bytes().min(WASTED_BYTES_MAX);
             drop(table);
-            self.filled_after = self.filled_after.max(filled_after);
             let earlier = shelf
                 .lock()
                 .parts()
-                .range(..=self.filled_after)
+                .range(..=filled_after)
                 .next_back()
                 .map(|it| *it.0);
             // This also covers the decrees from before the marks.
             let with_waste =
                 newest_part_with(shelf, bytes_max.saturating_add(wasted), Open::Uncounted)?;
-            floor = floor.min(earlier.unwrap_or(0).max(with_waste));
+            self.filled_from = self.filled_from.max(earlier.unwrap_or(0)).max(with_waste);
+            floor = floor.min(self.filled_from);
         }
         let common = match newest_part_with(shelf, bytes_max, Open::Counted)? {
             0 => 0,

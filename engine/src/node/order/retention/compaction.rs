@@ -110,7 +110,8 @@ fn copy_rest(upkeep: &Upkeep, first: u64, file_bytes: u64, limits: PartLimits) -
     if file_bytes <= used + unused_max.max(UNUSED_BYTES_MIN) {
         return Ok(());
     }
-    if upkeep.order.health.figures().free_bytes < 2 * used {
+    // On a short disk the copy is what frees space, but the journal needs most of the rest.
+    if upkeep.order.health.figures().free_bytes < 4 * used {
         return Err(io::ErrorKind::StorageFull.into());
     }
     let copy = ShelfReader::new(Arc::clone(shelf)).copy(rest.clone(), shelf, u64::MAX)?;

@@ -119,13 +119,14 @@ impl Retention {
         Some(has_room)
     }
 
-    /// A learner that has lost its journal has decrees on disk that it has not executed again. One of them
-    /// may have set the retention.
+    /// A node that has lost its journal, or is a learner no more, has decrees on disk that it has not executed
+    /// again. One of them may have set the retention.
     fn knows_setting(&self, shelf: &Shelf) -> bool {
         let end = shelf.lock().end();
         let now = self.order.configuration();
         let recent = self.order.recent.lock();
-        recent.has_state() && recent.executed + 1 >= end || !now.learners().contains(self.order.me)
+        recent.has_state() && recent.executed + 1 >= end
+            || !Rule::AgreedRetention.holds_in(now.version())
     }
 
     fn wanted(&mut self, upkeep: &Upkeep) -> Option<Wanted> {
