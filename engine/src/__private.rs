@@ -51,6 +51,21 @@ pub fn is_running(stall: &crate::node::Stall) -> bool {
     stall.is_running()
 }
 
+/// The store on disk of a node. Its scrub obeys the options of that node.
+///
+/// # Errors
+/// Those of [`DiskKeyValue::open`](crate::store::key_value::DiskKeyValue::open).
+#[cfg(feature = "store")]
+pub fn open_store(
+    place: &crate::StatePlace,
+) -> Result<crate::store::key_value::DiskKeyValue, crate::execution::state_machine::StateTrouble> {
+    crate::store::key_value::DiskKeyValue::open_with(
+        &place.folder()?,
+        place.cache_bytes,
+        &place.scrub,
+    )
+}
+
 /// How many calls of a client were executed, and the sum of their times from sending to the answer.
 pub fn flights(core: &crate::client::ClientCore) -> (u64, Duration) {
     core.flights

@@ -39,6 +39,7 @@ class Lasting(unittest.TestCase):
 
     def give_small_disk(self, node):
         name = f"node-{node}"
+        self.cluster.configure(node, "scrub_period_s", 5)
         for command in f"mv {name} moved", f"mkdir {name}", f"mount -t tmpfs -o size={DISK},mode=700 tmpfs {name}":
             self.cluster.run(command)
         self.addCleanup(self.cluster.run, f"umount --lazy {name}")

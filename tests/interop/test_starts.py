@@ -1,5 +1,6 @@
 """A start that does not fit the files of an ABCI application says so, and destroys nothing."""
 
+import shutil
 import subprocess
 import unittest
 
@@ -36,6 +37,30 @@ class Starts(unittest.TestCase):
             cluster.start_node(3)
             eventually("a new index", lambda: "the node makes it anew" in cluster.log("node-3"))
             cluster.wait_equal(range(4))
+
+    def test_the_scrub_names_an_unreadable_database_and_its_advice_works(self):
+        with AbciCluster("abci-store PORT") as cluster:
+            cluster.put(range(5))
+            library, link = cluster.path / "read_error.so", cluster.path / "unreadable"
+            cluster.run(f"cc -shared -fPIC -o {library} {ROOT}/tests/processes/wrong_starts/read_error.c")
+            node = f"twostep node --config config.toml --scrub-period-s 1 {ABCI.format(cluster.ports[3])}"
+            node = f"env LD_PRELOAD={library} UNREADABLE={link} {node}"
+            cluster.stop("node-3")
+            cluster.start("node-3", node)
+            cluster.wait_equal(range(4))
+            for name in "index.redb", "blocks.redb":
+                file = cluster.path / "node-3" / name
+                link.symlink_to(file)
+                eventually("the advice", lambda name=name: f"{name}: damaged: Input/output" in cluster.log("node-3"))
+                cluster.stop("node-3")
+                link.unlink()
+                file.unlink()
+                if name == "blocks.redb":
+                    cluster.stop("app-3")
+                    shutil.rmtree(cluster.path / "app-3")
+                    cluster.start_application(3)
+                cluster.start("node-3", node)
+                cluster.wait_equal(range(4))
 
     def fails_in_each_way(self, cluster, node):
         start = f"twostep node --config node-{node}/config.toml"

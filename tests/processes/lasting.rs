@@ -11,7 +11,7 @@ use crate::members::change;
 use crate::order::{SMALL, executed, fill, follow, lines};
 use crate::support::{Ended, PATIENCE, Testnet, end_of, eventually, run, twostep};
 
-fn figure(status: &Value, name: &str) -> Option<u64> {
+pub fn figure(status: &Value, name: &str) -> Option<u64> {
     status["counters"][format!("storage.{name}")].as_u64()
 }
 
@@ -49,6 +49,14 @@ pub fn flip(file: &Path, offset: u64) {
     );
     file.read_exact_at(&mut byte, offset).unwrap();
     file.write_all_at(&[byte[0] ^ 1], offset).unwrap();
+}
+
+/// With the automatic period, the scrub of a filled cluster would rest for more than a minute.
+fn scrubbed_often(flags: &str) -> Testnet {
+    let mut testnet = Testnet::new(4, &format!("{SMALL} {flags}"));
+    (0..4).for_each(|node| testnet.start(node, "--scrub-period-s 5"));
+    testnet.wait_ready();
+    testnet
 }
 
 /// A cluster in which only node 3 has the first decrees, and is down. Returns how to ask for them, and the answer.
@@ -110,7 +118,7 @@ fn a_forced_change_loses_the_last_copy_and_status_says_so() {
 #[test]
 #[ignore = "in .ci/run"]
 fn a_quiet_cluster_mends_each_kind_of_file_and_then_survives_a_power_cut() {
-    let mut testnet = Testnet::running(4, &format!("{SMALL} --order-bytes 0"));
+    let mut testnet = scrubbed_often("--order-bytes 0");
     change(&testnet, "set sessions_per_client_max=100");
     fill(&testnet);
     let range = format!("--from 1 --until {}", executed(&testnet, 1));
@@ -137,7 +145,7 @@ fn a_quiet_cluster_mends_each_kind_of_file_and_then_survives_a_power_cut() {
         (1, "repaired the order"),
         (2, "the sound piece of another learner"),
         (2, "birth: the node has written it again"),
-        (0, "manifest: its header was damaged"),
+        (0, "manifest: the node has written it again"),
         (3, "no start needs its damaged records"),
     ] {
         testnet.wait_log(node, text);
@@ -195,7 +203,7 @@ fn a_node_that_is_no_learner_removes_its_ended_epochs() {
 #[test]
 #[ignore = "in .ci/run"]
 fn the_scrub_of_a_database_needs_no_log_and_no_damage_stops_a_start() {
-    let mut testnet = Testnet::running(4, &format!("{SMALL} --state disk --log-filter off"));
+    let mut testnet = scrubbed_often("--state disk --log-filter off");
     fill(&testnet);
     testnet.wait_learners_equal();
     let damage = |node, testnet: &Testnet| {

@@ -55,6 +55,7 @@ mod repeats;
 mod retention_command;
 mod salvages;
 mod scripts;
+mod scrubs;
 mod snapshots;
 mod starts;
 mod states;

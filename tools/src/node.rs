@@ -11,7 +11,7 @@ use twostep_engine::__private::{builder_like, run_command};
 use twostep_engine::execution::null::Null;
 use twostep_engine::execution::state_machine::TroubleKind;
 use twostep_engine::node::tunables::{StateForm, StateMachineKind};
-use twostep_engine::store::key_value::{DiskKeyValue, KeyValue};
+use twostep_engine::store::key_value::KeyValue;
 use twostep_engine::{Node, NodeBuilder, NodeError};
 
 /// In the folder of a node or mirror that has run an ABCI application.
@@ -89,7 +89,7 @@ fn build(builder: NodeBuilder) -> Result<Node, Box<dyn Error + Send + Sync>> {
     Ok(match (options.state_machine, options.state) {
         (StateMachineKind::KeyValue, StateForm::Memory) => builder.build(KeyValue::new()),
         (StateMachineKind::KeyValue, StateForm::Disk) => {
-            builder.build_with(|place| DiskKeyValue::open(&place.folder()?, place.cache_bytes))
+            builder.build_with(twostep_engine::__private::open_store)
         }
         #[cfg(feature = "abci")]
         (StateMachineKind::Abci, _) => {

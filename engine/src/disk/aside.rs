@@ -21,7 +21,12 @@ pub(crate) fn is_damage(error: &io::Error) -> bool {
 
 /// The same, or the disk cannot read a sector.
 pub(crate) fn is_rot(error: &io::Error) -> bool {
-    is_damage(error) || error.raw_os_error() == Some(rustix::io::Errno::IO.raw_os_error())
+    is_damage(error) || is_read_error(error)
+}
+
+/// Whether the device, or a checksum of the file system, has failed a read.
+pub(crate) fn is_read_error(error: &io::Error) -> bool {
+    error.raw_os_error() == Some(rustix::io::Errno::IO.raw_os_error())
 }
 
 /// Puts the path in front of an error.

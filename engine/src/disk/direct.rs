@@ -1,4 +1,4 @@
-//! Handles whose writes bypass the cache, and are durable when they complete.
+//! Handles that bypass the cache. Their writes are durable when they complete.
 //!
 //! A write in an `io_uring` may outlive its process. It keeps its handle open until it ends, and the
 //! handle holds a shared lock. So the next process can wait for it.
@@ -32,6 +32,19 @@ pub(super) fn reopen(file: &File) -> Option<File> {
 #[cfg(not(target_os = "linux"))]
 pub(super) fn reopen(_: &File) -> Option<File> {
     None
+}
+
+/// The same for reads. It takes no lock.
+pub(super) fn reopen_to_read(file: &File) -> Option<File> {
+    use std::os::fd::AsRawFd;
+
+    use rustix::fs::{Mode, OFlags};
+
+    let path = format!("/proc/self/fd/{}", file.as_raw_fd());
+    let flags = OFlags::RDONLY | OFlags::DIRECT | OFlags::CLOEXEC;
+    rustix::fs::open(path, flags, Mode::empty())
+        .ok()
+        .map(File::from)
 }
 
 /// Waits until no earlier process writes to this file. Returns false if somebody still has it open.

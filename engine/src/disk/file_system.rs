@@ -7,6 +7,7 @@ use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use super::aside::is_rot;
 pub(crate) use super::folder::parent_of;
 use super::folder::{DiskFolder, File, Folder, with};
 pub(crate) use super::mounted::{Access, Metadata, is_mounted};
@@ -48,17 +49,45 @@ pub(crate) fn is_folder(path: &Path) -> bool {
 
 pub(crate) fn read(path: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
-    read_rest(&*open(path, Access::Read)?, &mut bytes).map(|()| bytes)
+    Source::Cache
+        .read_rest(&*open(path, Access::Read)?, &mut bytes)
+        .map(|()| bytes)
 }
 
-/// Appends the rest of a file to `bytes`, which holds its beginning. An error appends nothing.
-pub(crate) fn read_rest(file: &dyn File, bytes: &mut Vec<u8>) -> io::Result<()> {
-    let known = bytes.len();
-    let size = usize::try_from(file.size()?).map_err(io::Error::other)?;
-    bytes.try_reserve(size.saturating_sub(known))?;
-    bytes.resize(size.max(known), 0);
-    let read = file.read_at(&mut bytes[known..], known as u64);
-    read.inspect_err(|_| bytes.truncate(known))
+/// Where a read gets its bytes.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Source {
+    Cache,
+    Device,
+}
+
+impl Source {
+    pub fn read_at(self, file: &dyn File, bytes: &mut [u8], offset: u64) -> io::Result<()> {
+        match self {
+            Source::Cache => file.read_at(bytes, offset),
+            Source::Device => file.read_uncached(bytes, offset),
+        }
+    }
+
+    /// Appends the rest of a file to `bytes`, which holds its beginning. An error appends nothing.
+    pub fn read_rest(self, file: &dyn File, bytes: &mut Vec<u8>) -> io::Result<()> {
+        let known = bytes.len();
+        let size = usize::try_from(file.size()?).map_err(io::Error::other)?;
+        bytes.try_reserve(size.saturating_sub(known))?;
+        bytes.resize(size.max(known), 0);
+        let read = self.read_at(file, &mut bytes[known..], known as u64);
+        read.inspect_err(|_| bytes.truncate(known))
+    }
+}
+
+/// Whether a file is missing, unreadable, or has other bytes on the device. False if that is unknown.
+pub(crate) fn differs_on_device(opened: io::Result<Box<dyn File>>, expected: &[u8]) -> bool {
+    let compared = opened.and_then(|file| {
+        let mut found = vec![0; expected.len()];
+        file.read_uncached(&mut found, 0)?;
+        Ok(found != expected || file.size()? != found.len() as u64)
+    });
+    compared.unwrap_or_else(|error| is_rot(&error))
 }
 
 /// Reads from the first byte to the last. Public types that hold one keep their marker traits.

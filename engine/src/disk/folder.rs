@@ -28,7 +28,7 @@ use rustix::io::Errno;
 use super::gradual_removal::remove_later;
 pub use super::handles::{File, Folder};
 use super::mounted::{Access, FileSystem, Metadata, is_mounted, mounted};
-use super::uncached::{PAGE_BYTES, UncachedWriter, aligned};
+use super::uncached::{PAGE_BYTES, UncachedWriter, aligned, read_direct};
 
 /// Zeros are written in pieces of this size. Other files wait for the sync of one piece at most.
 const ZEROED_BYTES: usize = 1 << 20;
@@ -212,6 +212,18 @@ impl File for DiskFile {
         self.file.read_exact_at(bytes, offset)
     }
 
+    fn read_uncached(&self, bytes: &mut [u8], offset: u64) -> io::Result<()> {
+        // A handle of its own lets other threads use the cache meanwhile.
+        let direct = super::direct::reopen_to_read(&self.file);
+        match direct.map(|direct| read_direct(&direct, bytes, offset)) {
+            Some(Err(error)) if error.kind() == io::ErrorKind::InvalidInput => {}
+            Some(read) => return read,
+            None => {}
+        }
+        self.drop_cache();
+        self.read_at(bytes, offset)
+    }
+
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         let mut uncached = self.lock();
         uncached.forget();
@@ -346,6 +358,11 @@ mod tests {
         assert_eq!(&found, b"\0word\0");
         assert_eq!(file.size().unwrap(), 5_000);
         let end = file.read_at(&mut found, 4_999).unwrap_err().kind();
+        assert_eq!(end, io::ErrorKind::UnexpectedEof);
+        let mut on_device = [1; 911];
+        file.read_uncached(&mut on_device, 4_089).unwrap();
+        assert_eq!((&on_device[..6], on_device[910]), (&b"\0word\0"[..], 0));
+        let end = file.read_uncached(&mut found, 4_999).unwrap_err().kind();
         assert_eq!(end, io::ErrorKind::UnexpectedEof);
         file.write_at(b"more", 5_000).unwrap();
         assert_eq!(file.size().unwrap(), 5_004, "a file may grow");

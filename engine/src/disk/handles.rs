@@ -41,6 +41,11 @@ pub trait File: Debug + Send + Sync {
     }
     /// Fills `bytes` from `offset` on. Fails with [`io::ErrorKind::UnexpectedEof`] at the end.
     fn read_at(&self, bytes: &mut [u8], offset: u64) -> io::Result<()>;
+    /// The same from the device, whatever the page cache holds.
+    fn read_uncached(&self, bytes: &mut [u8], offset: u64) -> io::Result<()> {
+        self.drop_cache();
+        self.read_at(bytes, offset)
+    }
     /// Writes `bytes` from `offset` on. After an error, any part of them may have been written.
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
     /// The same for bytes that are seldom read. It is cheaper if they end at a multiple of 4 KiB.

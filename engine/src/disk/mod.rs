@@ -12,6 +12,7 @@ pub mod memory;
 pub(crate) mod mounted;
 pub(crate) mod newer;
 pub(crate) mod overlay;
+pub(crate) mod scrub_budget;
 pub(crate) mod uncached;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};

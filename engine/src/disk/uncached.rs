@@ -1,4 +1,4 @@
-//! Writes that bypass the page cache (`O_DIRECT`).
+//! Writes and reads that bypass the page cache (`O_DIRECT`).
 //!
 //! A node seldom reads its journal or its snapshots. Through the cache, each written page would
 //! first be allocated and cleared, and a large file would wait there for its sync. That sync then
@@ -100,6 +100,29 @@ pub(super) fn aligned(buffer: &mut [u8]) -> &mut [u8] {
     &mut buffer[skipped..][..len]
 }
 
+/// Reads any range through a handle with `O_DIRECT`, which takes only whole pages.
+pub(super) fn read_direct(file: &File, mut bytes: &mut [u8], mut offset: u64) -> io::Result<()> {
+    let mut buffer = vec![0; bytes.len().min(PIECE_BYTES) + 3 * PAGE_BYTES];
+    let pages = aligned(&mut buffer);
+    while !bytes.is_empty() {
+        let before = usize::try_from(offset % PAGE_BYTES as u64).expect("less than a page");
+        let wanted = before + bytes.len().min(PIECE_BYTES);
+        let pages = &mut pages[..wanted.next_multiple_of(PAGE_BYTES)];
+        let end = match file.read_at(pages, offset - before as u64) {
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
+            read => read?.min(wanted),
+        };
+        if end <= before {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        let (filled, rest) = bytes.split_at_mut(end - before);
+        filled.copy_from_slice(&pages[before..end]);
+        offset += filled.len() as u64;
+        bytes = rest;
+    }
+    Ok(())
+}
+
 fn write_direct(file: &File, pages: &[u8], offset: u64) -> io::Result<()> {
     fcntl_setfl(file, OFlags::DIRECT)?;
     let written = file.write_all_at(pages, offset);
@@ -157,6 +180,8 @@ mod tests {
                 expected.resize(expected.len().max(end), 0);
                 expected[offset..end].copy_from_slice(bytes);
                 let mut found = vec![0; expected.len()];
+                file.read_uncached(&mut found[offset..], offset as u64).unwrap();
+                prop_assert!(found[offset..] == expected[offset..]);
                 file.read_at(&mut found, 0).unwrap();
                 prop_assert!(found == expected && file.size().unwrap() == found.len() as u64);
             }

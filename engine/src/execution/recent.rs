@@ -70,6 +70,8 @@ pub struct Recent {
     pub(crate) results: Option<Digest>,
     /// The decree of the state with which execution began.
     pub(crate) resumed: u64,
+    /// The newest decree of the states that snapshots have replaced.
+    pub(crate) replaced: u64,
     /// Until it has executed this decree, the node has no state.
     pub(crate) needed: u64,
     pub clients: Arc<ClientDirectory>,
@@ -109,6 +111,7 @@ impl RecentDecrees {
         let mut recent = self.shared.lock();
         recent.decrees.clear();
         recent.results = None;
+        recent.replaced = recent.replaced.max(recent.executed);
         (recent.bytes, recent.executed, recent.resumed) = (0, decree.0, decree.0);
         recent.clients = Arc::clone(clients);
         recent.ranges.on_decree(decree.0, &ChangedKeys::default());

@@ -15,6 +15,7 @@ use std::io;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use twostep_net::FileWrite;
 
@@ -217,6 +218,11 @@ impl Appender {
             written => written?,
         }
         let span = self.needed();
+        let is_damaged = &self.index.is_manifest_damaged;
+        if span != self.manifest.span() && is_damaged.load(Ordering::Acquire) {
+            self.manifest.replace(&*self.folder, span)?;
+            is_damaged.store(false, Ordering::Release);
+        }
         self.manifest.write(span)?;
         self.on_durable(written_to);
         Ok(())

@@ -62,6 +62,8 @@ pub struct Index {
     segment_bytes_max: AtomicU64,
     /// The writer should remove all retired segments.
     pub(super) is_purge_wanted: AtomicBool,
+    /// The writer should replace the file of the manifest when the segments change next.
+    pub(crate) is_manifest_damaged: AtomicBool,
 }
 
 #[derive(Clone, Copy, Debug)]

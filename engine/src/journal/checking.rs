@@ -4,13 +4,17 @@ use std::io;
 
 use super::format::{Entry, EntryHeader, HEADER_BYTES, Header, HeaderError, Owner, SALT_AT};
 use super::manifest::Manifest;
-use super::segment::{MANIFEST, UsedSegment, file_name};
+use super::segment::{UsedSegment, file_name};
+use crate::disk::aside::is_read_error;
 use crate::disk::folder::{File, Folder};
 
 /// What one step reads, unless an entry is longer. Bytes.
 const STEP_BYTES: usize = 256 << 10;
 
-/// Reads the durable entries of one segment.
+/// The first step of a segment. Most of a quiet journal is unused, so the steps grow. Bytes.
+const FIRST_STEP_BYTES: usize = 16 << 10;
+
+/// Reads the durable entries of one segment from the device.
 pub(crate) struct SegmentCheck {
     file: Box<dyn File>,
     salt: u64,
@@ -26,8 +30,9 @@ impl SegmentCheck {
     /// `last`: the last record to check.
     pub fn open(folder: &dyn Folder, segment: &UsedSegment, last: u64) -> io::Result<SegmentCheck> {
         let (file, mut header) = (folder.open(&file_name(segment.number))?, [0; HEADER_BYTES]);
-        file.read_at(&mut header, 0)?;
-        if Header::decode(&header).is_err() || file.size()? != segment.length {
+        file.read_uncached(&mut header, 0)?;
+        let is_own = |it: Header| it.number == segment.number && it.salt == segment.salt;
+        if !Header::decode(&header).is_ok_and(is_own) || file.size()? != segment.length {
             return Err(damaged(0));
         }
         Ok(SegmentCheck {
@@ -44,11 +49,10 @@ impl SegmentCheck {
     /// Checks the next entries, and returns their length. None at the end.
     pub fn step(&mut self) -> io::Result<Option<usize>> {
         if self.seq >= Some(self.last) {
-            self.file.drop_cache();
             return Ok(None);
         }
         let begin = self.at;
-        self.read(STEP_BYTES)?;
+        self.read(begin.clamp(FIRST_STEP_BYTES, STEP_BYTES))?;
         let first = EntryHeader::at(&self.bytes, self.salt, begin).ok_or_else(|| damaged(begin))?;
         if first.entry_bytes() > self.bytes.len() {
             self.read(first.entry_bytes())?;
@@ -66,7 +70,7 @@ impl SegmentCheck {
 
     fn read(&mut self, bytes_max: usize) -> io::Result<()> {
         self.bytes.resize(bytes_max.min(self.length - self.at), 0);
-        self.file.read_at(&mut self.bytes, self.at as u64)
+        self.file.read_uncached(&mut self.bytes, self.at as u64)
     }
 }
 
@@ -114,8 +118,45 @@ pub(crate) fn mend_header(folder: &dyn Folder, owner: Owner, number: u64) -> boo
     is_mended
 }
 
+/// Writes the header of a segment again if the device has another one. It takes the fields from the
+/// running journal, and none from the file. Returns whether it did.
+pub(crate) fn restore_header(
+    folder: &dyn Folder,
+    owner: Owner,
+    segment: &UsedSegment,
+    is_kept: impl Fn() -> bool,
+) -> io::Result<bool> {
+    let UsedSegment {
+        number,
+        length,
+        salt,
+        ..
+    } = *segment;
+    let header = Header {
+        owner,
+        number,
+        length,
+        salt,
+    }
+    .encode();
+    let (file, mut found) = (folder.open(&file_name(number))?, [0; HEADER_BYTES]);
+    match file.read_uncached(&mut found, 0) {
+        Ok(()) if found == header => return Ok(false),
+        Err(error) if !is_read_error(&error) => return Err(error),
+        _ => {}
+    }
+    // A start that has passed over a segment may not know its salt.
+    file.read_uncached(&mut found, HEADER_BYTES as u64)?;
+    let proves_salt = |at: usize| EntryHeader::at(&found[at..], salt, HEADER_BYTES + at).is_some();
+    // The writer may have given the file to a later segment meanwhile.
+    if ![0, 512].into_iter().any(proves_salt) || !is_kept() {
+        return Ok(false);
+    }
+    file.write_at(&header, 0)?;
+    file.sync().map(|()| true)
+}
+
 pub(crate) fn is_manifest_sound(folder: &dyn Folder, owner: Owner) -> bool {
-    mend_header(folder, owner, MANIFEST);
     // The first look may meet a write.
-    (0..2).any(|_| !Manifest::has_damaged_entry(folder, owner))
+    (0..2).any(|_| !Manifest::is_damaged(folder, owner))
 }

@@ -13,13 +13,15 @@
 //! own, which take turns. So a power cut spoils at most the entry that was being written.
 
 use super::error::JournalError;
-use super::format::{self, Entry, HEADER_BYTES, Owner, write_entry};
+use super::format::{self, Entry, HEADER_BYTES, Header, Owner, write_entry};
 use super::segment::{self, MANIFEST, Segment};
+use crate::disk::aside::is_rot;
+use crate::disk::file_system;
 use crate::disk::folder::Folder;
 
 /// The distance between the two entries. Bytes.
 const SECTOR_BYTES: usize = 512;
-const FILE_BYTES: u64 = HEADER_BYTES as u64 + 2 * SECTOR_BYTES as u64;
+const FILE_BYTES: usize = HEADER_BYTES + 2 * SECTOR_BYTES;
 
 /// The segments that a journal needs, both included.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,7 +42,7 @@ pub struct Manifest {
 impl Manifest {
     /// Creates the manifest of a journal without segments. Replaces an earlier one.
     pub fn create(folder: &dyn Folder, owner: Owner) -> Result<Manifest, JournalError> {
-        let segment = segment::create(folder, owner, MANIFEST, FILE_BYTES)?;
+        let segment = segment::create(folder, owner, MANIFEST, FILE_BYTES as u64)?;
         Ok(Manifest::empty(segment))
     }
 
@@ -72,6 +74,27 @@ impl Manifest {
             && (0..2).any(|place| is_damaged(&bytes, place))
     }
 
+    /// Whether the device lacks a sound manifest of a journal that has entries.
+    pub(super) fn is_damaged(folder: &dyn Folder, owner: Owner) -> bool {
+        let check = || {
+            let (file, mut bytes) = (folder.open(&segment::file_name(MANIFEST))?, [0; FILE_BYTES]);
+            file.read_uncached(&mut bytes, 0)?;
+            let header = Header {
+                owner,
+                number: MANIFEST,
+                length: file.size()?,
+                salt: 0,
+            };
+            let has_entries = match [0, 1].map(|place| read(&bytes, 0, place)) {
+                [Some(_), Some(_)] => true,
+                [None, Some((1, _))] => bytes[offset(0)..offset(1)].iter().all(|byte| *byte == 0),
+                _ => false,
+            };
+            Ok(!has_entries || !bytes.starts_with(&header.encode()))
+        };
+        check().unwrap_or_else(|error| is_rot(&error))
+    }
+
     fn empty(segment: Segment) -> Manifest {
         let span = SegmentSpan {
             oldest: 1,
@@ -94,20 +117,47 @@ impl Manifest {
             return Ok(());
         }
         let version = self.version + 1;
-        let (mut entry, offset) = (Vec::new(), offset(version));
+        self.segment
+            .file
+            .write_at(&self.entry(version, span), offset(version) as u64)?;
+        self.segment.file.sync()?;
+        (self.version, self.span) = (version, span);
+        Ok(())
+    }
+
+    /// Names these segments in a new file, since a write in place cannot repair an unreadable page.
+    /// After an error, only another call of this may follow.
+    pub(super) fn replace(
+        &mut self,
+        folder: &dyn Folder,
+        span: SegmentSpan,
+    ) -> std::io::Result<()> {
+        let mut bytes = self.segment.header.encode().to_vec();
+        bytes.resize(FILE_BYTES, 0);
+        for version in [self.version + 1, self.version + 2] {
+            let entry = self.entry(version, span);
+            bytes[offset(version)..][..entry.len()].copy_from_slice(&entry);
+        }
+        let name = segment::file_name(MANIFEST);
+        file_system::replace(folder, &name, &bytes)?;
+        self.segment.file = folder.open(&name)?;
+        self.version += 2;
+        self.span = span;
+        Ok(())
+    }
+
+    fn entry(&self, version: u64, span: SegmentSpan) -> Vec<u8> {
+        let mut entry = Vec::new();
         write_entry(
             &mut entry,
-            (self.segment.header.salt, offset),
+            (self.segment.header.salt, offset(version)),
             (format::SPAN, version, version),
             |out| {
                 out.extend_from_slice(&span.oldest.to_le_bytes());
                 out.extend_from_slice(&span.newest.to_le_bytes());
             },
         );
-        self.segment.file.write_at(&entry, offset as u64)?;
-        self.segment.file.sync()?;
-        (self.version, self.span) = (version, span);
-        Ok(())
+        entry
     }
 }
 

@@ -251,6 +251,13 @@ impl File for FaultyFile {
         Ok(())
     }
 
+    fn read_uncached(&self, bytes: &mut [u8], offset: u64) -> io::Result<()> {
+        if lock(&self.unsynced).is_empty() {
+            return self.below.read_uncached(bytes, offset);
+        }
+        self.read_at(bytes, offset)
+    }
+
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         self.write(bytes, offset, File::write_at)
     }

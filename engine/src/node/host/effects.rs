@@ -253,7 +253,8 @@ impl<L: Links> Effects for Sink<'_, L> {
             Event::Diverged { decree } => error!(
                 "DIVERGED at decree {decree}: the results differ from those of other learners. This node stops \
                  executing and answering until it has installed a certified snapshot. Its state machine is not \
-                 deterministic, or its memory is damaged"
+                 deterministic, or its memory is damaged. Correct the cause, restart the node, and run \
+                 `twostep cluster snapshot` as an admin"
             ),
             Event::SnapshotCertified { decree } => {
                 counts.snapshots += 1;

@@ -99,6 +99,8 @@ impl Start {
     ) -> Result<Start, NodeError> {
         config.epochs.check_newest()?;
         spare_for_start(&config.folder);
+        // The node serves these births, and its scrub restores their files from them.
+        config.epochs.verify(&config.clusters)?;
         let expected = Expected::asking(&config, ask_cluster)?;
         kind.map_or(Ok(()), |kind| expected.check(kind))?;
         durable::await_earlier_writes(&config.epochs.newest());
@@ -133,8 +135,7 @@ impl Start {
     }
 
     pub fn state_place(&self) -> StatePlace {
-        let (folder, faults) = (&self.config.folder, self.disk_faults.as_ref());
-        StatePlace::new(folder, faults, &self.options, self.stall.clone())
+        StatePlace::new(&self.config, self.disk_faults.as_ref(), self.stall.clone())
     }
 
     /// Refuses a state machine that does not fit the folder or the cluster.

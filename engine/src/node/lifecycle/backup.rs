@@ -24,7 +24,6 @@ use thiserror::Error;
 use twostep_protocol::__private::{Ancestry, Rule};
 use twostep_protocol::certificates::prove_birth;
 
-use super::backup_manifest::{Manifest, copy_if_present};
 use super::durable::SNAPSHOTS_FOLDER;
 use crate::configuration::{Configuration, Origin};
 use crate::disk::file_system;
@@ -34,6 +33,7 @@ use crate::execution::snapshot::SealedSnapshot;
 use crate::message::{Birth, Snapshot};
 use crate::node::order::ORDER_FOLDER;
 use crate::node::order::backed_up::{self, BackedUpOrder};
+use crate::node::setup::backup_manifest::{Manifest, copy_if_present};
 use crate::node::setup::cluster::{CLUSTER_FILE, ClusterFile};
 use crate::node::setup::config::NodeConfig;
 use crate::node::setup::epochs::Epochs;

@@ -28,6 +28,7 @@ use crate::configuration::Configuration;
 use crate::disk::faults::{DiskFaultHandle, FaultyFolder};
 use crate::disk::file_system;
 use crate::disk::folder::{DiskFolder, Folder};
+use crate::disk::scrub_budget::ScrubBudget;
 use crate::execution::executor::Executor;
 use crate::execution::snapshot::folder_store::FolderStore;
 use crate::execution::snapshot::{SnapshotManager, chunk_bytes};
@@ -42,6 +43,7 @@ use crate::message::{Checkpoint, Ending, Snapshot};
 use crate::node::NodeError;
 use crate::node::observe::stall::Stall;
 use crate::node::order::{History, KeptOrder};
+use crate::node::setup::config::NodeConfig;
 use crate::node::setup::file::FileError;
 use crate::node::setup::journal_room;
 use crate::node::setup::tunables::{Durability, NodeOptions};
@@ -414,6 +416,8 @@ fn install_newest<S: StateMachine>(
 pub struct StatePlace {
     path: PathBuf,
     faults: Option<DiskFaultHandle>,
+    #[cfg_attr(not(feature = "store"), expect(dead_code, reason = "for the store"))]
+    pub(crate) scrub: Arc<ScrubBudget>,
     /// The memory that the state machine may use as a cache.
     pub cache_bytes: usize,
     /// For a state machine that may have to wait.
@@ -422,15 +426,15 @@ pub struct StatePlace {
 
 impl StatePlace {
     pub(crate) fn new(
-        folder: &Path,
+        config: &NodeConfig,
         faults: Option<&DiskFaultHandle>,
-        options: &NodeOptions,
         stall: Stall,
     ) -> StatePlace {
         StatePlace {
-            path: folder.join(STATE_FOLDER),
+            path: config.folder.join(STATE_FOLDER),
             faults: faults.map(DiskFaultHandle::scratch),
-            cache_bytes: options.state_cache_bytes,
+            scrub: Arc::clone(&config.scrub),
+            cache_bytes: config.options.state_cache_bytes,
             stall,
         }
     }

@@ -14,20 +14,15 @@ use std::io::{self, BufRead, BufReader, BufWriter, Read, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::Path;
 
-use twostep_crypto::{ClusterId, Context as DigestContext, Epoch, Scope};
-
 use super::format2_requests::{Bytes, Request};
 use crate::disk::frame::FrameCodec;
 use crate::disk::newer;
 use crate::execution::state_machine::{ChunkSource, Context, StateMachine};
+pub use crate::node::setup::migrated_file::MIGRATED_FILE as FILE;
+use crate::node::setup::migrated_file::migrated_hasher;
 use crate::types::{ClientId, Decree, Digest, Seq, Timestamp};
 
-/// Its name in a learner's folder `backup`.
-pub const FILE: &str = "migrated";
-
 const FORMAT: &[u8; 20] = b"twostep migration 1\n";
-/// The digest of the file does not change with the wire.
-const DIGEST_VERSION: u16 = 2;
 const FRAMES: FrameCodec = FrameCodec::plain(1 << 30);
 
 pub struct FirstStateWriter(BufWriter<File>);
@@ -146,11 +141,7 @@ fn operation(frame: &[u8]) -> Option<(Context, &[u8])> {
 
 fn digest(file: &mut File) -> io::Result<Digest> {
     io::Seek::rewind(file)?;
-    let scope = Scope::with_version(DIGEST_VERSION, ClusterId([0; 32]), Epoch(0));
-    let (mut hasher, mut file) = (
-        scope.hasher(DigestContext::State),
-        BufReader::with_capacity(1 << 20, file),
-    );
+    let (mut hasher, mut file) = (migrated_hasher(), BufReader::with_capacity(1 << 20, file));
     while let bytes @ [_, ..] = file.fill_buf()? {
         let len = bytes.len();
         hasher.update(bytes);

@@ -1,7 +1,6 @@
 //! How a node begins and continues: new clusters, journals, joining, backups.
 
 pub mod backup;
-mod backup_manifest;
 pub mod durable;
 pub mod epoch_journals;
 pub(crate) mod epoch_removal;

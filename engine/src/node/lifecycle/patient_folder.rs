@@ -108,6 +108,10 @@ impl File for PatientFile {
         self.below.read_at(bytes, offset)
     }
 
+    fn read_uncached(&self, bytes: &mut [u8], offset: u64) -> io::Result<()> {
+        self.below.read_uncached(bytes, offset)
+    }
+
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         self.folder.with_room(|| self.below.write_at(bytes, offset))
     }

@@ -51,7 +51,7 @@ const DISK_LOST: Remedy = Remedy(
 const OLD_COPY: Remedy = Remedy("Restored from a VM snapshot", DISK_LOST.1);
 const DIVERGED: Remedy = Remedy(
     "Diverged",
-    "Check that all nodes run the same program and state machine.",
+    "Check that all nodes run the same program and state machine. Then restart this node, and run `twostep cluster snapshot`.",
 );
 const HALTED: Remedy = Remedy(
     "Halted at a block",

@@ -29,9 +29,14 @@ impl Health {
     }
 
     pub fn on_damage(&self, path: &Path, what: impl Display) {
+        self.advise(path, what, "the node repairs that");
+    }
+
+    /// The same with the step that ends the damage.
+    pub fn advise(&self, path: &Path, what: impl Display, step: &str) {
         if lock(&self.damaged).insert(path.to_owned()) {
             self.figures().damage_found += 1;
-            warn!("{}: damaged: {what}; the node repairs that", path.display());
+            warn!("{}: damaged: {what}; {step}", path.display());
         }
     }
 
@@ -40,6 +45,11 @@ impl Health {
         if lock(&self.damaged).remove(path) {
             info!("{}: {how}", path.display());
         }
+    }
+
+    /// Whether this file, or one in this folder, waits for its repair.
+    pub fn has_damage_in(&self, path: &Path) -> bool {
+        lock(&self.damaged).iter().any(|it| it.starts_with(path))
     }
 
     pub fn retain_damaged(&self, still_matters: impl Fn(&Path) -> bool) {

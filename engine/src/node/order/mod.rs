@@ -38,6 +38,7 @@ mod reserve;
 mod retention;
 pub(crate) mod salvaged;
 mod scrub;
+mod scrub_state;
 mod server;
 mod shared;
 mod shelf;
@@ -61,6 +62,7 @@ pub use self::peers::{Bulletin, PeerMessage};
 pub(crate) use self::port::OrderPort;
 pub(crate) use self::reserve::spare_for_start;
 use self::retention::OwnLimits;
+use self::scrub_state::ScrubState;
 use self::server::Server;
 pub(crate) use self::shared::KeptOrder;
 pub(crate) use self::shelf::ORDER_FOLDER;
@@ -133,12 +135,13 @@ impl OrderThreads {
         });
         let mut workers = vec![serving.start(Server::new(&order, waiting))];
         if let Some((shelf, holes, upkeep)) = disk {
+            let scrub = ScrubState::new(config, shelf.lock().end());
             let keeping = Background::new("keeper");
             recent.begin_saving_in(keeping.waker());
             let limits = OwnLimits::of(options);
             let keeper = Keeper::new(Arc::clone(&order), Arc::clone(&shelf), holes, limits);
             workers.push(keeping.start(keeper));
-            let task = UpkeepTask::new(Upkeep::new(Arc::clone(&order), shelf), options);
+            let task = UpkeepTask::new(Upkeep::new(Arc::clone(&order), shelf, scrub), options);
             workers.push(upkeep.start(task));
         }
         let workers = workers.into_iter().collect::<Result<_, _>>();

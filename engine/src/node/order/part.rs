@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use crate::disk::file_system::{self, Access};
+use crate::disk::file_system::{self, Access, Source};
 use crate::disk::folder::File;
 use crate::disk::frame::FrameCodec;
 use crate::execution::link::Link;
@@ -122,6 +122,10 @@ pub(super) struct Part {
 #[derive(Debug)]
 struct Bodies {
     path: PathBuf,
+    /// Also that of the notes.
+    source: Source,
+    /// What it has read since the scrub asked.
+    read_bytes: usize,
     file: Option<Box<dyn File>>,
     /// The bytes that were read last, and their offset.
     window: (Vec<u8>, usize),
@@ -129,6 +133,10 @@ struct Bodies {
 
 impl Part {
     pub fn open(folder: &Path, first: u64) -> io::Result<Part> {
+        Part::open_from(Source::Cache, folder, first)
+    }
+
+    pub fn open_from(source: Source, folder: &Path, first: u64) -> io::Result<Part> {
         let mut part = Part {
             first,
             notes: file_system::open(&notes_path(folder, first), Access::Read)?,
@@ -139,6 +147,8 @@ impl Part {
             has_unknown_record: false,
             bodies: Bodies {
                 path: bodies_path(folder, first),
+                source,
+                read_bytes: 0,
                 file: None,
                 window: Default::default(),
             },
@@ -150,7 +160,9 @@ impl Part {
     /// Reads the records that were added meanwhile.
     pub fn refresh(&mut self) -> io::Result<()> {
         let mut at = self.bytes.len();
-        file_system::read_rest(&*self.notes, &mut self.bytes)?;
+        self.bodies
+            .source
+            .read_rest(&*self.notes, &mut self.bytes)?;
         while at < self.bytes.len() {
             let Some(place) = self.frame(at).or_else(|| self.find_after_damage(at)) else {
                 break;
@@ -183,7 +195,7 @@ impl Part {
     /// The next record of a decree. Notes hold the bytes of clients, who could forge a frame, but they
     /// do not know the salt.
     fn find_after_damage(&mut self, damaged: usize) -> Option<Range<usize>> {
-        let (own_salt, end) = (self.bodies.salt().ok()?, self.end());
+        let (own_salt, end) = (self.salt()?, self.end());
         let (decree, place) = (damaged + 1..self.bytes.len()).find_map(|at| {
             match postcard::from_bytes(self.bytes.get(at + HEADER_BYTES..)?).ok()? {
                 Record::Decree {
@@ -198,6 +210,22 @@ impl Part {
         let sound = self.length_before(end);
         self.decrees.extend((end..decree).map(|_| sound..sound));
         Some(place)
+    }
+
+    /// No checksum covers the salt in the file of the bodies, so that of a sound record comes first.
+    /// Clients can guess what a wiped sector holds.
+    fn salt(&mut self) -> Option<u64> {
+        let verified =
+            (self.first..self.end()).find_map(|decree| match self.decree(decree)?.body {
+                Place::Entry { salt, .. } => Some(salt),
+                Place::Here(_) => None,
+            });
+        verified.or_else(|| {
+            self.bodies
+                .salt()
+                .ok()
+                .filter(|salt| ![0, u64::MAX].contains(salt))
+        })
     }
 
     /// The decree after its last one.
@@ -267,10 +295,9 @@ impl Part {
         (self.bodies.file, self.bodies.window) = Default::default();
     }
 
-    /// The next reader gets its bytes from the disk.
-    pub fn drop_cache(&self) {
-        self.notes.drop_cache();
-        self.bodies.file.iter().for_each(|file| file.drop_cache());
+    /// How many bytes of bodies it has read since the last call.
+    pub fn take_read_bytes(&mut self) -> usize {
+        std::mem::take(&mut self.bodies.read_bytes)
     }
 }
 
@@ -331,13 +358,15 @@ impl Bodies {
 
     fn fill(&mut self, offset: usize, bytes_max: usize) -> io::Result<()> {
         let mut window = std::mem::take(&mut self.window.0);
+        let source = self.source;
         let file = self.file()?;
         let left = file.size()?.saturating_sub(offset as u64);
         window.resize(
             usize::try_from(left).unwrap_or(usize::MAX).min(bytes_max),
             0,
         );
-        file.read_at(&mut window, offset as u64)?;
+        source.read_at(file, &mut window, offset as u64)?;
+        self.read_bytes += window.len();
         self.window = (window, offset);
         Ok(())
     }

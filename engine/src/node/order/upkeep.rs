@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
+use super::scrub_state::ScrubState;
 use super::shared::KeptOrder;
 use super::shelf::Shelf;
 use crate::configuration::Configuration;
@@ -24,6 +25,7 @@ const PAUSE: Duration = Duration::from_millis(20);
 pub(super) struct Upkeep {
     pub order: Arc<KeptOrder>,
     pub shelf: Arc<Shelf>,
+    pub scrub: ScrubState,
     /// Whether the scrub of the journal needs a window of decrees.
     pub wants_window: AtomicBool,
     /// The earliest time for which a job waits.
@@ -32,10 +34,11 @@ pub(super) struct Upkeep {
 }
 
 impl Upkeep {
-    pub fn new(order: Arc<KeptOrder>, shelf: Arc<Shelf>) -> Upkeep {
+    pub fn new(order: Arc<KeptOrder>, shelf: Arc<Shelf>, scrub: ScrubState) -> Upkeep {
         Upkeep {
             order,
             shelf,
+            scrub,
             wants_window: AtomicBool::new(false),
             due: Mutex::default(),
             doublings: Mutex::default(),

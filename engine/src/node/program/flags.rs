@@ -5,7 +5,11 @@ use std::io::{self, Write};
 use anyhow::{Result, bail};
 use clap::{Arg, ArgAction, ArgMatches, Args, Command};
 
-use crate::node::setup::config::{Override, SESSION_TABLE_IS_ON, overrides_of_environment};
+use crate::disk::scrub_budget::ScrubOptions;
+use crate::node::setup::config::{
+    Override, SESSION_TABLE_IS_ON, overrides_of_environment, variable_of,
+};
+use crate::node::setup::scrub_options::SCRUB_TUNABLES;
 use crate::node::setup::tunables::{NodeOptions, TUNABLES};
 
 const SESSION_TABLE: &str = "session-table";
@@ -39,7 +43,8 @@ impl Tunables {
     pub fn apply_to_all(&self, mut options: NodeOptions) -> Result<NodeOptions> {
         for setting in self.overrides()? {
             let tunable = TUNABLES.iter().find(|tunable| tunable.key == setting.key);
-            let tunable = tunable.expect("overrides are made from the table");
+            // Each node reads the variables of the scrub itself.
+            let Some(tunable) = tunable else { continue };
             if let Err(what) = (tunable.set)(&mut options, &setting.value) {
                 bail!("{}: {what}", setting.source);
             }
@@ -98,6 +103,50 @@ impl clap::FromArgMatches for Tunables {
             flags: flags.collect(),
             has_session_table: matches.contains_id(SESSION_TABLE),
         })
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        *self = Self::from_arg_matches(matches)?;
+        Ok(())
+    }
+}
+
+/// The flags of the scrub, which only a node that runs takes.
+#[derive(Default)]
+pub(super) struct ScrubFlags(pub Vec<Override>);
+
+impl Args for ScrubFlags {
+    fn augment_args(command: Command) -> Command {
+        command.args(SCRUB_TUNABLES.iter().map(|tunable| {
+            let default = tunable.value(ScrubOptions::default());
+            let variable = variable_of(tunable.key);
+            Arg::new(tunable.key)
+                .long(tunable.key.replace('_', "-"))
+                .value_name(tunable.unit)
+                .allow_negative_numbers(true)
+                .help(format!(
+                    "{} [default: {default}] [env: {variable}]",
+                    tunable.help
+                ))
+                .help_heading("Options of each node")
+        }))
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        Self::augment_args(command)
+    }
+}
+
+impl clap::FromArgMatches for ScrubFlags {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<ScrubFlags, clap::Error> {
+        let flags = SCRUB_TUNABLES.iter().filter_map(|tunable| {
+            Some(Override {
+                key: tunable.key,
+                value: matches.get_one::<String>(tunable.key)?.clone(),
+                source: format!("--{}", tunable.key.replace('_', "-")),
+            })
+        });
+        Ok(ScrubFlags(flags.collect()))
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {

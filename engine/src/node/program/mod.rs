@@ -20,6 +20,7 @@ use anyhow::Result;
 use clap::{Args, CommandFactory, FromArgMatches, Parser};
 use tracing::info;
 
+use self::flags::ScrubFlags;
 pub use self::flags::Tunables;
 pub use self::log::start_log;
 use self::log::{Log, LogFilter};
@@ -63,6 +64,8 @@ pub struct NodeArgs {
     exit_with_parent: bool,
     #[command(flatten)]
     tunables: Tunables,
+    #[command(flatten)]
+    scrub: ScrubFlags,
 }
 
 /// Run one node of a cluster
@@ -155,7 +158,7 @@ impl NodeArgs {
         release: u32,
         build: Box<dyn FnOnce(NodeBuilder) -> Result<Node> + '_>,
     ) -> Result<()> {
-        let overrides = self.tunables.overrides()?;
+        let overrides = [self.tunables.overrides()?, self.scrub.0.clone()].concat();
         let signals = EarlySignals::take()?;
         let mut started = None;
         if let Some(mut newcomer) = Newcomer::load(&self.config, &overrides)? {
@@ -172,6 +175,7 @@ impl NodeArgs {
             path: self.config.clone(),
             overrides,
             running: config.options.clone(),
+            scrub: config.scrub.options,
             filter,
         };
         let folder = config.folder.clone();

@@ -20,9 +20,11 @@ use signal_hook::iterator::Signals;
 use tracing::{info, warn};
 
 use super::log::{LogFilter, parse_filter};
+use crate::disk::scrub_budget::ScrubOptions;
 use crate::node::observe::control::{self, Request};
 use crate::node::observe::status::NodeStatus;
 use crate::node::setup::config::Override;
+use crate::node::setup::scrub_options::SCRUB_TUNABLES;
 use crate::node::setup::tunables::{NodeOptions, TUNABLES};
 use crate::node::{NodeConfig, Stopper};
 
@@ -42,6 +44,7 @@ pub struct Reload {
     pub path: PathBuf,
     pub overrides: Vec<Override>,
     pub running: NodeOptions,
+    pub scrub: ScrubOptions,
     pub filter: LogFilter,
 }
 
@@ -49,7 +52,10 @@ impl Reload {
     /// After an error nothing has changed.
     fn run(&mut self) -> Result<String> {
         let NodeConfig {
-            options, folder, ..
+            options,
+            folder,
+            scrub,
+            ..
         } = NodeConfig::load(&self.path, &self.overrides)?;
         let filter = parse_filter(&options.log_filter)?;
         control::ask(&folder, &Request::Limits(options.leader_limits()), PATIENCE)?;
@@ -70,6 +76,12 @@ impl Reload {
                 changes.push(format!("{key} = {new} from now on"));
             } else {
                 changes.push(format!("{key} = {new} needs a restart"));
+            }
+        }
+        for tunable in SCRUB_TUNABLES {
+            let new = tunable.value(scrub.options);
+            if new != tunable.value(self.scrub) {
+                changes.push(format!("{} = {new} needs a restart", tunable.key));
             }
         }
         if changes.is_empty() {

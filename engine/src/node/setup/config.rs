@@ -22,7 +22,9 @@ use super::cluster::{CLUSTER_FILE, ClusterFile, IDENTITY_FILE, JOURNAL_FOLDER};
 use super::epochs::Epochs;
 use super::file::{self, FileError};
 use super::order_only::fit_to_order;
+use super::scrub_options::{SCRUB_TUNABLES, ScrubTunable};
 use super::tunables::{NodeOptions, TUNABLES, Tunable};
+use crate::disk::scrub_budget::{SHORT_PERIOD, ScrubBudget, ScrubOptions};
 use crate::execution::retention::setting::only_orders;
 use crate::types::NodeId;
 
@@ -44,6 +46,9 @@ pub struct NodeConfig {
     pub options: NodeOptions,
     /// None if the keys are in no file.
     pub(crate) identity_path: Option<PathBuf>,
+    /// None if the options are in no file.
+    pub(crate) path: Option<PathBuf>,
+    pub(crate) scrub: Arc<ScrubBudget>,
     pub(crate) epochs: Epochs,
     /// By epoch. The last one is the present one.
     pub(crate) clusters: Vec<ClusterFile>,
@@ -100,8 +105,8 @@ pub fn overrides_of_environment(
             warnings.push(format!("old variable {name}: {SESSION_TABLE_IS_ON}"));
             continue;
         }
-        let Some(tunable) = TUNABLES.iter().find(|tunable| tunable.variable() == name) else {
-            let known: Vec<String> = TUNABLES.iter().map(Tunable::variable).collect();
+        let Some(key) = option_keys().find(|key| variable_of(key) == name) else {
+            let known: Vec<String> = option_keys().map(variable_of).collect();
             let known: Vec<&str> = known.iter().map(String::as_str).collect();
             warnings.push(file::unknown_name("variable", &name, &known));
             continue;
@@ -111,12 +116,28 @@ pub fn overrides_of_environment(
             source_name: name.clone(),
         })?;
         overrides.push(Override {
-            key: tunable.key,
+            key,
             value,
             source: name,
         });
     }
     Ok((overrides, warnings))
+}
+
+fn option_keys<'a>() -> impl Iterator<Item = &'a str> {
+    let of_scrub = SCRUB_TUNABLES.iter().map(|tunable| tunable.key);
+    TUNABLES.iter().map(|tunable| tunable.key).chain(of_scrub)
+}
+
+pub(crate) fn variable_of(key: &str) -> String {
+    format!("TWOSTEP_{}", key.to_uppercase())
+}
+
+/// Checks the keys and values of a node's file, without the files that it names.
+pub(crate) fn check_file(path: &Path) -> Result<(), FileError> {
+    let text = file::read(path)?;
+    super::format::check(path, &text)?;
+    Document::parse(path, &text).map(drop)
 }
 
 impl NodeConfig {
@@ -141,6 +162,12 @@ impl NodeConfig {
             cluster,
             identity,
             identity_path: None,
+            path: None,
+            // Such a node is simulated, and lives only for minutes.
+            scrub: Arc::new(ScrubBudget::new(ScrubOptions {
+                period_s: SHORT_PERIOD.as_secs(),
+                ..ScrubOptions::default()
+            })),
             options,
             epochs,
             clusters,
@@ -172,6 +199,8 @@ impl NodeConfig {
             cluster,
             identity,
             identity_path: Some(files.identity_path),
+            path: Some(path.to_owned()),
+            scrub: Arc::new(ScrubBudget::new(files.scrub)),
             options: files.options,
             epochs,
             clusters,
@@ -187,6 +216,7 @@ pub(crate) struct NodeFiles {
     identity_path: PathBuf,
     pub identity: Arc<Identity>,
     pub options: NodeOptions,
+    scrub: ScrubOptions,
     /// The keys of the options that the file or an override has set.
     pub chosen: Vec<&'static str>,
 }
@@ -203,9 +233,16 @@ impl NodeFiles {
         let document = Document::parse(path, &text)?;
         let (mut options, mut chosen) = (document.options, document.chosen);
         chosen.extend(overrides.iter().map(|change| change.key));
+        let mut scrub = document.scrub;
         for change in overrides {
-            let tunable = Tunable::named(change.key).expect("overrides are made from the table");
-            (tunable.set)(&mut options, &change.value).map_err(|what| ConfigError::Setting {
+            let set = if let Some(tunable) = ScrubTunable::named(change.key) {
+                tunable.set(&mut scrub, &change.value)
+            } else {
+                let tunable =
+                    Tunable::named(change.key).expect("overrides are made from the table");
+                (tunable.set)(&mut options, &change.value)
+            };
+            set.map_err(|what| ConfigError::Setting {
                 source_name: change.source.clone(),
                 what,
             })?;
@@ -239,6 +276,7 @@ impl NodeFiles {
             identity_path,
             folder,
             options,
+            scrub,
             chosen,
         })
     }
@@ -323,6 +361,11 @@ pub fn config_text(node: Option<NodeId>, chosen: &NodeOptions) -> String {
             tunable.help, tunable.key
         ));
     }
+    for tunable in SCRUB_TUNABLES {
+        let ScrubTunable { key, help, .. } = tunable;
+        let value = tunable.value(ScrubOptions::default());
+        text.push_str(&format!("\n# {help}.\n# {key} = {value}\n"));
+    }
     text
 }
 
@@ -332,6 +375,7 @@ struct Document {
     cluster: String,
     identity: String,
     data_dir: Option<String>,
+    scrub: ScrubOptions,
     options: NodeOptions,
     chosen: Vec<&'static str>,
 }
@@ -360,6 +404,7 @@ impl Document {
             data_dir: None,
             options: NodeOptions::default(),
             chosen: Vec::new(),
+            scrub: ScrubOptions::default(),
         };
         if table.get_ref().is_empty() {
             warn_once(path, "it sets nothing, so all options have their defaults");
@@ -389,10 +434,15 @@ impl Document {
                     warn_once(path, &format!("session_table: {SESSION_TABLE_IS_ON}"));
                 }
                 _ => {
+                    if let Some(tunable) = ScrubTunable::named(key) {
+                        let set = tunable.set(&mut document.scrub, &text);
+                        set.map_err(|what| at(value.span(), format!("{key}: {what}")))?;
+                        continue;
+                    }
                     let Some(tunable) = Tunable::named(key) else {
                         let known: Vec<&str> = ["node", "cluster", "identity", "data_dir"]
                             .into_iter()
-                            .chain(TUNABLES.iter().map(|t| t.key))
+                            .chain(option_keys())
                             .collect();
                         return Err(at(at_key, file::unknown_key(key, &known)));
                     };

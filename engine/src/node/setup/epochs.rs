@@ -15,6 +15,7 @@ use std::sync::Arc;
 
 use tracing::warn;
 use twostep_crypto::{Identity, PublicIdentity};
+use twostep_protocol::certificates::prove_birth;
 
 use super::cluster::ClusterFile;
 use super::file::FileError;
@@ -71,6 +72,20 @@ impl Epochs {
             clusters.push(next.map_err(|why| FileError::whole(&path, why))?);
             epochs.births.push(birth);
         }
+    }
+
+    /// Verifies the certificate of each birth. `clusters` are those that [`load`](Self::load) returned.
+    pub fn verify(&self, clusters: &[ClusterFile]) -> Result<(), FileError> {
+        for (ended, (birth, cluster)) in self.births.iter().zip(clusters).enumerate() {
+            if prove_birth(&cluster.configuration, birth).is_none() {
+                let what = "its certificate does not verify; copy the file from another node, or from a backup";
+                return Err(FileError::whole(
+                    &self.folder_of(ended + 1).join(BIRTH_FILE),
+                    what,
+                ));
+            }
+        }
+        Ok(())
     }
 
     /// The folder of the present epoch.

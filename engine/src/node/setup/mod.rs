@@ -1,5 +1,6 @@
 //! The files and options of nodes and clients.
 
+pub(crate) mod backup_manifest;
 pub(crate) mod bearer_token;
 pub mod client_folder;
 pub mod cluster;
@@ -11,9 +12,11 @@ pub mod folder;
 pub mod format;
 pub mod journal_room;
 pub mod machine_record;
+pub(crate) mod migrated_file;
 pub(crate) mod order_only;
 pub(crate) mod own_client;
 pub mod remote_cluster;
+pub(crate) mod scrub_options;
 pub mod settings;
 pub mod tunables;
 pub mod units;

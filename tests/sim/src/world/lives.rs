@@ -16,7 +16,6 @@ use twostep_engine::node::tunables::{Durability, StateForm};
 use twostep_engine::node::{NodeConfig, NodeError, NodeOptions};
 use twostep_engine::protocol::{DiskHistory, RestoreError, Setup};
 use twostep_engine::quorum::FaultModel;
-use twostep_engine::store::key_value::DiskKeyValue;
 use twostep_engine::types::{Decree, Digest, NodeId, NodeSet, Party, Time};
 
 use super::World;
@@ -153,7 +152,7 @@ impl World<'_> {
             StateForm::Memory => self.new_executor(&self.nodes[node].application),
             StateForm::Disk => {
                 let place = start.state_place();
-                let store = DiskKeyValue::open(&place.folder()?, place.cache_bytes)?;
+                let store = twostep_engine::__private::open_store(&place)?;
                 self.reached.note("start with a database");
                 self.with_key_limits(Executor::new(first, Box::new(store)))
             }

@@ -25,7 +25,7 @@ use tracing::warn;
 use twostep_net::pool::Body;
 
 use crate::disk::aside::{self, naming};
-use crate::disk::file_system;
+use crate::disk::file_system::{self, Source};
 use crate::disk::folder::{File, Folder};
 use crate::execution::snapshot::{Store, StoredSnapshot};
 use crate::execution::state_machine::ChunkSource;
@@ -109,10 +109,21 @@ impl FolderStore {
         kind: FileKind,
         (offset, bytes_max): (u64, usize),
     ) -> io::Result<Vec<u8>> {
+        self.read_piece(Source::Cache, decree, kind, offset, bytes_max)
+    }
+
+    pub(crate) fn read_piece(
+        &self,
+        source: Source,
+        decree: Decree,
+        kind: FileKind,
+        offset: u64,
+        bytes_max: usize,
+    ) -> io::Result<Vec<u8>> {
         let file = self.folder.open(&kind.name(decree))?;
         let left = usize::try_from(file.size()?.saturating_sub(offset)).unwrap_or(usize::MAX);
         let mut bytes = vec![0; left.min(bytes_max)];
-        file.read_at(&mut bytes, offset)?;
+        source.read_at(&*file, &mut bytes, offset)?;
         Ok(bytes)
     }
 
@@ -128,7 +139,14 @@ impl FolderStore {
             return file_system::replace(&*self.folder, &kind.name(decree), bytes);
         }
         let file = self.open_file(decree, kind)?;
-        file.write_at(bytes, offset)?;
+        match file.write_at(bytes, offset) {
+            // The system reads a page before it overwrites a part of it.
+            Err(error) if aside::is_read_error(&error) && bytes.len() < bytes_max => {
+                file.set_len(offset)?;
+                file.write_at(bytes, offset)?;
+            }
+            written => written?,
+        }
         if bytes.len() < bytes_max {
             file.set_len(offset + bytes.len() as u64)?;
         }

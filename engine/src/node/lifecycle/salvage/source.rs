@@ -17,11 +17,11 @@ use crate::message::{Birth, Snapshot};
 use crate::node::lifecycle::backup::{
     BACKUP_FOLDER, BackupError, TAIL_FILE, open_snapshot, prove_births, unreadable,
 };
-use crate::node::lifecycle::backup_manifest::Manifest;
 use crate::node::lifecycle::durable::SNAPSHOTS_FOLDER;
 use crate::node::order::ORDER_FOLDER;
 use crate::node::order::backed_up::{self, BackedUpOrder};
 use crate::node::order::salvaged::StoredOrder;
+use crate::node::setup::backup_manifest::Manifest;
 use crate::node::setup::cluster::{CLUSTER_FILE, ClusterFile};
 use crate::node::setup::epochs::Epochs;
 use crate::node::setup::file::FileError;

@@ -7,11 +7,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use super::Pace;
+use super::pace::Pace;
 use crate::disk::aside::is_rot;
 use crate::disk::file_system::metadata;
 use crate::disk::folder::{DiskFolder, Folder};
-use crate::journal::checking::{SegmentCheck, is_manifest_sound, mend_header};
+use crate::journal::checking::{SegmentCheck, is_manifest_sound, restore_header};
 use crate::journal::format::Owner;
 use crate::journal::segment::{MANIFEST, UsedSegment, file_name};
 use crate::node::order::part::bodies_path;
@@ -20,14 +20,28 @@ use crate::node::order::upkeep::Upkeep;
 
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
+/// Scrubs the journal of the present epoch.
+pub(super) async fn run(upkeep: &Upkeep) {
+    let (mut pace, mut scrub) = (Pace::new(upkeep), JournalScrub::default());
+    let doubts = &upkeep.order.health.journal_doubts;
+    loop {
+        if let Some(files) = upkeep.order.files() {
+            let before = doubts.load(Ordering::Relaxed);
+            scrub.check(&files, &mut pace).await;
+            doubts.fetch_sub(before, Ordering::Relaxed);
+        }
+        pace.rest(|| doubts.load(Ordering::Relaxed) > 0).await;
+    }
+}
+
 #[derive(Default)]
-pub(super) struct JournalScrub {
+struct JournalScrub {
     /// The epochs and numbers of damaged segments that no start needs any more.
     obsolete: BTreeSet<(u32, u64)>,
 }
 
 impl JournalScrub {
-    pub async fn check(&mut self, files: &EpochFiles, pace: &mut Pace<'_>) {
+    async fn check(&mut self, files: &EpochFiles, pace: &mut Pace<'_>) {
         let Ok(folder) = DiskFolder::open(&files.journal) else {
             return;
         };
@@ -42,11 +56,19 @@ impl JournalScrub {
         self.obsolete.retain(|one| *one >= (epoch.0, oldest));
         if let Some(active) = segments.last()
             && !is_manifest_sound(&*folder, owner)
+            && is_kept(upkeep, files, active.number)
         {
-            // Each new segment writes one of its two entries.
             let path = files.journal.join(file_name(MANIFEST));
-            health.on_damage(&path, "an entry does not match its check");
-            begin_segment(upkeep, files, active.number).await;
+            health.on_damage(&path, "it does not match its checks");
+            let is_damaged = &files.index.is_manifest_damaged;
+            is_damaged.store(true, Ordering::Release);
+            // The writer replaces the file when it begins a segment.
+            let newest = || Some(files.index.segments().0.last()?.number);
+            while is_damaged.load(Ordering::Acquire)
+                && let Some(active) = newest().filter(|it| is_kept(upkeep, files, *it))
+            {
+                begin_segment(upkeep, files, active).await;
+            }
             health.on_mended(&path, "the node has written it again");
         }
         let ends = segments
@@ -55,15 +77,27 @@ impl JournalScrub {
             .map(|next| next.base)
             .chain([durable]);
         for (segment, last) in segments.iter().zip(ends) {
+            let path = files.journal.join(file_name(segment.number));
+            let is_needed = || is_kept(upkeep, files, segment.number);
+            let repair_header = || {
+                let is_repaired =
+                    restore_header(&*folder, owner, segment, is_needed).unwrap_or(false);
+                if is_repaired {
+                    health.on_damage(&path, "its header does not match its check");
+                    health.on_mended(&path, "the node has written its header again");
+                }
+                is_repaired
+            };
             if self.obsolete.contains(&(epoch.0, segment.number)) {
+                // A start still reads the header.
+                repair_header();
                 continue;
             }
-            let checked = read(&folder, owner, (segment, last), pace).await;
-            if let Some(error) = checked
-                .err()
-                .filter(|it| is_rot(it) && is_kept(upkeep, files, segment.number))
-            {
-                let path = files.journal.join(file_name(segment.number));
+            let mut checked = read(&folder, segment, last, pace).await;
+            if checked.is_err() && repair_header() {
+                checked = read(&folder, segment, last, pace).await;
+            }
+            if let Some(error) = checked.err().filter(|it| is_rot(it) && is_needed()) {
                 if error.kind() == std::io::ErrorKind::NotFound {
                     // A start takes a missing file for an old copy, and an empty one for damage.
                     let _ = folder
@@ -82,11 +116,10 @@ impl JournalScrub {
 
 async fn read(
     folder: &Arc<dyn Folder>,
-    owner: Owner,
-    (segment, last): (&UsedSegment, u64),
+    segment: &UsedSegment,
+    last: u64,
     pace: &mut Pace<'_>,
 ) -> std::io::Result<()> {
-    mend_header(&**folder, owner, segment.number);
     let mut check = SegmentCheck::open(&**folder, segment, last)?;
     while let Some(bytes) = check.step()? {
         pace.on_read(bytes).await;

@@ -1,107 +1,80 @@
-//! Reads all that a node keeps, slowly and again and again, and mends what is damaged.
+//! Reads all that a node keeps from the device, once in each period, and repairs what is corrupt.
 //!
-//! | damaged | what the node does |
+//! | corrupt | what the node does |
 //! |---|---|
 //! | the order | copies the sound decrees out of the part, and leaves the others to the repair |
-//! | a snapshot | fetches the piece from other learners, and writes it in place |
+//! | the links of a node that had diverged | the same, once f+1 learners contradict them |
+//! | a snapshot | writes the piece in place, from the page cache or from another learner |
 //! | the journal | begins another segment, and lets the cluster order until the old votes are obsolete |
-//! | the birth of an epoch | writes it again from its memory |
+//! | a birth, the keys, a `.toml` file | writes it again from its memory |
+//! | the backup that the cluster began with, the blocks of ABCI | tells the operator |
 //!
-//! The database has a scrub of its own (`store/key_value/disk/`).
+//! A repair writes only bytes that were verified. Each store has a job of its own, so one that waits
+//! holds up no other. The scrub of the database is in `store/key_value/disk/`.
 
+mod backup;
+mod births;
+mod blocks;
 mod journal;
+mod links;
 mod order;
+mod pace;
+mod settings;
 mod snapshots;
 
+use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures_util::future::{join, join4};
+
 pub(super) use self::order::{order, survey, suspects};
+use super::shared::EpochFiles;
 use super::upkeep::Upkeep;
-use crate::disk::aside::is_rot;
-use crate::disk::{file_system, lock};
+use crate::disk::file_system;
 use crate::node::setup::epochs::BIRTH_FILE;
 
-/// For the order, and again for the journal and the snapshots together.
-const BYTES_PER_SECOND: u64 = 2 << 20;
-/// It reads this much at once. Bytes.
-const STEP_BYTES: u64 = 256 << 10;
-/// The pause between two passes.
-const REST: Duration = Duration::from_secs(5);
+const COUNT_EVERY: Duration = Duration::from_secs(1);
 
-struct Pace<'a> {
-    upkeep: &'a Upkeep,
-    /// What was read since the last pause. Bytes.
-    read: u64,
-    is_hurried: bool,
-}
-
-impl Pace<'_> {
-    fn new(upkeep: &Upkeep, is_hurried: bool) -> Pace<'_> {
-        Pace {
-            upkeep,
-            read: 0,
-            is_hurried,
-        }
-    }
-
-    async fn on_read(&mut self, bytes: usize) {
-        self.read += bytes as u64;
-        if self.read >= STEP_BYTES {
-            self.pause(Duration::ZERO).await;
-        }
-    }
-
-    async fn pause(&mut self, rest: Duration) {
-        let bytes = std::mem::take(&mut self.read);
-        self.upkeep.order.health.figures().scrubbed_bytes += bytes;
-        let earned = Duration::from_micros(bytes * 1_000_000 / BYTES_PER_SECOND);
-        let earned = if self.is_hurried {
-            Duration::ZERO
-        } else {
-            earned
-        };
-        self.upkeep.sleep(earned + rest).await;
-    }
-}
-
-/// Scrubs the journal and the snapshots of the present epoch.
+/// All jobs besides the passes over the order.
 pub(super) async fn state(upkeep: &Upkeep) {
-    let (mut pace, mut journal) = (Pace::new(upkeep, false), journal::JournalScrub::default());
+    let of_epochs = join4(
+        journal::run(upkeep),
+        snapshots::run(upkeep),
+        births::run(upkeep),
+        links::run(upkeep),
+    );
+    let of_folder = join4(
+        settings::run(upkeep),
+        backup::run(upkeep),
+        blocks::run(upkeep),
+        count(upkeep),
+    );
+    join(of_epochs, of_folder).await;
+}
+
+/// Keeps the figures of the status current between two passes.
+async fn count(upkeep: &Upkeep) {
+    let (health, budget) = (&upkeep.order.health, &upkeep.scrub.budget);
     loop {
         if let Some(files) = upkeep.order.files() {
-            // The files of an ended epoch go with the first snapshot of the next one.
-            let folders = [&files.journal, &files.snapshots, &upkeep.shelf.folder];
-            upkeep.order.health.retain_damaged(|path| {
-                let is_present = folders.iter().any(|it| path.parent() == Some(it));
-                is_present && file_system::exists(path)
-            });
-            let doubts = &upkeep.order.health.journal_doubts;
-            let before = doubts.load(Ordering::Relaxed);
-            journal.check(&files, &mut pace).await;
-            doubts.fetch_sub(before, Ordering::Relaxed);
-            snapshots::check(&files, &mut pace).await;
+            health.retain_damaged(|path| still_matters(path, &files));
         }
-        check_births(&mut pace).await;
-        pace.pause(REST).await;
+        health.figures().scrubbed_bytes = budget.read_bytes.load(Ordering::Relaxed);
+        health.figures().damage_found += budget.uncounted_repairs.swap(0, Ordering::Relaxed);
+        upkeep.sleep(COUNT_EVERY).await;
     }
 }
 
-async fn check_births(pace: &mut Pace<'_>) {
-    let order = &pace.upkeep.order;
-    let births = lock(&order.births).clone();
-    for (path, bytes) in births {
-        pace.on_read(bytes.len()).await;
-        if file_system::read(&path).map_or_else(|error| is_rot(&error), |found| found != bytes) {
-            order
-                .health
-                .on_damage(&path, "it is not the birth that the node has read");
-            let folder = path.parent().expect("it is in a folder");
-            if file_system::replace_shared(folder, BIRTH_FILE, &bytes).is_ok() {
-                order
-                    .health
-                    .on_mended(&path, "the node has written it again");
-            }
-        }
+/// Whether the node still needs this corrupt or missing file. The files of an ended epoch go with the
+/// first snapshot of the next one.
+fn still_matters(path: &Path, present: &EpochFiles) -> bool {
+    let folder = file_system::parent_of(path);
+    if folder.file_name() == present.journal.file_name() {
+        folder == present.journal
+    } else if folder.file_name() == present.snapshots.file_name() {
+        folder == present.snapshots && file_system::exists(&path.with_extension("chunks"))
+    } else {
+        path.ends_with(BIRTH_FILE) || file_system::exists(path)
     }
 }

@@ -9,35 +9,40 @@ use std::time::Duration;
 use rangemap::RangeSet;
 use tracing::warn;
 
-use super::{Pace, REST};
+use super::links::summary_of;
+use super::pace::Pace;
 use crate::disk::aside::{is_damage, is_rot};
-use crate::disk::file_system::{self, Access};
+use crate::disk::file_system::{self, Access, Source};
+use crate::disk::lock;
+use crate::disk::scrub_budget::SHORT_PERIOD;
 use crate::node::order::part::{Part, bodies_path, notes_path};
 use crate::node::order::retention::PART_BYTES_MAX;
-use crate::node::order::shelf::Shelf;
+use crate::node::order::shelf::{HOLDINGS_FILE, Shelf};
 use crate::node::order::shelf_reader::ShelfReader;
 use crate::node::order::upkeep::Upkeep;
 use crate::platform;
+use crate::types::Digest;
 
 /// A pass that takes long continues after a restart where it was this long before.
 const NOTED_EVERY: Duration = Duration::from_secs(60);
 const SUSPECTS_EVERY: Duration = Duration::from_millis(250);
 
 pub(in crate::node::order) async fn order(upkeep: &Upkeep) {
-    let (shelf, mut pace) = (&upkeep.shelf, Pace::new(upkeep, false));
+    let (shelf, mut pace) = (&upkeep.shelf, Pace::new(upkeep));
     let (mut next, mut noted_at) = (shelf.scrubbed.load(Ordering::Relaxed), platform::now());
+    let mut chain = Chain::default();
     loop {
         let first = shelf.lock().parts().range(next..).next().map(|it| *it.0);
         next = first.map_or(0, |first| first + 1);
         match first {
-            Some(first) => check(first, &mut pace).await,
+            Some(first) => check(first, &mut chain, &mut pace).await,
             None => {
                 shelf.scrubbed.store(0, Ordering::Relaxed);
                 if !shelf.lock().parts().is_empty() {
-                    // The next pass tries again.
-                    let _ = shelf.mend();
+                    check_holdings(upkeep);
                 }
-                pace.pause(REST).await;
+                pace.rest(|| upkeep.order.health.has_damage_in(&shelf.folder))
+                    .await;
                 noted_at = platform::now();
             }
         }
@@ -45,6 +50,23 @@ pub(in crate::node::order) async fn order(upkeep: &Upkeep) {
             shelf.scrubbed.store(next, Ordering::Relaxed);
             noted_at = platform::now();
         }
+    }
+}
+
+fn check_holdings(upkeep: &Upkeep) {
+    let (shelf, health) = (&upkeep.shelf, &upkeep.order.health);
+    let path = shelf.folder.join(HOLDINGS_FILE);
+    if let Ok(file) = file_system::open(&path, Access::Read) {
+        // The file is synced, so the next read comes from the device.
+        file.drop_cache();
+        let end = shelf.lock().end();
+        if Shelf::open_exactly(&shelf.folder, end).is_err_and(|error| is_damage(&error)) {
+            health.on_damage(&path, "it has the wrong checksum");
+        }
+    }
+    // After an error the next pass tries again.
+    if shelf.mend().is_ok() {
+        health.on_mended(&path, "the node has written it again");
     }
 }
 
@@ -66,15 +88,22 @@ pub(in crate::node::order) async fn survey(upkeep: &Upkeep) {
 
 /// Checks at once the parts in which a reader has missed a decree.
 pub(in crate::node::order) async fn suspects(upkeep: &Upkeep) {
-    let mut pace = Pace::new(upkeep, true);
+    let mut pace = Pace::hurried(upkeep);
     loop {
         upkeep.until(|| upkeep.shelf.lock().has_suspects()).await;
         let first = upkeep.shelf.lock().take_suspect();
         if let Some(first) = first {
-            check(first, &mut pace).await;
+            check(first, &mut Chain::default(), &mut pace).await;
         }
         pace.pause(SUSPECTS_EVERY).await;
     }
+}
+
+/// The decree after the one that a pass has read last, and the results that its link must name.
+#[derive(Default)]
+struct Chain {
+    next: u64,
+    results: Option<Digest>,
 }
 
 /// What a part has of its extent.
@@ -85,19 +114,21 @@ struct Checked {
     damaged_from: Option<(u64, usize)>,
     /// Whether the disk has refused to read something. That may pass.
     has_read_error: bool,
+    /// Whether it has decrees that other learners contradict.
+    has_wrong_links: bool,
 }
 
-async fn check(first: u64, pace: &mut Pace<'_>) {
+async fn check(first: u64, chain: &mut Chain, pace: &mut Pace<'_>) {
     let (upkeep, shelf) = (pace.upkeep, &pace.upkeep.shelf);
     let path = notes_path(&shelf.folder, first);
     let (extent, generation) = {
         let contents = shelf.lock();
         (contents.extent(first), contents.generation())
     };
-    let mut checked = read(first, extent.clone(), pace).await;
+    let mut checked = read(first, extent.clone(), chain, pace).await;
     if checked.as_ref().is_ok_and(|it| it.has_read_error) {
-        pace.pause(REST).await;
-        checked = read(first, extent.clone(), pace).await;
+        pace.pause(SHORT_PERIOD).await;
+        checked = read(first, extent.clone(), chain, pace).await;
     }
     let checked = match checked {
         Ok(checked) => checked,
@@ -133,6 +164,10 @@ async fn check(first: u64, pace: &mut Pace<'_>) {
     }
     drop(contents);
     let what = match missed {
+        Some(Range { start, end }) if checked.has_wrong_links => format!(
+            "the node had diverged when it saved decrees {start} to {}",
+            end - 1
+        ),
         Some(Range { start, end }) => {
             format!("it or its `.bodies` lacks decrees {start} to {}", end - 1)
         }
@@ -152,9 +187,15 @@ async fn check(first: u64, pace: &mut Pace<'_>) {
     }
 }
 
-async fn read(first: u64, extent: Range<u64>, pace: &mut Pace<'_>) -> io::Result<Checked> {
+async fn read(
+    first: u64,
+    extent: Range<u64>,
+    chain: &mut Chain,
+    pace: &mut Pace<'_>,
+) -> io::Result<Checked> {
     let mut checked = Checked::default();
-    let mut part = match Part::open(&pace.upkeep.shelf.folder, first) {
+    let state = &pace.upkeep.scrub;
+    let mut part = match Part::open_from(Source::Device, &pace.upkeep.shelf.folder, first) {
         Err(error) if is_rot(&error) => {
             (checked.damaged_from, checked.has_read_error) = (Some((first, 0)), !is_damage(&error));
             return Ok(checked);
@@ -168,10 +209,21 @@ async fn read(first: u64, extent: Range<u64>, pace: &mut Pace<'_>) -> io::Result
     // Damage below the floor stays until the part goes.
     let mut damaged_from = part.damaged_from.filter(|decree| extent.contains(decree));
     for decree in extent.start..extent.end.min(part.end()) {
-        match part.whole(decree).map(|(_, body)| body.len()) {
-            Ok(bytes) => {
+        let found = part.whole(decree).map(|(stored, _)| summary_of(&stored));
+        pace.on_read(part.take_read_bytes()).await;
+        match found {
+            Ok(Some(summary)) if lock(&state.refuted).get(&decree) == Some(&summary) => {
+                checked.has_wrong_links = true;
+                damaged_from = Some(damaged_from.map_or(decree, |from| from.min(decree)));
+            }
+            Ok(summary) => {
                 checked.sound.insert(decree..decree + 1);
-                pace.on_read(bytes).await;
+                let before = summary.and_then(|it| Some(it.link?.before));
+                if chain.next == decree && chain.results != before {
+                    state.add_seam(decree);
+                }
+                chain.next = decree + 1;
+                chain.results = summary.and_then(|it| it.results());
             }
             Err(error) if is_rot(&error) => {
                 checked.has_read_error |= !is_damage(&error);
@@ -180,7 +232,6 @@ async fn read(first: u64, extent: Range<u64>, pace: &mut Pace<'_>) -> io::Result
             Err(error) => return Err(error),
         }
     }
-    part.drop_cache();
     checked.damaged_from = damaged_from.map(|from| (from, part.length_before(from)));
     Ok(checked)
 }

@@ -1,14 +1,17 @@
 //! The scrub of the snapshots. The certificate proves the manifest, and the manifest each chunk.
 
 use std::io;
+use std::path::Path;
 
-use super::Pace;
-use crate::disk::aside::is_rot;
+use super::pace::Pace;
+use crate::configuration::Configuration;
+use crate::disk::aside::{is_rot, naming};
+use crate::disk::file_system::Source;
 use crate::disk::folder::DiskFolder;
 use crate::execution::snapshot::certificate_file::certified;
 use crate::execution::snapshot::folder_store::{FileKind, FolderStore};
 use crate::execution::snapshot::{Manifest, chunk_bytes};
-use crate::node::order::shared::EpochFiles;
+use crate::node::order::upkeep::Upkeep;
 use crate::order::messages::{PIECE_BYTES_MAX, Topic};
 use crate::order::snapshot_pieces::SnapshotFetch;
 use crate::types::Decree;
@@ -16,33 +19,76 @@ use crate::types::Decree;
 /// No manifest is longer than a body may be. Bytes.
 const MANIFEST_BYTES_MAX: usize = 64 << 20;
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Repair {
+    /// From the page cache if that is still sound, and otherwise from other learners.
+    InPlace,
+    /// A corrupt piece is an error.
+    Never,
+}
+
 struct SnapshotScrub<'a, 'b> {
-    files: &'a EpochFiles,
+    folder: &'a Path,
+    epoch: &'a Configuration,
     store: &'a FolderStore,
     decree: Decree,
+    repair: Repair,
     pace: &'a mut Pace<'b>,
 }
 
-pub(super) async fn check(files: &EpochFiles, pace: &mut Pace<'_>) {
-    let Ok(folder) = DiskFolder::open(&files.snapshots) else {
-        return;
+/// Scrubs the snapshots of the present epoch.
+pub(super) async fn run(upkeep: &Upkeep) {
+    let mut pace = Pace::new(upkeep);
+    loop {
+        let has_failed = match upkeep.order.files() {
+            Some(files) => check(
+                &files.snapshots,
+                &files.configuration,
+                Repair::InPlace,
+                &mut pace,
+            )
+            .await
+            .is_err(),
+            None => false,
+        };
+        pace.rest(|| has_failed).await;
+    }
+}
+
+/// Fails if a snapshot in this folder stays corrupt or unchecked.
+pub(super) async fn check(
+    folder: &Path,
+    epoch: &Configuration,
+    repair: Repair,
+    pace: &mut Pace<'_>,
+) -> io::Result<()> {
+    let files = match repair {
+        Repair::InPlace => DiskFolder::open(folder),
+        Repair::Never => DiskFolder::open_to_read(folder),
     };
-    let store = &FolderStore::new(folder, 0);
-    for decree in store.sealed().unwrap_or_default().into_iter().rev() {
+    let store = &FolderStore::new(files.map_err(naming(folder))?, 0);
+    let mut outcome = Ok(());
+    for decree in store.sealed()?.into_iter().rev() {
         let mut scrub = SnapshotScrub {
-            files,
+            folder,
+            epoch,
             store,
             decree,
+            repair,
             pace,
         };
-        // The next pass tries again, unless a newer snapshot has replaced this one.
-        let _ = scrub.check().await;
+        let checked = scrub.check().await;
+        // A newer snapshot may have replaced this one.
+        if checked.is_err() && store.sealed()?.contains(&decree) {
+            outcome = checked;
+        }
     }
+    outcome
 }
 
 impl SnapshotScrub<'_, '_> {
     async fn check(&mut self) -> io::Result<()> {
-        let (epoch, decree) = (&*self.files.configuration, self.decree);
+        let (epoch, decree) = (self.epoch, self.decree);
         let (scope, chunk_bytes) = (&epoch.scope(), chunk_bytes(epoch.limits()));
         let root_in = |bytes: &[u8]| {
             Some(
@@ -51,29 +97,41 @@ impl SnapshotScrub<'_, '_> {
                     .root,
             )
         };
-        let whole = (0, PIECE_BYTES_MAX);
-        let root = self.sound(FileKind::Certificate, whole, root_in).await?;
+        let root = self
+            .sound(FileKind::Certificate, 0, PIECE_BYTES_MAX, root_in)
+            .await?;
         let parse = |bytes: &[u8]| Manifest::parse(scope, root, bytes);
         let manifest = self
-            .sound(FileKind::Manifest, (0, MANIFEST_BYTES_MAX), parse)
+            .sound(FileKind::Manifest, 0, MANIFEST_BYTES_MAX, parse)
             .await?;
         for place in 0..manifest.len() {
             let proves = |chunk: &[u8]| manifest.proves(scope, place, chunk).then_some(());
-            let range = (place * chunk_bytes, chunk_bytes);
-            self.sound(FileKind::Chunks, range, proves).await?;
+            self.sound(FileKind::Chunks, place * chunk_bytes, chunk_bytes, proves)
+                .await?;
+        }
+        for kind in [FileKind::Certificate, FileKind::Manifest, FileKind::Chunks] {
+            let path = self.folder.join(kind.name(decree));
+            self.pace
+                .upkeep
+                .order
+                .health
+                .on_mended(&path, "it is sound again");
         }
         Ok(())
     }
 
-    /// What `check` makes of a piece of a file: as it is, or after other learners have sent it.
+    /// What `check` makes of a piece of a file: as it is, or after its repair.
     async fn sound<T>(
         &mut self,
         kind: FileKind,
-        (offset, bytes_max): (usize, usize),
+        offset: usize,
+        bytes_max: usize,
         check: impl Fn(&[u8]) -> Option<T>,
     ) -> io::Result<T> {
         let (upkeep, decree, range) = (self.pace.upkeep, self.decree, (offset as u64, bytes_max));
-        let own = match self.store.read_sealed(decree, kind, range) {
+        let store = self.store;
+        let read = |source| store.read_piece(source, decree, kind, offset as u64, bytes_max);
+        let own = match read(Source::Device) {
             Err(error) if is_rot(&error) => Vec::new(),
             own => own?,
         };
@@ -86,14 +144,18 @@ impl SnapshotScrub<'_, '_> {
             false => Err(io::ErrorKind::NotFound.into()),
         };
         is_sealed()?;
-        let (health, path) = (
-            &upkeep.order.health,
-            self.files.snapshots.join(kind.name(decree)),
-        );
-        health.on_damage(
-            &path,
-            format_args!("the piece at byte {offset} has the wrong digest"),
-        );
+        let (health, path) = (&upkeep.order.health, self.folder.join(kind.name(decree)));
+        let what = format!("the piece at byte {offset} has the wrong digest");
+        if self.repair == Repair::Never {
+            return Err(naming(&path)(io::Error::other(what)));
+        }
+        health.on_damage(&path, what);
+        let with_bytes = |bytes: Vec<u8>| Some((check(&bytes)?, bytes));
+        if let Some((sound, bytes)) = read(Source::Cache).ok().and_then(with_bytes) {
+            store.mend(decree, kind, range, &bytes)?;
+            health.on_mended(&path, "the node has written it again");
+            return Ok(sound);
+        }
         let mut fetch = SnapshotFetch {
             learners: upkeep,
             decree: decree.0,
@@ -104,7 +166,6 @@ impl SnapshotScrub<'_, '_> {
             FileKind::Manifest => Topic::Manifest,
             FileKind::Part | FileKind::Chunks => Topic::Chunks,
         };
-        let with_bytes = |bytes: Vec<u8>| Some((check(&bytes)?, bytes));
         let (sound, bytes) = fetch
             .checked(topic, (offset, bytes_max), with_bytes)
             .await?;

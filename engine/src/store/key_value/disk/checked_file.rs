@@ -8,8 +8,10 @@
 //! of the database, is only there. The database overwrites no other block that its last synced header
 //! refers to. So after a crash the two files are the database as of that sync.
 //!
-//! *Cost.* 2.25 MiB of memory for each GiB, and one fast hash (xxh3) of every block that is read or
+//! *Cost.* 4.25 MiB of memory for each GiB, and one fast hash (xxh3) of every block that is read or
 //! written. The file does not shrink, but the database reuses its free space.
+
+mod device;
 
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -18,7 +20,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, RwLockReadGuard};
 use redb::StorageBackend;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::disk::aside::{aside_name, is_damage, is_rot, naming, set_aside};
+use crate::disk::aside::{aside_name, is_read_error, naming, set_aside};
 use crate::disk::file_system::replace;
 use crate::disk::folder::{File, Folder};
 use crate::disk::lock;
@@ -33,12 +35,17 @@ pub(super) const SCRUBBED_BYTES: usize = 256 << 10;
 /// The checksum of a block that was never written. It reads as zeros.
 const NEVER: u64 = 0;
 
+/// After a read error, this many other blocks may show that the rest of the file is readable.
+const PROBES: usize = 16;
+
 /// A file that detects damage.
 #[derive(Debug)]
 pub(super) struct CheckedFile {
     file: Box<dyn File>,
     blocks: RwLock<Blocks>,
     first: Mutex<Box<[u8]>>,
+    /// What [`SUMS_FILE`] should hold. Its writers hold this lock.
+    synced_sums: Mutex<Vec<u8>>,
     /// Whether only the header has changed since the file was opened. The database syncs it before it
     /// reads anything, and a start that fails must change no file. So syncs wait for another write.
     is_as_opened: AtomicBool,
@@ -62,6 +69,11 @@ struct Blocks {
 }
 
 impl Blocks {
+    /// None if the file does not have this block.
+    fn written_sum(&self, number: usize) -> Option<u64> {
+        Some(self.sums.get(number)?.load(Ordering::Acquire)).filter(|sum| *sum != NEVER)
+    }
+
     fn is_unconfirmed(&self, number: usize) -> bool {
         (self.unconfirmed.get(number)).is_some_and(|it| it.load(Ordering::Acquire))
     }
@@ -79,6 +91,7 @@ impl CheckedFile {
             file,
             blocks: RwLock::default(),
             first: Mutex::new(vec![0; BLOCK_BYTES].into()),
+            synced_sums: Mutex::default(),
             is_as_opened: AtomicBool::new(false),
             folder: None,
             closed: Arc::default(),
@@ -99,9 +112,10 @@ impl CheckedFile {
         let broken = || io::Error::new(io::ErrorKind::InvalidData, "its checksums are damaged");
         // The checksums are far shorter than their blocks. This bounds what a damaged size costs.
         let size = sums.size()?.min(file.size()? + (1 << 20));
-        let mut bytes = vec![0; usize::try_from(size).map_err(|_| broken())?];
-        sums.read_at(&mut bytes, 0).map_err(naming(&path))?;
-        let (bytes, check) = bytes.split_last_chunk().ok_or_else(broken)?;
+        let mut whole = vec![0; usize::try_from(size).map_err(|_| broken())?];
+        let ends = [0, size.saturating_sub(1)];
+        read_or_probe(&*sums, &mut whole, 0, ends.into_iter()).map_err(naming(&path))?;
+        let (bytes, check) = whole.split_last_chunk().ok_or_else(broken)?;
         let (len, rest) = bytes.split_first_chunk().ok_or_else(broken)?;
         let (first, sums) = rest.split_at_checked(BLOCK_BYTES).ok_or_else(broken)?;
         if checksum(0, bytes).to_le_bytes() != *check {
@@ -115,6 +129,7 @@ impl CheckedFile {
                 sums: sums.map(AtomicU64::new).collect(),
             }),
             first: Mutex::new(first.into()),
+            synced_sums: Mutex::new(whole),
             is_as_opened: AtomicBool::new(true),
             ..CheckedFile::new(file).kept_in(Some(folder))
         })
@@ -142,9 +157,15 @@ impl CheckedFile {
             bytes.extend_from_slice(&sum.load(Ordering::Acquire).to_le_bytes());
         }
         bytes.extend(checksum(0, &bytes).to_le_bytes());
-        let synced = self.file.sync();
-        let synced = synced.and_then(|()| replace(folder, SUMS_FILE, &bytes));
-        synced.map_err(|why| self.fail(why))
+        self.file.sync().map_err(|why| self.fail(why))?;
+        let mut synced = lock(&self.synced_sums);
+        // New checksums would hide from the next start that another thread has given up.
+        self.check_open()?;
+        // After an error, nobody knows which checksums the file has.
+        synced.clear();
+        replace(folder, SUMS_FILE, &bytes).map_err(|why| self.fail(why))?;
+        *synced = bytes;
+        Ok(())
     }
 
     /// Locks the blocks, and checks that they hold `bytes` bytes from `offset` on.
@@ -169,64 +190,34 @@ impl CheckedFile {
             return Ok(());
         }
         let offset = number as u64 * BLOCK_BYTES as u64;
-        let read = self.file.read_at(block, offset);
-        // A file that ends too early was damaged, too.
-        let cut = matches!(&read, Err(why) if why.kind() == io::ErrorKind::UnexpectedEof);
-        if cut || (read.is_ok() && checksum(number, block) != sum) {
-            self.give_up();
-            let what =
-                format!("the {BLOCK_BYTES} bytes at byte {offset} are not those that were written");
-            return Err(self.fail(io::Error::new(io::ErrorKind::InvalidData, what)));
+        let written = (1..blocks.sums.len()).filter(|other| blocks.written_sum(*other).is_some());
+        let probes = written
+            .clone()
+            .take(PROBES / 2)
+            .chain(written.rev().take(PROBES / 2));
+        let probes = probes.map(|other| (other * BLOCK_BYTES) as u64);
+        match read_or_probe(&*self.file, block, offset, probes) {
+            Ok(()) if checksum(number, block) == sum => {
+                blocks.confirm(number);
+                Ok(())
+            }
+            Err(why) if why.kind() == io::ErrorKind::InvalidData => Err(self.give_up(why)),
+            Err(why) if why.kind() != io::ErrorKind::UnexpectedEof => Err(self.fail(why)),
+            // A file that ends too early was damaged, too.
+            _ => Err(self.give_up(changed(offset))),
         }
-        read.map_err(|why| self.fail(why))?;
-        blocks.confirm(number);
-        Ok(())
     }
 
-    /// The next start must make the database anew. If this fails, it finds the damage again.
-    fn give_up(&self) {
+    /// The next start must rebuild the database. If this fails, that start finds the damage again.
+    fn give_up(&self, damage: io::Error) -> io::Error {
+        let damage = self.fail(damage);
         if let Some(folder) = &self.folder {
+            let _writing = lock(&self.synced_sums);
+            self.closed.store(true, Ordering::Release);
             let _ = folder.remove_if_present(&aside_name(DATABASE_FILE));
             let _ = set_aside(&**folder, SUMS_FILE);
         }
-    }
-
-    /// Checks some blocks from this one on. Returns the next one, which is 0 at the end of the file.
-    /// Also returns whether an unconfirmed block differs. That is damage only if the database uses it.
-    pub(super) fn scrub(&self, first: usize) -> io::Result<(usize, bool)> {
-        let (mut block, count) = ([0; BLOCK_BYTES], self.blocks_of(0, 0)?.sums.len());
-        let end = count.min(first + SCRUBBED_BYTES / BLOCK_BYTES);
-        let mut has_doubt = false;
-        for number in first.max(1)..end {
-            let blocks = self.blocks_of(0, 0)?;
-            let sum = blocks.sums.get(number).map(|it| it.load(Ordering::Acquire));
-            let Some(sum) = sum.filter(|sum| *sum != NEVER) else {
-                continue;
-            };
-            let read = (self.file).read_at(&mut block, number as u64 * BLOCK_BYTES as u64);
-            if read.is_ok() && checksum(number, &block) == sum {
-                blocks.confirm(number);
-            } else if read.is_ok() && blocks.is_unconfirmed(number) {
-                has_doubt = true;
-            } else {
-                drop(blocks);
-                self.scrub_alone(number, &mut block)?;
-            }
-        }
-        Ok((if end < count { end } else { 0 }, has_doubt))
-    }
-
-    /// Checks a block again while no other thread can write it.
-    fn scrub_alone(&self, number: usize, block: &mut [u8]) -> io::Result<()> {
-        let blocks = self.blocks.write().unwrap_or_else(PoisonError::into_inner);
-        if number >= blocks.sums.len() {
-            return Ok(());
-        }
-        self.read_block(&blocks, number, block).inspect_err(|why| {
-            if is_rot(why) && !is_damage(why) {
-                self.give_up();
-            }
-        })
+        damage
     }
 
     fn write_block(&self, blocks: &Blocks, number: usize, block: &[u8]) -> io::Result<()> {
@@ -338,6 +329,39 @@ impl StorageBackend for SharedFile {
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
         self.0.write(offset, data)
     }
+}
+
+/// Reads, and tells a bad sector from a disk that fails as a whole. A bad sector is damage: it fails
+/// twice, while the file is readable at one of the offsets in `probes`.
+fn read_or_probe(
+    file: &dyn File,
+    bytes: &mut [u8],
+    offset: u64,
+    mut probes: impl Iterator<Item = u64>,
+) -> io::Result<()> {
+    let why = match file.read_at(bytes, offset) {
+        Err(why) if is_read_error(&why) => why,
+        read => return read,
+    };
+    if !probes.any(|probe| file.read_uncached(&mut [0], probe).is_ok()) {
+        let advice = format!("if that persists, move {DATABASE_FILE} and {SUMS_FILE} away");
+        return Err(io::Error::other(format!("{why} ({advice})")));
+    }
+    file.read_at(bytes, offset)
+        .map_err(|why| match is_read_error(&why) {
+            true => unreadable(offset, &why),
+            false => why,
+        })
+}
+
+fn unreadable(offset: u64, why: &io::Error) -> io::Error {
+    let what = format!("the disk cannot read the bytes from {offset} on: {why}");
+    io::Error::new(io::ErrorKind::InvalidData, what)
+}
+
+fn changed(offset: u64) -> io::Error {
+    let what = format!("the {BLOCK_BYTES} bytes at byte {offset} are not those that were written");
+    io::Error::new(io::ErrorKind::InvalidData, what)
 }
 
 /// Splits `bytes` bytes from `offset` on by block: its number, the offset in it, and the range of

@@ -11,7 +11,7 @@
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, mpsc};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use redb::{Builder, Durability, ReadOnlyTable, ReadableDatabase};
 use tracing::error;
@@ -23,15 +23,12 @@ use super::trouble::{Trouble, io_error};
 use super::waiting::Waiting;
 use crate::disk::aside::aside_name;
 use crate::disk::folder::Folder;
+use crate::disk::scrub_budget::{SHORT_PERIOD, ScrubBudget};
 use crate::execution::state_machine::{ChunkSource, SnapshotReader};
 use crate::platform::{self, Background, Next, Worker};
 
 /// The keys after one commit.
 pub(super) type Committed = Arc<ReadOnlyTable<Bytes, Bytes>>;
-
-/// The scrub of a kept database reads 2 MiB a second, and rests between two passes.
-const SCRUB_EVERY: Duration = Duration::from_millis(125);
-const SCRUB_REST: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy)]
 pub(super) enum Part {
@@ -65,6 +62,7 @@ impl Database {
         mut file: CheckedFile,
         cache_bytes: usize,
         trouble: Trouble,
+        budget: &Arc<ScrubBudget>,
     ) -> io::Result<Database> {
         file.failure = Arc::clone(&trouble.cause);
         let (closed, folder) = (Arc::clone(&file.closed), file.folder.clone());
@@ -73,14 +71,14 @@ impl Database {
         let file = Arc::new(file);
         let tables = builder.create_with_backend(SharedFile(Arc::clone(&file)));
         let tables = Arc::new(tables.map_err(io_error)?);
-        let (mut scrub, mut scrub_at) = (Scrub::default(), platform::now() + SCRUB_REST);
+        let (mut scrub, budget) = (Scrub::default(), Arc::clone(budget));
+        let mut scrub_at = platform::now() + SHORT_PERIOD.min(budget.period(0));
         let ((commits, waiting), (results, done)) = (mpsc::channel::<Commit>(), mpsc::channel());
         let own = Arc::clone(&tables);
         let work = move |now: Instant, is_stopping: bool| {
             if folder.is_some() && now >= scrub_at && !is_stopping {
                 scrub_at = match scrub.step(&file, &own) {
-                    Ok(true) => now + SCRUB_REST,
-                    Ok(false) => now + SCRUB_EVERY,
+                    Ok(progress) => scrub.next_due(&progress, &budget, now),
                     Err(why) => {
                         let noted = trouble.note("read it", &why);
                         error!("{noted}");

@@ -12,6 +12,7 @@ use super::trouble::{Trouble, io_error};
 use super::{DATABASE_FILE, DiskKeyValue};
 use crate::disk::aside::{aside_name, is_damage, set_aside};
 use crate::disk::folder::Folder;
+use crate::disk::scrub_budget::ScrubBudget;
 use crate::execution::state_machine::{ChunkSource, Keeper, SnapshotReader, StateTrouble};
 use crate::store::key_value::image::{self, Image};
 use crate::store::key_value::pages::Pages;
@@ -26,6 +27,14 @@ impl DiskKeyValue {
         folder: &Arc<dyn Folder>,
         cache_bytes: usize,
     ) -> Result<DiskKeyValue, StateTrouble> {
+        DiskKeyValue::open_with(folder, cache_bytes, &Arc::default())
+    }
+
+    pub(crate) fn open_with(
+        folder: &Arc<dyn Folder>,
+        cache_bytes: usize,
+        budget: &Arc<ScrubBudget>,
+    ) -> Result<DiskKeyValue, StateTrouble> {
         let trouble = Trouble::of(folder.path().join(DATABASE_FILE));
         let names = folder
             .list()
@@ -34,7 +43,7 @@ impl DiskKeyValue {
         // An earlier run that found a damaged block has set the checksums aside.
         let mut is_damaged = has(&aside_name(SUMS_FILE)) && !has(&aside_name(DATABASE_FILE));
         if has(SUMS_FILE) {
-            match DiskKeyValue::reopen(folder, cache_bytes, trouble.clone()) {
+            match DiskKeyValue::reopen(folder, cache_bytes, trouble.clone(), budget) {
                 Ok(Some(store)) => return Ok(store),
                 Ok(None) => {}
                 Err(why) if trouble.cause.get().is_some_and(is_damage) => {
@@ -49,7 +58,7 @@ impl DiskKeyValue {
         for name in [SUMS_FILE, DATABASE_FILE].iter().filter(|_| is_damaged) {
             set_aside(&**folder, name).map_err(|why| trouble.note("set it aside", &why))?;
         }
-        DiskKeyValue::create_in(&**folder, Some(folder), cache_bytes)
+        DiskKeyValue::create_in(&**folder, Some(folder), cache_bytes, budget)
     }
 
     /// None if the earlier run kept nothing. After an error, `trouble` has that of the files, if any.
@@ -57,6 +66,7 @@ impl DiskKeyValue {
         folder: &Arc<dyn Folder>,
         cache_bytes: usize,
         trouble: Trouble,
+        budget: &Arc<ScrubBudget>,
     ) -> io::Result<Option<DiskKeyValue>> {
         let file = folder.open(DATABASE_FILE);
         let file = file.and_then(|file| CheckedFile::open(file, folder));
@@ -65,7 +75,7 @@ impl DiskKeyValue {
                 .cause
                 .set(io::Error::new(why.kind(), why.to_string()));
         })?;
-        let database = Database::start(file, cache_bytes, trouble.clone())?;
+        let database = Database::start(file, cache_bytes, trouble.clone(), budget)?;
         let mut chunks = match database.kept(Part::Length) {
             Err(why) if why.kind() == io::ErrorKind::NotFound && trouble.cause.get().is_none() => {
                 return Ok(None);

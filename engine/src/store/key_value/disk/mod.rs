@@ -19,7 +19,7 @@
 //! it. It counts among f until it is started again.
 //!
 //! *Cost.* Memory: `cache_bytes` for database pages, at most three times 16 MiB of changes, as much
-//! for each image that is being read, and 2 MiB of checksums for each GiB of the file. Each operation
+//! for each image that is being read, and 4 MiB of checksums for each GiB of the file. Each operation
 //! looks up its key in the changes and, if necessary, in the database. A commit rewrites every changed
 //! page of 4 KiB. Execution waits for it only if 16 MiB of changes have piled up meanwhile. The
 //! database does not reuse pages while an image holds them.
@@ -55,6 +55,7 @@ use super::map::Map;
 use super::steps;
 use super::undo::UndoLog;
 use crate::disk::folder::Folder;
+use crate::disk::scrub_budget::ScrubBudget;
 use crate::execution::changes::ChangedKeys;
 use crate::execution::executor::image_digest;
 use crate::execution::state_machine::{
@@ -92,20 +93,21 @@ impl DiskKeyValue {
     /// Creates an empty store in `folder`, in place of one of an earlier run. `cache_bytes` is the
     /// memory for database pages.
     pub fn create(folder: &dyn Folder, cache_bytes: usize) -> Result<DiskKeyValue, StateTrouble> {
-        DiskKeyValue::create_in(folder, None, cache_bytes)
+        DiskKeyValue::create_in(folder, None, cache_bytes, &Arc::default())
     }
 
     fn create_in(
         folder: &dyn Folder,
         kept_in: Option<&Arc<dyn Folder>>,
         cache_bytes: usize,
+        budget: &Arc<ScrubBudget>,
     ) -> Result<DiskKeyValue, StateTrouble> {
         let trouble = Trouble::of(folder.path().join(DATABASE_FILE));
         let make = || {
             folder.remove_if_present(SUMS_FILE)?;
             folder.remove_if_present(DATABASE_FILE)?;
             let file = CheckedFile::new(folder.create(DATABASE_FILE)?).kept_in(kept_in);
-            let database = Database::start(file, cache_bytes, trouble.clone())?;
+            let database = Database::start(file, cache_bytes, trouble.clone(), budget)?;
             Ok((database.empty()?, database))
         };
         let (committed, database) = make().map_err(|why| trouble.note("make it", &why))?;
@@ -447,5 +449,7 @@ impl SnapshotReader for DiskImage {
     }
 }
 
+#[cfg(test)]
+mod bad_sector_tests;
 #[cfg(test)]
 mod tests;

@@ -1,22 +1,36 @@
 //! Reads a kept database slowly, so that damage is found while other copies are sound.
 //!
-//! A pass compares each block with its checksum. An earlier run may have overwritten free blocks after
+//! A pass compares each block on the device with its checksum. An earlier run may have overwritten free blocks after
 //! its last sync, and only the database knows which blocks are free. So after the first such difference,
 //! the scrub reads all tables once. That fails if they use a block that differs.
 
+#![expect(clippy::disallowed_types, reason = "its thread says what time it is")]
+
 use std::io;
 use std::ops::Bound;
+use std::sync::atomic::Ordering;
+use std::time::Instant;
 
 use redb::{ReadableDatabase, TableError};
 
 use super::checked_file::{CheckedFile, SCRUBBED_BYTES};
 use super::tables::{KEPT, KEYS};
 use super::trouble::io_error;
+use crate::disk::scrub_budget::ScrubBudget;
 
 #[derive(Default)]
 pub(super) struct Scrub {
     next_block: usize,
     tables: Tables,
+    pass_began: Option<Instant>,
+    pass_bytes: u64,
+}
+
+/// What one step has done.
+pub(super) struct Progress {
+    bytes: usize,
+    repairs: u64,
+    ends_pass: bool,
 }
 
 /// How far the scrub has read the tables.
@@ -30,21 +44,44 @@ enum Tables {
 }
 
 impl Scrub {
-    /// Reads a little. Returns whether that ends a pass.
-    pub fn step(&mut self, file: &CheckedFile, database: &redb::Database) -> io::Result<bool> {
+    /// Reads a little.
+    pub fn step(&mut self, file: &CheckedFile, database: &redb::Database) -> io::Result<Progress> {
+        let mut progress = Progress {
+            bytes: SCRUBBED_BYTES,
+            repairs: 0,
+            ends_pass: false,
+        };
         self.tables = match &self.tables {
             Tables::KeptAfter(after) => read_kept(database, *after)?,
             Tables::KeysAfter(after) => read_keys(database, after.as_ref().map(Vec::as_slice))?,
             Tables::NoDoubt | Tables::Read => {
-                let has_doubt;
-                (self.next_block, has_doubt) = file.scrub(self.next_block)?;
-                if !has_doubt || matches!(self.tables, Tables::Read) {
-                    return Ok(self.next_block == 0);
+                let step = file.scrub(self.next_block)?;
+                progress.bytes = step.bytes;
+                progress.repairs = step.repairs;
+                if !step.has_doubt || matches!(self.tables, Tables::Read) {
+                    self.next_block = step.next_block;
+                    self.pass_bytes += step.bytes as u64;
+                    progress.ends_pass = step.next_block == 0;
+                    return Ok(progress);
                 }
                 Tables::KeptAfter(Bound::Unbounded)
             }
         };
-        Ok(false)
+        Ok(progress)
+    }
+
+    /// Counts a step that began `now`. Returns the time of the next one.
+    pub fn next_due(&mut self, step: &Progress, budget: &ScrubBudget, now: Instant) -> Instant {
+        budget
+            .uncounted_repairs
+            .fetch_add(step.repairs, Ordering::Relaxed);
+        let paid_at = now + budget.spend(step.bytes as u64, now);
+        let began = *self.pass_began.get_or_insert(now);
+        if !step.ends_pass {
+            return paid_at;
+        }
+        self.pass_began = None;
+        paid_at.max(began + budget.period(std::mem::take(&mut self.pass_bytes)))
     }
 }
 
@@ -93,7 +130,7 @@ mod tests {
         let file = Arc::new(CheckedFile::open(folder.open(DATABASE_FILE)?, &folder)?);
         let database = redb::Builder::new().create_with_backend(SharedFile(Arc::clone(&file)));
         let (database, mut scrub) = (database.expect("a start reads no keys"), Scrub::default());
-        while !scrub.step(&file, &database)? {}
+        while !scrub.step(&file, &database)?.ends_pass {}
         Ok(matches!(scrub.tables, Tables::Read))
     }
 

@@ -29,7 +29,7 @@ const MARK: &str = "# The file `manifest` lists the files of this backup.\n";
 const PIECE_BYTES: usize = 1 << 20;
 
 /// The checksums of the files, by their paths within the backup.
-pub(super) struct Manifest(BTreeMap<String, u128>);
+pub(crate) struct Manifest(BTreeMap<String, u128>);
 
 impl Manifest {
     /// Writes the manifest, and then the cluster file. So an interrupted copy is no backup.
@@ -76,6 +76,10 @@ impl Manifest {
             is_inside.then_some((name.to_owned(), u128::from_str_radix(sum, 16).ok()?))
         });
         files.collect::<Option<_>>().map(Manifest)
+    }
+
+    pub fn checksums(&self) -> &BTreeMap<String, u128> {
+        &self.0
     }
 
     /// Whether it has this file, or a file in this folder.
@@ -129,7 +133,7 @@ fn checksum(path: &Path) -> io::Result<u128> {
 }
 
 /// Copies the file or folder `name` into the folder `to`, durably, if `from` has it.
-pub(super) fn copy_if_present(from: &Path, to: &Path, name: &str) -> io::Result<()> {
+pub(crate) fn copy_if_present(from: &Path, to: &Path, name: &str) -> io::Result<()> {
     let (source, target) = (from.join(name), to.join(name));
     if file_system::is_folder(&source) {
         DiskFolder::create(&target)?;

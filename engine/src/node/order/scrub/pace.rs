@@ -1,0 +1,91 @@
+//! Keeps one job of the scrub within the node's rate and period.
+
+use std::io;
+use std::path::Path;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use crate::disk::file_system::{self, Access};
+use crate::disk::scrub_budget::SHORT_PERIOD;
+use crate::node::order::upkeep::Upkeep;
+use crate::platform;
+
+/// A job pauses after it has read this much. Bytes.
+const STEP_BYTES: usize = 256 << 10;
+
+pub(super) struct Pace<'a> {
+    pub upkeep: &'a Upkeep,
+    /// What was read since the last pause, and in this pass. Bytes.
+    unpaid: usize,
+    in_pass: u64,
+    pass_began: Instant,
+    is_hurried: bool,
+}
+
+impl Pace<'_> {
+    pub fn new(upkeep: &Upkeep) -> Pace<'_> {
+        Pace {
+            upkeep,
+            unpaid: 0,
+            in_pass: 0,
+            pass_began: platform::now(),
+            is_hurried: false,
+        }
+    }
+
+    /// Ignores the rate, because a reader waits for the repair.
+    pub fn hurried(upkeep: &Upkeep) -> Pace<'_> {
+        Pace {
+            is_hurried: true,
+            ..Pace::new(upkeep)
+        }
+    }
+
+    pub async fn on_read(&mut self, bytes: usize) {
+        self.unpaid += bytes;
+        self.in_pass += bytes as u64;
+        if self.unpaid >= STEP_BYTES {
+            self.pause(Duration::ZERO).await;
+        }
+    }
+
+    /// Waits as long as the rate demands, and at least for `least`.
+    pub async fn pause(&mut self, least: Duration) {
+        let budget = &self.upkeep.scrub.budget;
+        let bytes = std::mem::take(&mut self.unpaid) as u64;
+        let owed = if self.is_hurried {
+            budget.read_bytes.fetch_add(bytes, Ordering::Relaxed);
+            Duration::ZERO
+        } else {
+            budget.spend(bytes, platform::now())
+        };
+        self.upkeep.sleep(owed.max(least)).await;
+    }
+
+    /// Ends a pass. The next one begins after the period, or within seconds if it `is_urgent`.
+    pub async fn rest(&mut self, is_urgent: impl Fn() -> bool) {
+        let bytes = std::mem::take(&mut self.in_pass);
+        let due = self.pass_began + self.upkeep.scrub.budget.period(bytes);
+        loop {
+            let left = due.saturating_duration_since(platform::now());
+            self.pause(left.min(SHORT_PERIOD)).await;
+            if platform::now() >= due || is_urgent() {
+                break;
+            }
+        }
+        self.pass_began = platform::now();
+    }
+
+    /// Gives `take` all bytes of a file, as the device has them.
+    pub async fn read(&mut self, path: &Path, mut take: impl FnMut(&[u8])) -> io::Result<()> {
+        let file = file_system::open(path, Access::Read)?;
+        let size = usize::try_from(file.size()?).map_err(io::Error::other)?;
+        for offset in (0..size).step_by(STEP_BYTES) {
+            let mut bytes = vec![0; STEP_BYTES.min(size - offset)];
+            file.read_uncached(&mut bytes, offset as u64)?;
+            take(&bytes);
+            self.on_read(bytes.len()).await;
+        }
+        Ok(())
+    }
+}
