@@ -125,6 +125,7 @@ class FullDisks(unittest.TestCase):
         before = self.appended()
         for goal in range(before + 500, before + lines + 1, 500):
             self.wait_for_line(goal)
+        self.assertEqual(self.metric(1, "rationed_clients"), 0)
 
     def wait_for_line(self, number: int) -> None:
         self.wait(f"line {number} is appended", lambda: self.appended() >= number)
@@ -220,10 +221,12 @@ class FullDisks(unittest.TestCase):
                             os.posix_fallocate(file.fileno(), os.fstat(file.fileno()).st_size, step)
 
     def test_a_foreign_file_fills_large_disks_under_load(self) -> None:
-        self.begin(mebibytes=(2048,) * 4)
+        self.begin(mebibytes=(512,) * 4)
         self.produce()
-        self.wait_for_line(DISK_LINES)
+        self.appends_continue(1500)
         self.fill_with_foreign_files()
+        # The open segments and the larger reserve of such a disk take further lines.
+        self.appends_continue(1000)
         self.wait_until_full()
         self.follow("All disks fill", RETENTION="2MiB")
         self.appends_continue(1000)

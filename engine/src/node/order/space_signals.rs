@@ -46,7 +46,7 @@ impl Default for MeasuredSpace {
 }
 
 impl MeasuredSpace {
-    /// How much one client may waste.
+    /// How much a read-only client, or empty decrees, may waste.
     pub fn allowance_bytes(&self) -> u64 {
         (self.spare_bytes / 8).clamp(ALLOWANCE_BYTES_MIN, ALLOWANCE_BYTES_MAX)
     }

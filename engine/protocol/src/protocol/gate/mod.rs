@@ -30,6 +30,9 @@ use crate::types::{ClientId, Decree, NodeId, Regency, Time};
 const TRICKLE_BYTES: u64 = 4 << 10;
 /// The largest bundle of a client that passes while space is short.
 const SMALL_BYTES_MAX: usize = 4 << 10;
+/// One lost bundle makes gaps of all that a correct producer has in flight: 64 batches of 256 KiB.
+/// So this allowance cannot shrink with the disk.
+const WRITER_ALLOWANCE_BYTES: u64 = 64 << 20;
 const ACCUSATION_LASTS: Duration = Duration::from_hours(24);
 /// Empty decrees at this pace cost less than the trickle.
 const SLOW_FILL_EVERY: Duration = Duration::from_millis(80);
@@ -46,6 +49,7 @@ pub struct GateReadings {
     pub wants_snapshot: bool,
     /// None until the host has measured it.
     pub space: Option<Space>,
+    /// What a read-only client, or empty decrees, may waste on this disk.
     pub allowance_bytes: u64,
 }
 
@@ -98,6 +102,8 @@ pub(crate) struct Gate {
     own_ledger: Ledger,
     /// Counts the decrees of `regency`.
     leader_ledger: Ledger,
+    /// Takes its place while the gate is shut.
+    shut_ledger: Ledger,
     regency: Regency,
     suspicions: u64,
     /// With the end of each accusation.
@@ -183,6 +189,7 @@ impl Gate {
         }
         if std::mem::replace(&mut self.regency, ordering.regency) != ordering.regency {
             self.leader_ledger = Ledger::default();
+            self.shut_ledger = Ledger::default();
             self.snapshot_owed_since = None;
         }
         let mut has_news = std::mem::replace(&mut self.readings, port.readings) != port.readings;
@@ -250,6 +257,8 @@ impl Gate {
         let trickle = u64::try_from(trickle).unwrap_or(u64::MAX);
         self.own_ledger.forgive(trickle);
         self.leader_ledger.forgive(trickle);
+        self.shut_ledger
+            .forgive(self.shut_since.map_or(u64::MAX, |_| trickle));
         for credit in self.credits.values_mut() {
             add_credit(credit, trickle, self.readings.allowance_bytes);
         }
@@ -267,7 +276,7 @@ impl Gate {
         change: &RegencyChange,
         turn: &mut Turn<'_>,
     ) {
-        let (member, allowance) = (turn.member, self.readings.allowance_bytes);
+        let member = turn.member;
         // A leader that executes nothing could accuse nobody, and would be replaced again and again.
         if !member.proposers().minus(member.learners()).is_empty() {
             return;
@@ -275,24 +284,38 @@ impl Gate {
         if member.leads(ordering.regency) {
             let began_above = ordering.proposer.as_ref().map(Proposer::began_above);
             if change.is_leading() && began_above.is_some_and(|top| top < usage.decree) {
-                self.on_own_usage(usage, turn.now);
+                self.on_own_usage(usage, turn);
             }
             return;
         }
-        if self.has_stayed_shut(turn) {
+        let is_shut = self.has_stayed_shut(turn);
+        if is_shut {
             usage.earned_bytes = 0;
         }
         let is_old = || usage.decree.plus(member.window()) < ordering.progress(member);
         if usage.earned_bytes < usage.cost_bytes && is_old() {
             return;
         }
-        if self.leader_ledger.charge(usage) > 2 * allowance {
+        let is_excessive = if is_shut {
+            self.shut_ledger.charge(usage) > 2 * self.readings.allowance_bytes
+        } else {
+            let debt = self.leader_ledger.charge(usage);
+            self.exceeds_allowance(debt / 2, usage.client, member)
+        };
+        if is_excessive {
             self.leader_ledger = Ledger::default();
+            self.shut_ledger = Ledger::default();
             self.suspect(turn);
         }
     }
 
-    fn on_own_usage(&mut self, usage: Usage, now: Time) {
+    fn exceeds_allowance(&self, debt: u64, client: Option<ClientId>, member: &Member) -> bool {
+        let is_read_only = |client| member.verifier.directory().is_read_only(client);
+        debt > WRITER_ALLOWANCE_BYTES
+            || debt > self.readings.allowance_bytes && client.is_none_or(is_read_only)
+    }
+
+    fn on_own_usage(&mut self, usage: Usage, turn: &Turn<'_>) {
         let (debt, allowance) = (self.own_ledger.charge(usage), self.readings.allowance_bytes);
         let Some(client) = usage.client else {
             return;
@@ -300,11 +323,11 @@ impl Gate {
         if let Some(credit) = self.credits.get_mut(&client) {
             add_credit(credit, usage.earned_bytes, allowance);
         }
-        if debt > allowance
+        if self.exceeds_allowance(debt, usage.client, turn.member)
             && usage.earned_bytes < usage.cost_bytes
             && self.accused.len() < ACCUSED_MAX
         {
-            self.accused.insert(client, now + ACCUSATION_LASTS);
+            self.accused.insert(client, turn.now + ACCUSATION_LASTS);
         }
     }
 

@@ -7,7 +7,7 @@ use crate::protocol::submitting::gate_port;
 use crate::protocol::testing::{Effect, TestNode, bundle, client, six};
 use crate::types::{Party, Seq, SessionId};
 
-const ALLOWANCE: u64 = 1 << 20;
+const ALLOWANCE: u64 = 64 << 20;
 const LEADER: u8 = 0;
 const FOLLOWER: u8 = 5;
 
@@ -219,5 +219,15 @@ fn a_liar_that_keeps_asking_for_empty_decrees_gets_a_trickle() {
             if debt == 0 { 16 } else { 10 },
             "16 may be in flight"
         );
+    }
+}
+
+#[test]
+fn a_window_of_gaps_costs_a_producer_and_its_leader_nothing_on_a_small_disk() {
+    for me in [LEADER, FOLLOWER] {
+        let mut node = Node::new(me);
+        gate_port(&node.node.replica).readings.allowance_bytes = 1 << 20;
+        node.executes(Some(id()), 32 << 20, 0);
+        assert!(node.accused().is_empty() && !node.has_suspected());
     }
 }
