@@ -119,6 +119,12 @@ class Rot(unittest.TestCase):
     def test_the_page_cache_hides_nothing(self) -> None:
         self.begin()
         self.rot_each_kind(then=None)
+        self.restart_from_device()
+        self.assertEqual(list(self.folder.rglob("*.damaged")), [])
+
+    def test_a_start_takes_a_database_that_was_repaired_from_the_page_cache(self) -> None:
+        self.begin()
+        self.rot(self.folder / "state/key-value.sums", 100, then=None)
         self.rot(*self.value_in_database(), then=None)
         self.restart_from_device()
         self.assertIn("begins on disk", self.cluster.log(NAME))
