@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use twostep_protocol::__private::Rule;
+
 use crate::disk::lock;
 use crate::execution::notes::Note;
 use crate::message::batch::Batch;
@@ -62,6 +64,12 @@ impl AgeLimit {
         let last = (searched..self.young).rfind(|decree| self.may_have_operations(*decree));
         let unsearched = (searched > before).then(|| searched - 1);
         self.expired = self.expired.max(last.or(unsearched).unwrap_or(0));
+        let order = &self.history.order;
+        if Rule::AgreedRetention.holds_in(order.configuration().version()) {
+            // Idle consumers rest at this decree, however many empty ones follow.
+            let newest = order.recent.retention().state().newest_operation;
+            self.expired = self.expired.min(newest);
+        }
         self.history.release();
     }
 
