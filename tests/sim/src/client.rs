@@ -12,6 +12,7 @@ mod processes;
 pub(crate) mod producing;
 mod reading;
 mod recording;
+pub(crate) mod retaining;
 mod storing;
 mod visiting;
 
@@ -38,6 +39,7 @@ use self::processes::Impatience;
 use self::producing::{Producing, Records};
 use self::reading::Read;
 use self::recording::{Appended, Intent};
+use self::retaining::RetentionCalls;
 use self::storing::{Parts, StoreUser};
 use crate::byzantine::clients::{ClientMessage, ClientSendHook};
 use crate::checkers::history::Counter;
@@ -64,6 +66,7 @@ pub struct SimClient {
     pub link: u32,
     pub store: StoreUser,
     producing: Option<Producing>,
+    pub(crate) retention: RetentionCalls,
     /// Whether the cluster orders a read that got no answer. One with an external state does not.
     pub(crate) orders_questions: bool,
     random: Random,
@@ -244,6 +247,7 @@ impl SimClient {
             orders_questions: true,
             store: StoreUser::new(seed, place),
             producing: None,
+            retention: RetentionCalls::default(),
             random,
             visit,
             impatience: None,
@@ -426,6 +430,7 @@ impl SimClient {
             self.sessions.get_mut(&handle).expect("it is open").newest = Some(self.token);
         }
         for handle in handles {
+            self.send_retention_call(handle, now);
             while self.can_call(handle, &self.sessions[&handle])
                 && (self.asked > 0 || self.busy && self.sessions[&handle].rests_until <= now)
             {
@@ -597,6 +602,11 @@ impl SimClient {
                 End::Open(None) => {
                     self.sessions.remove(&session);
                     self.count_timeout();
+                }
+                End::Call { token, end }
+                    if self.retention.open.is_some_and(|it| it.token == token) =>
+                {
+                    self.end_retention_call(session, end);
                 }
                 End::Call { token, end } if self.changes.contains_key(&token) => {
                     let request = self.changes.remove(&token);

@@ -14,6 +14,7 @@
 //!    everything, and all states must be equal;
 //! 6. **endings**: a lying leader must serve lone calls in time, and a distant follower must begin. Then all
 //!    writers die, and the leader too. A fresh read and a new follower must get all that was acknowledged.
+//!    At last, f+1 learners alone must serve the order.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -498,7 +499,7 @@ fn next_step(
     world: &mut World<'_>,
     sector_seed: &mut Option<u64>,
 ) -> Result<Option<u64>, Violation> {
-    if world.operate()? {
+    if world.operate()? || world.endanger_retention()? {
         return Ok(Some(CALLS_PER_STEP));
     }
     if let Some(calls) = world.delay_messages() {
@@ -552,7 +553,10 @@ fn run_endings(world: &mut World<'_>, seed: u64) -> Result<(), Failure> {
     if let Some(what) = world.find_slow_call()? {
         return Err(Failure::Stall(what));
     }
-    world.outlive_writers(seed).map_err(|unread| match unread {
+    let read = world
+        .outlive_writers(seed)
+        .and_then(|()| world.read_without_quorum(seed));
+    read.map_err(|unread| match unread {
         Unread::Violation(violation) => Failure::Violation(violation),
         Unread::Stall(what) => Failure::Stall(what),
     })

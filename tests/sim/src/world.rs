@@ -36,6 +36,7 @@ mod progress;
 mod promptness;
 mod queue;
 mod restoring;
+mod retention;
 mod retried;
 mod rot;
 mod salvaging;
@@ -73,6 +74,7 @@ use self::node::Node;
 use self::operator::Operator;
 use self::producers::Producers;
 use self::queue::{NodeEvent, Queue, ScheduledEvent};
+use self::retention::Retaining;
 use self::retried::RetriedRequests;
 pub use self::standstill::{Goal, Milestones};
 use self::watch::SimWatch;
@@ -109,6 +111,7 @@ pub struct World<'f> {
     disaster: Option<salvaging::Disaster>,
     late: Option<LateMessages>,
     producers: Producers,
+    retaining: Retaining,
     key_limits: KeyLimits,
     mirror: Option<SimMirror>,
     watch: Option<SimWatch>,
@@ -238,26 +241,14 @@ impl<'f> World<'f> {
         } else {
             0..0
         };
+        let retaining = if has_operator {
+            Retaining::draw(&mut scenario, seed)
+        } else {
+            Retaining::plain(seed)
+        };
         let (model, f, roles) = (scenario.model, scenario.f, scenario.roles());
-        let configuration = configuration_of(model, f, roles.clone(), scenario.limits);
-        let configuration = configuration.map(|one| one.with_version(scenario.version));
+        let configuration = Arc::new(first_configuration(&scenario, &retaining));
         let mix = scenario.clients.mix;
-        let owners = (0..scenario.clients.count).filter(|place| mix.identity_of(*place) == *place);
-        let entries = owners.map(|place| ClientEntry {
-            trusted: scenario
-                .strategy_of(place)
-                .map_or(is_trusted(place), |name| name == BAD_SIGNATURE.name),
-            ..ClientEntry::new(client_identity(place).public())
-        });
-        let clients = ClientDirectory::new(entries);
-        let ends = scenario.faults.iter().any(|fault| fault.what.ends_epoch());
-        let admins = (ends || mix.revoked.is_some() || scenario.spares > 0).then(|| Admins {
-            identities: vec![client_identity(0).public()],
-            needed: 1,
-        });
-        let configuration =
-            configuration.and_then(|one| one.with_clients(clients, admins.unwrap_or_default()));
-        let configuration = Arc::new(configuration.expect("a scenario's numbers fit each other"));
         let (nodes, byzantine) = (roles.len() + scenario.spares, factory.byzantine());
         let first = Membership { model, f, roles };
         let pool = Pool::default();
@@ -298,6 +289,7 @@ impl<'f> World<'f> {
             disaster: salvaging::Disaster::draw(seed).filter(|_| has_operator),
             late: None,
             producers: Producers::new(seed),
+            retaining,
             key_limits: KeyLimits::STATED,
             mirror: None,
             watch: (mix.store_per_mille > 0).then(|| SimWatch::new(seed)),
@@ -363,9 +355,11 @@ impl<'f> World<'f> {
         }
         if has_operator {
             world.draw_distance(seed);
+            world.add_hostile_client(seed);
         }
         for id in (0..nodes).map(node_id) {
-            let node = world.new_node(id, seed);
+            let mut node = world.new_node(id, seed);
+            world.retaining.add_node(id, &mut node.options);
             world.nodes.0.push(node);
         }
         for id in first.nodes().iter() {
@@ -535,4 +529,37 @@ impl<'f> World<'f> {
         self.copy_for_later(&event);
         self.queue.push(at, event);
     }
+}
+
+fn first_configuration(scenario: &Scenario, retaining: &Retaining) -> Configuration {
+    let configuration = configuration_of(
+        scenario.model,
+        scenario.f,
+        scenario.roles(),
+        scenario.limits,
+    );
+    let configuration = configuration.map(|one| one.with_version(scenario.version));
+    let mix = scenario.clients.mix;
+    let owners = (0..scenario.clients.count).filter(|place| mix.identity_of(*place) == *place);
+    let entries = owners.map(|place| ClientEntry {
+        trusted: scenario
+            .strategy_of(place)
+            .map_or(is_trusted(place), |name| name == BAD_SIGNATURE.name),
+        ..ClientEntry::new(client_identity(place).public())
+    });
+    let hostile = retaining.hostile.map(|place| ClientEntry {
+        trusted: is_trusted(place),
+        read_only: true,
+        ..ClientEntry::new(client_identity(place).public())
+    });
+    let clients = ClientDirectory::new(entries.chain(hostile));
+    let ends = scenario.faults.iter().any(|fault| fault.what.ends_epoch());
+    let has_admin = ends || mix.revoked.is_some() || scenario.spares > 0 || retaining.is_agreed;
+    let admins = has_admin.then(|| Admins {
+        identities: vec![client_identity(0).public()],
+        needed: 1,
+    });
+    let configuration =
+        configuration.and_then(|one| one.with_clients(clients, admins.unwrap_or_default()));
+    configuration.expect("a scenario's numbers fit each other")
 }

@@ -118,6 +118,7 @@ impl SimClient {
             self.store.unsettled.extend(session.appends);
         }
         self.reads.clear();
+        self.retention.open = None;
         self.fx.answers.clear();
         for (token, call) in std::mem::take(&mut self.calls) {
             self.on_ended(token, call, call_history::End::Unknown, now);

@@ -9,11 +9,12 @@
 //! ```
 //!
 //! A new guarantee is a variant of [`Guarantee`], a function in `RULES`, and a falsified history
-//! in `tests/`.
+//! in `tests/`. `kept/` judges retention while a run lasts.
 
 mod acknowledged;
 mod answer;
 mod history;
+pub(crate) mod kept;
 mod keys;
 mod order;
 mod origins;
@@ -55,6 +56,8 @@ pub enum Guarantee {
     Fenced,
     /// An answer about a name fits a state that the name had during the call.
     TrueVerdict,
+    /// An operation stays for its retention, and for its named consumers. Only admins shorten that.
+    Kept,
 }
 
 /// A guarantee that a history breaks.

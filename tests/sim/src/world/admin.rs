@@ -12,7 +12,7 @@ use twostep_engine::configuration::{PROTOCOL_VERSION, Roles, Successor};
 use twostep_engine::message::admin::{AdminRequest, Change, NumberedChange, SignedChange};
 use twostep_engine::message::batch::Batch;
 use twostep_engine::protocol::DiskHistory;
-use twostep_engine::types::{ClientId, Decree, NodeId, NodeSet};
+use twostep_engine::types::{ClientId, Decree, NodeId, NodeSet, Timestamp};
 
 use super::World;
 use crate::checkers::Finding;
@@ -85,6 +85,14 @@ impl World<'_> {
         self.reconfigure(&Membership::of(&self.configuration));
     }
 
+    /// As `cluster set time=now` does.
+    pub(super) fn set_time_back(&mut self, now: Timestamp) {
+        let same = Membership::of(&self.configuration);
+        let next = same.successor(&self.configuration, self.leader());
+        self.admin.between = vec![same.clone(), same];
+        self.send_change(Change::NextEpoch(next.to_bytes_setting_back(now)));
+    }
+
     /// Gives the roles of a node to a correct spare one, if f+1 other learners have the state.
     pub(super) fn replace_node(&mut self, old: NodeId) {
         let (mut next, candidates) = (Membership::of(&self.configuration), self.candidates());
@@ -134,6 +142,10 @@ impl World<'_> {
                 endings.request(decree, (client, request), cluster, barred);
             })?;
         endings.finish(decree, cluster);
+        if self.order_random.is_some() {
+            self.record_for_retention(&execution)?;
+            self.draw_retention_calls();
+        }
         let requests = std::mem::take(&mut self.history.admin_requests);
         let ordered = |sent: &mut Vec<u8>| requests.iter().any(|(_, request)| request == sent);
         self.admin.sent.take_if(ordered);
@@ -164,7 +176,8 @@ impl World<'_> {
     fn follow_plan(&mut self, ordered: &[(ClientId, Vec<u8>)]) {
         let plan = self.statements.endings.plan.as_ref();
         let absent = plan.map(|plan| plan.absent.clone()).unwrap_or_default();
-        for client in &mut self.clients[self.scenario.clients.count..] {
+        let first = self.scenario.clients.count + usize::from(self.retaining.hostile.is_some());
+        for client in &mut self.clients[first..] {
             client.gone |= absent.is_empty();
             if ordered.iter().any(|(sender, _)| *sender == client.id()) {
                 client.administer(AdminRequest::Ready.to_bytes());

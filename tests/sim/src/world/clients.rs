@@ -18,6 +18,9 @@ use crate::trace::TraceEvent;
 impl World<'_> {
     /// Starts or stops the workload of all clients.
     pub fn set_clients_busy(&mut self, busy: bool) {
+        if !busy {
+            self.drop_unsent_retention_calls();
+        }
         for client in 0..self.scenario.clients.count {
             self.clients[client].busy = busy;
             self.schedule_turn(client, self.now);

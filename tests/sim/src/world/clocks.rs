@@ -160,7 +160,13 @@ impl World<'_> {
             return found(Property::AgreedTime, what);
         }
         let before = self.clocks.agreed.range(..decree).next_back();
-        if before.is_some_and(|(_, before)| *before >= time) {
+        let may_fall_after = |before: Decree| {
+            let mut epochs = self.epochs.clusters.iter();
+            epochs.any(|epoch| {
+                epoch.time_set_back().is_some() && (before..decree).contains(&epoch.base())
+            })
+        };
+        if before.is_some_and(|(before, earlier)| *earlier >= time && !may_fall_after(*before)) {
             return found(Property::AgreedTime, format!("it stands still at {decree}"));
         }
         let correct = self.epochs.members.minus(self.byzantine);

@@ -10,7 +10,7 @@ use twostep_engine::__private::{Holdings, Rule, StorageStatus};
 use twostep_engine::configuration::Configuration;
 use twostep_engine::execution::notes::Note;
 use twostep_engine::order::Learners;
-use twostep_engine::order::messages::{Answer, Question};
+use twostep_engine::order::messages::{Answer, Content, Question, Topic};
 use twostep_engine::order::reader::Reader;
 use twostep_engine::types::{Decree, NodeId, NodeSet};
 
@@ -60,29 +60,45 @@ impl World<'_> {
     /// Only the copies of these nodes remain.
     pub(super) fn forfeit(&mut self, remaining: NodeSet) {
         let all = self.holdings(remaining);
-        let is_lost = |decree: &u64| all.iter().all(|one| one.lacks(*decree));
+        let is_lost = |decree: &u64| all.iter().all(|one| !one.has(*decree));
         self.forfeited
             .extend((1..=self.decrees().0).filter(is_lost));
     }
 
-    /// Retention has removed no decree from this one on.
-    pub(super) fn floor(&self) -> u64 {
+    /// What nodes say that they have removed. It excuses no decree that the manual promises.
+    pub(super) fn highest_floor(&self) -> u64 {
         let all = self.holdings(self.configuration.learners());
         all.iter().map(|one| one.floor).fold(1, u64::max)
     }
 
-    /// The first decree from which on all live learners must have the order, or get it.
+    /// The manual promises an order on disk only from protocol version 2 on. Learners must repair
+    /// older decrees, too, unless one of them has given these up.
+    fn stored_from(&self) -> u64 {
+        let promising = self
+            .epochs
+            .clusters
+            .iter()
+            .find(|epoch| epoch.version() > 1);
+        match promising.map_or(self.decrees(), |epoch| epoch.base()) {
+            Decree::NONE => 1,
+            last => self.highest_floor().min(last.0 + 1),
+        }
+    }
+
+    /// No learner was ever allowed to lose a decree from this one on.
+    pub(super) fn owed_by_all_from(&self) -> u64 {
+        self.kept_by_all_from().max(self.stored_from())
+    }
+
+    /// The first decree from which on all live learners must have the order, or get it. The repair
+    /// has been judged, so nothing can fill the gaps that are left.
     pub(super) fn promised_from(&self) -> u64 {
         let all = self.holdings(self.live_learners());
-        let lacked = |decree: &u64| {
-            all.iter()
-                .any(|one| one.lacks(*decree) && *decree < one.end)
-        };
-        let decrees = self.floor()..self.decrees().0 + 1;
-        decrees
-            .clone()
+        let lacked = |decree: &u64| all.iter().any(|one| !one.has(*decree) && *decree < one.end);
+        let first = self.owed_by_all_from();
+        (first..=self.decrees().0)
             .rfind(lacked)
-            .map_or(decrees.start, |decree| decree + 1)
+            .map_or(first, |decree| decree + 1)
     }
 
     fn is_linked(&self, decree: u64) -> bool {
@@ -93,21 +109,19 @@ impl World<'_> {
             && epoch.is_some_and(|it| Rule::LinkedNotes.holds_in(it.version()))
     }
 
-    /// The newest decree that a live learner lacks although the others can prove it.
+    /// The newest decree that a live learner should have, and lacks although the others can prove it.
     fn unrepaired(&self) -> Option<(NodeId, u64)> {
         let (live, quorum) = (self.live_learners(), self.configuration.quorums().reply);
         let all = Vec::from_iter(live.iter().zip(self.holdings(live)));
         let end = all.iter().map(|(_, one)| one.end).min()?;
         let mut has_next = true;
-        for decree in (self.floor()..end).rev() {
+        for decree in (self.stored_from()..end).rev() {
             let holders = all.iter().filter(|(_, one)| one.has(decree)).count();
             let is_linked = has_next && self.is_linked(decree) && self.is_linked(decree + 1);
             has_next = holders >= if is_linked { 1 } else { quorum };
-            if has_next && holders < all.len() {
-                return all
-                    .iter()
-                    .find(|it| !it.1.has(decree))
-                    .map(|it| (it.0, decree));
+            let mut lacking = all.iter().filter(|(_, one)| has_next && !one.has(decree));
+            if let Some((node, _)) = lacking.find(|(node, _)| decree >= self.kept_from(*node)) {
+                return Some((*node, decree));
             }
         }
         None
@@ -157,8 +171,11 @@ impl World<'_> {
     }
 
     fn check_copies(&mut self) -> Result<(), Finding> {
-        let (all, floor) = (self.holdings(self.configuration.learners()), self.floor());
-        let is_lost = |decree: &u64| all.iter().all(|one| one.lacks(*decree));
+        let (all, floor) = (
+            self.holdings(self.configuration.learners()),
+            self.owed_by_all_from(),
+        );
+        let is_lost = |decree: &u64| all.iter().all(|one| !one.has(*decree));
         for decree in (floor..=self.answered.0).filter(is_lost) {
             if !self.forfeited.contains(&decree) {
                 return found(
@@ -169,50 +186,53 @@ impl World<'_> {
             self.reached.note("decree lost beyond the promise");
         }
         let mut notes = Vec::new();
-        let bytes = self
-            .live_learners()
-            .iter()
-            .map(|node| self.read_copy(node, &mut notes));
-        let bytes = bytes
-            .collect::<Result<Vec<u64>, Finding>>()?
-            .into_iter()
-            .max();
-        let options = self.nodes.0.iter().map(|node| &node.options);
-        let kept = options.filter_map(|it| match (it.order_age_s, it.order_bytes) {
-            (0, 0) => None,
-            (0, bytes) => Some(bytes),
-            _ => Some(0),
-        });
-        let is_whole = self.promised_from() == floor && self.forfeited.is_empty();
-        // The manual promises an order on disk only from protocol version 2 on.
-        let mut epochs = self.epochs.clusters.iter();
-        let epoch = epochs.rfind(|epoch| epoch.base().0 + 1 < floor);
-        if epoch.is_some_and(|epoch| epoch.version() == 1) {
-            self.reached.note("order of version 1 not kept");
-        } else if floor > 1
-            && is_whole
-            && kept
-                .min()
-                .is_none_or(|kept| bytes.is_some_and(|it| it < kept))
-        {
-            let what = format!(
-                "a learner has removed the decrees below {floor}, and no retention allows that"
-            );
-            return found(Property::Durability, what);
+        for node in self.live_learners().iter() {
+            self.read_copy(node, &mut notes)?;
+            self.check_served(node)?;
         }
-        self.reached
-            .note_times("order removed by retention", (floor > 1).into());
+        self.reached.note_times(
+            "order of version 1 not kept",
+            (self.stored_from() > 1).into(),
+        );
+        self.reached.note_times(
+            "order removed by retention",
+            (self.highest_floor() > 1).into(),
+        );
         Ok(())
     }
 
+    /// A learner must call no operation expired that is within the retention.
+    fn check_served(&self, node: NodeId) -> Result<(), Finding> {
+        let (holdings, id) = (self.nodes[node].holdings(), node.0);
+        let first = self.served_from(node).max(self.kept_from(node));
+        let Some(decree) = (first..holdings.end).find(|decree| holdings.has(*decree)) else {
+            return Ok(());
+        };
+        let question = Question {
+            offset: decree + 1,
+            count: 1,
+            ..Question::about(Topic::Digests, decree)
+        };
+        match self
+            .ask_about_order(node, question)
+            .map(|answer| answer.content)
+        {
+            Some(Content::Lacks(next)) => found(
+                Property::Durability,
+                format!("n{id} must serve a cursor in decree {decree}, and skips to {next}"),
+            ),
+            _ => Ok(()),
+        }
+    }
+
     /// Reads all that a learner claims to have, and compares it with the order and with the `notes` of
-    /// other learners. Returns about as many bytes as its retention counts, and no fewer.
+    /// other learners.
     pub(super) fn read_copy(
         &self,
         node: NodeId,
         notes: &mut Vec<Option<Note>>,
-    ) -> Result<u64, Finding> {
-        let (holdings, id, mut bytes) = (self.nodes[node].holdings(), node.0, 0);
+    ) -> Result<(), Finding> {
+        let (holdings, id) = (self.nodes[node].holdings(), node.0);
         let mut next = holdings.floor.max(1);
         notes.resize(
             notes
@@ -234,7 +254,6 @@ impl World<'_> {
             };
             next = first + decrees.len() as u64;
             for (decree, one) in (first..).zip(decrees) {
-                bytes += (one.note.to_bytes().len() + one.note.length + 256) as u64;
                 let known = notes[usize::try_from(decree).expect("few decrees")]
                     .get_or_insert_with(|| one.note.clone());
                 if *known != one.note || !self.order.has(Decree(decree), one.batch.value()) {
@@ -245,6 +264,6 @@ impl World<'_> {
                 }
             }
         }
-        Ok(bytes)
+        Ok(())
     }
 }

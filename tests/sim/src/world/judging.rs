@@ -64,6 +64,7 @@ impl World<'_> {
                 Guarantee::OneOrder | Guarantee::WholeBatches | Guarantee::Prefix => {
                     Property::Order
                 }
+                Guarantee::Kept => Property::Durability,
                 Guarantee::NoInvention => Property::Validity,
                 Guarantee::RealTime | Guarantee::Acknowledged | Guarantee::TrueVerdict => {
                     Property::Linearizability
@@ -75,6 +76,7 @@ impl World<'_> {
         let mut witnessed = history.streams.iter().filter(|one| one.name == WITNESS);
         witnessed
             .try_for_each(|stream| self.check_producer_replies(&stream.entries))
+            .and_then(|()| self.check_retention_replies())
             .map_err(|finding| self.violation(finding))
     }
 
@@ -87,6 +89,10 @@ impl World<'_> {
             .unwrap_or_else(|| self.new_witness());
         if decree > Decree(1) && decree == self.configuration.base().next() {
             witness.enter(&self.configuration, None);
+            if let Some(time) = self.configuration.time_set_back() {
+                self.retaining.ledger.set_time_back(time.0);
+                self.reached.note("agreed time set back");
+            }
         }
         if self.configuration.version() < 4 {
             self.judging.last_decree_before_version_4 = decree.0;
@@ -103,7 +109,15 @@ impl World<'_> {
                     Executed(_) | ExecutedDigest(_) | ExecutedReplyGone
                 )
         });
-        let committed = committed.map(|reply| (reply.session, reply.seq)).collect();
+        let mut replies = BTreeMap::new();
+        let committed = committed.map(|reply| {
+            let name = (reply.session, reply.seq);
+            if let Outcome::Executed(bytes) = reply.outcome {
+                replies.insert(name, bytes.to_vec());
+            }
+            name
+        });
+        let committed = committed.collect();
         let executed = witness
             .stream()
             .lock()
@@ -115,6 +129,7 @@ impl World<'_> {
         Execution {
             decree: executed,
             committed,
+            replies,
             sessions_before,
         }
     }

@@ -4,6 +4,7 @@
 //! Nobody calls any more, so the nodes alone must decide the votes that the leader left open.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use twostep_engine::client::call_history::End;
@@ -17,6 +18,8 @@ use crate::workload::{self, Counter};
 
 /// How many of 1000 runs end so, if a correct leader may die, and if not. Liars often use up f.
 const PER_MILLE: (u64, u64) = (800, 250);
+/// How many of 1000 runs end with only f+1 learners.
+const NO_QUORUM_PER_MILLE: u64 = 200;
 /// The most calls that writers complete before they die.
 const CALLS_MAX: u64 = 20;
 /// A follower may need 500 attempts to call a decree gone. They take no time here.
@@ -49,7 +52,33 @@ impl World<'_> {
         self.write_and_die(random)?;
         let until = self.now + self.progress_bound() + self.rest_bound();
         self.read_afresh(until)?;
-        self.follow_afresh(needed, until + self.repair_bound(), random)
+        self.follow_afresh(needed..=self.answered, until + self.repair_bound(), random)
+    }
+
+    /// Stops all but f+1 correct learners, if the seed draws it. They must serve what they all have.
+    pub(crate) fn read_without_quorum(&mut self, seed: u64) -> Result<(), Unread> {
+        let random = &mut Random::fork(seed, "no quorum");
+        let mut correct = Vec::from_iter(self.correct_learners().iter());
+        let count = self.configuration.f() + 1;
+        if !random.chance(NO_QUORUM_PER_MILLE) || correct.len() < count {
+            return Ok(());
+        }
+        let survivors = NodeSet::from_iter(random.draw(&mut correct, count));
+        self.trace
+            .line(|| format!("all but {survivors:?} stop for good"));
+        for node in self.nodes_up().minus(survivors).iter() {
+            self.stop(node)?;
+        }
+        for client in &mut self.clients {
+            client.gone = true;
+        }
+        let executed = survivors.iter().map(|node| self.executed_by(node));
+        let needed = Decree(self.promised_from())..=executed.fold(self.answered, Decree::min);
+        // By then the survivors count the others as silent.
+        self.run(self.second() * 5, |_| false)?;
+        self.reached
+            .note_times("order read from f+1 learners", (!needed.is_empty()).into());
+        self.follow_afresh(needed, self.now, random)
     }
 
     fn nodes_up(&self) -> NodeSet {
@@ -148,16 +177,20 @@ impl World<'_> {
         Ok(())
     }
 
-    /// It begins at decree 1. From `needed` on, only retention may remove a decree.
+    /// It begins at decree 1. Only retention may remove a `needed` decree.
     fn follow_afresh(
         &mut self,
-        needed: Decree,
+        needed: RangeInclusive<Decree>,
         until: Time,
         random: &mut Random,
     ) -> Result<(), Unread> {
         let (mut reader, mut attempts) = (Reader::new(1, random.count(0, 9)), 0);
-        while reader.next_decree() <= self.answered.0 {
-            let (next, needed) = (reader.next_decree(), needed.max(Decree(self.floor())));
+        let (needed, last) = needed.into_inner();
+        while reader.next_decree() <= last.0 {
+            let (next, needed) = (
+                reader.next_decree(),
+                needed.max(Decree(self.owed_by_all_from())),
+            );
             let decrees = match self.read_order(&mut reader, random) {
                 Ok(decrees) => decrees,
                 Err(Missing::Gone { kept_from }) if next < needed.0 => {

@@ -431,11 +431,10 @@ impl World<'_> {
         Ok(())
     }
 
-    /// How many correct learners have a decree in memory.
+    /// How many correct learners have a decree in memory, and must serve it.
     fn holders_of(&self, decree: u64) -> usize {
         let has_it = |node: &NodeId| {
-            let own = &self.nodes[*node];
-            let has_expired = own.options.order_age_s > 0 && decree < own.holdings().floor;
+            let has_expired = decree < self.served_from(*node);
             let recent = self.stream(*node).lock();
             !has_expired
                 && recent
@@ -497,7 +496,7 @@ impl World<'_> {
         &mut self,
         top: Decree,
     ) -> Result<Option<twostep_engine::Digest>, Finding> {
-        let is_plain = self.floor() == 1 && top.0 < DECREES_MIN;
+        let is_plain = self.highest_floor() == 1 && top.0 < DECREES_MIN;
         if self.mirror.as_ref().is_some_and(|one| one.is_late) && is_plain {
             return Ok(None);
         }

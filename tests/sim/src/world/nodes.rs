@@ -249,10 +249,15 @@ impl<'f> World<'f> {
         }
         self.trace
             .event(TraceEvent::Question, node, &task.to_le_bytes());
+        let is_upkeep = computer.work_of(task) == Work::Upkeep;
+        let before = is_upkeep.then(|| self.holdings_to_judge(node)).flatten();
         let next = {
             let _entered = self.enter(node);
             computer.turn(task)
         };
+        if let Some(before) = before {
+            self.judge_deletion(node, &before)?;
+        }
         if computer.work_of(task) == Work::Execution {
             // The checkers see each state before the next task changes it.
             let now = self.now;

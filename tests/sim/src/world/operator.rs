@@ -234,7 +234,7 @@ impl World<'_> {
         !self.configuration.admins().identities.is_empty()
     }
 
-    fn while_idle<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> T {
+    pub(super) fn while_idle<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> T {
         self.set_clients_busy(false);
         let done = work(self);
         self.set_clients_busy(true);

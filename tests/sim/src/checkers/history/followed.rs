@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use twostep_engine::__private::retention::RetentionRequest;
 use twostep_engine::execution::notes;
 use twostep_engine::message::batch::{Request, RequestKind};
 use twostep_engine::message::part::{Append, Part};
@@ -20,6 +21,8 @@ pub(crate) struct Execution {
     pub decree: notes::ExecutedDecree,
     /// The calls that it answered as committed in this decree.
     pub committed: BTreeSet<Name>,
+    /// The replies that it gave in full.
+    pub replies: BTreeMap<Name, Vec<u8>>,
     pub sessions_before: usize,
 }
 
@@ -82,6 +85,7 @@ impl HistoryChecker {
             let operation = effect.unwrap_or_default();
             match request.kind {
                 RequestKind::Admin if producer_request(&request).is_some() => continue,
+                RequestKind::Admin if RetentionRequest::parse(operation).is_some() => continue,
                 RequestKind::Admin => {
                     self.administer(client, operation, on_admin);
                     continue;

@@ -1,5 +1,6 @@
 //! Each test shows that a history is clean, and then falsifies it.
 
+mod kept;
 mod producers;
 
 use super::Guarantee::{Acknowledged, Never, NoInvention, Once, OneOrder, RealTime, WholeBatches};
