@@ -549,12 +549,11 @@ fn first_configuration(scenario: &Scenario, retaining: &Retaining) -> Configurat
     });
     let hostile = retaining.hostile.map(|place| ClientEntry {
         trusted: is_trusted(place),
-        read_only: true,
         ..ClientEntry::new(client_identity(place).public())
     });
     let clients = ClientDirectory::new(entries.chain(hostile));
     let ends = scenario.faults.iter().any(|fault| fault.what.ends_epoch());
-    let has_admin = ends || mix.revoked.is_some() || scenario.spares > 0 || retaining.is_agreed;
+    let has_admin = ends || mix.revoked.is_some() || scenario.spares > 0 || retaining.needs_admin();
     let admins = has_admin.then(|| Admins {
         identities: vec![client_identity(0).public()],
         needed: 1,

@@ -114,7 +114,7 @@ impl EndingChecker {
                 self.replaced += u64::from(std::mem::replace(&mut self.has_planned, true));
             }
             Change::Withdraw if self.plan.take().is_some() => self.withdrawn += 1,
-            Change::RevokeClient(_) => {}
+            Change::SetClient(_) | Change::RevokeClient(_) => {}
             _ => return,
         }
         self.number = numbered.number;

@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use twostep_engine::__private::host::{Bulletin, PeerMessage};
+use twostep_engine::__private::{Notice, Space};
 use twostep_engine::order::messages::{Answer, Content};
 use twostep_engine::types::{NodeId, Party};
 
@@ -33,6 +34,14 @@ impl World<'_> {
             let lie = match KINDS[usize::from(bytes[1])] {
                 "answer" => false_answer(&body, random),
                 "bulletin" => false_bulletin(&body, random),
+                "notice" => {
+                    self.reached.note("forged notice");
+                    false_notice(
+                        &body,
+                        self.client_places.keys().map(|id| id.0).collect(),
+                        random,
+                    )
+                }
                 _ => Some(body),
             };
             let Some(lie) = lie else { return };
@@ -95,6 +104,16 @@ fn false_answer(bytes: &[u8], random: &mut Random) -> Option<Vec<u8>> {
     }
     let (head, rest) = told.into_parts(id);
     Some([head, rest].concat())
+}
+
+/// It accuses all `clients` of waste.
+fn false_notice(bytes: &[u8], clients: Vec<[u8; 16]>, random: &mut Random) -> Option<Vec<u8>> {
+    let mut told: Notice = postcard::from_bytes(bytes).expect("a correct host wrote it");
+    told.space = *random.pick(&[Space::Ample, Space::Short, Space::Exhausted]);
+    (told.wants_snapshot, told.accused) = (true, clients);
+    random
+        .chance(900)
+        .then(|| postcard::to_stdvec(&told).expect("memory takes any notice"))
 }
 
 fn false_bulletin(bytes: &[u8], random: &mut Random) -> Option<Vec<u8>> {

@@ -26,7 +26,7 @@ use crate::scenario::Scenario;
 
 /// Of the mixed seeds.
 const AGREED_PER_MILLE: u64 = 300;
-const HOSTILE_PER_MILLE: u64 = 200;
+const HOSTILE_PER_MILLE: u64 = 250;
 /// Of those without an agreed retention.
 const MISTAKES_PER_MILLE: u64 = 100;
 const CONSUMERS_PER_MILLE: u64 = 50;
@@ -35,10 +35,12 @@ pub(super) struct Retaining {
     pub ledger: Ledger,
     random: Random,
     /// Whether the admin sets a retention, once the cluster has protocol version 4.
-    pub is_agreed: bool,
+    is_agreed: bool,
     has_consumers: bool,
     /// The place of the read-only client. It follows the clients of the scenario.
     pub hostile: Option<usize>,
+    /// No cluster begins with a read-only client, so the admin must restrict it first.
+    is_restricted: bool,
     hostile_calls: u64,
     requests: u64,
     /// The limits with which all nodes begin, unless they draw their own.
@@ -62,6 +64,7 @@ impl Retaining {
             is_agreed: false,
             has_consumers: false,
             hostile: None,
+            is_restricted: false,
             hostile_calls: 0,
             requests: 0,
             first_limits: None,
@@ -108,6 +111,10 @@ impl Retaining {
             });
         }
         drawn
+    }
+
+    pub fn needs_admin(&self) -> bool {
+        self.is_agreed || self.hostile.is_some()
     }
 
     /// Call it before the first start of each node.

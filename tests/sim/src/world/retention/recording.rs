@@ -91,12 +91,15 @@ impl World<'_> {
         one: &OrderedRequest<'_>,
         execution: &Execution,
     ) -> Result<Option<Request>, Finding> {
-        if let Ok(AdminRequest::Change(signed)) = AdminRequest::parse(one.request.operation)
-            && let Change::RevokeClient(client) = signed.numbered.change
-        {
-            return Ok(Some(Request::Revoke {
-                client: client_name(client),
-            }));
+        if let Ok(AdminRequest::Change(signed)) = AdminRequest::parse(one.request.operation) {
+            match signed.numbered.change {
+                Change::RevokeClient(client) => {
+                    let client = client_name(client);
+                    return Ok(Some(Request::Revoke { client }));
+                }
+                Change::SetClient(entry) => self.retaining.is_restricted = entry.read_only,
+                _ => {}
+            }
         }
         let Some(request) = RetentionRequest::parse(one.request.operation) else {
             return Ok(None);

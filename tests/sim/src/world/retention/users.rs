@@ -5,8 +5,10 @@ use twostep_engine::__private::producers::Place;
 use twostep_engine::__private::retention::{
     ConsumerId, Retention, RetentionChange, RetentionRequest, RetentionSetting,
 };
+use twostep_engine::clients::ClientEntry;
+use twostep_engine::message::admin::Change;
 
-use crate::client::SimClient;
+use crate::client::{SimClient, is_trusted};
 use crate::random::Random;
 use crate::scenario::{ClientLoad, ClientMix};
 use crate::topology::client_identity;
@@ -107,8 +109,18 @@ impl World<'_> {
     }
 
     fn draw_refused_appends(&mut self) {
+        let Some(place) = self.retaining.hostile else {
+            return;
+        };
+        if !self.retaining.is_restricted && !self.changes() {
+            self.send_change(Change::SetClient(Box::new(ClientEntry {
+                trusted: is_trusted(place),
+                read_only: true,
+                ..ClientEntry::new(client_identity(place).public())
+            })));
+        }
         let own = &mut self.retaining;
-        if let Some(place) = own.hostile
+        if own.is_restricted
             && self.clients[place].asked == 0
             && own
                 .random
