@@ -63,7 +63,7 @@ fn a_producer_continues_after_a_salvage_and_clients_keep_their_rights() {
     );
     join(&old.node(1), &new).refused("belongs to a cluster already");
     join(&reader, &new).ok();
-    append(&reader, RESUME, numbers(0..9)).refused("only read");
+    append(&reader, RESUME, numbers(0..9)).refused("read-only");
     join(&producer, &new).ok();
     (0..4).for_each(|node| new.kill(node));
     new.restart(0..4);
@@ -100,6 +100,44 @@ fn votes_count_from_two_survivors_also_if_one_is_no_learner() {
     let (newest, _) = restore(&new, "saved-0 saved-1 --state disk");
     assert_eq!(newest.answer("incr n"), "4\n");
     join(&old.client(0), &newest).refused("was not restored from");
+}
+
+/// Two runs from the same directories leave what a lying leader would: two values in one regency.
+#[test]
+fn the_operator_chooses_where_votes_cannot_settle_a_decree() {
+    let mut old = Testnet::new(6, "");
+    let unused = tempfile::tempdir().unwrap();
+    let unused = |node: usize| unused.path().join(node.to_string());
+    (0..6).for_each(|node| copy_folder(&old.node(node), &unused(node)));
+    for (learner, acceptor, value) in [(0, 4, "tea"), (1, 5, "coffee")] {
+        old.restart(0..6);
+        // Each decision needs all other votes then.
+        old.kill(3);
+        old.answer(&format!("put drink {value}"));
+        (4..6).for_each(|node| old.kill(node));
+        survive(&mut old, 3, [learner, acceptor]);
+        for node in 0..6 {
+            fs::remove_dir_all(old.node(node)).unwrap();
+            copy_folder(&unused(node), &old.node(node));
+        }
+    }
+    within(&old, "restore saved-4 saved-5 --choose 1=0 --dir never")
+        .refused("cannot settle decree 1");
+    let mut arguments = "saved-4 saved-5".to_owned();
+    for decree in 1.. {
+        let tried = within(&old, &format!("restore {arguments} --dir tried"));
+        if tried.status.success() {
+            break;
+        }
+        let choice = format!(" --choose {decree}=5");
+        tried.refused(&choice);
+        arguments += &choice;
+    }
+    let (new, said) = restore(&old, &arguments);
+    assert!(said.contains("may have decided otherwise"), "{said}");
+    assert_eq!(new.answer("get drink"), "coffee\n");
+    let (cut, _) = restore(&old, "saved-4 saved-5 --choose 1=4 --choose 2=none");
+    assert_eq!(order(&cut), "");
 }
 
 #[test]

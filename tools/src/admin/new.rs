@@ -139,7 +139,8 @@ pub fn run(args: &NewArgs) -> Result<ExitCode> {
     let cluster = heritage.given_to(cluster);
     if let Some(salvage) = &salvage {
         let mut backup = args.backup[0].clone();
-        if args.backup.len() > 1 || args.restore.changes_backup() {
+        let lacks_order = heritage.continues_order() && salvage.sources[0].order.is_none();
+        if args.backup.len() > 1 || lacks_order || args.restore.changes_backup() {
             backup = args.out.with_extension("backup");
             salvage.write(&backup, &heritage, progress("copying".to_owned()))?;
         }
