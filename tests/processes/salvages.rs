@@ -75,10 +75,9 @@ fn a_producer_continues_after_a_salvage_and_clients_keep_their_rights() {
 #[test]
 fn votes_count_from_two_survivors_also_if_one_is_no_learner() {
     let mut old = Testnet::running(4, "--learners 3");
-    old.answer("incr n");
-    old.wait_learners_equal();
-    // From now on each decision needs the vote of node 3, which learns nothing.
+    // Without node 2, each decision needs the vote of node 3, which learns nothing.
     old.kill(2);
+    old.answer("incr n");
     assert_eq!(old.answer("incr n"), "2\n");
     old.kill(3);
     survive(&mut old, 2, [2, 3]);

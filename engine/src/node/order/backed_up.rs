@@ -24,6 +24,9 @@ use crate::order::{epoch_of, read_certificate};
 use crate::protocol::ordering::learner::chain;
 use crate::types::{Decree, Digest};
 
+/// How often a copy looks for a decree in each source.
+const COPY_ROUNDS: usize = 3;
+
 /// What a backup has of the order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct BackedUpOrder {
@@ -52,7 +55,10 @@ pub(crate) fn copy(
     if let Some(previous) = previous {
         share(previous, &target)?;
     }
-    for mut source in sources {
+    // A running node may rewrite a part under another name, so each round lists the parts again.
+    let rounds = from.iter().cycle().take(from.len() * COPY_ROUNDS);
+    for folder in rounds.take_while(|_| !target.lock().gaps().is_empty()) {
+        let mut source = StoredOrder::open(folder)?;
         let (lacking, span) = (target.lock().gaps().clone(), source.span());
         let reader = &mut source.reader;
         for Range { mut start, end } in lacking {

@@ -6,7 +6,7 @@
 mod producer;
 mod site;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use twostep_engine::clients::{Admins, ClientDirectory};
 use twostep_engine::configuration::PROTOCOL_VERSION;
 use twostep_engine::disk::folder::DiskFolder;
 use twostep_engine::execution::notes::ExecutedDecree;
-use twostep_engine::node::backup::BACKUP_FOLDER;
+use twostep_engine::node::backup::{BACKUP_FOLDER, BackupError};
 use twostep_engine::node::{ClusterFile, NodeOptions};
 use twostep_engine::protocol::DiskHistory;
 use twostep_engine::types::{Decree, NodeId};
@@ -48,6 +48,8 @@ pub(super) struct Disaster {
     at: u64,
     /// For how many more answers it waits for one of which the survivors have only votes.
     patience: u64,
+    /// It comes sooner if an epoch with this number decides its first decree.
+    epoch: Option<u32>,
 }
 
 impl Disaster {
@@ -62,6 +64,7 @@ impl Disaster {
         random.chance(PER_MILLE).then(|| Disaster {
             at: random.between(1, latest),
             patience: *random.pick(&[0, 50]),
+            epoch: *random.pick(&[None, Some(1), Some(2)]),
             random,
         })
     }
@@ -69,6 +72,12 @@ impl Disaster {
 
 impl World<'_> {
     pub(super) fn salvage_if_due(&mut self) -> Result<(), Finding> {
+        if let Some(disaster) = &mut self.disaster
+            && disaster.epoch == Some(self.configuration.epoch().0)
+            && self.order.top() > self.configuration.base()
+        {
+            (disaster.at, disaster.patience, disaster.epoch) = (0, 0, None);
+        }
         let is_due = |it: &mut Disaster| it.at <= self.committed && !self.is_external;
         let Some(mut disaster) = self.disaster.take_if(is_due) else {
             return Ok(());
@@ -98,9 +107,10 @@ impl World<'_> {
         let cluster = &self.configuration;
         let has_sound_disk = |node: &NodeId| {
             let own = &self.nodes[*node];
-            let is_only_down = !own.is_up && own.disk_history == DiskHistory::Fresh;
-            (self.is_correct(*node) || is_only_down && !self.byzantine.contains(*node))
-                && !(own.is_new || own.has_old_disk || self.corrupted.contains(*node))
+            let is_faulty = own.is_up && own.faulty || self.byzantine.contains(*node);
+            !(is_faulty || own.is_new || own.has_old_disk || own.has_rot)
+                && own.disk_history == DiskHistory::Fresh
+                && !self.corrupted.contains(*node)
                 && own.epoch >= self.epochs.first_of(*node)
                 && !self.epochs.waiting.contains(*node)
         };
@@ -134,7 +144,7 @@ impl World<'_> {
             capture(&self.config_of(*node)?, backup, None, drop)?;
         }
         site.disk.crash(DiskFate::TailLost);
-        let Some(salvage) = self.settle(&backups)? else {
+        let Some(salvage) = self.settle(&backups, survivors)? else {
             return Ok(());
         };
         let cluster = self.found_restored(&salvage)?;
@@ -163,8 +173,9 @@ impl World<'_> {
         Ok(())
     }
 
-    /// In a dispute the operator asks the consumers. None if only a producer knows the answer.
-    fn settle(&mut self, backups: &[PathBuf]) -> Outcome<Option<Salvage>> {
+    /// In a dispute the operator asks the consumers. None if only a producer knows the answer, or if
+    /// there is no order to restore.
+    fn settle(&mut self, backups: &[PathBuf], survivors: &[NodeId]) -> Outcome<Option<Salvage>> {
         let mut choices = Choices::default();
         loop {
             let sources = backups.iter().map(|backup| Source::check(backup, drop));
@@ -172,7 +183,19 @@ impl World<'_> {
             if let Some(fault) = sources.iter().find_map(|it| it.faults.first()) {
                 return Err(fault.to_string().into());
             }
-            let salvage = Salvage::settle(sources, &choices)?;
+            let salvage = match Salvage::settle(sources, &choices) {
+                Err(BackupError::NoSnapshot(_)) if self.were_behind(survivors, Decree::NONE) => {
+                    return Ok(None);
+                }
+                // Protocol version 1 promises no order on disk.
+                Ok(it)
+                    if self.scenario.version == 1
+                        && !it.heritage(PROTOCOL_VERSION).continues_order() =>
+                {
+                    return Ok(None);
+                }
+                salvage => salvage?,
+            };
             let Some(dispute) = &salvage.tail.dispute else {
                 return Ok(Some(salvage));
             };
@@ -222,6 +245,33 @@ impl World<'_> {
         Ok(cluster)
     }
 
+    /// Up to here the order of a running node is on its disk. Of one that is down, the world does not know.
+    fn saved_by(&self, node: NodeId) -> u64 {
+        self.nodes[node]
+            .host
+            .as_ref()
+            .map_or(0, |it| it.order().saved())
+    }
+
+    /// The exception in the manual: no survivor has saved the decree after `end`, and a certificate covers it.
+    fn were_behind(&self, survivors: &[NodeId], end: Decree) -> bool {
+        end < self.certified.max(self.configuration.base())
+            && survivors.iter().all(|node| self.saved_by(*node) <= end.0)
+    }
+
+    /// The decrees before the restored snapshot that a survivor must contribute: those before its own
+    /// snapshot, and the later ones if they reach the restored one.
+    fn owed_decrees(&self, salvage: &Salvage, survivors: &[NodeId]) -> BTreeSet<u64> {
+        let (start, mut owed) = (salvage.tail.start.decree.0, BTreeSet::new());
+        for (node, source) in survivors.iter().zip(&salvage.sources) {
+            let (holdings, own) = (self.nodes[*node].holdings(), source.start().decree.0);
+            let has = |decree: &u64| *decree <= self.saved_by(*node) && holdings.has(*decree);
+            let reaches = (own + 1..=start).all(|decree| has(&decree));
+            owed.extend((1..=if reaches { start } else { own }).filter(has));
+        }
+        owed
+    }
+
     fn judge_salvage(
         &mut self,
         host: &Host,
@@ -236,12 +286,7 @@ impl World<'_> {
             .max()
             .expect("some survive");
         if end < self.answered {
-            // The manual's one exception: all survivors were behind a checkpoint, and the restore says so.
-            let durable = survivors
-                .iter()
-                .filter_map(|it| self.nodes[*it].host.as_ref());
-            let durable = durable.map(|it| it.order().saved()).max().unwrap_or(0);
-            if end >= self.certified || end.0 < durable || end.0 >= salvage.tail.known {
+            if !self.were_behind(survivors, end) || end.0 >= salvage.tail.known {
                 return Err(format!(
                     "it ends at decree {end}, but clients know of {}",
                     self.answered
@@ -260,12 +305,12 @@ impl World<'_> {
             StoredOrder::open(&Path::new(RESTORED).join("order"))?,
             BTreeMap::new(),
         );
-        let kept = Vec::from_iter(survivors.iter().map(|it| self.nodes[*it].holdings()));
+        let owed = self.owed_decrees(salvage, survivors);
         let served = host.order().holdings();
         for decree in 1..=end.0 {
             let one = stored.decree(decree, self.configuration.limits())?;
             let Some(one) = one.filter(|_| served.has(decree)) else {
-                if decree > salvage.tail.start.decree.0 || kept.iter().any(|it| it.has(decree)) {
+                if decree > salvage.tail.start.decree.0 || owed.contains(&decree) {
                     return Err(format!("its order lacks decree {decree}").into());
                 }
                 continue;
