@@ -196,6 +196,14 @@ fn told_cursors_do_not_pass_decrees_without_operations() {
             assert!(last.contains(&end), "{line}: {last}");
         }
     }
+    assert_eq!(commit(port, "db", &json!(end)).0, 200);
+    assert_eq!(
+        consumers(&testnet, "client-0", "set db newest")
+            .ok()
+            .stdout
+            .trim(),
+        end
+    );
     let resumed = format!("{events}last-event-id: {end}\r\n");
     assert_eq!(
         request(port, "GET /order?until=newest", &resumed, b"")

@@ -6,7 +6,7 @@ use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
 use twostep_crypto::ClientId;
 use twostep_engine::__private::consumers::consumer_json;
-use twostep_engine::{ConsumerPosition, Cursor, SessionPool};
+use twostep_engine::{ConsumerError, ConsumerPosition, Cursor, SessionPool};
 
 use crate::connection::Connection;
 use crate::exit::{Failure, Status};
@@ -74,20 +74,24 @@ pub fn run(args: &ConsumersArgs) -> Result<ExitCode> {
                 name,
                 cursor,
                 digest,
-            }) => {
-                let cursor = match *cursor {
-                    Target::Oldest => pool.order_ends().await?.oldest(),
-                    Target::Newest => pool.order_ends().await?.newest(),
-                    Target::After(cursor) => cursor,
-                };
-                pool.commit_consumer(name, cursor, digest.as_deref())
-                    .await?;
-                print_line!("{cursor}");
-            }
+            }) => print_line!("{}", set(pool, name, *cursor, digest.as_deref()).await?),
             Some(ConsumersCommand::Delete { name, client }) => delete(pool, name, *client).await?,
         }
         Ok(ExitCode::SUCCESS)
     })
+}
+
+async fn set(pool: &SessionPool, name: &str, to: Target, digest: Option<&str>) -> Result<Cursor> {
+    let cursor = match to {
+        Target::Oldest => pool.order_ends().await?.oldest(),
+        Target::Newest => pool.order_ends().await?.newest(),
+        Target::After(cursor) => cursor,
+    };
+    match (pool.commit_consumer(name, cursor, digest).await, to, digest) {
+        // A cursor of progress lies just after the newest operation.
+        (Err(ConsumerError::Behind(last)), Target::Newest, None) => Ok(last),
+        (committed, ..) => Ok(committed.map(|()| cursor)?),
+    }
 }
 
 async fn delete(pool: &SessionPool, name: &str, owner: Option<ClientId>) -> Result<()> {

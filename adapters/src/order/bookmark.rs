@@ -16,27 +16,34 @@ use super::piece::Place;
 const CHECK_EVERY: Duration = Duration::from_secs(5);
 /// The stream stands still during a check.
 const CHECK_WITHIN: Duration = Duration::from_secs(1);
+/// Learners that differ this often are executing later operations.
+const TRIES_MAX: usize = 3;
 
 pub(super) struct Bookmark {
     /// The stream has passed no operation after this decree.
     decree: Decree,
-    checked_at: Instant,
+    check_at: Instant,
 }
 
 impl Bookmark {
     pub fn at(decree: Decree) -> Bookmark {
-        let checked_at = Instant::now();
-        Bookmark { decree, checked_at }
+        let check_at = Instant::now();
+        Bookmark { decree, check_at }
     }
 
     /// For a stream that begins after the newest decree.
     pub async fn before(newest: Decree, client: &Client) -> Bookmark {
-        Bookmark::at(resting_decree(client).await.unwrap_or(newest))
+        for _ in 0..TRIES_MAX {
+            if let Some(resting) = resting_decree(client).await {
+                return Bookmark::at(resting);
+            }
+        }
+        Bookmark::at(newest)
     }
 
     pub fn on_operation(&mut self, decree: Decree) {
         self.decree = self.decree.max(decree);
-        self.checked_at = Instant::now();
+        self.check_at = Instant::now() + CHECK_EVERY;
     }
 
     /// What to tell a reader that has everything up to `place`.
@@ -44,12 +51,12 @@ impl Bookmark {
         if !Rule::AgreedRetention.holds_in(client.configuration().version()) {
             self.decree = place.0;
         }
-        if self.decree < place.0 && self.checked_at.elapsed() >= CHECK_EVERY {
-            // Nodes that follow their own options may have deleted the empty decrees.
+        if self.decree < place.0 && self.check_at <= Instant::now() {
+            // Nodes that follow their own options may delete the empty decrees.
             if let Ok(Some(resting)) = timeout(CHECK_WITHIN, resting_decree(client)).await {
                 self.decree = self.decree.max(resting);
             }
-            self.checked_at = Instant::now();
+            self.check_at = Instant::now() + CHECK_EVERY;
         }
         place.min(Place::behind(self.decree))
     }

@@ -138,14 +138,14 @@ impl Reader {
         Ok(Vec::new())
     }
 
-    /// Asks only whether the learners that answer have removed the next decree, and sets `reached`.
+    /// Asks only whether the next decree is known to be gone, and sets `reached`.
     pub(crate) async fn locate(&mut self, learners: &impl Learners) -> Result<(), Missing> {
         let question = Question {
             count: 1,
             ..self.question()
         };
         let (view, answers) = survey_in_one_epoch(learners, question).await;
-        self.judge(view, &answers, false)
+        self.judge(view, &answers, true)
     }
 
     fn question(&self) -> Question {

@@ -138,6 +138,10 @@ pub fn submit(connection: &Connection, path: &Path, signed: &SignedRetention) ->
         refused(&lacks_signatures(path, found, needed))
     );
     explain(connection, now, signed.change.setting)?;
+    // More may go now than the signers saw.
+    if may_shorten(now.setting, signed.change.setting) && io::stdin().is_terminal() {
+        confirm()?;
+    }
     order(connection, now, signed)
 }
 
@@ -195,7 +199,16 @@ async fn show_loss(pool: &SessionPool, now: RetentionState, next: RetentionSetti
         Duration::from_nanos(wall_clock().0.saturating_sub(then.expired_time)).as_secs(),
         grouped(then.kept_bytes)
     );
-    for one in pool.consumers().await? {
+    if now.setting.is_none() {
+        print_notice!(
+            "  these sizes leave out operations from before protocol version 4, and count those that nodes have deleted already"
+        );
+    }
+    let consumers = pool.consumers().await.unwrap_or_else(|error| {
+        print_notice!("  WARNING: it is unknown which consumers this overruns: {error}");
+        Vec::new()
+    });
+    for one in consumers {
         if !one.is_overrun() && one.cursor().decree.0 < then.expired {
             print_notice!(
                 "  THIS OVERRUNS consumer {:?} of client {}, which stands at {}",

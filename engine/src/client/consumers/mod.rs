@@ -95,9 +95,13 @@ impl SessionPool {
     /// [`ConsumerError`]. It is safe to ask again.
     pub async fn consumers(&self) -> Result<Vec<ConsumerPosition>, ConsumerError> {
         check_version(self).await?;
+        in_time(self, self.list_consumers()).await?
+    }
+
+    async fn list_consumers(&self) -> Result<Vec<ConsumerPosition>, ConsumerError> {
         let client = self.client();
         // This comes first, so that a consumer which moves meanwhile does not seem overrun.
-        let first_kept = in_time(self, self.first_kept_place()).await??;
+        let first_kept = self.first_kept_place().await?;
         let mut all = Vec::<ConsumerPosition>::new();
         loop {
             let after = all

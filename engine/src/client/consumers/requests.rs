@@ -16,6 +16,8 @@ use crate::types::Decree;
 /// A pool's timeout may be zero or endless. Questions to learners wait within these bounds.
 const PATIENCE_MIN: Duration = Duration::from_secs(1);
 const PATIENCE_MAX: Duration = Duration::from_secs(3600);
+/// Without an agreed retention, nodes may delete empty decrees. So a cursor passes them in steps of this many.
+const EMPTY_DECREES_MAX: u64 = 1024;
 
 /// Lets the cluster execute a request. A refusal is an answer.
 pub async fn call(
@@ -46,13 +48,15 @@ pub async fn resting_decree(client: &Client) -> Option<Decree> {
         return None;
     }
     let shown = client.try_read(RetentionRequest::Show.to_question(), Freshness::Stale);
-    match RetentionAnswer::parse(&shown.await.ok()??.reply)? {
-        RetentionAnswer::State(state) => client
-            .removed_decree(Decree(state.newest_operation))
-            .await
-            .ok(),
-        _ => None,
+    let shown = shown.await.ok()??;
+    let RetentionAnswer::State(state) = RetentionAnswer::parse(&shown.reply)? else {
+        return None;
+    };
+    let mut resting = state.newest_operation;
+    if state.setting.is_none() {
+        resting += shown.decree.0.saturating_sub(resting) / EMPTY_DECREES_MAX * EMPTY_DECREES_MAX;
     }
+    client.removed_decree(Decree(resting)).await.ok()
 }
 
 pub(super) async fn read(

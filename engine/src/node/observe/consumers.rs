@@ -141,7 +141,17 @@ impl ConsumersStatus {
     /// Of the nodes that answered, the one with the median of troubles. So a few liars decide nothing.
     pub fn median(known: &[&NodeStatus]) -> Option<ConsumersStatus> {
         let mut all = Vec::from_iter(known.iter().filter_map(|it| ConsumersStatus::of(it)));
-        all.sort_by_cached_key(|it| (it.overrun, it.at_risk, it.diverged, it.retention_line()));
+        all.sort_by_cached_key(|it| {
+            let lag = it.named.iter().map(|one| one.lag_decrees).max();
+            (
+                it.overrun,
+                it.at_risk,
+                it.diverged,
+                it.count,
+                lag,
+                it.lines(),
+            )
+        });
         let middle = all.len() / 2;
         all.into_iter().nth(middle)
     }
