@@ -195,6 +195,8 @@ class Routes(unittest.TestCase):
             for sequence in range(4):
                 ask("POST", f"{name}/append?generation={generation}&sequence={sequence}")
             self.assertEqual(served("producer_append"), ports)
+            self.assertEqual(ask("GET", "/order/consumers"), {"consumers": []})
+            self.assertEqual(set(ask("GET", "/order/end")), {"oldest", "newest"})
             cluster.stop(str(ports[0]))
             listed, deleted = ask("GET", "/order/producers"), ask("DELETE", name)
             self.assertEqual((listed, deleted["name"], deleted["next"]), ({"producers": [deleted]}, "a/b", 4))
