@@ -83,8 +83,13 @@ class FullDisks(unittest.TestCase):
         self.wait("the gateways listen", lambda: listens(self.cluster.http_port) and listens(self.names_port))
 
     def wait(self, what: str, holds: Callable[[], object]) -> None:
+        def ask() -> object:
+            # Frequent questions would take the processor from the nodes.
+            time.sleep(0.2)
+            return holds()
+
         try:
-            eventually(what, holds)
+            eventually(what, ask)
         except AssertionError:
             for name in self.cluster.processes:
                 print(f"--- {name}\n{self.cluster.log(name)[-2500:]}")
@@ -117,8 +122,19 @@ class FullDisks(unittest.TestCase):
         usual = {"ADMIN": "admin-0", "NODE": "node-0", "OPS": f"127.0.0.1:{self.cluster.ops_port}"}
         subprocess.run(["bash", "-ec", text], cwd=self.cluster.path, env=os.environ | usual | variables, check=True, timeout=3 * PATIENCE_S)
 
-    def wait_until_full(self, nodes: Sequence[int] = NODES) -> None:
-        self.wait("the reserves are released", lambda: all(self.metric(node, "gate_shut") and self.metric(node, "disk_reserve_file_bytes") == 0 for node in nodes))
+    def is_full(self) -> bool:
+        """Two short disks shut the gates, so the others may keep their reserves."""
+        is_shut = all(self.metric(node, "gate_shut") for node in NODES)
+        return is_shut and sum(self.metric(node, "disk_reserve_file_bytes") == 0 for node in NODES) >= 2
+
+    def wait_until_full(self) -> None:
+        """The disks may fill at any speed, but appends must not stop earlier."""
+        lines, since = 0, time.monotonic()
+        while not self.is_full():
+            if (now := self.appended()) > lines:
+                lines, since = now, time.monotonic()
+            self.assertLess(time.monotonic() - since, PATIENCE_S, self.cluster.log("node-1")[-2500:])
+            time.sleep(0.3)
 
     def appends_continue(self, lines: int = DISK_LINES) -> None:
         self.wait("the name is readable", self.appended)
@@ -225,8 +241,6 @@ class FullDisks(unittest.TestCase):
         self.produce()
         self.appends_continue(1500)
         self.fill_with_foreign_files()
-        # The open segments and the larger reserve of such a disk take further lines.
-        self.appends_continue(1000)
         self.wait_until_full()
         self.follow("All disks fill", RETENTION="2MiB")
         self.appends_continue(1000)
