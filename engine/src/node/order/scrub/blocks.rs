@@ -18,16 +18,21 @@ const ADVICE: [(&str, &str); 2] = [
 
 pub(super) async fn run(upkeep: &Upkeep) {
     let (health, mut pace) = (&upkeep.order.health, Pace::new(upkeep));
+    let mut has_failed = [false; ADVICE.len()];
     loop {
-        for (name, advice) in ADVICE {
+        for (place, (name, advice)) in ADVICE.into_iter().enumerate() {
             let path = upkeep.scrub.folder.join(name);
-            match pace.read(&path, |_| {}).await {
+            let read = pace.read(&path, |_| {}).await;
+            let fails = read.as_ref().is_err_and(is_read_error);
+            // The advice deletes data, so the error must last for two passes.
+            let failed_before = std::mem::replace(&mut has_failed[place], fails);
+            match read {
                 Ok(()) => health.on_mended(&path, "it is readable again"),
-                Err(error) if is_read_error(&error) => health.advise(&path, error, advice),
+                Err(error) if fails && failed_before => health.advise(&path, error, advice),
                 // Other nodes have no such file, and the database may have shortened it.
                 Err(_) => {}
             }
         }
-        pace.rest(|| false).await;
+        pace.rest(|| has_failed.contains(&true)).await;
     }
 }

@@ -12,6 +12,8 @@ use crate::platform;
 
 /// A job pauses after it has read this much. Bytes.
 const STEP_BYTES: usize = 256 << 10;
+/// While a repair keeps failing, the rest between two passes doubles up to this.
+const RETRY_MAX: Duration = Duration::from_secs(600);
 
 pub(super) struct Pace<'a> {
     pub upkeep: &'a Upkeep,
@@ -19,6 +21,8 @@ pub(super) struct Pace<'a> {
     unpaid: usize,
     in_pass: u64,
     pass_began: Instant,
+    /// The rest after the next pass that leaves something to repair.
+    retry: Duration,
     is_hurried: bool,
 }
 
@@ -29,6 +33,7 @@ impl Pace<'_> {
             unpaid: 0,
             in_pass: 0,
             pass_began: platform::now(),
+            retry: SHORT_PERIOD,
             is_hurried: false,
         }
     }
@@ -62,14 +67,21 @@ impl Pace<'_> {
         self.upkeep.sleep(owed.max(least)).await;
     }
 
-    /// Ends a pass. The next one begins after the period, or within seconds if it `is_urgent`.
+    /// Ends a pass. The next one begins after the period, or sooner if it `is_urgent`.
     pub async fn rest(&mut self, is_urgent: impl Fn() -> bool) {
         let bytes = std::mem::take(&mut self.in_pass);
         let due = self.pass_began + self.upkeep.scrub.budget.period(bytes);
+        let least = if is_urgent() {
+            self.retry
+        } else {
+            Duration::ZERO
+        };
+        self.retry = (2 * least).clamp(SHORT_PERIOD, RETRY_MAX);
+        let earliest = platform::now() + least;
         loop {
             let left = due.saturating_duration_since(platform::now());
             self.pause(left.min(SHORT_PERIOD)).await;
-            if platform::now() >= due || is_urgent() {
+            if platform::now() >= due || platform::now() >= earliest && is_urgent() {
                 break;
             }
         }

@@ -2,7 +2,7 @@
 //!
 //! Each write through the file system changes a file's stamp, and corruption does not. After a change,
 //! the scrub remembers the new bytes if a start would accept them. It restores them only while the
-//! stamp stays the same, so it never undoes an edit.
+//! stamp stays the same. An edit can be lost only if it races with the repair of that file.
 
 use std::error::Error;
 use std::fs;
