@@ -111,7 +111,7 @@ pub fn backup_after(backup: Backup, previous: &Path) -> Result<Backup, BackupErr
 /// Backups with a tail, and restores from several of them.
 pub mod salvage {
     pub use crate::node::lifecycle::moved_client::move_client;
-    pub use crate::node::lifecycle::salvage::capture::capture;
+    pub use crate::node::lifecycle::salvage::capture::{capture, capture_without_snapshot};
     pub use crate::node::lifecycle::salvage::merged::{OldClients, Salvage};
     pub use crate::node::lifecycle::salvage::settlement::{Choices, Dispute, Settlement};
     pub use crate::node::lifecycle::salvage::source::Source;

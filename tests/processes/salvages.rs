@@ -22,7 +22,12 @@ fn within(cluster: &Testnet, arguments: &str) -> Ended {
 fn survive(cluster: &mut Testnet, nodes: usize, survivors: [usize; 2]) {
     (0..nodes).for_each(|node| cluster.kill(node));
     for node in survivors {
-        within(cluster, &format!("backup saved-{node} --dir node-{node}")).ok();
+        let command = format!("backup saved-{node} --dir node-{node}");
+        let made = within(cluster, &command);
+        if !made.status.success() {
+            made.refused("this node has no state");
+            within(cluster, &format!("{command} --without-snapshot")).ok();
+        }
     }
 }
 

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail, ensure};
 use clap::Args;
-use twostep_engine::__private::salvage::{Source, capture};
+use twostep_engine::__private::salvage::{Source, capture, capture_without_snapshot};
 use twostep_engine::__private::{BackedUpOrder, backup_after};
 use twostep_engine::client::{Client, Session};
 use twostep_engine::message::admin::{AdminReply, AdminRequest};
@@ -32,6 +32,9 @@ pub struct BackupArgs {
     /// An earlier backup on the same file system. The new one shares its files of the order, and copies only what is newer
     #[arg(long, value_name = "DIR", requires = "dir")]
     previous: Option<PathBuf>,
+    /// Copy only the decrees and votes. Use it to salvage a node that is no learner, or whose snapshot or order is corrupt
+    #[arg(long, requires = "dir", conflicts_with_all = ["decree", "previous"])]
+    without_snapshot: bool,
     /// How long to wait for the snapshot. Raise it for a very large state
     #[arg(long, value_name = "TIME", value_parser = duration, default_value = "10m")]
     wait: Duration,
@@ -40,7 +43,7 @@ pub struct BackupArgs {
 pub fn backup(args: &BackupArgs) -> Result<ExitCode> {
     let Some(dir) = &args.dir else {
         let source = check_whole(&args.backup)?;
-        if let Some(gap) = source.gaps().first() {
+        if let Some(gap) = source.gaps().first().filter(|_| source.has_manifest) {
             bail!(
                 "{}: the order lacks decrees {} to {}, as that of its node did; back up another node, or wait for the repair",
                 args.backup.display(),
@@ -81,22 +84,24 @@ fn write(args: &BackupArgs, dir: &Path) -> Result<()> {
         .configuration
         .learners()
         .contains(config.node);
+    ensure!(
+        is_learner || args.without_snapshot,
+        "{}: this node has no state; choose a learner, or salvage its votes with --without-snapshot",
+        dir.display()
+    );
     let Some(decree) = args.decree else {
-        for warning in capture(&config, &args.backup, previous, tell)? {
+        let warnings = if args.without_snapshot {
+            capture_without_snapshot(&config, &args.backup)?
+        } else {
+            capture(&config, &args.backup, previous, tell)?
+        };
+        for warning in warnings {
             print_notice!(
                 "{warning}. The backup may lack the newest decrees and votes of this node."
             );
         }
-        if !is_learner {
-            print_notice!("THIS NODE HAS NO STATE. Its votes only add to the backup of a learner.");
-        }
         return Ok(());
     };
-    ensure!(
-        is_learner,
-        "{}: this node has no state; choose a learner",
-        dir.display()
-    );
     let mut backup = wait_for(dir, Decree(decree), args.wait)?;
     if let Some(previous) = previous {
         backup = backup_after(backup, previous)?;

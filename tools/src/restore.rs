@@ -165,6 +165,8 @@ impl RestoreFlags {
             let (first, last) = (gap.start, gap.end - 1);
             format!("THE ORDER LACKS DECREES {first} TO {last}. The state includes them.")
         }));
+        // Nobody expects a lone backup to have more than its node had learned.
+        let is_expected = losses.is_empty() && salvage.sources.len() == 1;
         if end < salvage.tail.known {
             let (first, last) = (end + 1, salvage.tail.known);
             losses.push(format!(
@@ -174,7 +176,7 @@ impl RestoreFlags {
         // Earlier releases restored their backups with gaps, and asked for no flag.
         let is_old = salvage.sources.iter().all(|source| !source.has_manifest);
         ensure!(
-            losses.is_empty() || self.partial || is_old,
+            losses.is_empty() || self.partial || is_old || is_expected,
             "{}\nAdd the backup of another node, or restore the rest with --partial",
             losses.join("\n")
         );
@@ -277,7 +279,7 @@ impl RestoreFlags {
 
 fn dispute_in_words(Dispute { decree, votes }: &Dispute) -> String {
     let mut text = format!(
-        "the votes cannot settle decree {decree}: its leader lied, and any one of these values may have been acknowledged. Add the backup of another survivor, or ask your producers and consumers, and choose:"
+        "the votes cannot settle decree {decree}: its leader lied, and any one of these values may have been acknowledged. Add the backup of another survivor, but none from before the disaster. Or ask your producers and consumers, and choose:"
     );
     for (node, batch) in votes {
         let requests = || batch.bundles().flat_map(|bundle| bundle.requests());

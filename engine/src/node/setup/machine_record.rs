@@ -127,12 +127,17 @@ impl NodeOptions {
         // Earlier releases may have run older clusters, whose nodes keep the options of that time.
         let is_new = Rule::AgreedRetention.holds_in(version);
         match (load(&folder.join(BACKUP_FOLDER)), load(folder)) {
-            (Some(backup), own) if is_new || own.is_none_or(|own| own == backup) => {
-                self.inherit(backup, chosen)
+            (Some(backup), own) => {
+                let own = own.filter(|_| !is_new).unwrap_or(backup);
+                let mut kept = chosen.to_vec();
+                kept.extend((own.state_machine != backup.state_machine).then_some("state_machine"));
+                kept.extend((own.order_bytes != backup.order_bytes).then_some("order_bytes"));
+                kept.extend((own.order_age_s != backup.order_age_s).then_some("order_age_s"));
+                self.inherit(backup, &kept);
             }
             // Removing the copy of the backup must not shorten the retention.
             (None, Some(own)) if is_new && !(1..=self.order_bytes).contains(&own.order_bytes) => {
-                self.inherit(own, chosen)
+                self.inherit(own, chosen);
             }
             _ => {}
         }

@@ -46,6 +46,26 @@ pub fn capture(
     if let Some(previous) = previous {
         draft.share_with(previous)?;
     }
+    write_with_tail(config, draft, folder)
+}
+
+/// The same for a node whose snapshot or order is corrupt, or that is no learner. The tail gets each
+/// decree that is intact.
+///
+/// # Errors
+/// Those of the disk.
+pub fn capture_without_snapshot(
+    config: &NodeConfig,
+    folder: &Path,
+) -> Result<Vec<String>, BackupError> {
+    write_with_tail(config, without_snapshot(config)?, folder)
+}
+
+fn write_with_tail(
+    config: &NodeConfig,
+    draft: Draft,
+    folder: &Path,
+) -> Result<Vec<String>, BackupError> {
     let (start, first_epoch) = (draft.start().0, draft.births.len());
     draft.write(folder, || {
         let mut capture = Capture {

@@ -133,10 +133,16 @@ impl Evidence<'_> {
                 pick.value,
             );
             let expected = certified.get(&decree.0);
+            let is_learned = !pick.is_vote && proved.decree == found.end.decree;
             if expected.is_some_and(|expected| *expected != chain) {
+                if is_learned {
+                    return Err(io::Error::other(format!(
+                        "the decrees up to {decree} contradict a checkpoint, so one of the nodes was faulty"
+                    )));
+                }
                 break;
             }
-            if expected.is_some() || !pick.is_vote && proved.decree == found.end.decree {
+            if expected.is_some() || is_learned {
                 proved = Origin { decree, chain };
             }
             found.end = Origin { decree, chain };
@@ -267,7 +273,11 @@ impl Evidence<'_> {
             }
         }
         let reported = Vec::from_iter(votes.values().map(|(vote, _)| *vote));
-        let values = salvageable(epoch.quorums(), self.witnesses(epoch, decree), &reported);
+        let mut values = salvageable(epoch.quorums(), self.witnesses(epoch, decree), &reported);
+        if values.is_empty() {
+            // An outdated backup looks like a witness without a vote, so silence must not end the order.
+            values = salvageable(epoch.quorums(), 0, &reported);
+        }
         let voter = |value| {
             let mut picks = votes.iter().map(|(node, (_, pick))| (*node, *pick));
             picks.find(|(_, pick)| pick.value == value)

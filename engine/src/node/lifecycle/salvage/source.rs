@@ -18,6 +18,7 @@ use crate::node::lifecycle::backup::{
     BACKUP_FOLDER, BackupError, TAIL_FILE, open_snapshot, prove_births, unreadable,
 };
 use crate::node::lifecycle::durable::SNAPSHOTS_FOLDER;
+use crate::node::lifecycle::first_state;
 use crate::node::order::ORDER_FOLDER;
 use crate::node::order::backed_up::{self, BackedUpOrder};
 use crate::node::order::salvaged::StoredOrder;
@@ -139,6 +140,13 @@ impl Source {
             Err(error) => return self.faults.push(error.into()),
         };
         self.has_manifest = true;
+        if !manifest.lists(TAIL_FILE) && file_system::exists(&self.folder.join(TAIL_FILE)) {
+            self.drop_tail();
+            self.add_fault(
+                TAIL_FILE,
+                io::Error::other("the manifest does not list this file"),
+            );
+        }
         self.had_order |= manifest.lists(ORDER_FOLDER);
         for fault in manifest.faults(&self.folder) {
             if fault.path == self.folder.join(MACHINE_FILE) {
@@ -210,9 +218,20 @@ impl Source {
 
     /// Whether it has the state at its [start](Self::start).
     pub(super) fn has_state(&self) -> bool {
-        self.snapshot.is_some()
-            || self.clusters[0].backup.is_none()
-            || file_system::exists(&self.folder.join(BACKUP_FOLDER))
+        self.snapshot.is_some() || self.clusters[0].backup.is_none() || self.has_first_state()
+    }
+
+    /// Whether its copy of the backup with which its cluster began is intact.
+    fn has_first_state(&self) -> bool {
+        let folder = self.folder.join(BACKUP_FOLDER);
+        let is_intact = |inner: Source| {
+            inner.faults.is_empty()
+                && inner
+                    .sealed()
+                    .map_or_else(|_| inner.has_state(), |it| it.verify().is_ok())
+        };
+        file_system::exists(&folder.join(first_state::FILE))
+            || Source::open(&folder).is_ok_and(is_intact)
     }
 
     /// The decided decrees that follow its start without a gap.

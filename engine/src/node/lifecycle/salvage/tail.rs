@@ -23,6 +23,8 @@ use crate::types::{Digest, Value};
 
 const FORMAT: &[u8; 15] = b"twostep tail 1\n";
 const FRAMES: FrameCodec = FrameCodec::plain(1 << 30).with_checksum(0);
+/// No cluster gets this far, and sums of such decrees do not overflow.
+const DECREE_MAX: u64 = 1 << 62;
 const WRITE_BYTES: usize = 1 << 20;
 
 #[derive(Clone, Copy, Serialize, Deserialize)]
@@ -100,6 +102,9 @@ impl Tail {
                 offset,
             };
             match entry {
+                Entry::Decided { decree, .. } if decree > DECREE_MAX => {
+                    return Err(io::ErrorKind::InvalidData.into());
+                }
                 Entry::Birth => self.births.push(body.to_vec()),
                 Entry::Decided { decree, value } => {
                     self.decided.insert(decree, located(value));
@@ -130,6 +135,9 @@ fn read_entry<'a>(
 ) -> io::Result<(Entry, &'a [u8])> {
     let mut at = offset;
     let read = FRAMES.read_with(frame, |bytes, length| {
+        if at + length as u64 > file.size()? {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
         *bytes = vec![0; length];
         file.read_at(bytes, at)?;
         at += length as u64;

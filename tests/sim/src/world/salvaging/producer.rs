@@ -93,7 +93,7 @@ impl Writer<'_> {
         };
         match ProducerAnswer::parse(&self.call(RequestKind::Admin, &open.to_bytes())?) {
             Some(ProducerAnswer::Opened { generation, next }) if next == head.sequence => {
-                head.generation = generation
+                head.generation = generation;
             }
             other => {
                 return Err(format!(
