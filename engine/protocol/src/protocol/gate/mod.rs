@@ -19,6 +19,7 @@ pub use self::ledger::{DECREE_COST_BYTES, Usage};
 use self::notice::{ACCUSED_MAX, Notices};
 pub use self::notice::{Notice, Space};
 use crate::message::batch::{Bundle, RequestKind};
+use crate::message::part::TRANSACTION_BYTES_MAX;
 use crate::protocol::member::Member;
 use crate::protocol::ordering::proposer::Proposer;
 use crate::protocol::ordering::{DiskHistory, Ordering};
@@ -31,8 +32,8 @@ const TRICKLE_BYTES: u64 = 4 << 10;
 /// The largest bundle of a client that passes while space is short.
 const SMALL_BYTES_MAX: usize = 4 << 10;
 /// One lost bundle makes gaps of all that a correct producer has in flight: 64 batches of 256 KiB.
-/// So this allowance cannot shrink with the disk.
-const WRITER_ALLOWANCE_BYTES: u64 = 64 << 20;
+/// An operation in parts earns nothing before its last part. So this allowance cannot shrink with the disk.
+const WRITER_ALLOWANCE_BYTES: u64 = TRANSACTION_BYTES_MAX as u64 + (64 << 20);
 const ACCUSATION_LASTS: Duration = Duration::from_hours(24);
 /// Empty decrees at this pace cost less than the trickle.
 const SLOW_FILL_EVERY: Duration = Duration::from_millis(80);

@@ -7,9 +7,10 @@ use crate::protocol::submitting::gate_port;
 use crate::protocol::testing::{Effect, TestNode, bundle, client, six};
 use crate::types::{Party, Seq, SessionId};
 
-const ALLOWANCE: u64 = 64 << 20;
+const ALLOWANCE: u64 = 192 << 20;
 const LEADER: u8 = 0;
-const FOLLOWER: u8 = 5;
+/// Only the first four nodes are proposers.
+const FOLLOWER: u8 = 3;
 
 /// One of six nodes, with f = 1. It counts its `Busy` messages.
 struct Node {
@@ -223,11 +224,11 @@ fn a_liar_that_keeps_asking_for_empty_decrees_gets_a_trickle() {
 }
 
 #[test]
-fn a_window_of_gaps_costs_a_producer_and_its_leader_nothing_on_a_small_disk() {
+fn gaps_and_open_parts_cost_a_writer_and_its_leader_nothing_on_a_small_disk() {
     for me in [LEADER, FOLLOWER] {
         let mut node = Node::new(me);
         gate_port(&node.node.replica).readings.allowance_bytes = 1 << 20;
-        node.executes(Some(id()), 32 << 20, 0);
+        node.executes(Some(id()), 160 << 20, 0);
         assert!(node.accused().is_empty() && !node.has_suspected());
     }
 }
