@@ -271,11 +271,16 @@ fn a_request_that_one_correct_learner_executed_keeps_waiting() {
 /// A learner acknowledged the end and lost it in a crash. The others left, and only one had the state.
 #[test]
 fn a_learner_acknowledges_the_end_of_an_epoch_only_from_its_disk() {
-    let seed = 820_000_925;
-    let report = run_byzantine(Mix::default().scenario(seed), seed);
-    assert!(
-        report.is_clean() && report.reached.times("epoch began") > 0,
-        "{report:?}"
+    let mix = Mix::default();
+    let changes_few_learners = |seed: &u64| {
+        let scenario = mix.scenario(*seed);
+        scenario.few_learners && scenario.f == 1 && scenario.spares > 0
+    };
+    // The admin of the first seed withdraws both changes. Timing decides whether that comes too late.
+    reach(
+        (820_000_925..820_001_200).filter(changes_few_learners),
+        |seed| run_byzantine(mix.scenario(seed), seed),
+        |report| report.reached.times("epoch began") > 0,
     );
 }
 
