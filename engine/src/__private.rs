@@ -257,15 +257,25 @@ pub mod order {
 
     /// # Errors
     /// Unless the cursor is of this cluster.
-    pub fn check_cursor(client: &Client, cursor: Cursor) -> Result<(), FollowError> {
+    pub fn check_cursor(client: &Client, cursor: Cursor) -> Result<Cursor, FollowError> {
         client.check_cursor(cursor)
+    }
+
+    /// No decree after this one has an operation up to the cursor.
+    pub fn last_operation(cursor: Cursor) -> Decree {
+        cursor.last_operation()
+    }
+
+    /// The same place, which stays valid if a restore loses only decrees after `last`.
+    pub fn with_last_operation(cursor: Cursor, last: Decree) -> Cursor {
+        cursor.with_last_operation(last)
     }
 }
 
 /// What the gateway and the tools need for named consumers, `--order` and `cluster set retention`.
 pub mod consumers {
     pub use crate::client::consumers::position::consumer_json;
-    pub use crate::client::consumers::requests::{call, read_state, resting_decree};
+    pub use crate::client::consumers::requests::{call, newest_operation, read_state};
     pub use crate::node::observe::consumers::{setting_in_words, status_lines};
     pub use crate::node::setup::order_only::fit_to_order;
 

@@ -175,14 +175,17 @@ fn the_own_options_of_nodes_overrun_a_consumer() {
 }
 
 #[test]
-fn told_cursors_do_not_pass_decrees_without_operations() {
+fn told_cursors_pass_decrees_without_operations_and_count_them() {
     let mut testnet = Testnet::running(4, "--state-machine null");
     let (_, port) = gateway(&mut testnet);
     let place = append(port, "a", b"tea");
     // A repeat takes a decree, and is no operation.
     append(port, "a", b"tea");
-    let (decree, _) = place["cursor"].as_str().unwrap().split_once('.').unwrap();
-    let end = format!("{decree}.{}", u32::MAX);
+    let (cluster, _) = place["cursor"].as_str().unwrap().split_once('-').unwrap();
+    let newest = crate::order::executed(&testnet, 1);
+    let empty = newest - place["decree"].as_u64().unwrap();
+    let end = format!("{cluster}-{newest}.{}", u64::from(u32::MAX) - empty);
+    assert!(empty > 0);
     let events = "accept: text/event-stream\r\n";
     for from in ["oldest", "newest"] {
         for (progress, headers) in [(1, ""), (0, events)] {
@@ -196,14 +199,6 @@ fn told_cursors_do_not_pass_decrees_without_operations() {
             assert!(last.contains(&end), "{line}: {last}");
         }
     }
-    assert_eq!(commit(port, "db", &json!(end)).0, 200);
-    assert_eq!(
-        consumers(&testnet, "client-0", "set db newest")
-            .ok()
-            .stdout
-            .trim(),
-        end
-    );
     let resumed = format!("{events}last-event-id: {end}\r\n");
     assert_eq!(
         request(port, "GET /order?until=newest", &resumed, b"")
@@ -211,4 +206,5 @@ fn told_cursors_do_not_pass_decrees_without_operations() {
             .0,
         204
     );
+    assert_eq!(commit(port, "db", &json!(end)).0, 200);
 }

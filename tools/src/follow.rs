@@ -120,7 +120,7 @@ async fn prove(
         Start::At(start) => start,
         Start::After(cursor) => {
             client.follow_after(cursor).await?;
-            StreamStart::At(cursor.decree)
+            StreamStart::At(twostep_engine::__private::order::check_cursor(client, cursor)?.decree)
         }
     };
     let (folder, cannot) = (connection.folder()?, || {

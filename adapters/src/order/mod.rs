@@ -3,7 +3,6 @@
 
 mod appending;
 mod batch_lines;
-mod bookmark;
 pub(crate) mod consumers;
 pub(crate) mod metrics;
 mod newest;

@@ -9,11 +9,12 @@ use axum::body::Bytes;
 use futures_util::future::{BoxFuture, Either, select};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, timeout};
-use twostep_engine::__private::consumers::resting_decree;
-use twostep_engine::__private::order::{check_cursor, newest_decree, passed, served};
+use twostep_engine::__private::consumers::newest_operation;
+use twostep_engine::__private::order::{
+    check_cursor, last_operation, newest_decree, passed, served, with_last_operation,
+};
 use twostep_engine::{Client, Decree, FollowError, Follower, StreamStart};
 
-use super::bookmark::Bookmark;
 use super::piece::{Piece, Place};
 use super::position_events::PositionEvents;
 use super::problem::Problem;
@@ -56,7 +57,8 @@ struct Output<'a> {
     newest: Decree,
     /// Until a quorum answers this, `newest` may be too low, so the stream does not say that it has caught up.
     unconfirmed: Option<FreshRead<'a>>,
-    bookmark: Bookmark,
+    /// The stream has passed no operation after this decree.
+    last_operation: Decree,
     told_at: Instant,
     was_caught_up: bool,
 }
@@ -70,7 +72,10 @@ impl<'a> Stream<'a> {
         let (client, tail) = (order.sessions.client(), order.tail.subscribe());
         let (follower, place) = match wish.from {
             Bound::At(start) => (client.follow(start).await?, Place::default()),
-            Bound::After(cursor) => (client.follow_after(cursor).await?, Place::of(cursor)),
+            Bound::After(cursor) => (
+                client.follow_after(cursor).await?,
+                Place::of(check_cursor(client, cursor)?),
+            ),
         };
         let place = place.max(Place::behind(passed(&follower)));
         let mut newest = place.0;
@@ -86,24 +91,16 @@ impl<'a> Stream<'a> {
                 unconfirmed = Some(asked);
             }
         }
-        let tells_place = wish.has_progress || wish.has_events;
-        let bookmark = if tells_place && wish.from == Bound::At(StreamStart::Newest) {
-            Bookmark::before(place.0, client).await
-        } else {
-            Bookmark::at(place.0)
+        let last_operation = match wish.from {
+            Bound::After(cursor) => Some(last_operation(cursor)),
+            Bound::At(StreamStart::Newest) if wish.has_progress || wish.has_events => {
+                newest_operation(client).await
+            }
+            Bound::At(_) => None,
         };
         let until = match wish.until {
-            Some(Bound::After(cursor)) => {
-                Some(check_cursor(client, cursor).map(|()| Place::of(cursor))?)
-            }
+            Some(Bound::After(cursor)) => Some(Place::of(check_cursor(client, cursor)?)),
             Some(Bound::At(StreamStart::At(decree))) => Some(Place::behind(decree)),
-            // Ids do not pass the last operation. So this end does not, or no client of events would reach it.
-            Some(_) if wish.has_events => {
-                newest = resting_decree(client)
-                    .await
-                    .map_or(newest, |it| it.min(newest));
-                Some(Place::behind(newest))
-            }
             until => until.map(|_| Place::behind(newest)),
         };
         let out = Output {
@@ -116,7 +113,7 @@ impl<'a> Stream<'a> {
             left: wish.limit.map_or(u64::MAX, u64::from),
             newest,
             unconfirmed,
-            bookmark,
+            last_operation: last_operation.unwrap_or(place.0),
             told_at: Instant::now(),
             was_caught_up: false,
         };
@@ -253,7 +250,7 @@ impl Output<'_> {
             return;
         };
         self.resumes_at = Some(last);
-        self.bookmark.on_operation(last.0);
+        self.last_operation = last.0;
         self.order.metrics.streamed.inc_by(lines.len() as u64);
         let text = match self.wish.has_events {
             true => piece.as_events(lines, self.order.sessions.client()),
@@ -268,14 +265,13 @@ impl Output<'_> {
             return false;
         }
         let client = self.order.sessions.client();
-        // Only an id at the end that the reader has named stops a client of events.
-        let is_at_named_end = self.wish.until != Some(Bound::At(StreamStart::Newest))
-            && self.until.is_some_and(|end| end <= self.place);
-        let place = match is_at_named_end {
-            true => self.place,
-            false => self.bookmark.place(self.place, client).await,
+        let place = self.place;
+        let cursor = match self.wish.until {
+            // A reader may wait for the very text that it has sent.
+            Some(Bound::After(end)) if Place::of(end) == place => end,
+            _ => with_last_operation(place.cursor(client), self.last_operation),
         };
-        let (cursor, is_caught_up) = (place.cursor(client), self.is_caught_up());
+        let is_caught_up = self.is_caught_up();
         let newest = self.newest.max(self.place.0).0;
         let progress = format!(
             r#"{{"cursor":"{cursor}","newest_decree":{newest},"caught_up":{is_caught_up}}}"#

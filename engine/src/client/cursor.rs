@@ -25,6 +25,32 @@ pub struct Cursor {
 impl Cursor {
     /// No operation has this index. It names the end of a decree; that of decree 0 is the beginning of the order.
     pub(crate) const END: u32 = u32::MAX;
+    /// Each index from here on names the end of a decree, too. It is below `END` by the number of last
+    /// decrees without an operation. A restore that has lost only these keeps the cursor valid.
+    pub(crate) const FIRST_END: u32 = 1 << 31;
+
+    pub(crate) fn is_at_end(self) -> bool {
+        self.index >= Cursor::FIRST_END
+    }
+
+    /// No decree after this one has an operation up to the cursor.
+    pub(crate) fn last_operation(self) -> Decree {
+        let empty = if self.is_at_end() {
+            Cursor::END - self.index
+        } else {
+            0
+        };
+        Decree(self.decree.0.saturating_sub(empty.into()))
+    }
+
+    /// The same place. At the end of a decree, the cursor also tells its last operation.
+    pub(crate) fn with_last_operation(mut self, last: Decree) -> Cursor {
+        if self.is_at_end() {
+            let empty = u32::try_from(self.decree.0.saturating_sub(last.0)).unwrap_or(u32::MAX);
+            self.index = Cursor::FIRST_END.max(Cursor::END - empty);
+        }
+        self
+    }
 }
 
 /// A text that is no [`Cursor`].
@@ -45,14 +71,18 @@ impl Client {
         }
     }
 
-    /// Fails unless the cursor names an operation of this cluster's order.
-    pub(crate) fn check_cursor(&self, cursor: Cursor) -> Result<(), FollowError> {
+    /// The place in this cluster's order that follows the same operations as the cursor. Fails if there is none.
+    pub(crate) fn check_cursor(&self, cursor: Cursor) -> Result<Cursor, FollowError> {
         if cursor == self.cursor(cursor.decree, cursor.index) {
-            return Ok(());
+            return Ok(cursor);
         }
         let (now, _) = self.epoch_and_leader();
         let is_lost = |one: &&Ancestor| one.cluster == cursor.cluster && one.last < cursor.decree;
         Err(match ancestors(&now).iter().find(is_lost) {
+            Some(restored) if cursor.last_operation() <= restored.last => {
+                let end = self.cursor(restored.last, Cursor::END);
+                return Ok(end.with_last_operation(cursor.last_operation()));
+            }
             Some(restored) => FollowError::Beyond {
                 wanted: cursor.decree,
                 newest: restored.last,
@@ -95,6 +125,21 @@ impl FromStr for Cursor {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_end_of_a_decree_tells_the_last_operation_or_a_later_decree() {
+        for (text, last, told) in [
+            ("0f3a09c1-17.4294967295", 12, 12),
+            ("0f3a09c1-17.4294967295", 20, 17),
+            ("0f3a09c1-17.3", 12, 17),
+            ("0f3a09c1-6000000000.4294967295", 1, 3_852_516_353),
+        ] {
+            let cursor: Cursor = text.parse().unwrap();
+            let telling = cursor.with_last_operation(Decree(last));
+            assert_eq!(telling.last_operation(), Decree(told));
+            assert_eq!(telling.is_at_end(), cursor.is_at_end());
+        }
+    }
 
     #[test]
     fn a_cursor_has_one_text() {

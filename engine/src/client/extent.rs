@@ -78,7 +78,7 @@ impl Client {
     pub(super) async fn check_kept(&self, cursor: Cursor) -> Result<(), FollowError> {
         // No order is that long, and a reader counts beyond its decree.
         let decree = cursor.decree.0.min(u64::MAX - 2);
-        let first = decree + u64::from(cursor.index == Cursor::END);
+        let first = decree + u64::from(cursor.is_at_end());
         let mut reader = Reader::new(first, 0);
         reader.wanted = Some(decree + 1);
         let located = reader.locate(self).await;

@@ -117,11 +117,11 @@ impl Client {
     /// # Errors
     /// [`FollowError`].
     pub async fn follow_after(&self, cursor: Cursor) -> Result<Follower<'_>, FollowError> {
-        self.check_cursor(cursor)?;
+        let cursor = self.check_cursor(cursor)?;
         let wanted = cursor.decree;
         let reached = self.check_reached(wanted).await?;
         // The decree of the cursor may have expired.
-        let start = StreamStart::At(wanted.plus((cursor.index == Cursor::END).into()));
+        let start = StreamStart::At(wanted.plus(cursor.is_at_end().into()));
         let mut follower = self
             .begin_following(start, Some(wanted.0 + 1), reached)
             .await?;

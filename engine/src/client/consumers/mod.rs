@@ -38,7 +38,7 @@ impl SessionPool {
         }
         check_version(self).await?;
         let client = self.client();
-        client.check_cursor(cursor)?;
+        let cursor = client.check_cursor(cursor)?;
         in_time(self, client.check_kept(cursor)).await??;
         let request = RetentionRequest::Commit {
             name,
@@ -163,7 +163,7 @@ impl SessionPool {
             removed > Decree::NONE && client.check_kept(client.cursor(removed, 0)).await.is_ok();
         Ok(Place {
             decree: removed.0,
-            index: if has_rest { 0 } else { Cursor::END },
+            index: if has_rest { 0 } else { Cursor::FIRST_END },
         })
     }
 }

@@ -16,8 +16,6 @@ use crate::types::Decree;
 /// A pool's timeout may be zero or endless. Questions to learners wait within these bounds.
 const PATIENCE_MIN: Duration = Duration::from_secs(1);
 const PATIENCE_MAX: Duration = Duration::from_secs(3600);
-/// Without an agreed retention, nodes may delete empty decrees. So a cursor passes them in steps of this many.
-const EMPTY_DECREES_MAX: u64 = 1024;
 
 /// Lets the cluster execute a request. A refusal is an answer.
 pub async fn call(
@@ -41,9 +39,9 @@ pub async fn read_state(
     }
 }
 
-/// The earliest decree at whose end a consumer that has all operations can stay. None if the learners
+/// No later decree that this client has seen has an operation. None if the learners
 /// differ or are silent, and before protocol version 4.
-pub async fn resting_decree(client: &Client) -> Option<Decree> {
+pub async fn newest_operation(client: &Client) -> Option<Decree> {
     if !Rule::AgreedRetention.holds_in(client.version()) {
         return None;
     }
@@ -52,11 +50,7 @@ pub async fn resting_decree(client: &Client) -> Option<Decree> {
     let RetentionAnswer::State(state) = RetentionAnswer::parse(&shown.reply)? else {
         return None;
     };
-    let mut resting = state.newest_operation;
-    if state.setting.is_none() {
-        resting += shown.decree.0.saturating_sub(resting) / EMPTY_DECREES_MAX * EMPTY_DECREES_MAX;
-    }
-    client.removed_decree(Decree(resting)).await.ok()
+    Some(Decree(state.newest_operation))
 }
 
 pub(super) async fn read(
