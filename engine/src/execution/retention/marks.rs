@@ -9,9 +9,12 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::setting::Retention;
+use super::weight::Weight;
 
 /// Two marks are about this fraction of their age apart, in time and in bytes.
 const PRECISION: u64 = 16;
+/// A run of decrees without operations gets a mark after this much, so that it can expire, too. Bytes.
+const UNMARKED_WASTE_MAX: u64 = 8 << 20;
 const THINS_EVERY: u32 = 32;
 /// An idle cluster orders an empty decree this many times in each retention, but at most once a second.
 const TICKS: u32 = 64;
@@ -33,12 +36,15 @@ pub(super) struct Mark {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Marks {
-    /// The newest decree with an expired operation. All zeros if there is none.
+    /// The newest mark that has expired. All zeros if there is none.
     pub expired: Mark,
-    /// Ascending, and after `expired`. The newest decree with an operation is among them, unless it has expired.
+    /// Ascending, and after `expired`.
     pub kept: Vec<Mark>,
     /// The newest decree.
     pub now: Mark,
+    pub newest_operation: u64,
+    /// What the decrees after the newest mark take on disk.
+    unmarked_waste: u64,
     unthinned: u32,
 }
 
@@ -51,11 +57,12 @@ pub(super) fn tick(age: Duration) -> Duration {
 }
 
 impl Marks {
-    /// Adds the next decree, which counts `bytes`. `age` is the retention, if that is a time.
-    pub fn advance(&mut self, decree: u64, time: u64, bytes: u64, age: Option<Duration>) {
+    /// Adds the next decree. `age` is the retention, if that is a time.
+    pub fn advance(&mut self, decree: u64, time: u64, weight: Weight, age: Option<Duration>) {
         // A restored cluster begins with its own clocks. Only a client's request proves their time.
-        if bytes > 0 {
+        if weight.counted > 0 {
             self.set_back(time);
+            self.newest_operation = decree;
         }
         let step = time.saturating_sub(self.now.time);
         if age.is_none_or(|age| step <= nanos(tick(age) * STEP_TICKS_MAX)) {
@@ -63,8 +70,10 @@ impl Marks {
         }
         self.now.time += step;
         self.now.decree = decree;
-        self.now.bytes += bytes;
-        if bytes > 0 {
+        self.now.bytes += weight.counted;
+        self.unmarked_waste += weight.wasted;
+        if weight.counted > 0 || self.unmarked_waste >= UNMARKED_WASTE_MAX {
+            self.unmarked_waste = 0;
             self.kept.push(self.now);
             self.unthinned = (self.unthinned + 1) % THINS_EVERY;
             if self.unthinned == 0 {

@@ -92,7 +92,7 @@ impl RetentionTable {
         }
         head.wasted_bytes += weight.wasted;
         let age = head.setting.and_then(|setting| setting.retention.age());
-        head.marks.advance(decree.0, time.0, weight.counted, age);
+        head.marks.advance(decree.0, time.0, weight, age);
         if let Some(mark) = self.setting().and_then(|setting| self.expiry(setting)) {
             self.head.marks.expire_up_to(mark);
         }
@@ -166,8 +166,7 @@ impl RetentionTable {
     }
 
     fn newest_operation(&self) -> u64 {
-        let (newest, _) = self.head.marks.around(u64::MAX);
-        newest.decree.max(self.head.unmarked)
+        self.head.marks.newest_operation.max(self.head.unmarked)
     }
 
     /// Ascending. The default id is below all others.
@@ -191,7 +190,7 @@ impl RetentionTable {
                 place: consumer.place,
                 report: consumer.reports.back().cloned(),
                 lag_decrees: newest.saturating_sub(decree),
-                waiting_since: next.map(|mark| mark.time),
+                waiting_since: next.filter(|_| decree < newest).map(|mark| mark.time),
                 held_bytes: held.map_or(0, |last| last.bytes.saturating_sub(before.bytes)),
                 is_overrun,
                 is_diverged: consumer.is_diverged && self.consumers.has_peer(id),

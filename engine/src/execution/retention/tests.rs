@@ -54,7 +54,7 @@ impl Order {
             self.time += 1;
             let weight = Weight {
                 counted,
-                wasted: 1 << 20,
+                wasted: 1 << 10,
             };
             self.table
                 .on_decree(Decree(self.decree), Timestamp(self.time), weight);
@@ -142,6 +142,18 @@ fn an_idle_order_ages_and_then_asks_for_no_more_decrees() {
     assert_eq!(order.expired(), 0);
     order.idle(DAY / 4);
     assert_eq!((order.expired(), order.table.wake_at()), (100, None));
+}
+
+#[test]
+fn a_long_run_of_waste_after_the_newest_operation_expires_too() {
+    let mut order = Order::keeping(WEEK, 0);
+    order.append(1, 1000);
+    order.append(20_000, 0);
+    order.idle(8 * DAY);
+    assert_eq!(
+        (order.expired(), order.table.state().newest_operation),
+        (1 + 2 * 8192, 1)
+    );
 }
 
 #[test]

@@ -61,7 +61,7 @@ pub struct RetentionState {
     /// None if each node follows its own options.
     pub setting: Option<RetentionSetting>,
     pub changes: u64,
-    /// The newest decree with an expired operation, or 0. Nodes may have deleted later ones before the setting.
+    /// The newest decree that has expired, or 0. Nodes may have deleted later ones before the setting.
     pub expired: u64,
     /// The agreed time of that decree. Nanoseconds.
     pub expired_time: u64,

@@ -88,7 +88,9 @@ mod tests {
     fn a_steady_sawtooth_predicts_no_full_disk() {
         for period in [7, 170, 1100, 3500] {
             let all = forecasts(|at| 2 * GB - tooth(at, period));
-            let settled = all.into_iter().skip(3 * period as usize + 30);
+            let settled = all
+                .into_iter()
+                .skip(3 * usize::try_from(period).unwrap() + 30);
             assert_eq!(
                 settled.flatten().find(|lasts| *lasts < 24 * HOUR),
                 None,

@@ -204,7 +204,7 @@ impl Watch<'_> {
         let was_failing = std::mem::replace(&mut self.is_reserve_failing, resized.is_err());
         match resized {
             Ok(()) if bytes == 0 => {
-                info!("the node releases its reserve, so that the retention can free space")
+                info!("the node releases its reserve, so that the retention can free space");
             }
             Err(error) if !was_failing => warn!(
                 "{}: cannot give the reserve {bytes} bytes: {error}; the node retries",

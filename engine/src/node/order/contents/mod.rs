@@ -44,7 +44,11 @@ impl Contents {
         let ends = gaps.iter().filter(|gap| !gap.is_empty()).map(|gap| gap.end);
         let end = ends.fold(span.end.max(floor), u64::max);
         let mut contents = Contents {
-            parts: parts.range(..=end).map(|first| (*first, None)).collect(),
+            parts: parts
+                .into_iter()
+                .filter(|first| *first <= end)
+                .map(|first| (first, None))
+                .collect(),
             floor,
             end,
             gaps: RangeSet::new(),
