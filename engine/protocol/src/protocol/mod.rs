@@ -51,7 +51,8 @@ pub mod verifier;
 pub mod vote;
 pub mod window;
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::cell::RefCell;
+use std::sync::Arc;
 
 use twostep_crypto::{Identity, WeakKey};
 use twostep_net::pool::Pool;
@@ -122,8 +123,8 @@ struct SubProtocols {
     succession: Succession,
     reads: Reads,
     gate: Gate,
-    /// A host reaches a wrapped replica only by a shared reference. No other thread takes this lock.
-    gate_port: Mutex<GatePort>,
+    /// A host reaches a wrapped replica only by a shared reference.
+    gate_port: RefCell<GatePort>,
     round_trips: RoundTrips,
     /// As leader: the bundles of this turn whose signatures it checks together.
     unchecked: Vec<Bundle>,
@@ -173,7 +174,7 @@ impl Replica {
             succession: Succession::default(),
             reads: Reads::default(),
             gate: Gate::default(),
-            gate_port: Mutex::default(),
+            gate_port: RefCell::default(),
             wake_at: None,
             round_trips: RoundTrips::new(&member),
             unchecked: Vec::new(),
@@ -477,10 +478,7 @@ impl SubProtocols {
     fn on_tick(&mut self, turn: &mut Turn<'_>) {
         self.check_submitted(turn);
         let ordering = &mut self.ordering;
-        let port = self
-            .gate_port
-            .get_mut()
-            .unwrap_or_else(PoisonError::into_inner);
+        let port = self.gate_port.get_mut();
         self.gate
             .on_tick(port, ordering, &mut self.regency_change, turn);
         let steps_back = turn.outbox.trouble_begins(turn.now, turn.member.interval());

@@ -1,6 +1,6 @@
 //! What a node does with a bundle that a client submits.
 
-use std::sync::{MutexGuard, PoisonError};
+use std::cell::RefMut;
 
 use crate::machine::{Question, Refusal, To};
 use crate::message::batch::Bundle;
@@ -18,9 +18,8 @@ const BUSY_RETRY_MS: u32 = 20;
 const UNCHECKED_MAX: usize = 64;
 
 /// What the host and the gate of this replica pass to each other.
-pub fn gate_port(replica: &Replica) -> MutexGuard<'_, GatePort> {
-    let port = &replica.protocols.gate_port;
-    port.lock().unwrap_or_else(PoisonError::into_inner)
+pub fn gate_port(replica: &Replica) -> RefMut<'_, GatePort> {
+    replica.protocols.gate_port.borrow_mut()
 }
 
 impl SubProtocols {

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use files::{Crate, File, crates};
 
 /// Files of the engine that host the protocol: they have the files, sockets, clocks and threads.
-const HOSTS: [&str; 32] = [
+const HOSTS: [&str; 35] = [
     "__private.rs",
     "node",
     "discovery",
@@ -32,6 +32,9 @@ const HOSTS: [&str; 32] = [
     "client/order_timeout.rs",
     "client/long_wait.rs",
     "client/timer.rs",
+    "client/consumers/requests.rs",
+    "client/extent.rs",
+    "execution/meter.rs",
     "execution/recent.rs",
     // A node runs it before it starts. Serde's trait names floats, and it ignores their values.
     "execution/type_check/omissions.rs",
