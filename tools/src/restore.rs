@@ -11,6 +11,7 @@ use twostep_engine::__private::salvage::{Choices, Dispute, OldClients, Salvage, 
 use twostep_engine::__private::{Heritage, Rule, create_at};
 use twostep_engine::configuration::PROTOCOL_VERSION;
 use twostep_engine::node::backup::BACKUP_FOLDER;
+use twostep_engine::node::config::CONFIG_FILE;
 use twostep_engine::node::testnet::{TestnetPlan, node_folder};
 use twostep_engine::types::NodeId;
 
@@ -107,6 +108,12 @@ pub fn run(args: &RestoreArgs) -> Result<ExitCode> {
         )?;
     }
     print_notice!("This is a new cluster. Its nodes and admins have new keys.");
+    let needed = salvage.cluster().configuration.admins().needed;
+    if configuration.admins().needed < needed {
+        print_notice!(
+            "A change needed {needed} admins in the old cluster, and needs fewer now. To keep that, restore with --admins and --admins-needed."
+        );
+    }
     args.cluster.print_next_steps(&plan, &configuration);
     Ok(ExitCode::SUCCESS)
 }
@@ -143,6 +150,12 @@ impl RestoreFlags {
     fn open(&self, folders: &[PathBuf]) -> Result<Vec<Source>> {
         let mut sources = Vec::new();
         for folder in folders {
+            if folder.join(CONFIG_FILE).exists() {
+                print_notice!(
+                    "{0} is the directory of a node, so only its snapshot counts. To get its later decrees and votes, run `twostep backup NEW --dir {0}` and restore that.",
+                    crate::output::quoted(folder)
+                );
+            }
             let mut source = check(folder)?;
             if self.snapshot_only {
                 source.drop_tail();

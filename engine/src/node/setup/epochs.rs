@@ -165,7 +165,7 @@ impl ClusterFile {
         self.configuration.find(public).ok_or_else(|| {
             let epoch = self.configuration.epoch();
             let what = format!(
-                "epoch {epoch} of the cluster has no node with the keys {public}: it was removed, or no admin has added it yet"
+                "epoch {epoch} of the cluster has no node with the keys {public}: it was removed, or no admin has added it yet, or it has not entered its first epoch"
             );
             FileError::whole(&self.path, what)
         })
