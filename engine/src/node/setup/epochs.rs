@@ -28,6 +28,7 @@ use crate::disk::file_system;
 use crate::disk::newer::NEWER_FILE;
 use crate::message::Birth;
 use crate::quorum::FaultModel;
+use crate::quorum::FaultModel;
 use crate::types::NodeId;
 
 /// The file with the birth of an epoch, in its folder.
@@ -77,7 +78,14 @@ impl Epochs {
     /// Verifies the certificate of each birth. `clusters` are those that [`load`](Self::load) returned.
     pub fn verify(&self, clusters: &[ClusterFile]) -> Result<(), FileError> {
         for (ended, (birth, cluster)) in self.births.iter().zip(clusters).enumerate() {
-            if prove_birth(&cluster.configuration, birth).is_none() {
+            // The oldest clusters in mode `crash` have births that no learner has signed.
+            let is_unsigned = cluster.configuration.model() == FaultModel::Crash
+                && birth.is_consistent()
+                && birth
+                    .certificate
+                    .claims()
+                    .all(|claim| claim.signature.0 == [0; 64]);
+            if !is_unsigned && prove_birth(&cluster.configuration, birth).is_none() {
                 let what = "its certificate does not verify; copy the file from another node, or from a backup";
                 return Err(FileError::whole(
                     &self.folder_of(ended + 1).join(BIRTH_FILE),
