@@ -436,6 +436,12 @@ fn damage_in_a_segment_is_sought_in_the_order_that_shares_it() {
     is_clean_and_reaches(61_000_001, "rot in a journal");
 }
 
+#[test]
+#[ignore = "slow"]
+fn a_corrected_node_refills_below_decrees_that_no_learner_has() {
+    is_clean_and_reaches(754_646_443, "wrong options corrected after a deletion");
+}
+
 /// A leader restarted with the first list of clients, epochs after the revocation.
 #[test]
 #[ignore = "slow"]

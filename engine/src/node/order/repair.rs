@@ -109,7 +109,9 @@ impl Repair<'_> {
         let gaps = contents.gaps().iter().filter(|gap| gap.end <= saved + 1);
         let mut wanted = Vec::from_iter(gaps.rev().cloned());
         let oldest = peers.iter().map(|(_, it)| it.floor.max(1)).min();
-        if contents.first_part() == Some(contents.floor()) {
+        // Older decrees wait for a gap at the floor, unless no learner can fill it.
+        let lost = contents.lost().get(&contents.floor());
+        if contents.first_part() == Some(lost.map_or(contents.floor(), |lost| lost.end)) {
             wanted.extend(oldest.map(|oldest| oldest..contents.floor()));
         }
         let offers = |gap: &Range<u64>| {
@@ -142,8 +144,6 @@ impl Repair<'_> {
             if !span.decrees.is_empty() {
                 self.fetch(&span, is_extra).await?;
                 (below, unproven) = (span.first, Vec::new());
-            } else if is_extra {
-                return Ok(());
             } else {
                 below = self.skip(oldest..below, &mut unproven);
             }
