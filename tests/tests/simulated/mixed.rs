@@ -442,6 +442,12 @@ fn a_corrected_node_refills_below_decrees_that_no_learner_has() {
     is_clean_and_reaches(754_646_443, "wrong options corrected after a deletion");
 }
 
+#[test]
+#[ignore = "slow"]
+fn a_power_cut_gives_no_ended_journal_a_truncated_segment_back() {
+    is_clean_and_reaches(754_646_992, "rot in a snapshot");
+}
+
 /// A leader restarted with the first list of clients, epochs after the revocation.
 #[test]
 #[ignore = "slow"]

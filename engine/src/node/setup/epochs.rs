@@ -102,10 +102,7 @@ impl Epochs {
     }
 
     pub fn folder_of(&self, epoch: usize) -> PathBuf {
-        match epoch {
-            0 => self.folder.clone(),
-            epoch => self.folder.join(format!("epoch-{epoch}")),
-        }
+        epoch_folder(&self.folder, epoch)
     }
 
     /// Keeps the end of the present epoch. It is on disk when this returns.
@@ -165,6 +162,14 @@ pub(crate) fn destroy_old_keys(path: Option<&Path>, present: &Identity) {
 /// Whether a birth has the very definition that its certificate names, but this release cannot read it.
 pub(crate) fn is_newer_birth(birth: &Birth) -> bool {
     birth.is_consistent() && Successor::parse(&birth.successor).is_err()
+}
+
+/// Where the node with this folder has the files of an epoch.
+pub(crate) fn epoch_folder(node: &Path, epoch: usize) -> PathBuf {
+    match epoch {
+        0 => node.to_owned(),
+        epoch => node.join(format!("epoch-{epoch}")),
+    }
 }
 
 impl ClusterFile {

@@ -13,9 +13,11 @@ use std::sync::Arc;
 
 use super::limits::PartLimits;
 use crate::disk::file_system::{self, Access};
+use crate::execution::notes::Note;
 use crate::node::order::part::{Part, Place, bodies_path, stored_bytes};
 use crate::node::order::shelf_reader::ShelfReader;
 use crate::node::order::upkeep::Upkeep;
+use crate::node::setup::epochs::epoch_folder;
 
 /// The most parts whose notes one turn reads.
 const READ_MAX: usize = 8;
@@ -85,15 +87,27 @@ fn trim(upkeep: &Upkeep, first: u64, file_bytes: u64) -> io::Result<()> {
             Place::Here(_) => Some(used),
         });
     if let Some(used) = used.filter(|used| is_complete && is_worthwhile(*used)) {
-        // A power cut must not give the journal its name for the shortened file back.
-        if let Some(files) = upkeep.order.files() {
-            file_system::sync_folder(&files.journal)?;
-        }
+        let note = part.decree(first).and_then(|one| Note::parse(one.note));
+        sync_removal(upkeep, note.ok_or(io::ErrorKind::InvalidData)?.epoch)?;
         let bodies = file_system::open(&bodies_path(folder, first), Access::Write)?;
         bodies.set_len(used)?;
         bodies.sync()?;
     }
     Ok(())
+}
+
+/// A power cut must not give the journal of this epoch its name for a shortened file back. That
+/// journal may be gone as a whole.
+fn sync_removal(upkeep: &Upkeep, epoch: u32) -> io::Result<()> {
+    let present = upkeep.order.files().ok_or(io::ErrorKind::NotFound)?;
+    let folder = epoch_folder(file_system::parent_of(&upkeep.shelf.folder), epoch as usize);
+    let journal = folder.join(present.journal.file_name().unwrap_or_default());
+    [journal, folder]
+        .iter()
+        .try_for_each(|path| match file_system::sync_folder(path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            synced => synced,
+        })
 }
 
 /// Gives the decrees from the floor on a part of their own. Retention then deletes the old part.
