@@ -28,7 +28,6 @@ use crate::disk::file_system;
 use crate::disk::newer::NEWER_FILE;
 use crate::message::Birth;
 use crate::quorum::FaultModel;
-use crate::quorum::FaultModel;
 use crate::types::NodeId;
 
 /// The file with the birth of an epoch, in its folder.
