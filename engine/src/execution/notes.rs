@@ -61,7 +61,7 @@ impl Note {
     pub(crate) fn operations_in(&self, batch: &Batch, mut each: impl FnMut(u32, ClientId, &[u8])) {
         let (mut assembled, mut index) = (self.assembled.iter().peekable(), 0_u32);
         for bundle in batch.bundles() {
-            for request in bundle.requests() {
+            for (request, _) in bundle.marked_requests() {
                 let own = match request.kind {
                     _ if self.skipped.binary_search(&index).is_ok() => None,
                     RequestKind::Operation => Some(request.operation),
