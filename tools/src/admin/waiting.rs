@@ -111,9 +111,8 @@ pub async fn show_all(
         return Ok(ExitCode::SUCCESS);
     }
     let shown = members::show(cluster, Some(cluster.leader));
-    match retention {
-        Some(setting) => print_line!("  retention = {}", setting_in_words(setting)),
-        None => print_line!("  retention is not agreed: order_bytes and order_age_s apply"),
+    if let Some(setting) = retention {
+        print_line!("  retention = {}", setting_in_words(setting));
     }
     print_line!("cluster {}", now.shared_scope().cluster());
     print_line!("anchor {}", now.cluster());
