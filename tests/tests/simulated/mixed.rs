@@ -426,8 +426,8 @@ fn damage_in_a_shared_file_counts_until_the_journal_is_scrubbed() {
 
 #[test]
 #[ignore = "slow"]
-fn the_check_refuses_a_backup_with_wrong_results() {
-    is_clean_and_reaches(59_005_336, "backup of a diverged node refused");
+fn a_cluster_that_has_had_damage_gives_a_backup_that_restores() {
+    is_clean_and_reaches(59_005_336, "backup restored");
 }
 
 #[test]
