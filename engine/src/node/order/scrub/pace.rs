@@ -54,7 +54,7 @@ impl Pace<'_> {
         }
     }
 
-    /// Waits as long as the rate demands, and at least for `least`.
+    /// Waits until the rate permits the next read, and at least for `least`.
     pub async fn pause(&mut self, least: Duration) {
         let budget = &self.upkeep.scrub.budget;
         let bytes = std::mem::take(&mut self.unpaid) as u64;

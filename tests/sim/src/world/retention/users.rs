@@ -16,7 +16,7 @@ use crate::world::World;
 
 const ADMIN: usize = 0;
 const NAMES: [&str; 3] = ["index", "index", "audit"];
-/// After so many, requests and refused appends become rare, so that long runs cost little more.
+/// Above this count, requests and refused appends become rare, so that long runs cost little more.
 const EAGER_REQUESTS: u64 = 50;
 const EAGER_HOSTILE_CALLS: u64 = 100;
 /// The first refused append closes its session, so the read-only client sends several at once.
