@@ -448,6 +448,12 @@ fn a_power_cut_gives_no_ended_journal_a_truncated_segment_back() {
     is_clean_and_reaches(754_646_992, "rot in a snapshot");
 }
 
+#[test]
+#[ignore = "slow"]
+fn births_for_dead_nodes_fill_no_narrow_link() {
+    is_clean_and_reaches(754_648_550, "epoch began");
+}
+
 /// A leader restarted with the first list of clients, epochs after the revocation.
 #[test]
 #[ignore = "slow"]

@@ -147,6 +147,10 @@ impl World<'_> {
         if epoch == present || wire::shows_birth(bytes) {
             return matches!(from, End::Client(_)) || is_there(from);
         }
+        if matches!(to, End::Node(node) if !self.nodes[node].is_up) {
+            // A node that is down neither shows its epoch nor sends a birth.
+            return false;
+        }
         let (behind, ahead, since) = if epoch < present {
             (from, to, epoch)
         } else {
