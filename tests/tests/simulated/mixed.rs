@@ -449,6 +449,11 @@ fn a_power_cut_gives_no_ended_journal_a_truncated_segment_back() {
 }
 
 #[test]
+fn an_estimate_of_waste_does_not_shorten_order_bytes() {
+    is_clean_and_reaches(761_001_398, "deletion by node options");
+}
+
+#[test]
 #[ignore = "slow"]
 fn births_for_dead_nodes_fill_no_narrow_link() {
     is_clean_and_reaches(754_648_550, "epoch began");

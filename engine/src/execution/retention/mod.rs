@@ -209,7 +209,12 @@ impl RetentionTable {
         )
     }
 
-    /// What all decrees since protocol version 4 have taken on disk beyond what they count.
+    /// The first decree that the kept marks cover.
+    pub fn marked_from(&self) -> u64 {
+        self.head.unmarked.max(self.head.marks.expired.decree) + 1
+    }
+
+    /// About what all decrees since protocol version 4 have taken on disk beyond what they count.
     pub fn wasted_bytes(&self) -> u64 {
         self.head.wasted_bytes
     }

@@ -35,6 +35,7 @@ impl SizeLimit {
             let table = upkeep.order.recent.retention();
             let filled_after = table.decree_before(bytes_max).unwrap_or(0);
             let wasted = table.wasted_bytes().min(WASTED_BYTES_MAX);
+            let marked_from = table.marked_from();
             drop(table);
             let earlier = shelf
                 .lock()
@@ -42,9 +43,12 @@ impl SizeLimit {
                 .range(..=filled_after)
                 .next_back()
                 .map(|it| *it.0);
-            // This also covers the decrees from before the marks.
-            let with_waste =
+            let mut with_waste =
                 newest_part_with(shelf, bytes_max.saturating_add(wasted), Open::Uncounted)?;
+            if wasted < WASTED_BYTES_MAX {
+                // The waste is an estimate, so it decides only where there are no marks.
+                with_waste = with_waste.min(marked_from);
+            }
             self.filled_from = self.filled_from.max(earlier.unwrap_or(0)).max(with_waste);
             floor = floor.min(self.filled_from);
         }
