@@ -32,7 +32,7 @@ const BYTES: [(&str, u64); 9] = [
 pub enum Retention {
     Forever,
     Seconds(u64),
-    /// Until later operations [count](super::weight) this much.
+    /// Until later operations count this much.
     Bytes(u64),
 }
 
