@@ -437,13 +437,11 @@ fn damage_in_a_segment_is_sought_in_the_order_that_shares_it() {
 }
 
 #[test]
-#[ignore = "slow"]
 fn a_corrected_node_refills_below_decrees_that_no_learner_has() {
     is_clean_and_reaches(754_646_443, "wrong options corrected after a deletion");
 }
 
 #[test]
-#[ignore = "slow"]
 fn a_power_cut_gives_no_ended_journal_a_truncated_segment_back() {
     is_clean_and_reaches(754_646_992, "rot in a snapshot");
 }
