@@ -14,7 +14,7 @@ use super::changes::{ChangedKeys, Ranges};
 use super::link::{Link, Summary};
 use super::notes::{Assembled, ExecutedDecree, Note};
 use super::retention::RetentionTable;
-use super::retention::weight::Weight;
+use super::retention::weight::{Tally, Weight};
 use super::state_machine::SnapshotReader;
 use crate::clients::ClientDirectory;
 use crate::configuration::Configuration;
@@ -40,6 +40,7 @@ pub struct RecentDecrees {
     scratch: Vec<u8>,
     /// What that decree has changed.
     pub(crate) changed: ChangedKeys,
+    pub(crate) tally: Tally,
 }
 
 /// The end of the other threads.
@@ -151,7 +152,7 @@ impl RecentDecrees {
 
     /// What the next decree counts, once all its requests are executed.
     pub(crate) fn weight(&self, batch: &Batch, length: usize) -> Weight {
-        Weight::of(&self.next, batch, length)
+        Weight::of(&self.next, batch, length, self.tally)
     }
 
     /// `length` is that of the body, as all learners count it.

@@ -62,7 +62,12 @@ impl<S: StateMachine> Executor<S> {
         };
         match &objection {
             Some(answer) => self.answer_admitted(context, answer),
-            None => self.operations += u64::from(append.count()),
+            None => {
+                self.operations += u64::from(append.count());
+                self.recent
+                    .tally
+                    .add(append.requests(), append.operations());
+            }
         }
         objection.is_none()
     }

@@ -73,6 +73,7 @@ use crate::execution::open_transactions::OpenTransactions;
 use crate::execution::recent::{RecentDecrees, SharedDecrees};
 use crate::execution::registry::Registry;
 use crate::execution::retention::RetentionTable;
+use crate::execution::retention::weight::Tally;
 use crate::execution::session::SessionTable;
 use crate::execution::snapshot::Image;
 use crate::execution::snapshot::resting::OrderedSince;
@@ -270,6 +271,7 @@ impl<S: StateMachine> Executor<S> {
         self.replies.begin(self.replies_bytes_max);
         self.sessions.begin(decree);
         self.budget.begin();
+        self.recent.tally = Tally::default();
         let time = time_after(self.time, batch);
         if !self.transactions.is_empty() {
             self.transactions.expire(time);

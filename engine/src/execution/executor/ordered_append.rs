@@ -91,6 +91,14 @@ impl<'a> OrderedAppend<'a> {
         self.indexes.end - self.indexes.start
     }
 
+    /// How many requests it takes, with its head.
+    pub fn requests(&self) -> usize {
+        match &self.content {
+            Content::Inline(_) => 1,
+            Content::Members { operations, .. } => 1 + operations.len(),
+        }
+    }
+
     pub fn checksum(&self) -> u128 {
         match self.content {
             Content::Inline(operation) => xxh3_128(operation),

@@ -181,6 +181,7 @@ impl<S: StateMachine> Executor<S> {
                 self.replies
                     .push(client, &shortened(reply, room, &self.scope));
                 self.operations += 1;
+                self.recent.tally.add(1, &[request.operation]);
                 *next = rest.next();
             }
         })

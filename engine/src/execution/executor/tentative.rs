@@ -27,7 +27,7 @@ use super::{Executor, time_after};
 use crate::execution::session::SessionVerdict;
 use crate::execution::state_machine::{Context, StateMachine, Undo};
 use crate::machine::{Input, Replies};
-use crate::message::batch::Batch;
+use crate::message::batch::{Batch, RequestKind};
 use crate::message::wire::reply_bytes_max;
 use crate::message::{Outcome, Reply, TENTATIVE_BYTES_MAX};
 use crate::types::{ClientId, Decree, Timestamp};
@@ -205,6 +205,9 @@ impl<S: StateMachine> Executor<S> {
         self.sessions
             .record(ticket, context.decree, operation, Some(reply));
         self.operations += 1;
+        if call.request.kind == RequestKind::Operation {
+            self.recent.tally.add(1, &[call.request.operation]);
+        }
     }
 
     /// Returns to the state after the last decided decree.

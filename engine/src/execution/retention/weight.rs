@@ -18,13 +18,46 @@ pub(crate) struct Weight {
     pub wasted: u64,
 }
 
+/// What the executor counts while it runs a decree. That saves most decrees a second pass.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Tally {
+    requests: usize,
+    bytes: u64,
+}
+
+impl Tally {
+    /// This many requests hold exactly these operations.
+    #[inline]
+    pub fn add(&mut self, requests: usize, operations: &[&[u8]]) {
+        self.requests += requests;
+        for operation in operations {
+            self.bytes += operation.len() as u64 + OPERATION_BYTES;
+        }
+    }
+
+    fn of(note: &Note, batch: &Batch) -> Tally {
+        let mut tally = Tally::default();
+        note.operations_in(batch, |_, _, operation| tally.add(1, &[operation]));
+        tally
+    }
+
+    fn covers(self, note: &Note, batch: &Batch) -> bool {
+        note.skipped.is_empty()
+            && note.assembled.is_empty()
+            && self.requests == batch.bundles().map(|bundle| bundle.count).sum::<usize>()
+    }
+}
+
 impl Weight {
     /// `length` is that of the body, as all learners count it.
-    pub fn of(note: &Note, batch: &Batch, length: usize) -> Weight {
-        let mut counted = 0;
-        note.operations_in(batch, |_, _, operation| {
-            counted += operation.len() as u64 + OPERATION_BYTES;
-        });
+    pub fn of(note: &Note, batch: &Batch, length: usize, tally: Tally) -> Weight {
+        let mut counted = if tally.covers(note, batch) {
+            tally.bytes
+        } else {
+            Tally::of(note, batch).bytes
+        };
+        #[cfg(test)]
+        assert_eq!(counted, Tally::of(note, batch).bytes, "both ways agree");
         if counted > 0 {
             counted += DECREE_BYTES;
         }
