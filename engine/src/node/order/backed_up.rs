@@ -238,3 +238,64 @@ impl Check<'_> {
 fn wrong(what: String) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, what)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::configuration::testing::cluster;
+    use crate::configuration::{Admission, Limits};
+    use crate::execution::link::Link;
+    use crate::message::batch::Batch;
+    use crate::node::order::part::{Place, Stored};
+    use crate::node::order::part_writer::PartWriter;
+    use crate::quorum::FaultModel;
+
+    /// Verifies three decrees. In the decree `diverged`, the node had other replies than the cluster.
+    fn verify_three(diverged: Option<u64>) -> io::Result<BackedUpOrder> {
+        let epoch = cluster(FaultModel::Lean, 1, Admission::Signed, Limits::default());
+        let (folder, batch) = (tempfile::tempdir()?, Batch::noop(&epoch.scope()));
+        let mut part = PartWriter::incoming(folder.path(), 1)?;
+        let (mut results, mut chained) = (Digest::ZERO, Digest::ZERO);
+        for decree in 1..=3 {
+            let note = Note {
+                decree,
+                cluster: epoch.cluster().0,
+                value: batch.value().0.0,
+                ..Note::default()
+            };
+            let link = |outcome| {
+                Some(Link {
+                    before: results,
+                    outcome: Digest([outcome; 32]),
+                })
+            };
+            part.add(Stored {
+                note: &note.to_bytes(),
+                length: batch.body().len(),
+                body: Place::Here(batch.body()),
+                link: link(if diverged == Some(decree) { 2 } else { 1 }),
+            })?;
+            results = Summary::of(&note, &note.to_bytes(), link(1))
+                .results()
+                .unwrap();
+            chained = chain(&note.scope(), chained, Decree(decree), note.value());
+        }
+        let shelf = Shelf::open(folder.path(), BTreeSet::new(), 4);
+        shelf.take(part)?;
+        shelf.mend()?;
+        let snapshot = Origin {
+            decree: Decree(3),
+            chain: chained,
+        };
+        verify(folder.path(), &[Arc::new(epoch)], snapshot, Some(results))
+    }
+
+    #[test]
+    fn the_order_of_a_node_that_had_diverged_is_refused() {
+        assert_eq!(verify_three(None).unwrap().linked_from, 1);
+        for (diverged, cause) in [(2, "its node had diverged"), (3, "not the order that")] {
+            let error = verify_three(Some(diverged)).unwrap_err().to_string();
+            assert!(error.contains(cause), "{error}");
+        }
+    }
+}
