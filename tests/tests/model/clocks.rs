@@ -2,11 +2,13 @@
 //!
 //! Three times are enough: the right one, one far ahead, and the one to which all clocks are set back. One
 //! wall clock at a time is wrong, and may show any of them. It may be repaired, and then another one may
-//! slip, any number of times. A node hears n − f or all clocks at once, and may restart.
+//! slip, any number of times. A node hears f+1, n − f or all clocks at once, and may restart.
 //!
 //! - *A repaired clock is right*: a node whose wall clock is right never shows the time far ahead.
 //! - *Nothing is forgotten*: after all clocks were set back, nodes that knew the right time still show it,
 //!   and so does a node that hears f+1 of them. So all accept the values for which they voted.
+//! - *No vote is far ahead*, whatever a leader proposes. That leader is a second fault here, so nodes need
+//!   this rule only if f > 1.
 
 use std::collections::BTreeSet;
 
@@ -50,6 +52,10 @@ impl Node {
         self.wall.max(self.kept)
     }
 
+    fn latest_vote(self) -> u64 {
+        self.shown().min(self.kept.max(self.reached))
+    }
+
     fn set(self, wall: u64, rules: &RuleSet) -> Node {
         let kept = self.kept.max(rules.kept_clock(self.wall, self.reached));
         Node { wall, kept, ..self }
@@ -87,6 +93,12 @@ fn next_states(state: State, rules: &RuleSet) -> Vec<State> {
             clocks.sort_unstable();
             after.push(node.heard(&clocks, rules));
         }
+        for other in others() {
+            let mut clocks = [node.shown(), nodes[other].shown()];
+            clocks.sort_unstable();
+            let reached = node.reached.max(rules.reached_clock(F, &clocks));
+            after.push(Node { reached, ..node });
+        }
         next.extend(after.into_iter().map(|node| {
             let mut nodes = nodes;
             nodes[place] = node;
@@ -99,6 +111,14 @@ fn next_states(state: State, rules: &RuleSet) -> Vec<State> {
 
 /// The number of all states, or the property that one of them breaks.
 fn search(rules: &RuleSet) -> Result<usize, &'static str> {
+    search_with_votes(rules, Node::latest_vote)
+}
+
+/// `latest_vote` is the latest time for which a node would vote.
+fn search_with_votes(
+    rules: &RuleSet,
+    latest_vote: impl Fn(Node) -> u64,
+) -> Result<usize, &'static str> {
     let start = State {
         right: NOW,
         nodes: [Node::started(NOW); NODES],
@@ -108,6 +128,9 @@ fn search(rules: &RuleSet) -> Result<usize, &'static str> {
         for node in state.nodes {
             if node.wall == state.right && node.shown() == FAR {
                 return Err("a repaired clock is right");
+            }
+            if latest_vote(node) == FAR {
+                return Err("no vote is far ahead");
             }
             if node.knows && node.shown() < NOW {
                 return Err("nothing is forgotten");
@@ -121,15 +144,26 @@ fn search(rules: &RuleSet) -> Result<usize, &'static str> {
 
 #[test]
 fn clocks_that_slip_one_after_the_other_do_not_add_up() {
-    assert_eq!(search(&RIGHT), Ok(586));
+    assert_eq!(search(&RIGHT), Ok(3835));
 }
 
 #[test]
 fn a_node_that_keeps_its_own_clock_or_none() {
-    assert_eq!(search(&KEEPS_OWN_CLOCK), Err("a repaired clock is right"));
+    assert_eq!(
+        search_with_votes(&KEEPS_OWN_CLOCK, |_| NOW),
+        Err("a repaired clock is right")
+    );
     let keeps_none = RuleSet {
         kept_clock: |_, _| 0,
         ..RIGHT
     };
     assert_eq!(search(&keeps_none), Err("nothing is forgotten"));
+}
+
+#[test]
+fn a_node_that_votes_by_its_own_clock_alone() {
+    assert_eq!(
+        search_with_votes(&RIGHT, Node::shown),
+        Err("no vote is far ahead")
+    );
 }

@@ -4,6 +4,7 @@
 //! |---|---|---|
 //! | the leader | a new value | gives it the (f+1)-th smallest clock of the acceptors. While it knows fewer than n − f, it proposes no requests |
 //! | an acceptor | a time more than D ahead of its own clock | does not vote yet; the leader repeats the proposal |
+//! | an acceptor in mode L, if f > 1 | a time more than 2·D ahead of what f+1 clocks have reached | the same |
 //! | a learner | the next decree | `time_d = max(time_{d−1} + 1, time of the batch)` (the engine's `Executor`) |
 //! | a learner | a bundle whose least time is above `time_d` | executes none of its requests |
 //! | any node | a bundle from a clock more than D ahead | tells the client, and does not track the bundle |
@@ -27,6 +28,7 @@ use crate::message::batch::{Batch, BundleView};
 use crate::protocol::member::Member;
 use crate::protocol::ordering::clocks::Clocks;
 use crate::protocol::ordering::rules::Rules;
+use crate::quorum::FaultModel;
 use crate::types::{Decree, NodeId, Time, Timestamp};
 
 /// How long after f+1 learners wanted a decree it counts as work that waits, in intervals.
@@ -38,6 +40,8 @@ pub(crate) struct AgreedTime {
     error_max: Duration,
     /// Whether bundles may name a least time.
     dated: bool,
+    /// Mode L: whether the leader may lie while the clock of this node is wrong.
+    needs_other_clocks: bool,
     pub clocks: Clocks,
     /// When the state machine of this node wants a decree.
     pub own_wake: Option<Timestamp>,
@@ -69,6 +73,7 @@ impl AgreedTime {
         AgreedTime {
             error_max,
             dated: Rule::DatedBundles.holds_in(configuration.version()),
+            needs_other_clocks: configuration.model() == FaultModel::Lean && configuration.f() > 1,
             clocks: Clocks::new(error_max, configuration.members().len()),
             own_wake: None,
             peers: vec![Peer::default(); configuration.members().len()],
@@ -93,7 +98,12 @@ impl AgreedTime {
 
     /// Whether the time of a batch is too far ahead for this acceptor.
     pub fn is_early(&self, batch: &Batch, now: Time) -> bool {
+        let is_unconfirmed = || {
+            // The second D allows for the time that statuses take.
+            self.clocks.is_set() && batch.time() > self.clocks.confirmed(now) + self.error_max * 2
+        };
         batch.time() > self.clocks.own(now) + self.error_max
+            || self.needs_other_clocks && is_unconfirmed()
     }
 
     /// Whether all nodes of this protocol version can read a batch.
@@ -229,7 +239,8 @@ impl AgreedTime {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::configuration::Admission;
+    use crate::configuration::testing::cluster;
+    use crate::configuration::{Admission, Limits};
     use crate::protocol::Replica;
     use crate::protocol::ordering::rules::Standard;
     use crate::protocol::testing::{TestNode, four_lean, setup, six};
@@ -342,6 +353,28 @@ mod tests {
             let shown = judge.agreed.clocks.own(judge.now);
             assert!(shown <= NOON + little, "{shown:?}, {after}");
         }
+    }
+
+    /// Node 1 lies, and the clock of node 0 is wrong.
+    #[test]
+    fn a_time_that_only_f_clocks_show_gets_no_vote() {
+        let nine = cluster(FaultModel::Lean, 2, Admission::Signed, Limits::default());
+        let [near, far] = [NOON, NOON + YEAR].map(|time| Batch::noop_at(time, &nine.scope()));
+        let mut judge = Judge::of(nine);
+        let (member, now) = (&judge.node.replica.member, judge.now);
+        judge.agreed.clocks.set(NOON + YEAR, now, member, &Standard);
+        for node in 0..9 {
+            let clock = if node < 2 { NOON + YEAR } else { NOON };
+            judge.hear(node, clock, 0, Timestamp::NONE);
+            assert!(judge.agreed.is_early(&far, now));
+            assert_eq!(
+                judge.agreed.is_early(&near, now),
+                node < 2,
+                "f+1 are enough"
+            );
+        }
+        judge.hear(2, NOON + YEAR, 0, Timestamp::NONE);
+        assert!(!judge.agreed.is_early(&far, now));
     }
 
     #[test]

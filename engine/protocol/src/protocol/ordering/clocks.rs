@@ -102,6 +102,11 @@ impl Clocks {
         self.wall_clock(now).max(self.kept.shows(now))
     }
 
+    /// Mode L: the latest time that f+1 clocks are known to have reached. It is not before the chosen one.
+    pub fn confirmed(&self, now: Time) -> Timestamp {
+        self.kept.shows(now).max(at(now, self.reached))
+    }
+
     /// The time for a new value. None while this node knows fewer than n − f clocks.
     pub fn chosen(&self, now: Time) -> Option<Timestamp> {
         self.chosen.map(|ahead| at(now, ahead))
@@ -141,6 +146,10 @@ impl Clocks {
         let enough = clocks.len() >= quorums.report;
         self.chosen = enough.then(|| rules.clock(quorums.f, &clocks));
         let Some(chosen) = self.chosen else {
+            if member.is_lean() && clocks.len() > quorums.f {
+                // Of so few clocks, wrong ones can make the result too small, but not too large.
+                self.reached = self.reached.max(rules.reached_clock(quorums.f, &clocks));
+            }
             return;
         };
         self.reached = rules.reached_clock(quorums.f, &clocks);
