@@ -469,7 +469,8 @@ fn run_phases(world: &mut World<'_>, seed: u64, on_step: OnStep<'_>) -> Result<R
         decree: world.decrees().plus(noops),
         ..goal
     };
-    run_until(world, (bound, goal), on_step, at_rest, |world| {
+    let replayed = bound + world.replay_bound();
+    run_until(world, (replayed, goal), on_step, at_rest, |world| {
         let (calls, decrees) = (world.unresolved(), world.decrees());
         let behind = behind(
             world.live_learners(),

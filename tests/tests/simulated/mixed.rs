@@ -457,6 +457,24 @@ fn births_for_dead_nodes_fill_no_narrow_link() {
     is_clean_and_reaches(754_648_550, "epoch began");
 }
 
+#[test]
+#[ignore = "slow"]
+fn the_time_is_set_back_beside_a_lying_reporter() {
+    is_clean_and_reaches(761_001_702, "agreed time set back");
+}
+
+#[test]
+#[ignore = "slow"]
+fn an_external_state_replays_a_long_order() {
+    is_clean_and_reaches(754_648_354, "order of thousands of decrees");
+}
+
+#[test]
+#[ignore = "slow"]
+fn survivors_serve_their_last_decree_from_the_journal() {
+    is_clean_and_reaches(761_004_384, "order read from f+1 learners");
+}
+
 /// A leader restarted with the first list of clients, epochs after the revocation.
 #[test]
 #[ignore = "slow"]

@@ -8,6 +8,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use twostep_engine::client::call_history::End;
+use twostep_engine::journal::writer::QUIET;
 use twostep_engine::order::reader::{Missing, Reader};
 use twostep_engine::types::{Decree, NodeId, NodeSet, Time};
 
@@ -74,8 +75,9 @@ impl World<'_> {
         }
         let executed = survivors.iter().map(|node| self.executed_by(node));
         let needed = Decree(self.promised_from())..=executed.fold(self.answered, Decree::min);
-        // By then the survivors count the others as silent.
-        self.run(self.second() * 5, |_| false)?;
+        // By then the survivors count the others as silent, and their journals have written all that
+        // nobody waits for. The journal's pause does not shrink with T0.
+        self.run(self.second() * 5 + QUIET, |_| false)?;
         self.reached
             .note_times("order read from f+1 learners", (!needed.is_empty()).into());
         self.follow_afresh(needed, self.now, random)

@@ -253,6 +253,16 @@ impl<'f> World<'f> {
         window * short(windows) + execution * short(unexecuted.fold(lag, u64::max))
     }
 
+    /// The time that a learner with an external state still needs, if it replays more than a window.
+    pub(crate) fn replay_bound(&self) -> Duration {
+        let is_far_behind = self.lag(self.live_learners()) > self.scenario.limits.window;
+        if self.scenario.archives && self.scenario.tuning.snapshots_may_differ && is_far_behind {
+            self.catch_up_bound()
+        } else {
+            Duration::ZERO
+        }
+    }
+
     /// The longest time until every call has ended and every live learner has executed everything,
     /// once clients make no more calls: the `rest_bound` of the scenario, and with Byzantine nodes 4·(f+1)
     /// times `retry_max + 4·T + 4·T0`. A Byzantine leader holds its regency until a retried request

@@ -1,5 +1,6 @@
 //! What an operator does that could shorten the retention: wrong options, and wrong clocks.
 
+use twostep_engine::quorum::FaultModel;
 use twostep_engine::types::{NodeId, NodeSet};
 
 use super::{set_limits, wrong_limits};
@@ -93,6 +94,11 @@ impl World<'_> {
                 self.retaining.steps.push(Step::SetTimeBack);
             }
             Step::SetTimeBack => {
+                if self.scenario.model == FaultModel::Lean {
+                    // The nodes hear each other's clocks before an operator can act. A shorter jump of
+                    // more than f clocks may stall this mode (epochs.md section 11).
+                    self.while_idle(|world| world.run_for(world.second(), |_| false))?;
+                }
                 let mut now = self.wall_clock(learners[0]);
                 now.0 -= MONTH_NS.unsigned_abs();
                 self.set_all_clocks(-MONTH_NS);
