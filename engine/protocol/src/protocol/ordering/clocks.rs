@@ -102,7 +102,7 @@ impl Clocks {
         self.wall_clock(now).max(self.kept.shows(now))
     }
 
-    /// Mode L: the latest time that f+1 clocks are known to have reached. It is not before the chosen one.
+    /// Mode L: the kept time, or the time of f+1 clocks if that is later. The chosen time never exceeds it.
     pub fn confirmed(&self, now: Time) -> Timestamp {
         self.kept.shows(now).max(at(now, self.reached))
     }
