@@ -84,6 +84,9 @@ impl SessionPool {
     ///
     /// # Errors
     /// [`AppendError`].
+    ///
+    /// # Cancel safety
+    /// After a drop, the operation may still be appended. Repeat it with the same `key`.
     pub async fn append(
         &self,
         operation: &[u8],
@@ -112,6 +115,9 @@ impl SessionPool {
     ///
     /// # Errors
     /// [`BatchError`].
+    ///
+    /// # Cancel safety
+    /// After a drop, the whole batch may still be appended. Repeat it with the same `key`.
     pub async fn append_batch(
         &self,
         operations: &[impl AsRef<[u8]>],

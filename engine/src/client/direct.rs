@@ -27,6 +27,9 @@ pub enum DirectError {
 impl Client {
     /// The learner may lie, or never answer. Short questions leave in the order in which their futures
     /// were first polled.
+    ///
+    /// # Cancel safety
+    /// After a drop, the learner may still get the question. The next call starts over.
     #[doc(hidden)]
     pub async fn ask_directly(
         &self,

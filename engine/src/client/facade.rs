@@ -24,13 +24,14 @@ use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore, oneshot, watch};
 use twostep_net::queue;
 
 use super::epochs::Cluster;
+use super::handover::Handover;
 use super::inbox::Inbox;
 use super::order_questions::{HOLDS_MAX, Hold, OrderQuestion};
 use super::order_timeout::OrderTimeout;
 use super::pipelines::{NewPipeline, PipelineHandle};
 use super::service::{
     AdminError, Answer, Call, CallError, CallKind, ClientOptions, Command, Committed, ConnectError,
-    Read, ReadError, SessionError, serve,
+    Read, ReadError, SentRead, SessionError, serve,
 };
 use super::{CallRefused, Freshness, SessionHandle};
 use crate::configuration::Configuration;
@@ -100,6 +101,9 @@ impl Client {
     ///
     /// # Errors
     /// [`ConnectError`]. [`ConnectError::Unreachable`] says which nodes did not answer, and why.
+    ///
+    /// # Cancel safety
+    /// A drop ends the client's thread and its links. The next call starts over.
     pub async fn connect(options: ClientOptions) -> Result<Client, ConnectError> {
         let (report, connected) = oneshot::channel();
         let permits = Arc::new(Semaphore::new(options.calls_max));
@@ -111,7 +115,11 @@ impl Client {
         let thread = thread
             .spawn(move || serve(options, report, changed))
             .map_err(ConnectError::Thread)?;
-        let commands = connected.await.map_err(|_| ConnectError::Stopped)??;
+        let connected = Handover::new(connected, |commands| drop(commands.send(Command::Stop)));
+        let commands = connected
+            .take()
+            .await
+            .map_err(|_| ConnectError::Stopped)??;
         Ok(Client {
             id,
             holds: Holds(Shared {
@@ -148,6 +156,9 @@ impl Client {
     }
 
     /// Waits for a cluster with this property. None if the client has ended.
+    ///
+    /// # Cancel safety
+    /// A drop changes nothing. The next call begins with the present cluster.
     pub async fn wait_for_cluster(&self, has_it: impl FnMut(&Cluster) -> bool) -> Option<Cluster> {
         let mut clusters = self.clusters.clone();
         let found = clusters.wait_for(has_it).await;
@@ -155,6 +166,9 @@ impl Client {
     }
 
     /// Opens a session.
+    ///
+    /// # Cancel safety
+    /// A drop closes the session as soon as it is open. The next call starts over.
     pub async fn session(&self) -> Result<Session, SessionError> {
         let (answer, opened) = oneshot::channel();
         let permit = self.shared.permit().await.ok_or(SessionError::Stopped)?;
@@ -163,7 +177,8 @@ impl Client {
             .commands
             .send(open)
             .map_err(|_| SessionError::Stopped)?;
-        let (handle, id) = opened.await.map_err(|_| SessionError::Stopped)??;
+        let opened = Handover::new(opened, |(handle, _)| self.shared.close(handle));
+        let (handle, id) = opened.take().await.map_err(|_| SessionError::Stopped)??;
         Ok(Session {
             shared: self.shared.clone(),
             handle,
@@ -178,6 +193,9 @@ impl Client {
     ///
     /// # Errors
     /// [`ReadError`]. It is safe to read again.
+    ///
+    /// # Cancel safety
+    /// A drop changes nothing. The next call starts over.
     pub async fn read(
         &self,
         question: impl Into<Vec<u8>>,
@@ -195,11 +213,24 @@ impl Client {
     ///
     /// # Errors
     /// [`ReadError`]. It is safe to read again.
+    ///
+    /// # Cancel safety
+    /// A drop changes nothing. The next call starts over.
     pub async fn try_read(
         &self,
         question: Vec<u8>,
         freshness: Freshness,
     ) -> Result<Option<Answer>, ReadError> {
+        let answered = self.send_read(question, freshness).await?;
+        answered.await.map_err(|_| ReadError::Stopped)?
+    }
+
+    /// Waits only for a permit. The loop ends the read, whether or not anybody awaits its answer.
+    pub(super) async fn send_read(
+        &self,
+        question: Vec<u8>,
+        freshness: Freshness,
+    ) -> Result<SentRead, ReadError> {
         let (answer, answered) = oneshot::channel();
         let permit = self.shared.permit().await.ok_or(ReadError::Stopped)?;
         let read = Read {
@@ -212,7 +243,7 @@ impl Client {
             .commands
             .send(Command::Read(read))
             .map_err(|_| ReadError::Stopped)?;
-        answered.await.map_err(|_| ReadError::Stopped)?
+        Ok(answered)
     }
 
     /// None if the node has no link, or the client has ended.
@@ -298,6 +329,11 @@ impl Session {
     /// # Errors
     /// [`CallError`]. After `Unknown` and `Stopped`, the operation may have been executed. After
     /// all other errors but `ReplyGone`, it was not.
+    ///
+    /// # Cancel safety
+    /// After a drop, the operation may still be executed, at most once. A new call could execute it
+    /// again. The session stays usable, but you lose the number for
+    /// [`call_again`](Self::call_again).
     pub async fn call(&self, operation: impl Into<Vec<u8>>) -> Result<Committed, CallError> {
         self.make_call(CallKind::Operation, operation.into()).await
     }
@@ -309,6 +345,10 @@ impl Session {
     /// [`CallError`]. Two errors end the repeats while the call stays unknown:
     /// [`CallRefused::NotAgain`] if the session has made 64 later calls, and [`CallError::Stopped`]
     /// if the cluster has dropped the session.
+    ///
+    /// # Cancel safety
+    /// After a drop, the call stays unknown. Another repeat gets [`CallRefused::NotAgain`] while
+    /// the dropped one is in flight.
     pub async fn call_again(
         &self,
         seq: Seq,
@@ -325,6 +365,9 @@ impl Session {
     ///
     /// # Errors
     /// [`AdminError`]. [`AdminError::Refused`] says why nothing changed.
+    ///
+    /// # Cancel safety
+    /// After a drop, the request may still be executed, at most once.
     pub async fn administer(&self, request: &AdminRequest) -> Result<AdminReply, AdminError> {
         let committed = self.make_call(CallKind::Admin, request.to_bytes()).await?;
         match AdminReply::parse(&committed.reply)? {
@@ -381,16 +424,19 @@ impl Session {
 
 impl Drop for Session {
     fn drop(&mut self) {
-        if self.is_handed_over {
-            return;
+        if !self.is_handed_over {
+            self.shared.close(self.handle);
         }
-        // The queue has a place for one Close per session. If the loop has ended, there is nothing
-        // to close.
-        let _ = self.shared.commands.send(Command::Close(self.handle));
     }
 }
 
 impl Shared {
+    fn close(&self, session: SessionHandle) {
+        // The queue has a place for one Close per session. If the loop has ended, there is nothing
+        // to close.
+        let _ = self.commands.send(Command::Close(session));
+    }
+
     /// A permit is a place in the queue and among the calls under way.
     async fn permit(&self) -> Option<OwnedSemaphorePermit> {
         Arc::clone(&self.permits).acquire_owned().await.ok()

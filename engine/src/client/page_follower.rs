@@ -1,17 +1,21 @@
 //! Follows a cluster of protocol version 1, whose nodes may know only the pages of `execution/stream.rs`.
 
+use futures_timer::Delay;
+
 use super::facade::Client;
 use super::follow_error::FollowError;
 use super::long_wait::LongWait;
 use super::reads::Freshness;
-use super::timer;
+use super::service::{ReadError, SentRead};
 use crate::execution::stream::{OrderedOperation, Page, PageQuestion, Position, take_operations};
 use crate::order::tail::PAUSE;
 use crate::types::Decree;
 
+/// Its fields alone determine its next question. So after a dropped call, the next one awaits the
+/// answer to the same question.
 #[derive(Debug)]
 pub(super) struct PageFollower<'a> {
-    client: &'a Client,
+    asker: Asker<'a>,
     position: Position,
     /// The newest decree that it knows to be executed.
     newest: u64,
@@ -19,17 +23,29 @@ pub(super) struct PageFollower<'a> {
     seeks_oldest: bool,
     /// The beginning of an operation that goes on in the next page.
     unfinished: Vec<u8>,
+    /// During the search for the oldest decree: one that is gone, and one that is kept.
+    search: Option<(u64, u64)>,
+}
+
+/// Asks one question at a time. Its read and its pause outlive a dropped future.
+#[derive(Debug)]
+struct Asker<'a> {
+    client: &'a Client,
+    pause: Option<Delay>,
+    sent: Option<SentRead>,
+    wait: LongWait,
 }
 
 impl<'a> PageFollower<'a> {
     /// Without a `decree`, it begins with the oldest one.
     pub fn new(client: &'a Client, decree: Option<u64>, newest: u64) -> PageFollower<'a> {
         PageFollower {
-            client,
+            asker: Asker::new(client),
             position: Position::at(decree.unwrap_or(1)),
             newest,
             seeks_oldest: decree.is_none(),
             unfinished: Vec::new(),
+            search: None,
         }
     }
 
@@ -41,17 +57,18 @@ impl<'a> PageFollower<'a> {
     /// Waits for the next page, which may have no whole operation.
     pub async fn next(&mut self) -> Result<Vec<OrderedOperation>, FollowError> {
         loop {
+            self.finish_search().await?;
             while self.position.decree > self.newest {
-                self.newest = newest(self.client, Freshness::Stale).await?;
+                self.newest = self.asker.newest(Freshness::Stale).await?;
                 if self.position.decree > self.newest {
-                    timer::sleep(PAUSE).await;
+                    self.asker.delay_next_question();
                 }
             }
-            let Some(page) = self.page(self.position, self.newest).await? else {
+            let Some(page) = self.asker.page(self.position, self.newest).await? else {
                 if !self.seeks_oldest {
                     return Err(FollowError::Gone(Decree(self.position.decree)));
                 }
-                self.position = Position::at(self.oldest().await?);
+                self.search = Some((self.position.decree, self.newest + 1));
                 continue;
             };
             (self.position, self.seeks_oldest) = (page.next, false);
@@ -61,47 +78,88 @@ impl<'a> PageFollower<'a> {
     }
 
     /// Learners keep different ranges, so this bisects for the oldest decree that f+1 of them have.
-    async fn oldest(&self) -> Result<u64, FollowError> {
-        let (mut gone, mut kept) = (self.position.decree, self.newest + 1);
-        while gone + 1 < kept {
-            let middle = gone.midpoint(kept);
-            match self.page(Position::at(middle), 0).await? {
-                Some(_) => kept = middle,
-                None => gone = middle,
+    async fn finish_search(&mut self) -> Result<(), FollowError> {
+        let Some((gone, kept)) = &mut self.search else {
+            return Ok(());
+        };
+        while *gone + 1 < *kept {
+            let middle = gone.midpoint(*kept);
+            match self.asker.page(Position::at(middle), 0).await? {
+                Some(_) => *kept = middle,
+                None => *gone = middle,
             }
         }
-        Ok(kept)
+        self.position = Position::at(*kept);
+        self.search = None;
+        Ok(())
+    }
+}
+
+/// The newest decree. Later reads see no older state.
+pub(super) async fn newest(client: &Client, freshness: Freshness) -> Result<u64, FollowError> {
+    Asker::new(client).newest(freshness).await
+}
+
+impl<'a> Asker<'a> {
+    fn new(client: &'a Client) -> Asker<'a> {
+        Asker {
+            client,
+            pause: None,
+            sent: None,
+            wait: LongWait::default(),
+        }
     }
 
-    async fn page(&self, from: Position, until: u64) -> Result<Option<Page>, FollowError> {
-        let (_, page) = ask(self.client, &PageQuestion { from, until }, Freshness::Stale).await?;
+    fn delay_next_question(&mut self) {
+        self.pause = Some(Delay::new(PAUSE));
+    }
+
+    async fn page(&mut self, from: Position, until: u64) -> Result<Option<Page>, FollowError> {
+        let (_, page) = self
+            .ask(&PageQuestion { from, until }, Freshness::Stale)
+            .await?;
         Ok(page)
     }
-}
 
-/// No learner has decree 0, so all answer alike. Later reads see no older state.
-pub(super) async fn newest(client: &Client, freshness: Freshness) -> Result<u64, FollowError> {
-    let nothing = PageQuestion {
-        from: Position::at(0),
-        until: 0,
-    };
-    let (decree, _) = ask(client, &nothing, freshness).await?;
-    Ok(decree.0)
-}
+    /// No learner has decree 0, so all answer alike.
+    async fn newest(&mut self, freshness: Freshness) -> Result<u64, FollowError> {
+        let nothing = PageQuestion {
+            from: Position::at(0),
+            until: 0,
+        };
+        let (decree, _) = self.ask(&nothing, freshness).await?;
+        Ok(decree.0)
+    }
 
-async fn ask(
-    client: &Client,
-    question: &PageQuestion,
-    freshness: Freshness,
-) -> Result<(Decree, Option<Page>), FollowError> {
-    let mut wait = LongWait::default();
-    loop {
-        if let Some(answer) = client.try_read(question.to_bytes(), freshness).await? {
-            wait.on_success();
-            let page = postcard::from_bytes(&answer.reply).map_err(|_| FollowError::Unsupported)?;
-            return Ok((answer.decree, page));
+    async fn ask(
+        &mut self,
+        question: &PageQuestion,
+        freshness: Freshness,
+    ) -> Result<(Decree, Option<Page>), FollowError> {
+        loop {
+            if let Some(pause) = &mut self.pause {
+                pause.await;
+                self.pause = None;
+            }
+            let sent = match &mut self.sent {
+                Some(sent) => sent,
+                none => none.insert(
+                    self.client
+                        .send_read(question.to_bytes(), freshness)
+                        .await?,
+                ),
+            };
+            let answered = sent.await;
+            self.sent = None;
+            if let Some(answer) = answered.map_err(|_| ReadError::Stopped)?? {
+                self.wait.on_success();
+                let page =
+                    postcard::from_bytes(&answer.reply).map_err(|_| FollowError::Unsupported)?;
+                return Ok((answer.decree, page));
+            }
+            self.wait
+                .on_failure(format_args!("the newest state of the order"));
+            self.delay_next_question();
         }
-        wait.on_failure(format_args!("the newest state of the order"));
-        timer::sleep(PAUSE).await;
     }
 }

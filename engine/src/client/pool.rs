@@ -118,6 +118,10 @@ impl SessionPool {
     ///
     /// # Errors
     /// [`PoolError`].
+    ///
+    /// # Cancel safety
+    /// After a drop, the operation may still be executed, at most once. A new call could execute it
+    /// again. The pool closes the session of the dropped call.
     pub async fn call(&self, operation: &[u8]) -> Result<Committed, PoolError> {
         self.call_behind(&[], operation).await
     }

@@ -177,6 +177,7 @@ pub enum SessionError {
 
 pub(super) type Opened = Result<(SessionHandle, SessionId), SessionError>;
 pub(super) type Ended = Result<Committed, CallError>;
+pub(super) type SentRead = oneshot::Receiver<Result<Option<Answer>, ReadError>>;
 pub(super) type Report = oneshot::Sender<Result<queue::Sender<Command>, ConnectError>>;
 
 /// What the façade sends to the loop.
@@ -368,6 +369,7 @@ impl ClientService {
             Command::AskAboutOrder(question) => self.order_questions.ask(client, question),
             Command::Hold(hold) => self.order_questions.hold(client, hold),
             Command::Produce(new) => self.pipelines.start(*new),
+            Command::Open { answer, .. } if answer.is_closed() => {}
             Command::Open { answer, permit } => match core.open_session(self.pending.next, now) {
                 Ok(_) => self.pending.put(Waiter::Open(answer), permit),
                 Err(why) => drop(answer.send(Err(why.into()))),
@@ -393,6 +395,9 @@ impl ClientService {
     /// Begins the reads that wait, as far as there is room.
     fn begin_reads(&mut self, core: &mut ClientCore, now: Time) {
         while let Some(read) = self.waiting_reads.pop_front() {
+            if read.answer.is_closed() {
+                continue;
+            }
             let token = self.pending.next;
             match core.read(&read.question, read.freshness, token, now) {
                 Ok(()) => self.pending.put(Waiter::Read(read.answer), read.permit),

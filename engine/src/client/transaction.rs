@@ -40,6 +40,9 @@ impl Client {
     /// let reply = transaction.commit().await?.reply;
     /// # Ok(()) }
     /// ```
+    ///
+    /// # Cancel safety
+    /// As for [`session`](Self::session).
     pub async fn transaction(&self) -> Result<Transaction, SessionError> {
         let request_bytes_max = self.request_bytes_max();
         Ok(Transaction {
@@ -58,6 +61,10 @@ impl Transaction {
     /// # Errors
     /// After any error, begin again. [`CallError::Rejected`] says that the cluster has dropped the
     /// transaction: it was idle, or the open ones of this client or of all clients are too large.
+    ///
+    /// # Cancel safety
+    /// After a drop, begin a new transaction, and do not repeat the write in this one. The dropped
+    /// bytes count as written: a commit executes all of them, or fails.
     pub async fn write(&mut self, mut bytes: &[u8]) -> Result<(), CallError> {
         self.written += bytes.len();
         self.check_size()?;
@@ -79,6 +86,9 @@ impl Transaction {
     ///
     /// # Errors
     /// Those of [`Session::call`]. After `Unknown`, only the state tells whether it was executed.
+    ///
+    /// # Cancel safety
+    /// After a drop, the whole operation may still be executed, at most once.
     pub async fn commit(mut self) -> Result<Committed, CallError> {
         self.check_size()?;
         self.send(true, self.written).await

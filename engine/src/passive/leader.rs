@@ -71,6 +71,9 @@ impl<M: Memory, C: Clock> Leader<M, C> {
 
     /// Makes a set of empty memories, while all of them work. Repeat it after an error. It leaves a
     /// whole set as it is.
+    ///
+    /// # Cancel safety
+    /// After a drop, the set may be unfinished. The next call finishes it.
     pub async fn initialize(&self) -> Result<(), PassiveError> {
         let (mut members, mut is_founded) = (Vec::new(), false);
         for (place, memory) in self.memories.iter().enumerate() {
@@ -124,6 +127,9 @@ impl<M: Memory, C: Clock> Leader<M, C> {
 
     /// The stores that do not show in this time that they belong to a set, by their numbers from 1.
     /// Calls succeed without them while they are fewer than half.
+    ///
+    /// # Cancel safety
+    /// A drop changes nothing. The next call starts over.
     pub async fn lost_stores(&self, patience: Duration) -> Vec<(usize, io::Error)> {
         let check =
             async |place| match select(pin!(self.set_of(place)), pin!(self.clock.sleep(patience)))
@@ -141,6 +147,9 @@ impl<M: Memory, C: Clock> Leader<M, C> {
     }
 
     /// The value of `key`, which never changes. If it has none yet, this tries to make it `wanted`.
+    ///
+    /// # Cancel safety
+    /// After a drop, `wanted` may still become the value. It is safe to call again.
     pub async fn decide(
         &self,
         key: &str,

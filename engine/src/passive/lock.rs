@@ -28,6 +28,10 @@ pub struct Lock<'a, M, C> {
 
 impl<M: Memory, C: Clock> Leader<M, C> {
     /// Waits for a lock. Contenders have no order.
+    ///
+    /// # Cancel safety
+    /// A dropped call may have taken the lock, which then runs out after `ttl`. The next call
+    /// starts over, and so does its wait for a dead holder.
     pub async fn lock(&self, name: &str, ttl: Duration) -> Result<Lock<'_, M, C>, PassiveError> {
         let mut lock = Lock {
             log: self.log_in("locks", name)?,
@@ -66,6 +70,10 @@ impl<M: Memory, C: Clock> Lock<'_, M, C> {
     }
 
     /// Extends the lease. Fails with [`PassiveError::Lost`] if another leader has taken over.
+    ///
+    /// # Cancel safety
+    /// A drop keeps the lock, but does not extend [`valid_until`](Self::valid_until). The next call
+    /// starts over.
     pub async fn renew(&mut self) -> Result<(), PassiveError> {
         let begun = self.log.leader.clock.now();
         if !self.write(&self.value.clone()).await? {
@@ -76,6 +84,9 @@ impl<M: Memory, C: Clock> Lock<'_, M, C> {
     }
 
     /// Lets the next one have it at once.
+    ///
+    /// # Cancel safety
+    /// After a drop, the lock is released or runs out.
     pub async fn release(mut self) -> Result<(), PassiveError> {
         self.write(&[]).await.map(drop)
     }

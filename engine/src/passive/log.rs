@@ -40,11 +40,17 @@ impl<M: Memory, C: Clock> Leader<M, C> {
 
 impl<M: Memory, C: Clock> Log<'_, M, C> {
     /// None if the log is shorter.
+    ///
+    /// # Cancel safety
+    /// A drop changes nothing. The next call starts over.
     pub async fn get(&mut self, number: u64) -> Result<Option<Vec<u8>>, PassiveError> {
         Ok(self.decide(number, None).await?.as_deref().map(without_id))
     }
 
     /// The last entry with its number, or 0 and no bytes. It reads about 2·log₂ of the new entries.
+    ///
+    /// # Cancel safety
+    /// A drop changes nothing. The next call searches from the newest entry that this one has read.
     pub async fn last(&mut self) -> Result<(u64, Vec<u8>), PassiveError> {
         let mut step = 1;
         while self.get(self.known.0 + step).await?.is_some() {
@@ -58,6 +64,9 @@ impl<M: Memory, C: Clock> Log<'_, M, C> {
     }
 
     /// Adds an entry, once. Returns its number.
+    ///
+    /// # Cancel safety
+    /// After a drop, the entry may still be added. A new call could add it again.
     pub async fn append(&mut self, entry: &[u8]) -> Result<u64, PassiveError> {
         loop {
             let (last, _) = self.last().await?;
@@ -68,6 +77,10 @@ impl<M: Memory, C: Clock> Log<'_, M, C> {
     }
 
     /// Adds an entry if `last` is the number of the last one. Returns whether it did.
+    ///
+    /// # Cancel safety
+    /// After a drop, the entry may still be added. A new call with the same `last` then returns
+    /// false.
     pub async fn append_after(&mut self, last: u64, entry: &[u8]) -> Result<bool, PassiveError> {
         if last > self.known.0 && self.get(last).await?.is_none() {
             return Ok(false);

@@ -27,6 +27,9 @@ pub trait Memory {
 }
 
 /// Gives one call of a [`Memory`] its deadline. It needs a tokio runtime with timers.
+///
+/// # Cancel safety
+/// A drop also drops `call`.
 pub async fn in_time<T>(call: impl Future<Output = io::Result<T>>) -> io::Result<T> {
     let late = |_| Err(no_answer(CALL_WITHIN));
     tokio::time::timeout(CALL_WITHIN, call)

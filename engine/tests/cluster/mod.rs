@@ -6,9 +6,10 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use twostep_engine::configuration::Limits;
+use twostep_engine::__private::{Heritage, create_at};
+use twostep_engine::configuration::{Limits, PROTOCOL_VERSION};
 use twostep_engine::execution::state_machine::StateMachine;
-use twostep_engine::node::testnet::{TestnetPlan, client_folder, create, node_folder};
+use twostep_engine::node::testnet::{TestnetPlan, admin_folder, client_folder, node_folder};
 use twostep_engine::node::tunables::Durability;
 use twostep_engine::node::{ClientFolder, Node, NodeConfig, NodeError, NodeOptions, Stopper};
 use twostep_engine::quorum::FaultModel;
@@ -42,6 +43,17 @@ impl Cluster {
         limits: Limits,
         state_machine: fn() -> S,
     ) -> Cluster {
+        Cluster::start_at(PROTOCOL_VERSION, mode, options, limits, state_machine)
+    }
+
+    /// Like `start_as`, at this protocol version.
+    pub fn start_at<S: StateMachine + 'static>(
+        version: u32,
+        mode: FaultModel,
+        options: NodeOptions,
+        limits: Limits,
+        state_machine: fn() -> S,
+    ) -> Cluster {
         let folder = tempfile::tempdir().unwrap();
         let addresses = free_ports(mode.acceptors(1))
             .map(|port| Address::Socket((Ipv4Addr::LOCALHOST, port).into()))
@@ -62,7 +74,8 @@ impl Cluster {
             misbehaviour: false,
             backup: None,
         };
-        let configuration = create(folder.path(), &plan).unwrap();
+        let configuration =
+            create_at(folder.path(), &plan, &Heritage::at_version(version)).unwrap();
         let nodes = configuration
             .nodes()
             .iter()
@@ -74,6 +87,11 @@ impl Cluster {
     /// The folder of the client.
     pub fn client(&self) -> ClientFolder {
         ClientFolder::load(&client_folder(self.folder.path(), 0)).unwrap()
+    }
+
+    /// The folder of the admin.
+    pub fn admin(&self) -> ClientFolder {
+        ClientFolder::load(&admin_folder(self.folder.path(), 0)).unwrap()
     }
 
     /// The folders of the nodes, where their control sockets are.

@@ -20,7 +20,7 @@ pub fn options(cluster: &Cluster) -> ClientOptions {
     options
 }
 
-fn increment(key: &str) -> Vec<u8> {
+pub fn increment(key: &str) -> Vec<u8> {
     let mut operation = Vec::new();
     Operation::Increment {
         key: key.as_bytes(),

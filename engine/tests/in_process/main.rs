@@ -6,6 +6,7 @@
     reason = "the tests host nodes on threads, and choose free ports"
 )]
 
+mod cancelling;
 mod changed_files;
 mod client;
 #[path = "../cluster/mod.rs"]

@@ -26,6 +26,9 @@ impl SessionPool {
     ///
     /// # Errors
     /// [`ConsumerError`].
+    ///
+    /// # Cancel safety
+    /// After a drop, the cursor may still be stored. It is safe to commit again.
     pub async fn commit_consumer(
         &self,
         name: &str,
@@ -73,6 +76,9 @@ impl SessionPool {
     ///
     /// # Errors
     /// [`ConsumerError`].
+    ///
+    /// # Cancel safety
+    /// After a drop, the consumer may still be deleted.
     pub async fn delete_consumer(
         &self,
         name: &str,
@@ -93,6 +99,9 @@ impl SessionPool {
     ///
     /// # Errors
     /// [`ConsumerError`]. It is safe to ask again.
+    ///
+    /// # Cancel safety
+    /// A drop changes nothing. The next call starts over.
     pub async fn consumers(&self) -> Result<Vec<ConsumerPosition>, ConsumerError> {
         check_version(self).await?;
         in_time(self, self.list_consumers()).await?
@@ -127,6 +136,9 @@ impl SessionPool {
     ///
     /// # Errors
     /// [`ConsumerError`]. It is safe to ask again.
+    ///
+    /// # Cancel safety
+    /// A drop changes nothing. The next call starts over.
     pub async fn order_ends(&self) -> Result<OrderEnds, ConsumerError> {
         let client = self.client();
         let state = read_state(self, &RetentionRequest::Show).await?;

@@ -49,7 +49,10 @@ pub struct Producer {
     any_cursor: Cursor,
 }
 
-/// The future cursor of an operation. Dropping it does not cancel the operation.
+/// The future cursor of an operation.
+///
+/// # Cancel safety
+/// A drop does not cancel the operation. Await `&mut delivery` to keep its cursor through a timeout.
 #[derive(Debug)]
 pub struct Delivery {
     fate: AwaitedFate,
@@ -61,6 +64,10 @@ impl Client {
     ///
     /// # Errors
     /// [`ProducerError`]. It is safe to open the name again.
+    ///
+    /// # Cancel safety
+    /// After a drop, the name may still be opened, which fences its holder. The next call starts
+    /// over.
     pub async fn producer(&self, name: &str) -> Result<Producer, ProducerError> {
         if !is_valid_name(name) {
             return Err(ProducerError::BadName);
@@ -114,11 +121,14 @@ impl Producer {
 
     /// Queues an operation, and returns the future of its cursor. It waits while the producers of
     /// this client have 32 MiB without an answer. Concurrent calls queue in the order of their first
-    /// polls. If you drop this future before it returns, nothing is queued.
+    /// polls.
     ///
     /// # Errors
     /// This operation was not queued. The producer continues after [`ProducerError::TooLarge`], and
     /// has ended after any other error.
+    ///
+    /// # Cancel safety
+    /// A dropped call has queued nothing, and loses its place in line.
     pub async fn send(&self, operation: impl AsRef<[u8]>) -> Result<Delivery, ProducerError> {
         let operation = operation.as_ref();
         if operation.len() > self.operation_bytes_max {
@@ -144,6 +154,9 @@ impl Producer {
     ///
     /// # Errors
     /// The error of the first operation that has failed. The producer has ended.
+    ///
+    /// # Cancel safety
+    /// A drop loses nothing. The producer continues to append.
     pub async fn flush(&self) -> Result<(), ProducerError> {
         let turn = unconstrained(self.turn.lock()).await;
         let end = self.pipeline.next();

@@ -9,7 +9,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::lease::Lease;
+use super::resumable::Resumable;
 use super::store::{POLL_EVERY, RecipeError, Store};
+use crate::client::{Answer, ReadError};
 use crate::store::key_value::KeyValueError;
 use crate::store::key_value::lease::KeyRange;
 use crate::store::key_value::transaction::{self, Action, Step, StepReply};
@@ -29,6 +31,9 @@ pub struct Cache {
     next_grant: Instant,
     values: BTreeMap<Vec<u8>, Option<Arc<[u8]>>>,
     bytes: usize,
+    granting: Resumable<Result<Lease, RecipeError>>,
+    /// The read of a key that began under the present lease.
+    reading: Resumable<(Vec<u8>, Result<Answer, ReadError>)>,
 }
 
 impl Store {
@@ -42,6 +47,8 @@ impl Store {
             next_grant: Instant::now(),
             values: BTreeMap::new(),
             bytes: 0,
+            granting: Resumable::default(),
+            reading: Resumable::default(),
         }
     }
 }
@@ -51,6 +58,11 @@ impl Cache {
     ///
     /// # Errors
     /// Those of [`Store::lease`] and [`Store::get`]. It is safe to read again.
+    ///
+    /// # Cancel safety
+    /// A drop loses nothing. The next call continues to get the lease and the value. Only a read
+    /// that the cache cannot keep starts over, because its answer could be stale: that of a key
+    /// outside the range or with a deadline, and each read while the store refuses the lease.
     pub async fn get(&mut self, key: &[u8]) -> Result<Option<Arc<[u8]>>, RecipeError> {
         // A loop of hits must let the task of the lease run.
         tokio::task::coop::consume_budget().await;
@@ -61,38 +73,61 @@ impl Cache {
             return Ok(value.clone());
         }
         if self.lease.is_some() && self.range.contains(key) {
-            // This question has no reply for a key with a deadline.
-            let mut question = transaction::begin(true);
-            Step::new(key, Action::Look)
-                .returning_value()
-                .encode(&mut question);
-            if let [StepReply::Value(value)] =
-                transaction::replies(&self.store.read(question).await?.reply)?[..]
-            {
-                self.bytes += ENTRY_BYTES + key.len() + value.map_or(0, <[u8]>::len);
-                return Ok(self
-                    .values
-                    .entry(key.to_vec())
-                    .or_insert(value.map(Arc::from))
-                    .clone());
+            self.fill(key).await?;
+            if let Some(value) = self.values.get(key) {
+                return Ok(value.clone());
             }
         }
         Ok(self.store.get(key).await?.map(Arc::from))
     }
 
     /// Call this before the program ends, so that no writer waits for the lease to run out.
-    pub async fn release(self) -> Result<(), RecipeError> {
-        match self.lease {
+    ///
+    /// # Cancel safety
+    /// As for [`Lease::release`].
+    pub async fn release(mut self) -> Result<(), RecipeError> {
+        let granted = self.granting.resume().await.and_then(Result::ok);
+        match self.lease.or(granted) {
             Some(lease) => lease.release().await,
             None => Ok(()),
         }
     }
 
+    /// Reads a key into the cache, unless the key has a deadline.
+    async fn fill(&mut self, key: &[u8]) -> Result<(), RecipeError> {
+        // A dropped call may have left the read of any key.
+        match self.reading.resume().await {
+            Some((earlier, answer)) if earlier == key => return self.keep(earlier, &answer?),
+            Some((other, Ok(answer))) => drop(self.keep(other, &answer)),
+            _ => {}
+        }
+        // This question has no reply for a key with a deadline.
+        let mut question = transaction::begin(true);
+        Step::new(key, Action::Look)
+            .returning_value()
+            .encode(&mut question);
+        let (store, key) = (self.store.clone(), key.to_vec());
+        let read = async move { (key, store.read(question).await) };
+        let (key, answer) = self.reading.resume_or(read).await;
+        self.keep(key, &answer?)
+    }
+
+    fn keep(&mut self, key: Vec<u8>, answer: &Answer) -> Result<(), RecipeError> {
+        if let [StepReply::Value(value)] = transaction::replies(&answer.reply)?[..] {
+            self.bytes += ENTRY_BYTES + key.len() + value.map_or(0, <[u8]>::len);
+            self.values.insert(key, value.map(Arc::from));
+        }
+        Ok(())
+    }
+
     async fn begin_anew(&mut self) -> Result<(), RecipeError> {
         (self.lease, self.values, self.bytes) = Default::default();
-        if Instant::now() >= self.next_grant {
+        self.reading.cancel();
+        if self.granting.is_begun() || Instant::now() >= self.next_grant {
             self.next_grant = Instant::now() + 2 * POLL_EVERY;
-            match self.store.grant(self.ttl, Some(self.range.clone())).await {
+            let (store, ttl, range) = (self.store.clone(), self.ttl, self.range.clone());
+            let grant = async move { store.grant(ttl, Some(range)).await };
+            match self.granting.resume_or(grant).await {
                 Err(RecipeError::Refused(KeyValueError::WriterWaits)) => {}
                 // Other caches have taken all places, so this one asks the cluster for now.
                 Err(RecipeError::Refused(KeyValueError::LeaseLimit))

@@ -9,7 +9,9 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::{Duration, Instant, SystemTime};
 
+use futures_util::future::BoxFuture;
 use tokio::runtime::Handle;
+use tokio::sync::Semaphore;
 use tokio::task::AbortHandle;
 
 use super::store::{POLL_EVERY, RecipeError, Seen, Store};
@@ -18,6 +20,9 @@ use crate::store::key_value::BadReply;
 use crate::store::key_value::changes::keys_of_lease;
 use crate::store::key_value::lease::{KeyRange, LeaseId, LeaseReply, LeaseRequest};
 use crate::types::Timestamp;
+
+/// Bounds the dropped grants that this process finishes. The leases of further ones run out.
+static DROPPED_GRANTS: Semaphore = Semaphore::const_new(256);
 
 /// A task of the runtime renews it. Dropping it releases it in the background.
 #[derive(Debug)]
@@ -40,11 +45,19 @@ struct Shared {
     renewed_ns: AtomicU64,
 }
 
+/// A grant in flight. Only its reply names the lease. So after a drop, a task awaits that reply and
+/// releases the lease.
+struct Grant(Option<BoxFuture<'static, Result<Lease, RecipeError>>>);
+
 impl Store {
     /// A new lease. It ends `ttl` after its last renewal.
     ///
     /// # Errors
     /// [`RecipeError::Ttl`], and those of [`call`](Self::call).
+    ///
+    /// # Cancel safety
+    /// A drop releases the lease in the background, as soon as it is granted. The next call starts
+    /// over.
     pub async fn lease(&self, ttl: Duration) -> Result<Lease, RecipeError> {
         self.grant(ttl, None).await
     }
@@ -53,6 +66,9 @@ impl Store {
     ///
     /// # Errors
     /// Those of [`call`](Self::call). After [`RecipeError::Read`] the lease is revoked, but may still last.
+    ///
+    /// # Cancel safety
+    /// After a drop, the lease may still be revoked. It is safe to call again.
     pub async fn revoke(&self, lease: LeaseId) -> Result<(), RecipeError> {
         let (mut request, mut seen) = (LeaseRequest::Revoke(lease), Seen::default());
         loop {
@@ -73,6 +89,18 @@ impl Store {
         ttl: Duration,
         cached: Option<KeyRange>,
     ) -> Result<Lease, RecipeError> {
+        let mut grant = Grant(None);
+        let request = Box::pin(self.clone().request_grant(ttl, cached));
+        let granted = grant.0.insert(request).await;
+        grant.0 = None;
+        granted
+    }
+
+    async fn request_grant(
+        self,
+        ttl: Duration,
+        cached: Option<KeyRange>,
+    ) -> Result<Lease, RecipeError> {
         let (clock_error, is_cache) = (self.clock_error(), cached.is_some());
         let ttl_ms = u32::try_from(ttl.as_millis())
             .ok()
@@ -85,7 +113,7 @@ impl Store {
             return Err(BadReply.into());
         };
         let shared = Arc::new(Shared {
-            store: self.clone(),
+            store: self,
             id: lease,
             valid_until_ns: AtomicU64::new(0),
             ttl,
@@ -134,6 +162,9 @@ impl Lease {
     }
 
     /// Waits until the lease is revoked or about to run out. Then stop the work, and release it.
+    ///
+    /// # Cancel safety
+    /// A drop loses nothing.
     pub async fn lost(&self) {
         while self.is_valid_for(2 * POLL_EVERY) {
             sleep(POLL_EVERY).await;
@@ -144,6 +175,9 @@ impl Lease {
     ///
     /// # Errors
     /// [`RecipeError::Lost`], and those of [`Store::call`].
+    ///
+    /// # Cancel safety
+    /// As for [`Store::call`].
     pub async fn put(&self, key: &[u8], value: &[u8]) -> Result<(), RecipeError> {
         match self
             .shared
@@ -161,11 +195,30 @@ impl Lease {
     }
 
     /// Ends the lease and removes its keys. After an error it runs out by itself.
+    ///
+    /// # Cancel safety
+    /// A drop releases the lease in the background.
     pub async fn release(mut self) -> Result<(), RecipeError> {
-        if let Some(renewal) = self.renewal.take() {
-            renewal.abort();
+        self.renewal.iter().for_each(AbortHandle::abort);
+        let released = Arc::clone(&self.shared).release().await;
+        self.renewal = None;
+        released
+    }
+}
+
+impl Drop for Grant {
+    fn drop(&mut self) {
+        if let Some(request) = self.0.take()
+            && let Ok(runtime) = Handle::try_current()
+            && let Ok(permit) = DROPPED_GRANTS.try_acquire()
+        {
+            runtime.spawn(async move {
+                if let Ok(lease) = request.await {
+                    drop(lease.release().await);
+                }
+                drop(permit);
+            });
         }
-        Arc::clone(&self.shared).release().await
     }
 }
 

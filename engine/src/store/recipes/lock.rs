@@ -47,23 +47,32 @@ impl Lock {
     }
 
     /// Lets the next one have it.
+    ///
+    /// # Cancel safety
+    /// A drop releases the lock in the background.
     pub async fn release(self) -> Result<(), RecipeError> {
         self.lease.release().await
     }
 }
 
 impl Store {
-    /// Waits for a lock. If its holder dies, the next one gets it within `ttl`. Drop the future to
-    /// stop waiting.
+    /// Waits for a lock. If its holder dies, the next one gets it within `ttl`.
     ///
     /// # Errors
     /// [`RecipeError::Lost`] if the lease ended during the wait, and those of [`lease`](Self::lease).
     /// It is safe to try again.
+    ///
+    /// # Cancel safety
+    /// A drop leaves the queue, and releases the lease in the background. The next call starts over
+    /// at the end of the queue.
     pub async fn lock(&self, name: &str, ttl: Duration) -> Result<Lock, RecipeError> {
         self.acquire(name, b"", 1, ttl).await
     }
 
     /// A lock that has up to `permits` holders. All of them must pass the same number.
+    ///
+    /// # Cancel safety
+    /// As for [`lock`](Self::lock).
     pub async fn semaphore(
         &self,
         name: &str,
@@ -74,6 +83,9 @@ impl Store {
     }
 
     /// A lock whose holder shows a value, such as its address, to those who ask for the [`leader`](Self::leader).
+    ///
+    /// # Cancel safety
+    /// As for [`lock`](Self::lock).
     pub async fn elect(
         &self,
         name: &str,
@@ -84,6 +96,9 @@ impl Store {
     }
 
     /// The value of the present winner of an election.
+    ///
+    /// # Cancel safety
+    /// A drop changes nothing. The next call starts over.
     pub async fn leader(&self, name: &str) -> Result<Option<Vec<u8>>, RecipeError> {
         while let Some(first) = self.tickets(&lock_queue(name)).await?.0.first() {
             if let Some(value) = self.get(first).await? {
@@ -96,6 +111,10 @@ impl Store {
     /// Waits until this many `parties` wait at the same time. The barrier then stays open until
     /// somebody deletes the key `barriers/NAME/`. The errors are those of [`lock`](Self::lock).
     /// After any of them, the barrier may have counted this party, and may be open.
+    ///
+    /// # Cancel safety
+    /// A drop withdraws this party in the background. Until then the barrier counts it, also beside
+    /// the party of a new call, and may open.
     pub async fn barrier(
         &self,
         name: &str,
@@ -136,6 +155,9 @@ impl Store {
 
     /// A [`semaphore`](Self::semaphore) whose holders show a value. None if others still hold all
     /// permits at `until`. It looks at least once.
+    ///
+    /// # Cancel safety
+    /// As for [`lock`](Self::lock).
     pub async fn acquire_by(
         &self,
         name: &str,

@@ -24,6 +24,7 @@
 mod cache;
 mod lease;
 mod lock;
+mod resumable;
 mod store;
 pub(crate) mod watch;
 

@@ -34,6 +34,9 @@ pub(super) struct Seen {
     pub answered: Option<Decree>,
 }
 
+/// Keys with the checksums of their values, and the decree of the last answer.
+pub(super) type Listing = (BTreeMap<Vec<u8>, u128>, Decree);
+
 /// Why a recipe failed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[allow(missing_docs, reason = "the messages say it")]
@@ -65,6 +68,10 @@ impl Store {
     ///
     /// # Errors
     /// [`RecipeError::Refused`] if the store changed nothing, or [`RecipeError::Call`].
+    ///
+    /// # Cancel safety
+    /// After a drop, the operation may still be executed, at most once. A new call could execute it
+    /// again.
     pub async fn call(&self, operation: &[u8]) -> Result<Committed, RecipeError> {
         self.call_behind(&[], operation).await
     }
@@ -92,6 +99,9 @@ impl Store {
     }
 
     /// Sets a value. The errors are those of [`call`](Self::call).
+    ///
+    /// # Cancel safety
+    /// As for [`call`](Self::call).
     pub async fn put(&self, key: &[u8], value: &[u8]) -> Result<(), RecipeError> {
         let mut operation = Vec::new();
         Operation::Put { key, value }.encode(&mut operation);
@@ -99,6 +109,9 @@ impl Store {
     }
 
     /// The newest value, read without an order.
+    ///
+    /// # Cancel safety
+    /// A drop changes nothing. The next call starts over.
     pub async fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, RecipeError> {
         let mut question = Vec::new();
         Operation::Get { key }.encode(&mut question);
@@ -110,6 +123,9 @@ impl Store {
     }
 
     /// The keys in a range, ascending. A key that is there all the time is among them.
+    ///
+    /// # Cancel safety
+    /// A drop changes nothing. The next call starts over.
     pub async fn keys(&self, range: &KeyRange) -> Result<Vec<Vec<u8>>, RecipeError> {
         Ok(self.list(range).await?.0.into_keys().collect())
     }
@@ -119,6 +135,9 @@ impl Store {
     /// # Errors
     /// Those of [`call`](Self::call). Once it has removed a key, each of them becomes
     /// [`PoolError::Unknown`].
+    ///
+    /// # Cancel safety
+    /// After a drop, some of the keys may be removed, or may still be.
     pub async fn delete_all(
         &self,
         keys: impl IntoIterator<Item = Vec<u8>>,
@@ -184,12 +203,8 @@ impl Store {
         Ok((LeaseReply::decode(&reply)?, decree))
     }
 
-    /// The keys with the checksums of their values. A key that is there all the time is in the list.
-    /// Also returns the decree of the last answer.
-    pub(super) async fn list(
-        &self,
-        range: &KeyRange,
-    ) -> Result<(BTreeMap<Vec<u8>, u128>, Decree), RecipeError> {
+    /// A key that is there all the time is in the list.
+    pub(super) async fn list(&self, range: &KeyRange) -> Result<Listing, RecipeError> {
         let mut all = BTreeMap::new();
         loop {
             let (range, after) = (

@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::try_join_all;
 
-use super::store::{RecipeError, Seen, Store};
+use super::resumable::Resumable;
+use super::store::{Listing, RecipeError, Seen, Store};
 use crate::client::timer;
 use crate::store::key_value::changes::keys_of;
 use crate::store::key_value::lease::{KeyRange, checksum};
@@ -23,12 +24,18 @@ pub struct Watch {
     store: Store,
     range: KeyRange,
     watched: Watched,
-    /// What [`next`](Self::next) has collected.
+    /// What it has read, and not returned yet.
     changes: Vec<Change>,
     seen: Seen,
     /// When the last pass ended.
     passed_at: Option<Instant>,
+    /// The three steps of a pass. At most one of them is in flight.
+    waiting: Resumable<Seen>,
+    listing: Resumable<Result<Listing, RecipeError>>,
+    reading: Resumable<Result<Values, RecipeError>>,
 }
+
+type Values = Vec<Option<Vec<u8>>>;
 
 /// A key and its new value. None if it was deleted or has run out.
 pub type Change = (Vec<u8>, Option<Vec<u8>>);
@@ -79,41 +86,46 @@ impl Store {
             changes: Vec::new(),
             seen: Seen::default(),
             passed_at: None,
+            waiting: Resumable::default(),
+            listing: Resumable::default(),
+            reading: Resumable::default(),
         }
     }
 }
 
 impl Watch {
-    /// Waits for at least one change. An error or a dropped future loses none.
+    /// Waits for at least one change. An error loses none.
+    ///
+    /// # Cancel safety
+    /// A drop loses nothing. The next call continues where this one stopped.
     pub async fn next(&mut self) -> Result<Vec<Change>, RecipeError> {
         while self.changes.is_empty() || self.has_more() {
             self.wait().await;
-            let changes = self.look().await?;
-            self.changes.extend(changes);
+            self.collect().await?;
         }
         Ok(std::mem::take(&mut self.changes))
     }
 
     /// Waits until [`look`](Self::look) may find something.
     pub(crate) async fn wait(&mut self) {
-        if let Some(at) = self.passed_at.filter(|_| !self.has_more()) {
-            self.seen = self
-                .store
-                .await_change(keys_of(&self.range), self.seen, Duration::ZERO)
-                .await;
+        let is_in_pass = self.has_more() || self.listing.is_begun();
+        if let Some(at) = self.passed_at.filter(|_| !is_in_pass) {
+            let (store, keys, seen) = (self.store.clone(), keys_of(&self.range), self.seen);
+            let wait = async move { store.await_change(keys, seen, Duration::ZERO).await };
+            self.seen = self.waiting.resume_or(wait).await;
             timer::sleep(PAUSE.saturating_sub(at.elapsed())).await;
         }
     }
 
     /// The next few changes, perhaps none. It does not wait for any, and loses none.
+    ///
+    /// # Cancel safety
+    /// A drop loses nothing. The next call continues the same pass over the range, so newer changes
+    /// may come only with the pass after it.
     pub async fn look(&mut self) -> Result<Vec<Change>, RecipeError> {
-        if !self.has_more() {
-            let (keys, decree) = self.store.list(&self.range).await?;
-            self.watched.on_list(keys);
-            (self.seen.answered, self.passed_at) = (Some(decree), Some(Instant::now()));
-        }
-        let values = try_join_all(self.watched.wanted().map(|key| self.store.get(key))).await?;
-        Ok(self.watched.on_values(values))
+        self.waiting.cancel();
+        self.collect().await?;
+        Ok(std::mem::take(&mut self.changes))
     }
 
     /// Whether the last pass over the range has found more changes than [`look`](Self::look) has given.
@@ -122,7 +134,27 @@ impl Watch {
     }
 
     /// Waits as long as a watch does at least between two passes.
+    ///
+    /// # Cancel safety
+    /// A drop changes nothing. The next call starts over.
     pub async fn pause() {
         timer::sleep(PAUSE).await;
+    }
+
+    /// Reads the next few changes of this pass, or of a new one.
+    async fn collect(&mut self) -> Result<(), RecipeError> {
+        if !self.has_more() {
+            let (store, range) = (self.store.clone(), self.range.clone());
+            let list = async move { store.list(&range).await };
+            let (keys, decree) = self.listing.resume_or(list).await?;
+            self.watched.on_list(keys);
+            (self.seen.answered, self.passed_at) = (Some(decree), Some(Instant::now()));
+        }
+        let store = self.store.clone();
+        let keys = Vec::from_iter(self.watched.wanted().cloned());
+        let read = async move { try_join_all(keys.iter().map(|key| store.get(key))).await };
+        let values = self.reading.resume_or(read).await?;
+        self.changes.extend(self.watched.on_values(values));
+        Ok(())
     }
 }

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use files::{Crate, File, crates};
 
 /// Files of the engine that host the protocol: they have the files, sockets, clocks and threads.
-const HOSTS: [&str; 35] = [
+const HOSTS: [&str; 36] = [
     "__private.rs",
     "node",
     "discovery",
@@ -39,6 +39,7 @@ const HOSTS: [&str; 35] = [
     // A node runs it before it starts. Serde's trait names floats, and it ignores their values.
     "execution/type_check/omissions.rs",
     "mirror",
+    "client/handover.rs",
     "client/pool.rs",
     "client/fates.rs",
     "client/pipelines.rs",
