@@ -1,6 +1,7 @@
 //! The memory that all clients of this process may hold together: requests, queued commands, unread replies.
 //!
 //! Each client may always hold a little, so small requests are served while others have used up the rest.
+//! Streams of the order bound themselves, and never take more than half of the budget from the others.
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
@@ -12,10 +13,38 @@ const FREE_BYTES: usize = 16 << 10;
 
 static BYTES_MAX: AtomicUsize = AtomicUsize::new(DEFAULT_BYTES);
 static USED: AtomicUsize = AtomicUsize::new(0);
+static USED_BY_STREAMS: AtomicUsize = AtomicUsize::new(0);
 
 /// Sets the budget of this process.
 pub fn set_bytes_max(bytes: usize) {
     BYTES_MAX.store(bytes, Relaxed);
+}
+
+pub(crate) fn bytes_max() -> usize {
+    BYTES_MAX.load(Relaxed)
+}
+
+/// What streams of the order hold in one place. The budget never refuses it.
+#[cfg(feature = "order")]
+#[derive(Debug, Default)]
+pub(crate) struct StreamAccount {
+    charged: usize,
+}
+
+#[cfg(feature = "order")]
+impl StreamAccount {
+    /// Sets what it holds in all.
+    pub fn hold(&mut self, bytes: usize) {
+        let before = std::mem::replace(&mut self.charged, bytes);
+        USED_BY_STREAMS.fetch_add(bytes.wrapping_sub(before), Relaxed);
+    }
+}
+
+#[cfg(feature = "order")]
+impl Drop for StreamAccount {
+    fn drop(&mut self) {
+        self.hold(0);
+    }
 }
 
 /// What one client or one piece of work holds.
@@ -45,14 +74,16 @@ impl Account {
         self.charge(bytes.saturating_sub(FREE_BYTES / 16), 64)
     }
 
-    /// It may grow while all accounts together hold at most this `part` of the budget.
+    /// It may grow while all accounts together hold at most this `part` of what streams leave.
     fn charge(&mut self, bytes: usize, part: usize) -> bool {
         if bytes == self.charged {
             return true;
         }
+        let budget = bytes_max();
+        let left = budget - USED_BY_STREAMS.load(Relaxed).min(budget / 2);
         let moved = |used: usize| {
             let used = (used - self.charged).checked_add(bytes)?;
-            (bytes < self.charged || used <= BYTES_MAX.load(Relaxed) / part).then_some(used)
+            (bytes < self.charged || used <= left / part).then_some(used)
         };
         let fits = USED.fetch_update(Relaxed, Relaxed, moved).is_ok();
         if fits {

@@ -3,8 +3,12 @@
 //! The socket answers 503 by itself if the gateway has no memory. That status says "not appended",
 //! so it must not answer a request that the cluster has. Metrics must count it, and not the
 //! handler's answer, which nobody gets.
+//!
+//! A stream of the order waits until the socket has taken its last slice, and the socket never cuts it.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use tokio::sync::watch;
 
 /// Counts a 503 of a socket. It gets the route, if the head of the request has arrived.
 pub(crate) type CountRefusal = Arc<dyn Fn(Option<&'static str>) + Send + Sync>;
@@ -14,6 +18,7 @@ pub(crate) type CountRefusal = Arc<dyn Fn(Option<&'static str>) + Send + Sync>;
 pub(crate) struct Exchange {
     state: Arc<Mutex<State>>,
     count_refusal: CountRefusal,
+    is_drained: watch::Sender<bool>,
 }
 
 #[derive(Default)]
@@ -21,6 +26,8 @@ struct State {
     route: Option<&'static str>,
     is_passed_on: bool,
     is_cut: bool,
+    is_stream: bool,
+    has_large_buffer: bool,
 }
 
 /// While it lives, the cluster may execute the request.
@@ -31,6 +38,7 @@ impl Exchange {
         Exchange {
             state: Arc::default(),
             count_refusal,
+            is_drained: watch::Sender::new(true),
         }
     }
 
@@ -56,6 +64,33 @@ impl Exchange {
     pub fn cut(&self) -> bool {
         let mut state = self.state();
         !std::mem::replace(&mut state.is_cut, true) && !state.is_passed_on
+    }
+
+    pub fn set_is_stream(&self, is_stream: bool) {
+        self.state().is_stream = is_stream;
+    }
+
+    pub fn is_stream(&self) -> bool {
+        self.state().is_stream
+    }
+
+    pub fn on_large_buffer(&self) {
+        self.state().has_large_buffer = true;
+    }
+
+    /// Whether the connection would hold a part of the budget while it is idle.
+    pub fn has_large_buffer(&self) -> bool {
+        self.state().has_large_buffer
+    }
+
+    pub fn on_write(&self, is_complete: bool) {
+        self.is_drained
+            .send_if_modified(|it| std::mem::replace(it, is_complete) != is_complete);
+    }
+
+    /// Waits until the socket has taken all that it was given.
+    pub async fn drained(&self) {
+        let _ = self.is_drained.subscribe().wait_for(|it| *it).await;
     }
 
     pub fn on_refused(&self) {

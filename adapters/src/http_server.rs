@@ -5,11 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
+use axum::response::Response;
+use futures_util::TryFutureExt;
 use futures_util::future::{Either, select};
-use hyper::Request;
 use hyper::body::Incoming;
+use hyper::header::{CONNECTION, HeaderValue};
 use hyper::server::conn::http1;
 use hyper::service::{Service as _, service_fn};
+use hyper::{Request, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use rustix::net::sockopt;
@@ -76,7 +79,11 @@ async fn accept(
         let routes = TowerToHyperService::new(routes.clone());
         let service = service_fn(move |mut request: Request<Incoming>| {
             request.extensions_mut().insert(exchange.clone());
-            routes.call(request)
+            exchange.set_is_stream(false);
+            let exchange = exchange.clone();
+            routes
+                .call(request)
+                .map_ok(move |response| close_if_large(&exchange, response))
         });
         let connection = http1::Builder::new()
             .timer(TokioTimer::new())
@@ -97,6 +104,15 @@ async fn accept(
             }
         });
     }
+}
+
+/// The library never shrinks a buffer that a long head has enlarged.
+fn close_if_large(exchange: &Exchange, mut response: Response) -> Response {
+    if exchange.has_large_buffer() && response.status() != StatusCode::SWITCHING_PROTOCOLS {
+        let close = HeaderValue::from_static("close");
+        response.headers_mut().insert(CONNECTION, close);
+    }
+    response
 }
 
 fn tune(stream: &TcpStream) -> std::io::Result<()> {

@@ -166,6 +166,7 @@ fn route(request: &Request) -> &'static str {
     match (request.uri().path(), request.method()) {
         ("/order", &Method::GET) => "stream",
         ("/order", _) => "append",
+        ("/order/page", _) => "page",
         ("/order/batch", _) => "batch",
         (path, method) => producers::route_label(path, method)
             .or_else(|| consumers::route_label(path, method))

@@ -1,8 +1,10 @@
 //! Charges the budget for what the libraries of HTTP and WebSocket hold for one connection.
 //!
-//! They do not tell it, so this estimates it from the bytes that pass. A connection without room ends.
+//! They do not tell it, so this estimates it from the bytes that pass. A connection without room ends,
+//! unless it sends a stream of the order.
 
 use std::io::{self, IoSlice};
+use std::mem::MaybeUninit;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
@@ -12,11 +14,15 @@ use tokio::net::TcpStream;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, Sleep, sleep};
 
-use crate::budget::{Account, USED_UP};
+use crate::budget::{Account, StreamAccount, USED_UP};
 use crate::exchange::Exchange;
 
 /// What a connection buffers, and so the longest head of a request. Bytes.
 pub(crate) const BUFFER_BYTES_MAX: usize = 400 << 10;
+/// The library doubles its buffer whenever a read fills it, and an idle connection keeps that buffer.
+const READ_BYTES_MAX: usize = (16 << 10) - 1;
+/// With such reads, only a long head makes the buffer larger than this.
+const SMALL_BUFFER_BYTES: usize = 32 << 10;
 /// A request is there as it came, parsed, and decoded.
 const COPIES: usize = 3;
 /// A connection that closes drops what still comes, until a pause of the first time, or for the second one.
@@ -27,9 +33,12 @@ pub(crate) struct Metered {
     stream: TcpStream,
     exchange: Exchange,
     account: Account,
+    unsent_slice: StreamAccount,
+    /// The size of the buffer for requests, if it is not small.
+    large_buffer: usize,
     /// Read since the last write.
     unanswered: usize,
-    /// Buffers keep the size of the largest request, and those of a WebSocket that of the largest write.
+    /// The buffers of a WebSocket keep the sizes of the largest request and the largest write.
     largest_request: usize,
     largest_write: usize,
     /// After an upgrade.
@@ -92,6 +101,8 @@ impl Metered {
             stream,
             exchange,
             account: Account::default(),
+            unsent_slice: StreamAccount::default(),
+            large_buffer: 0,
             unanswered: 0,
             largest_request: 0,
             largest_write: 0,
@@ -101,12 +112,37 @@ impl Metered {
         }
     }
 
+    fn poll_read_little(
+        &mut self,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        if buffer.remaining() > SMALL_BUFFER_BYTES {
+            // The library has doubled the buffer, and offers the free part.
+            self.large_buffer = self.large_buffer.max(2 * buffer.remaining());
+            self.exchange.on_large_buffer();
+        }
+        if buffer.remaining() <= READ_BYTES_MAX {
+            return Pin::new(&mut self.stream).poll_read(cx, buffer);
+        }
+        let mut bytes = [MaybeUninit::uninit(); READ_BYTES_MAX];
+        let mut little = ReadBuf::uninit(&mut bytes);
+        ready!(Pin::new(&mut self.stream).poll_read(cx, &mut little))?;
+        buffer.put_slice(little.filled());
+        Poll::Ready(Ok(()))
+    }
+
     fn charge(&mut self) -> io::Result<()> {
         let held = match self.frames {
             Some(_) => self.largest_request.saturating_mul(COPIES),
-            None => self.unanswered * COPIES + self.largest_request.min(BUFFER_BYTES_MAX),
+            None => self.unanswered * COPIES + self.large_buffer,
         };
-        let fits = self.account.hold(held.saturating_add(self.largest_write));
+        let (slice, answer) = match self.exchange.is_stream() {
+            true => (self.largest_write, 0),
+            false => (0, self.largest_write),
+        };
+        self.unsent_slice.hold(slice);
+        let fits = self.account.hold(held.saturating_add(answer));
         fits.then_some(()).ok_or_else(|| io::Error::other(USED_UP))
     }
 }
@@ -127,7 +163,7 @@ impl AsyncRead for Metered {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let (this, before) = (self.get_mut(), buffer.filled().len());
-        ready!(Pin::new(&mut this.stream).poll_read(cx, buffer))?;
+        ready!(this.poll_read_little(cx, buffer))?;
         let read = &buffer.filled()[before..];
         this.unanswered += read.len();
         let request = this
@@ -179,8 +215,10 @@ impl AsyncWrite for Metered {
         }
         this.unanswered = 0;
         let written = Pin::new(&mut this.stream).poll_write_vectored(cx, slices);
+        let is_complete = matches!(written, Poll::Ready(Ok(count)) if count == bytes);
+        this.exchange.on_write(is_complete);
         // The whole answer stays in memory until its last byte has left.
-        if !matches!(written, Poll::Ready(Ok(count)) if count == bytes) {
+        if !is_complete {
             this.largest_write = this.largest_write.max(bytes);
         } else if this.frames.is_none() {
             this.largest_write = 0;

@@ -272,6 +272,15 @@ pub mod order {
     }
 }
 
+/// What the streams of the gateway need beside a follower.
+pub mod streams {
+    pub use crate::client::streams::ends::EndDecrees;
+    pub use crate::client::streams::excerpt::Excerpt;
+    pub use crate::client::streams::start::{check_kept, is_at_end, reached_decree, resume};
+    pub use crate::client::streams::time_search::decree_before;
+    pub use crate::execution::entries::Entry;
+}
+
 /// What the gateway and the tools need for named consumers, `--order` and `cluster set retention`.
 pub mod consumers {
     pub use crate::client::consumers::position::consumer_json;

@@ -1,4 +1,6 @@
-//! The body of a batch: one line of JSON for each operation.
+//! The body of a batch: one line of JSON for each operation, or one document with all of them.
+//!
+//! The body tells which it is, because senders of lines use any `Content-Type`.
 
 use std::borrow::Cow;
 
@@ -6,6 +8,7 @@ use base64::Engine;
 use base64::alphabet::STANDARD;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 
 use super::problem::Problem;
 
@@ -22,6 +25,19 @@ struct Line<'a> {
     operation_base64: Cow<'a, str>,
 }
 
+#[derive(Deserialize)]
+struct Document<'a> {
+    #[serde(borrow)]
+    operations: Vec<Line<'a>>,
+}
+
+/// The fields of the first object that tell a document from a line.
+#[derive(Deserialize)]
+struct Shape {
+    operations: Option<IgnoredAny>,
+    operation_base64: Option<IgnoredAny>,
+}
+
 pub(super) fn operations(body: &[u8]) -> Result<Vec<Vec<u8>>, Problem> {
     let body = body.strip_prefix(BYTE_ORDER_MARK).unwrap_or(body);
     let text = str::from_utf8(body).map_err(|why| {
@@ -30,11 +46,38 @@ pub(super) fn operations(body: &[u8]) -> Result<Vec<Vec<u8>>, Problem> {
             .filter(|byte| **byte == b'\n');
         malformed(1 + before.count(), "this is no UTF-8")
     })?;
+    if is_document(text) {
+        return operations_of_document(text).map_err(|why| {
+            Problem::bad(format!(
+                r#"{why:.200}; expected {{"operations": [{{"operation_base64": "dGVh"}}]}}. Nothing was appended"#
+            ))
+        });
+    }
     let lines = (1..).zip(text.lines().map(str::trim_ascii));
     let filled = lines.filter(|(_, line)| !line.is_empty());
     filled
         .map(|(number, line)| operation(line).map_err(|why| malformed(number, &why)))
         .collect()
+}
+
+fn is_document(text: &str) -> bool {
+    let Some(fields) = text.trim_ascii_start().strip_prefix('{') else {
+        return false;
+    };
+    match Shape::deserialize(&mut serde_json::Deserializer::from_str(text)) {
+        Ok(first) => first.operations.is_some() && first.operation_base64.is_none(),
+        // This only chooses the words of the error.
+        Err(why) => !why.is_data() && fields.trim_ascii_start().starts_with(r#""operations""#),
+    }
+}
+
+fn operations_of_document(text: &str) -> Result<Vec<Vec<u8>>, String> {
+    let document: Document<'_> = serde_json::from_str(text).map_err(|why| why.to_string())?;
+    let decoded = document.operations.iter().enumerate().map(|(at, one)| {
+        let decoded = BASE64.decode(&*one.operation_base64);
+        decoded.map_err(|_| format!("operations[{at}]: this is no Base64"))
+    });
+    decoded.collect()
 }
 
 fn operation(line: &str) -> Result<Vec<u8>, String> {

@@ -1,6 +1,7 @@
 //! `/order/consumers` and `/order/end`. `docs/consumers.md` has the fields and the statuses.
 
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use axum::body::Body;
 use axum::extract::State;
@@ -11,6 +12,7 @@ use axum::routing::{any, get, put};
 use axum::{Json, Router};
 use serde::Deserialize;
 use serde_json::{Value, json};
+use tokio::time::timeout_at;
 use twostep_engine::__private::consumers::consumer_json;
 use twostep_engine::{AppendError, ConsumerError, Cursor, FollowError};
 
@@ -21,6 +23,8 @@ use super::shared::Order;
 
 /// Enough for a cursor, and a digest in which each byte is escaped.
 const BODY_BYTES_MAX: usize = 4096;
+/// The timeout of the gateway may be zero.
+const ENDS_WITHIN_MIN: Duration = Duration::from_secs(1);
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -72,10 +76,15 @@ pub(crate) fn route_label(path: &str, method: &Method) -> Option<&'static str> {
 
 async fn ends(State(order): State<Arc<Order>>, request: Parts) -> Result<Json<Value>, Failure> {
     check_no_parameters(&request.uri)?;
-    let _turn = order.turn_for_large_read().await?;
-    let ends = order.sessions.order_ends().await?;
+    let read = order.ends.read(&order.sessions, &order.tail);
+    let deadline = order
+        .sessions
+        .deadline()
+        .max(Instant::now() + ENDS_WITHIN_MIN);
+    let read = timeout_at(deadline.into(), read).await;
+    let [oldest, newest] = read.map_err(|_| Problem::cut_off())??;
     Ok(Json(
-        json!({"oldest": ends.oldest().to_string(), "newest": ends.newest().to_string()}),
+        json!({"oldest": oldest.to_string(), "newest": newest.to_string()}),
     ))
 }
 

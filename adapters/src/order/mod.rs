@@ -1,20 +1,35 @@
 //! The order over HTTP: `POST /order` and `POST /order/batch` append, and `GET /order` streams what was
 //! executed. `docs/ordering.md` has the fields and the statuses. `producers/` has the routes of named producers.
+//!
+//! ```text
+//! shared_tail ──────────┐
+//!                       ├─► source ─► piece ─► slice ─► stream ─► outlet ─► socket
+//! lease ─► own_follower ┘
+//! ```
 
 mod appending;
 mod batch_lines;
 pub(crate) mod consumers;
+mod ends;
+mod lease;
 pub(crate) mod metrics;
 mod newest;
+mod outlet;
+mod own_follower;
 mod piece;
+mod place;
 pub(crate) mod position_events;
 pub(crate) mod problem;
 pub(crate) mod producers;
 mod sequencer;
 mod shared;
 mod shared_tail;
+mod slice;
+mod source;
+mod start;
 mod stream;
 mod streaming;
+mod window;
 mod wish;
 
 use std::sync::Arc;
@@ -48,6 +63,10 @@ pub(crate) fn routes_of(order: Arc<Order>) -> Router {
         .route(
             "/order/batch",
             batch.fallback(async || Problem::method("/order/batch takes POST")),
+        )
+        .route(
+            "/order/page",
+            get(streaming::page).fallback(async || Problem::method("/order/page takes GET")),
         )
         .merge(producers::routes())
         .merge(consumers::routes())

@@ -1,113 +1,70 @@
-//! Some operations as the lines of a stream. All streams can share them.
+//! What one read of a follower gave. All streams can share it, and its text.
 
-use std::io::Write;
-use std::ops::Range;
+use std::borrow::Cow;
 
-use axum::body::Bytes;
-use base64::prelude::{BASE64_STANDARD, Engine};
-use twostep_engine::__private::order::{advance, passed};
-use twostep_engine::{Client, Cursor, Decree, FollowError, Follower, OrderedOperation};
+use twostep_engine::__private::order::passed;
+use twostep_engine::__private::streams::Excerpt;
+use twostep_engine::{Client, FollowError, Follower};
 
-/// What a line has beside its operation, at most. Bytes.
-const LINE_BYTES: usize = 200;
-
-/// A point in the order: behind the operation with this index, or behind a whole decree.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Place(pub Decree, u32);
-
-impl Place {
-    pub fn of(cursor: Cursor) -> Place {
-        Place(cursor.decree, cursor.index)
-    }
-
-    pub fn behind(decree: Decree) -> Place {
-        Place(decree, u32::MAX)
-    }
-
-    pub fn cursor(self, client: &Client) -> Cursor {
-        client.cursor(self.0, self.1)
-    }
-}
+use super::place::Place;
+use super::slice::{Fields, Slice, render};
 
 pub(super) struct Piece {
-    text: Bytes,
-    /// The place of each line, and where it ends in the text.
-    lines: Vec<(Place, usize)>,
+    pub excerpt: Excerpt,
+    /// By `Fields`. Without one, each stream renders its own slices, one at a time.
+    texts: [Option<Vec<Slice>>; 2],
+    bytes: usize,
+    pub last_operation: Option<Place>,
     /// No operation up to here is missing behind it.
     pub end: Place,
 }
 
 impl Piece {
     /// Waits for the next decrees. They may have no operations.
-    pub async fn read(client: &Client, follower: &mut Follower<'_>) -> Result<Piece, FollowError> {
-        let operations = advance(follower).await?;
-        let bytes = operations
-            .iter()
-            .map(|one| LINE_BYTES + one.operation.len() * 4 / 3);
-        let (mut text, mut lines) = (
-            Vec::with_capacity(bytes.sum()),
-            Vec::with_capacity(operations.len()),
-        );
-        for one in &operations {
-            write(client, one, &mut text);
-            lines.push((Place(one.decree, one.index), text.len()));
-        }
-        let last = lines.last().map_or_else(Place::default, |line| line.0);
+    pub async fn read(follower: &mut Follower<'_>) -> Result<Piece, FollowError> {
+        let excerpt = Excerpt::read(follower).await?;
+        let last = excerpt.entries().last();
+        let last_operation = last.map(|one| Place(one.decree, one.index));
         Ok(Piece {
-            end: last.max(Place::behind(passed(follower))),
-            text: text.into(),
-            lines,
+            bytes: size_of::<Piece>() + excerpt.bytes(),
+            excerpt,
+            texts: [None, None],
+            last_operation,
+            end: Place::behind(passed(follower)).max(last_operation.unwrap_or_default()),
         })
     }
 
     /// What it holds in memory.
     pub fn bytes(&self) -> usize {
-        self.text.len() + (1 + self.lines.len()) * size_of::<Piece>()
+        self.bytes
     }
 
-    /// How many of its lines are at or before this place.
-    pub fn count_to(&self, place: Place) -> usize {
-        self.lines.partition_point(|line| line.0 <= place)
-    }
-
-    pub fn place_of(&self, line: usize) -> Place {
-        self.lines[line].0
-    }
-
-    pub fn as_lines(&self, lines: Range<usize>) -> Bytes {
-        let start_of = |line: usize| line.checked_sub(1).map_or(0, |before| self.lines[before].1);
-        self.text.slice(start_of(lines.start)..start_of(lines.end))
-    }
-
-    pub fn as_events(&self, lines: Range<usize>, client: &Client) -> Bytes {
-        let mut text = Vec::with_capacity(self.as_lines(lines.clone()).len() + lines.len() * 64);
-        for line in lines {
-            write!(text, "id: {}\ndata: ", self.place_of(line).cursor(client))
-                .expect("memory takes any line");
-            text.extend_from_slice(&self.as_lines(line..line + 1));
-            text.push(b'\n');
+    /// Renders its text once for all streams, unless the piece would exceed `bytes_max`.
+    pub fn share_text(&mut self, client: &Client, fields: Fields, bytes_max: usize) {
+        let mut bytes = self.bytes;
+        let slices = render(client, self.excerpt.entries(), fields, 0).map(|slice| {
+            bytes += slice.bytes();
+            (bytes <= bytes_max).then_some(slice)
+        });
+        if let Some(text) = slices.collect() {
+            (self.texts[fields as usize], self.bytes) = (Some(text), bytes);
         }
-        text.into()
     }
-}
 
-/// No field has a character that JSON would escape.
-fn write(client: &Client, one: &OrderedOperation, out: &mut Vec<u8>) {
-    let cursor = client.cursor(one.decree, one.index);
-    let (decree, index, sender, time) = (
-        one.decree.0,
-        one.index,
-        u128::from_be_bytes(one.client.0),
-        one.time.0,
-    );
-    let head = write!(
-        out,
-        r#"{{"cursor":"{cursor}","decree":{decree},"index":{index},"client":"{sender:032x}","time_ns":{time},"operation_base64":""#
-    );
-    head.expect("memory takes any line");
-    let start = out.len();
-    out.resize(start + one.operation.len().div_ceil(3) * 4, 0);
-    let encoded = BASE64_STANDARD.encode_slice(&one.operation, &mut out[start..]);
-    encoded.expect("it has room");
-    out.extend_from_slice(b"\"}\n");
+    /// The text for a reader that has all up to `place`, and `begun_bytes` of the next operation.
+    pub fn slices<'a>(
+        &'a self,
+        client: &'a Client,
+        fields: Fields,
+        (place, begun_bytes): (Place, usize),
+    ) -> Box<dyn Iterator<Item = Cow<'a, Slice>> + Send + 'a> {
+        if let Some(text) = &self.texts[fields as usize] {
+            let is_sent =
+                move |one: &&Slice| one.last() <= place || one.begins_within < begun_bytes;
+            return Box::new(text.iter().skip_while(is_sent).map(Cow::Borrowed));
+        }
+        let entries = self.excerpt.entries();
+        let unsent = entries.skip_while(move |one| Place(one.decree, one.index) <= place);
+        Box::new(render(client, unsent, fields, begun_bytes).map(Cow::Owned))
+    }
 }

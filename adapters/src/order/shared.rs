@@ -6,21 +6,27 @@ use tokio::sync::{Semaphore, SemaphorePermit, watch};
 use tokio::time::timeout_at;
 use twostep_engine::client::SessionPool;
 
+use super::ends::Ends;
+use super::lease::LeasePool;
 use super::metrics::Metrics;
 use super::newest::Newest;
 use super::problem::Problem;
 use super::sequencer::Sequencer;
 use super::shared_tail::SharedTail;
 
-/// Each stream may hold a piece of the order in memory.
+/// Each stream may hold a slice of text without waiting for memory.
 pub(super) const STREAMS_MAX: usize = 64;
-/// So may each request for the end of the order, and a list of consumers is as large.
+/// Lists of consumers take much memory, and searches for a time ask many questions.
 const LARGE_READS_MAX: usize = 16;
+/// The shared tail gets this much of any budget, and so do the streams that lag.
+const SHARE_BYTES_MIN: usize = 4 << 20;
 
 pub(crate) struct Order {
     pub(super) sessions: Arc<SessionPool>,
     pub(super) streams: Arc<Semaphore>,
     large_reads: Semaphore,
+    pub(super) ends: Ends,
+    pub(super) leases: LeasePool,
     pub(super) tail: SharedTail,
     pub(super) sequencer: Sequencer,
     pub newest: Newest,
@@ -35,16 +41,24 @@ impl Order {
         metrics: Arc<Metrics>,
         is_ending: watch::Sender<bool>,
     ) -> Arc<Order> {
+        let eighth = crate::budget::bytes_max() / 8;
         Arc::new(Order {
             streams: Arc::new(Semaphore::new(STREAMS_MAX)),
             large_reads: Semaphore::new(LARGE_READS_MAX),
-            tail: SharedTail::new(Arc::clone(&sessions)),
+            ends: Ends::default(),
+            leases: LeasePool::new((3 * eighth).max(SHARE_BYTES_MIN)),
+            tail: SharedTail::new(Arc::clone(&sessions), eighth.max(SHARE_BYTES_MIN)),
             sequencer: Sequencer::new(Arc::clone(&sessions), is_ending.clone()),
             newest: Newest::new(Arc::clone(&sessions)),
             sessions,
             metrics,
             is_ending,
         })
+    }
+
+    /// Waits until the gateway ends.
+    pub(super) async fn ending(&self) {
+        let _ = self.is_ending.subscribe().wait_for(|ends| *ends).await;
     }
 
     pub(super) async fn turn_for_large_read(&self) -> Result<SemaphorePermit<'_>, Problem> {

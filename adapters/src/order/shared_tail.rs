@@ -9,9 +9,13 @@ use futures_util::future::select;
 use tokio::sync::watch;
 use twostep_engine::__private::order::passed;
 use twostep_engine::client::SessionPool;
-use twostep_engine::{Client, FollowError, StreamStart};
+use twostep_engine::{Client, Decree, FollowError, StreamStart};
 
-use super::piece::{Piece, Place};
+use super::piece::Piece;
+use super::place::Place;
+use super::slice::Fields;
+use super::window::{held_bytes, set_window};
+use crate::budget::StreamAccount;
 
 /// A stream that lags by more reads the order by itself. Bytes.
 const KEPT_BYTES_MAX: usize = 16 << 20;
@@ -22,6 +26,11 @@ pub(super) struct SharedTail {
     pieces: watch::Sender<Pieces>,
 }
 
+pub(super) struct Subscription {
+    pub pieces: watch::Receiver<Pieces>,
+    _demand: Arc<()>,
+}
+
 #[derive(Default)]
 pub(super) struct Pieces {
     is_followed: bool,
@@ -29,6 +38,10 @@ pub(super) struct Pieces {
     start: Option<Place>,
     kept: VecDeque<Arc<Piece>>,
     bytes: usize,
+    bytes_max: usize,
+    /// Each stream holds the one for its `Fields`.
+    demands: [Arc<()>; 2],
+    last_operation: Option<Place>,
 }
 
 impl Pieces {
@@ -46,12 +59,17 @@ impl Pieces {
         self.kept.back().map(|piece| piece.end).or(self.start)
     }
 
+    fn is_demanded(&self, fields: Fields) -> bool {
+        Arc::strong_count(&self.demands[fields as usize]) > 1
+    }
+
     fn push(&mut self, mut piece: Piece) {
         // In protocol version 1 a piece may lie within one operation.
         piece.end = piece.end.max(self.end().unwrap_or_default());
+        self.last_operation = self.last_operation.max(piece.last_operation);
         self.bytes += piece.bytes();
         self.kept.push_back(Arc::new(piece));
-        while self.bytes > KEPT_BYTES_MAX && self.kept.len() > 1 {
+        while self.bytes > self.bytes_max && self.kept.len() > 1 {
             let oldest = self.kept.pop_front().expect("there are two");
             (self.start, self.bytes) = (Some(oldest.end), self.bytes - oldest.bytes());
         }
@@ -63,12 +81,15 @@ impl Pieces {
 }
 
 impl SharedTail {
-    pub fn new(sessions: Arc<SessionPool>) -> SharedTail {
-        let pieces = watch::Sender::default();
+    pub fn new(sessions: Arc<SessionPool>, bytes_max: usize) -> SharedTail {
+        let pieces = watch::Sender::new(Pieces {
+            bytes_max: bytes_max.min(KEPT_BYTES_MAX),
+            ..Pieces::default()
+        });
         SharedTail { sessions, pieces }
     }
 
-    pub fn subscribe(&self) -> watch::Receiver<Pieces> {
+    pub fn subscribe(&self, fields: Fields) -> Subscription {
         let receiver = self.pieces.subscribe();
         if self
             .pieces
@@ -76,7 +97,18 @@ impl SharedTail {
         {
             tokio::spawn(run(Arc::clone(&self.sessions), self.pieces.clone()));
         }
-        receiver
+        Subscription {
+            pieces: receiver,
+            _demand: Arc::clone(&self.pieces.borrow().demands[fields as usize]),
+        }
+    }
+
+    /// The last operation of this decree, or of a later one. It waits if the decree is on its way.
+    pub async fn last_operation_from(&self, decree: Decree) -> Option<Place> {
+        let mut pieces = self.pieces.subscribe();
+        let is_settled = |it: &Pieces| it.end().is_none_or(|end| Place::behind(decree) <= end);
+        let last = pieces.wait_for(is_settled).await.ok()?.last_operation;
+        last.filter(|last| last.0 >= decree)
     }
 }
 
@@ -101,8 +133,18 @@ async fn run(sessions: Arc<SessionPool>, pieces: watch::Sender<Pieces>) {
 async fn follow(client: &Client, pieces: &watch::Sender<Pieces>) -> Result<(), FollowError> {
     let mut follower = client.follow(StreamStart::Newest).await?;
     pieces.send_modify(|it| it.begin(Some(Place::behind(passed(&follower)))));
+    let (bytes_max, mut account) = (pieces.borrow().bytes_max, StreamAccount::default());
+    set_window(&mut follower, bytes_max);
     loop {
-        let piece = Piece::read(client, &mut follower).await?;
+        let mut piece = Piece::read(&mut follower).await?;
+        for fields in [Fields::Plain, Fields::Details] {
+            if pieces.borrow().is_demanded(fields) {
+                piece.share_text(client, fields, bytes_max / 2);
+            }
+        }
         pieces.send_modify(|it| it.push(piece));
+        account.hold(pieces.borrow().bytes + held_bytes(&follower));
+        // Streams take the piece before the next ones can push it out.
+        tokio::task::yield_now().await;
     }
 }

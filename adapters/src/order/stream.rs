@@ -1,26 +1,29 @@
 //! One stream of the order. It reads only as fast as its reader takes the lines: from the shared tail, or
 //! with a follower of its own while it lags.
 
+use std::ops::Range;
 use std::pin::pin;
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Bytes;
 use futures_util::future::{BoxFuture, Either, select};
-use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, timeout};
 use twostep_engine::__private::consumers::newest_operation;
 use twostep_engine::__private::order::{
-    check_cursor, last_operation, newest_decree, passed, served, with_last_operation,
+    check_cursor, last_operation, newest_decree, with_last_operation,
 };
-use twostep_engine::{Client, Decree, FollowError, Follower, StreamStart};
+use twostep_engine::{Cursor, Decree, FollowError, StreamStart};
 
-use super::piece::{Piece, Place};
+use super::outlet::{Outlet, last_line};
+use super::piece::Piece;
+use super::place::Place;
 use super::position_events::PositionEvents;
 use super::problem::Problem;
 use super::shared::Order;
-use super::shared_tail::Pieces;
-use super::wish::{Bound, Wish};
+use super::slice::Slice;
+use super::source::Source;
+use super::start::Start;
+use super::wish::{Bound, Format, Wish};
 
 /// An idle stream asks this often whether the cluster is there. Proxies keep it if it has a line each time.
 const PROBE_EVERY: Duration = Duration::from_secs(5);
@@ -28,6 +31,8 @@ const PROBE_EVERY: Duration = Duration::from_secs(5);
 const FAILED_PROBES_MAX: u32 = 2;
 /// A busy stream tells its progress this often.
 const PROGRESS_EVERY: Duration = Duration::from_secs(1);
+/// A stream that has moved also tells it once the order has paused for this long.
+const QUIET_AFTER: Duration = Duration::from_millis(100);
 /// After this time, a stream with progress begins without knowing the newest decree.
 const QUORUM_WITHIN: Duration = Duration::from_millis(500);
 
@@ -38,18 +43,15 @@ pub(super) struct Stream<'a> {
     out: Output<'a>,
 }
 
-struct Source<'a> {
-    client: &'a Client,
-    tail: watch::Receiver<Pieces>,
-    own: Option<Follower<'a>>,
-}
-
 struct Output<'a> {
     order: &'a Order,
     wish: &'a Wish,
-    sender: &'a mpsc::Sender<Bytes>,
+    outlet: &'a Outlet,
     /// The reader has all operations up to here.
     place: Place,
+    /// It also has this many bytes of the next one. Only the rest of that line may follow them.
+    begun_bytes: usize,
+    has_operations: bool,
     /// From where a client of events would go on. None if it would go on at the newest decree.
     resumes_at: Option<Place>,
     until: Option<Place>,
@@ -59,6 +61,7 @@ struct Output<'a> {
     unconfirmed: Option<FreshRead<'a>>,
     /// The stream has passed no operation after this decree.
     last_operation: Decree,
+    told: Place,
     told_at: Instant,
     was_caught_up: bool,
 }
@@ -67,48 +70,57 @@ impl<'a> Stream<'a> {
     pub async fn open(
         order: &'a Order,
         wish: &'a Wish,
-        sender: &'a mpsc::Sender<Bytes>,
-    ) -> Result<Stream<'a>, FollowError> {
-        let (client, tail) = (order.sessions.client(), order.tail.subscribe());
-        let (follower, place) = match wish.from {
-            Bound::At(start) => (client.follow(start).await?, Place::default()),
-            Bound::After(cursor) => (
-                client.follow_after(cursor).await?,
-                Place::of(check_cursor(client, cursor)?),
-            ),
+        outlet: &'a Outlet,
+    ) -> Result<Stream<'a>, Problem> {
+        let (client, tail) = (order.sessions.client(), order.tail.subscribe(wish.fields));
+        // This may wait for a quorum, so it comes before the stream holds any memory.
+        let last = match wish.until {
+            Some(Bound::At(StreamStart::Newest)) => Some(newest_decree(client).await?),
+            _ => None,
         };
-        let place = place.max(Place::behind(passed(&follower)));
+        let start = Start::find(order, wish.from).await?;
+        let (place, reached) = (start.place, start.reached);
+        let source = Source::new(order, tail, start);
         let mut newest = place.0;
         let mut unconfirmed = None;
-        if wish.until == Some(Bound::At(StreamStart::Newest)) {
-            newest = newest_decree(client).await?;
+        if let Some(last) = last {
+            newest = last;
         } else if wish.has_progress && wish.from != Bound::At(StreamStart::Newest) {
             let mut asked: FreshRead<'a> = Box::pin(newest_decree(client));
             if let Ok(confirmed) = timeout(QUORUM_WITHIN, &mut asked).await {
                 newest = confirmed?;
             } else {
-                newest = served(&follower);
+                newest = reached;
                 unconfirmed = Some(asked);
             }
         }
         let last_operation = match wish.from {
             Bound::After(cursor) => Some(last_operation(cursor)),
-            Bound::At(StreamStart::Newest) if wish.has_progress || wish.has_events => {
+            Bound::At(StreamStart::Newest) if wish.has_progress || wish.has_events() => {
                 newest_operation(client).await
             }
-            Bound::At(_) => None,
+            Bound::At(_) | Bound::Time(_) => None,
         };
         let until = match wish.until {
             Some(Bound::After(cursor)) => Some(Place::of(check_cursor(client, cursor)?)),
             Some(Bound::At(StreamStart::At(decree))) => Some(Place::behind(decree)),
             until => until.map(|_| Place::behind(newest)),
         };
+        let until = match wish.format {
+            // A page never waits for later decrees.
+            Format::Page => until.min(Some(Place::behind(newest))),
+            _ => until,
+        };
+        let is_fixed = !matches!(wish.from, Bound::At(StreamStart::Newest) | Bound::Time(_));
         let out = Output {
             order,
             wish,
-            sender,
+            outlet,
             place,
-            resumes_at: (wish.from != Bound::At(StreamStart::Newest)).then_some(place),
+            begun_bytes: 0,
+            has_operations: false,
+            told: place,
+            resumes_at: is_fixed.then_some(place),
             until,
             left: wish.limit.map_or(u64::MAX, u64::from),
             newest,
@@ -117,64 +129,76 @@ impl<'a> Stream<'a> {
             told_at: Instant::now(),
             was_caught_up: false,
         };
-        let own = Some(follower);
-        Ok(Stream {
-            source: Source { client, tail, own },
-            out,
-        })
+        Ok(Stream { source, out })
     }
 
     pub fn has_ended(&self) -> bool {
         self.out.has_ended()
     }
 
-    pub async fn run(mut self) -> Result<(), Problem> {
-        let out = &mut self.out;
-        out.tell_place().await;
-        while !out.has_ended() {
-            let piece = out.idle_until(self.source.after(out.place)).await??;
-            out.newest = out
-                .newest
-                .max(self.source.tail.borrow().end().unwrap_or_default().0);
-            out.send_lines(&piece).await;
-            let is_news =
-                !out.was_caught_up && out.is_caught_up() || out.told_at.elapsed() >= PROGRESS_EVERY;
-            if out.has_ended() || out.wish.has_progress && is_news {
-                out.tell_place().await;
+    pub async fn run(mut self) {
+        let order = self.out.order;
+        self.out.send_beginning();
+        if self.has_ended() && self.out.wish.format != Format::Page {
+            return;
+        }
+        let ended = match select(pin!(self.send_all()), pin!(order.ending())).await {
+            Either::Left((ended, _)) => Some(ended),
+            Either::Right(_) => None,
+        };
+        if ended.is_none() && self.out.begun_bytes > 0 {
+            // The reader gets the rest of its line.
+            self.out.left = 1;
+            let _ = self.send_all().await;
+        }
+        drop(self.source);
+        let problem = ended.map_or_else(|| Some(Problem::ending()), Result::err);
+        self.out.send_end(problem).await;
+    }
+
+    /// Dropping the future loses nothing.
+    async fn send_all(&mut self) -> Result<(), Problem> {
+        while !self.has_ended() {
+            let next = self.source.after(self.out.place);
+            let piece = self.out.idle_until(next).await??;
+            self.out.newest = self.out.newest.max(self.source.newest());
+            let is_sent = self.send_piece(&piece).await;
+            drop(piece);
+            if is_sent {
+                self.out.tell_news();
+            } else {
+                // A stream whose reader takes nothing asks for no memory.
+                self.out.outlet.room().await;
             }
         }
         Ok(())
     }
-}
 
-impl Source<'_> {
-    /// Waits for a piece that ends behind this place, or leads towards it.
-    async fn after(&mut self, place: Place) -> Result<Arc<Piece>, FollowError> {
-        loop {
-            if self.tail.borrow().covers(place) {
-                self.own = None;
-                let is_decided = |it: &Pieces| !it.covers(place) || it.after(place).is_some();
-                let pieces = self
-                    .tail
-                    .wait_for(is_decided)
-                    .await
-                    .expect("the order has the tail");
-                match pieces.after(place).filter(|_| pieces.covers(place)) {
-                    Some(piece) => return Ok(Arc::clone(piece)),
-                    None => continue,
-                }
-            }
-            let own = match &mut self.own {
-                Some(own) => own,
-                none => none.insert(self.client.follow_after(place.cursor(self.client)).await?),
-            };
-            let covered = pin!(async { drop(self.tail.wait_for(|it| it.covers(place)).await) });
-            if let Either::Left((piece, _)) =
-                select(pin!(Piece::read(self.client, own)), covered).await
-            {
-                return piece.map(Arc::new);
+    /// Returns false if the source has taken the piece back, because the reader is slow.
+    async fn send_piece(&mut self, piece: &Piece) -> bool {
+        let out = &mut self.out;
+        let end = out.until.map_or(piece.end, |until| until.min(piece.end));
+        let client = out.order.sessions.client();
+        let mut slices = piece.slices(client, out.wish.fields, (out.place, out.begun_bytes));
+        if piece.last_operation <= Some(out.place) {
+            out.place = end.max(out.place);
+            // Decrees without operations keep no proxy from ending the stream.
+            if out.told_at.elapsed() >= PROBE_EVERY {
+                out.show_life();
             }
         }
+        while out.place < end && out.left > 0 {
+            let recalled = pin!(self.source.recalled(out.place));
+            if let Either::Right(_) = select(pin!(out.outlet.room()), recalled).await {
+                return false;
+            }
+            let slice = slices.next().expect("the piece has a later operation");
+            out.send_slice(&slice, end);
+            if slice.first_after(out.place).is_none_or(|next| next > end) {
+                out.place = end;
+            }
+        }
+        true
     }
 }
 
@@ -187,9 +211,24 @@ impl Output<'_> {
         self.unconfirmed.is_none() && Place::behind(self.newest) <= self.place
     }
 
+    /// A reader may wait for the cursor that another stream has told as the end of the order.
+    fn owes_progress(&self) -> bool {
+        self.streams_progress() && self.told < self.place && self.is_caught_up()
+    }
+
+    fn streams_progress(&self) -> bool {
+        self.wish.has_progress && self.wish.format != Format::Page
+    }
+
     /// Shows signs of life until `work` ends, but only while the cluster does.
     async fn idle_until<T>(&mut self, work: impl Future<Output = T>) -> Result<T, Problem> {
         let (mut work, mut failed) = (pin!(work), 0);
+        while self.owes_progress() {
+            match timeout(QUIET_AFTER, &mut work).await {
+                Ok(done) => return Ok(done),
+                Err(_) => self.show_life(),
+            }
+        }
         while failed < FAILED_PROBES_MAX {
             // The probe comes first, so that a busy stream polls its fresh read, too.
             let newest = match select(pin!(self.probe()), &mut work).await {
@@ -200,7 +239,7 @@ impl Output<'_> {
             if let Some(newest) = newest {
                 self.newest = self.newest.max(newest);
                 self.unconfirmed = None;
-                self.show_life().await;
+                self.show_life();
             }
         }
         Err(Problem::cut_off())
@@ -226,92 +265,125 @@ impl Output<'_> {
         }
     }
 
-    async fn show_life(&mut self) {
-        if !self.tell_place().await && self.wish.has_events {
-            self.send(":\n\n").await;
+    fn send_beginning(&mut self) {
+        match self.wish.format {
+            Format::Page => self.outlet.send("{\"operations\":[\n"),
+            _ => self.tell_place_or(None),
         }
     }
 
-    async fn send_lines(&mut self, piece: &Piece) {
-        let end = self.until.map_or(piece.end, |until| until.min(piece.end));
-        let first = piece.count_to(self.place);
-        let count = piece.count_to(end).saturating_sub(first);
+    /// Sends the lines up to `end` that the reader lacks, within its limit.
+    fn send_slice(&mut self, slice: &Slice, end: Place) {
+        let first = slice.count_to(self.place);
+        let count = slice.count_to(end).saturating_sub(first);
         let lines = first..first + count.min(usize::try_from(self.left).unwrap_or(count));
-        self.left -= lines.len() as u64;
-        let last = lines.clone().last().map(|line| piece.place_of(line));
-        self.place = last
-            .filter(|_| lines.len() < count)
-            .unwrap_or(end.max(self.place));
-        let Some(last) = last else {
-            // Decrees without operations keep no proxy from ending the stream.
-            if self.told_at.elapsed() >= PROBE_EVERY {
-                self.show_life().await;
-            }
+        if lines.is_empty() {
             return;
-        };
-        self.resumes_at = Some(last);
-        self.last_operation = last.0;
-        self.order.metrics.streamed.inc_by(lines.len() as u64);
-        let text = match self.wish.has_events {
-            true => piece.as_events(lines, self.order.sessions.client()),
-            false => piece.as_lines(lines),
-        };
-        self.send(text).await;
+        }
+        self.outlet.send(self.frame(slice, lines.clone()));
+        (self.has_operations, self.begun_bytes) = (true, slice.ends_within);
+        if self.begun_bytes == 0 {
+            self.left -= lines.len() as u64;
+            self.place = slice.place_of(lines.end - 1);
+            self.resumes_at = Some(self.place);
+            self.last_operation = self.place.0;
+            self.order.metrics.streamed.inc_by(lines.len() as u64);
+        }
     }
 
-    /// Sends a line of progress, or the id that a client of events lacks. Returns whether it did.
-    async fn tell_place(&mut self) -> bool {
-        if !self.wish.has_progress && !self.wish.has_events {
-            return false;
+    fn frame(&self, slice: &Slice, lines: Range<usize>) -> Bytes {
+        match self.wish.format {
+            Format::Lines => slice.as_lines(lines),
+            Format::Events => slice.as_events(lines, self.order.sessions.client()),
+            Format::Page => slice.as_elements(lines, self.has_operations),
         }
-        let client = self.order.sessions.client();
-        let place = self.place;
-        let cursor = match self.wish.until {
-            // A reader may wait for the very text that it has sent.
-            Some(Bound::After(end)) if Place::of(end) == place => end,
-            _ => with_last_operation(place.cursor(client), self.last_operation),
+    }
+
+    async fn send_end(&mut self, problem: Option<Problem>) {
+        self.outlet.room().await;
+        let format = self.wish.format;
+        let text = match (problem, format) {
+            // The broken line stays malformed, and a client of events must not keep its id.
+            (Some(problem), Format::Events) if self.begun_bytes > 0 => {
+                format!("\nid: {}\n{}", self.cursor(), last_line(&problem, format))
+            }
+            (Some(problem), _) if self.begun_bytes > 0 => {
+                format!("\n{}", last_line(&problem, format))
+            }
+            (Some(problem), Format::Page) => {
+                format!("],{},\"error\":{}}}\n", self.progress(), problem.to_json())
+            }
+            (Some(problem), _) => last_line(&problem, format),
+            (None, Format::Page) => format!("],{}}}\n", self.progress()),
+            (None, _) => return self.tell_place_or(None),
         };
-        let is_caught_up = self.is_caught_up();
-        let newest = self.newest.max(self.place.0).0;
-        let progress = format!(
-            r#"{{"cursor":"{cursor}","newest_decree":{newest},"caught_up":{is_caught_up}}}"#
-        );
+        self.outlet.send(text);
+    }
+
+    fn tell_news(&mut self) {
+        if !self.streams_progress() || self.has_ended() {
+            return;
+        }
+        if !self.was_caught_up && self.is_caught_up() || self.told_at.elapsed() >= PROGRESS_EVERY {
+            self.tell_place_or(None);
+        }
+    }
+
+    fn show_life(&mut self) {
+        self.tell_place_or(Some(":\n\n"));
+    }
+
+    /// Sends a line of progress, or the id that a client of events lacks, or else its `comment`.
+    /// This never waits for the reader, because the stream may hold memory that others need.
+    fn tell_place_or(&mut self, comment: Option<&'static str>) {
+        let is_wanted = self.streams_progress() || self.wish.has_events();
+        if !is_wanted || self.begun_bytes > 0 || self.outlet.is_full() {
+            return;
+        }
+        if let Some(text) = self.notice().or(comment.map(String::from)) {
+            self.outlet.send(text);
+        }
+        self.resumes_at = Some(self.place);
+        (self.told, self.told_at) = (self.place, Instant::now());
+        self.was_caught_up |= self.is_caught_up();
+    }
+
+    fn notice(&self) -> Option<String> {
+        let (cursor, progress) = (self.cursor(), self.progress());
+        if !self.wish.has_events() {
+            return Some(format!("{{{progress}}}\n"));
+        }
+        if self.wish.has_progress {
+            return Some(format!(
+                "event: progress\nid: {cursor}\ndata: {{{progress}}}\n\n"
+            ));
+        }
         // Retention may remove the decree of an older id, and one before `until` would not end the stream. Some clients ignore an id without data.
         let lacks_id = |at: Place| {
-            at.0 < place.0 || self.until.is_some_and(|end| at < end && end <= self.place)
+            at.0 < self.place.0 || self.until.is_some_and(|end| at < end && end <= self.place)
         };
-        let lacks_id = self.resumes_at.is_none_or(lacks_id);
-        self.resumes_at = Some(place);
-        (self.told_at, self.was_caught_up) = (Instant::now(), self.was_caught_up || is_caught_up);
-        let text = match (self.wish.has_progress, self.wish.has_events) {
-            (true, true) => format!("event: progress\nid: {cursor}\ndata: {progress}\n\n"),
-            (true, false) => progress + "\n",
-            (false, true) if lacks_id => {
-                let data = match self.wish.positions {
-                    PositionEvents::Off if self.until.is_none() => return false,
-                    PositionEvents::Empty => String::new(),
-                    PositionEvents::Json | PositionEvents::Off => {
-                        format!(r#" {{"cursor":"{cursor}"}}"#)
-                    }
-                };
-                format!("event: position\nid: {cursor}\ndata:{data}\n\n")
-            }
-            (false, _) => return false,
+        let data = match self.wish.positions {
+            _ if !self.resumes_at.is_none_or(lacks_id) => return None,
+            PositionEvents::Off if self.until.is_none() => return None,
+            PositionEvents::Empty => String::new(),
+            PositionEvents::Json | PositionEvents::Off => format!(r#" {{"cursor":"{cursor}"}}"#),
         };
-        self.send(text).await;
-        true
+        Some(format!("event: position\nid: {cursor}\ndata:{data}\n\n"))
     }
 
-    async fn send(&mut self, text: impl Into<Bytes>) {
-        // The task ends as soon as the reader has gone.
-        let _ = self.sender.send(text.into()).await;
+    /// Fields of JSON.
+    fn progress(&self) -> String {
+        let (cursor, is_caught_up) = (self.cursor(), self.is_caught_up());
+        let newest = self.newest.max(self.place.0).0;
+        format!(r#""cursor":"{cursor}","newest_decree":{newest},"caught_up":{is_caught_up}"#)
     }
-}
 
-pub(super) fn last_line(problem: &Problem, has_events: bool) -> Bytes {
-    let json = problem.to_json();
-    match has_events {
-        true => format!("retry: 1000\nevent: error\ndata: {json}\n\n").into(),
-        false => format!("{json}\n").into(),
+    fn cursor(&self) -> Cursor {
+        let client = self.order.sessions.client();
+        match self.wish.until {
+            // A reader may wait for the very text that it has sent.
+            Some(Bound::After(end)) if Place::of(end) == self.place => end,
+            _ => with_last_operation(self.place.cursor(client), self.last_operation),
+        }
     }
 }

@@ -1,4 +1,4 @@
-//! `GET /order`: lines of JSON, or server-sent events.
+//! `GET /order`: lines of JSON, or server-sent events. `GET /order/page`: the same as one document.
 
 use std::convert::Infallible;
 use std::pin::pin;
@@ -10,28 +10,32 @@ use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use futures_util::future::{Either, select};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::oneshot;
 use tokio::time::timeout_at;
 use twostep_engine::Cursor;
 
+use super::outlet::{Outlet, last_line};
 use super::position_events::PositionEvents;
 use super::problem::Problem;
 use super::shared::{Order, STREAMS_MAX};
-use super::stream::{Stream, last_line};
-use super::wish::{EVENTS, Wish, wants_events};
+use super::stream::Stream;
+use super::wish::{EVENTS, Format, Wish, wants_events};
+use crate::exchange::Exchange;
 
 pub(super) async fn stream(
     State(order): State<Arc<Order>>,
     Query(parameters): Query<Vec<(String, String)>>,
     positions: Option<Extension<PositionEvents>>,
+    exchange: Option<Extension<Exchange>>,
     headers: HeaderMap,
 ) -> Response {
     let Extension(positions) = positions.unwrap_or_default();
     let begun = async {
         begin(
             order,
-            Wish::parse(&parameters, &headers, positions)?,
+            Wish::of_stream(&parameters, &headers, positions)?,
             last_event_id(&headers),
+            exchange.map(|it| it.0),
         )
         .await
     };
@@ -40,12 +44,25 @@ pub(super) async fn stream(
         .unwrap_or_else(|problem| refusal_of_stream(&headers, problem))
 }
 
+pub(super) async fn page(
+    State(order): State<Arc<Order>>,
+    Query(parameters): Query<Vec<(String, String)>>,
+    exchange: Option<Extension<Exchange>>,
+) -> Result<Response, Problem> {
+    let wish = Wish::of_page(&parameters)?;
+    begin(order, wish, None, exchange.map(|it| it.0)).await
+}
+
 /// A client of events gives up at any status but 200. So it gets that one while a retry may help.
 pub(crate) fn refusal_of_stream(headers: &HeaderMap, problem: Problem) -> Response {
     if wants_events(headers) && problem.is_passing() {
         return respond(
-            true,
-            with_id(last_event_id(headers), last_line(&problem, true)).into(),
+            Format::Events,
+            with_id(
+                last_event_id(headers),
+                last_line(&problem, Format::Events).into(),
+            )
+            .into(),
         );
     }
     problem.into_response()
@@ -63,7 +80,12 @@ fn with_id(id: Option<Cursor>, first: Bytes) -> Bytes {
     }
 }
 
-async fn begin(order: Arc<Order>, wish: Wish, id: Option<Cursor>) -> Result<Response, Problem> {
+async fn begin(
+    order: Arc<Order>,
+    wish: Wish,
+    id: Option<Cursor>,
+    exchange: Option<Exchange>,
+) -> Result<Response, Problem> {
     let full = |_| {
         Problem::unavailable(format!(
             "this gateway serves {STREAMS_MAX} streams already; start another one"
@@ -72,23 +94,16 @@ async fn begin(order: Arc<Order>, wish: Wish, id: Option<Cursor>) -> Result<Resp
     let permit = Arc::clone(&order.streams)
         .try_acquire_owned()
         .map_err(full)?;
-    let ((report, begun), (sender, mut pieces)) = (oneshot::channel(), mpsc::channel(1));
-    let (deadline, has_events) = (order.sessions.deadline(), wish.has_events);
+    let (report, begun) = oneshot::channel();
+    let (outlet, mut pieces) = Outlet::new(exchange);
+    let (deadline, format) = (order.sessions.deadline(), wish.format);
     tokio::spawn(async move {
         order.metrics.streams.inc();
-        let work = async {
-            let mut is_ending = order.is_ending.subscribe();
-            let ends = async { drop(is_ending.wait_for(|ends| *ends).await) };
-            // The stream is dropped here. It may be first in line for room in the channel.
-            let ended = match select(pin!(run(&order, &wish, report, &sender)), pin!(ends)).await {
-                Either::Left((ended, _)) => ended,
-                Either::Right(_) => Err(Problem::ending()),
-            };
-            if let Err(problem) = ended {
-                let _ = sender.send(last_line(&problem, has_events)).await;
-            }
-        };
-        select(pin!(work), pin!(sender.closed())).await;
+        select(
+            pin!(run(&order, &wish, report, &outlet)),
+            pin!(outlet.closed()),
+        )
+        .await;
         order.metrics.streams.dec();
         drop(permit);
     });
@@ -98,13 +113,13 @@ async fn begin(order: Arc<Order>, wish: Wish, id: Option<Cursor>) -> Result<Resp
     if !begun.map_err(|_| Problem::ending())?? {
         return Ok(StatusCode::NO_CONTENT.into_response());
     }
-    let mut id = id.filter(|_| has_events);
+    let mut id = id.filter(|_| format == Format::Events);
     let pieces = futures_util::stream::poll_fn(move |context| {
         pieces
             .poll_recv(context)
             .map(|piece| piece.map(|piece| Ok::<_, Infallible>(with_id(id.take(), piece))))
     });
-    Ok(respond(has_events, Body::from_stream(pieces)))
+    Ok(respond(format, Body::from_stream(pieces)))
 }
 
 /// `report` learns whether the stream has a body. A client of events that has got to the end must get none, or it
@@ -113,25 +128,31 @@ async fn run(
     order: &Order,
     wish: &Wish,
     report: oneshot::Sender<Result<bool, Problem>>,
-    sender: &mpsc::Sender<Bytes>,
-) -> Result<(), Problem> {
-    match Stream::open(order, wish, sender).await {
+    outlet: &Outlet,
+) {
+    let opened = match select(
+        pin!(Stream::open(order, wish, outlet)),
+        pin!(order.ending()),
+    )
+    .await
+    {
+        Either::Left((opened, _)) => opened,
+        Either::Right(_) => Err(Problem::ending()),
+    };
+    match opened {
         Ok(stream) => {
             let _ = report.send(Ok(!(wish.is_resumed && stream.has_ended())));
-            stream.run().await
+            stream.run().await;
         }
-        Err(problem) => {
-            let _ = report.send(Err(problem.into()));
-            Ok(())
-        }
+        Err(problem) => drop(report.send(Err(problem))),
     }
 }
 
-fn respond(has_events: bool, body: Body) -> Response {
-    let kind = if has_events {
-        EVENTS
-    } else {
-        "application/x-ndjson"
+fn respond(format: Format, body: Body) -> Response {
+    let kind = match format {
+        Format::Lines => "application/x-ndjson",
+        Format::Events => EVENTS,
+        Format::Page => "application/json",
     };
     // Without the last header, nginx would hold the lines back.
     let headers = [(CONTENT_TYPE, kind), (CACHE_CONTROL, "no-store")];

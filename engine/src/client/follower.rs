@@ -43,7 +43,7 @@ pub struct OrderedDecree {
 #[derive(Debug)]
 pub struct Follower<'a> {
     /// In protocol version 1 it takes the place of `following`.
-    pages: Option<PageFollower<'a>>,
+    pub(super) pages: Option<PageFollower<'a>>,
     following: Following<'a>,
     /// Whether it may skip decrees that are gone: it wants the oldest, and has got none.
     seeks_oldest: bool,
@@ -92,6 +92,20 @@ impl Client {
         wanted: Option<u64>,
         reached: Decree,
     ) -> Result<Follower<'_>, FollowError> {
+        let mut follower = self.new_follower(start, wanted, reached);
+        if follower.pages.is_none() {
+            follower.first = follower.read_once().await?;
+        }
+        Ok(follower)
+    }
+
+    /// The same, but it reads nothing yet.
+    pub(super) fn new_follower(
+        &self,
+        start: StreamStart,
+        wanted: Option<u64>,
+        reached: Decree,
+    ) -> Follower<'_> {
         let decree = match start {
             StreamStart::Oldest => None,
             StreamStart::Newest => Some(reached.0 + 1),
@@ -106,10 +120,7 @@ impl Client {
             first: Vec::new(),
         };
         follower.following.reader.wanted = wanted;
-        if !has_pages {
-            follower.first = follower.read_once().await?;
-        }
-        Ok(follower)
+        follower
     }
 
     /// Follows the order from the operation after this one on.

@@ -62,6 +62,7 @@ mod setup;
 mod silence;
 mod skipping;
 pub(crate) mod snapshot_fetch;
+pub(crate) mod streams;
 mod tally;
 pub(crate) mod timer;
 mod transaction;

@@ -3,6 +3,7 @@
 pub(crate) mod append_batch;
 pub(crate) mod append_keys;
 pub(crate) mod changes;
+pub(crate) mod entries;
 pub(crate) mod epoch_plan;
 pub mod executor;
 pub(crate) mod kind;

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use twostep_crypto::{ClusterId, Epoch, Scope};
 
-use crate::message::batch::{Batch, RequestKind};
+use crate::message::batch::{Batch, Request, RequestKind};
 use crate::message::part::Append;
-use crate::types::{ClientId, Digest, Value};
+use crate::types::{ClientId, Digest, Timestamp, Value};
 
 /// An operation that came in parts, and the place of its last part among the requests.
 pub type Assembled = (u32, Arc<Vec<u8>>);
@@ -31,6 +31,9 @@ pub struct Note {
 }
 
 impl Note {
+    /// The first bytes of an encoded note that surely have its time.
+    pub(crate) const TIME_WITHIN_BYTES: usize = 64;
+
     pub fn scope(&self) -> Scope {
         Scope::new(ClusterId(self.cluster), Epoch(self.epoch))
     }
@@ -53,27 +56,44 @@ impl Note {
         postcard::from_bytes(bytes).ok()
     }
 
+    /// The time of the note that begins with these bytes.
+    pub(crate) fn time_in(beginning: &[u8]) -> Option<Timestamp> {
+        let (.., time): (u64, u32, [u8; 32], u32, u64) = postcard::from_bytes(beginning).ok()?;
+        Some(Timestamp(time))
+    }
+
     pub fn assembled_bytes(&self) -> usize {
         self.assembled.iter().map(|(_, whole)| whole.len()).sum()
     }
 
     /// As [`ExecutedDecree::operations`], for the batch of this note.
     pub(crate) fn operations_in(&self, batch: &Batch, mut each: impl FnMut(u32, ClientId, &[u8])) {
-        let (mut assembled, mut index) = (self.assembled.iter().peekable(), 0_u32);
+        let mut index = 0;
         for bundle in batch.bundles() {
             for (request, _) in bundle.marked_requests() {
-                let own = match request.kind {
-                    _ if self.skipped.binary_search(&index).is_ok() => None,
-                    RequestKind::Operation => Some(request.operation),
-                    RequestKind::Part => Append::parse(request.operation).map(|one| one.operation),
-                    _ => None,
-                };
-                let whole = assembled.next_if(|(last, _)| *last == index);
-                if let Some(operation) = whole.map(|(_, whole)| &whole[..]).or(own) {
+                if let Some(operation) = self.operation_of(index, &request) {
                     each(index, bundle.client, operation);
                 }
                 index += 1;
             }
+        }
+    }
+
+    /// What followers get for the request at `index`.
+    #[inline]
+    pub(super) fn operation_of<'a>(
+        &'a self,
+        index: u32,
+        request: &Request<'a>,
+    ) -> Option<&'a [u8]> {
+        if let Ok(at) = self.assembled.binary_search_by_key(&index, |one| one.0) {
+            return Some(&self.assembled[at].1);
+        }
+        match request.kind {
+            _ if self.skipped.binary_search(&index).is_ok() => None,
+            RequestKind::Operation => Some(request.operation),
+            RequestKind::Part => Append::parse(request.operation).map(|one| one.operation),
+            _ => None,
         }
     }
 }

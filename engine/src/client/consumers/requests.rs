@@ -82,7 +82,7 @@ pub(super) async fn check_version(pool: &SessionPool) -> Result<(), ConsumerErro
 }
 
 /// Bounds a question that would wait for learners for ever.
-pub(super) async fn in_time<T>(
+pub(crate) async fn in_time<T>(
     pool: &SessionPool,
     question: impl Future<Output = T>,
 ) -> Result<T, ConsumerError> {

@@ -1,0 +1,72 @@
+//! Finds the place at which a stream begins, or the reason to refuse it.
+
+use twostep_engine::__private::order::{check_cursor, newest_decree, passed, served};
+use twostep_engine::__private::streams::{check_kept, decree_before, is_at_end, reached_decree};
+use twostep_engine::{Client, Decree, FollowError, Follower, StreamStart};
+
+use super::place::Place;
+use super::problem::Problem;
+use super::shared::Order;
+use super::wish::Bound;
+
+pub(super) struct Start<'a> {
+    pub place: Place,
+    /// A decree that f+1 learners have executed.
+    pub reached: Decree,
+    /// The follower that has sought the oldest decree. Any other start needs no memory.
+    pub oldest: Option<Follower<'a>>,
+}
+
+impl<'a> Start<'a> {
+    pub async fn find(order: &'a Order, from: Bound) -> Result<Start<'a>, Problem> {
+        let client = order.sessions.client();
+        let (place, reached) = match from {
+            Bound::At(StreamStart::Oldest) => {
+                let follower = client.follow(StreamStart::Oldest).await?;
+                return Ok(Start {
+                    place: Place::behind(passed(&follower)),
+                    reached: served(&follower),
+                    oldest: Some(follower),
+                });
+            }
+            Bound::At(StreamStart::Newest) => {
+                let newest = newest_decree(client).await?;
+                (Place::behind(newest), newest)
+            }
+            Bound::At(StreamStart::At(first)) => {
+                let place = Place::behind(Decree(first.0.saturating_sub(1)));
+                (place, check_reached(client, place, first).await?)
+            }
+            Bound::After(cursor) => {
+                let place = match check_cursor(client, cursor)? {
+                    cursor if is_at_end(cursor) => Place::behind(cursor.decree),
+                    cursor => Place::of(cursor),
+                };
+                (place, check_reached(client, place, place.0).await?)
+            }
+            Bound::Time(time) => {
+                let _turn = order.turn_for_large_read().await?;
+                let before = decree_before(&order.sessions, time).await?;
+                (Place::behind(before), reached_decree(client, before).await?)
+            }
+        };
+        check_kept(client, place.cursor(client)).await?;
+        Ok(Start {
+            place,
+            reached,
+            oldest: None,
+        })
+    }
+}
+
+/// `wanted` is the decree that the request has named.
+async fn check_reached(
+    client: &Client,
+    place: Place,
+    wanted: Decree,
+) -> Result<Decree, FollowError> {
+    match reached_decree(client, place.0).await? {
+        newest if newest < place.0 => Err(FollowError::Beyond { wanted, newest }),
+        reached => Ok(reached),
+    }
+}
