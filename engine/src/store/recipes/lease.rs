@@ -4,12 +4,12 @@
 //! section 11). It also stops once the time to live has passed since it asked, by a clock that nobody
 //! sets. So neither an agreed time that is ahead nor a wall clock that goes back prolongs its belief.
 
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::{Duration, Instant, SystemTime};
 
-use futures_util::future::BoxFuture;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use tokio::task::AbortHandle;
@@ -47,7 +47,9 @@ struct Shared {
 
 /// A grant in flight. Only its reply names the lease. So after a drop, a task awaits that reply and
 /// releases the lease.
-struct Grant(Option<BoxFuture<'static, Result<Lease, RecipeError>>>);
+struct Grant<F>(Option<Pin<Box<F>>>)
+where
+    F: Future<Output = Result<Lease, RecipeError>> + Send + 'static;
 
 impl Store {
     /// A new lease. It ends `ttl` after its last renewal.
@@ -89,8 +91,8 @@ impl Store {
         ttl: Duration,
         cached: Option<KeyRange>,
     ) -> Result<Lease, RecipeError> {
-        let mut grant = Grant(None);
         let request = Box::pin(self.clone().request_grant(ttl, cached));
+        let mut grant = Grant(None);
         let granted = grant.0.insert(request).await;
         grant.0 = None;
         granted
@@ -206,7 +208,10 @@ impl Lease {
     }
 }
 
-impl Drop for Grant {
+impl<F> Drop for Grant<F>
+where
+    F: Future<Output = Result<Lease, RecipeError>> + Send + 'static,
+{
     fn drop(&mut self) {
         if let Some(request) = self.0.take()
             && let Ok(runtime) = Handle::try_current()

@@ -208,3 +208,13 @@ fn the_store_works_after_dropped_calls() {
         assert_eq!(store.get(b"plain").await, Ok(None));
     });
 }
+
+#[test]
+fn handles_that_keep_work_and_their_futures_are_send_and_sync() {
+    fn check(_: impl Send + Sync) {}
+    let _ = |store: Store| {
+        let (mut watch, mut cache) = (store.watch(prefix("")), store.cache(prefix(""), TTL));
+        check((watch.next(), cache.get(b""), store.lock("", TTL)));
+        check((watch, cache));
+    };
+}
