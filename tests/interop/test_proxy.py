@@ -43,7 +43,7 @@ class FrozenGateways(unittest.TestCase):
         silent = self.send("GET", "/order?from=oldest").getresponse()
         with_progress = self.send("GET", "/order?progress=1").getresponse()
         self.signal_gateways(signal.SIGSTOP)
-        reads = "order?progress=1 order?from=oldest&until=newest order/end order/producers order/consumers readyz openapi.json"
+        reads = "order?progress=1 order?from=oldest&until=newest order/end order/page order/producers order/consumers readyz openapi.json"
         requests = [
             ("POST", "/order", "tea"),
             ("POST", "/order/batch", '{"operation_base64":"bWlsaw=="}'),
