@@ -17,13 +17,9 @@ import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 
+from faults import FAULTY_FLAGS, Faults, start_gateway
 from support import PATIENCE_S, ROOT, Cluster, eventually, free_port, get
 
-# One node tells all lies, because f is 1.
-LIAR = 0
-LIES = """silent equivocating-leader two-faced poisoned-window stale-proposals double-voter lying-reporter
-    body-withholder voucher-forger proof-forger proof-hoarder vote-inflater restless-leader lying-learner snapshot-liar
-    censoring-leader slow-leader backdating-leader tag-spoiler false-doubter favouring-leader""".split()
 PIECES_PER_KILL = 40
 EXAMPLES = ROOT / "examples/order"
 
@@ -130,49 +126,6 @@ class Producer:
             self.counts[self.runs.pop().end()] += 1
 
 
-class Faults:
-    """Lets the liar lie, and kills nodes and gateways."""
-
-    def __init__(self, cluster: Cluster, gateways: list[int], seed: int) -> None:
-        self.cluster, self.gateways, self.random = cluster, gateways, random.Random(seed)
-        self.lies = itertools.cycle(self.random.sample(LIES, len(LIES)))
-        self.counts: collections.Counter[str] = collections.Counter()
-
-    def play_round(self) -> None:
-        # The cluster may refuse to hand the lead over, so the report counts how often the liar led.
-        lead = ["twostep", "lead", str(LIAR), "--dir", "."]
-        led = subprocess.run(lead, cwd=self.cluster.path, capture_output=True, timeout=PATIENCE_S).returncode == 0
-        lie = next(self.lies)
-        assert self.cluster.control(LIAR, request="misbehave", strategy=lie) == "done"
-        self.counts["lies of a leader" if led else "lies of another node"] += 1
-        self.pause()
-        port = self.random.choice(self.gateways)
-        self.kill("gateway", port)
-        self.pause()
-        start_gateway(self.cluster, port)
-        self.pause()
-        assert self.cluster.control(LIAR, request="misbehave") == "done"
-        node = self.random.randrange(4)
-        print(f"node {LIAR} was {lie}; killing node {node}", flush=True)
-        self.kill("node", node)
-        self.pause()
-        self.cluster.start_nodes([node])
-        self.pause()
-
-    def kill(self, kind: str, number: int) -> None:
-        for name, process in self.cluster.processes.items():
-            assert process.poll() is None, f"{name} has ended by itself"
-        self.cluster.stop(f"{kind}-{number}")
-        self.counts[f"killed {kind}s"] += 1
-
-    def pause(self) -> None:
-        time.sleep(self.random.uniform(0.5, 2.5))
-
-
-def start_gateway(cluster: Cluster, port: int) -> None:
-    cluster.start(f"gateway-{port}", f"twostep gateway --cluster ../client-1 --http 127.0.0.1:{port}")
-
-
 def compare_order(cluster: Cluster, names: list[str], lines: int) -> None:
     """Reads the whole order, up to a last operation of its own."""
     client = ["twostep", "client", "--cluster", f"{cluster.path}/client-0", "--timeout", f"{PATIENCE_S}s"]
@@ -205,13 +158,12 @@ def parse_options() -> argparse.Namespace:
 def main() -> None:
     options = parse_options()
     print(json.dumps(vars(options)), flush=True)
-    flags = "--clients 2 --state-machine null --order-bytes 0 --snapshot-every 512"
-    with Cluster(f"{flags} --allow-misbehaviour --faults true --disk-faults lose-unsynced") as cluster:
+    with Cluster(f"--clients 2 --state-machine null --order-bytes 0 {FAULTY_FLAGS}") as cluster:
         subprocess.run(["go", "build", EXAMPLES / "producer.go"], cwd=cluster.path, check=True)
         cluster.start_nodes()
         gateways = [free_port(), free_port()]
         for port in gateways:
-            start_gateway(cluster, port)
+            start_gateway(cluster, port, client=1)
         urls = [f"http://127.0.0.1:{port}" for port in gateways]
         commands = {
             "command": ["twostep", "client", "append", "--cluster", f"{cluster.path}/client-1", "--resume", "--producer"],
@@ -219,7 +171,7 @@ def main() -> None:
             "go": [f"{cluster.path}/producer", ",".join(reversed(urls))],
         }
         producers = [Producer(name, command, gateways, options) for name, command in commands.items()]
-        faults, ended = Faults(cluster, gateways, options.seed), threading.Event()
+        faults, ended = Faults(cluster, dict.fromkeys(gateways, 1), options.seed), threading.Event()
         with ThreadPoolExecutor(len(producers)) as pool:
             works = [pool.submit(producer.work, ended) for producer in producers]
             try:
