@@ -27,7 +27,7 @@ pub use crate::node::setup::format::parse_generated;
 pub use crate::node::setup::own_client::OwnClient;
 use crate::node::testnet::{self, TestnetError, TestnetPlan};
 pub use crate::order::holdings::{Holdings, common_floor, copies, even_ranges};
-use crate::order::inquiry::{Holders, Inquiry};
+use crate::order::inquiry::Inquiry;
 use crate::order::messages::Content;
 pub use crate::platform::{Entered, Next, Platform, Task, enter, wall_clock};
 pub use crate::proof::write::{ProofForm, write_proof};
@@ -212,6 +212,9 @@ pub mod order {
     use crate::execution::executor::Executor;
     pub use crate::order::awaited_change::{AwaitedChange, ChangeStep};
     pub use crate::order::held::Held;
+    pub use crate::order::inquiry::Inquiry;
+    pub use crate::order::links::{Asked, Links, Progress, Replier};
+    use crate::order::reader::{Read, Reader};
     pub use crate::order::tail::{Tail, TailStep};
     #[cfg(feature = "store")]
     pub use crate::store::key_value::changes::keys_of;
@@ -243,6 +246,32 @@ pub mod order {
         follower: &mut Follower<'_>,
     ) -> Result<Vec<OrderedOperation>, FollowError> {
         follower.advance().await
+    }
+
+    /// Bounds what a follower holds and has asked for. One decree may exceed that.
+    pub fn set_window(follower: &mut Follower<'_>, bytes: usize) {
+        follower.following.set_window(bytes);
+    }
+
+    /// What a follower holds and has asked for.
+    pub fn held_bytes(follower: &Follower<'_>) -> usize {
+        follower.held_bytes()
+    }
+
+    /// Returns its id, too.
+    pub fn parse_asked(message: &[u8]) -> Option<(u64, Asked)> {
+        let (id, request) = crate::order::request::OrderRequest::parse(message)?;
+        Some((id, request.asked()?))
+    }
+
+    /// One step of a follower's reader, with a window of this many bytes.
+    pub fn step_reader(
+        reader: &mut Reader,
+        links: &mut impl Links,
+        window: usize,
+    ) -> Progress<Read> {
+        reader.fetcher.bounds.window_bytes = window;
+        reader.step(links, true)
     }
 
     /// A decree that f+1 learners have executed.

@@ -9,6 +9,7 @@ use twostep_protocol::__private::Rule;
 use super::cursor::Cursor;
 use super::facade::Client;
 use super::follow_error::FollowError;
+use super::order_links::OrderLinks;
 use super::page_follower::newest;
 use super::reads::Freshness;
 use super::timer;
@@ -56,7 +57,7 @@ impl Client {
         }
         let mut reader = Reader::new(u64::MAX - 1, 0);
         // Learners that withhold the order tell their decree, too.
-        let _ = reader.locate(self).await;
+        let _ = reader.locate(&mut OrderLinks::new(self)).await;
         reader.reached.map(Decree)
     }
 
@@ -65,7 +66,7 @@ impl Client {
         let mut reader = Reader::new(known.0 + 1, 0);
         reader.wanted = Some(1);
         loop {
-            match reader.locate(self).await {
+            match reader.locate(&mut OrderLinks::new(self)).await {
                 Ok(()) if reader.reached.is_some() => return Ok(Decree(reader.next_decree() - 1)),
                 Ok(()) => timer::sleep(SURVEY_EVERY).await,
                 Err(Missing::Gone { kept_from }) => reader.go_to(kept_from),
@@ -81,7 +82,7 @@ impl Client {
         let first = decree + u64::from(cursor.is_at_end());
         let mut reader = Reader::new(first, 0);
         reader.wanted = Some(decree + 1);
-        let located = reader.locate(self).await;
+        let located = reader.locate(&mut OrderLinks::new(self)).await;
         located.map_err(|missing| FollowError::of(missing, first))
     }
 }

@@ -26,7 +26,7 @@ use twostep_net::queue;
 use super::epochs::Cluster;
 use super::handover::Handover;
 use super::inbox::Inbox;
-use super::order_questions::{HOLDS_MAX, Hold, OrderQuestion};
+use super::order_questions::{Asker, HOLDS_MAX, Hold, OrderQuestion};
 use super::order_timeout::OrderTimeout;
 use super::pipelines::{NewPipeline, PipelineHandle};
 use super::service::{
@@ -51,6 +51,8 @@ pub struct Client {
     /// The session for questions that the cluster has to order.
     reader: Mutex<Option<Arc<Session>>>,
     pub(super) order_timeout: OrderTimeout,
+    /// Each follower that is behind has a clone, so that they can share their memory.
+    pub(super) lagging_followers: Arc<()>,
     pub(super) holds: Holds,
     /// How long one call, or the opening of a session, may take.
     pub(super) call_timeout: Duration,
@@ -74,11 +76,23 @@ struct Shared {
     permits: Arc<Semaphore>,
 }
 
-/// The way of held questions to the loop. They wait for no call.
+/// The way of held questions, and of those of readers, to the loop. They wait for no call.
 #[derive(Clone, Debug)]
 pub(super) struct Holds(Shared);
 
 impl Holds {
+    /// Without room it drops `asker`, which tells it that no answer comes.
+    pub fn ask(&self, node: NodeId, question: Vec<u8>, asker: Asker) {
+        if let Ok(permit) = Arc::clone(&self.0.permits).try_acquire_owned() {
+            let _ = self.0.commands.send(Command::AskAboutOrder(OrderQuestion {
+                node,
+                question,
+                asker,
+                permit: Some(permit),
+            }));
+        }
+    }
+
     /// The answers go to `inbox`.
     pub fn send(&self, node: NodeId, (id, question): (u64, Held), inbox: &Arc<Inbox>) {
         let permit = Arc::clone(&self.0.permits).try_acquire_owned();
@@ -131,6 +145,7 @@ impl Client {
             thread: Some(thread),
             reader: Mutex::new(None),
             order_timeout: OrderTimeout::new(),
+            lagging_followers: Arc::default(),
             call_timeout,
         })
     }
@@ -257,8 +272,8 @@ impl Client {
         let asked = OrderQuestion {
             node,
             question,
-            answer,
-            permit,
+            asker: Asker::Future(answer),
+            permit: Some(permit),
         };
         self.shared
             .commands

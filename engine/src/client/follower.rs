@@ -40,11 +40,13 @@ pub struct OrderedDecree {
 }
 
 /// Gets each executed operation once, in the agreed order. Nothing in the cluster waits for it.
+///
+/// While it is behind, it reads up to 32 MiB ahead. The followers of one client share 64 MiB for that.
 #[derive(Debug)]
 pub struct Follower<'a> {
     /// In protocol version 1 it takes the place of `following`.
     pub(super) pages: Option<PageFollower<'a>>,
-    following: Following<'a>,
+    pub(crate) following: Following<'a>,
     /// Whether it may skip decrees that are gone: it wants the oldest, and has got none.
     seeks_oldest: bool,
     /// Its owner has the operations up to here.
@@ -94,7 +96,10 @@ impl Client {
     ) -> Result<Follower<'_>, FollowError> {
         let mut follower = self.new_follower(start, wanted, reached);
         if follower.pages.is_none() {
+            // Its owner may want only the first decree, or a smaller window.
+            follower.following.reader.fetcher.bounds.reads_ahead = false;
             follower.first = follower.read_once().await?;
+            follower.following.reader.fetcher.bounds.reads_ahead = true;
         }
         Ok(follower)
     }
@@ -169,6 +174,11 @@ impl Follower<'_> {
         }
         operations.retain(|one| self.after < Some((one.decree, one.index)));
         Ok(operations)
+    }
+
+    pub(crate) fn held_bytes(&self) -> usize {
+        let bytes = |one: &ExecutedDecree| one.batch.body().len() + one.note.assembled_bytes();
+        self.following.held_bytes() + self.first.iter().map(bytes).sum::<usize>()
     }
 
     /// A decree that f+1 learners have executed.

@@ -1,23 +1,37 @@
 //! Gets the next decrees for a follower or a mirror. It asks for old ones, and learners send it new ones.
-//! Where they cannot, it polls.
+//! Where they cannot, it polls. All its progress is in its fields, so its futures may be dropped at any time.
+
+use std::sync::Arc;
 
 use super::facade::Client;
 use super::held_question::HeldQuestion;
 use super::long_wait::LongWait;
+use super::order_links::OrderLinks;
 use super::timer;
 use crate::execution::notes::ExecutedDecree;
+use crate::order::fetcher::Bounds;
 use crate::order::held::RENEW_EVERY;
+use crate::order::links::{Links, drive};
+use crate::order::messages::PIECE_BYTES_MAX;
 use crate::order::reader::{Missing, Reader};
 use crate::order::tail::{PAUSE, POLL_PAUSE_MAX, Tail, TailStep};
 use crate::types::Time;
 
 /// Each time that this many polls have found nothing, a follower lengthens its pause by the first one.
 const POLLS_ALIKE: u32 = 25;
+/// The windows of all followers of a client that are behind. Each one may have a piece, though.
+const SHARED_BYTES: usize = 64 << 20;
 
 #[derive(Debug)]
 pub(crate) struct Following<'a> {
     client: &'a Client,
     pub reader: Reader,
+    links: OrderLinks<'a>,
+    /// While it is the reader's turn: when that begins.
+    asks_at: Option<Time>,
+    window_bytes: usize,
+    /// While it is behind.
+    share: Option<Arc<()>>,
     /// While it is current. Also when the follower last took its answers.
     tail: Option<(Tail, HeldQuestion, Time)>,
     /// The same without held questions: how often it has polled since the last decree.
@@ -30,6 +44,10 @@ impl<'a> Following<'a> {
         Following {
             client,
             reader: Reader::new(next, Client::random_turn()),
+            links: OrderLinks::new(client),
+            asks_at: None,
+            window_bytes: Bounds::CLIENT.window_bytes,
+            share: None,
             tail: None,
             polls: None,
             wait: LongWait::default(),
@@ -38,7 +56,23 @@ impl<'a> Following<'a> {
 
     pub fn go_to(&mut self, next: u64) {
         self.reader.go_to(next);
-        (self.tail, self.polls) = (None, None);
+        (self.tail, self.polls, self.asks_at) = (None, None, None);
+    }
+
+    pub fn set_window(&mut self, bytes: usize) {
+        let sharers = self
+            .share
+            .as_ref()
+            .map_or(1, |it| Arc::strong_count(it) - 1);
+        let share = (SHARED_BYTES / sharers.max(1)).max(PIECE_BYTES_MAX);
+        self.window_bytes = bytes;
+        self.reader.fetcher.bounds.window_bytes = bytes.min(share);
+        self.reader.fetcher.keep_to_window();
+    }
+
+    pub fn held_bytes(&self) -> usize {
+        let bodies = self.tail.as_ref().map_or(0, |(tail, ..)| tail.held_bytes());
+        self.reader.fetcher.held_bytes() + bodies
     }
 
     /// The next decrees. After some seconds without any it returns none. See [`Reader::read`].
@@ -53,9 +87,13 @@ impl<'a> Following<'a> {
 
     /// None if the reader must ask.
     async fn read_tail(&mut self) -> Option<Vec<ExecutedDecree>> {
+        if self.asks_at.is_some() {
+            return None;
+        }
         // After a long pause, only a survey tells which operations have expired.
-        self.tail
-            .take_if(|(_, held, at)| held.now().since(*at) > RENEW_EVERY * 2);
+        self.tail.take_if(|(tail, held, at)| {
+            tail.is_outrun() || held.now().since(*at) > RENEW_EVERY * 2
+        });
         let (tail, held, now) = self.tail.as_mut()?;
         loop {
             held.take_answers(|node, answer, at| tail.on_answer(node, answer, at));
@@ -72,13 +110,20 @@ impl<'a> Following<'a> {
     }
 
     async fn ask(&mut self, is_patient: bool) -> Result<Vec<ExecutedDecree>, Missing> {
-        if let Some(polls) = self.polls {
-            timer::sleep(POLL_PAUSE_MAX.min(PAUSE * (1 + polls / POLLS_ALIKE))).await;
-        }
-        let decrees = self.reader.read(self.client, is_patient).await?;
-        if !decrees.is_empty() {
-            self.client.order_timeout.on_decrees();
-        }
+        let pause = self
+            .polls
+            .map(|polls| POLL_PAUSE_MAX.min(PAUSE * (1 + polls / POLLS_ALIKE)));
+        let now = self.links.now();
+        let begins_at = *self.asks_at.get_or_insert(now + pause.unwrap_or_default());
+        timer::sleep(begins_at.since(now)).await;
+        let read = drive(&mut self.links, |links| self.reader.step(links, is_patient)).await;
+        self.asks_at = None;
+        self.share = self
+            .reader
+            .is_behind()
+            .then(|| Arc::clone(&self.client.lagging_followers));
+        self.set_window(self.window_bytes);
+        let decrees = read?;
         if self.reader.is_behind() && !decrees.is_empty() {
             self.tail.take_if(|(tail, ..)| !tail.is_held());
             self.polls = None;

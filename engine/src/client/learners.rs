@@ -6,7 +6,7 @@ use super::facade::Client;
 use super::timer;
 use crate::configuration::Configuration;
 use crate::order::Learners;
-use crate::order::inquiry::{Holders, Inquiry};
+use crate::order::inquiry::Inquiry;
 use crate::order::messages::{Answer, Question, Topic};
 use crate::order::tail::PAUSE;
 use crate::types::NodeId;
@@ -18,9 +18,6 @@ impl Learners for Client {
 
     async fn ask(&self, node: NodeId, question: Question) -> Option<Answer> {
         let answer = self.ask_about_order(node, question.to_bytes(0));
-        if question.topic == Topic::Decrees {
-            return self.order_timeout.wait_for_piece(node, answer).await;
-        }
         // These go to all learners, and nobody waits for the slowest. So a liar cannot stretch the time-out.
         let is_measured = matches!(
             question.topic,
@@ -34,14 +31,13 @@ impl Learners for Client {
     }
 }
 
-impl Holders for Client {
-    async fn inquire(&self, node: NodeId, inquiry: Inquiry) -> Option<Answer> {
+impl Client {
+    /// None if no answer comes in time.
+    pub(crate) async fn inquire(&self, node: NodeId, inquiry: Inquiry) -> Option<Answer> {
         let answer = self.ask_about_order(node, inquiry.to_bytes(0));
         self.order_timeout.wait_for(answer, false).await
     }
-}
 
-impl Client {
     /// So that clients do not all begin at the same learner.
     pub(super) fn random_turn() -> usize {
         getrandom::u32().unwrap_or_default() as usize

@@ -45,6 +45,7 @@ mod inbox;
 mod learners;
 mod long_wait;
 mod matching;
+pub(crate) mod order_links;
 mod order_questions;
 mod order_timeout;
 mod page_follower;

@@ -1,18 +1,23 @@
 //! The questions about the order that wait for their answers on the client's loop.
 
-use std::collections::BTreeMap;
-use std::sync::Weak;
+#![expect(clippy::disallowed_types, reason = "this is a host, with a clock")]
 
-use tokio::sync::{OwnedSemaphorePermit, oneshot};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use std::time::Instant;
+
+use tokio::sync::{Notify, OwnedSemaphorePermit, oneshot};
 use twostep_net::LinkId;
 
 use super::host::ClientTurn;
 use super::inbox::Inbox;
 use crate::order::held::Held;
+use crate::order::links::Replier;
 use crate::order::messages::{Answer, set_id};
-use crate::types::NodeId;
+use crate::platform;
+use crate::types::{NodeId, Time};
 
-/// Held questions that may be on their way to the loop.
+/// Held questions, and those of readers, that may be on their way to the loop.
 pub(super) const HOLDS_MAX: usize = 4096;
 /// The ids of held questions begin here.
 pub(super) const HELD_IDS: u64 = 1 << 63;
@@ -21,9 +26,53 @@ pub(super) struct OrderQuestion {
     pub node: NodeId,
     /// Encoded, with any id.
     pub question: Vec<u8>,
-    pub answer: oneshot::Sender<Answer>,
-    #[expect(dead_code, reason = "it bounds the questions that wait")]
-    pub permit: OwnedSemaphorePermit,
+    pub asker: Asker,
+    /// It bounds the questions on their way to the loop, and those of futures until they end.
+    pub permit: Option<OwnedSemaphorePermit>,
+}
+
+pub(super) enum Asker {
+    Future(oneshot::Sender<Answer>),
+    /// It has bounds of its own.
+    Reader {
+        replier: Replier,
+        /// The beginning of its time.
+        started: Instant,
+        doorbell: Doorbell,
+    },
+}
+
+/// Wakes a reader when it is dropped, so also if no answer comes.
+pub(super) struct Doorbell(pub Arc<Notify>);
+
+impl Drop for Doorbell {
+    fn drop(&mut self) {
+        self.0.notify_one();
+    }
+}
+
+impl Asker {
+    fn is_waiting(&self) -> bool {
+        match self {
+            Asker::Future(sender) => !sender.is_closed(),
+            Asker::Reader { replier, .. } => replier.is_wanted(),
+        }
+    }
+
+    fn reply(self, answer: Answer) {
+        match self {
+            // The future may be gone.
+            Asker::Future(sender) => drop(sender.send(answer)),
+            Asker::Reader {
+                replier,
+                started,
+                doorbell,
+            } => {
+                replier.reply(answer, Time(0) + platform::since(started));
+                drop(doorbell);
+            }
+        }
+    }
 }
 
 pub(super) struct Hold {
@@ -49,7 +98,10 @@ pub(super) struct OrderQuestions {
 
 impl OrderQuestions {
     pub fn ask(&mut self, client: &mut ClientTurn<'_>, mut asked: OrderQuestion) {
-        self.waiting.retain(|_, one| !one.answer.is_closed());
+        self.waiting.retain(|_, one| one.asker.is_waiting());
+        asked
+            .permit
+            .take_if(|_| matches!(asked.asker, Asker::Reader { .. }));
         self.next += 1;
         set_id(&mut asked.question, self.next);
         if self.send(client, asked.node, &std::mem::take(&mut asked.question)) {
@@ -116,8 +168,7 @@ impl OrderQuestions {
             .is_some_and(|asked| asked.node == node)
             && let Some(asked) = self.waiting.remove(&id)
         {
-            // The future may be gone.
-            let _ = asked.answer.send(answer);
+            asked.asker.reply(answer);
         }
     }
 }

@@ -6,13 +6,16 @@ use std::path::Path;
 use twostep_protocol::snapshot::{DIGEST_BYTES, HEADER_BYTES};
 
 use super::facade::Client;
+use super::order_links::OrderLinks;
 use super::saved_state::{Head, SavedState, StateWriter};
 use crate::execution::snapshot::certificate_file::certified;
 use crate::execution::snapshot::{Manifest, chunk_bytes, chunks_max};
+use crate::order::fetcher::{Bounds, Fetcher};
+use crate::order::links::{Asked, Links, Timeout};
 use crate::order::messages::{Question, Topic};
-use crate::order::snapshot_pieces::SnapshotFetch;
-use crate::order::{Learners, ask_most};
-use crate::types::{Decree, NodeId};
+use crate::order::snapshot_pieces::SnapshotFile;
+use crate::order::survey::{Survey, bytes_of};
+use crate::types::Decree;
 
 impl Client {
     /// Writes the newest certified snapshot into a file, and checks each byte of it. None if the
@@ -21,44 +24,64 @@ impl Client {
     /// # Errors
     /// If the file cannot be written, or the learners drop the snapshot meanwhile. Then try again.
     pub async fn fetch_snapshot(&self, file: &Path) -> io::Result<Option<SavedState>> {
-        fetch_snapshot_after(self, Decree::NONE, file).await
+        fetch_snapshot_after(&mut OrderLinks::new(self), Decree::NONE, file).await
     }
 }
 
 /// [`Client::fetch_snapshot`], unless it is no newer than this decree.
 pub(crate) async fn fetch_snapshot_after(
-    learners: &impl Learners,
+    links: &mut impl Links,
     after: Decree,
     file: &Path,
 ) -> io::Result<Option<SavedState>> {
-    let (epoch, leader) = learners.view();
-    let shown = ask_most(learners, Question::about(Topic::Snapshot, 0)).await;
-    let snapshots = shown
+    let (epoch, _) = links.view();
+    let (nodes, question) = (epoch.learners(), Question::about(Topic::Snapshot, 0));
+    let (mut survey, most) = (
+        Survey::new(links, nodes, Asked::Question(question)),
+        nodes.len() - epoch.f(),
+    );
+    survey
+        .settle(links, &mut Timeout::longest(), |answers| {
+            answers.count() >= most
+        })
+        .await;
+    let snapshots = survey
+        .answers
         .iter()
-        .filter_map(|(_, bytes)| certified(&epoch, bytes));
+        .filter_map(|one| certified(&epoch, bytes_of(one)));
     let newer = snapshots.filter(|snapshot| snapshot.decree > after);
     let Some(snapshot) = newer.max_by_key(|snapshot| snapshot.decree) else {
         return Ok(None);
     };
-    let mut nodes: Vec<NodeId> = epoch.learners().iter().collect();
-    nodes.sort_by_key(|node| *node == leader);
-    let (scope, limits) = (epoch.scope(), epoch.limits());
-    let mut fetch = SnapshotFetch {
-        learners,
-        decree: snapshot.decree.0,
-        nodes,
+    let (scope, limits, decree) = (epoch.scope(), epoch.limits(), snapshot.decree.0);
+    let manifest = SnapshotFile {
+        topic: Topic::Manifest,
+        decree,
+        piece_bytes: HEADER_BYTES + DIGEST_BYTES * chunks_max(limits),
+        pieces: 1,
+        check: |_, bytes: &[u8]| Manifest::parse(&scope, snapshot.root, bytes),
     };
-    let manifest_bytes = HEADER_BYTES + DIGEST_BYTES * chunks_max(limits);
-    let parse = |bytes: Vec<u8>| Manifest::parse(&scope, snapshot.root, &bytes);
-    let manifest = fetch
-        .checked(Topic::Manifest, (0, manifest_bytes), parse)
-        .await?;
+    let fetcher = &mut Fetcher::new(0, 0, Bounds::CLIENT);
+    let manifest = manifest.fetch(fetcher, links, nodes).await?.remove(0);
+    let chunks = SnapshotFile {
+        topic: Topic::Chunks,
+        decree,
+        piece_bytes: chunk_bytes(limits),
+        pieces: manifest.len(),
+        check: |place, bytes: &[u8]| {
+            manifest
+                .proves(&scope, place, bytes)
+                .then(|| bytes.to_vec())
+        },
+    };
+    let fetcher = &mut Fetcher::new(0, 0, Bounds::CLIENT);
+    fetcher.on_round_trips(&survey.times);
     let mut writer =
         StateWriter::create(file, Head::new(&epoch, snapshot.decree, snapshot.results))?;
-    for place in 0..manifest.len() {
-        let range = (place * chunk_bytes(limits), chunk_bytes(limits));
-        let check = |chunk: Vec<u8>| manifest.proves(&scope, place, &chunk).then_some(chunk);
-        writer.write(&fetch.checked(Topic::Chunks, range, check).await?)?;
+    while fetcher.next() < manifest.len() as u64 {
+        for chunk in chunks.fetch(fetcher, links, nodes).await? {
+            writer.write(&chunk)?;
+        }
     }
     writer.finish()?;
     SavedState::open(file).map(Some)

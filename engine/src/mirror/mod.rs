@@ -37,6 +37,7 @@ pub use self::error::MirrorError;
 pub use self::handle::{MirrorHandle, MirrorStatus};
 use self::saving::Saving;
 use crate::client::following::Following;
+use crate::client::order_links::OrderLinks;
 use crate::client::{Client, ConnectError, FollowError, SavedState};
 use crate::configuration::Configuration;
 use crate::disk::folder::DiskFolder;
@@ -265,7 +266,11 @@ impl<S: StateMachine> Mirror<S> {
     /// Returns whether it has installed a newer state.
     async fn fetch_snapshot(&mut self, client: &Client) -> Result<bool, MirrorError> {
         let executed = self.handle.replay().executor.executed();
-        let Some(fetched) = self.saving.fetch(client, executed).await? else {
+        let Some(fetched) = self
+            .saving
+            .fetch(&mut OrderLinks::new(client), executed)
+            .await?
+        else {
             return Ok(false);
         };
         self.await_epoch(client, fetched.head.epoch).await?;

@@ -19,8 +19,9 @@ use crate::disk::file_system;
 use crate::execution::notes::ExecutedDecree;
 use crate::execution::snapshot::Image;
 use crate::execution::state_machine::StateMachine;
+use crate::order::epoch_of;
+use crate::order::links::Links;
 use crate::order::replay::Replay;
-use crate::order::{Learners, epoch_of};
 use crate::platform::{self, Background, Next, Worker};
 use crate::types::{Decree, Digest};
 
@@ -55,12 +56,12 @@ impl Saving {
     /// Fetches a certified snapshot, if the learners have one after this decree.
     pub async fn fetch(
         &mut self,
-        learners: &impl Learners,
+        links: &mut impl Links,
         after: Decree,
     ) -> Result<Option<SavedState>, MirrorError> {
         self.finish();
         let file = self.fetched();
-        match fetch_snapshot_after(learners, after, &file).await {
+        match fetch_snapshot_after(links, after, &file).await {
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {
                 warn!("{error}");
                 Ok(None)

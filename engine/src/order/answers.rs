@@ -7,7 +7,7 @@ use crate::execution::recent::SharedDecrees;
 use crate::types::ClientId;
 
 /// One answer hashes no more notes than this, unless the first one is longer. Bytes.
-const NOTE_BYTES_MAX: usize = 1 << 20;
+pub(super) const NOTE_BYTES_MAX: usize = 1 << 20;
 
 /// Decrees that may have left the memory, and all else that a learner has on disk.
 pub trait Saved {

@@ -7,7 +7,9 @@
 //! | `inquiry`, `holdings` | further questions, for repair and proofs; which decrees a learner has |
 //! | `request` | decodes every kind of question |
 //! | `answers` | what a learner answers |
-//! | `reader`, `fetcher` | digests from f+1 learners; the bytes from one of them |
+//! | `links`, `learner_links`, `survey` | what a host provides; one question to several learners |
+//! | `fetcher` | gets verifiable bytes from the quickest learners, with a window in flight |
+//! | `reader`, `digests`, `decrees` | digests from f+1 learners, and then their decrees |
 //! | `held`, `subscription` | questions that learners hold until something changes; where a client has one |
 //! | `tail`, `awaited_change` | each new decree as it is decided; the next change of some keys |
 //! | `summaries` | the same digests from one learner, if they lead to known results |
@@ -18,11 +20,15 @@
 
 pub mod answers;
 pub(crate) mod awaited_change;
+pub(crate) mod decrees;
+mod digests;
 pub mod direct;
 pub(crate) mod fetcher;
 pub(crate) mod held;
 pub(crate) mod holdings;
 pub(crate) mod inquiry;
+mod learner_links;
+pub(crate) mod links;
 pub mod messages;
 pub mod reader;
 pub mod replay;
@@ -30,6 +36,7 @@ pub(crate) mod request;
 pub(crate) mod snapshot_pieces;
 mod subscription;
 pub(crate) mod summaries;
+pub(crate) mod survey;
 pub(crate) mod tail;
 
 use std::sync::Arc;

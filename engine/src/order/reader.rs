@@ -1,33 +1,28 @@
-//! Reads the executed decrees, one after the other.
+//! Reads the executed decrees in their order. [Surveys](super::digests) agree on the digests of their
+//! notes, and the [fetcher](super::fetcher) gets notes and bodies. Both work ahead of the owner.
 //!
-//! | step | rule |
-//! |---|---|
-//! | survey | it asks the learners for the digests of their notes, and believes what f+1 sent alike |
-//! | fetch | it asks one of these for notes and bodies. Each must fit its digest, or the next learner is asked |
-//!
-//! It asks the leader only if the others do not suffice. A learner that has removed a decree has no vote
-//! against those that have it, and one that repairs it has none at all. Dropping a future loses nothing.
+//! A learner that has removed a decree has no vote against those that have it, and one that repairs it
+//! has none at all.
 
 use std::collections::VecDeque;
-use std::pin::pin;
-
-use futures_util::StreamExt;
-use futures_util::future::{Either, select};
-use futures_util::stream::FuturesUnordered;
+use std::panic::{RefUnwindSafe, UnwindSafe};
 
 use super::Learners;
-use super::fetcher::Fetcher;
-use super::messages::{Answer, Content, Question, Topic};
-use super::subscription::View;
-use crate::equal_answers::EqualAnswers;
+use super::answers::NOTE_BYTES_MAX;
+use super::decrees::{Agreed, note_bytes};
+use super::digests::DigestSurvey;
+use super::fetcher::{Bounds, Fetcher};
+use super::learner_links::learner_links;
+use super::links::{Links, Progress, Timeout, drive};
+use super::messages::{DECREES_MAX, Question, Topic};
 use crate::execution::link::NoteDigest;
 use crate::execution::notes::ExecutedDecree;
-use crate::types::{NodeId, NodeSet};
+use crate::types::{NodeId, Time};
 
 /// After this many surveys it stops waiting for silent learners that might have a decree.
-const SURVEYS_MAX: u32 = 500;
-/// After this many surveys a learner that has failed gets another chance.
-const FORGIVES_EVERY: usize = 64;
+const FRUITLESS_MAX: u32 = 500;
+/// The most surveys in flight.
+const SURVEYS_MAX: usize = 8;
 
 /// Why a reader cannot go on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,243 +34,225 @@ pub enum Missing {
     Withheld,
 }
 
+pub(crate) type Read = Result<Vec<ExecutedDecree>, Missing>;
+
 #[derive(Debug)]
 pub struct Reader {
-    fetcher: Fetcher,
-    /// The learners that sent its digests. It fetches from the last one.
-    holders: Vec<NodeId>,
+    pub(crate) fetcher: Fetcher<ExecutedDecree>,
+    agreed: Agreed,
+    /// About consecutive ranges, from the end of `agreed` on.
+    surveys: VecDeque<DigestSurvey>,
+    /// It surveys ahead up to this decree, and this many at a time.
+    horizon: u64,
+    stride: u64,
+    timeout: Timeout,
     /// The first decree whose operations its owner gets. None if it may get expired ones, as a mirror must.
     pub(crate) wanted: Option<u64>,
     pub(super) turn: usize,
-    /// Those that failed to send what they had. It asks them last.
-    failed: NodeSet,
     /// Surveys in a row in which f+1 learners lacked the next decree.
     fruitless: u32,
+    /// The time of its last step.
+    now: Time,
     /// The newest decree that f+1 learners had executed in the last survey. None if too few answered.
     pub reached: Option<u64>,
 }
+
+impl UnwindSafe for Reader {}
+impl RefUnwindSafe for Reader {}
 
 impl Reader {
     /// Readers with different `turn`s fetch from different learners.
     pub fn new(next: u64, turn: usize) -> Reader {
         Reader {
-            fetcher: Fetcher::new(next),
-            holders: Vec::new(),
+            fetcher: Fetcher::new(next, turn, Bounds::CLIENT),
+            agreed: Agreed::new(next, VecDeque::new()),
+            surveys: VecDeque::new(),
+            horizon: 0,
+            stride: DECREES_MAX,
+            timeout: Timeout::default(),
             wanted: None,
             turn,
-            failed: NodeSet::EMPTY,
             fruitless: 0,
+            now: Time(0),
             reached: None,
         }
     }
 
     pub fn go_to(&mut self, next: u64) {
-        *self = Reader {
-            reached: self.reached,
-            wanted: self.wanted,
-            failed: self.failed,
-            ..Reader::new(next, self.turn)
-        };
+        self.fetcher.go_to(next);
+        self.agreed = Agreed::new(next, VecDeque::new());
+        self.surveys.clear();
+        (self.horizon, self.fruitless) = (0, 0);
     }
 
     pub fn next_decree(&self) -> u64 {
-        self.fetcher.next
+        self.fetcher.next()
     }
 
     /// Whether the learners have said that there is no next decree yet.
     pub(crate) fn is_at_end(&self) -> bool {
         self.reached
-            .is_some_and(|reached| reached < self.fetcher.next)
+            .is_some_and(|reached| reached < self.next_decree())
     }
 
     pub(super) fn is_fetching(&self) -> bool {
-        !self.holders.is_empty()
+        self.next_decree() < self.agreed.end()
     }
 
-    /// These learners have sent the digests of the next decrees, so it needs no survey.
-    pub(super) fn fetch_from(
-        &mut self,
-        holders: NodeSet,
-        digests: VecDeque<NoteDigest>,
-        failed: Option<NodeId>,
-    ) {
-        self.failed = self.failed.union(failed.into_iter().collect());
-        (self.fetcher.agreed, self.holders) = (digests, holders.iter().collect());
-        self.holders
-            .sort_by_key(|node| !self.failed.contains(*node));
+    /// f+1 learners have sent the digests of the next decrees, so it needs no survey.
+    pub(super) fn fetch(&mut self, digests: VecDeque<NoteDigest>, failed: Option<NodeId>) {
+        self.go_to(self.next_decree());
+        self.agreed = Agreed::new(self.next_decree(), digests);
+        self.fetcher.avoid(failed.into_iter().collect());
     }
 
-    /// Whether the next call needs no survey, so that a pause would only cost time.
+    /// Whether more decrees are known to exist, so that a pause would only cost time.
     pub fn is_behind(&self) -> bool {
-        !self.holders.is_empty()
+        let next = self.next_decree();
+        self.is_fetching()
+            || self.horizon >= next
             || self
                 .reached
-                .is_some_and(|reached| reached >= self.fetcher.next + 16)
+                .is_some_and(|reached| reached >= next.saturating_add(16))
     }
 
     /// The next decrees; none if there are none now. `is_patient`: whether it waits for silent learners
-    /// before it calls a decree gone.
+    /// before it calls a decree gone. It does not read ahead.
+    ///
+    /// # Cancel safety
+    /// A drop loses no decree, but the next call repeats the questions that were in flight.
     pub async fn read(
         &mut self,
         learners: &impl Learners,
         is_patient: bool,
     ) -> Result<Vec<ExecutedDecree>, Missing> {
-        if self.holders.is_empty() {
-            let (view, answers) = survey_in_one_epoch(learners, self.question()).await;
-            self.judge(view, &answers, is_patient)?;
-        }
-        while let Some(&source) = self.holders.last() {
-            if let Some(decrees) = self.fetcher.fetch(learners, source).await {
-                if self.fetcher.agreed.is_empty() {
-                    self.holders.clear();
-                }
-                self.failed.remove(source);
-                return Ok(decrees);
-            }
-            self.failed.insert(source);
-            self.holders.pop();
-        }
-        Ok(Vec::new())
+        self.surveys.clear();
+        self.fetcher.forget_transfers();
+        self.fetcher.bounds.reads_ahead = false;
+        let links = &mut learner_links(learners, self.now);
+        drive(links, |links| self.step(links, is_patient)).await
     }
 
     /// Asks only whether the next decree is known to be gone, and sets `reached`.
-    pub(crate) async fn locate(&mut self, learners: &impl Learners) -> Result<(), Missing> {
-        let question = Question {
-            count: 1,
-            ..self.question()
-        };
-        let (view, answers) = survey_in_one_epoch(learners, question).await;
-        self.judge(view, &answers, true)
+    pub(crate) async fn locate(&mut self, links: &mut impl Links) -> Result<(), Missing> {
+        let mut survey = DigestSurvey::new(links, self.question(self.next_decree(), 1));
+        drive(links, |links| survey.step(links, self.timeout)).await;
+        survey.survey.adapt(&mut self.timeout, survey.has_expired());
+        self.judge(&survey, true)
     }
 
-    fn question(&self) -> Question {
-        let next = self.fetcher.next;
-        Question {
-            offset: self.wanted.map_or(0, |wanted| wanted.max(next)),
-            ..Question::about(Topic::Digests, next)
-        }
-    }
-
-    fn judge(
-        &mut self,
-        view: View,
-        answers: &EqualAnswers<Answer>,
-        is_patient: bool,
-    ) -> Result<(), Missing> {
-        let (configuration, leader) = view;
-        let quorum = configuration.quorums().reply;
-        let mut executed: Vec<u64> = answers.iter().map(|answer| answer.executed).collect();
-        executed.sort_unstable();
-        self.reached = executed.iter().rev().nth(quorum - 1).copied();
-        (self.fetcher.agreed, self.holders) = agree(answers, quorum);
-        if !self.holders.is_empty() {
-            (self.turn, self.fruitless) = (self.turn.wrapping_add(1), 0);
-            if self.turn.is_multiple_of(FORGIVES_EVERY) {
-                self.failed = NodeSet::EMPTY;
+    /// Works towards the result of [`read`](Self::read). All steps must use the same links.
+    pub(crate) fn step(&mut self, links: &mut impl Links, is_patient: bool) -> Progress<Read> {
+        self.now = links.now();
+        let surveyed_until = match self.survey(links) {
+            Progress::Wait(until) => until,
+            Progress::Done(empty) => {
+                return Progress::Done(self.judge(&empty, is_patient).map(|()| Vec::new()));
             }
-            self.holders.sort_unstable();
-            let by = self.turn % self.holders.len();
-            self.holders.rotate_left(by);
-            self.holders
-                .sort_by_key(|node| (!self.failed.contains(*node), *node != leader));
-            return Ok(());
+        };
+        if !self.is_fetching() {
+            return Progress::Wait(surveyed_until);
         }
-        if answers
-            .senders(|one| one.content == Content::Withheld)
-            .len()
-            >= quorum
-        {
+        let (epoch, _) = links.view();
+        let decrees = self.agreed.within(epoch.limits());
+        match self.fetcher.step(links, epoch.learners(), &decrees) {
+            Progress::Wait(until) => Progress::Wait(until.min(surveyed_until)),
+            Progress::Done(decrees) => {
+                if decrees.is_empty() {
+                    // The next survey tells why nobody sends it.
+                    self.go_to(self.next_decree());
+                }
+                self.agreed.forget_below(self.fetcher.oldest());
+                Progress::Done(Ok(decrees))
+            }
+        }
+    }
+
+    /// Extends the agreed digests. It ends with a survey that has none for the next decree.
+    fn survey(&mut self, links: &mut impl Links) -> Progress<DigestSurvey> {
+        loop {
+            self.begin_surveys(links);
+            let (mut until, mut has_ended) = (Time(u64::MAX), false);
+            for (place, survey) in self.surveys.iter_mut().enumerate() {
+                match survey.step(links, self.timeout) {
+                    Progress::Wait(due) => until = until.min(due),
+                    Progress::Done(()) => has_ended |= place == 0,
+                }
+            }
+            let Some(ended) = self.surveys.pop_front_if(|_| has_ended) else {
+                return Progress::Wait(until);
+            };
+            self.on_survey(&ended);
+            if !self.is_fetching() {
+                return Progress::Done(ended);
+            }
+        }
+    }
+
+    fn begin_surveys(&mut self, links: &mut impl Links) {
+        while self.surveys.len() < SURVEYS_MAX {
+            let last = self.surveys.back().map(|last| last.question);
+            let first = last.map_or(self.agreed.end(), |it| it.decree.saturating_add(it.count));
+            let ahead = first - self.next_decree();
+            let is_needed = ahead == 0 && last.is_none();
+            if !is_needed && (first > self.horizon || ahead >= 2 * self.fetcher.reach()) {
+                return;
+            }
+            let question = self.question(first, self.stride);
+            self.surveys.push_back(DigestSurvey::new(links, question));
+        }
+    }
+
+    fn on_survey(&mut self, ended: &DigestSurvey) {
+        assert_eq!(
+            ended.question.decree,
+            self.agreed.end(),
+            "surveys leave no gap"
+        );
+        ended.survey.adapt(&mut self.timeout, ended.has_expired());
+        self.fetcher.on_round_trips(&ended.survey.times);
+        let count = ended.row.len() as u64;
+        let notes: usize = ended.row.iter().map(note_bytes).sum();
+        if count != ended.question.count {
+            self.surveys.clear();
+        }
+        let is_full = count >= ended.question.count || notes > NOTE_BYTES_MAX;
+        self.horizon = if is_full { ended.claimed() } else { 0 };
+        if count > 0 {
+            self.agreed.extend(&ended.row);
+            // Learners cut their answers short where the notes are long.
+            let fitting = count * NOTE_BYTES_MAX as u64 / 2 / notes.max(1) as u64;
+            (self.stride, self.fruitless) = (fitting.clamp(1, DECREES_MAX), 0);
+            self.reached = self
+                .reached
+                .max(ended.reached())
+                .max(Some(self.agreed.end() - 1));
+        }
+    }
+
+    fn question(&self, first: u64, count: u64) -> Question {
+        Question {
+            count,
+            offset: self.wanted.map_or(0, |wanted| wanted.max(first)),
+            ..Question::about(Topic::Digests, first)
+        }
+    }
+
+    /// Fails if this survey shows that the next decree will not come.
+    fn judge(&mut self, survey: &DigestSurvey, is_patient: bool) -> Result<(), Missing> {
+        self.reached = survey.reached();
+        if survey.row.is_empty() && survey.is_withheld() {
             return Err(Missing::Withheld);
         }
-        let next = self.fetcher.next;
-        let kept_from = answers.iter().filter_map(|one| match &one.content {
-            Content::Lacks(later) => Some(next.saturating_add(1).max(*later)),
-            Content::Bytes(bytes) if !bytes.is_empty() => Some(next),
-            _ => None,
-        });
-        let mut kept_from: Vec<u64> = kept_from.collect();
-        kept_from.sort_unstable();
-        let lacking = kept_from.iter().filter(|from| **from > next).count();
-        self.fruitless = if lacking >= quorum {
-            self.fruitless + 1
-        } else {
-            0
+        let Some(removal) = survey.removal().filter(|_| survey.row.is_empty()) else {
+            self.fruitless = 0;
+            return Ok(());
         };
-        let is_hopeless = configuration.learners().len().saturating_sub(lacking) < quorum;
-        if lacking < quorum || is_patient && !is_hopeless && self.fruitless < SURVEYS_MAX {
+        self.fruitless += 1;
+        if is_patient && !removal.is_certain && self.fruitless < FRUITLESS_MAX {
             return Ok(());
         }
-        // A liar must not choose how far the reader skips.
-        let vouched = kept_from[kept_from.len() - quorum];
-        let kept_from = kept_from[quorum - 1].min(vouched).max(next + 1);
+        let kept_from = removal.kept_from;
         Err(Missing::Gone { kept_from })
-    }
-}
-
-fn digests(answer: &Answer) -> &[NoteDigest] {
-    match &answer.content {
-        Content::Bytes(bytes) => bytes.as_chunks().0,
-        _ => &[],
-    }
-}
-
-/// The longest row of digests that a quorum sent alike, and who sent its first one.
-fn agree(answers: &EqualAnswers<Answer>, quorum: usize) -> (VecDeque<NoteDigest>, Vec<NodeId>) {
-    let at = |place: usize| answers.agreed(quorum, |one| digests(one).get(place).copied());
-    let holders = at(0).map_or_else(Vec::new, |(_, senders)| senders.iter().collect());
-    (
-        (0..).map_while(at).map(|(digest, _)| digest).collect(),
-        holders,
-    )
-}
-
-/// Asks again if the epoch changes meanwhile: the liars of one epoch may be a quorum of another.
-async fn survey_in_one_epoch(
-    learners: &impl Learners,
-    question: Question,
-) -> (View, EqualAnswers<Answer>) {
-    loop {
-        let view = learners.view();
-        let answers = survey(learners, &view, question).await;
-        if learners.view().0.epoch() == view.0.epoch() {
-            return (view, answers);
-        }
-    }
-}
-
-/// Asks until the answers settle whether a quorum has the decree. A silent learner costs one pause.
-async fn survey(learners: &impl Learners, view: &View, question: Question) -> EqualAnswers<Answer> {
-    let (configuration, leader) = view.clone();
-    let (nodes, quorum) = (configuration.learners(), configuration.quorums().reply);
-    let ask = |node| async move { Some((node, learners.ask(node, question).await?)) };
-    let others = nodes.iter().filter(|node| *node != leader);
-    let mut asked: FuturesUnordered<_> = others.map(ask).collect();
-    let mut spared = nodes.contains(leader).then_some(leader);
-    let mut answers = EqualAnswers::default();
-    loop {
-        let is_agreed = !agree(&answers, quorum).0.is_empty();
-        let waiting = answers.senders(|one| one.content == Content::Bytes(Vec::new()));
-        if !is_agreed && nodes.len() - waiting.len() < quorum {
-            return answers;
-        }
-        let next = if answers.count() >= quorum && (is_agreed || spared.is_some()) {
-            match select(asked.next(), pin!(learners.pause())).await {
-                Either::Left((next, _)) => next,
-                Either::Right(_) => None,
-            }
-        } else {
-            asked.next().await
-        };
-        match (next, spared) {
-            (Some(Some((node, answer))), _) if answer.content != Content::Busy => {
-                answers.add(node, answer);
-            }
-            (Some(_), _) => {}
-            (None, Some(leader)) if !is_agreed => {
-                asked.push(ask(leader));
-                spared = None;
-            }
-            (None, _) => return answers,
-        }
     }
 }

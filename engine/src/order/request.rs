@@ -16,6 +16,7 @@
 use super::direct::{DIRECT, Piece};
 use super::held::{HELD, Held};
 use super::inquiry::{INQUIRY, Inquiry};
+use super::links::Asked;
 use super::messages::{Envelope, Question};
 
 /// What a client or another node asks of a learner, past the replica.
@@ -28,6 +29,15 @@ pub(crate) enum OrderRequest<'a> {
 }
 
 impl<'a> OrderRequest<'a> {
+    /// None for the requests that only clients send.
+    pub fn asked(self) -> Option<Asked> {
+        match self {
+            OrderRequest::Question(question) => Some(Asked::Question(question)),
+            OrderRequest::Inquiry(inquiry) => Some(Asked::Inquiry(inquiry)),
+            OrderRequest::Held(_) | OrderRequest::Direct(_) => None,
+        }
+    }
+
     /// Returns the request with its id, or None if the message is malformed.
     pub fn parse(message: &'a [u8]) -> Option<(u64, OrderRequest<'a>)> {
         let Envelope { id, kind, body } = Envelope::parse(message)?;

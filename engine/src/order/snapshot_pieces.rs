@@ -1,68 +1,78 @@
-//! Fetches the pieces of a certified snapshot from any learners.
+//! The files of a certified snapshot, as the fetcher gets and checks them.
 
 use std::io;
+use std::ops::Range;
 
-use super::Learners;
-use super::messages::{Content, PIECE_BYTES_MAX, Question, Topic};
-use crate::types::NodeId;
+use super::fetcher::{Catalog, Fetcher};
+use super::links::{Links, PAUSE, Progress, drive};
+use super::messages::{Question, Topic};
+use crate::types::NodeSet;
 
 /// How often it asks each learner for a piece.
 const ROUNDS_MAX: usize = 3;
 
-pub(crate) struct SnapshotFetch<'a, L> {
-    pub learners: &'a L,
+/// A file that consists of pieces of one length. The last one may be shorter.
+pub(crate) struct SnapshotFile<F> {
+    pub topic: Topic,
     pub decree: u64,
-    /// It asks the first one, until that fails.
-    pub nodes: Vec<NodeId>,
+    pub piece_bytes: usize,
+    pub pieces: usize,
+    /// Gets the place and the bytes of a piece. None if they are wrong.
+    pub check: F,
 }
 
-impl<L: Learners> SnapshotFetch<'_, L> {
-    /// What `check` makes of the first bytes that it accepts. `range` is their offset and greatest length.
-    pub async fn checked<T>(
-        &mut self,
-        topic: Topic,
-        range: (usize, usize),
-        check: impl Fn(Vec<u8>) -> Option<T>,
-    ) -> io::Result<T> {
-        for attempt in 0..ROUNDS_MAX * self.nodes.len() {
-            let bytes_max = PIECE_BYTES_MAX >> (3 * (attempt / self.nodes.len()));
-            if let Some(good) = self.bytes(topic, range, bytes_max).await.and_then(&check) {
-                return Ok(good);
+impl<T, F: Fn(usize, &[u8]) -> Option<T>> SnapshotFile<F> {
+    /// What `check` makes of the fetcher's next pieces, at least one.
+    pub async fn fetch(
+        &self,
+        fetcher: &mut Fetcher<T>,
+        links: &mut impl Links,
+        nodes: NodeSet,
+    ) -> io::Result<Vec<T>> {
+        for _ in 0..ROUNDS_MAX {
+            let pieces = fetcher.fetch(links, nodes, self).await;
+            if !pieces.is_empty() {
+                return Ok(pieces);
             }
-            self.nodes.rotate_left(1);
-            self.learners.pause().await;
+            fetcher.go_to(fetcher.next());
+            let until = links.now() + PAUSE * 4;
+            drive(links, |links| match links.now() < until {
+                true => Progress::Wait(until),
+                false => Progress::Done(()),
+            })
+            .await;
         }
         let what = format!("no learner sends the snapshot after decree {}", self.decree);
         Err(io::Error::new(io::ErrorKind::Interrupted, what))
     }
+}
 
-    /// `length` bytes from `offset` on, or those up to the end.
-    async fn bytes(
-        &self,
-        topic: Topic,
-        (offset, length): (usize, usize),
-        piece_max: usize,
-    ) -> Option<Vec<u8>> {
-        let mut bytes = Vec::new();
-        while bytes.len() < length {
-            let (offset, bytes_max) = (
-                (offset + bytes.len()) as u64,
-                piece_max.min(length - bytes.len()),
-            );
-            let question = Question {
-                offset,
-                bytes_max,
-                ..Question::about(topic, self.decree)
-            };
-            let Content::Bytes(piece) = self.learners.ask(self.nodes[0], question).await?.content
-            else {
-                return None;
-            };
-            bytes.extend_from_slice(&piece);
-            if piece.len() < bytes_max {
-                break;
-            }
+impl<T, F: Fn(usize, &[u8]) -> Option<T>> Catalog for SnapshotFile<F> {
+    type Item = T;
+
+    fn end(&self) -> u64 {
+        self.pieces as u64
+    }
+
+    fn known_bytes(&self, _: u64) -> usize {
+        self.piece_bytes
+    }
+
+    fn question(&self, places: Range<u64>, offset: usize, bytes_max: usize) -> Question {
+        let [start, end] = [places.start, places.end].map(|place| place * self.piece_bytes as u64);
+        let offset = start + offset as u64;
+        Question {
+            offset,
+            bytes_max: bytes_max.min(usize::try_from(end - offset).unwrap_or(bytes_max)),
+            ..Question::about(self.topic, self.decree)
         }
-        Some(bytes)
+    }
+
+    fn length(&self, _: u64, _: &[u8]) -> usize {
+        self.piece_bytes
+    }
+
+    fn check(&self, place: u64, bytes: &[u8]) -> Option<T> {
+        (self.check)(usize::try_from(place).ok()?, bytes)
     }
 }

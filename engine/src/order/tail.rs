@@ -6,6 +6,7 @@
 //! | f+1 digests are equal, and the body fits | the follower has the decree |
 //! | they are equal, and the body is wrong or two round trips late | the reader fetches it, and another learner becomes the source |
 //! | too few digests come, or too few learners hold the question | the reader asks all learners, less and less often |
+//! | the learners are two windows ahead | its owner drops it, until the reader has caught up |
 //! | a learner skips a decree | a message is lost, so it begins anew |
 //! | the follower has taken a quarter of its window | it renews the question. So a slow one gets no more than it takes |
 
@@ -14,8 +15,9 @@ use std::time::Duration;
 
 use twostep_net::pool::Body;
 
-use super::fetcher::check;
+use super::decrees::check;
 use super::held::{Held, RENEW_EVERY};
+pub(crate) use super::links::PAUSE;
 use super::messages::{Answer, DECREES_MAX, PIECE_BYTES_MAX, number};
 use super::reader::Reader;
 use super::subscription::{Subscription, View};
@@ -27,8 +29,6 @@ use crate::types::{NodeId, NodeSet, Time};
 
 /// The bodies that may be on their way, by the size of recent ones. It keeps twice as many.
 pub(crate) const WINDOW_BYTES: usize = 4 << 20;
-/// The shortest wait for a body, or before a poll.
-pub(crate) const PAUSE: Duration = Duration::from_millis(20);
 /// The longest pause between polls, if nothing else would tell of a decree.
 pub(crate) const POLL_PAUSE_MAX: Duration = Duration::from_millis(100);
 
@@ -50,6 +50,7 @@ pub struct Tail {
     renews_at: u64,
     /// Of recent decrees.
     bytes_each: usize,
+    window_bytes: usize,
     /// Each with the time at which f+1 were equal.
     digests: BTreeMap<u64, (EqualAnswers<NoteDigest>, Option<Time>)>,
     /// The next decree that each learner will send.
@@ -73,7 +74,8 @@ impl Tail {
             subscription: Subscription::new(reader.turn),
             next: reader.next_decree(),
             renews_at: reader.next_decree(),
-            bytes_each: WINDOW_BYTES / 64,
+            bytes_each: reader.fetcher.item_bytes().unwrap_or(WINDOW_BYTES / 64),
+            window_bytes: WINDOW_BYTES,
             digests: BTreeMap::new(),
             expected: BTreeMap::new(),
             source: None,
@@ -89,6 +91,21 @@ impl Tail {
 
     pub fn is_held(&self) -> bool {
         self.subscription.is_held()
+    }
+
+    /// Whether the learners are so far ahead that the reader is quicker: its window is larger, and it
+    /// depends on no single source.
+    pub fn is_outrun(&self) -> bool {
+        self.subscription.reached() > Some(self.next + 2 * self.window())
+    }
+
+    pub(crate) fn held_bytes(&self) -> usize {
+        self.body_bytes
+    }
+
+    /// How many decrees may be on their way.
+    fn window(&self) -> u64 {
+        ((self.window_bytes / self.bytes_each.max(1)) as u64).clamp(4, DECREES_MAX)
     }
 
     /// None stands for a lost link.
@@ -126,7 +143,7 @@ impl Tail {
         let body = Body::from_vec(bytes).slice(size_of::<u64>() + size_of::<NoteDigest>()..);
         // A new source sends bodies only after its receipt.
         let counts = !body.is_empty() || !self.subscription.awaits(node);
-        if self.source == Some(node) && counts && self.body_bytes < 2 * WINDOW_BYTES {
+        if self.source == Some(node) && counts && self.body_bytes < 2 * self.window_bytes {
             self.body_bytes += body.len();
             self.body_bytes -= self.bodies.insert(decree, body).map_or(0, |old| old.len());
         }
@@ -142,6 +159,7 @@ impl Tail {
         if self.subscription.enter((view, now), &mut ask) {
             (self.digests, self.expected) = Default::default();
         }
+        self.window_bytes = WINDOW_BYTES.min(reader.fetcher.bounds.window_bytes / 2);
         self.advance(reader.next_decree());
         let decrees = self.take(view.0.limits(), now);
         let next = if decrees.is_empty() {
@@ -172,17 +190,17 @@ impl Tail {
         }
     }
 
-    fn agreed(&self, decree: u64) -> Option<(NoteDigest, NodeSet, Time)> {
+    fn agreed(&self, decree: u64) -> Option<(NoteDigest, Time)> {
         let (digests, agreed_at) = self.digests.get(&decree)?;
-        let (digest, holders) = digests.agreed(self.subscription.quorum, |digest| Some(*digest))?;
-        Some((digest, holders, (*agreed_at)?))
+        let (digest, _) = digests.agreed(self.subscription.quorum, |digest| Some(*digest))?;
+        Some((digest, (*agreed_at)?))
     }
 
     fn take(&mut self, limits: &Limits, now: Time) -> Vec<ExecutedDecree> {
         let (mut decrees, mut taken) = (Vec::new(), 0);
         while taken < PIECE_BYTES_MAX
             && let Some(bytes) = self.bodies.get(&self.next)
-            && let Some((digest, _, agreed_at)) = self.agreed(self.next)
+            && let Some((digest, agreed_at)) = self.agreed(self.next)
             && let Some(decree) = check(bytes, &digest, limits)
         {
             taken += bytes.len();
@@ -202,7 +220,7 @@ impl Tail {
         if reader.is_fetching() {
             return None;
         }
-        if let Some((_, holders, agreed_at)) = self.agreed(self.next) {
+        if let Some((_, agreed_at)) = self.agreed(self.next) {
             let until = agreed_at + self.patience.max(round_trips);
             if now >= until {
                 self.patience = RENEW_EVERY.min(self.patience * 2);
@@ -211,7 +229,7 @@ impl Tail {
             }
             let row = (self.next..).map_while(|decree| self.agreed(decree));
             let digests: VecDeque<_> = row.map(|(digest, ..)| digest).collect();
-            reader.fetch_from(holders, digests, self.source);
+            reader.fetch(digests, self.source);
             // If the reader fails, too, it asks all learners.
             self.digests.remove(&self.next);
             self.digests.entry(self.next).or_default();
@@ -255,8 +273,7 @@ impl Tail {
         if !is_sound && self.subscription.sound().next().is_some() {
             self.change_source();
         }
-        let window = (WINDOW_BYTES / self.bytes_each.max(1)) as u64;
-        let (from, window) = (self.next, window.clamp(4, DECREES_MAX));
+        let (from, window) = (self.next, self.window());
         if from >= self.renews_at {
             self.renews_at = from + window / 4;
             self.subscription.renew();

@@ -11,6 +11,7 @@ use super::frames::{
     BEGIN, BIRTH, BODY, CERTIFICATE, CLUSTER, MAGIC, NOTE, SUMMARY, VALUE, bare_body, write_frame,
 };
 use super::marks::signed_results;
+use crate::client::order_links::OrderLinks;
 use crate::client::{Client, FollowError, ReadError, StreamStart};
 use crate::configuration::Configuration;
 use crate::discovery::pages::encode_birth;
@@ -18,14 +19,17 @@ use crate::execution::link::Summary;
 use crate::message::{Birth, Certificate};
 use crate::node::client_folder::ClientFolderError;
 use crate::node::{ClientFolder, ClusterFile};
+use crate::order::links::Timeout;
 use crate::order::messages::DECREES_MAX;
-use crate::order::summaries::summaries_below;
+use crate::order::summaries::Summaries;
 use crate::order::{Learners, certificate_from, epoch_of, write_certificate};
 use crate::quorum::FaultModel;
 use crate::types::{Decree, Digest};
 
 /// How often it asks for a certificate that should exist.
 const ATTEMPTS_MAX: u64 = 500;
+/// The most summaries in memory.
+const SUMMARIES_MAX: u64 = 32 * DECREES_MAX;
 
 /// Why there is no proof.
 #[derive(Debug, Error)]
@@ -238,26 +242,23 @@ impl Prover<'_> {
 
     /// The summaries from `first` on, the newest first. It asks for none beyond `last`.
     async fn summaries(&self, first: Decree, last: Decree) -> Result<Vec<Summary>, ProofError> {
-        let (mut below, mut all) = (
-            last.next().0.min(first.0 + DECREES_MAX),
-            Vec::<Summary>::new(),
-        );
-        for _ in 0..ATTEMPTS_MAX + DECREES_MAX {
-            let results = all.last().and_then(|later| Some(later.link?.before));
-            let learners = self.client.view().0.learners();
-            let found = summaries_below(self.client, learners, (below, results)).await;
-            if found.is_empty() {
+        let mut left = Summaries::new(first.0..last.next().0.min(first.0 + SUMMARIES_MAX), None);
+        let (links, timeout) = (&mut OrderLinks::new(self.client), &mut Timeout::default());
+        let (mut all, mut attempts) = (Vec::new(), 0);
+        while !left.range.is_empty() {
+            if attempts == ATTEMPTS_MAX + DECREES_MAX {
+                return Err(ProofError::Unlinked(Decree(left.range.end - 1)));
+            }
+            let row = left
+                .next_row(links, self.client.view().0.learners(), timeout)
+                .await;
+            if row.is_empty() {
+                attempts += 1;
                 self.client.pause().await;
             }
-            for ((summary, _), _) in found.into_iter().zip(first.0..below) {
-                all.push(summary);
-                below -= 1;
-            }
-            if below == first.0 {
-                return Ok(all);
-            }
+            all.extend(row.into_iter().map(|(summary, _)| summary));
         }
-        Err(ProofError::Unlinked(Decree(below - 1)))
+        Ok(all)
     }
 
     /// A signed certificate from this decree on.

@@ -548,6 +548,7 @@ fn run_long_order(world: &mut World<'_>, seed: u64, on_step: OnStep<'_>) -> Resu
 
 fn run_endings(world: &mut World<'_>, seed: u64) -> Result<(), Failure> {
     world.judge_copies()?;
+    world.judge_catching_up(seed).map_err(Failure::Stall)?;
     if !world.distant_follower_begins()? {
         return Err(Failure::Stall("a distant follower never begins".to_owned()));
     }

@@ -13,13 +13,16 @@ mod about_order;
 mod admin;
 mod answer_times;
 mod archive;
+mod catching_up;
 mod clients;
 mod clocks;
 mod copies;
 mod distant;
+mod drip;
 mod epochs;
 mod external;
 mod faults;
+mod follower_links;
 mod held;
 mod identities;
 mod judging;
@@ -42,7 +45,6 @@ mod rot;
 mod salvaging;
 mod scale;
 mod situations;
-mod slow_links;
 mod standstill;
 mod states;
 mod watch;
@@ -138,6 +140,11 @@ pub struct World<'f> {
     order_random: Option<Random>,
     /// None if learners answer questions about the order at once.
     answer_times: Option<AnswerTimes>,
+    /// How liars serve the order, if they do so truly; and correct nodes that a test lets do the same.
+    drip: Option<drip::Drip>,
+    drippers: NodeSet,
+    /// The questions to these, by learner, asker and id.
+    dripping: BTreeMap<(NodeId, NodeId, u64), twostep_engine::__private::order::Asked>,
     /// The decrees whose last copy a fault or a change has taken before any repair.
     forfeited: BTreeSet<u64>,
     faults: Vec<Fault>,
@@ -308,6 +315,9 @@ impl<'f> World<'f> {
             execution_random: Random::fork(seed, "execution"),
             snapshot_random: Random::fork(seed, "keeping"),
             order_random: has_operator.then(|| Random::fork(seed, "about the order")),
+            drip: drip::Drip::of_world(seed).filter(|_| has_operator),
+            drippers: NodeSet::EMPTY,
+            dripping: BTreeMap::new(),
             answer_times: AnswerTimes::draw(seed, nodes, byzantine).filter(|_| has_operator),
             forfeited: BTreeSet::new(),
             faults: scenario.faults.clone(),

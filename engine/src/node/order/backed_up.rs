@@ -19,7 +19,7 @@ use crate::disk::aside::{is_damage, naming};
 use crate::disk::{file_system, newer};
 use crate::execution::link::Summary;
 use crate::execution::notes::Note;
-use crate::order::fetcher::batch_of;
+use crate::order::decrees::batch_of;
 use crate::order::{epoch_of, read_certificate};
 use crate::protocol::ordering::learner::chain;
 use crate::types::{Decree, Digest};

@@ -15,7 +15,7 @@ use crate::execution::link::{Link, Summary};
 use crate::execution::notes::{ExecutedDecree, Note};
 use crate::journal::archive::Archive;
 use crate::machine::{ArchiveAnswer, ArchiveTask};
-use crate::order::fetcher::batch_of;
+use crate::order::decrees::batch_of;
 use crate::types::Decree;
 
 pub(crate) struct History {

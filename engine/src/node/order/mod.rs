@@ -34,6 +34,7 @@ mod part_writer;
 mod peers;
 mod port;
 mod repair;
+mod repair_pace;
 mod reserve;
 mod retention;
 pub(crate) mod salvaged;

@@ -18,18 +18,19 @@ use serde::{Deserialize, Serialize};
 use twostep_net::queue::Sender;
 use twostep_net::{Body, WakeUp};
 
-use super::job::{Asked, Job};
+use super::job::Job;
 use crate::disk::lock;
 use crate::order::holdings::Holdings;
+use crate::order::links::{Asked, Replier};
 use crate::order::messages::{Answer, TAG};
 use crate::order::request::OrderRequest;
-use crate::types::{ClientId, NodeId};
+use crate::types::{ClientId, NodeId, Time};
 
 const QUESTION: u8 = 0;
 const ANSWER: u8 = 1;
 const BULLETIN: u8 = 2;
 /// The most questions of one node whose answers have not left.
-const SERVED_MAX: usize = 4;
+const SERVED_MAX: usize = 8;
 /// While the loop hangs, further questions and bulletins are lost.
 const OUTGOING_MAX: usize = 1024;
 
@@ -65,27 +66,14 @@ pub(super) struct Peers {
 #[derive(Default)]
 pub(super) struct State {
     outgoing: Vec<PeerMessage>,
-    /// The own questions by id, with their answers.
-    awaited: BTreeMap<u64, (NodeId, Option<Answer>)>,
+    /// The own questions by id.
+    awaited: BTreeMap<u64, (NodeId, Replier)>,
+    /// Their answers, until the upkeep takes them.
+    answered: Vec<(Replier, Answer)>,
     asked: u64,
     served: BTreeMap<NodeId, usize>,
     /// With the rounds of the census since each came.
     pub heard: BTreeMap<NodeId, (u32, Bulletin)>,
-}
-
-/// An own question. An answer that comes after this is dropped finds no room.
-pub(super) struct Awaited<'a>(&'a Peers, u64);
-
-impl Awaited<'_> {
-    pub fn answer(&self) -> Option<Answer> {
-        self.0.lock().awaited.get_mut(&self.1)?.1.take()
-    }
-}
-
-impl Drop for Awaited<'_> {
-    fn drop(&mut self) {
-        self.0.lock().awaited.remove(&self.1);
-    }
 }
 
 impl Peers {
@@ -123,15 +111,24 @@ impl Peers {
         self.wake_loop();
     }
 
-    /// `encode` makes the question with an id.
-    pub fn ask(&self, node: NodeId, encode: impl FnOnce(u64) -> Vec<u8>) -> Awaited<'_> {
+    pub fn ask(&self, node: NodeId, asked: Asked, replier: Replier) {
         let mut state = self.lock();
         state.asked += 1;
         let id = state.asked;
-        state.awaited.insert(id, (node, None));
+        state.awaited.retain(|_, (_, replier)| replier.is_wanted());
+        state.awaited.insert(id, (node, replier));
         drop(state);
-        self.send(node, QUESTION, (encode(id), Vec::new()));
-        Awaited(self, id)
+        self.send(node, QUESTION, (asked.to_bytes(id), Vec::new()));
+    }
+
+    /// Passes the answers that have come to those who asked. Returns whether there were any.
+    pub fn deliver(&self, now: Time) -> bool {
+        let answered = std::mem::take(&mut self.lock().answered);
+        let has_any = !answered.is_empty();
+        for (replier, answer) in answered {
+            replier.reply(answer, now);
+        }
+        has_any
     }
 
     pub fn tell(&self, node: NodeId, bulletin: &Bulletin) {
@@ -149,19 +146,19 @@ impl Peers {
         match message.strip_prefix(&[TAG])?.split_first()? {
             (&QUESTION, question) => {
                 let (id, request) = OrderRequest::parse(question)?;
-                let asked = match request {
-                    OrderRequest::Question(question) => Asked::Question(question),
-                    OrderRequest::Inquiry(inquiry) => Asked::Inquiry(inquiry),
-                    // Only clients send these requests.
-                    OrderRequest::Held(_) | OrderRequest::Direct(_) => return None,
-                };
-                self.serve(from, id, asked, jobs);
+                self.serve(from, id, request.asked()?, jobs);
             }
             (&ANSWER, answer) => {
                 let (id, answer) = Answer::parse(answer)?;
-                if let Some(awaited) = self.lock().awaited.get_mut(&id).filter(|it| it.0 == from) {
-                    awaited.1 = Some(answer);
-                }
+                let mut state = self.lock();
+                let asked = state
+                    .awaited
+                    .extract_if(id..=id, |_, it| it.0 == from)
+                    .next();
+                state
+                    .answered
+                    .extend(asked.map(|(_, (_, replier))| (replier, answer)));
+                drop(state);
                 self.wake_upkeep();
             }
             (&BULLETIN, bulletin) => {

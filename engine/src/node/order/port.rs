@@ -9,10 +9,11 @@ use twostep_net::{Body, LinkId, WakeUp, queue};
 use super::client_links::{ClientLinks, QUEUED_BYTES_MAX};
 use super::exchanges::Exchanges;
 use super::held::HeldQuestions;
-use super::job::{Asked, Job};
+use super::job::Job;
 use super::shared::KeptOrder;
 use crate::execution::responder::{DIRECT_BYTES_MAX, Reply};
 use crate::order::direct::{Piece, Step};
+use crate::order::links::Asked;
 use crate::order::messages::{Answer, Content, is_about_order};
 use crate::order::request::OrderRequest;
 use crate::platform;
@@ -189,8 +190,12 @@ fn answer(content: Content) -> Answer {
     }
 }
 
-fn send<L>(net: &mut impl ClientLinks<L>, asker: Asker<L>, answer: Answer) {
-    let (head, bytes) = answer.into_parts(asker.id);
-    // After a loss the client asks again.
-    net.send_answer(asker.link, &head, &Body::from_vec(bytes));
+fn send<L: Copy>(net: &mut impl ClientLinks<L>, asker: Asker<L>, told: Answer) {
+    // If the link has no room for the answer, the client need not wait for it.
+    for one in [told, answer(Content::Busy)] {
+        let (head, bytes) = one.into_parts(asker.id);
+        if net.send_answer(asker.link, &head, &Body::from_vec(bytes)) {
+            return;
+        }
+    }
 }

@@ -3,11 +3,11 @@
 //! ```text
 //!   gap ──────────────────────────────┐ the next decree, with the results before it
 //!                 ◄── 1. summaries ───┤ from any learner, as far as they lead to those results
-//!                 ─── 2. decrees ────►│ from the fastest learner that has them, into one part
+//!                 ─── 2. decrees ────►│ from the quickest learners that have them, into one part
 //! ```
 //!
-//! *Bounds.* One piece is in flight, and the memory holds the summaries and notes of one part. After each
-//! piece the repair rests for half the time that the piece took.
+//! *Bounds.* The memory holds the fetcher's window, and the summaries and notes of one part.
+//! [`RepairPace`] leaves most of the machine to the clients.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -20,32 +20,35 @@ use tracing::{info, warn};
 use super::history::History;
 use super::part::{Place, Stored};
 use super::part_writer::{NOTES_BYTES_MAX, PartWriter};
+use super::repair_pace::RepairPace;
 use super::retention::Retention;
 use super::upkeep::Upkeep;
 use crate::disk::lock;
 use crate::equal_answers::EqualAnswers;
 use crate::execution::link::Summary;
-use crate::order::fetcher::Fetcher;
+use crate::execution::notes::ExecutedDecree;
+use crate::order::decrees::Agreed;
+use crate::order::fetcher::{Bounds, Fetcher};
 use crate::order::holdings::{Holdings, even_ranges};
-use crate::order::inquiry::{Inquiry, inquire_all};
-use crate::order::messages::Content;
+use crate::order::inquiry::Inquiry;
+use crate::order::links::{Asked, Timeout};
+use crate::order::messages::Answer;
 use crate::order::read_certificate;
-use crate::order::summaries::summaries_below;
-use crate::platform;
+use crate::order::summaries::Summaries;
+use crate::order::survey::{Survey, bytes_of};
 use crate::types::{Digest, NodeId, NodeSet};
 
 /// It looks for gaps this often. After rounds that bring nothing, the pause doubles up to the second time.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(8));
-const REST_MAX: Duration = Duration::from_millis(50);
 /// What a record has beside its note. Bytes.
 const RECORD_BYTES: u64 = 128;
 /// Once nobody has sent this many decrees of a span, it asks only for those that others claim to have.
 const MISSED_MAX: u32 = 4;
 
-/// Consecutive decrees with their true summaries, and the learners that say they have each.
+/// Consecutive decrees with their true summaries.
 struct Span {
     first: u64,
-    decrees: Vec<(Summary, NodeSet)>,
+    decrees: Vec<Summary>,
 }
 
 struct Repair<'a> {
@@ -54,8 +57,9 @@ struct Repair<'a> {
     history: History,
     /// The learners that are up.
     peers: NodeSet,
-    /// The nanoseconds for each KiB in the last piece of each. One that was not asked yet comes first.
-    slowness: BTreeMap<NodeId, u128>,
+    fetcher: Fetcher<ExecutedDecree>,
+    timeout: Timeout,
+    pace: RepairPace,
 }
 
 pub(super) async fn run(upkeep: &Upkeep, retention: &Mutex<Retention>) {
@@ -64,7 +68,9 @@ pub(super) async fn run(upkeep: &Upkeep, retention: &Mutex<Retention>) {
         retention,
         history: History::new(&upkeep.order),
         peers: NodeSet::EMPTY,
-        slowness: BTreeMap::new(),
+        fetcher: new_fetcher(upkeep),
+        timeout: Timeout::default(),
+        pace: RepairPace::default(),
     };
     let (mut pause, mut is_failing) = (PAUSES.0, false);
     let repaired = || upkeep.order.health.figures().repaired;
@@ -91,10 +97,14 @@ pub(super) async fn run(upkeep: &Upkeep, retention: &Mutex<Retention>) {
             true => PAUSES.1.min(2 * pause),
             false => PAUSES.0,
         };
-        repair.slowness.clear();
+        repair.fetcher = new_fetcher(upkeep);
         repair.history.release();
         upkeep.sleep(pause).await;
     }
+}
+
+fn new_fetcher(upkeep: &Upkeep) -> Fetcher<ExecutedDecree> {
+    Fetcher::new(0, upkeep.order.me.0.into(), Bounds::NODE)
 }
 
 impl Repair<'_> {
@@ -179,18 +189,21 @@ impl Repair<'_> {
     /// The last decrees of this range, as far as they are proven, and at most those of one part.
     async fn agree(&mut self, range: Range<u64>) -> Span {
         let bytes_max = lock(self.retention).part_limits().bytes;
-        let (mut first, mut results) = (range.end, self.results(range.end - 1));
+        let mut first = range.end;
+        let mut summaries = Summaries::new(range.clone(), self.results(range.end - 1));
         let (mut decrees, mut bytes, mut notes) = (Vec::new(), 0, 0);
         'span: while first > range.start {
-            let found = summaries_below(self.upkeep, self.peers, (first, results)).await;
+            let found = summaries
+                .next_row(&mut self.upkeep, self.peers, &mut self.timeout)
+                .await;
             if found.is_empty() {
                 break;
             }
-            for (summary, holders) in found {
-                (first, results) = (first - 1, summary.link.map(|link| link.before));
+            for (summary, _) in found {
+                first -= 1;
                 bytes += summary.bytes();
                 notes += summary.bytes() - u64::from(summary.body_bytes) + RECORD_BYTES;
-                decrees.push((summary, holders));
+                decrees.push(summary);
                 if first == range.start || bytes >= bytes_max || notes >= NOTES_BYTES_MAX as u64 {
                     break 'span;
                 }
@@ -202,44 +215,36 @@ impl Repair<'_> {
 
     /// Writes one part, or one for each run of decrees that somebody sends.
     async fn fetch(&mut self, span: &Span, is_extra: bool) -> io::Result<()> {
-        let (folder, mut fetcher) = (&self.upkeep.shelf.folder, Fetcher::new(span.first));
-        fetcher.agreed = span.decrees.iter().map(|(one, _)| one.note).collect();
-        let (mut part, mut missed) = (PartWriter::incoming(folder, span.first)?, 0);
-        let (mut failed, mut withholding) = (NodeSet::EMPTY, NodeSet::EMPTY);
-        while !fetcher.agreed.is_empty() {
-            let rest = &span.decrees[span.decrees.len() - fetcher.agreed.len()..];
-            // Holders that answered late are not among those of the span.
-            let mut choices = [rest[0].1, self.peers]
-                .map(|nodes| nodes.minus(failed))
-                .into_iter();
-            let holders = choices
-                .find(|nodes| !nodes.is_empty())
-                .unwrap_or(NodeSet::EMPTY)
-                .iter();
-            let Some(source) = holders.min_by_key(|node| self.slowness.get(node)) else {
+        let folder = &self.upkeep.shelf.folder;
+        let agreed = Agreed::new(
+            span.first,
+            span.decrees.iter().map(|one| one.note).collect(),
+        );
+        let mut part = PartWriter::incoming(folder, span.first)?;
+        let (mut missed, mut withholding) = (0, NodeSet::EMPTY);
+        self.fetcher.go_to(span.first);
+        while self.fetcher.next() < agreed.end() {
+            let (next, before) = (self.fetcher.next(), part.bytes);
+            let epoch = self.upkeep.order.configuration();
+            let catalog = agreed.within(epoch.limits());
+            let decrees = self
+                .fetcher
+                .fetch(&mut self.upkeep, self.peers, &catalog)
+                .await;
+            if decrees.is_empty() {
                 self.keep(part, is_extra).await?;
-                let (peers, next) = (self.upkeep.peer_holdings(), fetcher.next);
-                withholding = withholding.union(holders_of(&peers, next));
-                (missed, failed) = (missed + 1, NodeSet::EMPTY);
-                let is_hopeless = |decree: &u64| {
-                    missed >= MISSED_MAX
-                        && holders_of(&peers, *decree).minus(withholding).is_empty()
+                let peers = self.upkeep.peer_holdings();
+                (missed, withholding) = (missed + 1, withholding.union(holders_of(&peers, next)));
+                let has_hope = |decree: &u64| {
+                    missed < MISSED_MAX
+                        || !holders_of(&peers, *decree).minus(withholding).is_empty()
                 };
-                let later = next + 1..next + rest.len() as u64;
-                let skipped = 1 + later.take_while(is_hopeless).count();
-                fetcher.agreed.drain(..skipped);
-                fetcher.next += skipped as u64;
-                part = PartWriter::incoming(folder, fetcher.next)?;
+                let later = (next + 1..agreed.end()).find(has_hope);
+                self.fetcher.go_to(later.unwrap_or(agreed.end()));
+                part = PartWriter::incoming(folder, self.fetcher.next())?;
                 continue;
-            };
-            let (asked_at, before) = (platform::now(), part.bytes);
-            let Some(decrees) = fetcher.fetch(self.upkeep, source).await else {
-                failed.insert(source);
-                self.slowness.insert(source, u128::MAX);
-                continue;
-            };
-            let took = platform::since(asked_at);
-            for (one, (summary, _)) in decrees.iter().zip(rest) {
+            }
+            for (one, summary) in decrees.iter().zip(&span.decrees[agreed.place(next)..]) {
                 part.add(Stored {
                     note: &one.note.to_bytes(),
                     length: one.note.length,
@@ -247,15 +252,13 @@ impl Repair<'_> {
                     link: summary.link,
                 })?;
             }
-            let slowness = took.as_nanos() * 1024 / u128::from(part.bytes - before);
-            self.slowness.insert(source, slowness);
-            failed = NodeSet::EMPTY;
-            self.upkeep.sleep(REST_MAX.min(took / 2)).await;
+            self.pace.rest(self.upkeep, part.bytes - before).await;
+            self.fetcher.bounds.piece_bytes = self.pace.piece_bytes(self.fetcher.round_trip());
         }
         self.keep(part, is_extra).await
     }
 
-    async fn keep(&self, mut part: PartWriter, is_extra: bool) -> io::Result<()> {
+    async fn keep(&mut self, mut part: PartWriter, is_extra: bool) -> io::Result<()> {
         let (decrees, bytes, shelf) = (part.decrees.clone(), part.bytes, &self.upkeep.shelf);
         if !decrees.is_empty() {
             for (decree, bytes) in self.certificates(decrees.clone()).await {
@@ -281,21 +284,22 @@ impl Repair<'_> {
     }
 
     /// The valid certificates of these decrees that any learner sends. Proofs need them.
-    async fn certificates(&self, decrees: Range<u64>) -> BTreeMap<u64, Vec<u8>> {
+    async fn certificates(&mut self, decrees: Range<u64>) -> BTreeMap<u64, Vec<u8>> {
         let (from, below) = (decrees.start, decrees.end);
-        let asked = (self.peers, Inquiry::Certificates { from, below });
-        let quorum = self.upkeep.order.configuration().quorums().reply;
-        let has_any = |answer: &Content| matches!(answer, Content::Bytes(list) if list.len() > 1);
-        let is_enough = |answers: &EqualAnswers<_>| answers.senders(has_any).len() >= quorum;
-        let answers = inquire_all(self.upkeep, asked, is_enough).await;
+        let (links, epoch) = (&mut &*self.upkeep, self.upkeep.order.configuration());
+        let asked = Asked::Inquiry(Inquiry::Certificates { from, below });
+        let mut survey = Survey::new(links, self.peers, asked);
+        let has_checkpoint = from.next_multiple_of(epoch.limits().checkpoint_every) < below;
+        let counts = |answer: &Answer| !has_checkpoint || bytes_of(answer).len() > 1;
+        let is_enough =
+            |answers: &EqualAnswers<_>| answers.senders(counts).len() >= epoch.quorums().reply;
+        survey.settle(links, &mut self.timeout, is_enough).await;
+        survey.linger(links).await;
         let (epochs, mut valid) = (
             lock(&self.upkeep.order.configurations).clone(),
             BTreeMap::new(),
         );
-        for answer in answers.iter() {
-            let Content::Bytes(list) = answer else {
-                continue;
-            };
+        for list in survey.answers.iter().map(bytes_of) {
             for (decree, bytes) in
                 postcard::from_bytes::<Vec<(u64, Vec<u8>)>>(list).unwrap_or_default()
             {

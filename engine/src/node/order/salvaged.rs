@@ -19,7 +19,7 @@ use crate::disk::file_system;
 use crate::execution::link::Link;
 use crate::execution::notes::{ExecutedDecree, Note};
 use crate::message::batch::Batch;
-use crate::order::fetcher::batch_of;
+use crate::order::decrees::batch_of;
 
 /// The order in a folder, which it does not change.
 pub struct StoredOrder {

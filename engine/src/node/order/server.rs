@@ -6,12 +6,13 @@ use std::time::Instant;
 use twostep_net::queue::Receiver;
 
 use super::history::History;
-use super::job::{Asked, Job};
+use super::job::Job;
 use super::shared::KeptOrder;
 use crate::disk::folder::DiskFolder;
 use crate::execution::snapshot::folder_store::{FileKind, FolderStore};
 use crate::order::answers::{Saved, answer};
 use crate::order::inquiry::Inquiry;
+use crate::order::links::Asked;
 use crate::order::messages::{Answer, Content, DECREES_MAX, PIECE_BYTES_MAX, Question, Topic};
 use crate::platform::{Next, Task};
 use crate::types::{ClientId, Decree};

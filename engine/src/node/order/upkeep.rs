@@ -2,7 +2,7 @@
 
 use std::future::poll_fn;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
@@ -11,16 +11,9 @@ use super::shared::KeptOrder;
 use super::shelf::Shelf;
 use crate::configuration::Configuration;
 use crate::disk::lock;
-use crate::order::Learners;
-use crate::order::inquiry::{Holders, Inquiry};
-use crate::order::messages::{Answer, Question};
+use crate::order::links::{Asked, Links, Replier};
 use crate::platform;
-use crate::types::NodeId;
-
-/// How long a node waits for an answer, unless the last ones came too late. That may double thrice.
-const PATIENCE: Duration = Duration::from_secs(3);
-const DOUBLINGS_MAX: u32 = 3;
-const PAUSE: Duration = Duration::from_millis(20);
+use crate::types::{NodeId, Time};
 
 pub(super) struct Upkeep {
     pub order: Arc<KeptOrder>,
@@ -30,7 +23,8 @@ pub(super) struct Upkeep {
     pub wants_window: AtomicBool,
     /// The earliest time for which a job waits.
     due: Mutex<Option<Instant>>,
-    doublings: Mutex<u32>,
+    /// The beginning of the time of its links.
+    started: OnceLock<Instant>,
 }
 
 impl Upkeep {
@@ -41,7 +35,7 @@ impl Upkeep {
             scrub,
             wants_window: AtomicBool::new(false),
             due: Mutex::default(),
-            doublings: Mutex::default(),
+            started: OnceLock::new(),
         }
     }
 
@@ -79,46 +73,36 @@ impl Upkeep {
         let mut due = lock(&self.due);
         *due = Some(due.map_or(at, |due| due.min(at)));
     }
-
-    async fn exchange(&self, node: NodeId, encode: impl FnOnce(u64) -> Vec<u8>) -> Option<Answer> {
-        let awaited = self.order.peers.ask(node, encode);
-        let asked_at = platform::now();
-        let until = asked_at + PATIENCE * (1 << *lock(&self.doublings));
-        let answer = poll_fn(|_| match awaited.answer() {
-            None if platform::now() < until => {
-                self.wake_at(until);
-                Poll::Pending
-            }
-            answer => Poll::Ready(answer),
-        });
-        let answer = answer.await;
-        let mut doublings = lock(&self.doublings);
-        match answer {
-            None => *doublings = DOUBLINGS_MAX.min(*doublings + 1),
-            Some(_) if platform::since(asked_at) < PATIENCE / 2 => *doublings = 0,
-            Some(_) => {}
-        }
-        answer
-    }
 }
 
-impl Learners for Upkeep {
-    /// It spares no leader.
+impl Links for &Upkeep {
+    /// Readers avoid asking the leader. The upkeep may ask it, so it names this node instead.
     fn view(&self) -> (Arc<Configuration>, NodeId) {
         (self.order.configuration(), self.order.me)
     }
 
-    fn ask(&self, node: NodeId, question: Question) -> impl Future<Output = Option<Answer>> {
-        self.exchange(node, move |id| question.to_bytes(id))
+    /// It first delivers the answers so far. So none looks late because the upkeep was busy.
+    fn now(&self) -> Time {
+        let now = Time(0) + platform::since(*self.started.get_or_init(platform::now));
+        if self.order.peers.deliver(now) {
+            // They may be for a job that has had its turn.
+            self.order.peers.wake_upkeep();
+        }
+        now
     }
 
-    fn pause(&self) -> impl Future<Output = ()> {
-        self.sleep(PAUSE)
+    fn send(&mut self, node: NodeId, asked: Asked, replier: Replier) {
+        self.order.peers.ask(node, asked, replier);
     }
-}
 
-impl Holders for Upkeep {
-    fn inquire(&self, node: NodeId, inquiry: Inquiry) -> impl Future<Output = Option<Answer>> {
-        self.exchange(node, move |id| inquiry.to_bytes(id))
+    /// Each answer begins another turn.
+    async fn wait(&mut self, until: Time) {
+        self.wake_at(platform::now() + until.since(self.now()));
+        let mut has_waited = false;
+        poll_fn(|_| match std::mem::replace(&mut has_waited, true) {
+            true => Poll::Ready(()),
+            false => Poll::Pending,
+        })
+        .await;
     }
 }

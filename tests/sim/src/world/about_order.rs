@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use twostep_engine::__private::host::{Bulletin, PeerMessage};
+use twostep_engine::__private::order::{Asked, parse_asked};
 use twostep_engine::__private::{Notice, Space};
 use twostep_engine::order::messages::{Answer, Content};
 use twostep_engine::types::{NodeId, Party};
@@ -20,16 +21,13 @@ const KINDS: [&str; 4] = ["question", "answer", "bulletin", "notice"];
 
 impl World<'_> {
     pub(super) fn send_about_order(&mut self, from: NodeId, message: &PeerMessage) {
+        let (mut bytes, to) = ([&message.head[..], &message.rest].concat(), message.to);
+        let lies = self.lies_about_order(from, to);
+        let dripped = self.drip_answer(from, to, &mut bytes);
         let Some(random) = &mut self.order_random else {
             return;
         };
-        let (mut bytes, to) = ([&message.head[..], &message.rest].concat(), message.to);
-        let cluster = &self.epochs.clusters[self.nodes[to].epoch];
-        let liars = cluster
-            .learners()
-            .iter()
-            .filter(|node| self.byzantine.contains(*node));
-        if liars.take(cluster.f()).any(|liar| liar == from) && random.chance(700) {
+        if lies && dripped.is_none() && random.chance(700) {
             let body = bytes.split_off(2);
             let lie = match KINDS[usize::from(bytes[1])] {
                 "answer" => false_answer(&body, random),
@@ -55,7 +53,13 @@ impl World<'_> {
         let Some(mut at) = self.network.side_arrival(self.now, ends, random) else {
             return;
         };
-        if KINDS[usize::from(bytes[1])] == "answer" && self.answer_times.is_some() {
+        if let Some((drip, asked)) = self.drip.zip(dripped) {
+            // The question has taken one way already.
+            let (way, second) = (at.since(self.now), self.second().as_secs_f64());
+            let takes = drip.time(asked, (way * 2).div_f64(second)).mul_f64(second);
+            at = self.now + takes.saturating_sub(way);
+            self.reached.note("drip to a repair");
+        } else if KINDS[usize::from(bytes[1])] == "answer" && self.answer_times.is_some() {
             at = at + self.second().mul_f64(self.answer_time(from).as_secs_f64());
             self.reached.note("slow answer to a repair");
         }
@@ -80,10 +84,49 @@ impl World<'_> {
             };
             format!("n{} → n{}: {what}", from.0, node.0)
         });
+        let bytes = &self
+            .drip_question(from, node, bytes)
+            .unwrap_or_else(|| bytes.to_vec());
         let (now, sender) = (self.now, (Party::Node(from), self.asker));
         self.call_before_turn(node, |host, links| {
             host.on_message(links, now, sender, bytes);
         })
+    }
+
+    fn lies_about_order(&self, node: NodeId, to: NodeId) -> bool {
+        let cluster = &self.epochs.clusters[self.nodes[to].epoch];
+        let liars = cluster
+            .learners()
+            .iter()
+            .filter(|one| self.byzantine.contains(*one));
+        liars.take(cluster.f()).any(|liar| liar == node)
+    }
+
+    /// If `node` drips, this notes a question, and returns the one that it answers.
+    fn drip_question(&mut self, asker: NodeId, node: NodeId, bytes: &[u8]) -> Option<Vec<u8>> {
+        let drips = self.lies_about_order(node, asker) || self.drippers.contains(node);
+        let drip = self
+            .drip
+            .filter(|_| drips && KINDS[usize::from(bytes[1])] == "question")?;
+        let (id, asked) = match parse_asked(&bytes[2..])? {
+            (id, Asked::Question(question)) => (id, Asked::Question(drip.shorten(question))),
+            inquiry => inquiry,
+        };
+        self.dripping.insert((node, asker, id), asked);
+        Some([&bytes[..2], &asked.to_bytes(id)].concat())
+    }
+
+    /// Shortens the answer to such a question, and returns the question.
+    fn drip_answer(&mut self, node: NodeId, asker: NodeId, bytes: &mut Vec<u8>) -> Option<Asked> {
+        let drip = self
+            .drip
+            .filter(|_| KINDS[usize::from(bytes[1])] == "answer")?;
+        let (id, mut answer) = Answer::parse(&bytes[2..])?;
+        let asked = *self.dripping.get(&(node, asker, id))?;
+        drip.shorten_answer(asked, &mut answer);
+        let (head, rest) = answer.into_parts(id);
+        bytes.splice(2.., head.into_iter().chain(rest));
+        Some(asked)
     }
 }
 

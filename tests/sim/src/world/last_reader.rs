@@ -13,6 +13,7 @@ use twostep_engine::order::reader::{Missing, Reader};
 use twostep_engine::types::{Decree, NodeId, NodeSet, Time};
 
 use super::World;
+use super::follower_links::{InFlight, NEVER, WINDOWS};
 use crate::checkers::{Property, Violation};
 use crate::random::Random;
 use crate::workload::{self, Counter};
@@ -187,13 +188,17 @@ impl World<'_> {
         random: &mut Random,
     ) -> Result<(), Unread> {
         let (mut reader, mut attempts) = (Reader::new(1, random.count(0, 9)), 0);
+        let (mut in_flight, window) = (InFlight::default(), *random.pick(&WINDOWS));
         let (needed, last) = needed.into_inner();
         while reader.next_decree() <= last.0 {
             let (next, needed) = (
                 reader.next_decree(),
                 needed.max(Decree(self.owed_by_all_from())),
             );
-            let decrees = match self.read_order(&mut reader, random) {
+            let read = self
+                .follower_links(&mut in_flight, random)
+                .read(&mut reader, window, NEVER);
+            let decrees = match read.expect("each read ends") {
                 Ok(decrees) => decrees,
                 Err(Missing::Gone { kept_from }) if next < needed.0 => {
                     reader.go_to(kept_from.clamp(next + 1, needed.0));

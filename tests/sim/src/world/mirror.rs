@@ -2,30 +2,26 @@
 //! too. It saves its state on a disk of its own, loses power, and fetches snapshots. Only its questions
 //! reach the world.
 
-use std::cell::RefCell;
-use std::pin::{Pin, pin};
+use std::pin::pin;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use twostep_engine::__private::Saving;
 use twostep_engine::__private::order::{Tail, TailStep};
-use twostep_engine::configuration::Configuration;
 use twostep_engine::execution::notes::ExecutedDecree;
 use twostep_engine::execution::recent::SharedDecrees;
 use twostep_engine::execution::state_machine::StateMachine;
-use twostep_engine::order::Learners;
-use twostep_engine::order::messages::{Answer, Content, Question};
+use twostep_engine::order::messages::{Answer, Question};
 use twostep_engine::order::reader::{Missing, Reader};
 use twostep_engine::order::replay::Replay;
 use twostep_engine::types::{ClientId, Decree, NodeId};
 
 use super::World;
 use super::external::Application;
+use super::follower_links::{Decrees, InFlight, NEVER, WINDOWS};
 use super::held::{HeldQuestion, Holder};
 use super::long_order::DECREES_MIN;
-use super::slow_links::SlowLinks;
 use crate::checkers::{Finding, Property, found};
 use crate::computer::Computer;
 use crate::disk::DiskFate;
@@ -48,9 +44,11 @@ const STALLED_MAX: u32 = 80;
 const FILE: &str = "/snapshot";
 
 pub(super) struct SimMirror {
-    /// While a slow read has the real one, this only knows the next decree.
     reader: Reader,
-    reading: Option<SlowRead>,
+    window: usize,
+    in_flight: InFlight,
+    /// While a read lasts for several turns: the epoch of its last one.
+    reading: Option<u32>,
     /// Whether enough learners had the next decree in each turn of the present read.
     was_available: bool,
     tail: Option<Tail>,
@@ -65,18 +63,12 @@ pub(super) struct SimMirror {
     durable: Decree,
     random: Random,
     events: u32,
+    /// Not while it reads to the end.
+    may_crash: bool,
     /// It starts when the run has come to rest, if the order is long or has lost its first decree.
     is_late: bool,
     /// Other checkers name the cause, so this is reported last.
     finding: Option<Finding>,
-}
-
-type Decrees = Result<Vec<ExecutedDecree>, Missing>;
-
-/// A read that may last for several turns.
-struct SlowRead {
-    links: Rc<SlowLinks>,
-    work: Pin<Box<dyn Future<Output = (Reader, Decrees)>>>,
 }
 
 impl SimMirror {
@@ -93,51 +85,6 @@ impl Drop for SimMirror {
 
 fn ends(why: impl std::fmt::Display) -> Finding {
     (Property::Durability, format!("a mirror ends: {why}"))
-}
-
-struct Asked<'a, 'f> {
-    world: &'a World<'f>,
-    random: RefCell<&'a mut Random>,
-    lies: RefCell<u64>,
-}
-
-impl Learners for Asked<'_, '_> {
-    fn view(&self) -> (Arc<Configuration>, NodeId) {
-        self.world.view()
-    }
-
-    async fn ask(&self, node: NodeId, question: Question) -> Option<Answer> {
-        let (world, mut random) = (self.world, self.random.borrow_mut());
-        if !world.nodes[node].is_up || random.chance(50) {
-            return None;
-        }
-        let tell = |question| world.ask_about_order(node, question);
-        if !world.lies_to_followers(node) {
-            return tell(question);
-        }
-        *self.lies.borrow_mut() += 1;
-        let mut told = tell(question)?;
-        match (random.below(7), &mut told.content) {
-            (0, Content::Bytes(bytes)) if !bytes.is_empty() => {
-                let place = random.count(0, bytes.len() - 1);
-                bytes[place] ^= 1;
-            }
-            (1, Content::Bytes(bytes)) => bytes.truncate(random.count(0, bytes.len())),
-            (2, content) => *content = Content::Lacks(u64::MAX),
-            (3, content) => *content = Content::Withheld,
-            // All liars tell this one alike.
-            (4 | 5, _) => {
-                told = tell(Question {
-                    decree: question.decree + 1,
-                    ..question
-                })?;
-            }
-            _ => told.executed = u64::MAX,
-        }
-        Some(told)
-    }
-
-    async fn pause(&self) {}
 }
 
 /// Nothing here waits, so each future ends by polls alone.
@@ -168,6 +115,8 @@ impl World<'_> {
             let _entered = computer.enter();
             SimMirror {
                 reader: Reader::new(1, random.count(0, 9)),
+                window: *fork("mirror window").pick(&WINDOWS),
+                in_flight: InFlight::default(),
                 reading: None,
                 was_available: false,
                 tail: None,
@@ -179,6 +128,7 @@ impl World<'_> {
                 durable: Decree::NONE,
                 random,
                 events: 0,
+                may_crash: true,
                 is_late,
                 finding: None,
             }
@@ -242,6 +192,9 @@ impl World<'_> {
 
     /// One step of what a real mirror does to get its next decrees.
     fn follow(&mut self, mirror: &mut SimMirror) -> Result<Vec<ExecutedDecree>, Missing> {
+        if mirror.tail.take_if(|tail| tail.is_outrun()).is_some() {
+            self.end_question(&mut mirror.held);
+        }
         if let Some(tail) = &mut mirror.tail
             && mirror.reading.is_none()
         {
@@ -277,23 +230,21 @@ impl World<'_> {
         let next = mirror.reader.next_decree();
         let is_available = self.holders_of(next) >= self.configuration.quorums().reply;
         mirror.was_available = is_available && (mirror.was_available || mirror.reading.is_none());
-        if self.answer_times.is_none() {
-            return Some(self.read_order(&mut mirror.reader, &mut mirror.random));
+        let epoch = self.configuration.epoch().0;
+        if mirror
+            .reading
+            .replace(epoch)
+            .is_some_and(|before| before != epoch)
+        {
+            self.reached.note("epoch began during a read");
         }
-        let read = mirror.reading.get_or_insert_with(|| {
-            let mut reader = std::mem::replace(&mut mirror.reader, Reader::new(next, 0));
-            let links = Rc::new(self.slow_links());
-            SlowRead {
-                links: Rc::clone(&links),
-                work: Box::pin(async move {
-                    let decrees = reader.read(&*links, true).await;
-                    (reader, decrees)
-                }),
-            }
-        });
-        let (reader, decrees) =
-            self.run_slowly(&read.links, read.work.as_mut(), TURN, &mut mirror.random)?;
-        mirror.reader = reader;
+        let lasting = if self.answer_times.is_some() {
+            TURN
+        } else {
+            NEVER
+        };
+        let mut links = self.follower_links(&mut mirror.in_flight, &mut mirror.random);
+        let decrees = links.read(&mut mirror.reader, mirror.window, lasting)?;
         mirror.reading = None;
         Some(decrees)
     }
@@ -316,38 +267,6 @@ impl World<'_> {
             .pop()
             .expect("each question has an answer");
         Some(Answer::parse(&answer).expect("a correct host wrote it").1)
-    }
-
-    /// Runs `work` with learners that answer at once, and counts their lies.
-    fn ask_at_once<T>(&mut self, random: &mut Random, work: impl FnOnce(&Asked<'_, '_>) -> T) -> T {
-        let asked = Asked {
-            world: self,
-            random: RefCell::new(random),
-            lies: RefCell::new(0),
-        };
-        let done = work(&asked);
-        let lies = asked.lies.into_inner();
-        self.reached.note_times("lie to a mirror", lies);
-        done
-    }
-
-    /// What a node tells a follower. None if the answer is lost.
-    pub(super) fn answer_follower(
-        &mut self,
-        node: NodeId,
-        question: Question,
-        random: &mut Random,
-    ) -> Option<Answer> {
-        self.ask_at_once(random, |asked| complete(asked.ask(node, question)))
-    }
-
-    /// Lets a follower ask the learners once.
-    pub(super) fn read_order(&mut self, reader: &mut Reader, random: &mut Random) -> Decrees {
-        if self.answer_times.is_none() {
-            return self.ask_at_once(random, |asked| complete(reader.read(asked, true)));
-        }
-        let links = self.slow_links();
-        self.finish_slowly(&links, reader.read(&links, true), random)
     }
 
     fn stream(&self, node: NodeId) -> &SharedDecrees {
@@ -374,7 +293,7 @@ impl World<'_> {
     fn read_for(&mut self, mirror: &mut SimMirror) -> Result<(), Finding> {
         mirror.computer.now.set(self.now);
         let _entered = mirror.computer.enter();
-        if mirror.random.chance(CRASHES_PER_MILLE) {
+        if mirror.may_crash && mirror.random.chance(CRASHES_PER_MILLE) {
             self.restart_mirror(mirror)?;
         } else if mirror.random.chance(300) {
             // Its thread for snapshots gets some time.
@@ -444,6 +363,19 @@ impl World<'_> {
         self.live_learners().iter().filter(has_it).count()
     }
 
+    /// Whether f+1 correct learners have saved a decree, and must serve it.
+    fn is_served(&self, decree: u64) -> bool {
+        let serves = |node: &NodeId| {
+            let own = &self.nodes[*node];
+            let is_saved = own
+                .host
+                .as_ref()
+                .is_some_and(|host| host.order().saved() >= decree);
+            is_saved && own.holdings().has(decree) && decree >= self.served_from(*node)
+        };
+        self.live_learners().iter().filter(serves).count() >= self.configuration.quorums().reply
+    }
+
     /// Learners that lack a decree must not outvote those that have it. Else the mirror fetches a snapshot.
     fn judge_gone(&mut self, mirror: &mut SimMirror) -> Result<(), Finding> {
         let decree = mirror.reader.next_decree();
@@ -464,14 +396,9 @@ impl World<'_> {
                 .fail_after(u32::try_from(calls).expect("few calls"));
         }
         let after = mirror.replay.executor.executed();
-        let fetched = if self.answer_times.is_some() {
-            let links = self.slow_links();
-            self.finish_slowly(&links, saving.fetch(&links, after), &mut mirror.random)
-        } else {
-            self.ask_at_once(&mut mirror.random, |asked| {
-                complete(saving.fetch(asked, after))
-            })
-        };
+        let mut links = self.follower_links(&mut mirror.in_flight, &mut mirror.random);
+        let fetched = complete(saving.fetch(&mut links, after));
+        drop(links);
         let kept = fetched.and_then(|fetched| {
             let Some(fetched) = fetched else {
                 return Ok(false);
@@ -500,23 +427,32 @@ impl World<'_> {
         if self.mirror.as_ref().is_some_and(|one| one.is_late) && is_plain {
             return Ok(None);
         }
-        for _ in 0..100 {
-            if self
-                .mirror
-                .as_ref()
-                .is_some_and(|mirror| mirror.reader.next_decree() <= top.0)
-            {
-                self.let_mirror_read();
-            }
+        let next_of = |world: &World<'_>| world.mirror.as_ref().map(|one| one.reader.next_decree());
+        let mut idle_reads = 0;
+        while let Some(next) = next_of(self).filter(|next| *next <= top.0 && idle_reads < 100) {
+            self.mirror.as_mut().expect("it reads").may_crash = false;
+            self.let_mirror_read();
             let is_reading = |one: &SimMirror| one.reading.is_some() && one.finding.is_none();
             while self.mirror.as_ref().is_some_and(is_reading) {
                 self.let_mirror_read();
             }
+            idle_reads = if next_of(self) > Some(next) {
+                0
+            } else {
+                idle_reads + 1
+            };
         }
+        let unread = next_of(self).filter(|next| *next <= top.0 && self.is_served(*next));
         let Some(mirror) = &mut self.mirror else {
             return Ok(None);
         };
         mirror.finding.take().map_or(Ok(()), Err)?;
+        if let Some(next) = unread {
+            return Err((
+                Property::Conduct,
+                format!("a mirror never gets decree {next}"),
+            ));
+        }
         // At the end of an epoch the learners may be in the next one already.
         let is_current =
             mirror.replay.executor.executed() == top && top > self.configuration.base();

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use files::{Crate, File, crates};
 
 /// Files of the engine that host the protocol: they have the files, sockets, clocks and threads.
-const HOSTS: [&str; 36] = [
+const HOSTS: [&str; 38] = [
     "__private.rs",
     "node",
     "discovery",
@@ -28,6 +28,7 @@ const HOSTS: [&str; 36] = [
     "client/inbox.rs",
     "client/page_follower.rs",
     "client/learners.rs",
+    "client/order_links.rs",
     "client/order_questions.rs",
     "client/order_timeout.rs",
     "client/long_wait.rs",
@@ -38,6 +39,8 @@ const HOSTS: [&str; 36] = [
     "execution/recent.rs",
     // A node runs it before it starts. Serde's trait names floats, and it ignores their values.
     "execution/type_check/omissions.rs",
+    // It uses a channel of tokio, which needs no runtime.
+    "order/links.rs",
     "mirror",
     "client/handover.rs",
     "client/pool.rs",

@@ -23,7 +23,8 @@ use crate::execution::notes::Note;
 use crate::node::order::history::History;
 use crate::node::order::part::Stored;
 use crate::node::order::upkeep::Upkeep;
-use crate::order::summaries::summaries_below;
+use crate::order::links::Timeout;
+use crate::order::summaries::Summaries;
 use crate::types::Digest;
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -103,7 +104,10 @@ async fn judge(upkeep: &Upkeep, seam: u64) -> Seam {
     }
     let peers = upkeep.peer_holdings().iter().map(|it| it.0).collect();
     // With this node's results as the proof, one liar could confirm wrong ones.
-    let agreed = summaries_below(upkeep, peers, (seam, None)).await;
+    let mut summaries = Summaries::new(part.max(floor)..seam, None);
+    let agreed = summaries
+        .next_row(&mut &*upkeep, peers, &mut Timeout::default())
+        .await;
     if agreed.first().is_some_and(|it| it.0 == last) {
         return Seam::Settled;
     }

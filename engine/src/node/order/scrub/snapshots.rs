@@ -12,8 +12,9 @@ use crate::execution::snapshot::certificate_file::certified;
 use crate::execution::snapshot::folder_store::{FileKind, FolderStore};
 use crate::execution::snapshot::{Manifest, chunk_bytes};
 use crate::node::order::upkeep::Upkeep;
+use crate::order::fetcher::{Bounds, Fetcher};
 use crate::order::messages::{PIECE_BYTES_MAX, Topic};
-use crate::order::snapshot_pieces::SnapshotFetch;
+use crate::order::snapshot_pieces::SnapshotFile;
 use crate::types::Decree;
 
 /// No manifest is longer than a body may be. Bytes.
@@ -156,19 +157,22 @@ impl SnapshotScrub<'_, '_> {
             health.on_mended(&path, "the node has written it again");
             return Ok(sound);
         }
-        let mut fetch = SnapshotFetch {
-            learners: upkeep,
-            decree: decree.0,
-            nodes: upkeep.peer_holdings().iter().map(|it| it.0).collect(),
-        };
         let topic = match kind {
             FileKind::Certificate => Topic::Snapshot,
             FileKind::Manifest => Topic::Manifest,
             FileKind::Part | FileKind::Chunks => Topic::Chunks,
         };
-        let (sound, bytes) = fetch
-            .checked(topic, (offset, bytes_max), with_bytes)
-            .await?;
+        let place = offset / bytes_max;
+        let file = SnapshotFile {
+            topic,
+            decree: decree.0,
+            piece_bytes: bytes_max,
+            pieces: place + 1,
+            check: |_, bytes: &[u8]| with_bytes(bytes.to_vec()),
+        };
+        let nodes = upkeep.peer_holdings().iter().map(|it| it.0).collect();
+        let fetcher = &mut Fetcher::new(place as u64, 0, Bounds::NODE);
+        let (sound, bytes) = file.fetch(fetcher, &mut &*upkeep, nodes).await?.remove(0);
         is_sealed()?;
         self.store.mend(decree, kind, range, &bytes)?;
         health.on_mended(

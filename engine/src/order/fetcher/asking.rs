@@ -1,0 +1,187 @@
+//! What a fetcher asks for, and how it keeps within its window.
+
+use std::collections::BTreeMap;
+
+use rangemap::RangeSet;
+
+use super::sizing::Piece;
+use super::sources::tolerated;
+use super::transfer::Transfer;
+use super::{Catalog, Fetcher};
+use crate::order::links::Links;
+use crate::types::{NodeId, NodeSet, Time};
+
+/// Each source that could show the pace doubles the wait before another one is asked, so often.
+const DOUBLINGS_MAX: usize = 3;
+
+impl<T> Fetcher<T> {
+    /// Asks for the first items that nobody brings. Only the next item is exempt from the bounds.
+    pub(super) fn ask_for_missing(&mut self, links: &mut impl Links, catalog: &impl Catalog) {
+        let wanted = self.next()..catalog.end();
+        while let Some(missing) = self.covered().gaps(&wanted).next() {
+            let sources = self.sources_for(missing.start).into_iter();
+            let least_busy = |node: &NodeId| (!self.has_quota(*node), self.questions_to(*node));
+            let Some(source) = sources.min_by_key(least_busy) else {
+                return;
+            };
+            let piece = self.sizing.piece(catalog, missing, self.bounds);
+            let may_ask = piece.items.start == wanted.start
+                || self.reach() > 0 && self.has_quota(source) && self.make_room(&piece);
+            if !may_ask {
+                return;
+            }
+            self.begin(links, catalog, source, piece);
+        }
+    }
+
+    /// Asks one more source for the next item, if that is overdue. Returns when it will be.
+    pub(super) fn hedge(&mut self, links: &mut impl Links, catalog: &impl Catalog) -> Option<Time> {
+        loop {
+            let next = self.next();
+            let sources = self.sources_for(next).into_iter();
+            let source = sources.min_by_key(|node| self.sources.expected(*node))?;
+            let (since, rivals) = self.race()?;
+            let wait = tolerated(self.sources.expected(source)) * (1 << rivals.min(DOUBLINGS_MAX));
+            if links.now() < since + wait {
+                return Some(since + wait);
+            }
+            let end = self
+                .transfers
+                .iter()
+                .find(|one| one.brings(next))?
+                .piece
+                .items
+                .end;
+            let piece = self.sizing.piece(catalog, next..end, self.bounds);
+            self.begin(links, catalog, source, piece);
+        }
+    }
+
+    /// Since when the sources work that bring the next item or could overtake it, and how many of them
+    /// there are beside the first one.
+    fn race(&self) -> Option<(Time, usize)> {
+        let slices = self
+            .transfers
+            .iter()
+            .filter_map(|one| Some((one, one.oldest()?)));
+        let for_next = slices.clone().filter(|(one, _)| one.brings(self.next()));
+        let newest = for_next.map(|(_, slice)| slice.serial).max()?;
+        let mut since = BTreeMap::new();
+        for (one, slice) in slices {
+            if slice.serial >= newest || one.brings(self.next()) && !one.is_late {
+                let at = since.entry(one.source).or_insert(slice.pending.asked_at);
+                *at = slice.pending.asked_at.min(*at);
+            }
+        }
+        Some((*since.values().max()?, since.len() - 1))
+    }
+
+    /// Asks for the further slices of long items.
+    pub(super) fn continue_transfers(&mut self, links: &mut impl Links, catalog: &impl Catalog) {
+        let flight = self.sizing.flight_bytes(self.bounds);
+        for place in 0..self.transfers.len() {
+            loop {
+                let transfer = &self.transfers[place];
+                let rest = transfer.unasked_bytes();
+                let bytes = self.sizing.answer_bytes(self.bounds, rest).min(rest);
+                let has_room =
+                    || self.has_quota(transfer.source) && transfer.asked_bytes() + bytes <= flight;
+                if rest == 0 || transfer.questions() > 0 && !has_room() {
+                    break;
+                }
+                self.asked += 1;
+                self.transfers[place].ask(links, catalog, self.asked, bytes);
+            }
+        }
+    }
+
+    fn begin(
+        &mut self,
+        links: &mut impl Links,
+        catalog: &impl Catalog,
+        source: NodeId,
+        piece: Piece,
+    ) {
+        let (bytes_max, mut transfer) = (piece.bytes_max, Transfer::new(source, piece));
+        self.asked += 1;
+        transfer.ask(links, catalog, self.asked, bytes_max);
+        self.transfers.push(transfer);
+    }
+
+    /// The items that are here, or that it counts on.
+    fn covered(&self) -> RangeSet<u64> {
+        let mut covered = self.ready.numbers.clone();
+        covered.extend(self.timely().map(|one| one.piece.items.clone()));
+        covered
+    }
+
+    fn timely(&self) -> impl Iterator<Item = &Transfer> {
+        self.transfers.iter().filter(|one| !one.is_late)
+    }
+
+    fn sources_for(&self, number: u64) -> Vec<NodeId> {
+        let failed = self
+            .failures
+            .get(&number)
+            .copied()
+            .unwrap_or(NodeSet::EMPTY);
+        self.sources
+            .preferred(failed.union(self.senders_of(number)))
+    }
+
+    fn questions_to(&self, node: NodeId) -> usize {
+        let own = self.transfers.iter().filter(|one| one.source == node);
+        own.map(Transfer::questions).sum()
+    }
+
+    fn has_quota(&self, node: NodeId) -> bool {
+        self.questions_to(node) < self.sources.quota(node)
+    }
+
+    /// Whether the link and the window have room for this piece. Items that proved to be more than a
+    /// window away give up theirs.
+    fn make_room(&mut self, piece: &Piece) -> bool {
+        let in_flight = self
+            .timely()
+            .map(|one| one.asked_bytes() + one.unasked_bytes());
+        if in_flight.sum::<usize>() + piece.bytes_max > self.sizing.flight_bytes(self.bounds) {
+            return false;
+        }
+        let (mut edge, mut left) = (piece.items.end, self.reach());
+        for gap in self.covered().gaps(&(piece.items.end..u64::MAX)) {
+            let taken = left.min(gap.end - gap.start);
+            (edge, left) = (gap.start + taken, left - taken);
+            if left == 0 {
+                break;
+            }
+        }
+        while self.held_bytes() + piece.reserved_bytes > self.bounds.window_bytes {
+            if !self.evict_above(edge) {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Drops a transfer that it does not count on, or else the farthest thing above this item. Returns
+    /// false if there is neither.
+    pub(super) fn evict_above(&mut self, edge: u64) -> bool {
+        let is_spare = |one: &Transfer| {
+            one.is_late && !one.brings(self.next()) || self.ready.has_all(&one.piece.items)
+        };
+        if let Some(place) = self.transfers.iter().rposition(is_spare) {
+            self.transfers.remove(place);
+            return true;
+        }
+        let firsts = self.transfers.iter().map(|one| one.piece.items.start);
+        let farthest = firsts.zip(0..).max().filter(|(first, _)| *first > edge);
+        match (farthest, self.ready.last().filter(|last| *last > edge)) {
+            (Some((first, place)), last) if Some(first) > last => {
+                drop(self.transfers.remove(place))
+            }
+            (_, Some(_)) => self.ready.remove_last(),
+            (_, None) => return false,
+        }
+        true
+    }
+}

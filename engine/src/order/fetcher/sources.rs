@@ -1,0 +1,168 @@
+//! What a fetcher knows of its sources, and which of them it asks.
+//!
+//! It uses the leader only while all others are suspended, and a suspended source only if no other
+//! one is left. A suspension lasts for a number of round trips, which bounds what a relapse costs.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::order::links::{PAUSE, Timeout};
+use crate::order::subscription::View;
+use crate::types::{NodeId, NodeSet, Time};
+
+const SUSPENDED_ROUND_TRIPS: u32 = 32;
+/// No source is excused for a longer round trip. It is also assumed until f+1 sources have answered.
+const ROUND_TRIP_MAX: Duration = Duration::from_millis(400);
+/// The questions that a new source gets at once.
+const FIRST_QUOTA: usize = 4;
+
+/// How long a source may take for what another one does in this time.
+pub(super) fn tolerated(time: Duration) -> Duration {
+    time * 3 / 2 + PAUSE
+}
+
+#[derive(Debug)]
+pub(super) struct Sources {
+    known: BTreeMap<NodeId, Source>,
+    nodes: NodeSet,
+    leader: Option<NodeId>,
+    quorum: usize,
+    now: Time,
+    turn: usize,
+    /// To be suspended in the next step.
+    pub avoided: NodeSet,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Source {
+    /// Its shortest time for any answer.
+    round_trip: Option<Duration>,
+    /// Its time for the last piece.
+    latest: Option<Duration>,
+    /// How many questions it may have in flight.
+    quota: usize,
+    suspended_until: Time,
+    timeout: Timeout,
+}
+
+impl Default for Source {
+    fn default() -> Source {
+        Source {
+            round_trip: None,
+            latest: None,
+            quota: FIRST_QUOTA,
+            suspended_until: Time(0),
+            timeout: Timeout::default(),
+        }
+    }
+}
+
+impl Sources {
+    pub fn new(turn: usize) -> Sources {
+        Sources {
+            known: BTreeMap::new(),
+            nodes: NodeSet::EMPTY,
+            leader: None,
+            quorum: 1,
+            now: Time(0),
+            turn,
+            avoided: NodeSet::EMPTY,
+        }
+    }
+
+    /// Begins a step.
+    pub fn enter(&mut self, nodes: NodeSet, (epoch, leader): &View, now: Time) {
+        (self.nodes, self.leader) = (nodes, Some(*leader));
+        (self.quorum, self.now) = (epoch.quorums().reply, now);
+        for node in std::mem::replace(&mut self.avoided, NodeSet::EMPTY).iter() {
+            self.suspend(node);
+        }
+    }
+
+    /// The round trip to the nearest f+1 sources. Liars cannot bring it below that of a correct one.
+    pub fn round_trip(&self) -> Option<Duration> {
+        let mut times = Vec::from_iter(self.nodes.iter().filter_map(|it| self.get(it).round_trip));
+        times.sort_unstable();
+        times.get(self.quorum - 1).copied()
+    }
+
+    /// No answer is late that is about this quick.
+    pub fn excused(&self) -> Duration {
+        self.round_trip()
+            .unwrap_or(ROUND_TRIP_MAX)
+            .min(ROUND_TRIP_MAX)
+    }
+
+    /// What an answer of this source takes without a queue.
+    pub fn unqueued(&self, node: NodeId) -> Duration {
+        self.get(node)
+            .round_trip
+            .unwrap_or_default()
+            .max(self.excused())
+    }
+
+    /// What this source would take for a piece, as far as that is known.
+    pub fn expected(&self, node: NodeId) -> Duration {
+        let (source, least) = (self.get(node), self.round_trip().map(|_| self.excused()));
+        source
+            .latest
+            .or(source.round_trip)
+            .max(least)
+            .unwrap_or_default()
+    }
+
+    pub fn quota(&self, node: NodeId) -> usize {
+        self.get(node).quota
+    }
+
+    pub fn timeout(&self, node: NodeId) -> Timeout {
+        self.get(node).timeout
+    }
+
+    /// The best of the sources that are not `excluded`. Each piece begins at another one.
+    pub fn preferred(&self, excluded: NodeSet) -> Vec<NodeId> {
+        let rank = |node: NodeId| {
+            let until = self.get(node).suspended_until.max(self.now);
+            (until, Some(node) == self.leader)
+        };
+        let nodes = self.nodes.minus(excluded);
+        let best = nodes.iter().map(rank).min();
+        let mut preferred = Vec::from_iter(nodes.iter().filter(|node| Some(rank(*node)) == best));
+        let by = self.turn % preferred.len().max(1);
+        preferred.rotate_left(by);
+        preferred.sort_by_key(|node| self.get(*node).round_trip.is_none());
+        preferred
+    }
+
+    /// `is_unqueued`: the answer had the link to itself, so it replaces earlier measurements.
+    pub fn on_round_trip(&mut self, node: NodeId, took: Duration, is_unqueued: bool) {
+        let source = self.known.entry(node).or_default();
+        let earlier = source.round_trip.filter(|_| !is_unqueued);
+        source.round_trip = Some(earlier.map_or(took, |least| least.min(took)));
+    }
+
+    pub fn on_piece(&mut self, node: NodeId, took: Duration, quota_max: usize) {
+        let source = self.known.entry(node).or_default();
+        (source.latest, source.quota) = (Some(took), quota_max.min(source.quota + 2));
+        source.timeout.on_answer(took);
+        self.turn = self.turn.wrapping_add(1);
+    }
+
+    pub fn on_expiry(&mut self, node: NodeId) {
+        self.known.entry(node).or_default().timeout.on_expiry();
+    }
+
+    pub fn suspend(&mut self, node: NodeId) {
+        let quickest = self.known.values().filter_map(|source| source.latest).min();
+        let round = quickest.unwrap_or_default().max(self.excused()) + PAUSE;
+        // Among suspended sources, the one that failed last comes last.
+        let others = self.known.values().map(|source| source.suspended_until);
+        let until = others.fold(self.now + round * SUSPENDED_ROUND_TRIPS, Time::max);
+        let source = self.known.entry(node).or_default();
+        (source.suspended_until, source.quota) = (until + Duration::from_nanos(1), 1);
+    }
+
+    fn get(&self, node: NodeId) -> Source {
+        self.known.get(&node).copied().unwrap_or_default()
+    }
+}

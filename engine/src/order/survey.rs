@@ -1,0 +1,119 @@
+//! One question to several learners, and their answers so far.
+
+use std::time::Duration;
+
+use super::links::{Asked, Links, PAUSE, Pending, Progress, Timeout, drive};
+use super::messages::{Answer, Content};
+use crate::equal_answers::EqualAnswers;
+use crate::types::{NodeId, NodeSet, Time};
+
+#[derive(Debug)]
+pub(crate) struct Survey {
+    asked: Asked,
+    pub(super) began_at: Time,
+    pending: Vec<(NodeId, Pending)>,
+    /// A busy learner has none.
+    pub answers: EqualAnswers<Answer>,
+    /// How long each answer took.
+    pub times: Vec<(NodeId, Duration)>,
+}
+
+impl Survey {
+    pub fn new(links: &mut impl Links, nodes: NodeSet, asked: Asked) -> Survey {
+        let mut survey = Survey {
+            asked,
+            began_at: links.now(),
+            pending: Vec::new(),
+            answers: EqualAnswers::default(),
+            times: Vec::new(),
+        };
+        survey.ask(links, nodes);
+        survey
+    }
+
+    /// Asks these nodes, too, or again.
+    pub(super) fn ask(&mut self, links: &mut impl Links, nodes: NodeSet) {
+        for node in nodes.minus(self.awaited()).iter() {
+            self.pending
+                .push((node, Pending::ask(links, node, self.asked)));
+        }
+    }
+
+    pub(super) fn awaited(&self) -> NodeSet {
+        self.pending.iter().map(|(node, _)| *node).collect()
+    }
+
+    /// Takes the answers that have come. Returns whether there were any.
+    pub(super) fn collect(&mut self, now: Time) -> bool {
+        let before = self.times.len();
+        self.pending.retain_mut(|(node, pending)| {
+            let Some(at) = pending.ended_at(now) else {
+                return true;
+            };
+            if let Some(answer) = pending
+                .take_answer()
+                .filter(|it| it.content != Content::Busy)
+            {
+                self.times.push((*node, at.since(pending.asked_at)));
+                self.answers.add(*node, answer);
+            }
+            false
+        });
+        self.times.len() > before
+    }
+
+    /// Adapts the time-out of later surveys to this one, which has ended.
+    pub(super) fn adapt(&self, timeout: &mut Timeout, has_expired: bool) {
+        if let Some(longest) = self.times.iter().map(|(_, took)| *took).max() {
+            timeout.on_answer(longest);
+        }
+        if has_expired {
+            timeout.on_expiry();
+        }
+    }
+
+    /// Waits until the answers are enough, all have come, or the time is over.
+    pub async fn settle(
+        &mut self,
+        links: &mut impl Links,
+        timeout: &mut Timeout,
+        is_enough: impl Fn(&EqualAnswers<Answer>) -> bool,
+    ) {
+        let until = self.began_at + timeout.0;
+        let is_in_time = self.gather(links, until, is_enough).await;
+        self.adapt(timeout, !is_in_time);
+    }
+
+    /// Gives the other learners one more pause.
+    pub async fn linger(&mut self, links: &mut impl Links) {
+        let until = links.now() + PAUSE;
+        self.gather(links, until, |_| false).await;
+    }
+
+    async fn gather(
+        &mut self,
+        links: &mut impl Links,
+        until: Time,
+        is_enough: impl Fn(&EqualAnswers<Answer>) -> bool,
+    ) -> bool {
+        drive(links, |links| {
+            let now = links.now();
+            if self.collect(now) && is_enough(&self.answers) || self.pending.is_empty() {
+                Progress::Done(true)
+            } else if now >= until {
+                Progress::Done(false)
+            } else {
+                Progress::Wait(until)
+            }
+        })
+        .await
+    }
+}
+
+/// Empty for a refusal.
+pub(crate) fn bytes_of(answer: &Answer) -> &[u8] {
+    match &answer.content {
+        Content::Bytes(bytes) => bytes,
+        _ => &[],
+    }
+}
