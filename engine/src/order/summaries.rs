@@ -173,7 +173,7 @@ mod tests {
     fn summary(note: u8, outcome: u8) -> Summary {
         let (before, outcome) = (Digest([7; 32]), Digest([outcome; 32]));
         Summary {
-            note: [note; 36],
+            note: std::array::from_fn(|at| if at <= 32 { note } else { 0 }),
             body_bytes: 1,
             link: Some(Link { before, outcome }),
         }

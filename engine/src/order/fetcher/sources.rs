@@ -93,12 +93,10 @@ impl Sources {
             .min(ROUND_TRIP_MAX)
     }
 
-    /// What an answer of this source takes without a queue.
+    /// What an answer of this source should take without a queue.
     pub fn unqueued(&self, node: NodeId) -> Duration {
-        self.get(node)
-            .round_trip
-            .unwrap_or_default()
-            .max(self.excused())
+        let own = self.get(node).round_trip.unwrap_or_default();
+        self.round_trip().unwrap_or(own.max(ROUND_TRIP_MAX))
     }
 
     /// What this source would take for a piece, as far as that is known.
