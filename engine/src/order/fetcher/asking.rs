@@ -38,21 +38,18 @@ impl<T> Fetcher<T> {
     pub(super) fn hedge(&mut self, links: &mut impl Links, catalog: &impl Catalog) -> Option<Time> {
         loop {
             let next = self.next();
-            let sources = self.sources_for(next).into_iter();
-            let source = sources.min_by_key(|node| self.sources.expected(*node))?;
+            let first = self.transfers.iter().find(|one| one.brings(next))?;
+            let expected = |node: &NodeId| self.sources.expected(*node, first.asked_bytes());
+            let source = self.sources_for(next).into_iter().min_by_key(expected)?;
             let (since, rivals) = self.race()?;
-            let wait = tolerated(self.sources.expected(source)) * (1 << rivals.min(DOUBLINGS_MAX));
-            if links.now() < since + wait {
-                return Some(since + wait);
+            let overdue_at =
+                since + tolerated(expected(&source)) * (1 << rivals.min(DOUBLINGS_MAX));
+            if links.now() < overdue_at {
+                return Some(overdue_at);
             }
-            let end = self
-                .transfers
-                .iter()
-                .find(|one| one.brings(next))?
-                .piece
-                .items
-                .end;
-            let piece = self.sizing.piece(catalog, next..end, self.bounds);
+            let piece = self
+                .sizing
+                .piece(catalog, next..first.piece.items.end, self.bounds);
             self.begin(links, catalog, source, piece);
         }
     }
@@ -80,13 +77,19 @@ impl<T> Fetcher<T> {
     pub(super) fn continue_transfers(&mut self, links: &mut impl Links, catalog: &impl Catalog) {
         let flight = self.sizing.flight_bytes(self.bounds);
         for place in 0..self.transfers.len() {
-            loop {
+            while self.transfers[place].unasked_bytes() > 0 {
                 let transfer = &self.transfers[place];
                 let rest = transfer.unasked_bytes();
-                let bytes = self.sizing.answer_bytes(self.bounds, rest).min(rest);
-                let has_room =
-                    || self.has_quota(transfer.source) && transfer.asked_bytes() + bytes <= flight;
-                if rest == 0 || transfer.questions() > 0 && !has_room() {
+                // Slices of equal length show the pace better than a short last one.
+                let slices = rest.div_ceil(self.sizing.answer_bytes(self.bounds, rest));
+                let bytes = rest.div_ceil(slices);
+                // A competitor for the same item must not take its room.
+                let others = self
+                    .timely()
+                    .filter(|one| one.piece.items != transfer.piece.items);
+                let in_flight: usize = others.chain([transfer]).map(Transfer::asked_bytes).sum();
+                let has_room = self.has_quota(transfer.source) && in_flight + bytes <= flight;
+                if transfer.questions() > 0 && !has_room {
                     break;
                 }
                 self.asked += 1;

@@ -24,8 +24,11 @@ impl<T> Fetcher<T> {
     fn on_outcome(&mut self, place: usize, arrival: &Arrival, outcome: Outcome<T>) {
         let is_late = self.transfers[place].is_late;
         if !matches!(outcome, Outcome::Silence) {
+            // If even the least piece is slow without a queue, the link has become longer.
+            let is_alone = arrival.serial == self.asked && self.transfers.len() == 1;
+            let is_unqueued = is_alone && self.sizing.is_least(arrival.bytes);
             self.sources
-                .on_round_trip(arrival.source, arrival.took, self.sizing.is_least());
+                .on_round_trip(arrival.source, arrival.took, is_unqueued);
         }
         match outcome {
             Outcome::Items(items, room) => {
@@ -37,7 +40,16 @@ impl<T> Fetcher<T> {
                 }
                 self.on_items(asked.start, items);
             }
-            Outcome::Slice => self.measure(arrival, is_late),
+            Outcome::Slice => {
+                self.measure(arrival, is_late);
+                if self
+                    .transfers
+                    .iter()
+                    .any(|other| other.leads(&self.transfers[place]))
+                {
+                    self.transfers.remove(place);
+                }
+            }
             Outcome::Refusal | Outcome::Silence => self.on_missing_answer(place),
             Outcome::Lie => self.give_up(place),
         }
@@ -50,7 +62,8 @@ impl<T> Fetcher<T> {
             took,
             ..
         } = *arrival;
-        self.sources.on_piece(source, took, self.bounds.questions);
+        self.sources
+            .on_piece(source, took, bytes, self.bounds.questions);
         if !is_late {
             self.sizing
                 .on_answer(bytes, took, self.sources.unqueued(source), self.bounds);

@@ -10,6 +10,8 @@ use crate::order::messages::{DECREES_MAX, PIECE_BYTES_MAX};
 
 /// The least piece that it asks for, on a slow link.
 const PIECE_BYTES_MIN: usize = 16 << 10;
+/// What the link can carry is divided into this many answers at least.
+const ANSWERS_MIN: usize = 4;
 /// An answer may queue for one round trip, and for this long.
 const QUEUEING_MAX: Duration = Duration::from_millis(50);
 
@@ -50,8 +52,9 @@ impl Sizing {
             .max(PIECE_BYTES_MIN)
     }
 
-    pub fn is_least(&self) -> bool {
-        self.flight_bytes <= PIECE_BYTES_MIN
+    /// Whether it can ask for no less than an answer of this length.
+    pub fn is_least(&self, bytes: usize) -> bool {
+        self.flight_bytes.max(bytes) <= PIECE_BYTES_MIN
     }
 
     pub fn item_bytes(&self) -> Option<usize> {
@@ -61,8 +64,13 @@ impl Sizing {
     /// The longest answer, if `wanted` bytes would save a further question.
     pub fn answer_bytes(&self, bounds: Bounds, wanted: usize) -> usize {
         let flight = self.flight_bytes(bounds);
-        let usual = (flight / 4).min(bounds.piece_bytes).max(PIECE_BYTES_MIN);
-        usual.max(wanted.min(flight).min(PIECE_BYTES_MAX))
+        let usual = (flight / ANSWERS_MIN)
+            .min(bounds.piece_bytes)
+            .max(PIECE_BYTES_MIN);
+        let longest = (self.flight_bytes / ANSWERS_MIN)
+            .min(flight)
+            .min(PIECE_BYTES_MAX);
+        usual.max(wanted.min(longest))
     }
 
     /// The first of these items. It expects them to fill half an answer, so that few answers are cut.
@@ -97,10 +105,16 @@ impl Sizing {
         round_trip: Duration,
         bounds: Bounds,
     ) {
-        let flight = self.flight_bytes(bounds);
-        self.flight_bytes = match took <= 2 * round_trip + QUEUEING_MAX {
-            true => flight + 3 * bytes,
-            false => flight.saturating_sub(bytes),
+        let (queued, allowed) = (took.saturating_sub(round_trip), round_trip + QUEUEING_MAX);
+        self.flight_bytes = if queued > allowed {
+            self.flight_bytes(bounds).saturating_sub(bytes / 2)
+        } else {
+            let growth = if queued > allowed / 3 {
+                bytes / 2
+            } else {
+                3 * bytes
+            };
+            (self.flight_bytes + growth).min(bounds.window_bytes.saturating_mul(ANSWERS_MIN))
         };
     }
 

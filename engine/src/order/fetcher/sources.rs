@@ -21,6 +21,12 @@ pub(super) fn tolerated(time: Duration) -> Duration {
     time * 3 / 2 + PAUSE
 }
 
+/// The time for `bytes`, if `sent` bytes take this long. Fewer bytes take no less.
+pub(super) fn stretched(time: Duration, sent: usize, bytes: usize) -> Duration {
+    let sixteenths = u16::try_from(16 * bytes / sent.max(1)).unwrap_or(u16::MAX);
+    time * u32::from(sixteenths.max(16)) / 16
+}
+
 #[derive(Debug)]
 pub(super) struct Sources {
     known: BTreeMap<NodeId, Source>,
@@ -37,8 +43,8 @@ pub(super) struct Sources {
 struct Source {
     /// Its shortest time for any answer.
     round_trip: Option<Duration>,
-    /// Its time for the last piece.
-    latest: Option<Duration>,
+    /// Its time for the last piece, and the length of that.
+    latest: Option<(Duration, usize)>,
     /// How many questions it may have in flight.
     quota: usize,
     suspended_until: Time,
@@ -99,14 +105,18 @@ impl Sources {
         self.round_trip().unwrap_or(own.max(ROUND_TRIP_MAX))
     }
 
-    /// What this source would take for a piece, as far as that is known.
-    pub fn expected(&self, node: NodeId) -> Duration {
-        let (source, least) = (self.get(node), self.round_trip().map(|_| self.excused()));
-        source
-            .latest
-            .or(source.round_trip)
-            .max(least)
-            .unwrap_or_default()
+    /// What this source would take for so many bytes, as far as that is known.
+    pub fn expected(&self, node: NodeId, bytes: usize) -> Duration {
+        let source = self.get(node);
+        let least = self
+            .round_trip()
+            .map(|_| self.excused())
+            .unwrap_or_default();
+        let scaled = source.latest.map(|(took, sent)| {
+            // A much shorter piece says little about the rate.
+            least + stretched(took.saturating_sub(least), sent, bytes.min(4 * sent))
+        });
+        scaled.or(source.round_trip).unwrap_or_default().max(least)
     }
 
     pub fn quota(&self, node: NodeId) -> usize {
@@ -139,9 +149,9 @@ impl Sources {
         source.round_trip = Some(earlier.map_or(took, |least| least.min(took)));
     }
 
-    pub fn on_piece(&mut self, node: NodeId, took: Duration, quota_max: usize) {
+    pub fn on_piece(&mut self, node: NodeId, took: Duration, bytes: usize, quota_max: usize) {
         let source = self.known.entry(node).or_default();
-        (source.latest, source.quota) = (Some(took), quota_max.min(source.quota + 2));
+        (source.latest, source.quota) = (Some((took, bytes)), quota_max.min(source.quota + 2));
         source.timeout.on_answer(took);
         self.turn = self.turn.wrapping_add(1);
     }
@@ -152,7 +162,7 @@ impl Sources {
 
     pub fn suspend(&mut self, node: NodeId) {
         let quickest = self.known.values().filter_map(|source| source.latest).min();
-        let round = quickest.unwrap_or_default().max(self.excused()) + PAUSE;
+        let round = quickest.unwrap_or_default().0.max(self.excused()) + PAUSE;
         // Among suspended sources, the one that failed last comes last.
         let others = self.known.values().map(|source| source.suspended_until);
         let until = others.fold(self.now + round * SUSPENDED_ROUND_TRIPS, Time::max);

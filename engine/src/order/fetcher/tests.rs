@@ -95,6 +95,8 @@ struct Link {
     round_trip: Duration,
     bytes_per_s: usize,
     lie: Lie,
+    /// The round trip that the fetcher has measured before.
+    surveyed: Duration,
     /// Every nth answer of each source is lost.
     loses_every: usize,
     now: Time,
@@ -114,6 +116,7 @@ impl Link {
             round_trip: MS * round_trip_ms,
             bytes_per_s,
             lie: Lie::None,
+            surveyed: MS * round_trip_ms,
             loses_every: usize::MAX,
             now: Time(0),
             free_at: Time(0),
@@ -128,7 +131,7 @@ impl Link {
     fn rate(&mut self, bounds: Bounds) -> usize {
         let (items, nodes) = (self.items.clone(), self.view.0.learners());
         let (mut fetcher, mut got) = (Fetcher::new(0, 0, bounds), Vec::new());
-        fetcher.on_round_trips(&[1, 2].map(|node| (NodeId(node), self.round_trip)));
+        fetcher.on_round_trips(&[1, 2].map(|node| (NodeId(node), self.surveyed)));
         let piece = items.0.iter().copied().fold(PIECE_BYTES_MAX, usize::max) + MB / 2;
         while fetcher.next() < items.end() {
             match fetcher.step(self, nodes, &items) {
@@ -277,6 +280,14 @@ fn it_fills_a_narrow_link_without_a_long_queue() {
             );
         }
     }
+}
+
+#[test]
+fn it_fills_a_link_that_has_become_longer() {
+    let mut link = Link::new(&orders(300 * MB)[0].1, 240, 1000 * MB);
+    link.surveyed = MS;
+    let rate = link.rate(Bounds::CLIENT);
+    assert!(rate > 20 * MB, "{rate}");
 }
 
 #[test]

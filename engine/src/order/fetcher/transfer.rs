@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::Catalog;
 use super::ready::ITEM_BYTES;
 use super::sizing::Piece;
-use super::sources::tolerated;
+use super::sources::{stretched, tolerated};
 use crate::order::links::{Asked, Links, Pending, Timeout};
 use crate::order::messages::Content;
 use crate::types::{NodeId, Time};
@@ -121,11 +121,18 @@ impl Transfer {
                 false if other.first == self.piece.items.start => other.bytes,
                 false => self.piece.expected_bytes,
             };
-            let sixteenths = u16::try_from(16 * bytes / other.bytes.max(1)).unwrap_or(u16::MAX);
-            let at_its_rate = other.took * u32::from(sixteenths.max(16)) / 16;
+            let at_its_rate = stretched(other.took, other.bytes, bytes);
             let at = slice.pending.asked_at + tolerated(at_its_rate.max(excused));
             slice.late_at = Some(slice.late_at.map_or(at, |earlier| earlier.min(at)));
         }
+    }
+
+    /// Whether it has more of the same long item, and no other source has overtaken it.
+    pub fn leads(&self, other: &Transfer) -> bool {
+        self.piece.items == other.piece.items
+            && self.unfinished.len() > other.unfinished.len()
+            && !self.is_late
+            && self.late_at().is_none()
     }
 
     /// When it will become late.
