@@ -11,8 +11,8 @@ use super::{Catalog, Fetcher};
 use crate::order::links::Links;
 use crate::types::{NodeId, NodeSet, Time};
 
-/// Each source that could show the pace doubles the wait before another one is asked, so often.
-const DOUBLINGS_MAX: usize = 3;
+/// Each source that could show the pace doubles the wait before another one is asked. This many count.
+const RIVALS_MAX: usize = 3;
 
 impl<T> Fetcher<T> {
     /// Asks for the first items that nobody brings. Only the next item is exempt from the bounds.
@@ -42,8 +42,10 @@ impl<T> Fetcher<T> {
             let expected = |node: &NodeId| self.sources.expected(*node, first.asked_bytes());
             let source = self.sources_for(next).into_iter().min_by_key(expected)?;
             let (since, rivals) = self.race()?;
-            let overdue_at =
-                since + tolerated(expected(&source)) * (1 << rivals.min(DOUBLINGS_MAX));
+            // If several sources are slow with the same item, the link is narrow, and more copies harm.
+            let copies = self.timely().filter(|one| one.brings(next)).skip(1).count();
+            let doublings = rivals.min(RIVALS_MAX) + 2 * copies.min(RIVALS_MAX);
+            let overdue_at = since + tolerated(expected(&source)) * (1 << doublings);
             if links.now() < overdue_at {
                 return Some(overdue_at);
             }
