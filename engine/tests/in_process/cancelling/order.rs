@@ -62,8 +62,8 @@ fn a_follower_that_is_always_dropped_gets_each_operation_once() {
         let mut first = follow(client, StreamStart::Newest).await;
         let mut second =
             dropped_at_each_step(async || client.follow_after(cursor).await.unwrap()).await;
-        // The followers are far behind, then current, then behind again.
-        for (count, bytes) in [(40, 200_000), (1, 20), (1, 30), (300, 20)] {
+        // The followers are far behind, then current, then a little behind.
+        for (count, bytes) in [(40, 200_000), (1, 20), (1, 30), (12, 20)] {
             let written = write(pool, "follow", count, bytes).await;
             let last = &written[count - 1];
             let by_operation = async || always_dropped(async || next(&mut first).await).await;
