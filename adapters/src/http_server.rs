@@ -28,6 +28,9 @@ const CONNECTIONS_MAX: usize = 4096;
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Serves `routes` for ever.
+///
+/// # Cancel safety
+/// A drop closes the listener. Each HTTP connection ends after its present response.
 pub async fn serve(listener: TcpListener, routes: Router) {
     serve_until(
         listener,

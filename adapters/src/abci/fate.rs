@@ -20,6 +20,9 @@ pub enum BlockFate {
 ///
 /// # Errors
 /// [`ReadError`].
+///
+/// # Cancel safety
+/// A drop changes nothing. The next call starts over.
 pub async fn block_fate(client: &Client, height: u64) -> Result<Option<BlockFate>, ReadError> {
     let limit = client.cluster().configuration.limits().reply_bytes_max;
     let question = Question::Record {

@@ -44,6 +44,9 @@ use self::connection::{Connection, Shared};
 use twostep_engine::client::SessionPool;
 
 /// Serves clients for ever. With a `password`, they must send it first.
+///
+/// # Cancel safety
+/// A drop closes the listener. Tasks of the runtime continue to serve the open connections.
 pub async fn serve(listener: TcpListener, sessions: Arc<SessionPool>, password: Option<Vec<u8>>) {
     let shared = Arc::new(Shared::new(sessions, password));
     for id in 1.. {

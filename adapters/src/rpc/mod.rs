@@ -61,6 +61,10 @@ pub struct RpcOptions {
 ///
 /// # Errors
 /// If the listener has no address.
+///
+/// # Cancel safety
+/// A drop closes the listener. Each HTTP connection ends after its present response. WebSockets and
+/// the tasks that follow the chain continue.
 pub async fn serve(
     listener: TcpListener,
     sessions: Arc<SessionPool>,

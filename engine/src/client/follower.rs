@@ -61,6 +61,9 @@ impl Client {
     ///
     /// # Errors
     /// [`FollowError`].
+    ///
+    /// # Cancel safety
+    /// A drop changes nothing. The next call starts over.
     pub async fn follow(&self, start: StreamStart) -> Result<Follower<'_>, FollowError> {
         self.follow_wanting(start, Some(1)).await
     }
@@ -132,6 +135,9 @@ impl Client {
     ///
     /// # Errors
     /// [`FollowError`].
+    ///
+    /// # Cancel safety
+    /// A drop changes nothing. The next call starts over.
     pub async fn follow_after(&self, cursor: Cursor) -> Result<Follower<'_>, FollowError> {
         let cursor = self.check_cursor(cursor)?;
         let wanted = cursor.decree;
@@ -147,11 +153,13 @@ impl Client {
 }
 
 impl Follower<'_> {
-    /// Waits for the next operations, at least one. f+1 learners vouch for them. If you drop the
-    /// future, no operation is lost.
+    /// Waits for the next operations, at least one. f+1 learners vouch for them.
     ///
     /// # Errors
     /// [`FollowError`].
+    ///
+    /// # Cancel safety
+    /// A drop loses nothing. The next call continues where this one stopped.
     pub async fn next(&mut self) -> Result<Vec<OrderedOperation>, FollowError> {
         loop {
             let operations = self.advance().await?;
@@ -197,6 +205,9 @@ impl Follower<'_> {
     ///
     /// # Errors
     /// [`FollowError`]; `Unsupported` in protocol version 1.
+    ///
+    /// # Cancel safety
+    /// As for [`next`](Self::next).
     pub async fn next_decrees(&mut self) -> Result<Vec<OrderedDecree>, FollowError> {
         if self.pages.is_some() {
             return Err(FollowError::Unsupported);

@@ -15,7 +15,7 @@ use crate::types::Decree;
 /// answer to the same question.
 #[derive(Debug)]
 pub(super) struct PageFollower<'a> {
-    asker: Asker<'a>,
+    reads: PageReads<'a>,
     position: Position,
     /// The newest decree that it knows to be executed.
     newest: u64,
@@ -29,7 +29,7 @@ pub(super) struct PageFollower<'a> {
 
 /// Asks one question at a time. Its read and its pause outlive a dropped future.
 #[derive(Debug)]
-struct Asker<'a> {
+struct PageReads<'a> {
     client: &'a Client,
     pause: Option<Delay>,
     sent: Option<SentRead>,
@@ -40,7 +40,7 @@ impl<'a> PageFollower<'a> {
     /// Without a `decree`, it begins with the oldest one.
     pub fn new(client: &'a Client, decree: Option<u64>, newest: u64) -> PageFollower<'a> {
         PageFollower {
-            asker: Asker::new(client),
+            reads: PageReads::new(client),
             position: Position::at(decree.unwrap_or(1)),
             newest,
             seeks_oldest: decree.is_none(),
@@ -59,12 +59,12 @@ impl<'a> PageFollower<'a> {
         loop {
             self.finish_search().await?;
             while self.position.decree > self.newest {
-                self.newest = self.asker.newest(Freshness::Stale).await?;
+                self.newest = self.reads.newest(Freshness::Stale).await?;
                 if self.position.decree > self.newest {
-                    self.asker.delay_next_question();
+                    self.reads.delay_next_question();
                 }
             }
-            let Some(page) = self.asker.page(self.position, self.newest).await? else {
+            let Some(page) = self.reads.page(self.position, self.newest).await? else {
                 if !self.seeks_oldest {
                     return Err(FollowError::Gone(Decree(self.position.decree)));
                 }
@@ -84,7 +84,7 @@ impl<'a> PageFollower<'a> {
         };
         while *gone + 1 < *kept {
             let middle = gone.midpoint(*kept);
-            match self.asker.page(Position::at(middle), 0).await? {
+            match self.reads.page(Position::at(middle), 0).await? {
                 Some(_) => *kept = middle,
                 None => *gone = middle,
             }
@@ -97,12 +97,12 @@ impl<'a> PageFollower<'a> {
 
 /// The newest decree. Later reads see no older state.
 pub(super) async fn newest(client: &Client, freshness: Freshness) -> Result<u64, FollowError> {
-    Asker::new(client).newest(freshness).await
+    PageReads::new(client).newest(freshness).await
 }
 
-impl<'a> Asker<'a> {
-    fn new(client: &'a Client) -> Asker<'a> {
-        Asker {
+impl<'a> PageReads<'a> {
+    fn new(client: &'a Client) -> PageReads<'a> {
+        PageReads {
             client,
             pause: None,
             sent: None,

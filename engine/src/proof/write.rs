@@ -82,6 +82,9 @@ struct Prover<'a> {
 ///
 /// # Errors
 /// [`ProofError`]. What was written so far proves nothing.
+///
+/// # Cancel safety
+/// After a drop, discard what `out` has got. The next call starts over.
 pub async fn write(
     (client, folder): (&Client, &ClientFolder),
     start: StreamStart,

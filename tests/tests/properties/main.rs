@@ -1,6 +1,7 @@
 //! Properties of single parts: bytes, journals, quorums, checkers, passive agents and the sources.
 
 mod batch_properties;
+mod cancel_safety;
 mod golden;
 mod imports;
 mod journal;
