@@ -16,6 +16,7 @@ import lasting
 import loads
 import ordering
 import peers
+import replicas
 from tables import Rows, replace, table
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -30,6 +31,7 @@ TABLES: dict[str, tuple[str, Callable[[], Rows]]] = {
     "peers": ("system, and calls in flight", peers.on_loopback),
     "peers-links": ("system, and links", peers.on_slow_links),
     "order": ("what", ordering.figures),
+    "replicas": ("each way", replicas.figures),
     "upkeep": ("what", lasting.figures),
     "gateway": ("`redis-benchmark`", gateway.figures),
     "cometbft": ("application", cometbft.figures),

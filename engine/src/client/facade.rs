@@ -29,6 +29,7 @@ use super::inbox::Inbox;
 use super::order_questions::{Asker, HOLDS_MAX, Hold, OrderQuestion};
 use super::order_timeout::OrderTimeout;
 use super::pipelines::{NewPipeline, PipelineHandle};
+use super::read_ahead::Shares;
 use super::service::{
     AdminError, Answer, Call, CallError, CallKind, ClientOptions, Command, Committed, ConnectError,
     Read, ReadError, SentRead, SessionError, serve,
@@ -51,8 +52,7 @@ pub struct Client {
     /// The session for questions that the cluster has to order.
     reader: Mutex<Option<Arc<Session>>>,
     pub(super) order_timeout: OrderTimeout,
-    /// Each follower that is behind has a clone, so that they can share their memory.
-    pub(super) lagging_followers: Arc<()>,
+    pub(super) read_ahead: Shares,
     pub(super) holds: Holds,
     /// How long one call, or the opening of a session, may take.
     pub(super) call_timeout: Duration,
@@ -145,7 +145,7 @@ impl Client {
             thread: Some(thread),
             reader: Mutex::new(None),
             order_timeout: OrderTimeout::new(),
-            lagging_followers: Arc::default(),
+            read_ahead: Shares::default(),
             call_timeout,
         })
     }

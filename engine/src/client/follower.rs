@@ -41,7 +41,8 @@ pub struct OrderedDecree {
 
 /// Gets each executed operation once, in the agreed order. Nothing in the cluster waits for it.
 ///
-/// While it is behind, it reads up to 32 MiB ahead. The followers of one client share 64 MiB for that.
+/// While it is behind, it reads up to 32 MiB ahead. The followers of one client share 64 MiB for that,
+/// and each one has at least 1 MiB.
 #[derive(Debug)]
 pub struct Follower<'a> {
     /// In protocol version 1 it takes the place of `following`.
@@ -99,10 +100,7 @@ impl Client {
     ) -> Result<Follower<'_>, FollowError> {
         let mut follower = self.new_follower(start, wanted, reached);
         if follower.pages.is_none() {
-            // Its owner may want only the first decree, or a smaller window.
-            follower.following.reader.fetcher.bounds.reads_ahead = false;
             follower.first = follower.read_once().await?;
-            follower.following.reader.fetcher.bounds.reads_ahead = true;
         }
         Ok(follower)
     }

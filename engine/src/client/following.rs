@@ -1,26 +1,22 @@
 //! Gets the next decrees for a follower or a mirror. It asks for old ones, and learners send it new ones.
 //! Where they cannot, it polls. All its progress is in its fields, so its futures may be dropped at any time.
 
-use std::sync::Arc;
-
 use super::facade::Client;
 use super::held_question::HeldQuestion;
 use super::long_wait::LongWait;
 use super::order_links::OrderLinks;
+use super::read_ahead::Share;
 use super::timer;
 use crate::execution::notes::ExecutedDecree;
 use crate::order::fetcher::Bounds;
 use crate::order::held::RENEW_EVERY;
 use crate::order::links::{Links, drive};
-use crate::order::messages::PIECE_BYTES_MAX;
 use crate::order::reader::{Missing, Reader};
 use crate::order::tail::{PAUSE, POLL_PAUSE_MAX, Tail, TailStep};
 use crate::types::Time;
 
 /// Each time that this many polls have found nothing, a follower lengthens its pause by the first one.
 const POLLS_ALIKE: u32 = 25;
-/// The windows of all followers of a client that are behind. Each one may have a piece, though.
-const SHARED_BYTES: usize = 64 << 20;
 
 #[derive(Debug)]
 pub(crate) struct Following<'a> {
@@ -31,7 +27,10 @@ pub(crate) struct Following<'a> {
     asks_at: Option<Time>,
     window_bytes: usize,
     /// While it is behind.
-    share: Option<Arc<()>>,
+    share: Option<Share>,
+    /// When it last gave decrees to its owner, until the next call.
+    delivered_at: Option<Time>,
+
     /// While it is current. Also when the follower last took its answers.
     tail: Option<(Tail, HeldQuestion, Time)>,
     /// The same without held questions: how often it has polled since the last decree.
@@ -48,6 +47,7 @@ impl<'a> Following<'a> {
             asks_at: None,
             window_bytes: Bounds::CLIENT.window_bytes,
             share: None,
+            delivered_at: None,
             tail: None,
             polls: None,
             wait: LongWait::default(),
@@ -57,16 +57,14 @@ impl<'a> Following<'a> {
     pub fn go_to(&mut self, next: u64) {
         self.reader.go_to(next);
         (self.tail, self.polls, self.asks_at) = (None, None, None);
+        self.share = None;
     }
 
     pub fn set_window(&mut self, bytes: usize) {
-        let sharers = self
-            .share
-            .as_ref()
-            .map_or(1, |it| Arc::strong_count(it) - 1);
-        let share = (SHARED_BYTES / sharers.max(1)).max(PIECE_BYTES_MAX);
-        self.window_bytes = bytes;
-        self.reader.fetcher.bounds.window_bytes = bytes.min(share);
+        (self.window_bytes, self.share) = (bytes, None);
+        let take = || Share::take(&self.client.read_ahead, bytes);
+        self.share = self.reader.is_behind().then(take);
+        self.reader.fetcher.bounds.window_bytes = self.share.as_ref().map_or(bytes, |it| it.bytes);
         self.reader.fetcher.keep_to_window();
     }
 
@@ -77,10 +75,17 @@ impl<'a> Following<'a> {
 
     /// The next decrees. After some seconds without any it returns none. See [`Reader::read`].
     pub async fn read(&mut self, is_patient: bool) -> Result<Vec<ExecutedDecree>, Missing> {
+        if let Some(delivered_at) = self.delivered_at.take()
+            && self.links.now().since(delivered_at) > RENEW_EVERY * 2
+        {
+            // What it has read ahead may have expired, or be withheld by now.
+            self.go_to(self.reader.next_decree());
+        }
         let decrees = match self.read_tail().await {
             Some(decrees) => decrees,
             None => self.ask(is_patient).await?,
         };
+        self.share.take_if(|_| !self.reader.is_behind());
         self.wait.on_read(&self.reader, !decrees.is_empty());
         Ok(decrees)
     }
@@ -116,14 +121,13 @@ impl<'a> Following<'a> {
         let now = self.links.now();
         let begins_at = *self.asks_at.get_or_insert(now + pause.unwrap_or_default());
         timer::sleep(begins_at.since(now)).await;
+        // So the first read brings one piece. Its owner may want no more, or a smaller window.
+        self.reader.fetcher.bounds.reads_ahead = self.share.is_some();
         let read = drive(&mut self.links, |links| self.reader.step(links, is_patient)).await;
         self.asks_at = None;
-        self.share = self
-            .reader
-            .is_behind()
-            .then(|| Arc::clone(&self.client.lagging_followers));
         self.set_window(self.window_bytes);
         let decrees = read?;
+        self.delivered_at = (!decrees.is_empty()).then(|| self.links.now());
         if self.reader.is_behind() && !decrees.is_empty() {
             self.tail.take_if(|(tail, ..)| !tail.is_held());
             self.polls = None;

@@ -53,6 +53,7 @@ pub(crate) mod pipeline;
 mod pipelines;
 mod pool;
 pub(crate) mod producer;
+mod read_ahead;
 mod reads;
 pub(crate) mod saved_state;
 mod sender;

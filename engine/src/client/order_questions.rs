@@ -98,7 +98,6 @@ pub(super) struct OrderQuestions {
 
 impl OrderQuestions {
     pub fn ask(&mut self, client: &mut ClientTurn<'_>, mut asked: OrderQuestion) {
-        self.waiting.retain(|_, one| one.asker.is_waiting());
         asked
             .permit
             .take_if(|_| matches!(asked.asker, Asker::Reader { .. }));
@@ -131,8 +130,9 @@ impl OrderQuestions {
         link.is_some()
     }
 
-    /// Ends the questions whose link is gone. Call it before the questions of a turn.
+    /// Ends the questions whose asker or link is gone. Call it before the questions of a turn.
     pub fn turn(&mut self, client: &mut ClientTurn<'_>) {
+        self.waiting.retain(|_, one| one.asker.is_waiting());
         let lost = self
             .links
             .extract_if(.., |node, link| client.link_to(*node) != Some(*link));

@@ -23,6 +23,9 @@ impl Client {
     ///
     /// # Errors
     /// If the file cannot be written, or the learners drop the snapshot meanwhile. Then try again.
+    ///
+    /// # Cancel safety
+    /// A drop leaves `file` as it was, and removes the unfinished copy. The next call starts over.
     pub async fn fetch_snapshot(&self, file: &Path) -> io::Result<Option<SavedState>> {
         fetch_snapshot_after(&mut OrderLinks::new(self), Decree::NONE, file).await
     }

@@ -11,6 +11,7 @@ use super::error::MirrorError;
 use crate::client::{Answer, ReadError};
 use crate::disk::lock;
 use crate::execution::state_machine::StateMachine;
+use crate::order::reader::Reader;
 use crate::order::replay::Replay;
 use crate::types::{Decree, Digest};
 
@@ -140,12 +141,11 @@ impl<S: StateMachine> MirrorHandle<S> {
     }
 
     /// The learners have just said how far they are.
-    pub(super) fn on_survey(&self, reached: Option<u64>) {
+    pub(super) fn on_survey(&self, reader: &Reader) {
         let mut progress = lock(&self.0.progress);
-        progress.reached = reached;
-        progress.goal = progress
-            .goal
-            .or(reached.map(|reached| (reached, Instant::now())));
+        progress.reached = reader.reached;
+        let end = reader.reached.filter(|_| !reader.may_be_far_behind());
+        progress.goal = progress.goal.or(end.map(|end| (end, Instant::now())));
     }
 
     pub(super) fn has_state(&self) -> bool {

@@ -206,7 +206,7 @@ impl<S: StateMachine> Mirror<S> {
         following: &mut Following<'_>,
     ) -> Result<(), MirrorError> {
         let read = following.read(true).await;
-        self.handle.on_survey(following.reader.reached);
+        self.handle.on_survey(&following.reader);
         let decrees = match read {
             Ok(decrees) => decrees,
             Err(Missing::Withheld) => return Err(FollowError::Withheld.into()),

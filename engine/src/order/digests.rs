@@ -14,7 +14,7 @@ use crate::types::{NodeSet, Time};
 
 /// When the leader is asked if nobody else answers.
 const SILENCE_MAX: Duration = Duration::from_millis(500);
-/// When to ask a learner again that had not come as far as another one.
+/// When to ask a learner again that was busy, or had not come as far as another one.
 const AGAIN_AFTER: Duration = Duration::from_millis(100);
 
 #[derive(Debug)]
@@ -23,7 +23,7 @@ pub(super) struct DigestSurvey {
     pub survey: Survey,
     /// The agreed digests, from the decree of the question on.
     pub row: Vec<NoteDigest>,
-    /// Those that have sent no more than these, in any answer.
+    /// Those that have sent some digests, but no more than these, in any answer.
     exhausted: NodeSet,
     /// Answers count only in their epoch: its liars may be a quorum of another one.
     epoch: u32,
@@ -86,7 +86,10 @@ impl DigestSurvey {
         } else if is_answered || now >= self.widened_at + timeout.0 {
             return Progress::Done(());
         }
-        let (until, lagging) = (self.widened_at + timeout.0, self.lagging());
+        let (until, lagging) = (
+            self.widened_at + timeout.0,
+            self.lagging().union(self.survey.busy),
+        );
         if self.spared.is_empty() && (lagging.is_empty() || self.is_heard()) {
             return Progress::Wait(until);
         }
@@ -104,7 +107,11 @@ impl DigestSurvey {
 
     /// Whether it waits only for learners that have answered before.
     fn is_heard(&self) -> bool {
-        let heard = self.survey.answers.senders(|_| true);
+        let heard = self
+            .survey
+            .answers
+            .senders(|_| true)
+            .union(self.survey.busy);
         self.survey.awaited().minus(heard).is_empty()
     }
 
@@ -113,13 +120,15 @@ impl DigestSurvey {
         let at = |place: usize| answers.agreed(quorum, |one| digests(one).get(place).copied());
         let more = (self.row.len()..).map_while(at);
         self.row.extend(more.map(|(digest, _)| digest));
-        let ends_within = |one: &Answer| digests(one).len() <= self.row.len();
+        let ends_within = |one: &Answer| (1..=self.row.len()).contains(&digests(one).len());
         self.exhausted = self.exhausted.union(answers.senders(ends_within));
     }
 
     fn is_settled(&self) -> bool {
         if !self.row.is_empty() {
-            return self.exhausted.len() >= self.quorum;
+            let has_no_more = |one: &Answer| digests(one).len() <= self.row.len();
+            let others = self.learners - self.survey.answers.senders(has_no_more).len();
+            return self.exhausted.len() >= self.quorum || others < self.quorum;
         }
         self.learners - self.lagging().len() < self.quorum
             || self.is_withheld()

@@ -95,6 +95,11 @@ impl Reader {
             .is_some_and(|reached| reached < self.next_decree())
     }
 
+    /// Whether the order may be much longer than `reached` says, which a liar can keep low.
+    pub(crate) fn may_be_far_behind(&self) -> bool {
+        self.horizon >= self.agreed.end()
+    }
+
     pub(super) fn is_fetching(&self) -> bool {
         self.next_decree() < self.agreed.end()
     }
@@ -220,6 +225,7 @@ impl Reader {
         self.horizon = if is_full { ended.claimed() } else { 0 };
         if count > 0 {
             self.agreed.extend(&ended.row);
+            self.turn = self.turn.wrapping_add(1);
             // Learners cut their answers short where the notes are long.
             let fitting = count * NOTE_BYTES_MAX as u64 / 2 / notes.max(1) as u64;
             (self.stride, self.fruitless) = (fitting.clamp(1, DECREES_MAX), 0);

@@ -14,6 +14,8 @@ pub(crate) struct Survey {
     pending: Vec<(NodeId, Pending)>,
     /// A busy learner has none.
     pub answers: EqualAnswers<Answer>,
+    /// Those whose last word was that they are busy.
+    pub(super) busy: NodeSet,
     /// How long each answer took.
     pub times: Vec<(NodeId, Duration)>,
 }
@@ -26,6 +28,7 @@ impl Survey {
             pending: Vec::new(),
             answers: EqualAnswers::default(),
             times: Vec::new(),
+            busy: NodeSet::EMPTY,
         };
         survey.ask(links, nodes);
         survey
@@ -50,12 +53,16 @@ impl Survey {
             let Some(at) = pending.ended_at(now) else {
                 return true;
             };
-            if let Some(answer) = pending
-                .take_answer()
-                .filter(|it| it.content != Content::Busy)
-            {
-                self.times.push((*node, at.since(pending.asked_at)));
-                self.answers.add(*node, answer);
+            match pending.take_answer() {
+                Some(answer) if answer.content == Content::Busy => {
+                    self.busy.insert(*node);
+                }
+                Some(answer) => {
+                    self.busy.remove(*node);
+                    self.times.push((*node, at.since(pending.asked_at)));
+                    self.answers.add(*node, answer);
+                }
+                None => {}
             }
             false
         });
@@ -64,8 +71,9 @@ impl Survey {
 
     /// Adapts the time-out of later surveys to this one, which has ended.
     pub(super) fn adapt(&self, timeout: &mut Timeout, has_expired: bool) {
-        if let Some(longest) = self.times.iter().map(|(_, took)| *took).max() {
-            timeout.on_answer(longest);
+        // A liar could stretch the longest time.
+        if let Some(shortest) = self.times.iter().map(|(_, took)| *took).min() {
+            timeout.on_answer(shortest);
         }
         if has_expired {
             timeout.on_expiry();
@@ -77,7 +85,7 @@ impl Survey {
         &mut self,
         links: &mut impl Links,
         timeout: &mut Timeout,
-        is_enough: impl Fn(&EqualAnswers<Answer>) -> bool,
+        is_enough: impl FnMut(&EqualAnswers<Answer>) -> bool,
     ) {
         let until = self.began_at + timeout.0;
         let is_in_time = self.gather(links, until, is_enough).await;
@@ -94,7 +102,7 @@ impl Survey {
         &mut self,
         links: &mut impl Links,
         until: Time,
-        is_enough: impl Fn(&EqualAnswers<Answer>) -> bool,
+        mut is_enough: impl FnMut(&EqualAnswers<Answer>) -> bool,
     ) -> bool {
         drive(links, |links| {
             let now = links.now();

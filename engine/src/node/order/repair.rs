@@ -12,7 +12,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tracing::{info, warn};
@@ -23,6 +23,7 @@ use super::part_writer::{NOTES_BYTES_MAX, PartWriter};
 use super::repair_pace::RepairPace;
 use super::retention::Retention;
 use super::upkeep::Upkeep;
+use crate::configuration::Configuration;
 use crate::disk::lock;
 use crate::equal_answers::EqualAnswers;
 use crate::execution::link::Summary;
@@ -289,31 +290,41 @@ impl Repair<'_> {
         let (links, epoch) = (&mut &*self.upkeep, self.upkeep.order.configuration());
         let asked = Asked::Inquiry(Inquiry::Certificates { from, below });
         let mut survey = Survey::new(links, self.peers, asked);
-        let has_checkpoint = from.next_multiple_of(epoch.limits().checkpoint_every) < below;
-        let counts = |answer: &Answer| !has_checkpoint || bytes_of(answer).len() > 1;
-        let is_enough =
-            |answers: &EqualAnswers<_>| answers.senders(counts).len() >= epoch.quorums().reply;
+        let (every, quorum) = (epoch.limits().checkpoint_every, epoch.quorums().reply);
+        let due = (from.div_ceil(every)..below.div_ceil(every)).map(|number| number * every);
+        let epochs = lock(&self.upkeep.order.configurations).clone();
+        let mut valid = BTreeMap::new();
+        let is_enough = |answers: &EqualAnswers<Answer>| {
+            add_certificates(&mut valid, answers, &epochs, &decrees);
+            // Learners may have skipped a checkpoint.
+            due.clone().all(|decree| valid.contains_key(&decree))
+                || answers.senders(|one| bytes_of(one).len() > 1).len() >= quorum
+        };
         survey.settle(links, &mut self.timeout, is_enough).await;
         survey.linger(links).await;
-        let (epochs, mut valid) = (
-            lock(&self.upkeep.order.configurations).clone(),
-            BTreeMap::new(),
-        );
-        for list in survey.answers.iter().map(bytes_of) {
-            for (decree, bytes) in
-                postcard::from_bytes::<Vec<(u64, Vec<u8>)>>(list).unwrap_or_default()
-            {
-                if !decrees.contains(&decree) || valid.contains_key(&decree) {
-                    continue;
-                }
-                if read_certificate(&epochs, &bytes).is_none_or(|it| it.decree.0 != decree) {
-                    // A liar costs one check.
-                    break;
-                }
-                valid.insert(decree, bytes);
-            }
-        }
+        add_certificates(&mut valid, &survey.answers, &epochs, &decrees);
         valid
+    }
+}
+
+fn add_certificates(
+    valid: &mut BTreeMap<u64, Vec<u8>>,
+    answers: &EqualAnswers<Answer>,
+    epochs: &[Arc<Configuration>],
+    decrees: &Range<u64>,
+) {
+    for list in answers.iter().map(bytes_of) {
+        for (decree, bytes) in postcard::from_bytes::<Vec<(u64, Vec<u8>)>>(list).unwrap_or_default()
+        {
+            if !decrees.contains(&decree) || valid.contains_key(&decree) {
+                continue;
+            }
+            if read_certificate(epochs, &bytes).is_none_or(|it| it.decree.0 != decree) {
+                // A liar costs one check.
+                break;
+            }
+            valid.insert(decree, bytes);
+        }
     }
 }
 

@@ -9,7 +9,7 @@ use super::sources::tolerated;
 use super::transfer::Transfer;
 use super::{Catalog, Fetcher};
 use crate::order::links::Links;
-use crate::types::{NodeId, NodeSet, Time};
+use crate::types::{NodeId, Time};
 
 /// Each source that could show the pace doubles the wait before another one is asked. This many count.
 const RIVALS_MAX: usize = 3;
@@ -20,7 +20,13 @@ impl<T> Fetcher<T> {
         let wanted = self.next()..catalog.end();
         while let Some(missing) = self.covered().gaps(&wanted).next() {
             let sources = self.sources_for(missing.start).into_iter();
-            let least_busy = |node: &NodeId| (!self.has_quota(*node), self.questions_to(*node));
+            let least_busy = |node: &NodeId| {
+                let questions = self.questions_to(*node) as u128 + 1;
+                (
+                    !self.has_quota(*node),
+                    self.sources.cost(*node).as_nanos() * questions,
+                )
+            };
             let Some(source) = sources.min_by_key(least_busy) else {
                 return;
             };
@@ -79,7 +85,7 @@ impl<T> Fetcher<T> {
     pub(super) fn continue_transfers(&mut self, links: &mut impl Links, catalog: &impl Catalog) {
         let flight = self.sizing.flight_bytes(self.bounds);
         for place in 0..self.transfers.len() {
-            while self.transfers[place].unasked_bytes() > 0 {
+            while self.transfers[place].unasked_bytes() > 0 && self.reserve(place) {
                 let transfer = &self.transfers[place];
                 let rest = transfer.unasked_bytes();
                 // Slices of equal length show the pace better than a short last one.
@@ -98,6 +104,15 @@ impl<T> Fetcher<T> {
                 self.transfers[place].ask(links, catalog, self.asked, bytes);
             }
         }
+    }
+
+    /// A claimed length displaces other items only once its item is the next one.
+    fn reserve(&mut self, place: usize) -> bool {
+        let room = match self.transfers[place].brings(self.next()) {
+            true => usize::MAX,
+            false => self.bounds.window_bytes.saturating_sub(self.held_bytes()),
+        };
+        self.transfers[place].reserve(room)
     }
 
     fn begin(
@@ -125,11 +140,7 @@ impl<T> Fetcher<T> {
     }
 
     fn sources_for(&self, number: u64) -> Vec<NodeId> {
-        let failed = self
-            .failures
-            .get(&number)
-            .copied()
-            .unwrap_or(NodeSet::EMPTY);
+        let failed = self.failures.excluded(number, self.sources.now);
         self.sources
             .preferred(failed.union(self.senders_of(number)))
     }

@@ -12,6 +12,7 @@
 //! *Memory.* The window, and the next item once for each source that competes for it.
 
 mod asking;
+mod failures;
 mod ready;
 mod receiving;
 mod sizing;
@@ -22,6 +23,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
+use self::failures::Failures;
 use self::ready::{ITEM_BYTES, Ready};
 use self::sizing::Sizing;
 use self::sources::Sources;
@@ -84,8 +86,7 @@ pub(crate) struct Fetcher<T> {
     transfers: Vec<Transfer>,
     sources: Sources,
     sizing: Sizing,
-    /// Who has failed to send an item.
-    failures: BTreeMap<u64, NodeSet>,
+    failures: Failures,
     /// Who has ended an answer before an item, and how many bytes of room it had left.
     cuts: BTreeMap<u64, (NodeId, usize)>,
     /// How many questions it has asked.
@@ -101,7 +102,7 @@ impl<T> Fetcher<T> {
             transfers: Vec::new(),
             sources: Sources::new(turn),
             sizing: Sizing::default(),
-            failures: BTreeMap::new(),
+            failures: Failures::default(),
             cuts: BTreeMap::new(),
             asked: 0,
         }
@@ -120,7 +121,7 @@ impl<T> Fetcher<T> {
     /// Forgets all items, but not what it knows of the sources and the link.
     pub fn go_to(&mut self, next: u64) {
         self.ready = Ready::new(next);
-        self.failures.clear();
+        self.failures = Failures::default();
         self.cuts.clear();
         self.forget_transfers();
     }
@@ -191,14 +192,14 @@ impl<T> Fetcher<T> {
         self.sources.enter(nodes, &links.view(), now);
         self.take_answers(catalog, now);
         let items = self.deliver();
+        self.continue_transfers(links, catalog);
         if items.is_empty() || self.bounds.reads_ahead {
             self.ask_for_missing(links, catalog);
         }
-        self.keep_to_window();
-        self.continue_transfers(links, catalog);
         let overdue_at = items.is_empty().then(|| self.hedge(links, catalog));
         self.keep_to_window();
-        if !items.is_empty() || self.senders_of(self.next()).is_empty() {
+        let retry_at = self.failures.retry_at(self.next(), now);
+        if !items.is_empty() || self.senders_of(self.next()).is_empty() && retry_at.is_none() {
             return Progress::Done(items);
         }
         let due = |one: &Transfer| one.due_at(self.sources.timeout(one.source));
@@ -206,7 +207,8 @@ impl<T> Fetcher<T> {
             .transfers
             .iter()
             .filter_map(due)
-            .chain(overdue_at.flatten());
+            .chain(overdue_at.flatten())
+            .chain(retry_at);
         Progress::Wait(times.min().expect("a question is in flight"))
     }
 
@@ -215,7 +217,7 @@ impl<T> Fetcher<T> {
             .ready
             .take(self.bounds.piece_bytes.min(self.bounds.window_bytes));
         let next = self.next();
-        self.failures.retain(|number, _| *number >= next);
+        self.failures.forget_below(next);
         self.cuts.retain(|number, _| *number >= next);
         // Any other needless answer is on its way, and will show the pace of its source.
         self.transfers.retain(|one| {

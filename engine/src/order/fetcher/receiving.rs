@@ -50,8 +50,9 @@ impl<T> Fetcher<T> {
                     self.transfers.remove(place);
                 }
             }
-            Outcome::Refusal | Outcome::Silence => self.on_missing_answer(place),
-            Outcome::Lie => self.give_up(place),
+            Outcome::Refusal | Outcome::Silence => self.on_missing_answer(place, None),
+            Outcome::Busy => self.on_missing_answer(place, Some(self.sources.now)),
+            Outcome::Lie => self.give_up(place, None),
         }
     }
 
@@ -106,26 +107,26 @@ impl<T> Fetcher<T> {
                 if !transfer.is_late && !self.ready.has_all(&transfer.piece.items) {
                     self.sizing.on_loss(self.bounds);
                 }
-                self.on_missing_answer(place);
+                self.on_missing_answer(place, None);
             }
         }
         silent.iter().for_each(|node| self.sources.on_expiry(node));
     }
 
-    fn on_missing_answer(&mut self, place: usize) {
+    fn on_missing_answer(&mut self, place: usize, busy_at: Option<Time>) {
         let transfer = &mut self.transfers[place];
         if transfer.retries() {
             transfer.is_late = true;
             self.sources.suspend(transfer.source);
         } else {
-            self.give_up(place);
+            self.give_up(place, busy_at);
         }
     }
 
-    fn give_up(&mut self, place: usize) {
+    fn give_up(&mut self, place: usize, busy_at: Option<Time>) {
         let transfer = self.transfers.remove(place);
-        let failed = self.failures.entry(transfer.piece.items.start);
-        failed.or_insert(NodeSet::EMPTY).insert(transfer.source);
+        self.failures
+            .add(transfer.piece.items.start, transfer.source, busy_at);
         self.sources.suspend(transfer.source);
     }
 }

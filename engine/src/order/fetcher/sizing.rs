@@ -106,7 +106,9 @@ impl Sizing {
         bounds: Bounds,
     ) {
         let (queued, allowed) = (took.saturating_sub(round_trip), round_trip + QUEUEING_MAX);
-        self.flight_bytes = if queued > allowed {
+        self.flight_bytes = if queued > 8 * allowed {
+            self.flight_bytes(bounds) / 4
+        } else if queued > allowed {
             self.flight_bytes(bounds).saturating_sub(bytes / 2)
         } else {
             let growth = if queued > allowed / 3 {

@@ -33,7 +33,7 @@ pub(super) struct Sources {
     nodes: NodeSet,
     leader: Option<NodeId>,
     quorum: usize,
-    now: Time,
+    pub now: Time,
     turn: usize,
     /// To be suspended in the next step.
     pub avoided: NodeSet,
@@ -43,6 +43,8 @@ pub(super) struct Sources {
 struct Source {
     /// Its shortest time for any answer.
     round_trip: Option<Duration>,
+    /// Whether one of these answers had the link to itself.
+    was_unqueued: bool,
     /// Its time for the last piece, and the length of that.
     latest: Option<(Duration, usize)>,
     /// How many questions it may have in flight.
@@ -56,6 +58,7 @@ impl Default for Source {
         Source {
             round_trip: None,
             latest: None,
+            was_unqueued: false,
             quota: FIRST_QUOTA,
             suspended_until: Time(0),
             timeout: Timeout::default(),
@@ -79,7 +82,9 @@ impl Sources {
     /// Begins a step.
     pub fn enter(&mut self, nodes: NodeSet, (epoch, leader): &View, now: Time) {
         (self.nodes, self.leader) = (nodes, Some(*leader));
-        (self.quorum, self.now) = (epoch.quorums().reply, now);
+        // Among too few sources, the last one of a quorum may be the liar.
+        let correct = nodes.len().saturating_sub(epoch.f());
+        (self.quorum, self.now) = (correct.clamp(1, epoch.quorums().reply), now);
         for node in std::mem::replace(&mut self.avoided, NodeSet::EMPTY).iter() {
             self.suspend(node);
         }
@@ -101,8 +106,12 @@ impl Sources {
 
     /// What an answer of this source should take without a queue.
     pub fn unqueued(&self, node: NodeId) -> Duration {
-        let own = self.get(node).round_trip.unwrap_or_default();
-        self.round_trip().unwrap_or(own.max(ROUND_TRIP_MAX))
+        let source = self.get(node);
+        let own = source.round_trip.unwrap_or_default();
+        match self.round_trip() {
+            Some(nearest) if !source.was_unqueued => nearest,
+            nearest => own.max(nearest.unwrap_or(ROUND_TRIP_MAX)),
+        }
     }
 
     /// What this source would take for so many bytes, as far as that is known.
@@ -117,6 +126,12 @@ impl Sources {
             least + stretched(took.saturating_sub(least), sent, bytes.min(4 * sent))
         });
         scaled.or(source.round_trip).unwrap_or_default().max(least)
+    }
+
+    /// Sources get questions in inverse proportion to this. It is capped, so that one which was slow once
+    /// gets another try as soon as the others are slow.
+    pub fn cost(&self, node: NodeId) -> Duration {
+        self.expected(node, 0).min(tolerated(self.excused())) + Duration::from_millis(1)
     }
 
     pub fn quota(&self, node: NodeId) -> usize {
@@ -145,6 +160,7 @@ impl Sources {
     /// `is_unqueued`: the answer had the link to itself, so it replaces earlier measurements.
     pub fn on_round_trip(&mut self, node: NodeId, took: Duration, is_unqueued: bool) {
         let source = self.known.entry(node).or_default();
+        source.was_unqueued |= is_unqueued;
         let earlier = source.round_trip.filter(|_| !is_unqueued);
         source.round_trip = Some(earlier.map_or(took, |least| least.min(took)));
     }

@@ -49,6 +49,7 @@ pub(super) enum Outcome<T> {
     /// At least one, each with its length; and the room that the answer had left.
     Items(Vec<(T, usize)>, usize),
     Slice,
+    Busy,
     Refusal,
     Silence,
     Lie,
@@ -91,6 +92,18 @@ impl Transfer {
     pub fn unasked_bytes(&self) -> usize {
         self.length
             .saturating_sub(self.unfinished.len() + self.asked_bytes())
+    }
+
+    /// Reserves the length that the source claims for a long item, unless that needs more than this room.
+    pub fn reserve(&mut self, room: usize) -> bool {
+        let needed = self.length + ITEM_BYTES;
+        let fits = needed.saturating_sub(self.piece.reserved_bytes) <= room;
+        if fits {
+            self.piece.reserved_bytes = needed;
+            self.unfinished
+                .reserve_exact(self.length - self.unfinished.len());
+        }
+        fits
     }
 
     pub fn ask(
@@ -167,6 +180,7 @@ impl Transfer {
         let mut slice = self.slices.pop_front().expect("a question has ended");
         let (bytes, outcome) = match slice.pending.take_answer().map(|answer| answer.content) {
             Some(Content::Bytes(bytes)) => (bytes.len(), self.add(catalog, bytes, slice.bytes_max)),
+            Some(Content::Busy) => (0, Outcome::Busy),
             Some(_) => (0, Outcome::Refusal),
             None => (0, Outcome::Silence),
         };
@@ -197,10 +211,7 @@ impl Transfer {
         }
         // A correct source fills each answer that ends within an item.
         if self.unfinished.len() < self.length && room == 0 {
-            self.unfinished
-                .reserve_exact(self.length - self.unfinished.len());
             self.piece.items = first..first + 1;
-            self.piece.reserved_bytes = self.length + ITEM_BYTES;
             return Outcome::Slice;
         }
         let (mut items, mut rest) = (Vec::new(), &self.unfinished[..]);
