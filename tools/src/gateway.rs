@@ -71,7 +71,8 @@ pub struct GatewayArgs {
     /// any. You may repeat it
     #[arg(long, value_name = "ORIGIN", requires = "http", value_parser = origin)]
     cors_origin: Vec<String>,
-    /// The memory that all clients may hold together: requests, queued commands, unread replies
+    /// The memory that all clients may hold together: requests, queued commands, unread replies,
+    /// and streams of the order
     #[arg(long, value_name = "BYTES", default_value = "128MiB", value_parser = twostep_engine::node::units::size::<usize>)]
     memory: usize,
     /// End when the standard input ends. Use it if another program starts the gateway

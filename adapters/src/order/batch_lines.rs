@@ -112,6 +112,29 @@ mod tests {
     }
 
     #[test]
+    fn only_a_body_that_is_no_line_is_a_document() {
+        for body in [
+            "{\n \"id\": 1,\n \"operations\": [{\"operation_base64\": \"dGVh\"}]\n}\n",
+            r#"{"operations":[{"operation_base64":""}],"operation_base64":"dGVh"}"#,
+            r#"{"operations":1,"operations":2,"operation_base64":"dGVh"}"#,
+        ] {
+            assert_eq!(operations(body.as_bytes()).ok().unwrap(), [b"tea"]);
+        }
+        for (body, words) in [
+            (
+                r#"{"operations":[{"operation_base64":"!"}]}"#,
+                "operations[0]",
+            ),
+            (r#"{"operations":[{}]}"#, "missing field"),
+            (r#"{"operations":[]} {"operations":[]}"#, "trailing"),
+            (r#"{"operations":["#, "EOF"),
+        ] {
+            let Problem(_, why) = operations(body.as_bytes()).unwrap_err();
+            assert!(why.contains(words) && !why.starts_with("line"), "{why}");
+        }
+    }
+
+    #[test]
     fn a_malformed_line_is_named_by_its_number() {
         for (line, words) in [
             (&b"tea"[..], "no object"),

@@ -120,3 +120,29 @@ impl Drop for Counted<'_> {
         self.0.fetch_sub(1, Relaxed);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    #[test]
+    fn a_need_beyond_the_pool_is_met_alone_and_nobody_overtakes_it() {
+        let pool = LeasePool::new(4 << 20);
+        let mut first = pool.lease(0).now_or_never().unwrap();
+        first.resize(0);
+        assert!(first.bytes() == 2 << 20 && !first.is_wanted());
+        let (mut huge, mut small) = (pin!(pool.lease(1 << 30)), pin!(pool.lease(0)));
+        assert!(huge.as_mut().now_or_never().is_none() && small.as_mut().now_or_never().is_none());
+        first.resize(3 << 20);
+        assert!(!first.covers(3 << 20) && first.is_wanted());
+        drop(first);
+        let mut huge = huge.now_or_never().unwrap();
+        assert!(huge.covers(1 << 30) && small.as_mut().now_or_never().is_none());
+        huge.resize(0);
+        assert!(small.now_or_never().is_some() && !huge.is_wanted());
+    }
+}

@@ -69,10 +69,16 @@ impl Pieces {
         self.last_operation = self.last_operation.max(piece.last_operation);
         self.bytes += piece.bytes();
         self.kept.push_back(Arc::new(piece));
-        while self.bytes > self.bytes_max && self.kept.len() > 1 {
+        while self.is_too_large() {
             let oldest = self.kept.pop_front().expect("there are two");
             (self.start, self.bytes) = (Some(oldest.end), self.bytes - oldest.bytes());
         }
+    }
+
+    /// Streams may finish the oldest piece while the others fit, because it may exceed the bound alone.
+    fn is_too_large(&self) -> bool {
+        let in_use = self.kept.front().filter(|it| Arc::strong_count(it) > 1);
+        self.kept.len() > 1 && self.bytes - in_use.map_or(0, |it| it.bytes()) > self.bytes_max
     }
 
     fn begin(&mut self, start: Option<Place>) {

@@ -169,3 +169,27 @@ fn bound(text: &str) -> Option<Bound> {
         _ => text.parse().ok().map(Bound::After),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_time_is_the_same_in_each_spelling() {
+        for text in [
+            "1970-01-02T00:00:00.5Z",
+            "1970-01-02t00:00:00.500000000z",
+            "1970-01-02T05:30:00.5+05:30",
+            "1970-01-02T05:30:00.5 05:30",
+            "1970-01-02 05:30:00.5 05:30",
+            "1970-01-01 23:00:00.50-01:00",
+        ] {
+            assert_eq!(time(text), Some(Timestamp(86_400_500_000_000)), "{text}");
+        }
+        assert_eq!(time("0001-01-01T00:00:00Z"), Some(Timestamp(0)));
+        assert_eq!(time("9999-01-01T00:00:00Z"), Some(Timestamp(u64::MAX)));
+        for bad in ["2026-12-24", "2026-12-24T18:00:00", "2026-02-30T00:00:00Z"] {
+            assert_eq!(time(bad), None, "{bad}");
+        }
+    }
+}

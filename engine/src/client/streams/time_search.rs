@@ -149,3 +149,97 @@ fn finding_in(content: &Content) -> Option<Finding> {
         Content::Busy => None,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+    use futures_util::FutureExt;
+
+    use super::*;
+    use crate::configuration::testing::cluster;
+    use crate::configuration::{Admission, Configuration, Limits};
+    use crate::order::messages::Answer;
+    use crate::quorum::FaultModel;
+    use crate::types::NodeId;
+
+    const NEWEST: u64 = 1_000_000;
+
+    /// Decree d has the time 10·d. Node 0 lies, node 1 keeps nothing, and these two answer first.
+    struct Nodes {
+        cluster: Arc<Configuration>,
+        lie: Content,
+        oldest: u64,
+        surveys: AtomicU64,
+    }
+
+    fn beginning(time: u64) -> Content {
+        let note = Note {
+            decree: u64::MAX,
+            epoch: u32::MAX,
+            release: u32::MAX,
+            time,
+            ..Note::default()
+        };
+        let note = &note.to_bytes()[..Note::TIME_WITHIN_BYTES];
+        Content::Bytes([&[0; LENGTH_BYTES], note].concat())
+    }
+
+    impl Learners for Nodes {
+        fn view(&self) -> (Arc<Configuration>, NodeId) {
+            (Arc::clone(&self.cluster), NodeId(0))
+        }
+
+        async fn ask(&self, node: NodeId, question: Question) -> Option<Answer> {
+            self.surveys.fetch_add((node.0 == 0).into(), Relaxed);
+            let content = match node.0 {
+                0 => self.lie.clone(),
+                2.. if question.decree >= self.oldest => beginning(10 * question.decree),
+                _ => Content::Lacks(NEWEST),
+            };
+            Some(Answer {
+                executed: NEWEST,
+                content,
+            })
+        }
+
+        async fn pause(&self) {}
+    }
+
+    #[test]
+    fn no_liar_moves_the_place_of_a_time_or_hides_a_gap() {
+        let cluster = Arc::new(cluster(
+            FaultModel::Fab,
+            1,
+            Admission::Mac,
+            Limits::default(),
+        ));
+        for lie in [
+            beginning(0),
+            beginning(u64::MAX),
+            Content::Lacks(9),
+            Content::Withheld,
+        ] {
+            for (oldest, time, expected) in [
+                (1, 0, (0, false)),
+                (1, 777_771, (77_777, false)),
+                (1, u64::MAX, (NEWEST, false)),
+                (500, 4999, (499, true)),
+                (500, 5000, (499, false)),
+                (500, 5001, (500, false)),
+            ] {
+                let nodes = Nodes {
+                    cluster: Arc::clone(&cluster),
+                    lie: lie.clone(),
+                    oldest,
+                    surveys: AtomicU64::new(0),
+                };
+                let mut search = Search::new(Timestamp(time));
+                assert_eq!(search.advance(&nodes, NEWEST).now_or_never(), Some(Ok(())));
+                assert_eq!((search.before, search.may_have_gap), expected, "{time}");
+                assert!(nodes.surveys.into_inner() <= 5 * (PARTS - 1));
+            }
+        }
+    }
+}
