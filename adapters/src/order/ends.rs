@@ -4,7 +4,7 @@
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use tokio::sync::{Mutex, Semaphore};
-use twostep_engine::__private::order::with_last_operation;
+use twostep_engine::__private::order::{set_window, with_last_operation};
 use twostep_engine::__private::streams::{EndDecrees, resume};
 use twostep_engine::client::SessionPool;
 use twostep_engine::{Client, ConsumerError, Cursor, Decree, FollowError};
@@ -12,7 +12,6 @@ use twostep_engine::{Client, ConsumerError, Cursor, Decree, FollowError};
 use super::piece::Piece;
 use super::place::Place;
 use super::shared_tail::SharedTail;
-use super::window::set_window;
 
 /// Learners queue only a few hundred questions.
 const READS_MAX: usize = 64;

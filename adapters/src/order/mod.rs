@@ -29,7 +29,6 @@ mod source;
 mod start;
 mod stream;
 mod streaming;
-mod window;
 mod wish;
 
 use std::sync::Arc;

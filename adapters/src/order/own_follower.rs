@@ -4,13 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
-use twostep_engine::__private::order::{passed, served};
+use twostep_engine::__private::order::{held_bytes, passed, served, set_window};
 use twostep_engine::{Decree, FollowError, Follower};
 
 use super::lease::Lease;
 use super::piece::Piece;
 use super::place::Place;
-use super::window::{held_bytes, set_window};
 
 /// A follower learns the size of a decree only while it fetches it.
 const CHECK_EVERY: Duration = Duration::from_millis(50);
@@ -60,7 +59,7 @@ impl<'a> OwnFollower<'a> {
             if self.must_yield() {
                 return Ok(None);
             }
-            if let Ok(piece) = timeout(TURN_MAX, Piece::read(&mut self.follower)).await {
+            if let Ok(piece) = timeout(CHECK_EVERY, Piece::read(&mut self.follower)).await {
                 let piece = self.piece.insert(Arc::new(piece?));
                 // The stream sends one decree while the follower fetches the next.
                 self.next_bytes = 2 * piece.excerpt.indivisible_bytes();

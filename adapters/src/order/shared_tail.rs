@@ -7,14 +7,13 @@ use std::time::Duration;
 
 use futures_util::future::select;
 use tokio::sync::watch;
-use twostep_engine::__private::order::passed;
+use twostep_engine::__private::order::{held_bytes, passed, set_window};
 use twostep_engine::client::SessionPool;
 use twostep_engine::{Client, Decree, FollowError, StreamStart};
 
 use super::piece::Piece;
 use super::place::Place;
 use super::slice::Fields;
-use super::window::{held_bytes, set_window};
 use crate::budget::StreamAccount;
 
 /// A stream that lags by more reads the order by itself. Bytes.
