@@ -111,6 +111,27 @@ struct Limits {
     full_batches: usize,
 }
 
+/// Each has sent more than a read takes, and the first ones as much as a full batch.
+fn used_connections(port: u16, count: usize) -> Vec<Pooled> {
+    let mut all = Vec::<Pooled>::new();
+    for number in 1..=count {
+        // The gateway reads all of it, and the cluster gets nothing.
+        let malformed = vec![0xff; if number < 500 { 350_000 } else { 40_000 }];
+        let one = all.push_mut(Pooled::new(port));
+        one.send("POST /order/batch", &malformed).expect("400");
+        // The gateway closes a connection that is idle for 30 s.
+        if (count - number).is_multiple_of(1500) {
+            for one in &mut all {
+                one.send("GET /healthz", b"");
+            }
+            for one in &mut all {
+                one.expect("200");
+            }
+        }
+    }
+    all
+}
+
 /// Returns by how many bytes the gateway has grown.
 fn reach_at_once(limits: &Limits) -> f64 {
     let mut testnet = Testnet::running(4, "--order");
@@ -120,16 +141,7 @@ fn reach_at_once(limits: &Limits) -> f64 {
     let (_, port) = gateway_with(&mut testnet, limits.memory);
     let before = Pooled::new(port).resident_bytes();
 
-    // The gateway reads all of it, and the cluster gets nothing.
-    let malformed = vec![0xff; 350_000];
-    let mut pooled = Vec::from_iter((limits.streams..limits.connections).map(|_| {
-        let mut one = Pooled::new(port);
-        one.send("POST /order/batch", &malformed).expect("400");
-        one
-    }));
-    for one in &mut pooled {
-        one.send("GET /healthz", b"").expect("200");
-    }
+    let mut pooled = used_connections(port, limits.connections - limits.streams);
     let count = 10_000 * limits.full_batches + limits.calls + 481;
     let query = format!("from=1&details=1&limit={count}");
     let mut stalled = thread::scope(|scope| {
@@ -189,7 +201,8 @@ fn all_stated_limits_hold_at_once() {
         streams: 64,
         full_batches: 8,
     });
-    assert!(grown < 4.0 * memory as f64, "it grew by {grown} bytes");
+    println!("it grew by {grown} bytes");
+    assert!(grown < 4.0 * memory as f64);
 }
 
 #[test]
