@@ -50,7 +50,7 @@
 //! | `Snapshot` | learner | learners | signature (mode C: link MAC) | every T0/4 until a snapshot ≥ s is certified |
 //! | `SnapshotCertificate` | learner | learner that is behind | the signatures inside | for every `AskSnapshot`, every `Pull` below the log, and every message that shows an older one, at most once per T0/4 |
 //! | `AskSnapshot` | learner that diverged, or receives a snapshot | learners | link MAC | every T0 until the snapshot is installed |
-//! | `FetchChunk` | learner | learner that holds the chunk | link MAC | to another learner after T0 |
+//! | `FetchChunk` | learner | learner that holds the chunk | link MAC | to a faster learner, or after T0 |
 //! | `Chunk` | learner | the node that asked | link MAC; its digest, under the signed root | when asked |
 //! | `Query` | client | learners (mode C: one) | link MAC; f+1 equal answers count | never: the client has the question ordered |
 //! | `Answer` | learner | client | link MAC | when asked |

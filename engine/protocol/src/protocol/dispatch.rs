@@ -193,6 +193,7 @@ impl SubProtocols {
             Message::Pong { number } => {
                 let trips = &mut self.round_trips;
                 trips.on_pong(from, number, turn.now);
+                transfer.round_trip = trips.to_quorum().unwrap_or(transfer.round_trip);
                 ordering.is_near = !trips.is_distant();
                 if let Some(proposer) = &mut ordering.proposer {
                     proposer.on_round_trip(trips);
@@ -212,7 +213,12 @@ impl SubProtocols {
                 decree,
                 value,
                 body,
-            } => self.on_fetched(from, (decree, value), body, turn),
+            } => {
+                let taken = self.on_fetched(from, (decree, value), body, turn);
+                self.transfer
+                    .on_answer(from, decree, taken.is_ok(), turn.now);
+                taken
+            }
             Message::RegencyVote(vote) => change.on_vote(vote, turn),
             Message::HandOver(signed) => change.on_hand_over(from, signed, ordering, turn),
             Message::Proof(proof) | Message::Denied(proof) => {
@@ -467,13 +473,13 @@ impl SubProtocols {
             // A repeated question may get two answers.
             let learned = ordering.learned();
             let held = self.body(decree, value).is_some() || decree <= learned;
-            return held.then_some(()).ok_or(Refusal::Unasked);
+            if held {
+                return Ok(());
+            }
+            return self.transfer.keep_ahead(from, (decree, value), body, turn);
         }
-        let batch = ordering.take_body(from, (decree, value), body, turn);
-        if batch == Err(Refusal::Unauthentic) {
-            turn.peers.on_bad_signature(from, turn.now);
-        }
-        let batch = batch?;
+        let bytes = body.len();
+        let batch = ordering.take_body(from, (decree, value), body, turn)?;
         if gathered || doubted {
             ordering.keep_verified(decree, &batch, turn.member);
         }
@@ -483,7 +489,7 @@ impl SubProtocols {
         if lacked {
             ordering.keep_body(decree, batch, turn);
         }
-        self.transfer.on_body(turn);
+        self.transfer.on_body(bytes, turn);
         Ok(())
     }
 

@@ -421,7 +421,7 @@ impl SubProtocols {
                     self.ordering.execute_tentatively(turn);
                 }
                 self.reads.release(&self.ordering, turn);
-                self.transfer.after_learning(&self.ordering, turn);
+                self.transfer.after_learning(&mut self.ordering, turn);
             } else if take(&mut turn.agenda.propose) {
                 self.propose(turn);
             } else {
@@ -520,6 +520,7 @@ impl SubProtocols {
         ordering.checkpoints.retransmit(turn);
         self.transfer.snapshots.retransmit(turn);
         self.transfer.pull_if_due(ordering, turn);
+        self.transfer.fetch_backlog(ordering, turn);
         self.transfer.snapshots.continue_transfer(ordering, turn);
         self.transfer.hold_log(ordering, turn);
         self.transfer.refetch(ordering, turn);

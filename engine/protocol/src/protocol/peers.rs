@@ -20,6 +20,14 @@ const CHUNK_BYTES_MAX: usize = 4 << 20;
 /// The most bundles that one peer relays and this node verifies.
 const RELAYS_MAX: usize = 128;
 
+/// How many chunks of this length a node may ask of one peer in which time, with a margin for jitter.
+pub(crate) fn chunk_rate(bytes: usize, interval: Duration) -> (usize, Duration) {
+    (
+        CHUNK_BYTES_MAX.div_ceil(bytes),
+        interval / 4 + interval / 32,
+    )
+}
+
 #[derive(Debug)]
 pub struct Peers {
     interval: Duration,

@@ -221,6 +221,13 @@ impl Learner {
         }
     }
 
+    /// Whether a decree is open and decided.
+    pub(crate) fn is_decided(&self, decree: Decree) -> bool {
+        self.slots
+            .get(decree)
+            .is_some_and(|slot| slot.decided.is_some())
+    }
+
     /// Whether an open decree up to this one is not decided.
     pub fn lacks_values_up_to(&self, decree: Decree) -> bool {
         let mut open = self.slots.decrees().take_while(|open| *open <= decree);

@@ -33,11 +33,22 @@ impl Ordering {
         body: Body,
         turn: &mut Turn<'_>,
     ) -> Result<Batch, Refusal> {
-        let member = turn.member;
-        let batch = member.parse(body)?;
+        let batch = turn.member.parse(body)?;
         if batch.value() != value {
             return Err(Refusal::WrongBody);
         }
+        self.check_body(from, decree, batch, turn)
+    }
+
+    /// The same for a body whose digest is right.
+    pub fn check_body(
+        &mut self,
+        from: NodeId,
+        decree: Decree,
+        batch: Batch,
+        turn: &mut Turn<'_>,
+    ) -> Result<Batch, Refusal> {
+        let (member, value) = (turn.member, batch.value());
         if !member.is_lean() || decree <= self.checkpoints.certified.low() {
             return Ok(batch);
         }
@@ -57,6 +68,9 @@ impl Ordering {
         } else {
             member.verify(&batch)
         };
+        if verified == Err(Refusal::Unauthentic) {
+            turn.peers.on_bad_signature(from, turn.now);
+        }
         if verified.is_err() {
             // Each report may name a window of values, and so may the plan and the learner.
             let most = (member.acceptors().len() as u64 + 2) * member.window();

@@ -7,12 +7,12 @@ use twostep_net::pool::Body;
 use crate::machine::{ArchiveAnswer, ArchiveTask, Question, Refusal, Retransmission};
 use crate::message::batch::Batch;
 use crate::message::{Message, Values};
-use crate::protocol::member::Member;
 use crate::protocol::ordering::Ordering;
 use crate::protocol::ordering::learner::Learner;
 use crate::protocol::state_transfer::StateTransfer;
+use crate::protocol::state_transfer::backlog::Backlog;
 use crate::protocol::state_transfer::certified_values::CertifiedValues;
-use crate::protocol::state_transfer::pull::{PULL_MAX, Pull};
+use crate::protocol::state_transfer::pull::{PULL_MAX, Pull, pull, range_max};
 use crate::protocol::turn::Turn;
 use crate::types::{Decree, NodeId, NodeSet, Time, Value};
 
@@ -33,7 +33,9 @@ impl StateTransfer {
         if !turn.may_serve(from, bytes) {
             return Err(Refusal::Share);
         }
-        self.snapshots.on_pull(from, first, turn);
+        // A learner that reads ahead still needs all that it has not acknowledged.
+        let needs_above = Decree(first.0.saturating_sub(1)).min(ordering.acks.of(from));
+        self.snapshots.on_pull(from, first, needs_above, turn);
         if first <= learner.log.base() {
             // The log has dropped this decree. It is in a snapshot or in the journal, which begins
             // below the newest snapshot and below those that others receive.
@@ -50,8 +52,7 @@ impl StateTransfer {
             }
             return Ok(());
         }
-        let below = Decree(first.0.saturating_sub(1));
-        turn.peers.needs_above(from, below, turn.now);
+        turn.peers.needs_above(from, needs_above, turn.now);
         self.values.clear();
         let batches = (0..count).map_while(|place| learner.log.get(first.plus(place)));
         self.values
@@ -73,7 +74,10 @@ impl StateTransfer {
         let learner = ordering.learner.as_mut().ok_or(Refusal::Role)?;
         let mut decree = first;
         for value in values.iter() {
-            if learner.count_answer(from, decree, value) && learner.body(decree, value).is_none() {
+            let is_news = learner.count_answer(from, decree, value);
+            if let Some(backlog) = &mut self.backlog {
+                backlog.on_value(from, (decree, value), learner, turn.member);
+            } else if is_news && learner.body(decree, value).is_none() {
                 let unresponsive = self.pull.unresponsive;
                 let mut holders = learner.answered(decree, value);
                 let responsive = holders.find(|node| !unresponsive.contains(*node));
@@ -231,13 +235,45 @@ impl StateTransfer {
         }
     }
 
-    pub fn on_body(&mut self, turn: &mut Turn<'_>) {
+    /// A node answered a `Fetch`, perhaps after another one had.
+    pub fn on_answer(&mut self, from: NodeId, decree: Decree, is_good: bool, now: Time) {
+        let backlog = self.backlog.as_mut().map(|backlog| &mut backlog.bodies);
+        let refetching = self
+            .refetching
+            .as_mut()
+            .and_then(|state| state.bodies.as_mut());
+        for bodies in backlog.into_iter().chain(refetching) {
+            if bodies.sources.on_answer(from, decree.0, now) && !is_good {
+                bodies.sources.on_wrong(from, now);
+            }
+        }
+    }
+
+    /// A body came that no role of this node needs now.
+    pub fn keep_ahead(
+        &mut self,
+        from: NodeId,
+        named: (Decree, Value),
+        body: Body,
+        turn: &Turn<'_>,
+    ) -> Result<(), Refusal> {
+        let backlog = self.backlog.as_mut().ok_or(Refusal::Unasked)?;
+        backlog.keep_ahead(from, named, body, turn)
+    }
+
+    pub fn on_body(&mut self, bytes: usize, turn: &mut Turn<'_>) {
+        if let Some(backlog) = &mut self.backlog {
+            backlog.on_body(bytes, turn.now);
+        }
         self.body_came = true;
         turn.agenda.learn = true;
     }
 
     /// Decrees were learned. If a body had come, this changes the time of the next pull.
-    pub fn after_learning(&mut self, ordering: &Ordering, turn: &Turn<'_>) {
+    pub fn after_learning(&mut self, ordering: &mut Ordering, turn: &mut Turn<'_>) {
+        if let Some(backlog) = &mut self.backlog {
+            backlog.release(ordering, turn);
+        }
         if !std::mem::take(&mut self.body_came) || self.pull.at.is_none() {
             return;
         }
@@ -273,6 +309,31 @@ impl StateTransfer {
         }
     }
 
+    /// Begins, continues or ends the work on a [`Backlog`].
+    pub fn fetch_backlog(&mut self, ordering: &Ordering, turn: &mut Turn<'_>) {
+        let (Some(learner), Some(_)) = (&ordering.learner, self.pull.at) else {
+            self.backlog = None;
+            return;
+        };
+        let (now, learned, known) = (turn.now, learner.learned(), known(ordering, turn));
+        self.backlog
+            .take_if(|backlog| backlog.is_over(learned, known, turn.member));
+        let is_long = self.pull.times > 0 && known.since(learned) > PULL_MAX;
+        // Each body postpones the next pull, so a source that drips them would never be replaced.
+        let awaited = learner
+            .waits_for_body()
+            .and_then(|(decree, _)| self.pull.asked.get(&decree));
+        let is_slow = awaited.is_some_and(|(_, at)| now.since(*at) >= turn.member.t0() / 4);
+        if is_long || is_slow {
+            self.backlog
+                .get_or_insert_with(|| Backlog::new(learned, known, now));
+        }
+        if let Some(backlog) = &mut self.backlog {
+            backlog.bodies.round_trip = self.round_trip;
+            backlog.ask(learner, self.pull.up_to, known, turn);
+        }
+    }
+
     fn pull_now(
         &mut self,
         learned: Decree,
@@ -287,10 +348,13 @@ impl StateTransfer {
             turn.send(member.learners(), &pull(learned.next(), count, member));
         }
         turn.retransmitted(Retransmission::Pull);
-        let lacking: Vec<(Decree, Value)> = learner
-            .lacking_bodies()
-            .take(usize::try_from(PULL_MAX).expect("a small number"))
-            .collect();
+        let most = match &self.backlog {
+            Some(backlog) if !backlog.is_stalled(now, member.t0()) => 0,
+            // Learners have the bodies up to a certified checkpoint. They may be on a narrow link.
+            Some(_) if learned < ordering.checkpoints.certified.low() => 1,
+            _ => usize::try_from(PULL_MAX).expect("a small number"),
+        };
+        let lacking: Vec<(Decree, Value)> = learner.lacking_bodies().take(most).collect();
         // A node that did not answer within T0/4 withholds bodies or has stopped.
         let asked: BTreeMap<Decree, (NodeId, Time)> = std::mem::take(&mut self.pull.asked);
         let unanswered = lacking.iter().filter_map(|(decree, _)| asked.get(decree));
@@ -321,6 +385,7 @@ impl StateTransfer {
     /// The node installed a snapshot above what it had learned, so it need not pull below that.
     pub(super) fn forget_pull(&mut self) {
         self.pull = Pull::default();
+        self.backlog = None;
         self.certified = None;
     }
 }
@@ -331,16 +396,6 @@ fn known(ordering: &Ordering, turn: &Turn<'_>) -> Decree {
     let learned = ordering.acks.reached_by(turn.member.quorums().pull);
     let certified = ordering.checkpoints.certified.low();
     decided.unwrap_or_default().max(learned).max(certified)
-}
-
-/// The most values that it asks for at once.
-fn range_max(member: &Member) -> u64 {
-    PULL_MAX.min(member.window())
-}
-
-fn pull(first: Decree, count: u64, member: &Member) -> Message<'static> {
-    let count = u32::try_from(count.min(range_max(member))).expect("at most PULL_MAX");
-    Message::Pull { first, count }
 }
 
 /// Answers a pull. Returns whether there was anything to send.

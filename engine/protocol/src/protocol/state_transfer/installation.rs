@@ -9,10 +9,12 @@ use crate::machine::{Event, Question, Refusal, Retransmission, SnapshotOutcome, 
 use crate::message::{Message, SnapshotCertificate};
 use crate::protocol::ordering::Ordering;
 use crate::protocol::ordering::learner::Learner;
+use crate::protocol::peers::chunk_rate;
 use crate::protocol::state_transfer::StateTransfer;
 use crate::protocol::state_transfer::snapshots::Snapshots;
 use crate::protocol::state_transfer::transfer::{Offer, STALLED_T0, Transfer};
 use crate::protocol::turn::Turn;
+use crate::snapshot::chunk_bytes;
 use crate::types::{Decree, NodeId, NodeSet};
 
 /// An application in another process may take a snapshot only after a person has deleted its data. So
@@ -48,8 +50,11 @@ impl Snapshots {
             if transfer.certificate().snapshot == certificate.snapshot {
                 transfer.add_holder(from);
             }
-            if decree > transfer.decree() && stalled && !transfer.is_installing() {
-                self.receive(certificate, NodeSet::one(from), turn);
+            if decree > transfer.decree() && !transfer.is_installing() {
+                let better = transfer.on_newer(from, decree, turn.member.quorums().pull);
+                if let Some(holders) = better.or(stalled.then_some(NodeSet::one(from))) {
+                    self.receive(certificate, holders, turn);
+                }
             }
             return Ok(());
         }
@@ -87,7 +92,11 @@ impl Snapshots {
         turn.observe(Event::TransferBegun { decree });
         let task = SnapshotTask::Receive(Box::new(certificate.clone()));
         turn.ask(Question::Snapshot(task));
-        self.transfer = Some(Transfer::new(certificate, holders, turn.now));
+        let transfer = self
+            .transfer
+            .insert(Transfer::new(certificate, holders, turn.now));
+        let bytes = chunk_bytes(turn.member.configuration.limits());
+        transfer.rate = Some(chunk_rate(bytes, turn.member.interval()));
     }
 
     /// A pull is due. If the last one brought nothing, receives an offered snapshot instead.
@@ -171,9 +180,12 @@ impl Snapshots {
         bytes: Body,
         turn: &mut Turn<'_>,
     ) -> Result<(), Refusal> {
-        let transfer = self.receiving(decree);
-        if !transfer.is_some_and(|transfer| transfer.on_piece(from, place)) {
+        let transfer = self.receiving(decree).ok_or(Refusal::Unasked)?;
+        if !transfer.on_answer(from, place, turn.now) {
             return Err(Refusal::Unasked);
+        }
+        if !transfer.begin_storing(from, place) {
+            return Ok(());
         }
         turn.ask(Question::Snapshot(SnapshotTask::Keep {
             from,

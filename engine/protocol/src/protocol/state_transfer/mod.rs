@@ -7,18 +7,22 @@
 //! ```
 //!
 //! `snapshots` has the snapshots that a learner makes, signs, keeps and serves. `refetching` closes the gap
-//! between a snapshot and a log that has gone on.
+//! between a snapshot and a log that has gone on. `backlog` closes long gaps, and `sources` chooses whom to ask.
 
+mod backlog;
+mod body_sources;
 mod catch_up;
 mod certified_values;
 mod installation;
 pub mod pull;
 mod refetching;
 mod snapshots;
+mod sources;
 pub mod transfer;
 
 use std::time::Duration;
 
+use self::backlog::Backlog;
 use self::certified_values::CertifiedValues;
 use self::pull::Pull;
 use self::refetching::Refetching;
@@ -29,6 +33,9 @@ use crate::types::{Time, earlier};
 
 pub(crate) struct StateTransfer {
     pull: Pull,
+    backlog: Option<Backlog>,
+    /// The round trip to a quorum. Zero until it is measured.
+    pub round_trip: Duration,
     /// With 2f+1 learners: the certified values that it collects.
     certified: Option<CertifiedValues>,
     /// How soon to pull. This depends on how fast gaps close by themselves.
@@ -44,6 +51,8 @@ impl StateTransfer {
     pub fn new(configuration: &Configuration, t0: Duration) -> StateTransfer {
         StateTransfer {
             pull: Pull::default(),
+            backlog: None,
+            round_trip: Duration::ZERO,
             certified: None,
             pace: Pace::new(t0),
             body_came: false,
@@ -54,7 +63,14 @@ impl StateTransfer {
     }
 
     pub fn deadline(&self, t0: Duration) -> Option<Time> {
-        let refetch = self.refetching.as_ref().map(|state| state.again_at);
-        earlier(earlier(self.pull.at, refetch), self.snapshots.deadline(t0))
+        let refetch = self.refetching.as_ref().and_then(Refetching::deadline);
+        let backlog = self.backlog.as_ref().and_then(Backlog::deadline);
+        earlier(
+            earlier(self.pull.at, backlog),
+            earlier(refetch, self.snapshots.deadline(t0)),
+        )
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -13,6 +13,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::message::Message;
+use crate::protocol::member::Member;
 use crate::types::{Decree, NodeId, NodeSet, Time};
 
 /// The size of a range: the most values or bodies that are asked for at once.
@@ -78,6 +80,16 @@ impl Pull {
         let rest = took.saturating_mul(gained) / ordered.saturating_mul(FASTER + 1);
         rest.min(took.saturating_mul(REST_MAX))
     }
+}
+
+/// The most values that it asks for at once. Nodes refuse a pull of more than a window.
+pub(super) fn range_max(member: &Member) -> u64 {
+    PULL_MAX.min(member.window())
+}
+
+pub(super) fn pull(first: Decree, count: u64, member: &Member) -> Message<'static> {
+    let count = u32::try_from(count.min(range_max(member))).expect("at most PULL_MAX");
+    Message::Pull { first, count }
 }
 
 #[cfg(test)]

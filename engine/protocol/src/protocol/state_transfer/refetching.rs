@@ -13,9 +13,11 @@
 //! | it has all chunks | it fetches the body of s + 1, and installs the snapshot only then |
 //! | it has installed the snapshot | it fetches the next bodies and executes them. It learns nothing new until it has reached its log |
 //! | a body is missing | it reads its own journal. After T0/4 it also asks f+1 other learners, in turn |
+//! | another learner was faster than the journal | it spreads the next bodies over all other learners |
 //! | no body comes for 8·T0 | it gives the state up, and learns again. Nobody has a journal, so it needs a newer snapshot |
 //!
-//! *Bounds.* At most [`IN_FLIGHT_MAX`] bodies are asked for or wait for their execution.
+//! *Bounds.* At most [`IN_FLIGHT_MAX`] bodies are asked for or wait for their execution. With other learners
+//! as sources it is up to [`PULL_MAX`], if that many recent bodies fit into [`IN_FLIGHT_BYTES`].
 
 use std::ops::RangeInclusive;
 
@@ -25,10 +27,13 @@ use crate::machine::{ArchiveTask, Question, Refusal, Retransmission};
 use crate::message::Message;
 use crate::protocol::ordering::Ordering;
 use crate::protocol::state_transfer::StateTransfer;
+use crate::protocol::state_transfer::body_sources::BodySources;
+use crate::protocol::state_transfer::pull::PULL_MAX;
 use crate::protocol::turn::Turn;
-use crate::types::{Decree, NodeId, NodeSet, Time, Value};
+use crate::types::{Decree, NodeId, NodeSet, Time, Value, earlier};
 
 const IN_FLIGHT_MAX: u64 = 16;
+const IN_FLIGHT_BYTES: usize = 16 << 20;
 
 /// How long a learner waits for the next body. In T0.
 const PATIENCE_T0: u32 = 8;
@@ -41,11 +46,11 @@ pub(super) struct Refetching {
     moved_at: Time,
     asked_up_to: u64,
     /// When it asks again, for the bodies that it had asked for one round before.
-    pub again_at: Time,
+    again_at: Time,
     overdue_up_to: u64,
     rounds: usize,
-    /// The learner that sent the newest body. None if that came from the journal.
-    source: Option<NodeId>,
+    /// None if the newest body came from the journal.
+    pub bodies: Option<BodySources>,
 }
 
 impl StateTransfer {
@@ -70,7 +75,7 @@ impl StateTransfer {
             again_at: now + t0 / 4,
             overdue_up_to: 0,
             rounds: 0,
-            source: None,
+            bodies: None,
         });
         if first != *state.wanted.start() || holds_first {
             state.moved_at = now;
@@ -81,6 +86,12 @@ impl StateTransfer {
             return ordering.give_up_state(Decree(first), turn);
         }
         state.ask(ordering, turn);
+        if let Some(bodies) = &mut state.bodies {
+            let decrees = state.wanted.clone().map(Decree);
+            let missing = decrees.filter_map(|decree| Some((decree, lacking(decree, ordering)?)));
+            bodies.round_trip = self.round_trip;
+            bodies.fetch(&missing.collect::<Vec<_>>(), turn);
+        }
     }
 
     /// The next decrees to execute, as far as the log has dropped them.
@@ -90,7 +101,9 @@ impl StateTransfer {
             None => ordering.execution.delivered,
         };
         let base = ordering.learner.as_ref()?.log.base();
-        (above < base).then(|| above.next().0..=above.plus(IN_FLIGHT_MAX).min(base).0)
+        let state = self.refetching.as_ref();
+        let last = state.map_or(above.plus(IN_FLIGHT_MAX), |state| state.last_wanted(above));
+        (above < base).then(|| above.next().0..=last.min(base).0)
     }
 
     /// Whether this node fetches the body of this value again.
@@ -114,7 +127,12 @@ impl StateTransfer {
             return Err(Refusal::WrongBody);
         }
         if let Some(state) = &mut self.refetching {
-            state.source = Some(from).filter(|from| *from != turn.member.me);
+            if from == turn.member.me {
+                state.bodies = None;
+            } else {
+                let bodies = state.bodies.get_or_insert_with(BodySources::new);
+                bodies.on_body(batch.body().len());
+            }
         }
         ordering.execution.refetched.insert(decree, batch);
         turn.agenda.learn = true;
@@ -123,12 +141,30 @@ impl StateTransfer {
 }
 
 impl Refetching {
+    pub fn deadline(&self) -> Option<Time> {
+        let bodies = self.bodies.as_ref();
+        earlier(
+            Some(self.again_at),
+            bodies.and_then(|bodies| bodies.sources.deadline()),
+        )
+    }
+
+    /// What was asked for stays wanted, also if bodies get longer.
+    fn last_wanted(&self, above: Decree) -> Decree {
+        let fitting = self
+            .bodies
+            .as_ref()
+            .map_or(0, |bodies| bodies.count_in(IN_FLIGHT_BYTES));
+        let asked = Decree(*self.wanted.end()).since(above);
+        above.plus((fitting as u64).max(asked).clamp(IN_FLIGHT_MAX, PULL_MAX))
+    }
+
     fn ask(&mut self, ordering: &Ordering, turn: &mut Turn<'_>) {
         let (member, (first, last)) = (turn.member, self.wanted.clone().into_inner());
-        let source = self.source.map_or(NodeSet::EMPTY, NodeSet::one);
+        let last = last.min(first + IN_FLIGHT_MAX - 1);
         fetch(
             first.max(self.asked_up_to + 1)..=last,
-            source,
+            NodeSet::EMPTY,
             ordering,
             turn,
         );

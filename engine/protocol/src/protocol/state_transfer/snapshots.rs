@@ -317,12 +317,18 @@ impl Snapshots {
 
     /// A learner pulls from `first` on. If it took a snapshot from here, the journal stays for it until it has
     /// caught up, however long that takes.
-    pub(super) fn on_pull(&mut self, node: NodeId, first: Decree, turn: &Turn<'_>) {
+    pub(super) fn on_pull(
+        &mut self,
+        node: NodeId,
+        first: Decree,
+        needs_above: Decree,
+        turn: &Turn<'_>,
+    ) {
         let taken = self.taking.get_mut(&node);
         if let Some(taken) = taken.filter(|(taken, _)| *taken < first && !lacks_state(node, turn)) {
             let held = self.held.iter().map(|held| held.snapshot.decree);
             let below = held
-                .filter(|decree| *decree < first)
+                .filter(|decree| *decree <= needs_above)
                 .fold(taken.0, Ord::max);
             *taken = (below, turn.now);
         }

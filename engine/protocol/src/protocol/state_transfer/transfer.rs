@@ -4,22 +4,26 @@
 //! | event | rule (protocol.md section 5.4) |
 //! |---|---|
 //! | it needs a certified snapshot | it asks one node that offered it for the manifest, then all of these in turn for the chunks |
-//! | a piece is right | it asks for the next one |
-//! | a piece is wrong, or does not come within T0 | it asks another node, and asks the unresponsive one last from now on |
-//! | all nodes failed | it begins again with all of them after T0 |
+//! | a piece is wrong, or its source is slow beside the others | it asks another node, by the rules of `sources` |
+//! | all holders failed | it also asks the other learners |
+//! | at most f nodes hold it, and f+1 offer the same newer one | it takes that one |
 //! | it holds all pieces | it installs the snapshot |
 //!
-//! *Bounds.* At most [`IN_FLIGHT_MAX`] pieces are asked for or wait for the disk, and only these
-//! are in memory. A liar costs one piece in each round of all holders.
+//! *Bounds.* It asks for the first [`IN_FLIGHT_MAX`] missing pieces only. At most twice as many wait
+//! for the disk, and only these are in memory.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::message::SnapshotCertificate;
+use crate::protocol::state_transfer::sources::{Allowance, Sources};
 use crate::types::{Decree, NodeId, NodeSet, Time};
 
-/// The most pieces that are asked for or wait to be stored.
-pub const IN_FLIGHT_MAX: usize = 8;
+/// The most different pieces that are asked for or wait to be stored.
+pub const IN_FLIGHT_MAX: usize = 24;
+
+/// The most pieces that one node is asked for. They fill half of the send buffer of its link.
+const WINDOW_MAX: usize = 8;
 
 /// After this time without a piece a newer snapshot takes over: the holders may have dropped the
 /// old one. In T0.
@@ -43,18 +47,18 @@ pub struct Transfer {
     /// By chunk, whether it is held. None while the manifest is missing.
     held: Option<Vec<bool>>,
     missing: usize,
-    /// All chunks below this one are held or asked for.
+    /// All chunks below this one are held.
     next: usize,
-    /// By place: the node that was asked, and when.
-    asked: BTreeMap<u32, (NodeId, Time)>,
-    /// By place: the sender of a piece that the host checks and stores.
-    storing: BTreeMap<u32, NodeId>,
+    sources: Sources,
+    /// How many chunks a holder serves in which time.
+    pub(super) rate: Option<(usize, Duration)>,
+    /// The pieces that the host checks and stores, with their senders.
+    storing: BTreeSet<(u32, NodeId)>,
     holders: NodeSet,
-    /// The nodes that sent a wrong piece, or none.
-    unresponsive: NodeSet,
-    /// When the unresponsive nodes may be asked again, if no others are left.
-    forgive_at: Time,
-    turn: usize,
+    /// By node: the newer snapshot that it offered last.
+    newer: BTreeMap<NodeId, Decree>,
+    /// When it last chose requests.
+    asked_at: Time,
     moved_at: Time,
     installing: bool,
 }
@@ -67,12 +71,12 @@ impl Transfer {
             held: None,
             missing: 0,
             next: 0,
-            asked: BTreeMap::new(),
-            storing: BTreeMap::new(),
+            sources: Sources::default(),
+            rate: None,
+            storing: BTreeSet::new(),
             holders,
-            unresponsive: NodeSet::EMPTY,
-            forgive_at: Time(0),
-            turn: 0,
+            newer: BTreeMap::new(),
+            asked_at: now,
             moved_at: now,
             installing: false,
         }
@@ -94,6 +98,21 @@ impl Transfer {
 
     pub fn add_holder(&mut self, node: NodeId) {
         self.holders.insert(node);
+    }
+
+    /// A node offers a newer snapshot. Returns its holders if one of them is correct, while all holders
+    /// of this one may lie. `quorum` is f+1.
+    pub(super) fn on_newer(
+        &mut self,
+        from: NodeId,
+        decree: Decree,
+        quorum: usize,
+    ) -> Option<NodeSet> {
+        self.newer.insert(from, decree);
+        let equal = self.newer.iter().filter(|(_, offered)| **offered == decree);
+        let holders: NodeSet = equal.map(|(node, _)| *node).collect();
+        let is_better = self.holders.len() < quorum && holders.len() >= quorum;
+        (is_better && !self.is_complete()).then_some(holders)
     }
 
     pub fn moved_at(&self) -> Time {
@@ -122,29 +141,34 @@ impl Transfer {
         self.missing = held.iter().flatten().filter(|held| !**held).count();
         self.held = held;
         self.next = 0;
-        self.asked.clear();
         self.storing.clear();
         self.moved_at = now;
     }
 
-    /// A piece came. Returns whether this node was asked for it, so that the host should check it.
+    /// A piece came. Returns whether this node was asked for it and the host should check it.
     pub fn on_piece(&mut self, from: NodeId, place: u32) -> bool {
-        let asked = self.asked.get(&place);
-        let asked = asked.is_some_and(|(node, _)| *node == from);
-        if asked {
-            self.asked.remove(&place);
-            self.storing.insert(place, from);
-        }
-        asked
+        self.on_answer(from, place, self.asked_at) && self.begin_storing(from, place)
+    }
+
+    /// Returns whether this node was asked for the piece.
+    pub(super) fn on_answer(&mut self, from: NodeId, place: u32, now: Time) -> bool {
+        self.sources.on_answer(from, place.into(), now)
+    }
+
+    /// Returns whether the host should check the piece. A copy that it checks already may be wrong.
+    pub(super) fn begin_storing(&mut self, from: NodeId, place: u32) -> bool {
+        let is_missing = match (&self.held, (place as usize).checked_sub(1)) {
+            (Some(held), Some(chunk)) => held.get(chunk) == Some(&false),
+            (held, chunk) => held.is_none() && chunk.is_none(),
+        };
+        is_missing && self.storing.len() < 2 * IN_FLIGHT_MAX && self.storing.insert((place, from))
     }
 
     /// The host has stored a piece, or refused it.
-    pub fn on_stored(&mut self, from: NodeId, place: u32, good: bool, now: Time, t0: Duration) {
-        self.storing.remove(&place);
+    pub fn on_stored(&mut self, from: NodeId, place: u32, good: bool, now: Time, _t0: Duration) {
+        self.storing.remove(&(place, from));
         if !good {
-            self.fail(from, now + t0);
-            self.next = 0;
-            return;
+            return self.sources.on_wrong(from, now);
         }
         self.moved_at = now;
         let chunk = (place as usize).checked_sub(1);
@@ -162,74 +186,44 @@ impl Transfer {
         now: Time,
         t0: Duration,
     ) -> Vec<(NodeId, u32)> {
-        let overdue = self.asked.extract_if(.., |_, (_, at)| now.since(*at) >= t0);
-        let overdue: NodeSet = overdue.map(|(_, (node, _))| node).collect();
-        for node in overdue.iter() {
-            self.fail(node, now + t0);
-            self.next = 0;
-        }
-        let mut requests = Vec::new();
-        while self.ready && self.asked.len() + self.storing.len() < IN_FLIGHT_MAX {
-            let Some(place) = self.missing_place() else {
-                break;
-            };
-            let Some(node) = self.next_holder(others, now) else {
-                break;
-            };
-            self.next = place as usize;
-            self.asked.insert(place, (node, now));
-            requests.push((node, place));
-        }
-        if self.asked.is_empty() && self.forgive_at <= now {
-            // There is no node to ask. Without a pause this would be tried again at once, for ever.
-            self.forgive_at = now + t0;
-        }
+        let allowance = Allowance {
+            window: 1..=WINDOW_MAX,
+            rate: self.rate,
+            timeout: t0,
+        };
+        self.asked_at = now;
+        self.sources.expire(&allowance, now);
+        let all_failed = self.holders.iter().all(|node| self.sources.is_silent(node));
+        let nodes = if all_failed {
+            others.union(self.holders)
+        } else {
+            self.holders
+        };
+        let missing = self.missing_places().into_iter().map(u64::from);
+        let requests = self.sources.assign(missing, nodes, &allowance, now);
+        let place = |piece| u32::try_from(piece).expect("one of the missing places");
         requests
+            .into_iter()
+            .map(|(node, piece)| (node, place(piece)))
+            .collect()
     }
 
     /// When to call [`Transfer::next_requests`] again at the latest.
     pub fn deadline(&self, t0: Duration) -> Option<Time> {
-        let overdue = self.asked.values().map(|(_, at)| *at + t0).min();
-        let waits =
-            self.ready && !self.installing && self.asked.is_empty() && self.storing.is_empty();
-        overdue.or(waits.then_some(self.forgive_at))
+        let at = self.sources.deadline().unwrap_or(self.asked_at + t0);
+        (self.ready && !self.installing).then_some(at)
     }
 
-    /// The first piece that is neither held nor asked for.
-    fn missing_place(&self) -> Option<u32> {
-        let free =
-            |place: &u32| !self.asked.contains_key(place) && !self.storing.contains_key(place);
-        let Some(held) = &self.held else {
-            return Some(0).filter(free);
-        };
-        let chunks = (self.next..held.len()).filter(|chunk| !held[*chunk]);
-        let mut places =
-            chunks.map(|chunk| u32::try_from(chunk + 1).expect("limits bound the chunks"));
-        places.find(free)
-    }
-
-    /// The next node to ask: first the holders in turn, then others, then unresponsive ones.
-    fn next_holder(&mut self, others: NodeSet, now: Time) -> Option<NodeId> {
-        let known = if self.holders.is_empty() {
-            others
-        } else {
-            self.holders
-        };
-        let mut willing = known.minus(self.unresponsive);
-        if willing.is_empty() {
-            willing = others.minus(self.unresponsive);
+    /// The first pieces that are not held, except those that the host stores.
+    fn missing_places(&mut self) -> Vec<u32> {
+        let mut places = vec![0];
+        if let Some(held) = &self.held {
+            self.next += held[self.next..].iter().take_while(|held| **held).count();
+            let chunks = (self.next..held.len()).filter(|chunk| !held[*chunk]);
+            let place = |chunk| u32::try_from(chunk + 1).expect("limits bound the chunks");
+            places = chunks.take(IN_FLIGHT_MAX).map(place).collect();
         }
-        if willing.is_empty() && self.forgive_at <= now {
-            self.unresponsive = NodeSet::EMPTY;
-            willing = known;
-        }
-        self.turn = self.turn.wrapping_add(1);
-        let turn = self.turn.checked_rem(willing.len())?;
-        willing.iter().nth(turn)
-    }
-
-    fn fail(&mut self, node: NodeId, forgive_at: Time) {
-        self.unresponsive.insert(node);
-        self.forgive_at = self.forgive_at.max(forgive_at);
+        places.retain(|place| self.ready && self.storing.iter().all(|(stored, _)| stored != place));
+        places
     }
 }

@@ -1,0 +1,251 @@
+//! A gap that is long, or whose one source is slow: the learner fetches from all other learners.
+//!
+//! ```text
+//!  learned           learned + W                       pulled_up_to          known
+//!     ├── the window ─────┼── read ahead, if it is distant ──┤·················┤
+//! ```
+//!
+//! One window in two round trips may be less than the others order. So a distant learner also pulls
+//! and fetches above its window. That decides nothing: answers and bodies wait here, and pass the
+//! usual checks when the window reaches them (protocol.md section 5.3).
+//!
+//! *Bounds.* One answer of each learner for [`RANGES_MAX`] ranges, and [`AHEAD_BYTES_MAX`] of bodies,
+//! give or take one body.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use twostep_net::pool::Body;
+
+use crate::machine::Refusal;
+use crate::message::batch::Batch;
+use crate::protocol::member::Member;
+use crate::protocol::ordering::Ordering;
+use crate::protocol::ordering::learner::Learner;
+use crate::protocol::state_transfer::body_sources::{BURSTS, BodySources};
+use crate::protocol::state_transfer::pull::{pull, range_max};
+use crate::protocol::turn::Turn;
+use crate::types::{Decree, NodeId, Time, Value};
+
+const RANGES_MAX: u64 = 32;
+const AHEAD_BYTES_MAX: usize = 32 << 20;
+
+/// Each learned decree lets it read this many further ahead. Without progress it asks for little.
+const AHEAD_GROWTH: u64 = 8;
+
+#[derive(Debug)]
+pub(super) struct Backlog {
+    pub bodies: BodySources,
+    /// What this learner and the others had learned when it began.
+    began: (Decree, Decree),
+    ahead: BTreeMap<Decree, Ahead>,
+    ahead_bytes: usize,
+    pulled_up_to: Decree,
+    /// When it pulls the missing values up to this decree again.
+    repull: (Time, Decree),
+    /// When a missing body last came, or none was missing.
+    moved_at: Time,
+    /// When a distant learner sends its next burst.
+    burst_at: Time,
+}
+
+/// A decree above the window.
+#[derive(Debug, Default)]
+struct Ahead {
+    answers: Vec<(NodeId, Value)>,
+    /// That of f+1 answers.
+    value: Option<Value>,
+    body: Option<(NodeId, Batch)>,
+}
+
+impl Ahead {
+    fn lacks(&self) -> Option<Value> {
+        self.value.filter(|_| self.body.is_none())
+    }
+}
+
+impl Backlog {
+    pub fn new(learned: Decree, known: Decree, now: Time) -> Backlog {
+        Backlog {
+            bodies: BodySources::new(),
+            began: (learned, known),
+            ahead: BTreeMap::new(),
+            ahead_bytes: 0,
+            pulled_up_to: learned,
+            repull: (now, learned),
+            moved_at: now,
+            burst_at: now,
+        }
+    }
+
+    /// Whether the rest is so short that votes and plain pulls bring it.
+    pub fn is_over(&self, learned: Decree, known: Decree, member: &Member) -> bool {
+        learned >= self.began.1.min(known) && known.since(learned) <= range_max(member) / 4
+    }
+
+    /// Whether no learner sends a missing body. Perhaps only acceptors have it.
+    pub fn is_stalled(&self, now: Time, t0: Duration) -> bool {
+        now.since(self.moved_at) >= self.bodies.timeout(t0)
+    }
+
+    pub fn deadline(&self) -> Option<Time> {
+        if self.bodies.is_distant() {
+            Some(self.burst_at)
+        } else {
+            self.bodies.sources.deadline()
+        }
+    }
+
+    /// A near learner fetches only up to `range_end`, so that it rests between ranges.
+    pub fn ask(
+        &mut self,
+        learner: &Learner,
+        range_end: Decree,
+        known: Decree,
+        turn: &mut Turn<'_>,
+    ) {
+        let mut last = range_end;
+        if self.bodies.is_distant() {
+            if turn.now < self.burst_at {
+                return;
+            }
+            self.burst_at = turn.now + self.bodies.round_trip / BURSTS;
+            last = self.horizon(learner.learned(), range_max(turn.member));
+            self.pull(learner, last.min(known), turn);
+        }
+        let ahead = self
+            .ahead
+            .iter()
+            .take_while(|_| self.ahead_bytes < AHEAD_BYTES_MAX);
+        let ahead = ahead.skip_while(|(decree, _)| is_reached(**decree, learner));
+        let ahead = ahead.filter_map(|(decree, ahead)| Some((*decree, ahead.lacks()?)));
+        let missing = learner.lacking_bodies().chain(ahead);
+        let missing: Vec<_> = missing.take_while(|(decree, _)| *decree <= last).collect();
+        if missing.is_empty() {
+            self.moved_at = turn.now;
+        }
+        self.bodies.fetch(&missing, turn);
+    }
+
+    /// Keeps the first answer of each learner for a decree above the window.
+    pub fn on_value(
+        &mut self,
+        from: NodeId,
+        (decree, value): (Decree, Value),
+        learner: &Learner,
+        member: &Member,
+    ) {
+        if is_reached(decree, learner) || decree > self.pulled_up_to {
+            return;
+        }
+        let ahead = self.ahead.entry(decree).or_default();
+        if ahead.answers.iter().all(|(node, _)| *node != from) {
+            ahead.answers.push((from, value));
+        }
+        let equal = ahead.answers.iter().filter(|(_, said)| *said == value);
+        if equal.count() >= member.quorums().pull {
+            ahead.value.get_or_insert(value);
+        }
+    }
+
+    /// A body came that no role of this node needs now.
+    pub fn keep_ahead(
+        &mut self,
+        from: NodeId,
+        (decree, value): (Decree, Value),
+        body: Body,
+        turn: &Turn<'_>,
+    ) -> Result<(), Refusal> {
+        let ahead = self.ahead.get_mut(&decree);
+        let ahead = ahead
+            .filter(|ahead| ahead.value == Some(value))
+            .ok_or(Refusal::Unasked)?;
+        if ahead.body.is_some() || self.ahead_bytes >= AHEAD_BYTES_MAX {
+            return Ok(());
+        }
+        let (bytes, batch) = (body.len(), turn.member.parse(body)?);
+        if batch.value() != value {
+            return Err(Refusal::WrongBody);
+        }
+        ahead.body = Some((from, batch));
+        self.ahead_bytes += bytes;
+        self.on_body(bytes, turn.now);
+        Ok(())
+    }
+
+    pub fn on_body(&mut self, bytes: usize, now: Time) {
+        self.bodies.on_body(bytes);
+        self.moved_at = now;
+    }
+
+    /// Gives the learner what its window has reached.
+    pub fn release(&mut self, ordering: &mut Ordering, turn: &mut Turn<'_>) {
+        while let Some(learner) = &mut ordering.learner
+            && let Some(first) = self.ahead.first_entry()
+            && is_reached(*first.key(), learner)
+        {
+            let (decree, ahead) = first.remove_entry();
+            for (node, value) in ahead.answers {
+                learner.count_answer(node, decree, value);
+            }
+            turn.agenda.learn = true;
+            let Some((from, batch)) = ahead.body else {
+                continue;
+            };
+            self.ahead_bytes -= batch.body().len();
+            if learner.lacks_body(decree, batch.value()) {
+                match ordering.check_body(from, decree, batch, turn) {
+                    Ok(batch) => ordering.keep_body(decree, batch, turn),
+                    Err(why) => {
+                        self.bodies.sources.on_wrong(from, turn.now);
+                        turn.refuse(from, why);
+                    }
+                }
+            }
+        }
+    }
+
+    /// The last decree that a distant learner asks for.
+    fn horizon(&self, learned: Decree, range: u64) -> Decree {
+        let earned = learned.since(self.began.0).saturating_mul(AHEAD_GROWTH);
+        let fitting = self.bodies.count_in(AHEAD_BYTES_MAX) as u64;
+        learned.plus(earned.min(fitting).clamp(range, range * RANGES_MAX))
+    }
+
+    /// Pulls the new values up to `last`, and those that are overdue.
+    fn pull(&mut self, learner: &Learner, last: Decree, turn: &mut Turn<'_>) {
+        let (learned, (repull_at, overdue)) = (learner.learned(), self.repull);
+        self.pull_missing(self.pulled_up_to.max(learned), last, learner, turn);
+        self.pulled_up_to = self.pulled_up_to.max(last);
+        if repull_at <= turn.now {
+            self.pull_missing(learned, overdue, learner, turn);
+            self.repull = (turn.now + self.bodies.timeout(turn.member.t0()), last);
+        }
+    }
+
+    fn pull_missing(
+        &self,
+        mut above: Decree,
+        last: Decree,
+        learner: &Learner,
+        turn: &mut Turn<'_>,
+    ) {
+        let is_missing = |decree: &Decree| {
+            !learner.is_decided(*decree)
+                && self
+                    .ahead
+                    .get(decree)
+                    .is_none_or(|ahead| ahead.value.is_none())
+        };
+        while let Some(first) = (above.next().0..=last.0).map(Decree).find(is_missing) {
+            above = first.plus(range_max(turn.member) - 1).min(last);
+            let count = above.next().since(first);
+            turn.send(turn.member.learners(), &pull(first, count, turn.member));
+        }
+    }
+}
+
+/// Whether a decree is learned or in the window.
+fn is_reached(decree: Decree, learner: &Learner) -> bool {
+    decree <= learner.learned() || learner.is_open(decree)
+}
