@@ -10,11 +10,11 @@ use twostep_engine::message::Message;
 use twostep_engine::protocol::Setup;
 use twostep_engine::quorum::FaultModel;
 use twostep_engine::types::{Decree, NodeId, NodeSet};
-use twostep_sim::byzantine::nodes::ByzantineNode;
+use twostep_sim::byzantine::nodes::{ByzantineNode, ByzantineNodes};
 use twostep_sim::disk::DiskFate;
 use twostep_sim::runner::{SeedReport, run_byzantine};
 use twostep_sim::scenario::{Fault, FaultKind, Scenario, SimOptions};
-use twostep_sim::testing::{UNIT_NS, limits, machines, stepped_by};
+use twostep_sim::testing::{UNIT_NS, limits, machines, nodes, stepped_by};
 use twostep_sim::topology::Topology;
 use twostep_sim::world::{Observation, Observed, World};
 
@@ -173,6 +173,25 @@ fn a_node_without_its_disk_learns_from_a_snapshot() {
 fn a_state_that_is_damaged_is_found_and_taken_from_others() {
     let damage = |_: &Scenario| FaultKind::Corrupt { node: LAGGARD };
     assert!(installed(FaultModel::Fab, false, damage) > 0);
+}
+
+/// The laggard is 120 ms from the others and misses many windows, so it reads ahead.
+#[test]
+fn a_distant_learner_closes_a_long_gap_beside_a_liar() {
+    let mut scenario = Scenario::unit(FaultModel::Lean, 1, Topology::Shared, 120 * UNIT_NS);
+    scenario.limits = limits(16, 8, 1 << 20);
+    scenario.tuning.t0 = Duration::from_secs(2);
+    let factory = ByzantineNodes::new(vec![ByzantineNode::new(1, &["slow-source"])], 1);
+    let mut world = World::new(scenario, 1, &factory, false);
+    let away = Duration::from_secs(200);
+    assert_eq!(world.run(away, |world| world.committed > 10), Ok(true));
+    world.cut(nodes([0, 1, 3]), NodeSet::one(LAGGARD), away);
+    world.run(away, |_| false).expect("clean");
+    let top = world.decrees();
+    assert!(top.since(world.executed_by(LAGGARD)) > 300);
+    let caught_up = |world: &World<'_>| world.executed_by(LAGGARD) >= top;
+    assert_eq!(world.run(Duration::from_secs(5), caught_up), Ok(true));
+    assert_eq!(world.snapshots_installed, 0);
 }
 
 const T0: Duration = Duration::from_millis(20);

@@ -28,6 +28,7 @@
 //! | `batch-skipper` | proposer | lets f learners roll back a batch of a producer, and then proposes the next one | a rollback discards the forecast (15) |
 //! | `lying-learner` | learner | sends wrong values, acks, checkpoints, replies and statuses | f+1 equal answers, 2f+1 checkpoints (5) |
 //! | `snapshot-liar` | learner | signs invented snapshots, forges certificates, sends wrong chunks or none | f+1 signatures, every chunk under the signed root (5.4) |
+//! | `slow-source` | learner | sends true bodies and chunks, each just within a time-out | faster sources take its requests over (5.4) |
 //! | `censoring-leader` | proposer | ignores the requests of some clients | overdue requests (4) |
 //! | `slow-leader` | proposer | proposes once in 1.01 T | the timer (4) |
 //! | `twins` | any | runs two copies of the node, each connected to a part of the network | one key counts once (2, 3) |
@@ -50,6 +51,7 @@
 pub mod bad_signature;
 pub mod clients;
 pub mod collusion;
+mod dripping;
 pub mod electing;
 pub mod endorsing;
 pub mod favouring;
@@ -80,6 +82,7 @@ use twostep_engine::message::Message;
 use twostep_engine::message::batch::Batch;
 use twostep_engine::types::{Decree, NodeSet, Party, Regency, Time};
 
+use self::dripping::SlowSource;
 use self::electing::{
     Flooder, Hoarder, Inflater, ProofForger, RepeatedSigner, Restless, VoucherForger,
 };
@@ -184,7 +187,8 @@ const REPEATED_SIGNER: Entry = entry("repeated-signer", proposer, make::<Repeate
 const BACKDATER: Entry = entry("backdating-learner", learner, make::<BackdatingLearner>);
 
 /// These need a world that suits them, so only the mixed draw has them.
-const SCHEMES: [Entry; 5] = [
+const SCHEMES: [Entry; 6] = [
+    entry("slow-source", learner, make::<SlowSource>),
     entry("batch-skipper", proposer, make::<BatchSkipper>),
     entry("reordering-leader", proposer, make::<Reorderer>),
     entry("chain-splitter", proposer, make::<ChainSplitter>),

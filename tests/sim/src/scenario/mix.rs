@@ -39,6 +39,10 @@ impl Mix {
         if !has_scheme {
             scenario.add_rare_lies(wanted, full, &mut Random::fork(seed, "mix lies"));
         }
+        let delays = Random::fork(seed, "true delaying senders").chance(180);
+        if wanted.is_none() && !has_scheme && delays {
+            scenario.add_slow_sources();
+        }
         scenario.draw_version(&mut Random::fork(seed, "mix versions"));
         scenario.draw_later_version(&mut Random::fork(seed, "later versions"));
         scenario.mix_corruption(&mut Random::fork(seed, "mix corruption"));

@@ -32,6 +32,17 @@ impl Scenario {
         self.lose_disks_beside_a_liar(random);
     }
 
+    /// Lying learners also delay the bodies and chunks that their other strategies let pass.
+    pub(super) fn add_slow_sources(&mut self) {
+        let roles = self.roles();
+        for liar in &mut self.byzantine_nodes {
+            let roles = roles.get(usize::from(liar.node.0)).unwrap_or(&Roles::ALL);
+            if roles.learner {
+                liar.strategies.push("slow-source");
+            }
+        }
+    }
+
     /// Only a node without its disk asks for promises, and it counts among the f. So one liar stays
     /// of the first members, and the other faults are lost disks.
     fn lose_disks_beside_a_liar(&mut self, random: &mut Random) {
