@@ -40,12 +40,14 @@ pub(crate) type Read = Result<Vec<ExecutedDecree>, Missing>;
 pub struct Reader {
     pub(crate) fetcher: Fetcher<ExecutedDecree>,
     agreed: Agreed,
-    /// About consecutive ranges, from the end of `agreed` on.
+    /// About consecutive ranges. `agreed` ends within the first one.
     surveys: VecDeque<DigestSurvey>,
     /// It surveys ahead up to this decree, and this many at a time.
     horizon: u64,
     stride: u64,
     timeout: Timeout,
+    /// Whether surveys outlast a read. Then it fetches the beginning of a row while it waits for the rest.
+    keeps_surveys: bool,
     /// The first decree whose operations its owner gets. None if it may get expired ones, as a mirror must.
     pub(crate) wanted: Option<u64>,
     pub(super) turn: usize,
@@ -70,6 +72,7 @@ impl Reader {
             horizon: 0,
             stride: DECREES_MAX,
             timeout: Timeout::default(),
+            keeps_surveys: true,
             wanted: None,
             turn,
             fruitless: 0,
@@ -97,7 +100,7 @@ impl Reader {
 
     /// Whether the order may be much longer than `reached` says, which a liar can keep low.
     pub(crate) fn may_be_far_behind(&self) -> bool {
-        self.horizon >= self.agreed.end()
+        self.horizon >= self.agreed.end() || !self.surveys.is_empty()
     }
 
     pub(super) fn is_fetching(&self) -> bool {
@@ -115,7 +118,7 @@ impl Reader {
     pub fn is_behind(&self) -> bool {
         let next = self.next_decree();
         self.is_fetching()
-            || self.horizon >= next
+            || self.may_be_far_behind()
             || self
                 .reached
                 .is_some_and(|reached| reached >= next.saturating_add(16))
@@ -132,6 +135,7 @@ impl Reader {
         is_patient: bool,
     ) -> Result<Vec<ExecutedDecree>, Missing> {
         self.surveys.clear();
+        self.keeps_surveys = false;
         self.fetcher.forget_transfers();
         self.fetcher.bounds.reads_ahead = false;
         let links = &mut learner_links(learners, self.now);
@@ -184,6 +188,9 @@ impl Reader {
                     Progress::Done(()) => has_ended |= place == 0,
                 }
             }
+            if has_ended || self.keeps_surveys {
+                self.take_digests();
+            }
             let Some(ended) = self.surveys.pop_front_if(|_| has_ended) else {
                 return Progress::Wait(until);
             };
@@ -198,7 +205,7 @@ impl Reader {
         while self.surveys.len() < SURVEYS_MAX {
             let last = self.surveys.back().map(|last| last.question);
             let first = last.map_or(self.agreed.end(), |it| it.decree.saturating_add(it.count));
-            let ahead = first - self.next_decree();
+            let ahead = first.saturating_sub(self.next_decree());
             let is_needed = ahead == 0 && last.is_none();
             if !is_needed && (first > self.horizon || ahead >= 2 * self.fetcher.reach()) {
                 return;
@@ -208,14 +215,20 @@ impl Reader {
         }
     }
 
+    fn take_digests(&mut self) {
+        let Some(first) = self.surveys.front() else {
+            return;
+        };
+        let taken = self.agreed.end().checked_sub(first.question.decree);
+        let taken = usize::try_from(taken.expect("surveys leave no gap")).expect("a row is short");
+        if taken < first.row.len() {
+            self.agreed.extend(&first.row[taken..]);
+            self.fetcher.on_round_trips(&first.survey.times);
+        }
+    }
+
     fn on_survey(&mut self, ended: &DigestSurvey) {
-        assert_eq!(
-            ended.question.decree,
-            self.agreed.end(),
-            "surveys leave no gap"
-        );
         ended.survey.adapt(&mut self.timeout, ended.has_expired());
-        self.fetcher.on_round_trips(&ended.survey.times);
         let count = ended.row.len() as u64;
         let notes: usize = ended.row.iter().map(note_bytes).sum();
         if count != ended.question.count {
@@ -224,7 +237,6 @@ impl Reader {
         let is_full = count >= ended.question.count || notes > NOTE_BYTES_MAX;
         self.horizon = if is_full { ended.claimed() } else { 0 };
         if count > 0 {
-            self.agreed.extend(&ended.row);
             self.turn = self.turn.wrapping_add(1);
             // Learners cut their answers short where the notes are long.
             let fitting = count * NOTE_BYTES_MAX as u64 / 2 / notes.max(1) as u64;
