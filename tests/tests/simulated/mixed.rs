@@ -447,6 +447,12 @@ fn a_power_cut_gives_no_ended_journal_a_truncated_segment_back() {
 }
 
 #[test]
+#[ignore = "slow"]
+fn a_follower_takes_agreed_decrees_while_a_silent_learner_might_have_more() {
+    is_clean_and_reaches(781_000_141, "follower timed beside a faulty learner");
+}
+
+#[test]
 fn an_estimate_of_waste_does_not_shorten_order_bytes() {
     is_clean_and_reaches(761_001_398, "deletion by node options");
 }

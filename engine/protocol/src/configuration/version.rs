@@ -100,6 +100,8 @@ rules! {
     NamedProducers = 4,
     /// Learners keep the retention and the named consumers, and agree on what has expired.
     AgreedRetention = 4,
+    /// No node takes a pull for an acknowledgement, so a learner may pull above its window.
+    PullsAhead = 4,
 }
 
 /// An epoch needs a newer program.

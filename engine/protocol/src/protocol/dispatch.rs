@@ -473,13 +473,15 @@ impl SubProtocols {
             // A repeated question may get two answers.
             let learned = ordering.learned();
             let held = self.body(decree, value).is_some() || decree <= learned;
-            if held {
-                return Ok(());
-            }
-            return self.transfer.keep_ahead(from, (decree, value), body, turn);
+            let kept = self.transfer.keep_ahead(from, (decree, value), body, turn);
+            return if held { Ok(()) } else { kept };
         }
         let bytes = body.len();
-        let batch = ordering.take_body(from, (decree, value), body, turn)?;
+        let batch = ordering.take_body(from, (decree, value), body, turn);
+        if batch == Err(Refusal::Unauthentic) {
+            turn.peers.on_bad_signature(from, turn.now);
+        }
+        let batch = batch?;
         if gathered || doubted {
             ordering.keep_verified(decree, &batch, turn.member);
         }

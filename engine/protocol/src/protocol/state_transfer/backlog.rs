@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use twostep_net::pool::Body;
 
+use crate::__private::Rule;
 use crate::machine::Refusal;
 use crate::message::batch::Batch;
 use crate::protocol::member::Member;
@@ -110,7 +111,7 @@ impl Backlog {
                 return;
             }
             self.burst_at = turn.now + self.bodies.round_trip / BURSTS;
-            last = self.horizon(learner.learned(), range_max(turn.member));
+            last = self.horizon(learner.learned(), turn.member);
             self.pull(learner, last.min(known), turn);
         }
         let ahead = self
@@ -197,6 +198,9 @@ impl Backlog {
                 match ordering.check_body(from, decree, batch, turn) {
                     Ok(batch) => ordering.keep_body(decree, batch, turn),
                     Err(why) => {
+                        if why == Refusal::Unauthentic {
+                            turn.peers.on_bad_signature(from, turn.now);
+                        }
                         self.bodies.sources.on_wrong(from, turn.now);
                         turn.refuse(from, why);
                     }
@@ -206,7 +210,11 @@ impl Backlog {
     }
 
     /// The last decree that a distant learner asks for.
-    fn horizon(&self, learned: Decree, range: u64) -> Decree {
+    fn horizon(&self, learned: Decree, member: &Member) -> Decree {
+        let range = range_max(member);
+        if !Rule::PullsAhead.holds_in(member.configuration.version()) {
+            return learned.plus(range);
+        }
         let earned = learned.since(self.began.0).saturating_mul(AHEAD_GROWTH);
         let fitting = self.bodies.count_in(AHEAD_BYTES_MAX) as u64;
         learned.plus(earned.min(fitting).clamp(range, range * RANGES_MAX))

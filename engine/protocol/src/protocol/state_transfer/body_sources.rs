@@ -48,7 +48,7 @@ impl BodySources {
 
     /// A missing body of this length came, and has the right digest.
     pub fn on_body(&mut self, bytes: usize) {
-        self.body_bytes = (self.body_bytes * 7 + bytes).div_ceil(8);
+        self.body_bytes = (self.body_bytes * 7 + bytes).div_ceil(8).max(bytes / 2);
     }
 
     /// How many bodies like the recent ones have this length together. At least one.

@@ -238,10 +238,7 @@ impl StateTransfer {
     /// A node answered a `Fetch`, perhaps after another one had.
     pub fn on_answer(&mut self, from: NodeId, decree: Decree, is_good: bool, now: Time) {
         let backlog = self.backlog.as_mut().map(|backlog| &mut backlog.bodies);
-        let refetching = self
-            .refetching
-            .as_mut()
-            .and_then(|state| state.bodies.as_mut());
+        let refetching = self.refetching.as_mut().map(|state| &mut state.bodies);
         for bodies in backlog.into_iter().chain(refetching) {
             if bodies.sources.on_answer(from, decree.0, now) && !is_good {
                 bodies.sources.on_wrong(from, now);
@@ -348,8 +345,15 @@ impl StateTransfer {
             turn.send(member.learners(), &pull(learned.next(), count, member));
         }
         turn.retransmitted(Retransmission::Pull);
+        // Above this, only acceptors and a learner that drips may have the next body.
+        let learned_by_others = ordering
+            .acks
+            .reached_by(member.quorums().pull)
+            .max(ordering.checkpoints.certified.low());
         let most = match &self.backlog {
-            Some(backlog) if !backlog.is_stalled(now, member.t0()) => 0,
+            Some(backlog) if !backlog.is_stalled(now, member.t0()) => {
+                usize::from(learned >= learned_by_others)
+            }
             // Learners have the bodies up to a certified checkpoint. They may be on a narrow link.
             Some(_) if learned < ordering.checkpoints.certified.low() => 1,
             _ => usize::try_from(PULL_MAX).expect("a small number"),

@@ -49,8 +49,9 @@ pub(super) struct Refetching {
     again_at: Time,
     overdue_up_to: u64,
     rounds: usize,
-    /// None if the newest body came from the journal.
-    pub bodies: Option<BodySources>,
+    pub bodies: BodySources,
+    /// Whether the newest body came from another node, and not from the journal.
+    needs_others: bool,
 }
 
 impl StateTransfer {
@@ -75,7 +76,8 @@ impl StateTransfer {
             again_at: now + t0 / 4,
             overdue_up_to: 0,
             rounds: 0,
-            bodies: None,
+            bodies: BodySources::new(),
+            needs_others: false,
         });
         if first != *state.wanted.start() || holds_first {
             state.moved_at = now;
@@ -86,11 +88,11 @@ impl StateTransfer {
             return ordering.give_up_state(Decree(first), turn);
         }
         state.ask(ordering, turn);
-        if let Some(bodies) = &mut state.bodies {
+        if state.needs_others {
             let decrees = state.wanted.clone().map(Decree);
             let missing = decrees.filter_map(|decree| Some((decree, lacking(decree, ordering)?)));
-            bodies.round_trip = self.round_trip;
-            bodies.fetch(&missing.collect::<Vec<_>>(), turn);
+            state.bodies.round_trip = self.round_trip;
+            state.bodies.fetch(&missing.collect::<Vec<_>>(), turn);
         }
     }
 
@@ -127,12 +129,8 @@ impl StateTransfer {
             return Err(Refusal::WrongBody);
         }
         if let Some(state) = &mut self.refetching {
-            if from == turn.member.me {
-                state.bodies = None;
-            } else {
-                let bodies = state.bodies.get_or_insert_with(BodySources::new);
-                bodies.on_body(batch.body().len());
-            }
+            state.needs_others = from != turn.member.me;
+            state.bodies.on_body(batch.body().len());
         }
         ordering.execution.refetched.insert(decree, batch);
         turn.agenda.learn = true;
@@ -142,19 +140,17 @@ impl StateTransfer {
 
 impl Refetching {
     pub fn deadline(&self) -> Option<Time> {
-        let bodies = self.bodies.as_ref();
-        earlier(
-            Some(self.again_at),
-            bodies.and_then(|bodies| bodies.sources.deadline()),
-        )
+        let others = self.bodies.sources.deadline().filter(|_| self.needs_others);
+        earlier(Some(self.again_at), others)
     }
 
     /// What was asked for stays wanted, also if bodies get longer.
     fn last_wanted(&self, above: Decree) -> Decree {
-        let fitting = self
-            .bodies
-            .as_ref()
-            .map_or(0, |bodies| bodies.count_in(IN_FLIGHT_BYTES));
+        let fitting = if self.needs_others {
+            self.bodies.count_in(IN_FLIGHT_BYTES)
+        } else {
+            0
+        };
         let asked = Decree(*self.wanted.end()).since(above);
         above.plus((fitting as u64).max(asked).clamp(IN_FLIGHT_MAX, PULL_MAX))
     }

@@ -111,7 +111,9 @@ impl Transfer {
         self.newer.insert(from, decree);
         let equal = self.newer.iter().filter(|(_, offered)| **offered == decree);
         let holders: NodeSet = equal.map(|(node, _)| *node).collect();
-        let is_better = self.holders.len() < quorum && holders.len() >= quorum;
+        let has_lost_it = |node| self.newer.contains_key(&node) && self.sources.is_silent(node);
+        let left = self.holders.iter().filter(|node| !has_lost_it(*node));
+        let is_better = left.count() < quorum && holders.len() >= quorum;
         (is_better && !self.is_complete()).then_some(holders)
     }
 
