@@ -5,6 +5,8 @@ import json
 import re
 import statistics
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 from ordering import bench
@@ -17,16 +19,17 @@ OPERATION_BYTES = 4096
 READING_S = 8
 
 
-def with_history(program: str = "twostep") -> Cluster:
-    cluster = Cluster("--state-machine null", program=program)
-    for node in range(4):
-        cluster.configure(node, "order_bytes", 0)
-        cluster.start(f"node-{node}", f"{program} node --config config.toml --faults true")
-    cluster.wait_ready()
-    ordered = 0
-    while ordered < HISTORY_BYTES:
-        ordered += OPERATION_BYTES * bench(cluster, f"--op-bytes {OPERATION_BYTES} --for 2s")["operations"]
-    return cluster
+@contextmanager
+def with_history(program: str = "twostep") -> Iterator[Cluster]:
+    with Cluster("--state-machine null", program=program) as cluster:
+        for node in range(4):
+            cluster.configure(node, "order_bytes", 0)
+            cluster.start(f"node-{node}", f"{program} node --config config.toml --faults true")
+        cluster.wait_ready()
+        ordered = 0
+        while ordered < HISTORY_BYTES:
+            ordered += OPERATION_BYTES * bench(cluster, f"--order --op-bytes {OPERATION_BYTES} --for 1s")["operations"]
+        yield cluster
 
 
 def move_clients(cluster: Cluster, way_ms: int) -> None:

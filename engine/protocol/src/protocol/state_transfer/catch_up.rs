@@ -347,8 +347,7 @@ impl StateTransfer {
         turn.retransmitted(Retransmission::Pull);
         // Above this, only acceptors and a learner that drips may have the next body.
         let learned_by_others = ordering
-            .acks
-            .reached_by(member.quorums().pull)
+            .progress(member)
             .max(ordering.checkpoints.certified.low());
         let most = match &self.backlog {
             Some(backlog) if !backlog.is_stalled(now, member.t0()) => {
