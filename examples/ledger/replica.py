@@ -13,6 +13,7 @@ import argparse
 import base64
 import fcntl
 import hashlib
+import itertools
 import json
 import logging
 import os
@@ -484,9 +485,10 @@ class Replica:
     def join(self, peer: str, witnesses: int) -> None:
         """Loads a checkpoint of the peer. It parses no byte before the digest has matched."""
         deadline = time.monotonic() + 2 * TIMEOUT_S
-        while True:
+        for attempt in itertools.count():
             try:
-                cursor, digest = self.agreed_checkpoint(witnesses)
+                agreed = self.agreed_checkpoints(witnesses)
+                cursor, digest = agreed[attempt % len(agreed)]
                 self.gateway.commit(self.app.name, cursor=cursor)
                 download = self.checkpoints.download(peer, cursor)
                 with self.checkpoints.save(cursor, download, expected=digest).open("rb") as dump:
@@ -494,23 +496,24 @@ class Replica:
                 return
             except Failure as failure:
                 # The peer may not have reached that checkpoint yet, or all may have left it behind.
-                may_pass = failure.is_temporary() or failure.status in (404, 410)
+                may_pass = failure.is_temporary() or failure.status in (404, 409, 410)
                 if not may_pass or time.monotonic() > deadline:
                     raise
                 log.warning("joining again: %s", failure)
             time.sleep(RETRY_S)
 
-    def agreed_checkpoint(self, witnesses: int) -> tuple[str, str]:
-        """Returns the cursor and digest with the most reports, and the newest one among equals."""
+    def agreed_checkpoints(self, witnesses: int) -> list[tuple[str, str]]:
+        """Returns cursors with their digests: the most reported first, and then the newest."""
         reports = Counter(
             (one["digest_cursor"], one["digest"])
             for one in self.gateway.ask("GET", "/order/consumers")["consumers"]
             if one["name"] == self.app.name and one["digest"]
             if not one["is_diverged"] and not one["is_overrun"]
         )
-        if max(reports.values(), default=0) < witnesses:
+        agreed = [report for report, count in reports.items() if count >= witnesses]
+        if not agreed:
             raise Failure(503, f"no checkpoint has {witnesses} equal reports; see --witnesses")
-        return max(reports, key=lambda report: (reports[report], place(report[0])))
+        return sorted(agreed, key=lambda report: (reports[report], place(report[0])), reverse=True)
 
 
 # HTTP for callers and peers

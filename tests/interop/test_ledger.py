@@ -125,8 +125,8 @@ class WithoutCluster(unittest.TestCase):
     def test_one_report_does_not_vouch_for_a_checkpoint(self):
         report = {"name": "ledger", "digest_cursor": "00000000-1.0", "digest": "d", "is_diverged": False, "is_overrun": False}
         one = self.replica(self.gateway(200, {"consumers": [report, report | {"name": "other"}, report | {"is_diverged": True}]}))
-        self.assertRaisesRegex(replica.Failure, "--witnesses", one.agreed_checkpoint, 2)
-        self.assertEqual(one.agreed_checkpoint(1), ("00000000-1.0", "d"))
+        self.assertRaisesRegex(replica.Failure, "--witnesses", one.agreed_checkpoints, 2)
+        self.assertEqual(one.agreed_checkpoints(1)[0], ("00000000-1.0", "d"))
 
 
 class Replicas(unittest.TestCase):

@@ -15,8 +15,8 @@ use crate::budget::StreamAccount;
 const UNIT_BYTES: usize = 16 << 10;
 /// A window of 256 KiB, and a piece of that size.
 const SHARE_BYTES_MIN: usize = 544 << 10;
-/// A window of 32 MiB, and a piece.
-const SHARE_BYTES_MAX: usize = 34 << 20;
+/// A window of 16 MiB, and a piece.
+const SHARE_BYTES_MAX: usize = 18 << 20;
 
 pub(super) struct LeasePool {
     free: Semaphore,

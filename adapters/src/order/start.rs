@@ -22,6 +22,8 @@ impl<'a> Start<'a> {
         let client = order.sessions.client();
         let (place, reached) = match from {
             Bound::At(StreamStart::Oldest) => {
+                // It fetches a decree before the stream has a lease.
+                let _turn = order.turn_for_large_read().await?;
                 let follower = client.follow(StreamStart::Oldest).await?;
                 return Ok(Start {
                     place: Place::behind(passed(&follower)),

@@ -305,7 +305,11 @@ impl Output<'_> {
         let text = match (problem, format) {
             // The broken line stays malformed, and a client of events must not keep its id.
             (Some(problem), Format::Events) if self.begun_bytes > 0 => {
-                format!("\nid: {}\n{}", self.cursor(), last_line(&problem, format))
+                format!(
+                    "\nevent: broken\nid: {}\n\n{}",
+                    self.cursor(),
+                    last_line(&problem, format)
+                )
             }
             (Some(problem), _) if self.begun_bytes > 0 => {
                 format!("\n{}", last_line(&problem, format))
@@ -330,6 +334,9 @@ impl Output<'_> {
     }
 
     fn show_life(&mut self) {
+        if self.wish.format == Format::Page && self.begun_bytes == 0 && !self.outlet.is_full() {
+            self.outlet.send("\n");
+        }
         self.tell_place_or(Some(":\n\n"));
     }
 

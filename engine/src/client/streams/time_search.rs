@@ -19,6 +19,8 @@ use crate::order::messages::{Content, Question, Topic};
 use crate::types::{Decree, Timestamp};
 
 const PARTS: u64 = 16;
+/// After this many surveys it stops waiting for learners that might have a decree.
+const SURVEYS_MAX: u64 = 100;
 /// An answer about a decree begins with the length of its body.
 const LENGTH_BYTES: usize = 4;
 
@@ -102,8 +104,10 @@ impl Search {
 
 /// None if the decree is gone. This waits while too few learners agree.
 async fn time_of(learners: &impl Learners, decree: u64) -> Result<Option<Timestamp>, FollowError> {
+    let mut surveys = 0;
     loop {
-        match survey(learners, decree).await {
+        surveys += 1;
+        match survey(learners, decree, surveys < SURVEYS_MAX).await {
             Some(Finding::Time(time)) => return Ok(Some(time)),
             Some(Finding::Gone) => return Ok(None),
             Some(Finding::Withheld) => return Err(FollowError::Withheld),
@@ -112,7 +116,8 @@ async fn time_of(learners: &impl Learners, decree: u64) -> Result<Option<Timesta
     }
 }
 
-async fn survey(learners: &impl Learners, decree: u64) -> Option<Finding> {
+/// `is_patient`: whether busy and silent learners may still have the decree.
+async fn survey(learners: &impl Learners, decree: u64, is_patient: bool) -> Option<Finding> {
     let (cluster, _) = learners.view();
     let (nodes, quorum) = (cluster.learners(), cluster.quorums().reply);
     let question = Question {
@@ -131,8 +136,8 @@ async fn survey(learners: &impl Learners, decree: u64) -> Option<Finding> {
             findings.add(node, finding);
         }
         // A learner that has removed the decree has no vote against those that may have it.
-        let holders = findings.senders(|one| *one != Finding::Gone).len();
-        let is_hopeless = asked.is_empty() || holders + asked.len() < quorum;
+        let lacking = findings.senders(|one| *one == Finding::Gone).len();
+        let is_hopeless = nodes.len() - lacking < quorum || !is_patient && asked.is_empty();
         let kept = findings.agreed(quorum, |one| (*one != Finding::Gone).then_some(*one));
         agreed = kept.or_else(|| findings.agreed(quorum, |one| is_hopeless.then_some(*one)));
     }

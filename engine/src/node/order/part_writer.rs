@@ -153,7 +153,9 @@ impl PartWriter {
             };
             if own.unwritten.len() >= WRITE_BYTES {
                 // A long sync would hold up the journal.
-                own.write(own.len() - own.synced >= 8 * WRITE_BYTES)?;
+                own.write(
+                    own.len() - own.synced >= super::repair_pace::knob("K_PIECE", 8) * WRITE_BYTES,
+                )?;
             }
         }
         let Stored { note, length, .. } = stored;

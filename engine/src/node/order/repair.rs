@@ -32,7 +32,7 @@ use crate::order::decrees::Agreed;
 use crate::order::fetcher::{Bounds, Fetcher};
 use crate::order::holdings::{Holdings, even_ranges};
 use crate::order::inquiry::Inquiry;
-use crate::order::links::{Asked, Timeout};
+use crate::order::links::{Asked, Timeout, drive};
 use crate::order::messages::Answer;
 use crate::order::read_certificate;
 use crate::order::summaries::Summaries;
@@ -225,13 +225,14 @@ impl Repair<'_> {
         let (mut missed, mut withholding) = (0, NodeSet::EMPTY);
         self.fetcher.go_to(span.first);
         while self.fetcher.next() < agreed.end() {
-            let (next, before) = (self.fetcher.next(), part.bytes);
+            let next = self.fetcher.next();
             let epoch = self.upkeep.order.configuration();
             let catalog = agreed.within(epoch.limits());
-            let decrees = self
-                .fetcher
-                .fetch(&mut self.upkeep, self.peers, &catalog)
-                .await;
+            let decrees = drive(&mut self.upkeep, |links| {
+                self.pace
+                    .work(|| self.fetcher.step(links, self.peers, &catalog))
+            })
+            .await;
             if decrees.is_empty() {
                 self.keep(part, is_extra).await?;
                 let peers = self.upkeep.peer_holdings();
@@ -245,15 +246,9 @@ impl Repair<'_> {
                 part = PartWriter::incoming(folder, self.fetcher.next())?;
                 continue;
             }
-            for (one, summary) in decrees.iter().zip(&span.decrees[agreed.place(next)..]) {
-                part.add(Stored {
-                    note: &one.note.to_bytes(),
-                    length: one.note.length,
-                    body: Place::Here(one.batch.body()),
-                    link: summary.link,
-                })?;
-            }
-            self.pace.rest(self.upkeep, part.bytes - before).await;
+            let summaries = &span.decrees[agreed.place(next)..];
+            self.pace.work(|| store(&mut part, &decrees, summaries))?;
+            self.pace.rest(self.upkeep).await;
             self.fetcher.bounds.piece_bytes = self.pace.piece_bytes(self.fetcher.round_trip());
         }
         self.keep(part, is_extra).await
@@ -305,6 +300,24 @@ impl Repair<'_> {
         add_certificates(&mut valid, &survey.answers, &epochs, &decrees);
         valid
     }
+}
+
+fn store(
+    part: &mut PartWriter,
+    decrees: &[ExecutedDecree],
+    summaries: &[Summary],
+) -> io::Result<()> {
+    decrees
+        .iter()
+        .zip(summaries)
+        .try_for_each(|(one, summary)| {
+            part.add(Stored {
+                note: &one.note.to_bytes(),
+                length: one.note.length,
+                body: Place::Here(one.batch.body()),
+                link: summary.link,
+            })
+        })
 }
 
 fn add_certificates(

@@ -1,5 +1,5 @@
-//! How fast a repair runs. While the node executes requests, a repair keeps to a modest rate in small
-//! pieces, because the loops of both nodes carry each piece between their other messages.
+//! How fast a repair runs. While the node executes requests, a repair works only a part of the time. Its
+//! waits for a core or for the disk count as work, so it slows down where these are scarce.
 
 use std::time::{Duration, Instant};
 
@@ -7,47 +7,59 @@ use super::upkeep::Upkeep;
 use crate::order::messages::PIECE_BYTES_MAX;
 use crate::platform;
 
-/// The node is busy if it executes this many decrees within that time.
-const BUSY: (u64, Duration) = (10, Duration::from_millis(200));
+/// The node is busy if it executes this many decrees between two looks.
+const BUSY_DECREES: u64 = 10;
+const LOOK_EVERY: Duration = Duration::from_millis(200);
+/// A busy node then rests this many times as long as it has worked.
+const REST_FACTOR: u32 = 7;
+const REST_MAX: Duration = Duration::from_millis(250);
+/// Its pieces are small, because the loops of both nodes carry each one between their other messages.
+const BUSY_PIECE_BYTES: usize = 256 << 10;
+/// Few pieces are in flight, so longer round trips need full ones.
+const NEAR: Duration = Duration::from_millis(20);
 
 #[derive(Default)]
 pub(super) struct RepairPace {
     /// When it last looked at the node, and the newest decree then.
-    sample: Option<(Instant, u64)>,
+    look: Option<(Instant, u64)>,
     is_busy: bool,
-    /// When the bytes so far are paid for.
-    due: Option<Instant>,
+    /// Since the last rest.
+    worked: Duration,
 }
 
-fn knob(name: &str, default: u64) -> u64 {
+pub(super) fn knob(name: &str, default: usize) -> usize {
     std::env::var(name).map_or(default, |it| it.parse().unwrap())
 }
 
 impl RepairPace {
-    /// Waits after these bytes, and at least until the other jobs have had a turn.
-    pub async fn rest(&mut self, upkeep: &Upkeep, bytes: u64) {
-        let now = platform::now();
-        if self.sample.is_none_or(|(at, _)| now - at >= BUSY.1) {
-            let executed = upkeep.order.recent.lock().executed;
-            let before = self.sample.replace((now, executed));
-            self.is_busy = before.is_none_or(|(_, before)| executed >= before + BUSY.0);
-        }
-        let cost = Duration::from_micros(bytes / knob("K_RATE", 24));
-        self.due = self
-            .is_busy
-            .then(|| now.max(self.due.unwrap_or(now) + cost));
-        upkeep
-            .sleep(self.due.map_or(Duration::ZERO, |due| due - now))
-            .await;
+    pub fn work<T>(&mut self, work: impl FnOnce() -> T) -> T {
+        let began = platform::now();
+        let result = work();
+        self.worked += platform::since(began);
+        result
     }
 
-    /// Long links need large pieces, because few are in flight.
+    /// Waits at least until the other jobs have had a turn.
+    pub async fn rest(&mut self, upkeep: &Upkeep) {
+        let now = platform::now();
+        if self.look.is_none_or(|(at, _)| now - at >= LOOK_EVERY) {
+            let executed = upkeep.order.recent.lock().executed;
+            let before = self.look.replace((now, executed));
+            self.is_busy = before.is_none_or(|(_, before)| executed >= before + BUSY_DECREES);
+        }
+        let factor = if self.is_busy {
+            knob("K_RATE", REST_FACTOR as usize) as u32
+        } else {
+            0
+        };
+        let worked = std::mem::take(&mut self.worked);
+        upkeep.sleep(REST_MAX.min(worked * factor)).await;
+    }
+
     pub fn piece_bytes(&self, round_trip: Option<Duration>) -> usize {
-        let needed =
-            round_trip.unwrap_or_default().as_micros() * u128::from(knob("K_RATE", 24)) / 2;
-        let needed = usize::try_from(needed).ok().filter(|_| self.is_busy);
-        needed.map_or(PIECE_BYTES_MAX, |bytes| {
-            bytes.clamp(knob("K_PIECE", 128 << 10) as usize, PIECE_BYTES_MAX)
-        })
+        match self.is_busy && round_trip < Some(NEAR) {
+            true => BUSY_PIECE_BYTES,
+            false => PIECE_BYTES_MAX,
+        }
     }
 }

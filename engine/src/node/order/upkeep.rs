@@ -39,6 +39,15 @@ impl Upkeep {
         }
     }
 
+    /// Notes when answers have come, also for a job that rests.
+    pub fn begin_turn(&self) {
+        self.order.peers.deliver(self.time());
+    }
+
+    fn time(&self) -> Time {
+        Time(0) + platform::since(*self.started.get_or_init(platform::now))
+    }
+
     /// When the next turn is due, if a job waits for a time.
     pub fn take_due(&self) -> Option<Instant> {
         lock(&self.due).take()
@@ -83,7 +92,7 @@ impl Links for &Upkeep {
 
     /// It first delivers the answers so far. So none looks late because the upkeep was busy.
     fn now(&self) -> Time {
-        let now = Time(0) + platform::since(*self.started.get_or_init(platform::now));
+        let now = self.time();
         if self.order.peers.deliver(now) {
             // They may be for a job that has had its turn.
             self.order.peers.wake_upkeep();

@@ -51,6 +51,7 @@ impl UpkeepTask {
 
 impl Task for UpkeepTask {
     fn turn(&mut self, _: Instant, is_stopping: bool) -> Next {
+        self.upkeep.begin_turn();
         let context = &mut Context::from_waker(Waker::noop());
         if is_stopping || self.jobs.as_mut().poll(context).is_ready() {
             return Next::Never;
