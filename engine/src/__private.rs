@@ -205,7 +205,7 @@ pub fn bound_waiting(client: &mut crate::client::ClientCore, deadline: crate::ty
 
 /// The order, for the gateway and the simulator.
 pub mod order {
-    use crate::client::{Client, Cursor, FollowError, Follower, OrderedOperation};
+    use crate::client::{Client, Cursor, FollowError, Follower};
     pub use crate::execution::append_batch::{BatchHead, encode_call};
     pub use crate::execution::append_keys::KeyLimits;
     use crate::execution::changes::Keys;
@@ -236,16 +236,6 @@ pub mod order {
     /// Waits until a decree after this one may have changed the state. False if the caller must poll.
     pub async fn await_change(client: &Client, since: Decree) -> bool {
         client.await_change(Keys::default(), since).await.is_some()
-    }
-
-    /// As [`Follower::next`], but it also returns after decrees without operations.
-    ///
-    /// # Errors
-    /// [`FollowError`].
-    pub async fn advance(
-        follower: &mut Follower<'_>,
-    ) -> Result<Vec<OrderedOperation>, FollowError> {
-        follower.advance().await
     }
 
     /// Bounds what a follower holds and has asked for. One decree may exceed that.

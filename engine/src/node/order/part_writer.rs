@@ -26,6 +26,8 @@ pub(super) struct PartWriter {
     pub bytes: u64,
     /// Of its notes and its bodies.
     pub paths: [PathBuf; 2],
+    /// This is slower, but the journal waits less for the disk.
+    pub syncs_each_write: bool,
     notes: Appending,
     /// None if the bodies are in a segment.
     bodies: Option<Appending>,
@@ -121,6 +123,7 @@ impl PartWriter {
             salt,
             paths,
             is_incoming: false,
+            syncs_each_write: false,
         })
     }
 
@@ -153,9 +156,7 @@ impl PartWriter {
             };
             if own.unwritten.len() >= WRITE_BYTES {
                 // A long sync would hold up the journal.
-                own.write(
-                    own.len() - own.synced >= super::repair_pace::knob("K_PIECE", 8) * WRITE_BYTES,
-                )?;
+                own.write(self.syncs_each_write || own.len() - own.synced >= 8 * WRITE_BYTES)?;
             }
         }
         let Stored { note, length, .. } = stored;

@@ -246,6 +246,7 @@ impl Repair<'_> {
                 part = PartWriter::incoming(folder, self.fetcher.next())?;
                 continue;
             }
+            part.syncs_each_write = self.pace.is_busy;
             let summaries = &span.decrees[agreed.place(next)..];
             self.pace.work(|| store(&mut part, &decrees, summaries))?;
             self.pace.rest(self.upkeep).await;

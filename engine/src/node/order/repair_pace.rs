@@ -22,13 +22,9 @@ const NEAR: Duration = Duration::from_millis(20);
 pub(super) struct RepairPace {
     /// When it last looked at the node, and the newest decree then.
     look: Option<(Instant, u64)>,
-    is_busy: bool,
+    pub is_busy: bool,
     /// Since the last rest.
     worked: Duration,
-}
-
-pub(super) fn knob(name: &str, default: usize) -> usize {
-    std::env::var(name).map_or(default, |it| it.parse().unwrap())
 }
 
 impl RepairPace {
@@ -47,11 +43,7 @@ impl RepairPace {
             let before = self.look.replace((now, executed));
             self.is_busy = before.is_none_or(|(_, before)| executed >= before + BUSY_DECREES);
         }
-        let factor = if self.is_busy {
-            knob("K_RATE", REST_FACTOR as usize) as u32
-        } else {
-            0
-        };
+        let factor = if self.is_busy { REST_FACTOR } else { 0 };
         let worked = std::mem::take(&mut self.worked);
         upkeep.sleep(REST_MAX.min(worked * factor)).await;
     }
