@@ -193,7 +193,7 @@ impl<T> Fetcher<T> {
         let farthest = firsts.zip(0..).max().filter(|(first, _)| *first > edge);
         match (farthest, self.ready.last().filter(|last| *last > edge)) {
             (Some((first, place)), last) if Some(first) > last => {
-                drop(self.transfers.remove(place))
+                drop(self.transfers.remove(place));
             }
             (_, Some(_)) => self.ready.remove_last(),
             (_, None) => return false,

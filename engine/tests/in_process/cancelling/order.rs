@@ -184,7 +184,7 @@ fn a_proof_after_dropped_ones_is_whole() {
         .await;
         let mut count = 0;
         proof::check(&out[..], id, |one| {
-            count += u32::from(one.operation == b"proven")
+            count += u32::from(one.operation == b"proven");
         })
         .unwrap();
         assert_eq!(count, 1);

@@ -148,8 +148,8 @@ fn a_dropped_release_still_frees_the_lock() {
         for _ in 0..3 {
             let lock = store.lock("released", TTL).await.unwrap();
             // This takes the session of the pool, so the release must first open another one.
-            drop(store.put(b"released", b"").now_or_never());
-            drop(lock.release().now_or_never());
+            let _ = store.put(b"released", b"").now_or_never();
+            let _ = lock.release().now_or_never();
             await_keys(&store, "locks/released/", 0).await;
         }
     });
@@ -189,7 +189,7 @@ fn a_holder_that_always_drops_its_wait_learns_of_a_revocation() {
         let revoked = dropped_at_each_step(async || store.revoke(id).await.unwrap());
         join(revoked, async {
             always_dropped(async || lease.lost().await).await;
-            drop(lease.release().now_or_never());
+            let _ = lease.release().now_or_never();
         })
         .await;
         assert_eq!(store.get(b"leased").await, Ok(None));
