@@ -20,6 +20,7 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
 
 /// Other fields are ignored, so a line of the stream is one, too.
 #[derive(Deserialize)]
+#[serde(expecting = "an object with `operation_base64`")]
 struct Line<'a> {
     #[serde(borrow)]
     operation_base64: Cow<'a, str>,

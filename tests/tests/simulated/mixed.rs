@@ -453,6 +453,12 @@ fn a_follower_takes_agreed_decrees_while_a_silent_learner_might_have_more() {
 }
 
 #[test]
+#[ignore = "slow"]
+fn a_late_learner_pulls_often_enough_before_its_epoch_ends() {
+    is_clean_and_reaches(781_000_321, "epoch began");
+}
+
+#[test]
 fn an_estimate_of_waste_does_not_shorten_order_bytes() {
     is_clean_and_reaches(761_001_398, "deletion by node options");
 }

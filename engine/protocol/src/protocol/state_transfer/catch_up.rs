@@ -1,6 +1,7 @@
 //! Pulls and fetches: a learner with a gap asks for values and bodies, and other nodes answer.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use twostep_net::pool::Body;
 
@@ -301,8 +302,17 @@ impl StateTransfer {
         if closed {
             self.pull = Pull::default();
         } else if self.pull.at.is_none() || progressed {
-            self.pull.at = Some(now + self.pace.wait(0));
+            self.pull.at = Some(now + self.pull_wait(0, ordering, turn));
             (self.pull.since, self.pull.learned, self.pull.times) = (now, learned, 0);
+        }
+    }
+
+    /// After the end of an epoch, the others wait only some T0 for a learner that makes no progress.
+    fn pull_wait(&self, times: u32, ordering: &Ordering, turn: &Turn<'_>) -> Duration {
+        let low = ordering.checkpoints.low_certificate.as_ref();
+        match low.is_some_and(|low| low.ending.is_at(low.decree)) {
+            true => self.pace.wait(times).min(turn.member.t0()),
+            false => self.pace.wait(times),
         }
     }
 
@@ -381,7 +391,7 @@ impl StateTransfer {
             turn.send(chosen, &Message::Fetch { decree, value });
             turn.retransmitted(Retransmission::Fetch);
         }
-        let wait = self.pace.wait(self.pull.times);
+        let wait = self.pull_wait(self.pull.times, ordering, turn);
         self.pull.ask(now, known, learned, count, wait);
     }
 
