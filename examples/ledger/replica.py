@@ -6,11 +6,13 @@ Copy this file, and pass your `Application` to `main`. docs/application.md expla
     GET /checkpoints/CURSOR     serves a checkpoint to a new replica
     GET any other path          reads the state, with all that was acknowledged before
 
-It needs Python 3.11. TWOSTEP_TOKEN may hold the gateway's token.
+It needs Python 3.11, protocol version 4, and a gateway of release 0.4.0 or later.
+TWOSTEP_TOKEN may hold the gateway's token.
 """
 
 import argparse
 import base64
+import codecs
 import fcntl
 import hashlib
 import itertools
@@ -18,6 +20,7 @@ import json
 import logging
 import os
 import queue
+import re
 import shutil
 import sqlite3
 import sys
@@ -27,6 +30,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass
+from http import HTTPStatus
 from http.client import HTTPException, HTTPResponse
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
@@ -49,6 +53,10 @@ RETRY_S = 0.5
 
 BEGINNING = "1"
 NOWHERE = (-1, 0)
+HOW_TO_REBUILD = (
+    "with an empty --dir, use --peer URL or --checkpoint FILE;"
+    " after a restore, take the checkpoint that was saved just before the backup"
+)
 OWN_SCHEMA = f"""
     create table replica_position (cursor text, time_ns integer, is_checkpoint integer);
     create table replica_calls (caller text primary key, number integer, digest text, reply text);
@@ -102,6 +110,8 @@ def main(app: Application) -> None:
         server = Server((options.host, options.port), replica)
         if options.peer and replica.state.cursor() == BEGINNING:
             replica.join(options.peer, options.witnesses)
+        if options.checkpoint and replica.state.cursor() == BEGINNING:
+            replica.load_file(options.checkpoint)
         log.info("READY at %s", replica.state.cursor())
         run_until_failure(replica.follow, replica.execute, replica.report, server.serve_forever)
     except (Failure, OSError) as error:
@@ -305,6 +315,15 @@ class Gateway:
         with fetching(self.request(method, path, body)) as response:
             return json.load(response)
 
+    def check_versions(self) -> None:
+        try:
+            self.ask("GET", "/order/end")
+        except Failure as failure:
+            if failure.status not in (404, 501):
+                raise
+            text = "a replica needs protocol version 4 and a gateway of release 0.4.0 or later"
+            raise Failure(501, f"{text}, but /order/end failed at {failure}") from failure
+
     def decrees(self, cursor: str) -> Iterator[list[Json]]:
         """Yields whole decrees, and the lines of progress between them. No batch spans decrees."""
         with fetching(self.request("GET", f"/order?from={cursor}&details=1&progress=1")) as stream:
@@ -394,7 +413,7 @@ class Replica:
     def call(self, caller: str, number: int, body: bytes) -> Json:
         """Appends a command, and returns the reply that its first copy in the order got."""
         try:
-            command = parse_strictly(body)
+            command = parse_strictly(body.removeprefix(codecs.BOM_UTF8))
             fields = {"app": self.app.name, "call": [caller, number], "command": command}
             operation = to_json(fields).encode()
             parse_strictly(operation)
@@ -430,17 +449,21 @@ class Replica:
             self.advanced.notify_all()
 
     def follow(self) -> None:
-        cursor = self.state.cursor()
+        cursor, is_checked = self.state.cursor(), False
         while True:
             try:
+                # The check needs a quorum, which a later stream does not.
+                if not is_checked:
+                    self.gateway.check_versions()
+                    is_checked = True
                 for lines in self.gateway.decrees(cursor):
                     self.decrees.put(lines)
                     cursor = lines[-1]["cursor"]
             except Failure as failure:
                 self.publish(NOWHERE)
-                if failure.status == 410:
-                    text = f"the order from {cursor} is gone; use --peer with an empty --dir"
-                    raise Failure(410, text) from failure
+                if failure.status in (409, 410):
+                    text = f"cannot follow from {cursor}: {failure}; {HOW_TO_REBUILD}"
+                    raise Failure(failure.status, text) from failure
                 if not failure.is_temporary():
                     raise
                 log.warning("following again: %s", failure)
@@ -482,11 +505,25 @@ class Replica:
                 reported = place(cursor)
             time.sleep(RETRY_S)
 
+    def load_file(self, path: Path) -> None:
+        """Loads a saved checkpoint if it has the digest in its name."""
+        with path.open("rb") as dump:
+            if not (name := re.search(r"_([0-9a-f]{64})\.jsonl$", path.name)):
+                raise Failure(400, f"{path} must keep its name CURSOR_DIGEST.jsonl")
+            if (digest := hashlib.file_digest(dump, "sha256").hexdigest()) != name[1]:
+                raise Failure(422, f"{path} is damaged: its digest is {digest}")
+            dump.seek(0)
+            try:
+                self.state.load(dump)
+            except sqlite3.Error as error:
+                raise Failure(422, f"cannot load {path}: {error}") from error
+
     def join(self, peer: str, witnesses: int) -> None:
         """Loads a checkpoint of the peer. It parses no byte before the digest has matched."""
         deadline = time.monotonic() + 2 * TIMEOUT_S
         for attempt in itertools.count():
             try:
+                self.gateway.check_versions()
                 agreed = self.agreed_checkpoints(witnesses)
                 cursor, digest = agreed[attempt % len(agreed)]
                 self.gateway.commit(self.app.name, cursor=cursor)
@@ -557,6 +594,15 @@ class Handler(BaseHTTPRequestHandler):
         except Failure as failure:
             self.answer(failure.status, {"error": str(failure)})
 
+    def send_error(self, code: int, message: str | None = None, explain: str | None = None) -> None:
+        """The base class calls this for an unknown method or a malformed head."""
+        if code == HTTPStatus.NOT_IMPLEMENTED:
+            message = "expected GET, or PUT /calls/CALLER/NUMBER"
+            # An unread body would reset the connection, and the caller could lose the answer.
+            with suppress(Failure):
+                self.body()
+        self.answer(code, {"outcome": "never", "error": message or HTTPStatus(code).phrase})
+
     def segments(self) -> list[str]:
         try:
             # The base class has decoded the path as Latin-1.
@@ -588,7 +634,8 @@ class Handler(BaseHTTPRequestHandler):
     def answer(self, status: int, value: Any) -> None:
         body = to_json(value).encode() + b"\n"
         self.send_head(status, "application/json", len(body))
-        self.wfile.write(body)
+        if self.command != "HEAD":
+            self.wfile.write(body)
 
     def send_head(self, status: int, content_type: str, length: int) -> None:
         self.send_response_only(status)
@@ -613,7 +660,9 @@ def parse_options(app: Application) -> argparse.Namespace:
     add("--host", default="127.0.0.1", help="the address for callers and peers (%(default)s)")
     add("--port", type=int, default=8000, help="the port for callers and peers (%(default)s)")
     add("--checkpoint-every", type=positive, default=60, help="in seconds (%(default)s)")
-    add("--peer", type=url, help="start from a checkpoint of this replica if --dir has no state")
+    start = parser.add_mutually_exclusive_group().add_argument
+    start("--checkpoint", type=Path, metavar="FILE", help="start from it if --dir has no state")
+    start("--peer", type=url, help="start from a checkpoint of this replica if --dir has no state")
     add("--witnesses", type=positive, default=2, help="the reports that it needs (%(default)s)")
     return parser.parse_args()
 

@@ -5,6 +5,7 @@ import dataclasses
 import http.server
 import importlib
 import json
+import shutil
 import sqlite3
 import sys
 import tempfile
@@ -12,10 +13,12 @@ import threading
 import unittest
 from pathlib import Path
 from unittest import mock
+from urllib.request import Request, urlopen
 
 import ledgers
+from faults import start_gateway
 from ledgers import EXAMPLE, MALFORMED, Ledger, ask, deposit
-from support import Cluster, free_port
+from support import Cluster, eventually, free_port, get
 
 with mock.patch.object(sys, "path", [str(EXAMPLE), *sys.path]):
     replica, business = map(importlib.import_module, ["replica", "ledger"])
@@ -128,6 +131,22 @@ class WithoutCluster(unittest.TestCase):
         self.assertRaisesRegex(replica.Failure, "--witnesses", one.agreed_checkpoints, 2)
         self.assertEqual(one.agreed_checkpoints(1)[0], ("00000000-1.0", "d"))
 
+    def test_an_old_cluster_or_gateway_stops_a_replica(self):
+        for status in 404, 501:
+            one = self.replica(self.gateway(status))
+            self.assertRaisesRegex(replica.Failure, "version 4 .* 0.4.0", one.follow)
+            self.assertRaisesRegex(replica.Failure, "version 4 .* 0.4.0", one.join, "", 1)
+
+    def test_a_foreign_damaged_or_renamed_file_is_not_loaded(self):
+        one, other = self.replica(), self.replica(schema="create table t (v); insert into t values (1)")
+        before = list(one.state.dump())
+        path = other.checkpoints.save("00000000-1.0", other.state.dump())
+        self.assertRaisesRegex(replica.Failure, "no such table", one.load_file, path)
+        path.write_bytes(path.read_bytes().splitlines()[0])
+        self.assertRaisesRegex(replica.Failure, "damaged", one.load_file, path)
+        self.assertRaisesRegex(replica.Failure, "keep its name", one.load_file, path.rename(path.with_name("saved")))
+        self.assertEqual(list(one.state.dump()), before)
+
 
 class Replicas(unittest.TestCase):
     def setUp(self):
@@ -152,6 +171,11 @@ class Replicas(unittest.TestCase):
                 got, answer = ask(ledger.port, "PUT", f"/calls/till/{number}", command)
                 self.assertEqual((got, answer), (status, answer | fields))
         self.assertEqual(ask(self.second.port, "GET", "/accounts/zo%C3%AB%2F1"), (200, {"balance": 5}))
+        status, answer = ask(self.first.port, "POST", "/calls/till/3", pay)
+        self.assertEqual((status, answer["outcome"]), (501, "never"))
+        with_bom = Request(f"http://127.0.0.1:{self.first.port}/calls/till/3", json.dumps(pay).encode("utf-8-sig"), method="PUT")
+        with urlopen(with_bom, timeout=replica.TIMEOUT_S) as response:
+            self.assertEqual(json.load(response)["result"], {"balance": 10})
         with self.assertRaisesRegex(AssertionError, "another replica runs"):
             self.cluster.run(f"{sys.executable} {EXAMPLE}/ledger.py --gateway {self.cluster.url} --dir {self.first.folder}")
 
@@ -166,3 +190,35 @@ class Replicas(unittest.TestCase):
         third.start(self.second)
         self.assertEqual(third.accounts(), {"ann": 1})
         ledgers.check_corruption_is_named([self.first, self.second, third])
+
+    def test_replicas_start_from_a_file_after_a_restore(self):
+        cluster, first, both = self.cluster, self.first, [self.first, self.second]
+        cluster.run("twostep cluster set retention=1MiB --yes --timeout 30s --cluster admin-0")
+        for number in range(8):
+            first.append(f"old-{number}", [deposit("ann"), bytes(200_000)])
+        ledgers.check_equal(both)
+        eventually("the beginning is gone", lambda: get(first.gateway, "/order?from=1&limit=1")[0] == 410)
+        (newest,) = first.folder.glob(f"checkpoints/{first.consumers()[0]['cursor']}_*")
+        saved = shutil.copy(newest, cluster.path)
+        first.append("kept", [deposit("bob")])
+        snapshot = cluster.run("twostep cluster snapshot --cluster admin-0")
+        cluster.run(f"twostep backup saved --dir node-0 --decree {snapshot}")
+        first.append("lost", [deposit("eve")])
+        for ledger in both:
+            self.assertIn("eve", ledger.accounts())
+        for name in cluster.processes:
+            cluster.stop(name)
+
+        restored = self.enterContext(Cluster(make=f"restore {cluster.path}/saved"))
+        restored.start_nodes()
+        for ledger in both:
+            cluster.run(f"twostep join client-{ledger.client} --cluster {restored.path}/client-0/cluster.toml")
+            start_gateway(cluster, ledger.gateway, ledger.client)
+            # The old state gets 409, and the empty one 410.
+            for cursor in r"\w+-[\d.]+", replica.BEGINNING:
+                ledger.start()
+                self.assertRegex(ledger.last_error(), f"from {cursor}: .*--checkpoint FILE")
+                ledger.wipe()
+            cluster.start(ledger.name, " ".join([*cluster.processes[ledger.name].args, "--checkpoint", saved]))
+            self.assertEqual(ledger.accounts(), {"ann": 8, "bob": 1})
+        ledgers.check_equal(both)
