@@ -459,6 +459,12 @@ fn a_late_learner_pulls_often_enough_before_its_epoch_ends() {
 }
 
 #[test]
+#[ignore = "slow"]
+fn a_source_that_answers_just_before_each_copy_is_suspended() {
+    is_clean_and_reaches(782_000_200, "follower timed beside a faulty learner");
+}
+
+#[test]
 fn an_estimate_of_waste_does_not_shorten_order_bytes() {
     is_clean_and_reaches(761_001_398, "deletion by node options");
 }

@@ -58,6 +58,10 @@ impl<T> Fetcher<T> {
             let piece = self
                 .sizing
                 .piece(catalog, next..first.piece.items.end, self.bounds);
+            // Its answer may come just before the copy, and would then never count as late.
+            if self.sources.round_trip().is_some() {
+                self.sources.suspend(first.source);
+            }
             self.begin(links, catalog, source, piece);
         }
     }

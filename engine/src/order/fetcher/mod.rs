@@ -5,7 +5,7 @@
 //! |---|---|
 //! | the window and the link have room | it asks the least busy source for the first missing items |
 //! | another source answers a later question, and this one takes half as long again | the transfer is *late*: its items count as missing, and its source is suspended |
-//! | the next item is overdue, and no other source shows the pace | it asks another source for the same items |
+//! | the next item is overdue, and no other source shows the pace | it suspends the source, and asks another one for the same items |
 //! | a source lies, refuses, or leaves out an item that had room | it is suspended |
 //! | all sources have failed to send the next item | the fetcher gives up |
 //!

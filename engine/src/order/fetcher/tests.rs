@@ -322,7 +322,7 @@ fn assert_that_liars_cost_at_most_twice(
     let latest = 149 + 2000 / round_trip_ms;
     let timed = timed
         .into_iter()
-        .flat_map(|lie| [0, latest, 2 * latest, 290_000 / round_trip_ms].map(lie));
+        .flat_map(|lie| [0, latest, latest + 95, 2 * latest, 290_000 / round_trip_ms].map(lie));
     let lies = timed.chain([1, 3, 20].map(Lie::Skips));
     for (name, items) in orders {
         let rate = |lie| {
@@ -346,6 +346,29 @@ fn assert_that_liars_cost_at_most_twice(
 #[test]
 fn a_liar_at_most_doubles_the_time() {
     assert_that_liars_cost_at_most_twice(&orders(60 * MB)[..1], 240, Bounds::CLIENT);
+}
+
+#[test]
+fn a_liar_at_most_doubles_the_time_in_a_small_window() {
+    let order = |count, length: fn(usize) -> usize| Lengths((0..count).map(length).collect());
+    let orders = [
+        ("tiny", order(1500, |_| 300)),
+        ("uneven", order(150, |at| 200 + (at * 7919 % 256).pow(2))),
+        (
+            "with rare long ones",
+            order(600, |at| if at % 37 < 3 { 60_000 } else { 300 }),
+        ),
+        ("as long as the window", order(15, |_| 200_000)),
+    ];
+    let window_bytes = 256 << 10;
+    assert_that_liars_cost_at_most_twice(
+        &orders,
+        200,
+        Bounds {
+            window_bytes,
+            ..Bounds::CLIENT
+        },
+    );
 }
 
 #[test]

@@ -134,8 +134,8 @@ impl Transfer {
                 false if other.first == self.piece.items.start => other.bytes,
                 false => self.piece.expected_bytes,
             };
-            let at_its_rate = stretched(other.took, other.bytes, bytes);
-            let at = slice.pending.asked_at + tolerated(at_its_rate.max(excused));
+            let at_its_rate = stretched(other.took.saturating_sub(excused), other.bytes, bytes);
+            let at = slice.pending.asked_at + tolerated(excused + at_its_rate);
             slice.late_at = Some(slice.late_at.map_or(at, |earlier| earlier.min(at)));
         }
     }
