@@ -1,5 +1,5 @@
-//! Reads the executed decrees in their order. [Surveys](super::digests) agree on the digests of their
-//! notes, and the [fetcher](super::fetcher) gets notes and bodies. Both work ahead of the owner.
+//! Reads the executed decrees in their order. Surveys agree on the digests of their
+//! notes, and the fetcher gets notes and bodies. Both work ahead of the owner.
 //!
 //! A learner that has removed a decree has no vote against those that have it, and one that repairs it
 //! has none at all.
