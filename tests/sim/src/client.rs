@@ -458,8 +458,12 @@ impl SimClient {
         let call = can_call
             .map(|(_, session)| session.rests_until.max(now))
             .min();
-        let is_over = |one: &OpenSession| one.is_spent && one.in_flight == 0;
-        let closes = self.changes.is_empty() && self.sessions.values().any(is_over);
+        let is_over = |(handle, one): (&SessionHandle, &OpenSession)| {
+            // The request of an admin needs a new session if this one has lapsed.
+            let has_lapsed = one.id.is_some() && self.core.room(*handle) == 0;
+            (one.is_spent || has_lapsed && self.change.is_some()) && one.in_flight == 0
+        };
+        let closes = self.changes.is_empty() && self.sessions.iter().any(is_over);
         let open = (closes || self.sessions.len() < self.load.sessions).then_some(now);
         let visit = self.visit.as_ref();
         let link = visit.and_then(|visit| visit.next_link(now));

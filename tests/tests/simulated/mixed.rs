@@ -460,8 +460,16 @@ fn a_late_learner_pulls_often_enough_before_its_epoch_ends() {
 
 #[test]
 #[ignore = "slow"]
-fn a_source_that_answers_just_before_each_copy_is_suspended() {
-    is_clean_and_reaches(782_000_200, "follower timed beside a faulty learner");
+fn quick_digests_of_one_slow_source_do_not_shrink_the_flight() {
+    for seed in [782_000_200, 783_000_422] {
+        is_clean_and_reaches(seed, "follower timed beside a faulty learner");
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn an_admin_repeats_its_request_after_its_session_has_lapsed() {
+    is_clean_and_reaches(783_000_044, "epoch began");
 }
 
 #[test]

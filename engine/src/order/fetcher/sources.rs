@@ -84,7 +84,7 @@ impl Sources {
         (self.nodes, self.leader) = (nodes, Some(*leader));
         // Among too few sources, the last one of a quorum may be the liar.
         let correct = nodes.len().saturating_sub(epoch.f());
-        (self.quorum, self.now) = (correct.clamp(1, epoch.quorums().reply), now);
+        (self.quorum, self.now) = (correct.clamp(1, epoch.f() + 1), now);
         for node in std::mem::replace(&mut self.avoided, NodeSet::EMPTY).iter() {
             self.suspend(node);
         }
