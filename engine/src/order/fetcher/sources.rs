@@ -114,7 +114,7 @@ impl Sources {
         }
     }
 
-    /// What this source would take for so many bytes, as far as that is known.
+    /// What this source is expected to take for `bytes`. Zero if nothing is measured.
     pub fn expected(&self, node: NodeId, bytes: usize) -> Duration {
         let source = self.get(node);
         let least = self

@@ -14,11 +14,11 @@ use super::drip::{Amount, Drip};
 use super::follower_links::{InFlight, NEVER, WINDOWS};
 use crate::random::Random;
 
-/// A follower reads this many decrees or bytes in each round trip, after so many round trips.
+/// After its first round trips, a follower reads this many decrees or bytes in each one.
 const DECREES_EACH: u64 = 1024;
 const BYTES_EACH: u64 = 4 << 20;
 const START_ROUND_TRIPS: u32 = 6;
-/// A faulty learner multiplies the time by this factor, and adds so many round trips.
+/// A faulty learner multiplies the time by this factor, and adds these round trips.
 const FACTOR: u32 = 2;
 const EXTRA_ROUND_TRIPS: u32 = 4;
 
