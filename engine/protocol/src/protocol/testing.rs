@@ -36,6 +36,15 @@ pub(crate) fn six(admission: Admission) -> Configuration {
     cluster(FaultModel::Fab, 1, admission, Limits::default())
 }
 
+/// Node 0 does not learn.
+pub(crate) fn three_learners() -> Configuration {
+    let mut members = four_lean().members().to_vec();
+    members[0].roles.learner = false;
+    let (limits, admission) = (Limits::default(), Admission::Signed);
+    Configuration::new(FaultModel::Lean, 1, members, limits, admission, [0; 16])
+        .expect("2f+1 learners")
+}
+
 pub(crate) fn four_lean() -> Configuration {
     cluster(FaultModel::Lean, 1, Admission::Signed, Limits::default())
 }

@@ -51,7 +51,11 @@ impl Snapshots {
                 transfer.add_holder(from);
             }
             if decree > transfer.decree() && !transfer.is_installing() {
-                let better = transfer.on_newer(from, decree, turn.member.quorums().pull);
+                let (member, quorums) = (turn.member, turn.member.quorums());
+                let others = member.learners().minus(NodeSet::one(member.me));
+                let has_turn = !quorums.pulls_suffice()
+                    && transfer.in_turn(others, turn.now, member.t0()) == Some(from);
+                let better = transfer.on_newer(from, decree, quorums.pull, has_turn);
                 if let Some(holders) = better.or(stalled.then_some(NodeSet::one(from))) {
                     self.receive(certificate, holders, turn);
                 }
@@ -92,11 +96,13 @@ impl Snapshots {
         turn.observe(Event::TransferBegun { decree });
         let task = SnapshotTask::Receive(Box::new(certificate.clone()));
         turn.ask(Question::Snapshot(task));
-        let transfer = self
-            .transfer
-            .insert(Transfer::new(certificate, holders, turn.now));
+        let mut transfer = Transfer::new(certificate, holders, turn.now);
+        if let Some(earlier) = &self.transfer {
+            transfer.began = earlier.began;
+        }
         let bytes = chunk_bytes(turn.member.configuration.limits());
         transfer.rate = Some(chunk_rate(bytes, turn.member.interval()));
+        self.transfer = Some(transfer);
     }
 
     /// A pull is due. If the last one brought nothing, receives an offered snapshot instead.

@@ -7,6 +7,7 @@
 //! | a piece is wrong, or its source is slow beside the others | it asks another node, by the rules of `sources` |
 //! | all holders failed | it also asks the other learners |
 //! | at most f nodes hold it, and f+1 offer the same newer one | it takes that one |
+//! | the same with 2f+1 learners, and one other node offers a newer one | it takes that one if it is that node's turn |
 //! | it holds all pieces | it installs the snapshot |
 //!
 //! *Bounds.* It asks for the first [`IN_FLIGHT_MAX`] missing pieces only. At most twice as many wait
@@ -57,6 +58,8 @@ pub struct Transfer {
     holders: NodeSet,
     /// By node: the newer snapshot that it offered last.
     newer: BTreeMap<NodeId, Decree>,
+    /// When it began this transfer, or the first of those that it replaces.
+    pub(super) began: Time,
     /// When it last chose requests.
     asked_at: Time,
     moved_at: Time,
@@ -76,6 +79,7 @@ impl Transfer {
             storing: BTreeSet::new(),
             holders,
             newer: BTreeMap::new(),
+            began: now,
             asked_at: now,
             moved_at: now,
             installing: false,
@@ -100,20 +104,31 @@ impl Transfer {
         self.holders.insert(node);
     }
 
-    /// A node offers a newer snapshot. Returns its holders if one of them is correct, while all holders
-    /// of this one may lie. `quorum` is f+1.
+    /// Which of the other learners has its turn. Each turn lasts twice as long as the one before.
+    pub(super) fn in_turn(&self, others: NodeSet, now: Time, t0: Duration) -> Option<NodeId> {
+        let turn = (now.since(self.began).as_nanos() / t0.as_nanos().max(1) + 1).ilog2();
+        others
+            .iter()
+            .nth((turn as usize).checked_rem(others.len())?)
+    }
+
+    /// A node offers a newer snapshot. Returns its holders if all holders of this one may lie, and
+    /// one of the new holders is correct or has its turn. `quorum` is f+1.
     pub(super) fn on_newer(
         &mut self,
         from: NodeId,
         decree: Decree,
         quorum: usize,
+        has_turn: bool,
     ) -> Option<NodeSet> {
         self.newer.insert(from, decree);
         let equal = self.newer.iter().filter(|(_, offered)| **offered == decree);
         let holders: NodeSet = equal.map(|(node, _)| *node).collect();
         let has_lost_it = |node| self.newer.contains_key(&node) && self.sources.is_silent(node);
         let left = self.holders.iter().filter(|node| !has_lost_it(*node));
-        let is_better = left.count() < quorum && holders.len() >= quorum;
+        let left: NodeSet = left.collect();
+        let is_enough = holders.len() >= quorum || has_turn && !left.contains(from);
+        let is_better = left.len() < quorum && is_enough;
         (is_better && !self.is_complete()).then_some(holders)
     }
 

@@ -1,7 +1,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::EXTERNAL_PATIENCE_T0;
+use super::{EXTERNAL_PATIENCE_T0, Transfer};
 use crate::configuration::{Admission, Tuning};
 use crate::machine::{Input, SnapshotOutcome};
 use crate::message::batch::Batch;
@@ -12,7 +12,7 @@ use crate::protocol::Replica;
 use crate::protocol::testing::{Effect, TestNode, identity, setup, six};
 use crate::protocol::vote::{Proposal, Vote};
 use crate::snapshot::Certification;
-use crate::types::{Decree, Digest, NodeId, Regency};
+use crate::types::{Decree, Digest, NodeId, NodeSet, Regency, Time};
 
 const TICK: Duration = Duration::from_millis(20);
 
@@ -142,4 +142,21 @@ fn a_failed_installation_gives_the_state_up_and_is_no_divergence() {
     node.step(Input::Snapshot(SnapshotOutcome::NotInstalled { decree }));
     assert_eq!(node.replica.report().diverged, Some(decree));
     assert!(!node.take_notes().0.diverged);
+}
+
+#[test]
+fn sources_get_ever_longer_turns() {
+    let certificate = SnapshotCertificate {
+        snapshot: snapshot(1),
+        signatures: Vec::new(),
+    };
+    let others = NodeSet::from_iter([1, 2].map(NodeId));
+    let transfer = Transfer::new(certificate, others, Time(0));
+    let turns = (0..9).map(|ticks| {
+        transfer
+            .in_turn(others, Time(0) + TICK * ticks, TICK)
+            .unwrap()
+            .0
+    });
+    assert_eq!(Vec::from_iter(turns), [1, 2, 2, 1, 1, 1, 1, 2, 2]);
 }

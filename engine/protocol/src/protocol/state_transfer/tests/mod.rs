@@ -6,6 +6,7 @@ mod scene;
 use std::time::Duration;
 
 use self::scene::{Lie, MS, NEVER, Scene, Setting};
+use crate::protocol::testing::three_learners;
 
 const NEAR: Setting = Setting {
     one_way: MS,
@@ -43,7 +44,7 @@ fn refetch(setting: Setting) -> Duration {
     scene.run(|world| world.executed.0 == 2128)
 }
 
-/// No liar makes it take more than twice as long as with three correct sources.
+/// No liar makes it take more than twice as long as with correct sources.
 fn assert_no_liar_holds_up(what: &str, run: impl Fn(Setting) -> Duration) {
     let times = [(NEAR, [2, 50, 220]), (FAR, [100, 220, 1700])].map(|(setting, pauses)| {
         let kinds = [Lie::Delays, Lie::Drips, Lie::Stumbles];
@@ -82,6 +83,16 @@ fn the_only_holder_of_an_old_snapshot_does_not_hold_up_a_learner() {
     let of_liar = |setting: Setting| setting.lie.map_or(256, |_| 128);
     assert_no_liar_holds_up("old 256 MiB", |setting| {
         install(setting, of_liar(setting), 256)
+    });
+}
+
+/// In each run, only one learner has the newer snapshot.
+#[test]
+fn the_only_holder_of_an_old_snapshot_does_not_hold_up_one_of_three_learners() {
+    assert_no_liar_holds_up("old 256 MiB of three", |setting| {
+        let mut scene = Scene::of(three_learners(), setting);
+        scene.lose_state([256, 128], 256);
+        scene.run(|world| world.is_installed)
     });
 }
 

@@ -1,4 +1,4 @@
-//! One real learner in simulated time. Its host and three other learners are played.
+//! One real learner in simulated time. Its host and the other learners are played.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -93,7 +93,11 @@ pub struct Surroundings {
 impl Scene {
     /// The learner has measured its round trips. Its log holds no body, and it has no journal to read.
     pub fn new(setting: Setting) -> Scene {
-        let configuration = Arc::new(six(Admission::Signed));
+        Scene::of(six(Admission::Signed), setting)
+    }
+
+    pub fn of(configuration: Configuration, setting: Setting) -> Scene {
+        let configuration = Arc::new(configuration);
         let mut setup = setup(&configuration, ME);
         setup.tuning.log_bytes_max = 1;
         let request = Request {
@@ -283,7 +287,7 @@ impl Surroundings {
             Message::Ping { number } => {
                 self.answer(now, 0, Due::Input(from(node, Message::Pong { number })));
             }
-            _ if node.0 > ME.into() => {}
+            _ if !self.configuration.learners().contains(node) => {}
             Message::Pull { first, count } => {
                 self.answer(
                     now,
