@@ -266,7 +266,7 @@ impl Repair<'_> {
             self.upkeep.order.peers.wake_upkeep();
             return Ok(());
         }
-        shelf.take(part)?;
+        self.pace.work(|| shelf.take(part))?;
         let mut contents = shelf.lock();
         if is_extra && !decrees.is_empty() {
             contents.lower_floor(decrees.start);

@@ -7,11 +7,13 @@ use super::upkeep::Upkeep;
 use crate::order::messages::PIECE_BYTES_MAX;
 use crate::platform;
 
-/// The node is busy if it executes this many decrees between two looks.
+/// The node is busy as soon as it has executed this many decrees in one period.
 const BUSY_DECREES: u64 = 10;
-const LOOK_EVERY: Duration = Duration::from_millis(200);
-/// A busy node then rests this many times as long as it has worked.
-const REST_FACTOR: u32 = 7;
+const PERIOD: Duration = Duration::from_millis(200);
+/// It stays busy for this long, because calls come in bursts.
+const BUSY_FOR: Duration = Duration::from_secs(1);
+/// A busy node rests this many times as long as it has worked.
+const REST_FACTOR: u32 = 15;
 const REST_MAX: Duration = Duration::from_millis(250);
 /// Its pieces are small, because the loops of both nodes carry each one between their other messages.
 const BUSY_PIECE_BYTES: usize = 256 << 10;
@@ -20,8 +22,9 @@ const NEAR: Duration = Duration::from_millis(20);
 
 #[derive(Default)]
 pub(super) struct RepairPace {
-    /// When it last looked at the node, and the newest decree then.
-    look: Option<(Instant, u64)>,
+    /// When the period began, and the newest decree then.
+    period: Option<(Instant, u64)>,
+    busy_until: Option<Instant>,
     pub is_busy: bool,
     /// Since the last rest.
     worked: Duration,
@@ -37,21 +40,54 @@ impl RepairPace {
 
     /// Waits at least until the other jobs have had a turn.
     pub async fn rest(&mut self, upkeep: &Upkeep) {
-        let now = platform::now();
-        if self.look.is_none_or(|(at, _)| now - at >= LOOK_EVERY) {
-            let executed = upkeep.order.recent.lock().executed;
-            let before = self.look.replace((now, executed));
-            self.is_busy = before.is_none_or(|(_, before)| executed >= before + BUSY_DECREES);
-        }
+        let executed = upkeep.order.recent.lock().executed;
+        self.observe(executed, platform::now());
         let factor = if self.is_busy { REST_FACTOR } else { 0 };
         let worked = std::mem::take(&mut self.worked);
         upkeep.sleep(REST_MAX.min(worked * factor)).await;
+    }
+
+    fn observe(&mut self, executed: u64, now: Instant) {
+        match self.period {
+            // Until the first period shows otherwise.
+            None => self.busy_until = Some(now + PERIOD),
+            Some((_, before)) if executed >= before + BUSY_DECREES => {
+                self.busy_until = Some(now + BUSY_FOR);
+            }
+            Some(_) => {}
+        }
+        if self.period.is_none_or(|(began, _)| now - began >= PERIOD) {
+            self.period = Some((now, executed));
+        }
+        self.is_busy = Some(now) < self.busy_until;
     }
 
     pub fn piece_bytes(&self, round_trip: Option<Duration>) -> usize {
         match self.is_busy && round_trip < Some(NEAR) {
             true => BUSY_PIECE_BYTES,
             false => PIECE_BYTES_MAX,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_burst_of_calls_slows_a_repair_at_once_and_for_a_second() {
+        let (mut pace, start) = (RepairPace::default(), platform::now());
+        for (ms, executed, is_busy) in [
+            (0, 100, true),
+            (200, 109, false),
+            (400, 118, false),
+            (420, 128, true),
+            (600, 128, true),
+            (1500, 128, true),
+            (1600, 128, false),
+        ] {
+            pace.observe(executed, start + Duration::from_millis(ms));
+            assert_eq!(pace.is_busy, is_busy, "at {ms} ms");
         }
     }
 }
