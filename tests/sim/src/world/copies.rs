@@ -18,8 +18,8 @@ use super::World;
 use super::mirror::complete;
 use crate::checkers::{Finding, Property, Violation, found};
 
-/// The longest repair, in seconds of the upkeep. A silent liar may cost 24 for each question.
-const REPAIR_SECONDS_MAX: u32 = 200;
+/// The longest repair, in seconds of the upkeep.
+const REPAIR_SECONDS_MAX: u32 = 50;
 
 /// One learner answers in the place of all.
 struct Alone<'a, 'f>(&'a World<'f>, NodeId);
