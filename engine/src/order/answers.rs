@@ -80,8 +80,11 @@ fn pieces(recent: &SharedDecrees, saved: &mut impl Saved, question: Question) ->
             .lock()
             .since(decree)
             .and_then(|mut all| all.next().cloned());
+        // A saved note is encoded already. That spares a copy of a long one for each piece.
+        let is_saved = skip >= NOTE_BYTES_MAX && saved.note(decree).is_some();
         let encoded = in_memory
             .as_ref()
+            .filter(|_| !is_saved)
             .map(|one: &ExecutedDecree| (one.note.to_bytes(), one.note.length));
         let encoded = encoded.as_ref().map(|(note, length)| (&note[..], *length));
         let Some((note, length)) = encoded.or_else(|| saved.note(decree)) else {
