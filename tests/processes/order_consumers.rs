@@ -3,6 +3,7 @@
 use std::io::BufRead;
 
 use serde_json::{Value, json};
+use twostep_engine::Cursor;
 
 use crate::clients::{administer, keygen};
 use crate::order_batches::{batch, lines_of};
@@ -172,6 +173,28 @@ fn the_own_options_of_nodes_overrun_a_consumer() {
         "{all}"
     );
     assert_eq!(commit(port, "slow", &ends(port)["oldest"]).0, 200);
+}
+
+#[test]
+fn the_gateway_and_the_library_tell_the_same_end_of_an_expired_order() {
+    let mut testnet = Testnet::running(4, "--state-machine null --order-age-s 1");
+    let (_, port) = gateway(&mut testnet);
+    let decree = append(port, "a", b"tea")["decree"].as_u64().unwrap();
+    // A repeat takes a decree, and is no operation.
+    append(port, "a", b"tea");
+    let last_operation = |cursor: &str| {
+        let cursor: Cursor = cursor.trim().parse().unwrap();
+        let empty = u64::from(u32::MAX - cursor.index);
+        (cursor.decree.0 > decree).then(|| cursor.decree.0 - empty)
+    };
+    let told = eventually("both decrees expire", || {
+        last_operation(ends(port)["newest"].as_str().unwrap())
+    });
+    assert_eq!(told, decree);
+    let told = eventually("the library sees that", || {
+        last_operation(&consumers(&testnet, "client-0", "set db newest").ok().stdout)
+    });
+    assert_eq!(told, decree);
 }
 
 #[test]

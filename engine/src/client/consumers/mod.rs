@@ -143,7 +143,7 @@ impl SessionPool {
         let client = self.client();
         let state = read_state(self, &RetentionRequest::Show).await?;
         let removed = in_time(self, client.removed_decree(Decree(state.expired))).await??;
-        let oldest = client.cursor(removed, Cursor::END);
+        let mut oldest = client.cursor(removed, Cursor::END);
         let last = Decree(state.newest_operation);
         let newest = if last > oldest.decree {
             // The cursor of the operation itself, which each stream reaches without a line of progress.
@@ -153,6 +153,8 @@ impl SessionPool {
             };
             client.cursor(last, index)
         } else {
+            // No stream tells a lower index for the end of this decree.
+            oldest = oldest.with_last_operation(last);
             oldest
         };
         Ok(OrderEnds { oldest, newest })
