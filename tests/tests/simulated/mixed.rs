@@ -473,6 +473,11 @@ fn an_admin_repeats_its_request_after_its_session_has_lapsed() {
 }
 
 #[test]
+fn a_refused_program_leaves_no_results_in_the_order() {
+    is_clean_and_reaches(784_001_259, "wrong program refused");
+}
+
+#[test]
 fn an_estimate_of_waste_does_not_shorten_order_bytes() {
     is_clean_and_reaches(761_001_398, "deletion by node options");
 }

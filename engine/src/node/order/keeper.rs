@@ -1,4 +1,4 @@
-//! Saves executed decrees, once their records are durable in the journal.
+//! Saves executed decrees, once their records are durable in the journal and the start has succeeded.
 //!
 //! It holds each note until that is synced. After an error it begins another part with the first of
 //! them, again and again. Meanwhile the journal keeps their bodies, and no snapshot passes them.
@@ -198,17 +198,25 @@ impl Keeper {
     /// Takes the next note that is due and new. Returns false if there is none.
     fn take(&mut self) -> bool {
         let durable = self.order.durable();
-        loop {
-            let last = self.written.decree;
-            let is_due = |note: &Note| note.decree <= last || (note.epoch, note.decree) <= durable;
-            let Some((note, link)) = self.order.recent.lock().take_linked(is_due) else {
-                return false;
-            };
-            if self
-                .holes
+        let has_started = self.order.has_started.load(Ordering::Acquire);
+        let is_hole = |note: &Note| {
+            self.holes
                 .as_ref()
                 .is_some_and(|it| it.contains(&note.decree))
-            {
+        };
+        loop {
+            let (last, mut recent) = (self.written.decree, self.order.recent.lock());
+            // A start may yet refuse its program, whose results the links would keep.
+            let may_save = has_started || recent.is_half_full();
+            let is_due = |note: &Note| match note.decree <= last {
+                true => may_save || !is_hole(note),
+                false => may_save && (note.epoch, note.decree) <= durable,
+            };
+            let Some((note, link)) = recent.take_linked(is_due) else {
+                return false;
+            };
+            drop(recent);
+            if is_hole(&note) {
                 // The next part takes the place of the rest of this one.
                 self.synced.decree = note.decree - 1;
                 self.written = self.synced;
