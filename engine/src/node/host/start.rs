@@ -176,11 +176,12 @@ impl Start {
                 self.begins_with_backup()?.then_some(&mut executor),
             )?;
         }
+        let is_state_kept = abilities.is_external || executor.machine_mut().keeper().is_some();
         let (node, stream) = (
             (&self.config, &self.options),
             (executor.stream(), responder),
         );
-        let order = OrderThreads::start(node, stream, around.waker.clone())?;
+        let order = OrderThreads::start(node, stream, is_state_kept, around.waker.clone())?;
         let (durable, needless_epochs) = self.open_state(&mut executor, &order.order)?;
         let (config, options, configuration) =
             (&self.config, &self.options, &self.setup.configuration);
@@ -239,9 +240,9 @@ impl Start {
         );
         outbox.recorder = recorder;
         let release = executor.machine().release();
-        let may_block = abilities.is_external || executor.machine_mut().keeper().is_some();
         let apart = match options.lanes {
-            1 => may_block.then(|| (Idle::default(), None)),
+            // Such a state machine may block.
+            1 => is_state_kept.then(|| (Idle::default(), None)),
             // The lanes and the order loop have the cores before it.
             lanes => Some((options.idle(), options.pin.of(lanes + 1))),
         };

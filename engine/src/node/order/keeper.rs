@@ -1,4 +1,7 @@
-//! Saves executed decrees, once their records are durable in the journal and the start has succeeded.
+//! Saves executed decrees, once their records are durable in the journal.
+//!
+//! A start may yet refuse its program, whose results the links would keep. So new notes wait for its
+//! end, unless they fill half of their queue, or the state is kept on disk and must not pass them.
 //!
 //! It holds each note until that is synced. After an error it begins another part with the first of
 //! them, again and again. Meanwhile the journal keeps their bodies, and no snapshot passes them.
@@ -44,6 +47,8 @@ pub(super) struct Keeper {
     shelf: Arc<Shelf>,
     own_limits: OwnLimits,
     limits: PartLimits,
+    /// Whether the state outlives the process.
+    is_state_kept: bool,
     /// How far it has come, and how far that is durable.
     written: Position,
     synced: Position,
@@ -110,6 +115,7 @@ impl Keeper {
         shelf: Arc<Shelf>,
         holes: RangeSet<u64>,
         own_limits: OwnLimits,
+        is_state_kept: bool,
     ) -> Keeper {
         let mut contents = shelf.lock();
         let start = Position {
@@ -127,6 +133,7 @@ impl Keeper {
             order,
             shelf,
             own_limits,
+            is_state_kept,
             limits: own_limits.of_parts(None),
             written: start,
             synced: start,
@@ -206,8 +213,7 @@ impl Keeper {
         };
         loop {
             let (last, mut recent) = (self.written.decree, self.order.recent.lock());
-            // A start may yet refuse its program, whose results the links would keep.
-            let may_save = has_started || recent.is_half_full();
+            let may_save = has_started || self.is_state_kept || recent.is_half_full();
             let is_due = |note: &Note| match note.decree <= last {
                 true => may_save || !is_hole(note),
                 false => may_save && (note.epoch, note.decree) <= durable,

@@ -94,6 +94,7 @@ impl OrderThreads {
     pub fn start(
         (config, options): (&NodeConfig, &NodeOptions),
         (recent, responder): (&SharedDecrees, Option<Arc<dyn Responder>>),
+        is_state_kept: bool,
         waker: WakeUp,
     ) -> Result<OrderThreads, NodeError> {
         let (folder, clusters) = (config.folder.join(ORDER_FOLDER), &config.clusters);
@@ -140,7 +141,13 @@ impl OrderThreads {
             let keeping = Background::new("keeper");
             recent.begin_saving_in(keeping.waker());
             let limits = OwnLimits::of(options);
-            let keeper = Keeper::new(Arc::clone(&order), Arc::clone(&shelf), holes, limits);
+            let keeper = Keeper::new(
+                Arc::clone(&order),
+                Arc::clone(&shelf),
+                holes,
+                limits,
+                is_state_kept,
+            );
             workers.push(keeping.start(keeper));
             let task = UpkeepTask::new(Upkeep::new(Arc::clone(&order), shelf, scrub), options);
             workers.push(upkeep.start(task));
