@@ -55,12 +55,15 @@ impl World<'_> {
         if matches!(change, StateChange::Executed { .. }) {
             self.check_agreed_time(node, decree, executor.time())?;
         }
-        if has_image && self.may_restore() {
-            self.backed_up
-                .entry(decree)
-                .or_insert_with(|| executor.machine().digest());
-        }
+        let is_new = has_image && self.may_restore() && !self.backed_up.contains_key(&decree);
+        let backed_up = is_new.then(|| executor.machine().digest());
         let digest = has_image.then(|| executor.state_digest());
+        // These reads may be the first to meet rot in the database. They give no digest, and the node ends.
+        if self.nodes[node].has_rot && executor.machine().trouble().is_some() {
+            return Ok(());
+        }
+        self.backed_up
+            .extend(backed_up.map(|digest| (decree, digest)));
         if digest.is_some_and(|digest| *self.states.entry(decree).or_insert(digest) != digest) {
             let what = format!(
                 "n{} has another state at {decree} than an earlier learner",
