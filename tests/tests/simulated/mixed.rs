@@ -478,6 +478,18 @@ fn a_refused_program_leaves_no_results_in_the_order() {
 }
 
 #[test]
+fn a_silent_learner_takes_no_room_in_a_small_window() {
+    for seed in [784_001_887, 784_002_111] {
+        is_clean_and_reaches(seed, "follower timed beside a faulty learner");
+    }
+}
+
+#[test]
+fn a_database_that_reports_its_rot_has_not_diverged() {
+    is_clean_and_reaches(784_001_926, "rot in a database");
+}
+
+#[test]
 fn an_estimate_of_waste_does_not_shorten_order_bytes() {
     is_clean_and_reaches(761_001_398, "deletion by node options");
 }

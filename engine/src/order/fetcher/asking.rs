@@ -186,8 +186,14 @@ impl<T> Fetcher<T> {
     /// Drops a transfer that it does not count on, or else the farthest thing above this item. Returns
     /// false if there is neither.
     pub(super) fn evict_above(&mut self, edge: u64) -> bool {
+        let next = self.next();
+        // Others have brought its beginning, and are asked for what follows.
+        let is_passed = |one: &Transfer| {
+            one.piece.items.start < next && self.timely().any(|other| other.brings(next))
+        };
         let is_spare = |one: &Transfer| {
-            one.is_late && !one.brings(self.next()) || self.ready.has_all(&one.piece.items)
+            one.is_late && (!one.brings(next) || is_passed(one))
+                || self.ready.has_all(&one.piece.items)
         };
         if let Some(place) = self.transfers.iter().rposition(is_spare) {
             self.transfers.remove(place);

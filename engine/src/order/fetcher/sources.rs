@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use crate::order::links::{PAUSE, Timeout};
 use crate::order::subscription::View;
+use crate::quorum::FaultModel;
 use crate::types::{NodeId, NodeSet, Time};
 
 const SUSPENDED_ROUND_TRIPS: u32 = 32;
@@ -33,6 +34,7 @@ pub(super) struct Sources {
     nodes: NodeSet,
     leader: Option<NodeId>,
     quorum: usize,
+    may_lie: bool,
     pub now: Time,
     turn: usize,
     /// To be suspended in the next step.
@@ -73,6 +75,7 @@ impl Sources {
             nodes: NodeSet::EMPTY,
             leader: None,
             quorum: 1,
+            may_lie: true,
             now: Time(0),
             turn,
             avoided: NodeSet::EMPTY,
@@ -82,6 +85,7 @@ impl Sources {
     /// Begins a step.
     pub fn enter(&mut self, nodes: NodeSet, (epoch, leader): &View, now: Time) {
         (self.nodes, self.leader) = (nodes, Some(*leader));
+        self.may_lie = epoch.model() != FaultModel::Crash;
         // Among too few sources, the last one of a quorum may be the liar.
         let correct = nodes.len().saturating_sub(epoch.f());
         (self.quorum, self.now) = (correct.clamp(1, epoch.f() + 1), now);
@@ -99,7 +103,10 @@ impl Sources {
 
     /// No answer is late that is about this quick.
     pub fn excused(&self) -> Duration {
+        // Without liars, the pieces of one source show the pace, and a silent one need not answer first.
+        let paced = || self.quickest_piece().filter(|_| !self.may_lie);
         self.round_trip()
+            .or_else(paced)
             .unwrap_or(ROUND_TRIP_MAX)
             .min(ROUND_TRIP_MAX)
     }
@@ -177,13 +184,23 @@ impl Sources {
     }
 
     pub fn suspend(&mut self, node: NodeId) {
-        let quickest = self.known.values().filter_map(|source| source.latest).min();
-        let round = quickest.unwrap_or_default().0.max(self.excused()) + PAUSE;
+        let round = self
+            .quickest_piece()
+            .unwrap_or_default()
+            .max(self.excused())
+            + PAUSE;
         // Among suspended sources, the one that failed last comes last.
         let others = self.known.values().map(|source| source.suspended_until);
         let until = others.fold(self.now + round * SUSPENDED_ROUND_TRIPS, Time::max);
         let source = self.known.entry(node).or_default();
         (source.suspended_until, source.quota) = (until + Duration::from_nanos(1), 1);
+    }
+
+    fn quickest_piece(&self) -> Option<Duration> {
+        self.known
+            .values()
+            .filter_map(|source| Some(source.latest?.0))
+            .min()
     }
 
     fn get(&self, node: NodeId) -> Source {
