@@ -177,17 +177,21 @@ fn the_own_options_of_nodes_overrun_a_consumer() {
 
 #[test]
 fn the_gateway_and_the_library_tell_the_same_end_of_an_expired_order() {
-    let mut testnet = Testnet::running(4, "--state-machine null --order-age-s 1");
+    let mut testnet = Testnet::running(4, "--order");
+    administer(&testnet, 0, "set retention=1s --yes").ok();
     let (_, port) = gateway(&mut testnet);
-    let decree = append(port, "a", b"tea")["decree"].as_u64().unwrap();
-    // A repeat takes a decree, and is no operation.
-    append(port, "a", b"tea");
+    let body = vec![0; 200 << 10];
+    let decree = append(port, "a", &body)["decree"].as_u64().unwrap();
+    // A repeat is no operation. Such decrees expire only beyond 8 MiB.
+    for _ in 0..50 {
+        append(port, "a", &body);
+    }
     let last_operation = |cursor: &str| {
         let cursor: Cursor = cursor.trim().parse().unwrap();
         let empty = u64::from(u32::MAX - cursor.index);
         (cursor.decree.0 > decree).then(|| cursor.decree.0 - empty)
     };
-    let told = eventually("both decrees expire", || {
+    let told = eventually("the repeats expire", || {
         last_operation(ends(port)["newest"].as_str().unwrap())
     });
     assert_eq!(told, decree);
