@@ -490,6 +490,11 @@ fn a_database_that_reports_its_rot_has_not_diverged() {
 }
 
 #[test]
+fn a_liar_that_speaks_first_is_not_the_only_source_of_a_repair() {
+    is_clean_and_reaches(784_002_605, "drip to a repair");
+}
+
+#[test]
 fn an_estimate_of_waste_does_not_shorten_order_bytes() {
     is_clean_and_reaches(761_001_398, "deletion by node options");
 }

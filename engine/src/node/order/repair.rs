@@ -137,6 +137,13 @@ impl Repair<'_> {
         wanted
     }
 
+    /// Otherwise a liar whose bulletin came first would stay the only source.
+    fn add_new_peers(&mut self) {
+        for (node, _) in self.upkeep.peer_holdings() {
+            self.peers.insert(node);
+        }
+    }
+
     async fn fill(&mut self, range: Range<u64>) -> io::Result<()> {
         let is_extra = range.end <= self.upkeep.shelf.lock().floor();
         let (mut below, mut unproven) = (range.end, Vec::new());
@@ -194,6 +201,7 @@ impl Repair<'_> {
         let mut summaries = Summaries::new(range.clone(), self.results(range.end - 1));
         let (mut decrees, mut bytes, mut notes) = (Vec::new(), 0, 0);
         'span: while first > range.start {
+            self.add_new_peers();
             let found = summaries
                 .next_row(&mut self.upkeep, self.peers, &mut self.timeout)
                 .await;
@@ -225,6 +233,7 @@ impl Repair<'_> {
         let (mut missed, mut withholding) = (0, NodeSet::EMPTY);
         self.fetcher.go_to(span.first);
         while self.fetcher.next() < agreed.end() {
+            self.add_new_peers();
             let next = self.fetcher.next();
             let epoch = self.upkeep.order.configuration();
             let catalog = agreed.within(epoch.limits());
