@@ -12,7 +12,7 @@ const BUSY_DECREES: u64 = 10;
 const PERIOD: Duration = Duration::from_millis(200);
 /// It stays busy for this long, because calls come in bursts.
 const BUSY_FOR: Duration = Duration::from_secs(1);
-/// A busy node rests this many times as long as it has worked.
+/// A busy node pauses its repair for this multiple of the time that the last step took.
 const REST_FACTOR: u32 = 15;
 const REST_MAX: Duration = Duration::from_millis(250);
 /// Its pieces are small, because the loops of both nodes carry each one between their other messages.
