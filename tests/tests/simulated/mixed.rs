@@ -460,6 +460,12 @@ fn a_late_learner_pulls_often_enough_before_its_epoch_ends() {
 
 #[test]
 #[ignore = "slow"]
+fn an_epoch_waits_for_a_learner_that_has_just_restarted() {
+    is_clean_and_reaches(786_002_127, "epoch began");
+}
+
+#[test]
+#[ignore = "slow"]
 fn quick_digests_of_one_slow_source_do_not_shrink_the_flight() {
     for seed in [782_000_200, 783_000_422] {
         is_clean_and_reaches(seed, "follower timed beside a faulty learner");

@@ -18,7 +18,7 @@
 //! nor keys of the old one.
 //!
 //! That snapshot needs f′+1 correct learners with the state. If fewer of those that stay may have it, because one
-//! is dead while a healthy one is replaced, the nodes wait until the late ones have made no progress for 16 T0,
+//! is dead while a healthy one is replaced, the nodes wait until the late ones have shown no sign of life for 16 T0,
 //! and 128 T0 at most. Only if they need even longer, and one node lies as well, nobody can certify the state: then the journals still have it. So the admins' tool
 //! begins no change while such a learner is down. A node that comes back after all others have left waits for nobody.
 //!
@@ -41,7 +41,7 @@ use crate::types::{Decree, Epoch, NodeId, NodeSet, Time};
 
 /// How long nodes wait if too few of those that stay have the state. In T0.
 const PATIENCE: u32 = 16;
-/// That time begins anew while a late learner catches up. A liar can pretend to, so this bounds the sum.
+/// That time begins anew with each sign of life of a late learner. A liar can pretend to be late, so this bounds the sum.
 const PATIENCE_MAX: u32 = 128;
 
 /// The end is certified.
@@ -58,8 +58,10 @@ struct Ended {
     members: NodeSet,
     /// The f of the next epoch.
     next_f: usize,
-    /// The sum of what the learners that stay have learned, and when it last grew.
+    /// The sum of what the learners that stay have learned and this node has executed, and when it last grew.
     progress: (u64, Time),
+    /// The last `Status` of a node that this one waits for. None if one holder of the state is enough.
+    heard_at: Option<Time>,
 }
 
 impl Ended {
@@ -73,15 +75,17 @@ impl Ended {
         let learns = |node: &NodeId| roles(node).is_some_and(|roles| roles.learner);
         let liars = member.configuration.model().liars(member.configuration.f());
         let next_f = next.as_ref().map_or(0, |next| next.f);
+        let holders_min = next.as_ref().map_or(0, |next| next.model.liars(next.f) + 1);
         let nodes = member.configuration.nodes().iter();
         Ended {
             since: now,
             stay: member.learners().iter().filter(learns).collect(),
             holders: liars + next_f + 1,
-            holders_min: next.as_ref().map_or(0, |next| next.model.liars(next.f) + 1),
+            holders_min,
             members: nodes.filter(|node| roles(node).is_some()).collect(),
             next_f,
             progress: (0, now),
+            heard_at: (liars > 0 && holders_min > 1).then_some(now),
         }
     }
 
@@ -94,9 +98,28 @@ impl Ended {
             .stay
             .iter()
             .map(|node| learned(node).min(end).0)
-            .fold(0, u64::saturating_add);
+            .fold(ordering.execution.executed.0, u64::saturating_add);
         if sum > self.progress.0 {
             self.progress = (sum, turn.now);
+        }
+    }
+
+    /// A late learner waits for those that can serve it, and all other nodes for the late ones that stay.
+    fn note_heard(&mut self, end: Decree, ordering: &Ordering, turn: &Turn<'_>) {
+        let Some(heard_at) = &mut self.heard_at else {
+            return;
+        };
+        let (me, lacking) = (turn.member.me, ordering.acks.lacking(end));
+        let needs_help = self.stay.contains(me)
+            && (ordering.learned() < end || ordering.execution.diverged.is_some());
+        for node in turn.member.learners().minus(NodeSet::one(me)).iter() {
+            let Some((status, at)) = turn.peers.status(node) else {
+                continue;
+            };
+            let is_late = self.stay.contains(node) && (lacking.contains(node) || status.diverged);
+            if (needs_help || is_late) && (status.restarted || !status.journal_stuck) {
+                *heard_at = at.max(*heard_at);
+            }
         }
     }
 
@@ -106,7 +129,8 @@ impl Ended {
         if late == 0 && !lacks_state {
             Duration::ZERO
         } else if self.stay.len() - late < self.holders {
-            (self.progress.1.since(self.since) + t0 * PATIENCE).min(t0 * PATIENCE_MAX)
+            let last_sign = self.heard_at.unwrap_or(self.since).max(self.progress.1);
+            (last_sign.since(self.since) + t0 * PATIENCE).min(t0 * PATIENCE_MAX)
         } else if lacks_state {
             t0 * 2
         } else {
@@ -201,6 +225,7 @@ impl Succession {
         let first = || Ended::new(now, &birth.successor, turn.member);
         let ended = self.ended.get_or_insert_with(first);
         ended.note_progress(end, ordering, turn);
+        ended.note_heard(end, ordering, turn);
         let ended_at = ended.since;
         let (execution, learned) = (&ordering.execution, ordering.learned());
         let learns = ordering.learner.is_some();

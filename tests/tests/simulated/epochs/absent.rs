@@ -58,6 +58,46 @@ fn a_change_waits_for_the_third_of_three_learners() {
     assert!(world.reached.times("change waited for a learner") > 0);
 }
 
+/// Node 0 signs no snapshot, so the next epoch needs the state of node 1. That one runs, but learns
+/// nothing for a long time, as if it received a large snapshot.
+#[test]
+fn the_epoch_waits_for_a_needed_learner_that_runs_and_learns_nothing() {
+    for (model, others) in [(Lean, &[0, 2, 3][..]), (Fab, &[0, 2, 3, 4, 5])] {
+        let mut scenario = scenario(model);
+        scenario.byzantine_nodes = vec![ByzantineNode::new(0, &["tag-padder"])];
+        let nodes = ByzantineNodes::new(scenario.byzantine_nodes.clone(), 1);
+        let mut world = changing(scenario, &replaced(model), &nodes);
+        run_until(&mut world, |world| world.end().is_some());
+        for kind in ["Accepted", "Pulled", "Chunk"] {
+            world.lose(others, 1, kind, u32::MAX);
+        }
+        world.run(T0 * 60, |_| false).unwrap();
+        assert_eq!(world.configuration().epoch().0, 0, "{model}");
+        assert_eq!(world.end(), Some(world.decrees()), "{model}");
+        world.clear_intercepts();
+        finish(&mut world).unwrap();
+        assert_eq!(world.configuration().epoch().0, 1, "{model}");
+    }
+}
+
+/// Node 1 hears nothing, and the others cannot tell it from a liar.
+#[test]
+fn a_late_learner_that_runs_pauses_a_change_only_for_a_bounded_time() {
+    for (model, pause_max) in [(Lean, 128), (Crash, 16)] {
+        let mut world = changing(scenario(model), &replaced(model), &Honest);
+        run_until(&mut world, |world| world.end().is_some());
+        let late = NodeSet::one(NodeId(1));
+        world.cut(world.configuration().nodes().minus(late), late, T0 * 150);
+        run_until(&mut world, |world| world.end() == Some(world.decrees()));
+        let has_begun = |world: &World<'_>| world.configuration().epoch().0 == 1;
+        assert_eq!(
+            world.run(T0 * (pause_max + 2), has_begun),
+            Ok(true),
+            "{model}"
+        );
+    }
+}
+
 /// Node 2 misses the end, and node 1 dies before the first snapshot.
 #[test]
 fn one_learner_is_enough_to_bring_the_state_out_of_mode_crash() {
