@@ -41,7 +41,7 @@ use crate::types::{Decree, Epoch, NodeId, NodeSet, Time};
 
 /// How long nodes wait if too few of those that stay have the state. In T0.
 const PATIENCE: u32 = 16;
-/// That time begins anew with each sign of life of a late learner. A liar can pretend to be late, so this bounds the sum.
+/// Nodes restart that wait at each sign of life of a late learner. A liar can fake these, so this limits the total.
 const PATIENCE_MAX: u32 = 128;
 
 /// The end is certified.
