@@ -97,6 +97,7 @@ mod ids;
 mod keys;
 mod mac;
 mod memo;
+mod multiples;
 mod scope;
 mod sign;
 mod split_mix;

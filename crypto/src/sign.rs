@@ -2,7 +2,7 @@
 //!
 //! A signature covers `digest(key(context), signer ‖ content)`. The key stands for version,
 //! cluster, epoch and kind ([`Scope`]; protocol.md section 3). Cost: 10 µs to sign, 50 µs to
-//! verify, about 30 µs each in batches.
+//! verify, and about 30 µs each in batches or with a frequent key (`multiples.rs`).
 //!
 //! Two libraries share the work. AWS-LC signs in half the time, and in mode L each call waits for a
 //! signature. Only dalek can check batches, and the equation below.
@@ -30,15 +30,15 @@ use std::sync::Arc;
 
 use aws_lc_rs::digest::{self, SHA512};
 use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair};
-use curve25519_dalek::edwards::{CompressedEdwardsY, EdwardsPoint};
+use curve25519_dalek::edwards::CompressedEdwardsY;
 use curve25519_dalek::scalar::Scalar;
 use curve25519_dalek::traits::IsIdentity;
 
 use crate::digest::{Context, Digest};
 use crate::hex_text::{self, BadHex, hex_newtype, serde_as_text};
 use crate::ids::Party;
-use crate::memo;
 use crate::scope::Scope;
+use crate::{memo, multiples};
 
 pub trait Signable {
     /// What the signature is about. Each kind of content has its own context.
@@ -258,8 +258,7 @@ fn equation_holds(key: &VerifyingKey, message: &[u8], signature: &Signature) -> 
     let s: Scalar = Option::from(Scalar::from_canonical_bytes(s_bytes.try_into().ok()?))?;
     let r = CompressedEdwardsY(*r_bytes).decompress()?;
     let k = challenge([r_bytes, key.as_bytes(), message]);
-    let minus_a = -key.0.to_edwards();
-    let expected_r = EdwardsPoint::vartime_double_scalar_mul_basepoint(&k, &minus_a, &s);
+    let expected_r = multiples::difference(&s, &k, &key.0);
     Some((expected_r - r).mul_by_cofactor().is_identity())
 }
 
