@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use super::bytes::Bytes;
 use super::image::{Entries, entry_bytes};
@@ -10,6 +10,16 @@ use super::tree::Tree;
 
 /// An image loads this many values before it needs them.
 const VALUES_AHEAD: usize = 6;
+
+/// A map with this many keys no longer fits the reach of a TLB with small pages.
+const LARGE_KEYS: usize = 1 << 16;
+
+static ON_LARGE: OnceLock<fn()> = OnceLock::new();
+
+/// Calls `notify` whenever a store in the memory of this process becomes large. Only the first one counts.
+pub fn on_large_store(notify: fn()) {
+    let _ = ON_LARGE.set(notify);
+}
 
 #[derive(Clone, Default)]
 pub(super) struct Pages {
@@ -39,8 +49,8 @@ pub(super) struct PageEntries {
 impl Entries for PageEntries {
     fn next(&mut self, mut sink: impl FnMut(&[u8], &[u8])) -> io::Result<bool> {
         while let Some(tree) = self.unread.last() {
-            if let Some((key, value)) = tree.leaf_entries().get(self.place) {
-                let ahead = tree.leaf_entries().get(self.place + VALUES_AHEAD);
+            if let Some((key, value)) = tree.leaf_entry(self.place) {
+                let ahead = tree.leaf_entry(self.place + VALUES_AHEAD);
                 ahead.into_iter().for_each(|(_, value)| value.load());
                 sink(key, value);
                 self.place += 1;
@@ -50,7 +60,7 @@ impl Entries for PageEntries {
             self.unread.extend(tree.subtrees().rev().cloned());
             self.place = 0;
             if let [.., after, next] = &self.unread[..] {
-                let first = next.leaf_entries().iter().take(VALUES_AHEAD);
+                let first = (0..VALUES_AHEAD).map_while(|place| next.leaf_entry(place));
                 first.for_each(|(_, value)| value.load());
                 after.load_root();
             }
@@ -114,6 +124,11 @@ impl Pages {
         });
         if tree.len() > keys {
             *bytes += entry_bytes(key, 0);
+            if keys == LARGE_KEYS
+                && let Some(notify) = ON_LARGE.get()
+            {
+                notify();
+            }
         }
     }
 
@@ -139,7 +154,7 @@ impl Pages {
 
     #[inline]
     pub(super) fn first_key(&self) -> Option<&[u8]> {
-        Some(&self.tree.as_ref()?.at(0)?.0)
+        self.tree.as_ref().map(Tree::first_key)
     }
 
     /// The smallest key above this one.

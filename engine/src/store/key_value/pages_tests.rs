@@ -88,3 +88,29 @@ fn pages_stay_filled_in_any_order_and_after_removals() {
         assert!(fill_per_cent(&pages) >= 20, "{}", fill_per_cent(&pages));
     }
 }
+
+#[test]
+fn a_few_writes_beside_an_image_copy_no_leaf() {
+    let (mut pages, mut plain, key) = (Pages::default(), Plain::new(), SHAPES[1]);
+    let mut write = |pages: &mut Pages, every: usize, value: u8| {
+        for key in (0..1000).step_by(every).map(key) {
+            pages.put(&key, &[value]);
+            plain.insert(key, vec![value]);
+        }
+        assert_same(pages, &plain);
+        (pages.clone(), plain.clone())
+    };
+    // A short value lies in its leaf.
+    let leaf = |pages: &Pages| pages.get(&key(501)).unwrap().as_ptr();
+    let images =
+        [(1, 0), (10, 1), (5, 2), (2, 3)].map(|(every, value)| write(&mut pages, every, value));
+    assert_eq!(
+        images
+            .each_ref()
+            .map(|(image, _)| leaf(image) == leaf(&images[0].0)),
+        [true, true, true, false]
+    );
+    for (image, plain) in &images {
+        assert_same(image, plain);
+    }
+}

@@ -1,4 +1,5 @@
-//! A B+ tree whose copies share their pages. A write copies the shared pages on its path.
+//! A B+ tree whose copies share their pages. A write copies the shared pages on its path,
+//! except for a leaf that takes it as one of its [`Patches`].
 //!
 //! No page is empty. In a branch, the key of an entry is not above any key of its subtree, and is
 //! above all keys of the subtree before. It was a key of the tree once, and may have been removed.
@@ -10,6 +11,7 @@ use twostep_net::pool::__private::{prefetch, prefetch_at};
 
 use super::bytes::{Bytes, COUNTS_BYTES};
 use super::page::{ENTRIES_MAX, Page};
+use super::patches::Patches;
 
 /// A page with fewer entries joins a neighbour that has room for them.
 const ENTRIES_FEW: usize = ENTRIES_MAX / 4;
@@ -22,6 +24,8 @@ const NODE_START_BYTES: usize = COUNTS_BYTES + ENTRIES_MAX * size_of::<u32>() + 
 pub(super) struct Tree {
     root: Arc<Node>,
     len: usize,
+    /// Only a leaf has any.
+    patches: Patches,
 }
 
 #[expect(clippy::large_enum_variant, reason = "a box would add a cache miss")]
@@ -54,7 +58,11 @@ impl Tree {
             Node::Branch(page) => keys_in(page.entries()),
         };
         let root = Arc::new(root);
-        Tree { root, len }
+        Tree {
+            root,
+            len,
+            patches: Patches::default(),
+        }
     }
 
     #[inline]
@@ -67,7 +75,7 @@ impl Tree {
         let mut tree = self;
         loop {
             match &*tree.root {
-                Node::Leaf(page) => return Some(&page.entries()[page.find(key).ok()?].1),
+                Node::Leaf(page) => return Some(tree.patches.value(page, page.find(key).ok()?)),
                 Node::Branch(page) => tree = &page.entries()[page.floor(key)?].1,
             }
         }
@@ -105,12 +113,15 @@ impl Tree {
         }
     }
 
-    /// Empty for a branch.
+    /// None for a branch, and behind the last entry.
     #[inline]
-    pub fn leaf_entries(&self) -> &[(Bytes, Bytes)] {
+    pub fn leaf_entry(&self, place: usize) -> Option<(&Bytes, &Bytes)> {
         match &*self.root {
-            Node::Leaf(page) => page.entries(),
-            Node::Branch(_) => &[],
+            Node::Leaf(page) => Some((
+                &page.entries().get(place)?.0,
+                self.patches.value(page, place),
+            )),
+            Node::Branch(_) => None,
         }
     }
 
@@ -128,26 +139,11 @@ impl Tree {
         prefetch(&*self.root);
     }
 
-    /// The leaf with the key that has `rank` smaller ones, and the key's place in it.
-    fn leaf_at(&self, mut rank: usize) -> Option<(&Tree, usize)> {
-        let mut tree = self;
-        while let Node::Branch(page) = &*tree.root {
-            let mut subtrees = page.entries().iter().map(|(_, subtree)| subtree);
-            tree = subtrees.find(|subtree| {
-                let beyond = rank.checked_sub(subtree.len);
-                rank = beyond.unwrap_or(rank);
-                beyond.is_none()
-            })?;
-        }
-        (rank < tree.len).then_some((tree, rank))
-    }
-
-    /// The entry whose key has `rank` smaller ones.
     #[inline]
-    pub fn at(&self, rank: usize) -> Option<&(Bytes, Bytes)> {
+    pub fn first_key(&self) -> &[u8] {
         match &*self.root {
-            Node::Leaf(page) => page.entries().get(rank),
-            Node::Branch(_) => self.leaf_at(rank).and_then(|(leaf, at)| leaf.at(at)),
+            Node::Leaf(page) => &page.entries()[0].0,
+            Node::Branch(page) => page.entries()[0].1.first_key(),
         }
     }
 
@@ -190,7 +186,14 @@ impl Tree {
     /// Returns the upper part if the root has split.
     #[inline]
     fn update_or_split(&mut self, key: &[u8], write: impl FnOnce(&mut Bytes)) -> Option<Tree> {
-        let upper = match Arc::make_mut(&mut self.root) {
+        if let Node::Leaf(page) = &*self.root
+            && Arc::strong_count(&self.root) > 1
+            && let Some(value) = self.patches.value_mut(page, key)
+        {
+            write(value);
+            return None;
+        }
+        let upper = match own(&mut self.root, &mut self.patches) {
             Node::Leaf(page) => match page.find(key) {
                 Ok(place) => {
                     write(page.value_mut(place));
@@ -246,7 +249,7 @@ impl Tree {
 
     fn remove(&mut self, key: &[u8]) {
         self.len -= 1;
-        match Arc::make_mut(&mut self.root) {
+        match own(&mut self.root, &mut self.patches) {
             Node::Leaf(page) => drop(page.remove(page.find(key).expect("the tree has the key"))),
             Node::Branch(page) => {
                 let place = page.floor(key).expect("the tree has the key");
@@ -278,6 +281,16 @@ impl Tree {
     }
 }
 
+/// Makes a node writable. It then has no patches.
+#[inline]
+fn own<'a>(node: &'a mut Arc<Node>, patches: &mut Patches) -> &'a mut Node {
+    let node = Arc::make_mut(node);
+    if let Node::Leaf(page) = node {
+        patches.move_into(page);
+    }
+    node
+}
+
 fn keys_in(entries: &[(Bytes, Tree)]) -> usize {
     entries.iter().map(|(_, subtree)| subtree.len).sum()
 }
@@ -302,11 +315,12 @@ fn join_neighbour(page: &mut Page<Tree>, place: usize) {
     let Some(place) = (place.saturating_sub(1)..=place).find(fits) else {
         return;
     };
-    let upper = page.remove(place + 1);
+    let mut upper = page.remove(place + 1);
+    own(&mut upper.root, &mut upper.patches);
     let lower = page.value_mut(place);
     lower.len += upper.len;
     match (
-        Arc::make_mut(&mut lower.root),
+        own(&mut lower.root, &mut lower.patches),
         Arc::unwrap_or_clone(upper.root),
     ) {
         (Node::Leaf(lower), Node::Leaf(upper)) => lower.append(upper),
