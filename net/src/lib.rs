@@ -87,4 +87,15 @@ pub use sleeper::Sleeper;
 #[doc(hidden)]
 pub mod __private {
     pub use crate::pinning::spawn_thread;
+    pub use crate::pool::bounded::{pool_within, used_bytes, window_bytes};
+    use crate::queue::{SendError, Sender};
+
+    /// As [`Sender::send`], but it wakes the loop only if `must_wake` says so once the item is queued.
+    pub fn send_waking_if<T>(
+        sender: &Sender<T>,
+        item: T,
+        must_wake: impl FnOnce() -> bool,
+    ) -> Result<(), SendError<T>> {
+        sender.send_waking_if(item, must_wake)
+    }
 }

@@ -9,10 +9,12 @@
 //! unused. Once the pool is warm, taking, freezing, cloning, slicing and dropping do not allocate.
 //! The free lists have a common bound; the allocator gets the rest. The pool does not keep buffers
 //! above the largest class.
+//!
+//! The pool of a node also counts the buffers that are in use (`pool/bounded.rs`).
 
 use std::cell::OnceCell;
 use std::fmt;
-use std::ops::{Bound, Deref, DerefMut, RangeBounds};
+use std::ops::{self, Deref, DerefMut, RangeBounds};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 
@@ -20,6 +22,7 @@ use crossbeam_queue::ArrayQueue;
 
 #[doc(hidden)]
 pub mod __private;
+pub(crate) mod bounded;
 
 const CLASS_BYTES_MIN: usize = 256;
 const CLASS_BYTES_MAX: usize = 2 * 1024 * 1024;
@@ -39,6 +42,10 @@ impl Pool {
     /// Creates a pool that keeps at most `free_bytes_max` bytes for reuse. It allocates only on
     /// demand.
     pub fn new(free_bytes_max: usize) -> Self {
+        Self::with(free_bytes_max, None)
+    }
+
+    fn with(free_bytes_max: usize, bound: Option<Bound>) -> Self {
         let lists = std::array::from_fn(|class| {
             let blocks = free_bytes_max / class_bytes(class);
             ArrayQueue::new(blocks.clamp(1, FREE_BLOCKS_MAX))
@@ -49,6 +56,8 @@ impl Pool {
                 free_bytes: AtomicUsize::new(0),
                 free_bytes_max,
                 made: AtomicU64::new(0),
+                all_bytes: AtomicUsize::new(0),
+                bound,
             }),
         }
     }
@@ -88,6 +97,10 @@ impl Pool {
 
     fn make(&self, capacity: usize) -> Arc<Block> {
         self.free_lists.made.fetch_add(1, Ordering::Relaxed);
+        self.free_lists.make_room(capacity);
+        self.free_lists
+            .all_bytes
+            .fetch_add(capacity, Ordering::Relaxed);
         Arc::new(Block {
             bytes: vec![0; capacity].into_boxed_slice(),
             home: Arc::downgrade(&self.free_lists),
@@ -221,14 +234,14 @@ impl Body {
     /// A part of this body, which shares its buffer. Panics if the range is outside the body.
     pub fn slice(&self, range: impl RangeBounds<usize>) -> Self {
         let from = match range.start_bound() {
-            Bound::Included(&at) => at,
-            Bound::Excluded(&at) => at + 1,
-            Bound::Unbounded => 0,
+            ops::Bound::Included(&at) => at,
+            ops::Bound::Excluded(&at) => at + 1,
+            ops::Bound::Unbounded => 0,
         };
         let to = match range.end_bound() {
-            Bound::Included(&at) => at + 1,
-            Bound::Excluded(&at) => at,
-            Bound::Unbounded => self.len,
+            ops::Bound::Included(&at) => at + 1,
+            ops::Bound::Excluded(&at) => at,
+            ops::Bound::Unbounded => self.len,
         };
         assert!(
             from <= to && to <= self.len,
@@ -300,11 +313,30 @@ struct Block {
     home: Weak<FreeLists>,
 }
 
+impl Drop for Block {
+    fn drop(&mut self) {
+        if let Some(home) = self.home.upgrade() {
+            home.all_bytes
+                .fetch_sub(self.bytes.len(), Ordering::Relaxed);
+        }
+    }
+}
+
+/// What only the pool of a node has.
+struct Bound {
+    window_bytes: Option<usize>,
+    /// The most bytes that were in use when it made a buffer.
+    peak_bytes: AtomicUsize,
+}
+
 struct FreeLists {
     lists: [ArrayQueue<Arc<Block>>; CLASSES],
     free_bytes: AtomicUsize,
     free_bytes_max: usize,
     made: AtomicU64,
+    /// Of all its buffers, in use or free.
+    all_bytes: AtomicUsize,
+    bound: Option<Bound>,
 }
 
 impl FreeLists {
@@ -321,6 +353,9 @@ impl FreeLists {
         let Some(class) = class_of(bytes).filter(|&class| class_bytes(class) == bytes) else {
             return;
         };
+        if self.bound.is_some() && self.all_bytes.load(Ordering::Relaxed) > self.free_bytes_max {
+            return;
+        }
         // Count first. Then two threads together cannot exceed the bound, though both may give up.
         let before = self.free_bytes.fetch_add(bytes, Ordering::Relaxed);
         if before + bytes > self.free_bytes_max || self.lists[class].push(block).is_err() {

@@ -193,11 +193,22 @@ impl<T, Q: BoundedQueue<T>, F: Flag> Sender<T, Q, F> {
     /// Sends `item` to the loop, and wakes the loop if it sleeps. Never blocks. An error returns
     /// the item.
     pub fn send(&self, item: T) -> Result<(), SendError<T>> {
+        self.send_waking_if(item, || true)
+    }
+
+    #[inline]
+    pub(crate) fn send_waking_if(
+        &self,
+        item: T,
+        must_wake: impl FnOnce() -> bool,
+    ) -> Result<(), SendError<T>> {
         if self.shared.closed.load(Ordering::Acquire) {
             return Err(SendError::Closed(item));
         }
         self.shared.items.push(item).map_err(SendError::Full)?;
-        self.wake_up.wake();
+        if must_wake() {
+            self.wake_up.wake();
+        }
         Ok(())
     }
 

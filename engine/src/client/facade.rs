@@ -21,9 +21,11 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore, oneshot, watch};
+use twostep_net::__private::send_waking_if;
 use twostep_net::queue;
 
 use super::epochs::Cluster;
+use super::gathering::Gathering;
 use super::handover::Handover;
 use super::inbox::Inbox;
 use super::order_questions::{Asker, HOLDS_MAX, Hold, OrderQuestion};
@@ -38,6 +40,7 @@ use super::{CallRefused, Freshness, SessionHandle};
 use crate::configuration::Configuration;
 use crate::execution::producers::wire::Generation;
 use crate::message::admin::{AdminReply, AdminRequest};
+use crate::message::batch::request_bytes;
 use crate::order::held::Held;
 use crate::order::messages;
 use crate::types::{ClientId, NodeId, Seq, SessionId};
@@ -74,6 +77,7 @@ pub struct Session {
 struct Shared {
     commands: queue::Sender<Command>,
     permits: Arc<Semaphore>,
+    gathering: Arc<Gathering>,
 }
 
 /// The way of held questions, and of those of readers, to the loop. They wait for no call.
@@ -126,8 +130,10 @@ impl Client {
         let cluster = Cluster::new(&options.setup.configuration, &options.nodes);
         let (changed, clusters) = watch::channel(cluster);
         let thread = std::thread::Builder::new().name("twostep-client".to_owned());
+        let gathering = Arc::<Gathering>::default();
+        let of_loop = Arc::clone(&gathering);
         let thread = thread
-            .spawn(move || serve(options, report, changed))
+            .spawn(move || serve(options, report, changed, of_loop))
             .map_err(ConnectError::Thread)?;
         let connected = Handover::new(connected, |commands| drop(commands.send(Command::Stop)));
         let commands = connected
@@ -139,8 +145,13 @@ impl Client {
             holds: Holds(Shared {
                 commands: commands.clone(),
                 permits: Arc::new(Semaphore::new(HOLDS_MAX)),
+                gathering: Arc::clone(&gathering),
             }),
-            shared: Shared { commands, permits },
+            shared: Shared {
+                commands,
+                permits,
+                gathering,
+            },
             clusters,
             thread: Some(thread),
             reader: Mutex::new(None),
@@ -422,6 +433,7 @@ impl Session {
     ) -> Result<Committed, CallError> {
         let (answer, ended) = oneshot::channel();
         let permit = self.shared.permit().await.ok_or(CallError::Stopped)?;
+        let bytes = request_bytes(operation.len());
         let call = Call {
             session: self.handle,
             kind,
@@ -429,9 +441,8 @@ impl Session {
             answer,
             permit,
         };
-        self.shared
-            .commands
-            .send(Command::Call(call))
+        let must_wake = || !self.shared.gathering.takes(bytes);
+        send_waking_if(&self.shared.commands, Command::Call(call), must_wake)
             .map_err(|_| CallError::Stopped)?;
         ended.await.map_err(|_| CallError::Stopped)?
     }

@@ -37,6 +37,7 @@ mod fates;
 mod follow_error;
 mod follower;
 pub(crate) mod following;
+mod gathering;
 mod handover;
 mod held_question;
 pub mod host;

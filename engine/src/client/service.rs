@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
 use thiserror::Error;
@@ -9,6 +10,7 @@ use tokio::sync::{OwnedSemaphorePermit, oneshot, watch};
 use twostep_net::{Address, NetError, queue};
 
 use super::epochs::Cluster;
+use super::gathering::Gathering;
 use super::host::{Application, ClientLoop, ClientTurn, LoopTuning};
 use super::order_questions::{HOLDS_MAX, Hold, OrderQuestion, OrderQuestions};
 use super::pipelines::{NewPipeline, Pipelines};
@@ -231,7 +233,12 @@ pub(super) struct Read {
 }
 
 /// Runs on the client's thread until the client stops.
-pub(super) fn serve(options: ClientOptions, report: Report, clusters: watch::Sender<Cluster>) {
+pub(super) fn serve(
+    options: ClientOptions,
+    report: Report,
+    clusters: watch::Sender<Cluster>,
+    gathering: Arc<Gathering>,
+) {
     // A place for each call under way and each held question, one Close per session, and the Stop at the end.
     let commands_max =
         options.calls_max + HOLDS_MAX + options.setup.tuning.sessions_max as usize + 1;
@@ -248,6 +255,7 @@ pub(super) fn serve(options: ClientOptions, report: Report, clusters: watch::Sen
     let mut service = ClientService {
         connecting: Some((report, sender, until)),
         commands,
+        gathering,
         waiting: BTreeMap::new(),
         waiting_reads: VecDeque::new(),
         order_questions: OrderQuestions::default(),
@@ -266,6 +274,7 @@ struct ClientService {
     /// Until the client is connected: the waiting future, its queue, and its deadline.
     connecting: Option<(Report, queue::Sender<Command>, Time)>,
     commands: queue::Receiver<Command>,
+    gathering: Arc<Gathering>,
     /// Calls that wait for room in their session, in order.
     waiting: BTreeMap<SessionHandle, VecDeque<Call>>,
     /// Reads that wait for room.
@@ -313,6 +322,7 @@ impl Application for ClientService {
     fn turn(&mut self, client: &mut ClientTurn<'_>) {
         self.connect(client);
         self.order_questions.turn(client);
+        self.gathering.end();
         while let Some(command) = self.commands.receive() {
             self.take(client, command);
         }
@@ -327,7 +337,10 @@ impl Application for ClientService {
         }
     }
 
-    fn deadline(&self, _: &ClientCore) -> Option<Time> {
+    fn deadline(&self, core: &ClientCore) -> Option<Time> {
+        if core.sends_at().is_some() {
+            self.gathering.begin();
+        }
         let connecting = self.connecting.as_ref().map(|(_, _, until)| *until);
         earlier(connecting, self.pipelines.deadline())
     }

@@ -78,7 +78,7 @@ pub struct Recent {
     pub clients: Arc<ClientDirectory>,
     /// None unless a thread saves notes.
     unsaved: Option<VecDeque<(Note, Option<Link>)>>,
-    unsaved_bytes: usize,
+    pub(crate) unsaved_bytes: usize,
     /// That thread needs nothing more of the decrees up to this one.
     saved: u64,
     /// A snapshot waits for the notes up to this decree.

@@ -30,7 +30,8 @@
 use std::ops::Range;
 
 use twostep_crypto::{ClusterId, Epoch, NodeId};
-use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+// This library finds the vector instructions of the processor while it runs.
+use twox_hash::XxHash3_64;
 
 /// The format of this program. Version 2 has the values of protocol version 2, version 3 those of
 /// version 3, and a manifest. Version 4 has salts.
@@ -96,7 +97,7 @@ impl Header {
             at += field.len();
         }
         let (covered, check) = bytes.split_at_mut(HEADER_BYTES - CHECK_BYTES);
-        check.copy_from_slice(&xxh3_64(covered).to_le_bytes());
+        check.copy_from_slice(&XxHash3_64::oneshot(covered).to_le_bytes());
         bytes
     }
 
@@ -105,7 +106,7 @@ impl Header {
     pub fn decode(bytes: &[u8; HEADER_BYTES]) -> Result<Header, HeaderError> {
         let version = u32::from_le_bytes(array(bytes, 8));
         let (covered, check) = bytes.split_at(HEADER_BYTES - CHECK_BYTES);
-        let intact = xxh3_64(covered).to_le_bytes() == check;
+        let intact = XxHash3_64::oneshot(covered).to_le_bytes() == check;
         if bytes[..8] != MAGIC {
             return Err(HeaderError::Damaged);
         }
@@ -254,7 +255,7 @@ pub fn write_entry(
 }
 
 fn check(covered: &[u8], salt: u64, offset: usize) -> u64 {
-    xxh3_64_with_seed(covered, salt.wrapping_add(offset as u64))
+    XxHash3_64::oneshot_with_seed(salt.wrapping_add(offset as u64), covered)
 }
 
 fn padded(length: usize) -> usize {
@@ -301,7 +302,7 @@ mod tests {
         for version in [1, 2, 3] {
             let mut bytes = header().encode();
             bytes[8] = version;
-            let check = xxh3_64(&bytes[..HEADER_BYTES - CHECK_BYTES]);
+            let check = XxHash3_64::oneshot(&bytes[..HEADER_BYTES - CHECK_BYTES]);
             bytes[HEADER_BYTES - CHECK_BYTES..].copy_from_slice(&check.to_le_bytes());
             let expected = HeaderError::Version(u32::from(version));
             assert_eq!(Header::decode(&bytes), Err(expected));

@@ -46,6 +46,7 @@ pub mod archive;
 pub mod bodies;
 pub(crate) mod checking;
 pub(crate) mod damage;
+mod earlier_bodies;
 mod error;
 pub mod format;
 mod in_ring;

@@ -18,7 +18,7 @@
 use std::ops::Range;
 
 use tracing::warn;
-use xxhash_rust::xxh3::xxh3_64_with_seed;
+use twox_hash::XxHash3_64;
 
 use super::error::JournalError;
 use super::format::{self, Entry};
@@ -122,7 +122,7 @@ impl Parity {
     }
 
     fn check(&self, bytes: &[u8], offset: usize) -> u64 {
-        xxh3_64_with_seed(bytes, (!self.salt).wrapping_add(offset as u64))
+        XxHash3_64::oneshot_with_seed((!self.salt).wrapping_add(offset as u64), bytes)
     }
 }
 

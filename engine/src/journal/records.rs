@@ -2,12 +2,13 @@
 //!
 //! [`super::scan`] has checked the journal before. If an entry is damaged now, reading fails, and
 //! the caller discards the records that it has read. One segment at a time is in memory, and the
-//! bodies that records may refer to.
+//! newest bodies.
 
 use std::sync::Arc;
 
-use super::bodies::Bodies;
+use super::archive::EntryLocation;
 use super::damage::{Detours, Position};
+use super::earlier_bodies::EarlierBodies;
 use super::error::JournalError;
 use super::format::{Entry, HEADER_BYTES, Owner, PREAMBLE};
 use super::preamble::{Preamble, Singles};
@@ -15,7 +16,6 @@ use super::record::{self, ReadContext, RecordError};
 use super::scan::UsedSegment;
 use super::segment;
 use crate::disk::folder::Folder;
-use crate::message::batch::Batch;
 use crate::message::record::Record;
 use crate::types::Decree;
 
@@ -31,7 +31,7 @@ pub struct Records {
     repeated: (Singles, usize),
     at: Option<ReadPosition>,
     bytes: Vec<u8>,
-    bodies: Bodies<Batch>,
+    bodies: EarlierBodies,
     /// The number of records that were read.
     count: u64,
     /// None if the journal is sound.
@@ -74,7 +74,7 @@ impl Records {
             repeated: (Singles::default(), 0),
             at: None,
             bytes: Vec::new(),
-            bodies: Bodies::new(places),
+            bodies: EarlierBodies::new(places),
             count: 0,
             detours: None,
         }
@@ -169,16 +169,27 @@ impl Records {
         if !entry.is_record() {
             return Ok(None);
         }
-        let bodies = &self.bodies;
-        let earlier = |decree, value| bodies.find(decree, value).cloned();
         let kind = entry.header.kind;
-        let read = record::read(kind, entry.payload, &self.reading, earlier);
         let head = record::head(kind, entry.payload).ok().flatten();
+        let earlier = match head.filter(|head| !head.here) {
+            Some(head) => {
+                self.bodies
+                    .find((head.decree, head.value), &*self.folder, &self.reading)?
+            }
+            None => None,
+        };
+        let read = record::read(kind, entry.payload, &self.reading, |_, _| earlier);
         match (read, head) {
             (Ok(record), head) => {
                 let batch = record::batch(&record).map(|(_, batch)| batch.clone());
                 if let Some((head, batch)) = head.filter(|head| head.here).zip(batch) {
-                    self.bodies.put(head.decree, head.value, batch);
+                    let location = EntryLocation {
+                        segment: kept.number,
+                        salt: kept.salt,
+                        offset,
+                        bytes: entry.bytes(),
+                    };
+                    self.bodies.put(head.decree, batch, location);
                 }
                 self.count += 1;
                 Ok(Some(record).filter(|_| record::is_learned(kind) || !self.awaits_singles()))
@@ -192,8 +203,7 @@ impl Records {
     }
 
     fn changed(&self, number: u64, offset: usize) -> JournalError {
-        let what = "the entry has changed since it was checked".to_owned();
-        segment::damaged(&*self.folder, number, offset, what)
+        segment::changed(&*self.folder, number, offset)
     }
 
     fn damaged(&self, number: u64, offset: usize, error: &RecordError) -> JournalError {

@@ -240,6 +240,15 @@ pub(super) fn damaged(
     }
 }
 
+pub(super) fn changed(folder: &dyn Folder, number: u64, offset: usize) -> JournalError {
+    damaged(
+        folder,
+        number,
+        offset,
+        "the entry has changed since it was checked".to_owned(),
+    )
+}
+
 pub(super) fn failed(
     folder: &dyn Folder,
     name: &str,

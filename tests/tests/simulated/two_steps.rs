@@ -5,9 +5,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use twostep_engine::configuration::Tuning;
 use twostep_engine::machine::{Event, Path};
 use twostep_engine::quorum::FaultModel;
-use twostep_engine::types::{Decree, Regency, Time};
+use twostep_engine::types::{Decree, NodeId, Regency, Time};
 use twostep_sim::factory::Honest;
 use twostep_sim::network::End;
 use twostep_sim::scenario::Scenario;
@@ -174,4 +175,45 @@ fn with_tentative_execution_a_client_has_its_answer_one_unit_earlier() {
             check_scenario(scenario, from, 3, |ns, expected| ns <= expected);
         }
     }
+}
+
+/// Without prompt acknowledgements, a leader could hold the next call back, or repeat its proposals.
+#[test]
+fn adjacent_nodes_send_less_and_delay_no_call() {
+    const HOP_NS: u64 = 50_000;
+    let sent_bytes = |version, tentative| {
+        let mut scenario = Scenario::unit(FaultModel::Lean, 1, Topology::Shared, HOP_NS);
+        scenario.version = version;
+        scenario.tuning = Tuning {
+            tentative,
+            ..Tuning::default()
+        };
+        let mut world = World::new(scenario, 1, &Honest, false);
+        open_sessions(&mut world);
+        world.run(Duration::from_secs(1), |_| false).expect("clean");
+        world.keep_observed();
+        for pause_ms in [0, 0, 1, 20, 200] {
+            let before = world.committed;
+            world.ask(0, 1);
+            assert!(
+                world
+                    .run(Duration::MAX, |world| world.committed > before)
+                    .expect("clean")
+            );
+            world
+                .run(Duration::from_millis(pause_ms), |_| false)
+                .expect("clean");
+        }
+        for Observed { at, what } in world.take_observed() {
+            match what {
+                Observation::Committed { called, .. } => assert_eq!(at.0 - called.0, 4 * HOP_NS),
+                Observation::Event(_, event) => {
+                    assert!(!matches!(event, Event::Retransmitted(_)), "{event:?}")
+                }
+            }
+        }
+        world.sent_bytes(End::Node(NodeId(1)))
+    };
+    assert_eq!(sent_bytes(4, true), sent_bytes(4, false));
+    assert!(sent_bytes(4, false) < sent_bytes(3, false));
 }

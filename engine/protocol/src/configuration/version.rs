@@ -102,6 +102,8 @@ rules! {
     AgreedRetention = 4,
     /// No node takes a pull for an acknowledgement, so a learner may pull above its window.
     PullsAhead = 4,
+    /// A leader on a LAN needs no prompt acknowledgement of a small decree that it has learned itself.
+    DelayedAcks = 4,
 }
 
 /// An epoch needs a newer program.

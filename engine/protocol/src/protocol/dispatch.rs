@@ -195,6 +195,7 @@ impl SubProtocols {
                 trips.on_pong(from, number, turn.now);
                 transfer.round_trip = trips.to_quorum().unwrap_or(transfer.round_trip);
                 ordering.is_near = !trips.is_distant();
+                ordering.adjacent = trips.adjacent(turn.member.others());
                 if let Some(proposer) = &mut ordering.proposer {
                     proposer.on_round_trip(trips);
                 }

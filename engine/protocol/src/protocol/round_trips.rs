@@ -26,6 +26,8 @@ const PERIOD: u32 = 32;
 const PINGS_MAX: usize = 8;
 /// The round trip to a quorum is shorter on a LAN.
 const DISTANT: Duration = Duration::from_millis(1);
+/// It is shorter than this in one rack or machine.
+const ADJACENT: Duration = Duration::from_micros(500);
 /// It is shorter than this within one region, also on busy links.
 const SPREAD: Duration = Duration::from_millis(50);
 /// How long one round trip shows that the nodes are so near. Those after it may be long because
@@ -104,6 +106,18 @@ impl RoundTrips {
     /// links may be.
     pub fn is_distant(&self) -> bool {
         self.distant
+    }
+
+    /// Those of `nodes` that are as near as in one rack. None unless a quorum is.
+    pub fn adjacent(&self, nodes: NodeSet) -> NodeSet {
+        let is_short = |took: Option<Duration>| took.is_some_and(|took| took < ADJACENT);
+        if self.distant || !is_short(self.to_quorum()) {
+            return NodeSet::EMPTY;
+        }
+        nodes
+            .iter()
+            .filter(|node| is_short(self.of(*node)))
+            .collect()
     }
 
     /// Whether the nodes are spread over several regions.

@@ -457,10 +457,8 @@ impl ClientCore {
 
     /// The next time at which [`flush`](Self::flush) has work, if nothing happens before.
     pub fn deadline(&self) -> Option<Time> {
-        let sends = !self.fresh.is_empty() && self.links.contains(self.leader());
-        let fresh = self.room_at.filter(|_| sends);
         let reads = self.reads.deadline(!self.linked(self.learners).is_empty());
-        earlier(earlier(fresh, reads), self.sweep_at)
+        earlier(earlier(self.sends_at(), reads), self.sweep_at)
     }
 
     /// Until when the client collects calls, unless an answer comes before. A host may delay its

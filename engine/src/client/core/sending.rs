@@ -50,6 +50,12 @@ impl ClientCore {
         self.counters.bundles += self.sender.send_all(false, leader, fx);
     }
 
+    /// When the calls that wait get their next try. None if none wait, or they wait for an answer or a link.
+    pub(in crate::client) fn sends_at(&self) -> Option<Time> {
+        let sends = !self.fresh.is_empty() && self.links.contains(self.leader());
+        self.room_at.filter(|_| sends)
+    }
+
     /// How many bytes a call may have without making its bundle larger than the pacer wants.
     pub(in crate::client) fn bundle_bytes(&self, now: Time) -> usize {
         self.pacer.item_bytes(now)

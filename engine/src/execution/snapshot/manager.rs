@@ -71,6 +71,8 @@ pub enum SnapshotManagerOutcome {
 struct Imaging {
     image: Image,
     manifest: Manifest,
+    /// The bytes that were ordered between the image and its last chunk.
+    ordered_before: u64,
 }
 
 /// A complete snapshot in the store.
@@ -141,6 +143,7 @@ impl SnapshotManager {
             self.imaging = Some(Imaging {
                 image,
                 manifest: Manifest::default(),
+                ordered_before: 0,
             });
         }
         Some(self.imaging.as_ref()?.image.decree())
@@ -153,6 +156,9 @@ impl SnapshotManager {
             return;
         };
         let decree = imaging.image.decree();
+        if let Some(ordered) = &imaging.image.ordered_since {
+            imaging.ordered_before = ordered.get();
+        }
         match self.read_chunk(&mut imaging) {
             Ok(true) => self.imaging = Some(imaging),
             Ok(false) => self.finish_image(decree, imaging.manifest),
@@ -164,12 +170,12 @@ impl SnapshotManager {
         }
     }
 
-    /// How long to rest before the next chunk of an image.
+    /// The time from the last chunk of an image to its next one.
     pub(crate) fn rest(&self) -> Duration {
         let rest = self.imaging.as_ref().and_then(|imaging| {
             let written = (imaging.manifest.len() * self.chunk_bytes) as u64;
             let ordered = imaging.image.ordered_since.as_ref()?;
-            Some(ordered.rest(written, self.chunk_bytes))
+            Some(ordered.rest(written, self.chunk_bytes, imaging.ordered_before))
         });
         rest.unwrap_or_default()
     }

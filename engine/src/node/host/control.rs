@@ -178,8 +178,8 @@ impl Host {
             waiting_bytes: limits.waiting_bytes_max,
             ..self.resources.options.clone()
         };
-        let fitted = wanted.fitted(configuration);
-        fitted.check(configuration.limits())?;
+        wanted.fitted(configuration).check(configuration.limits())?;
+        let fitted = wanted.in_epoch(configuration, self.resources.memory);
         self.resources.options = wanted;
         self.step(links, now, Input::Limits(fitted.leader_limits()));
         Ok(())

@@ -31,6 +31,7 @@ use crate::node::observe::stages::Stage;
 use crate::node::observe::stall::Stall;
 use crate::node::order::OrderThreads;
 use crate::node::setup::epochs::Epochs;
+use crate::node::setup::memory_budget::MemoryBudget;
 use crate::node::setup::tunables::{Durability, StateForm};
 use crate::node::{ClusterFile, NodeError, NodeOptions, roles_in_words};
 use crate::platform;
@@ -125,6 +126,7 @@ pub(super) struct EpochResources {
     pub verifier: Arc<RequestVerifier>,
     /// As the operator set them. Each epoch fits them to its limits.
     pub options: NodeOptions,
+    pub memory: MemoryBudget,
     pub waker: WakeUp,
     /// As the start found it.
     pub disk_history: DiskHistory,

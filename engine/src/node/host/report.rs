@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use twostep_net::__private::used_bytes;
 use twostep_net::{Counters, PeerState};
 
 use super::execution::ExecutionReport;
@@ -10,6 +11,7 @@ use super::hosted::HostedMachine;
 use super::replica_host::Host;
 use crate::message::Status;
 use crate::node::links::report::LinksReport;
+use crate::node::observe::memory::MemoryStatus;
 use crate::node::observe::status::{
     AbstainsUntil, Digests, JournalStatus, NodeStatus, PeerStatus, QuorumStatus, missing, trouble,
 };
@@ -149,6 +151,7 @@ impl Host {
                 .counts
                 .named()
                 .chain(named(&counters))
+                .chain(self.memory().counters())
                 .chain(storage.into_iter().flat_map(StorageStatus::counters))
                 .chain([
                     ("refused.messages", self.outbox.refused),
@@ -177,6 +180,16 @@ impl Host {
                 .summaries(figures.as_ref().map(|(_, figures)| &figures.syncs)),
         }
         .with_stall(self.stall_reason()))
+    }
+
+    fn memory(&self) -> MemoryStatus {
+        MemoryStatus {
+            budget: self.resources.memory.bytes,
+            used_buffers: used_bytes(&self.pool),
+            free_buffers: self.pool.free_bytes(),
+            history: self.outbox.order.history_bytes(),
+            unsaved_notes: self.outbox.order.unsaved_bytes(),
+        }
     }
 
     /// The other nodes, as this one sees them.

@@ -15,7 +15,7 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use tracing::error;
 use twostep_net::{WakeUp, queue};
@@ -34,6 +34,8 @@ use crate::platform::{Background, Next, Task, Worker};
 const WORK_MAX: usize = 256;
 /// The thread reads no more of the archive while this many bytes wait for the replica.
 const ARCHIVED_BYTES_MAX: usize = 16 << 20;
+/// An image that rests looks this often whether the order has caught up. Its chunks would come in bursts otherwise.
+const LOOK_EVERY: Duration = Duration::from_millis(10);
 /// The thread gives way to the node's loops, but keeps a quarter of a busy core.
 const NICENESS: i32 = 5;
 
@@ -94,7 +96,7 @@ impl Snapshots {
             unsent: None,
             questions: ArchiveQuestions::default(),
             has_read: false,
-            rests_until: None,
+            chunk_at: None,
         });
         Ok(Snapshots {
             work,
@@ -244,8 +246,8 @@ struct SnapshotsTask {
     questions: ArchiveQuestions,
     /// Whether the last turn read the archive. Then any other work comes next.
     has_read: bool,
-    /// The image goes on at this time.
-    rests_until: Option<Instant>,
+    /// When the last chunk of an image was begun.
+    chunk_at: Option<Instant>,
 }
 
 impl Task for SnapshotsTask {
@@ -257,7 +259,10 @@ impl Task for SnapshotsTask {
         if !self.send_outcomes() {
             return Next::WhenWoken;
         }
-        self.rests_until.take_if(|until| *until <= now);
+        let rests_until = self
+            .chunk_at
+            .map(|at| at + self.manager.rest())
+            .filter(|until| now < *until);
         if !std::mem::take(&mut self.has_read)
             && let Some(task) = self.questions.take()
         {
@@ -266,12 +271,16 @@ impl Task for SnapshotsTask {
             match self.next_work() {
                 Some(SnapshotWork::Image(image)) => self.manager.image(*image),
                 Some(SnapshotWork::Task(task)) => self.manager.perform(task),
-                _ if self.rests_until.is_none() && self.may_image() => {
+                _ if rests_until.is_none() && self.may_image() => {
                     self.manager.work();
-                    self.rests_until = Some(now + self.manager.rest());
+                    self.chunk_at = Some(now);
                 }
                 _ if let Some(task) = self.questions.take() => self.read_archive(task),
-                _ => return self.rests_until.map_or(Next::WhenWoken, Next::At),
+                _ => {
+                    return rests_until.map_or(Next::WhenWoken, |until| {
+                        Next::At(until.min(now + LOOK_EVERY))
+                    });
+                }
             }
         }
         self.send_outcomes();

@@ -110,7 +110,9 @@ impl Start {
         }
         let cluster = &config.cluster;
         config.options.log_unfit(&cluster.configuration);
-        let mut options = config.options.fitted(&cluster.configuration);
+        let mut options = config
+            .options
+            .in_epoch(&cluster.configuration, config.memory);
         options.lanes = match (options.lanes, cluster.carrier.transport) {
             // Loops cannot share a port of UDP.
             (NodeOptions::LANES_AUTO, Transport::Udp) => 1,
@@ -120,7 +122,7 @@ impl Start {
         clock.set_ms(options.clock_offset_ms);
         let (me, pool) = (
             (config.node, &config.identity),
-            Pool::new(options.pool_bytes),
+            config.memory.pool(&options, cluster.configuration.limits()),
         );
         Ok(Start {
             setup: replica_setup::of(cluster, me, &options, &pool)?,
@@ -291,6 +293,7 @@ impl Start {
                 identity_path: self.config.identity_path,
                 verifier: self.setup.verifier,
                 options: self.config.options,
+                memory: self.config.memory,
                 waker,
                 disk_history: self.setup.disk_history,
                 can_undo: abilities.can_undo,
@@ -382,7 +385,12 @@ impl Start {
                 let (identity, configured) = (&self.config.identity, &self.config.options);
                 (
                     durable,
-                    epochs.replay(clusters, identity, configured, (executor, order))?,
+                    epochs.replay(
+                        clusters,
+                        identity,
+                        (configured, self.config.memory),
+                        (executor, order),
+                    )?,
                 )
             }
         };

@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use tracing::{info, warn};
 use twostep_crypto::Identity;
-use twostep_net::pool::Pool;
 
 use super::hosted::{Beginning, HostedMachine};
 use super::ports::{Links, NextEpoch};
@@ -160,10 +159,10 @@ impl Host {
         has_state: bool,
     ) -> Result<Beginning, NodeError> {
         let (configuration, resources) = (&cluster.configuration, &self.resources);
-        let options = resources.options.fitted(configuration);
+        let options = resources.options.in_epoch(configuration, resources.memory);
         if configuration.limits() != self.identification.cluster.configuration.limits() {
             resources.options.log_unfit(configuration);
-            self.pool = Pool::new(options.pool_bytes);
+            self.pool = resources.memory.pool(&options, configuration.limits());
         }
         let abilities = Abilities {
             can_undo: resources.can_undo,
@@ -195,7 +194,7 @@ impl Host {
         born: bool,
     ) -> Result<(), NodeError> {
         let (configuration, resources) = (&after.configuration, &mut self.resources);
-        let options = &resources.options.fitted(configuration);
+        let options = &resources.options.in_epoch(configuration, resources.memory);
         let folder = self.epochs.begin(birth, after, node, options, born)?;
         let mut durable = None;
         if options.durability == Durability::Sync {

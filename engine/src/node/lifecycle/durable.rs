@@ -434,7 +434,10 @@ impl StatePlace {
             path: config.folder.join(STATE_FOLDER),
             faults: faults.map(DiskFaultHandle::scratch),
             scrub: Arc::clone(&config.scrub),
-            cache_bytes: config.options.state_cache_bytes,
+            cache_bytes: config
+                .options
+                .in_epoch(&config.cluster.configuration, config.memory)
+                .state_cache_bytes,
             stall,
         }
     }

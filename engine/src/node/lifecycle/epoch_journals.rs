@@ -4,7 +4,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use twostep_crypto::Identity;
-use twostep_net::pool::Pool;
 
 use super::durable::{self, Durable};
 use super::replica_setup;
@@ -17,6 +16,7 @@ use crate::node::order::KeptOrder;
 use crate::node::setup::epochs::{BIRTH_FILE, Epochs};
 use crate::node::setup::file::FileError;
 use crate::node::setup::folder::{self, cannot};
+use crate::node::setup::memory_budget::MemoryBudget;
 use crate::node::setup::tunables::{Durability, NodeOptions};
 use crate::node::{ClusterFile, NodeError};
 use crate::types::NodeId;
@@ -133,7 +133,7 @@ impl Epochs {
         &self,
         clusters: &[ClusterFile],
         identity: &Arc<Identity>,
-        options: &NodeOptions,
+        (options, memory): (&NodeOptions, MemoryBudget),
         (executor, order): (&mut Executor<S>, &Arc<KeptOrder>),
     ) -> Result<Vec<PathBuf>, NodeError> {
         let present = self.since(0).len();
@@ -169,7 +169,8 @@ impl Epochs {
             let durable = open(epoch)?;
             durable.attach(order, configuration);
             let mut manager = durable.snapshot_manager(configuration)?;
-            let (fitted, pool) = (options.fitted(configuration), Pool::new(options.pool_bytes));
+            let fitted = options.in_epoch(configuration, memory);
+            let pool = memory.pool(&fitted, configuration.limits());
             let mut setup = replica_setup::of(cluster, (node, identity), &fitted, &pool)?;
             setup.disk_history = durable.disk_history;
             let (state, place) = (

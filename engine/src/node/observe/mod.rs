@@ -3,6 +3,7 @@
 pub(crate) mod consumers;
 pub mod control;
 pub mod findings;
+pub(crate) mod memory;
 #[cfg(feature = "ops")]
 pub mod ops;
 pub mod orders;

@@ -25,6 +25,7 @@ mod forecast;
 mod health;
 mod held;
 mod history;
+mod history_share;
 mod in_memory;
 mod job;
 mod keeper;
@@ -118,6 +119,10 @@ impl OrderThreads {
             recent: recent.clone(),
             responder,
             jobs,
+            history: Arc::new(history_share::HistoryShare {
+                bytes: 0.into(),
+                bytes_max: config.memory.history_bytes(),
+            }),
             me: config.node,
             started: crate::platform::now(),
             configurations: Mutex::new(configurations.collect()),

@@ -9,6 +9,7 @@ use twostep_net::{Body, LinkId, WakeUp, queue};
 use super::client_links::{ClientLinks, QUEUED_BYTES_MAX};
 use super::exchanges::Exchanges;
 use super::held::HeldQuestions;
+use super::history_share::LinkCharges;
 use super::job::Job;
 use super::shared::KeptOrder;
 use crate::execution::responder::{DIRECT_BYTES_MAX, Reply};
@@ -19,7 +20,7 @@ use crate::order::request::OrderRequest;
 use crate::platform;
 use crate::types::{ClientId, Party, Time};
 
-/// The most questions under way, of all clients and of one. So pieces of the order take at most 128 MiB.
+/// The most questions under way, of all clients and of one.
 const OPEN_MAX: usize = 128;
 const CLIENT_OPEN_MAX: usize = 32;
 
@@ -29,6 +30,7 @@ pub(crate) struct OrderPort<L = LinkId> {
     sender: queue::Sender<(Asker<L>, Answer)>,
     answers: queue::Receiver<(Asker<L>, Answer)>,
     open: BTreeMap<ClientId, usize>,
+    history: LinkCharges<L>,
     exchanges: Exchanges<L>,
     held: HeldQuestions<L>,
 }
@@ -51,6 +53,7 @@ impl<L: Copy + Ord + Send + 'static> OrderPort<L> {
             sender,
             answers,
             open: BTreeMap::new(),
+            history: LinkCharges::new(Arc::clone(&order.history)),
             exchanges: Exchanges::new(),
         }
     }
@@ -115,13 +118,20 @@ impl<L: Copy + Ord + Send + 'static> OrderPort<L> {
     }
 
     /// None if the answer comes later.
-    fn ask(&self, net: &impl ClientLinks<L>, asker: Asker<L>, asked: Asked) -> Option<Content> {
+    fn ask(&mut self, net: &impl ClientLinks<L>, asker: Asker<L>, asked: Asked) -> Option<Content> {
         let job = Job {
             client: asker.client,
             asked,
             reply: Box::new(self.reply_to(asker)),
         };
-        let is_taken = self.has_room(net, asker) && self.order.jobs.send(job).is_ok();
+        let is_taken = self.has_room(net, asker)
+            && self
+                .history
+                .admits(asker.link, net.queued_bytes(asker.link))
+            && self.order.jobs.send(job).is_ok();
+        if is_taken {
+            self.history.on_question(asker.link);
+        }
         (!is_taken).then_some(Content::Busy)
     }
 
@@ -178,8 +188,12 @@ impl<L: Copy + Ord + Send + 'static> OrderPort<L> {
                     .exchanges
                     .piece((asker.link, exchange), std::mem::take(bytes), 0);
             }
+            if asker.exchange.is_none() {
+                self.history.on_answer(asker.link);
+            }
             send(net, asker, answer);
         }
+        self.history.recount(|link| net.queued_bytes(link));
     }
 }
 

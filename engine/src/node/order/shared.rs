@@ -11,6 +11,7 @@ use twostep_net::queue;
 use twostep_protocol::__private::Rule;
 
 use super::health::Health;
+use super::history_share::HistoryShare;
 use super::job::Job;
 use super::peers::{PeerMessage, Peers};
 use super::shelf::Shelf;
@@ -36,6 +37,7 @@ pub(crate) struct KeptOrder {
     pub(super) recent: SharedDecrees,
     pub(super) responder: Option<Arc<dyn Responder>>,
     pub(super) jobs: queue::Sender<Job>,
+    pub(super) history: Arc<HistoryShare>,
     pub(super) me: NodeId,
     pub(super) started: Instant,
     /// From the first epoch on.
@@ -90,6 +92,14 @@ impl KeptOrder {
         }
         self.has_started.store(true, Ordering::Release);
         self.peers.wake_upkeep();
+    }
+
+    pub fn history_bytes(&self) -> usize {
+        self.history.bytes.load(Ordering::Relaxed)
+    }
+
+    pub fn unsaved_bytes(&self) -> usize {
+        self.recent.lock().unsaved_bytes
     }
 
     /// Whether learners had to save this decree.

@@ -5,11 +5,10 @@ use std::io::{self, Write};
 use anyhow::{Result, bail};
 use clap::{Arg, ArgAction, ArgMatches, Args, Command};
 
-use crate::disk::scrub_budget::ScrubOptions;
 use crate::node::setup::config::{
     Override, SESSION_TABLE_IS_ON, overrides_of_environment, variable_of,
 };
-use crate::node::setup::scrub_options::SCRUB_TUNABLES;
+use crate::node::setup::later_options::{LATER_TUNABLES, LaterOptions};
 use crate::node::setup::tunables::{NodeOptions, TUNABLES};
 
 const SESSION_TABLE: &str = "session-table";
@@ -43,7 +42,7 @@ impl Tunables {
     pub fn apply_to_all(&self, mut options: NodeOptions) -> Result<NodeOptions> {
         for setting in self.overrides()? {
             let tunable = TUNABLES.iter().find(|tunable| tunable.key == setting.key);
-            // Each node reads the variables of the scrub itself.
+            // Each node reads the variables of the later options itself.
             let Some(tunable) = tunable else { continue };
             if let Err(what) = (tunable.set)(&mut options, &setting.value) {
                 bail!("{}: {what}", setting.source);
@@ -111,14 +110,14 @@ impl clap::FromArgMatches for Tunables {
     }
 }
 
-/// The flags of the scrub, which only a node that runs takes.
+/// The flags of the later options, which only a node that runs takes.
 #[derive(Default)]
-pub(super) struct ScrubFlags(pub Vec<Override>);
+pub(super) struct LaterFlags(pub Vec<Override>);
 
-impl Args for ScrubFlags {
+impl Args for LaterFlags {
     fn augment_args(command: Command) -> Command {
-        command.args(SCRUB_TUNABLES.iter().map(|tunable| {
-            let default = tunable.value(ScrubOptions::default());
+        command.args(LATER_TUNABLES.iter().map(|tunable| {
+            let default = tunable.value(LaterOptions::default());
             let variable = variable_of(tunable.key);
             Arg::new(tunable.key)
                 .long(tunable.key.replace('_', "-"))
@@ -137,16 +136,16 @@ impl Args for ScrubFlags {
     }
 }
 
-impl clap::FromArgMatches for ScrubFlags {
-    fn from_arg_matches(matches: &ArgMatches) -> Result<ScrubFlags, clap::Error> {
-        let flags = SCRUB_TUNABLES.iter().filter_map(|tunable| {
+impl clap::FromArgMatches for LaterFlags {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<LaterFlags, clap::Error> {
+        let flags = LATER_TUNABLES.iter().filter_map(|tunable| {
             Some(Override {
                 key: tunable.key,
                 value: matches.get_one::<String>(tunable.key)?.clone(),
                 source: format!("--{}", tunable.key.replace('_', "-")),
             })
         });
-        Ok(ScrubFlags(flags.collect()))
+        Ok(LaterFlags(flags.collect()))
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {

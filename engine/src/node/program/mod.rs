@@ -20,7 +20,7 @@ use anyhow::Result;
 use clap::{Args, CommandFactory, FromArgMatches, Parser};
 use tracing::info;
 
-use self::flags::ScrubFlags;
+use self::flags::LaterFlags;
 pub use self::flags::Tunables;
 pub use self::log::start_log;
 use self::log::{Log, LogFilter};
@@ -65,7 +65,7 @@ pub struct NodeArgs {
     #[command(flatten)]
     tunables: Tunables,
     #[command(flatten)]
-    scrub: ScrubFlags,
+    later: LaterFlags,
 }
 
 /// Run one node of a cluster
@@ -158,7 +158,7 @@ impl NodeArgs {
         release: u32,
         build: Box<dyn FnOnce(NodeBuilder) -> Result<Node> + '_>,
     ) -> Result<()> {
-        let overrides = [self.tunables.overrides()?, self.scrub.0.clone()].concat();
+        let overrides = [self.tunables.overrides()?, self.later.0.clone()].concat();
         let signals = EarlySignals::take()?;
         let mut started = None;
         if let Some(mut newcomer) = Newcomer::load(&self.config, &overrides)? {
@@ -175,7 +175,7 @@ impl NodeArgs {
             path: self.config.clone(),
             overrides,
             running: config.options.clone(),
-            scrub: config.scrub.options,
+            later: config.later,
             filter,
         };
         let folder = config.folder.clone();

@@ -20,11 +20,10 @@ use signal_hook::iterator::Signals;
 use tracing::{info, warn};
 
 use super::log::{LogFilter, parse_filter};
-use crate::disk::scrub_budget::ScrubOptions;
 use crate::node::observe::control::{self, Request};
 use crate::node::observe::status::NodeStatus;
 use crate::node::setup::config::Override;
-use crate::node::setup::scrub_options::SCRUB_TUNABLES;
+use crate::node::setup::later_options::{LATER_TUNABLES, LaterOptions};
 use crate::node::setup::tunables::{NodeOptions, TUNABLES};
 use crate::node::{NodeConfig, Stopper};
 
@@ -44,7 +43,7 @@ pub struct Reload {
     pub path: PathBuf,
     pub overrides: Vec<Override>,
     pub running: NodeOptions,
-    pub scrub: ScrubOptions,
+    pub later: LaterOptions,
     pub filter: LogFilter,
 }
 
@@ -54,7 +53,7 @@ impl Reload {
         let NodeConfig {
             options,
             folder,
-            scrub,
+            later,
             ..
         } = NodeConfig::load(&self.path, &self.overrides)?;
         let filter = parse_filter(&options.log_filter)?;
@@ -78,9 +77,9 @@ impl Reload {
                 changes.push(format!("{key} = {new} needs a restart"));
             }
         }
-        for tunable in SCRUB_TUNABLES {
-            let new = tunable.value(scrub.options);
-            if new != tunable.value(self.scrub) {
+        for tunable in LATER_TUNABLES {
+            let new = tunable.value(later);
+            if new != tunable.value(self.later) {
                 changes.push(format!("{} = {new} needs a restart", tunable.key));
             }
         }

@@ -21,8 +21,9 @@ use twostep_crypto::{Identity, KeyError};
 use super::cluster::{CLUSTER_FILE, ClusterFile, IDENTITY_FILE, JOURNAL_FOLDER};
 use super::epochs::Epochs;
 use super::file::{self, FileError};
+use super::later_options::{LATER_TUNABLES, LaterOptions, LaterTunable};
+use super::memory_budget::MemoryBudget;
 use super::order_only::fit_to_order;
-use super::scrub_options::{SCRUB_TUNABLES, ScrubTunable};
 use super::tunables::{NodeOptions, TUNABLES, Tunable};
 use crate::disk::scrub_budget::{SHORT_PERIOD, ScrubBudget, ScrubOptions};
 use crate::execution::retention::setting::only_orders;
@@ -48,6 +49,8 @@ pub struct NodeConfig {
     pub(crate) identity_path: Option<PathBuf>,
     /// None if the options are in no file.
     pub(crate) path: Option<PathBuf>,
+    pub(crate) later: LaterOptions,
+    pub(crate) memory: MemoryBudget,
     pub(crate) scrub: Arc<ScrubBudget>,
     pub(crate) epochs: Epochs,
     /// By epoch. The last one is the present one.
@@ -125,8 +128,8 @@ pub fn overrides_of_environment(
 }
 
 fn option_keys<'a>() -> impl Iterator<Item = &'a str> {
-    let of_scrub = SCRUB_TUNABLES.iter().map(|tunable| tunable.key);
-    TUNABLES.iter().map(|tunable| tunable.key).chain(of_scrub)
+    let later = LATER_TUNABLES.iter().map(|tunable| tunable.key);
+    TUNABLES.iter().map(|tunable| tunable.key).chain(later)
 }
 
 pub(crate) fn variable_of(key: &str) -> String {
@@ -163,6 +166,8 @@ impl NodeConfig {
             identity,
             identity_path: None,
             path: None,
+            later: LaterOptions::default(),
+            memory: MemoryBudget::new(None, None),
             // Such a node is simulated, and lives only for minutes.
             scrub: Arc::new(ScrubBudget::new(ScrubOptions {
                 period_s: SHORT_PERIOD.as_secs(),
@@ -200,7 +205,12 @@ impl NodeConfig {
             identity,
             identity_path: Some(files.identity_path),
             path: Some(path.to_owned()),
-            scrub: Arc::new(ScrubBudget::new(files.scrub)),
+            later: files.later,
+            memory: MemoryBudget::new(
+                Some(files.later.memory_bytes).filter(|bytes| *bytes > 0),
+                super::cgroup::memory_limit(),
+            ),
+            scrub: Arc::new(ScrubBudget::new(files.later.scrub)),
             options: files.options,
             epochs,
             clusters,
@@ -216,7 +226,7 @@ pub(crate) struct NodeFiles {
     identity_path: PathBuf,
     pub identity: Arc<Identity>,
     pub options: NodeOptions,
-    scrub: ScrubOptions,
+    later: LaterOptions,
     /// The keys of the options that the file or an override has set.
     pub chosen: Vec<&'static str>,
 }
@@ -233,10 +243,10 @@ impl NodeFiles {
         let document = Document::parse(path, &text)?;
         let (mut options, mut chosen) = (document.options, document.chosen);
         chosen.extend(overrides.iter().map(|change| change.key));
-        let mut scrub = document.scrub;
+        let mut later = document.later;
         for change in overrides {
-            let set = if let Some(tunable) = ScrubTunable::named(change.key) {
-                tunable.set(&mut scrub, &change.value)
+            let set = if let Some(tunable) = LaterTunable::named(change.key) {
+                tunable.set(&mut later, &change.value)
             } else {
                 let tunable =
                     Tunable::named(change.key).expect("overrides are made from the table");
@@ -276,7 +286,7 @@ impl NodeFiles {
             identity_path,
             folder,
             options,
-            scrub,
+            later,
             chosen,
         })
     }
@@ -361,9 +371,9 @@ pub fn config_text(node: Option<NodeId>, chosen: &NodeOptions) -> String {
             tunable.help, tunable.key
         ));
     }
-    for tunable in SCRUB_TUNABLES {
-        let ScrubTunable { key, help, .. } = tunable;
-        let value = tunable.value(ScrubOptions::default());
+    for tunable in LATER_TUNABLES {
+        let LaterTunable { key, help, .. } = tunable;
+        let value = tunable.value(LaterOptions::default());
         text.push_str(&format!("\n# {help}.\n# {key} = {value}\n"));
     }
     text
@@ -375,7 +385,7 @@ struct Document {
     cluster: String,
     identity: String,
     data_dir: Option<String>,
-    scrub: ScrubOptions,
+    later: LaterOptions,
     options: NodeOptions,
     chosen: Vec<&'static str>,
 }
@@ -404,7 +414,7 @@ impl Document {
             data_dir: None,
             options: NodeOptions::default(),
             chosen: Vec::new(),
-            scrub: ScrubOptions::default(),
+            later: LaterOptions::default(),
         };
         if table.get_ref().is_empty() {
             warn_once(path, "it sets nothing, so all options have their defaults");
@@ -434,8 +444,8 @@ impl Document {
                     warn_once(path, &format!("session_table: {SESSION_TABLE_IS_ON}"));
                 }
                 _ => {
-                    if let Some(tunable) = ScrubTunable::named(key) {
-                        let set = tunable.set(&mut document.scrub, &text);
+                    if let Some(tunable) = LaterTunable::named(key) {
+                        let set = tunable.set(&mut document.later, &text);
                         set.map_err(|what| at(value.span(), format!("{key}: {what}")))?;
                         continue;
                     }

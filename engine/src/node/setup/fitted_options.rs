@@ -6,10 +6,20 @@
 use tracing::warn;
 
 use super::journal_room;
+use super::memory_budget::MemoryBudget;
 use super::tunables::{NodeOptions, TUNABLES};
 use crate::configuration::Configuration;
 
 impl NodeOptions {
+    /// The options that a node uses in an epoch: fitted to its limits, and within the budget.
+    pub(crate) fn in_epoch(
+        &self,
+        configuration: &Configuration,
+        memory: MemoryBudget,
+    ) -> NodeOptions {
+        memory.lower(&self.fitted(configuration), configuration.limits())
+    }
+
     /// The nearest options that fit the limits of an epoch. In the first one, the operator has the
     /// limits in the cluster file, and [`NodeOptions::check`] refuses what does not fit.
     pub(crate) fn fitted(&self, configuration: &Configuration) -> NodeOptions {

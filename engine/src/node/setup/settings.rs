@@ -3,6 +3,7 @@
 use std::fmt::{self, Display};
 use std::net::SocketAddr;
 
+use rustix::thread::{CpuSet, sched_getaffinity};
 use twostep_net::{Address, DriverChoice};
 
 use crate::disk::faults::DiskFaults;
@@ -42,12 +43,33 @@ pub enum Durability {
 /// The cores that loops are pinned to, in the order of the loops. Further loops start again with
 /// the first core.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Cores(Vec<usize>);
+pub struct Cores {
+    cores: Vec<usize>,
+    is_auto: bool,
+}
 
 impl Cores {
+    /// The cores that this thread may use. A CPU quota for fewer cores shows that others use them,
+    /// too, and would choose the same ones. Then it has none.
+    fn auto() -> Cores {
+        let allowed = sched_getaffinity(None).unwrap_or_else(|_| CpuSet::new());
+        let mut cores: Vec<usize> = (0..CpuSet::MAX_CPU)
+            .filter(|core| allowed.is_set(*core))
+            .collect();
+        if std::thread::available_parallelism().map_or(0, usize::from) < cores.len() {
+            cores.clear();
+        }
+        Cores {
+            cores,
+            is_auto: true,
+        }
+    }
+
     /// The core of the loop with this number. `None` if loops are not pinned.
     pub fn of(&self, number: usize) -> Option<usize> {
-        self.0.get(number.checked_rem(self.0.len())?).copied()
+        self.cores
+            .get(number.checked_rem(self.cores.len())?)
+            .copied()
     }
 }
 
@@ -154,6 +176,9 @@ impl<T: Setting> Setting for Option<T> {
 
 impl Setting for Cores {
     fn read(text: &str) -> Result<Self, String> {
+        if text.trim() == "auto" {
+            return Ok(Cores::auto());
+        }
         let number = |text: &str| {
             let core = text.trim().parse().ok()?;
             (core < CORES_MAX).then_some(core)
@@ -164,12 +189,19 @@ impl Setting for Cores {
             (first <= last).then_some(first..=last)
         };
         let ranges: Option<Vec<_>> = text.split(',').map(range).collect();
-        let ranges =
-            ranges.ok_or_else(|| format!("expected cores such as 2 or 0,4-7, found \"{text}\""))?;
-        Ok(Cores(ranges.into_iter().flatten().collect()))
+        let ranges = ranges.ok_or_else(|| {
+            format!("expected cores such as 2 or 0,4-7, or `auto`, found \"{text}\"")
+        })?;
+        Ok(Cores {
+            cores: ranges.into_iter().flatten().collect(),
+            is_auto: false,
+        })
     }
     fn show(&self) -> String {
-        let cores: Vec<String> = self.0.iter().map(usize::to_string).collect();
+        if self.is_auto {
+            return "auto".to_owned();
+        }
+        let cores: Vec<String> = self.cores.iter().map(usize::to_string).collect();
         cores.join(",")
     }
 }
@@ -201,6 +233,18 @@ impl Setting for StartFaults {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn auto_takes_the_allowed_cores_and_is_saved_as_auto() {
+        let core = rustix::thread::sched_getcpu();
+        let confined = std::thread::spawn(move || {
+            twostep_net::pin(core).unwrap();
+            Cores::read("auto").unwrap()
+        });
+        let cores = confined.join().unwrap();
+        assert_eq!([cores.of(0), cores.of(1)], [Some(core); 2]);
+        assert_eq!(cores.show(), "auto");
+    }
 
     #[test]
     fn cores_are_numbers_and_ranges() {

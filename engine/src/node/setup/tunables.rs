@@ -97,7 +97,7 @@ tunables! {
     spin_us: u64 = 0, "US", "How long a loop looks for work before it sleeps. Raise it only if every node has a core of its own";
     busy_poll: bool = false, "BOOL", "Never sleep. Use it only if every node has a core of its own";
     lanes: usize [Lanes] = 1, "N", "Loops that share the node's links and check signatures. With more than one, two further loops order and execute. `auto` follows the cores that the process may use, and is 1 on UDP. Keep 1 if nodes share their cores";
-    pin: Cores = Cores::default(), "CORES", "Cores to pin the loops to, such as `2` or `0,4-7`: first the lanes, then the order loop, then the execution loop. Set it if other processes share the machine";
+    pin: Cores = Cores::default(), "CORES", "Cores to pin the loops to, such as `2` or `0,4-7`: first the lanes, then the order loop, then the execution loop. `auto` takes the cores that the process may use. Set it if no other process runs on them";
     faults: bool = false, "BOOL", "Let the control socket inject faults (`fault` requests). For tests only";
     clock_offset_ms: i64 = 0, "MS", "How far the node's clock is wrong from the start: ahead, or behind if negative. Needs `faults`; for tests only";
     log_filter: String = "info".to_owned(), "FILTER", "Filter of the log, in the syntax of the tracing crate. Use for example `info,twostep_net=debug` to look into the network";

@@ -213,7 +213,16 @@ impl World<'_> {
         }
         tuning.snapshots_may_differ |= setup.tuning.snapshots_may_differ;
         setup.tuning = tuning;
+        if let Some(share) = self.decree_bytes() {
+            let window_bytes =
+                share * usize::try_from(cluster.limits().window).expect("it is small");
+            setup.pool = twostep_net::__private::pool_within(2 * window_bytes, Some(window_bytes));
+        }
         setup
+    }
+
+    pub(super) fn decree_bytes(&self) -> Option<usize> {
+        self.operator.as_ref()?.decree_bytes
     }
 
     pub(super) fn new_machine(&self, setup: Setup, lacks_state: bool) -> Box<dyn Machine> {

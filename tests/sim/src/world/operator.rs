@@ -28,6 +28,8 @@ pub(super) struct Operator {
     backups: u32,
     /// The nodes that it still has to replace.
     outdated: NodeSet,
+    /// What a small memory budget leaves for each decree of a window. Simulated bodies are tiny, and so is this.
+    pub decree_bytes: Option<usize>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -102,7 +104,9 @@ impl Operator {
     pub fn draw(seed: u64) -> Operator {
         let mut random = Random::fork(seed, "operator");
         let has_steps = random.chance(PER_MILLE);
+        let mut memory = Random::fork(seed, "memory budget");
         Operator {
+            decree_bytes: memory.chance(100).then(|| *memory.pick(&[512, 2048])),
             steps: random.between(STEPS.0, STEPS.1) * u64::from(has_steps),
             has_steps,
             random,

@@ -258,6 +258,12 @@ impl World<'_> {
     fn deliver(&mut self, node: NodeId, decree: Decree, batch: &Batch) -> Result<(), Finding> {
         self.nodes[node].backlog.push_back(batch.len());
         self.note_false_chain(node, decree, batch.value());
+        if self
+            .decree_bytes()
+            .is_some_and(|share| batch.bundles_len() >= 2 * share)
+        {
+            self.reached.note("body beyond its share of memory");
+        }
         if self.byzantine.contains(node) {
             return Ok(());
         }

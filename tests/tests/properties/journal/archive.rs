@@ -16,7 +16,7 @@ use twostep_engine::message::record::Record;
 use twostep_engine::types::{Decree, NodeId, Value};
 use twostep_net::pool::Pool;
 
-use crate::journal::samples::{SEGMENT_BYTES, batch, end, files, open, shape, store, vote};
+use crate::journal::samples::{SEGMENT_BYTES, batch, end, files, open, read, shape, store, vote};
 
 const ASKER: NodeId = NodeId(1);
 
@@ -177,4 +177,20 @@ fn bodies_are_not_read_from_a_recycled_file() {
         assert_eq!(body(&mut archive, *decree, batch.value()), None);
     }
     holds(&mut archive, &all[10..]);
+}
+
+/// The reader keeps only the newest bodies in memory.
+#[test]
+fn a_record_finds_its_body_many_bodies_and_a_segment_later() {
+    let (folder, _, mut appender) = new_archive();
+    let old = batch(1, b"voted for long ago");
+    let mut stored = vec![vote(0, 1, &old)];
+    stored.extend((1..100).map(|regency| vote(regency, 2, &batch(regency, &[7; 400]))));
+    stored.push(Record::Learned {
+        decree: Decree(1),
+        batch: old,
+    });
+    store(&mut appender, &stored);
+    assert!(appender.kept().count() > 1);
+    assert_eq!(read(&folder).unwrap(), stored);
 }

@@ -3,6 +3,7 @@
 //! | to | when | why |
 //! |---|---|---|
 //! | the leader | at the end of each turn that learned something | it frees slots, and ends retransmission |
+//! | an adjacent leader that learns, if the decrees are small | with the next vote, or with that for all others | it counts the same votes itself, so a packet and a wake-up would tell it nothing |
 //! | a new leader | when its regency is entered | as above |
 //! | all other acceptors and proposers | at most once in T0/8 | they retransmit votes after T0/4, and judge their leader after T0/2 |
 //!
@@ -10,10 +11,15 @@
 //! is here the shortest that any node may have, since others repeat after their own. In a busy
 //! cluster of six a decree costs 3 of them instead of 20.
 
+use crate::configuration::version::Rule;
 use crate::message::Message;
+use crate::protocol::member::Member;
 use crate::protocol::ordering::Ordering;
 use crate::protocol::turn::Turn;
 use crate::types::{Decree, NodeId, NodeSet, Time};
+
+/// Larger bodies may fill the links, which the leader measures by acknowledgements. Bytes.
+const SMALL_BYTES_MAX: usize = 64 << 10;
 
 #[derive(Debug, Default)]
 pub(crate) struct AckProgress {
@@ -23,9 +29,49 @@ pub(crate) struct AckProgress {
     others: (Decree, Time),
     /// When the others get it. None while they know everything.
     pub due: Option<Time>,
+    /// Whether a vote leaves in this turn.
+    pub(super) has_voted: bool,
+    /// The newest learned decree that is not small.
+    large: Decree,
+}
+
+impl AckProgress {
+    pub(super) fn on_learned(&mut self, decree: Decree, body_bytes: usize) {
+        if body_bytes > SMALL_BYTES_MAX {
+            self.large = decree;
+        }
+    }
 }
 
 impl Ordering {
+    /// As leader: what it has learned, if the others may delay their acknowledgements of that. Nodes are
+    /// near at twice the distance at which they are adjacent, so it expects each delay.
+    pub(super) fn learned_ahead_of_acks(&self, member: &Member) -> Decree {
+        let may_be_delayed = self.is_near
+            && self.ack_progress.large <= self.progress(member)
+            && Rule::DelayedAcks.holds_in(member.configuration.version());
+        if may_be_delayed {
+            self.learned()
+        } else {
+            Decree::NONE
+        }
+    }
+
+    /// As leader: the decrees up to this one are no longer in flight.
+    pub(super) fn landed(&self, member: &Member) -> Decree {
+        self.progress(member)
+            .max(self.learned_ahead_of_acks(member))
+    }
+
+    fn may_delay_ack(&self, leader: NodeId, member: &Member) -> bool {
+        let (told, acknowledged) = self.ack_progress.leader;
+        told == Some(leader)
+            && self.ack_progress.large <= acknowledged
+            && self.adjacent.contains(leader)
+            && member.learners().contains(leader)
+            && Rule::DelayedAcks.holds_in(member.configuration.version())
+    }
+
     /// What this node tells others that it has learned. They leave the epoch once enough learners have
     /// its end, so a crash must not take the end back.
     pub fn acknowledged(&self) -> Decree {
@@ -55,7 +101,8 @@ impl Ordering {
         let leader = turn.member.configuration.leader(self.regency);
         let mut receivers = NodeSet::default();
         let new = learned > Decree::NONE && self.ack_progress.leader != (Some(leader), learned);
-        if new {
+        let has_voted = std::mem::take(&mut self.ack_progress.has_voted);
+        if new && (has_voted || !self.may_delay_ack(leader, turn.member)) {
             self.ack_progress.leader = (Some(leader), learned);
             receivers = NodeSet::one(leader);
         }

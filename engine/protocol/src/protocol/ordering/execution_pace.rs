@@ -9,7 +9,7 @@ use crate::types::{Decree, Time};
 
 /// An execution is slow if it takes this part of T0: two round trips, and at least 50 ms.
 const SLOW_PART: u32 = 5;
-/// The leader stops pacing after this many fast decrees in a row. One fast decree may just be empty.
+/// The leader stops pacing after this many fast decrees in a row. Empty ones do not count.
 const FAST_IN_A_ROW: u32 = 4;
 /// A state machine that takes longer may wait for a decision of admins, which must be ordered.
 const WAIT_MAX: Duration = Duration::from_secs(5);
@@ -22,6 +22,8 @@ pub struct ExecutionPace {
     /// Set if a recent decree was slow.
     slow_until: Option<Time>,
     fast_since: u32,
+    /// How many of the decrees since `executed` had no calls.
+    pub(super) empty: u64,
     /// How long the last slow decrees took. An older one counts half.
     slow_took: Duration,
 }
@@ -29,13 +31,14 @@ pub struct ExecutionPace {
 impl ExecutionPace {
     /// Takes the state at the end of a turn.
     pub fn observe(&mut self, (executed, delivered): (Decree, Decree), t0: Duration, now: Time) {
+        let had_calls = executed.since(self.executed) > std::mem::take(&mut self.empty);
         if std::mem::replace(&mut self.executed, executed) != executed {
             let took = self.begun.take().map(|begun| now.since(begun));
             let was_slow = took.is_some_and(|took| took >= t0 / SLOW_PART);
             if was_slow {
                 self.slow_took = took.unwrap_or_default().max(self.slow_took / 2);
                 (self.slow_until, self.fast_since) = (Some(now + WAIT_MAX), 0);
-            } else if self.slow_until.is_some() {
+            } else if had_calls && self.slow_until.is_some() {
                 self.fast_since += 1;
                 self.slow_until
                     .take_if(|_| self.fast_since == FAST_IN_A_ROW);
@@ -98,8 +101,9 @@ mod tests {
         );
         pace.observe((Decree(1), Decree(2)), T0, at(501));
         assert!(pace.is_busy(T0, at(501)) && !pace.holds(Decree(2), T0, at(5501)));
-        for decree in [2, 3, 4, 5].map(Decree) {
+        for decree in (2..=8).map(Decree) {
             assert!(pace.holds(Decree(9), T0, at(510)));
+            pace.empty = decree.0 % 2;
             pace.observe((decree, decree), T0, at(510));
         }
         assert!(!pace.holds(Decree(9), T0, at(510)));

@@ -179,6 +179,8 @@ impl Ordering {
                 path: learned.path,
             });
             self.acks.take(turn.member.me, decree);
+            self.ack_progress
+                .on_learned(decree, learned.batch.body().len());
             let checkpoint = decree.0.is_multiple_of(limits.checkpoint_every);
             if self.execution.diverged.is_some() {
                 self.skip_execution(decree, checkpoint.then_some(chain), turn);
@@ -325,6 +327,7 @@ impl Ordering {
             "the host executes in order, each decree once"
         );
         self.execution.executed = decree;
+        self.execution.pace.empty += u64::from(replies.groups().next().is_none());
         self.release_log();
         self.reply(decree, replies, turn);
         turn.agenda.learn = true;

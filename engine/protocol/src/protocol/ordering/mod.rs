@@ -26,6 +26,7 @@ pub mod proposer;
 mod proposing;
 pub(crate) mod reply_routes;
 pub mod rules;
+mod spacing;
 pub mod tentative;
 mod vote_chain;
 mod voting;
@@ -34,6 +35,8 @@ mod waiting_bundles;
 pub(super) mod witness;
 
 use std::collections::BTreeMap;
+
+use twostep_net::__private::window_bytes;
 
 pub(crate) use self::checkpointing::Checkpointing;
 pub(crate) use self::learning::Execution;
@@ -46,6 +49,7 @@ use self::learner::Learner;
 use self::log::Log;
 use self::proposer::Proposer;
 use self::rules::Rules;
+use self::spacing::Spacing;
 use self::witness::Witness;
 use crate::message::batch::Batch;
 use crate::message::{Message, SeenVotes, Status};
@@ -53,7 +57,7 @@ use crate::protocol::member::Member;
 use crate::protocol::turn::Turn;
 use crate::protocol::vote::ReceivedProposal;
 use crate::protocol::window::Window;
-use crate::types::{Decree, NodeId, Regency, Time, Timestamp, Value, earlier};
+use crate::types::{Decree, NodeId, NodeSet, Regency, Time, Timestamp, Value, earlier};
 
 #[doc(hidden)]
 pub use crate::protocol::window;
@@ -99,6 +103,8 @@ pub(crate) struct Ordering {
     pub routes: reply_routes::ReplyRoutes,
     /// Whether pings have shown that the other nodes are on a LAN.
     pub is_near: bool,
+    /// The nodes to which a message costs more than its delay. Empty unless they make a quorum.
+    pub adjacent: NodeSet,
     pub acks: Acks,
     ack_progress: AckProgress,
     pub agreed_time: AgreedTime,
@@ -143,6 +149,7 @@ impl Ordering {
             vote_chain: vote_chain::VoteChain::new(configuration),
             routes: reply_routes::ReplyRoutes::default(),
             is_near: false,
+            adjacent: NodeSet::EMPTY,
             acks: Acks::new(member.learners(), base),
             ack_progress: AckProgress::default(),
             agreed_time: AgreedTime::new(configuration),
@@ -156,6 +163,7 @@ impl Ordering {
         if member.roles.proposer {
             let nodes = member.configuration.members().len();
             let mut proposer = Proposer::among(nodes, member.window(), member.interval());
+            proposer.spacing = Spacing::new(window_bytes(&member.pool), member.window());
             proposer.advance(low, end);
             self.proposer = Some(proposer);
         }

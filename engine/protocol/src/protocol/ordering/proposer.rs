@@ -5,7 +5,7 @@
 //! | a bundle arrives | it waits for the turn of its client (`waiting_bundles`) |
 //! | end of a turn | while a pipeline slot is free and bundles wait: put as many as fit into the next decree, store it, then send `Propose` to acceptors and learners |
 //! | acknowledgements are overdue, after T0/4 to T0 | retransmit `Propose` until n_l − f learners have acknowledged it |
-//! | f+1 learners acknowledge | slots become free |
+//! | f+1 learners acknowledge, or on a LAN the leader learns a small decree | slots become free |
 //!
 //! A lone bundle leaves at the end of its turn. Batches grow while no slot is free, and while the pacer
 //! holds them back (`timing/pacer.rs`). A slot is free while the decree is open and fewer than
@@ -19,6 +19,7 @@ use crate::machine::Refusal;
 use crate::message::batch::{Authenticator, Batch, Bundle};
 use crate::protocol::dispersal::benefit::ShardBenefit;
 use crate::protocol::member::Member;
+use crate::protocol::ordering::spacing::Spacing;
 use crate::protocol::ordering::waiting_bundles::{Waiting, WaitingBundles};
 use crate::protocol::round_trips::RoundTrips;
 use crate::protocol::window::Window;
@@ -53,7 +54,12 @@ pub struct Proposer {
     /// What n_l − f learners acknowledged, as far as `pace` knows.
     acknowledged: Decree,
     acknowledged_at: Time,
+    /// The newest decree that the leader has learned while acknowledgements may be delayed.
+    learned: Decree,
+    /// How long it waits for those.
+    delayed_within: Duration,
     pacer: Pacer,
+    pub(super) spacing: Spacing,
     shards: ShardBenefit,
     /// When there will be room on the links.
     next_at: Option<Time>,
@@ -90,7 +96,10 @@ impl Proposer {
             nodes: nodes as u64,
             acknowledged: Decree::NONE,
             acknowledged_at: Time(0),
+            learned: Decree::NONE,
+            delayed_within: Duration::ZERO,
             pacer: Pacer::of_leader(nodes),
+            spacing: Spacing::default(),
             shards: ShardBenefit::default(),
             next_at: None,
             seen: BTreeSet::new(),
@@ -173,6 +182,11 @@ impl Proposer {
         self.rest();
         let bytes_max = member.configuration.limits().body_bytes_max as usize;
         let decree = self.free_decree(progress, member.tuning.in_flight_max)?;
+        if self.spacing.is_due() {
+            let noop = Batch::noop_at(time, &member.scope);
+            self.take_decree(decree, &noop);
+            return Some((decree, noop, now));
+        }
         if !self.waiting.has_turns() {
             return None;
         }
@@ -201,11 +215,16 @@ impl Proposer {
         let (pool, scope) = (&member.pool, &member.scope);
         let batch = Batch::assemble(time, pool, scope, &mut self.next, bytes_max);
         assert!(self.next.is_empty(), "all of them fit");
-        self.proposed = decree;
-        self.recover(decree, batch.clone());
+        self.take_decree(decree, &batch);
         let busy = self.waiting() > 0;
         self.pacer.on_sent(decree.0, batch.bundles_len(), busy, now);
         Some((decree, batch, since))
+    }
+
+    fn take_decree(&mut self, decree: Decree, batch: &Batch) {
+        self.proposed = decree;
+        self.spacing.on_proposed(batch.bundles_len());
+        self.recover(decree, batch.clone());
     }
 
     /// A ping was answered.
@@ -330,8 +349,21 @@ impl Proposer {
         if decree <= self.acknowledged {
             return;
         }
+        self.time_answer(decree, now);
         (self.acknowledged, self.acknowledged_at) = (decree, now);
-        let open = self.proposals.entry(decree);
+    }
+
+    /// The leader has learned everything up to `decree`. Acknowledgements of that may come late, so they
+    /// neither set the pace nor count as overdue by it.
+    pub(super) fn on_learned(&mut self, decree: Decree, t0_min: Duration, now: Time) {
+        self.delayed_within = t0_min / 4;
+        self.time_answer(decree, now);
+        self.learned = self.learned.max(decree);
+    }
+
+    fn time_answer(&mut self, decree: Decree, now: Time) {
+        let is_news = decree > self.learned.max(self.acknowledged);
+        let open = self.proposals.entry(decree).filter(|_| is_news);
         if let Some(open) = open.filter(|open| open.resend.is_first()) {
             self.pace.answered(open.sent_at, now);
         }
@@ -367,6 +399,8 @@ impl Proposer {
             let first = open.resend.is_first();
             if decree <= done {
                 open.resend.stop();
+            } else if first && decree <= self.learned && open.sent_at + self.delayed_within > now {
+                open.resend.postpone(open.sent_at + self.delayed_within);
             } else if open.resend.is_first() && restarted > now {
                 open.resend.postpone(restarted);
             } else if first && patient > now && message_bytes(&open.batch) * self.nodes > costly {

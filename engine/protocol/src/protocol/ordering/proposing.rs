@@ -15,7 +15,7 @@ use crate::types::{Decree, NodeId, NodeSet, Regency};
 impl Ordering {
     /// What learners acknowledged makes room: in the shares of clients, and on the links.
     pub fn free_shares(&mut self, turn: &Turn<'_>) {
-        let progress = self.progress(turn.member);
+        let progress = self.landed(turn.member);
         if let Some(proposer) = &mut self.proposer {
             proposer.on_progress(progress, turn.now);
         }
@@ -27,10 +27,10 @@ impl Ordering {
             self.proposer.iter_mut().for_each(Proposer::rest);
             return;
         };
-        let progress = self.progress(member);
+        let progress = self.landed(member);
         while let Some(proposer) = &mut self.proposer {
             let pace = &self.execution.pace;
-            if pace.holds(proposer.proposed(), member.t0(), now) {
+            if pace.holds(proposer.proposed(), member.t0(), now) && !proposer.spacing.is_due() {
                 return proposer.rest();
             }
             proposer.alone_for = pace.between_decrees(member.t0(), now);
@@ -43,7 +43,7 @@ impl Ordering {
 
     /// Proposes NOOPs up to `up_to`, while no bundle waits.
     pub fn fill(&mut self, up_to: Decree, turn: &mut Turn<'_>) {
-        let progress = self.progress(turn.member);
+        let progress = self.landed(turn.member);
         let time = self.agreed_time.choose(turn.now);
         while let Some(proposer) = self.proposer.as_mut().filter(|one| one.waiting() == 0)
             && proposer.proposed() < up_to
@@ -127,10 +127,12 @@ impl Ordering {
     /// the learners that lack it.
     pub fn overdue_proposals(&mut self, turn: &Turn<'_>) -> Vec<(Proposal, NodeSet)> {
         let acknowledged = self.acks.reached_by(turn.member.quorums().ack);
+        let learned = self.learned_ahead_of_acks(turn.member);
         let mut overdue = Vec::new();
         let Some(proposer) = &mut self.proposer else {
             return overdue;
         };
+        proposer.on_learned(learned, turn.member.t0_min(), turn.now);
         proposer.on_acknowledged(acknowledged, turn.now);
         if proposer.deadline().is_none_or(|at| at > turn.now) {
             return overdue;
@@ -207,28 +209,38 @@ impl Ordering {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
     use std::time::Duration;
 
-    use crate::configuration::Admission;
+    use crate::configuration::{Admission, PROTOCOL_VERSION};
     use crate::machine::{Input, To};
     use crate::message::Message;
-    use crate::protocol::testing::{Effect, TestNode, bundle, client, request, six, tag_keys};
+    use crate::protocol::Replica;
+    use crate::protocol::testing::{
+        Effect, TestNode, bundle, client, request, setup, six, tag_keys,
+    };
     use crate::types::{Decree, NodeId, Party, Regency, Timestamp};
 
     /// Node 4 did not get the first proposal. Node 3 lies: it votes to the leader only, and
     /// acknowledges everything. So no other learner has enough votes until node 4 gets a repeat.
     #[test]
     fn a_leader_repeats_what_only_it_has_learned() {
-        for busy in [false, true] {
-            let mut node = TestNode::one_of_six(0, Admission::Mac, |sent: &mut Vec<_>, effect| {
-                if let Effect::Send(To::Nodes(to), Message::Propose { decree, value, .. }) = effect
-                {
-                    sent.push((*decree, *value, to));
-                }
-            });
-            let (scope, id) = (six(Admission::Mac).scope(), client().public().client_id());
+        for (busy, is_near) in [(false, false), (true, false), (false, true), (true, true)] {
+            let cluster = Arc::new(six(Admission::Mac).with_version(PROTOCOL_VERSION));
+            let mut node = TestNode::new(
+                Replica::new(setup(&cluster, 0)).unwrap(),
+                |sent: &mut Vec<_>, effect| {
+                    if let Effect::Send(To::Nodes(to), Message::Propose { decree, value, .. }) =
+                        effect
+                    {
+                        sent.push((*decree, *value, to));
+                    }
+                },
+            );
+            let (scope, id) = (cluster.scope(), client().public().client_id());
             let keys = tag_keys(&scope);
             let (start, t0) = (node.now, node.replica.member.t0());
+            node.replica.protocols.ordering.is_near = is_near;
             let mut repeated = false;
             for seq in 1.. {
                 if busy || seq == 1 {
@@ -269,7 +281,7 @@ mod tests {
                     break;
                 }
             }
-            assert!(repeated, "busy: {busy}");
+            assert!(repeated, "busy: {busy}, near: {is_near}");
         }
     }
 }

@@ -28,7 +28,7 @@
 //! *Cost.* One more message to each client of a decree, from each node. Under load, throughput counts
 //! more. So a node does nothing of this for more than 32 calls, or 1,024 requests with the members
 //! of batches. On a LAN, where a delay costs as little as a message, it does so only for a lone bundle
-//! of up to 32 requests.
+//! of up to 32 requests. Among adjacent nodes it never does.
 
 use crate::machine::{Question, Replies, To};
 use crate::message::batch::Batch;
@@ -116,7 +116,7 @@ impl Ordering {
         let requests: usize = batch.bundles().map(|bundle| bundle.count).sum();
         let is_lone = batch.len() == 1 && self.own_votes().decree == decree;
         if self.is_near {
-            is_lone && (1..=CALLS_MAX).contains(&requests)
+            self.adjacent.is_empty() && is_lone && (1..=CALLS_MAX).contains(&requests)
         } else {
             (1..=REQUESTS_MAX).contains(&requests) && calls(batch) <= CALLS_MAX
         }

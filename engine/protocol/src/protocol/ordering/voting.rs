@@ -222,6 +222,7 @@ impl Ordering {
     /// A vote is durable: sends it to all learners, that of this node too.
     pub fn send_vote(&mut self, vote: Vote, turn: &mut Turn<'_>) {
         turn.send(turn.member.learners(), &vote.message());
+        self.ack_progress.has_voted = true;
         if let Some(acceptor) = &mut self.acceptor {
             acceptor.mark_sent(vote, turn.now, turn.member.t0());
         }

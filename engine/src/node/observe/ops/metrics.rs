@@ -8,6 +8,7 @@ use prometheus_client::metrics::MetricType::{self, Counter, Gauge, Histogram};
 use prometheus_client::registry::Registry;
 
 use crate::node::observe::consumers::{ConsumersStatus, NamedConsumer};
+use crate::node::observe::memory::MemoryStatus;
 use crate::node::observe::space::SpaceStatus;
 use crate::node::observe::status::{JournalStatus, NodeStatus, PeerStatus, QuorumStatus};
 use crate::node::observe::storage::StorageStatus;
@@ -53,6 +54,7 @@ const OF_NODE: &[Metric<NodeStatus>] = &[
     (Gauge, "uptime_seconds", "The time since the node started.", |s| Some(s.uptime_s)),
     (Counter, "cpu_seconds", "CPU time of the process.", |s| Some(s.cpu_s)),
     (Gauge, "resident_memory_bytes", "Resident memory of the process.", |s| count(s.resident_bytes)),
+    (Gauge, "memory_budget_bytes", "The memory for buffers, caches and queues.", |s| count(MemoryStatus::budget_of(s)?)),
 ];
 
 #[rustfmt::skip]
@@ -166,6 +168,16 @@ impl Collector for Scrape {
         let Some(status) = &self.0 else { return Ok(()) };
         out.info(status)?;
         out.table(OF_NODE, status)?;
+        let parts = MemoryStatus::parts_of(status).map(|(part, bytes)| (part, count(bytes)));
+        out.family(
+            Gauge,
+            [
+                "memory_bytes",
+                "part",
+                "What buffers, caches and queues hold.",
+            ],
+            parts,
+        )?;
         if let Some(journal) = &status.journal {
             out.table(OF_JOURNAL, journal)?;
         }
@@ -246,6 +258,7 @@ impl Output<'_> {
         let mut left = Vec::from_iter(&status.counters);
         left.retain(|(name, _)| !name.starts_with(StorageStatus::PREFIX));
         left.retain(|(name, _)| !name.starts_with(ConsumersStatus::PREFIX));
+        left.retain(|(name, _)| !name.starts_with(MemoryStatus::PREFIX));
         for &[prefix, name, label, help] in OF_COUNTERS {
             let taken = left.extract_if(.., |(name, _)| name.starts_with(prefix));
             self.family(
