@@ -31,7 +31,7 @@ struct State {
 }
 
 /// While it lives, the cluster may execute the request.
-pub(crate) struct PassedOn(Exchange);
+pub(crate) struct PassedOn<'a>(&'a Exchange);
 
 impl Exchange {
     pub fn new(count_refusal: CountRefusal) -> Exchange {
@@ -54,10 +54,10 @@ impl Exchange {
     }
 
     /// None if the socket has refused the request already.
-    pub fn pass_on(&self) -> Option<PassedOn> {
+    pub fn pass_on(&self) -> Option<PassedOn<'_>> {
         let mut state = self.state();
         state.is_passed_on = !state.is_cut;
-        state.is_passed_on.then(|| PassedOn(self.clone()))
+        state.is_passed_on.then(|| PassedOn(self))
     }
 
     /// The socket writes no further answer of a handler. Returns whether it may answer 503.
@@ -103,7 +103,7 @@ impl Exchange {
     }
 }
 
-impl Drop for PassedOn {
+impl Drop for PassedOn<'_> {
     fn drop(&mut self) {
         self.0.state().is_passed_on = false;
     }

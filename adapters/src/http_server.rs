@@ -1,12 +1,13 @@
 //! The HTTP port of a gateway, with bounds on what idle and stalled clients can hold.
 
+use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
 use axum::response::Response;
-use futures_util::TryFutureExt;
+use futures_util::FutureExt;
 use futures_util::future::{Either, select};
 use hyper::body::Incoming;
 use hyper::header::{CONNECTION, HeaderValue};
@@ -34,17 +35,34 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 pub async fn serve(listener: TcpListener, routes: Router) {
     serve_until(
         listener,
-        routes,
+        Arc::new(routes),
         Arc::new(|_| ()),
         &watch::Sender::new(false),
     )
     .await;
 }
 
+/// Answers the requests of all connections.
+pub(crate) trait Handler: Send + Sync + 'static {
+    fn handle(
+        &self,
+        request: Request<Incoming>,
+        exchange: &Exchange,
+    ) -> impl Future<Output = Response> + Send;
+}
+
+impl Handler for Router {
+    async fn handle(&self, mut request: Request<Incoming>, exchange: &Exchange) -> Response {
+        request.extensions_mut().insert(exchange.clone());
+        let Ok(response) = TowerToHyperService::new(self.clone()).call(request).await;
+        response
+    }
+}
+
 /// Once `is_ending`, it takes no further request, and waits for the answers to the others.
 pub(crate) async fn serve_until(
     listener: TcpListener,
-    routes: Router,
+    handler: Arc<impl Handler>,
     count_refusal: CountRefusal,
     is_ending: &watch::Sender<bool>,
 ) {
@@ -52,7 +70,7 @@ pub(crate) async fn serve_until(
     let is_closing = watch::Sender::new(());
     let mut is_ending = is_ending.subscribe();
     let ends = async { drop(is_ending.wait_for(|ends| *ends).await) };
-    let accepts = accept(listener, routes, count_refusal, &is_closing);
+    let accepts = accept(listener, handler, count_refusal, &is_closing);
     select(pin!(accepts), pin!(ends)).await;
     is_closing.send_replace(());
     is_closing.closed().await;
@@ -60,7 +78,7 @@ pub(crate) async fn serve_until(
 
 async fn accept(
     listener: TcpListener,
-    routes: Router,
+    handler: Arc<impl Handler>,
     count_refusal: CountRefusal,
     is_closing: &watch::Sender<()>,
 ) {
@@ -79,23 +97,19 @@ async fn accept(
         // A socket without these options works, too.
         let _ = tune(&stream);
         let socket = RawQuotes::new(Metered::new(stream, exchange.clone(), permit));
-        let routes = TowerToHyperService::new(routes.clone());
-        let service = service_fn(move |mut request: Request<Incoming>| {
-            request.extensions_mut().insert(exchange.clone());
-            exchange.set_is_stream(false);
-            let exchange = exchange.clone();
-            routes
-                .call(request)
-                .map_ok(move |response| close_if_large(&exchange, response))
-        });
-        let connection = http1::Builder::new()
-            .timer(TokioTimer::new())
-            .header_read_timeout(PATIENCE)
-            .max_buf_size(BUFFER_BYTES_MAX)
-            .serve_connection(TokioIo::new(socket), service)
-            .with_upgrades();
-        let mut is_closing = is_closing.subscribe();
+        let (handler, mut is_closing) = (Arc::clone(&handler), is_closing.subscribe());
         tokio::spawn(async move {
+            let service = service_fn(|request| {
+                exchange.set_is_stream(false);
+                let response = handler.handle(request, &exchange);
+                response.map(|response| Ok::<_, Infallible>(close_if_large(&exchange, response)))
+            });
+            let connection = http1::Builder::new()
+                .timer(TokioTimer::new())
+                .header_read_timeout(PATIENCE)
+                .max_buf_size(BUFFER_BYTES_MAX)
+                .serve_connection(TokioIo::new(socket), service)
+                .with_upgrades();
             let mut connection = pin!(connection);
             let closes = matches!(
                 select(&mut connection, pin!(is_closing.changed())).await,

@@ -1,30 +1,36 @@
 //! The HTTP port of a gateway as a service: probes, metrics, the token, a start without the cluster, and an
 //! end without lost answers.
 
+use std::io;
 use std::sync::Arc;
 
+use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::http::header::{AUTHORIZATION, CONTENT_TYPE, WWW_AUTHENTICATE};
-use axum::http::{HeaderValue, Method, StatusCode};
+use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Extension, Router};
+use hyper::body::Incoming;
 use hyper::service::Service as _;
 use hyper_util::service::TowerToHyperService;
 use tokio::net::TcpListener;
+use tokio::runtime::Handle;
 use tokio::sync::watch;
+use tokio::task::{JoinHandle, JoinSet};
 use twostep_engine::__private::BearerToken;
 use twostep_engine::Decree;
 use twostep_engine::client::SessionPool;
 
 use crate::exchange::Exchange;
-use crate::http_server::serve_until;
+use crate::http_server::{Handler, serve_until};
 use crate::order::metrics::Metrics;
 use crate::order::position_events::PositionEvents;
 use crate::order::problem::Problem;
-use crate::order::{Order, consumers, producers, refusal_of_stream, routes_of};
+use crate::order::{Order, append_one, consumers, producers, refusal_of_stream, routes_of};
 
 const OPENAPI: &str = include_str!("order/openapi.json");
+const APPEND_ROUTE: &str = "append";
 const OTHER_ROUTE: &str = "other";
 
 /// The HTTP side of a gateway or a mirror. It answers whether or not the cluster does.
@@ -68,7 +74,7 @@ impl HttpService {
         self.cluster.send_replace(Cluster::Connected(order, routes));
     }
 
-    /// Streams end, and `serve` returns once all other requests have their answers.
+    /// Streams end, and the task of `spawn` ends once all other requests have their answers.
     pub fn end(&self) {
         self.is_ending.send_replace(true);
         self.cluster.send_if_modified(|cluster| {
@@ -80,8 +86,14 @@ impl HttpService {
         });
     }
 
-    /// Answers the requests that reach `listener`, until `end`.
-    pub async fn serve(self: Arc<Self>, listener: TcpListener, positions: PositionEvents) {
+    /// Answers the requests that reach `listener`, until `end`. The `connections` may have a runtime of
+    /// their own, with many threads. Only appends without a name then run there.
+    pub fn spawn(
+        self: Arc<Self>,
+        listener: TcpListener,
+        positions: PositionEvents,
+        connections: Option<&Handle>,
+    ) -> io::Result<JoinHandle<()>> {
         let routes = Router::new()
             .route("/healthz", get(async || "ok\n"))
             .route("/readyz", get(readiness))
@@ -99,32 +111,49 @@ impl HttpService {
                 StatusCode::SERVICE_UNAVAILABLE,
             );
         };
-        serve_until(
-            listener,
-            routes.with_state(Arc::clone(&self)),
-            Arc::new(count_refusal),
-            &self.is_ending,
-        )
-        .await;
+        let front = Arc::new(Front {
+            routes: routes.with_state(Arc::clone(&self)),
+            service: Arc::clone(&self),
+            home: connections.map(|_| Handle::current()),
+        });
+        let _entered = connections.map(Handle::enter);
+        let listener = TcpListener::from_std(listener.into_std()?)?;
+        Ok(tokio::spawn(async move {
+            serve_until(listener, front, Arc::new(count_refusal), &self.is_ending).await
+        }))
+    }
+
+    fn order(&self) -> Option<Arc<Order>> {
+        match &*self.cluster.borrow() {
+            Cluster::Connected(order, _) => Some(Arc::clone(order)),
+            _ => None,
+        }
     }
 
     /// None unless the cluster answers.
     async fn newest(&self) -> Option<Decree> {
-        let Cluster::Connected(order, _) = self.cluster.borrow().clone() else {
-            return None;
+        self.order()?.newest.recent().await
+    }
+
+    fn is_authorized(&self, headers: &HeaderMap) -> bool {
+        let shown = || {
+            headers
+                .get(AUTHORIZATION)
+                .map_or(&[][..], HeaderValue::as_bytes)
         };
-        order.newest.recent().await
+        self.token.as_ref().is_none_or(|token| token.is_in(shown()))
+    }
+
+    fn count(&self, route: &'static str, exchange: &Exchange, response: Response) -> Response {
+        if exchange.end() {
+            self.metrics.count(route, response.status());
+        }
+        response
     }
 
     async fn answer(&self, request: Request) -> Response {
-        let shown = request
-            .headers()
-            .get(AUTHORIZATION)
-            .map_or(&[][..], HeaderValue::as_bytes);
         // A browser asks with OPTIONS whether it may send the token.
-        if request.method() != Method::OPTIONS
-            && self.token.as_ref().is_some_and(|token| !token.is_in(shown))
-        {
+        if request.method() != Method::OPTIONS && !self.is_authorized(request.headers()) {
             let refusal = Problem(StatusCode::UNAUTHORIZED, BearerToken::DEMAND.to_owned());
             return ([(WWW_AUTHENTICATE, "Bearer")], refusal).into_response();
         }
@@ -149,6 +178,45 @@ impl HttpService {
     }
 }
 
+/// Takes single appends past the two routers, which allocate and copy for each request.
+struct Front {
+    service: Arc<HttpService>,
+    routes: Router,
+    /// The one thread for all but plain appends, unless it has the connections, too. The sequencer and
+    /// the shared tail rely on tasks that take turns.
+    home: Option<Handle>,
+}
+
+impl Handler for Front {
+    async fn handle(&self, request: Request<Incoming>, exchange: &Exchange) -> Response {
+        if request.method() == Method::POST
+            && request.uri().path() == "/order"
+            && self.service.is_authorized(request.headers())
+            && let Some(order) = self.service.order()
+        {
+            let (head, body) = request.into_parts();
+            exchange.begin(APPEND_ROUTE);
+            let response = append_one(&order, &head.headers, Body::new(body), Some(exchange)).await;
+            return self.service.count(APPEND_ROUTE, exchange, response);
+        }
+        let Some(home) = self
+            .home
+            .as_ref()
+            .filter(|_| request.uri().path() != "/order/batch")
+        else {
+            return self.routes.handle(request, exchange).await;
+        };
+        let (routes, exchange) = (self.routes.clone(), exchange.clone());
+        // Dropping the set ends the work, as on one thread.
+        let mut work = JoinSet::new();
+        work.spawn_on(async move { routes.handle(request, &exchange).await }, home);
+        work.join_all()
+            .await
+            .pop()
+            .expect("one task has one response")
+    }
+}
+
 async fn readiness(State(service): State<Arc<HttpService>>) -> Result<&'static str, Problem> {
     service
         .newest()
@@ -165,7 +233,7 @@ async fn figures(State(service): State<Arc<HttpService>>) -> impl IntoResponse {
 fn route(request: &Request) -> &'static str {
     match (request.uri().path(), request.method()) {
         ("/order", &Method::GET) => "stream",
-        ("/order", _) => "append",
+        ("/order", _) => APPEND_ROUTE,
         ("/order/page", _) => "page",
         ("/order/batch", _) => "batch",
         (path, method) => producers::route_label(path, method)
@@ -181,9 +249,5 @@ async fn counted(
 ) -> Response {
     let route = route(&request);
     exchange.begin(route);
-    let response = service.answer(request).await;
-    if exchange.end() {
-        service.metrics.count(route, response.status());
-    }
-    response
+    service.count(route, &exchange, service.answer(request).await)
 }

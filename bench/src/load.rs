@@ -127,7 +127,11 @@ pub(crate) fn drive<W: Workload>(
     on_second: impl FnMut(&Sample),
 ) -> Result<(LoadReport, ClientStages), LoadError> {
     let (team, mut loads) = (Team::of(configs.len(), on_second), Vec::new());
-    for (place, config) in configs.into_iter().enumerate() {
+    let shares_thread = configs.len() > 1;
+    for (place, mut config) in configs.into_iter().enumerate() {
+        if shares_thread {
+            config.tuning.driver = twostep_net::DriverChoice::Mio;
+        }
         config.check().map_err(LoadError::Config)?;
         let workload = workload(&config, place)?;
         let (mut client, driver) = Driver::new(config, workload, Rc::clone(&team), place)?;

@@ -33,6 +33,7 @@ mod locks;
 mod logs;
 mod machines;
 mod members;
+mod memory;
 mod migrations;
 mod newcomers;
 mod newer_files;

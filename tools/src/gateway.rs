@@ -19,6 +19,7 @@ use anyhow::{Context, Result, ensure};
 use clap::{ArgGroup, Args};
 use futures_util::future::{Either, select};
 use tokio::net::{TcpListener, TcpSocket};
+use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::time::{sleep, timeout};
 use tracing::warn;
 use twostep_engine::__private::{BearerToken, MachineKind, drain};
@@ -37,6 +38,8 @@ use crate::interrupt::Interrupt;
 
 /// Connections that wait to be accepted.
 const BACKLOG: u32 = 4096;
+/// The stack of a main thread.
+const STACK_BYTES: usize = 8 << 20;
 /// How often it looks for a signal.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 /// The last answers to Redis clients leave within this time.
@@ -75,6 +78,9 @@ pub struct GatewayArgs {
     /// and streams of the order
     #[arg(long, value_name = "BYTES", default_value = "128MiB", value_parser = twostep_engine::node::units::size::<usize>)]
     memory: usize,
+    /// Threads for HTTP connections and their appends. Raise it if the gateway keeps a core busy, and has more
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=256))]
+    http_threads: u16,
     /// End when the standard input ends. Use it if another program starts the gateway
     #[arg(long)]
     exit_with_parent: bool,
@@ -105,15 +111,26 @@ pub fn run(args: &GatewayArgs) -> Result<ExitCode> {
     #[cfg(any(feature = "redis", feature = "order"))]
     twostep_adapters::budget::set_bytes_max(args.memory);
     let (log, _) = start_log("info")?;
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()?;
-    let ended = runtime.block_on(serve(args));
+    let home = runtime("gateway", 1)?;
+    let connections = (args.http_threads > 1)
+        .then(|| runtime("http", args.http_threads))
+        .transpose()?;
+    let ended = home.block_on(serve(args, connections.as_ref().map(Runtime::handle)));
     log.flush();
     ended
 }
 
-async fn serve(args: &GatewayArgs) -> Result<ExitCode> {
+/// It has a pool even for one thread, because the other scheduler makes a system call for each answer of the cluster.
+fn runtime(name: &str, threads: u16) -> std::io::Result<Runtime> {
+    Builder::new_multi_thread()
+        .worker_threads(threads.into())
+        .thread_name(name)
+        .thread_stack_size(STACK_BYTES)
+        .enable_all()
+        .build()
+}
+
+async fn serve(args: &GatewayArgs, connections: Option<&Handle>) -> Result<ExitCode> {
     let mut folder = args.connection.folder()?;
     let password = args
         .redis_password_file
@@ -143,7 +160,14 @@ async fn serve(args: &GatewayArgs) -> Result<ExitCode> {
         })?;
     }
     let mut http = http
-        .map(|listener| Http::start(listener, args.http_token_file.clone(), args.position_events))
+        .map(|listener| {
+            Http::start(
+                listener,
+                args.http_token_file.clone(),
+                args.position_events,
+                connections,
+            )
+        })
         .transpose()?;
     let interrupted = async {
         while !interrupt.is_raised() {

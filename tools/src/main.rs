@@ -25,6 +25,7 @@ macro_rules! print_notice {
 }
 
 mod admin;
+mod allocator;
 mod append;
 mod arguments;
 mod backup;
@@ -156,10 +157,6 @@ fn printed(outcome: io::Result<()>) {
     }
 }
 
-/// It keeps the store's values in huge pages, and frees those of other threads without a lock.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
 fn main() -> ExitCode {
     let matches = help::arranged(Command::command()).get_matches();
     let what = Command::from_arg_matches(&matches)
@@ -171,6 +168,12 @@ fn main() -> ExitCode {
         }
         _ => ExitCode::FAILURE,
     };
+    if !matches!(
+        what,
+        What::Recipe(_) | What::LockKeeper(_) | What::Passive(_)
+    ) {
+        allocator::keep_huge_pages_for_large_store();
+    }
     let result = match what {
         #[cfg(feature = "lab")]
         What::Dev(args) => lab::dev::run(&args),

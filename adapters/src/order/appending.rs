@@ -5,9 +5,10 @@ use std::sync::Arc;
 use axum::Json;
 use axum::body::{Body, HttpBody};
 use axum::extract::{Request, State};
-use axum::http::header::ORIGIN;
+use axum::http::header::{CONTENT_TYPE, ORIGIN};
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, StatusCode};
+use axum::http::{HeaderMap, HeaderValue, StatusCode};
+use axum::response::{IntoResponse, Response};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use futures_util::StreamExt;
 use serde::Serialize;
@@ -55,13 +56,30 @@ pub(super) struct Places {
     pub repeat: bool,
 }
 
-pub(super) async fn append(
-    State(order): State<Arc<Order>>,
-    request: Request,
-) -> Result<Json<Place>, Problem> {
+pub(super) async fn append(State(order): State<Arc<Order>>, request: Request) -> Response {
     let (head, body) = request.into_parts();
-    let appended = append_body(&order, &head, body).await;
-    appended.map_err(|problem| problem.of_append(&head.headers))
+    append_one(&order, &head.headers, body, head.extensions.get()).await
+}
+
+/// The same without a router.
+pub(crate) async fn append_one(
+    order: &Order,
+    headers: &HeaderMap,
+    body: Body,
+    exchange: Option<&Exchange>,
+) -> Response {
+    match append_body(order, headers, body, exchange).await {
+        Ok(place) => {
+            let json = serde_json::to_vec(&place).expect("a place has no map");
+            let mut response = Response::new(json.into());
+            response.headers_mut().insert(
+                CONTENT_TYPE,
+                const { HeaderValue::from_static("application/json") },
+            );
+            response
+        }
+        Err(problem) => problem.of_append(headers).into_response(),
+    }
 }
 
 pub(super) async fn append_batch(
@@ -73,20 +91,25 @@ pub(super) async fn append_batch(
     appended.map_err(|problem| problem.of_append(&head.headers))
 }
 
-async fn append_body(order: &Order, head: &Parts, body: Body) -> Result<Json<Place>, Problem> {
-    let (key, bytes_max) = (key(&head.headers)?, order.sessions.append_bytes_max());
+async fn append_body(
+    order: &Order,
+    headers: &HeaderMap,
+    body: Body,
+    exchange: Option<&Exchange>,
+) -> Result<Place, Problem> {
+    let (key, bytes_max) = (key(headers)?, order.sessions.append_bytes_max());
     let operation = read(body, bytes_max).await?;
     let (operation, began) = (
         operation.ok_or(AppendError::TooLarge(bytes_max))?,
         Instant::now(),
     );
-    let _passed_on = pass_on(head)?;
+    let _passed_on = exchange.map(pass).transpose()?;
     let appended = order.sessions.append(&operation, key).await?;
     count(order, began, usize::from(!appended.is_repeat));
-    Ok(Json(Place {
+    Ok(Place {
         repeat: appended.is_repeat,
         ..Place::new(appended.cursor, appended.reply)
-    }))
+    })
 }
 
 async fn append_lines(order: &Order, head: &Parts, body: Body) -> Result<Json<Places>, Problem> {
@@ -113,13 +136,14 @@ async fn append_lines(order: &Order, head: &Parts, body: Body) -> Result<Json<Pl
 }
 
 /// None if a program serves these routes with a server of its own.
-pub(super) fn pass_on(head: &Parts) -> Result<Option<PassedOn>, Problem> {
-    let pass = |exchange: &Exchange| {
-        exchange
-            .pass_on()
-            .ok_or_else(|| Problem::unavailable(USED_UP))
-    };
+pub(super) fn pass_on(head: &Parts) -> Result<Option<PassedOn<'_>>, Problem> {
     head.extensions.get().map(pass).transpose()
+}
+
+fn pass(exchange: &Exchange) -> Result<PassedOn<'_>, Problem> {
+    exchange
+        .pass_on()
+        .ok_or_else(|| Problem::unavailable(USED_UP))
 }
 
 pub(super) fn count(order: &Order, began: Instant, operations: usize) {
@@ -152,6 +176,9 @@ pub(super) async fn read(body: Body, bytes_max: usize) -> Result<Option<Vec<u8>>
                 return Ok(None);
             }
             bytes.extend_from_slice(&chunk);
+            if chunks.is_end_stream() {
+                break;
+            }
         }
         Ok(Some(bytes))
     };

@@ -38,6 +38,7 @@ use axum::routing::{get, post};
 use tokio::sync::watch;
 use twostep_engine::client::SessionPool;
 
+pub(crate) use self::appending::append_one;
 use self::problem::Problem;
 pub(crate) use self::shared::Order;
 pub(crate) use self::streaming::refusal_of_stream;

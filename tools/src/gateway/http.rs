@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use tokio::net::TcpListener;
+use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 use twostep_adapters::__private::{HttpService, PositionEvents};
 use twostep_engine::__private::BearerToken;
@@ -25,6 +26,7 @@ impl Http {
         listener: TcpListener,
         token: Option<BearerToken>,
         positions: Positions,
+        connections: Option<&Handle>,
     ) -> Result<Http> {
         let positions = match positions {
             Positions::Json => PositionEvents::Json,
@@ -33,7 +35,7 @@ impl Http {
         };
         let (service, address) = (HttpService::new(token), listener.local_addr()?);
         Ok(Http {
-            server: tokio::spawn(Arc::clone(&service).serve(listener, positions)),
+            server: Arc::clone(&service).spawn(listener, positions, connections)?,
             service,
             address,
             is_announced: false,

@@ -13,7 +13,12 @@ use super::positions::Positions;
 pub enum Http {}
 
 impl Http {
-    pub fn start(_: TcpListener, _: Option<BearerToken>, _: Positions) -> Result<Http> {
+    pub fn start(
+        _: TcpListener,
+        _: Option<BearerToken>,
+        _: Positions,
+        _: Option<&tokio::runtime::Handle>,
+    ) -> Result<Http> {
         bail!("--http: build twostep with `--features order`")
     }
 

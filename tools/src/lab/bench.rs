@@ -144,6 +144,10 @@ pub struct BenchArgs {
     #[arg(long, value_name = "N", value_parser = value_parser!(u16).range(1..=IDENTITIES_MAX),
         conflicts_with_all = ["baseline", "laggard", "history", "misbehave"])]
     identities: Option<u16>,
+    /// With --producers, --identities or --order: the clients sign only if the cluster demands it. In modes
+    /// fab and crash they then use only MACs
+    #[arg(long, conflicts_with_all = ["signed", "standard", "growth"])]
+    macs: bool,
     #[command(flatten)]
     load: LoadFlags,
     #[command(flatten)]
@@ -160,16 +164,16 @@ impl BenchArgs {
     fn load(&self) -> LoadFlags {
         let mut load = self.keys.load(&self.load);
         if self.identities.is_some() {
-            load.signed = true;
+            load.signed = !self.macs;
             (load.clients, load.pipeline) = (load.clients.or(Some(1)), load.pipeline.or(Some(1)));
         } else if let Some(count) = self.producers {
-            load.signed = true;
+            load.signed = !self.macs;
             load.clients = load.clients.or(Some(1));
             load.pipeline = load
                 .pipeline
                 .or(Some(followed::IN_FLIGHT / usize::from(count)));
         } else if self.order {
-            load.signed = true;
+            load.signed = !self.macs;
         } else if self.sweep {
             load.clients = load.clients.or(Some(SWEEP_DEFAULTS.0));
             load.pipeline = load.pipeline.or(Some(SWEEP_DEFAULTS.1));

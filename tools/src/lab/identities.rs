@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, bail};
 use twostep_bench::LoadConfig;
 use twostep_engine::node::raise_descriptor_limit;
-use twostep_net::{DriverChoice, Transport};
+use twostep_net::Transport;
 
 use super::load::of_client;
 
@@ -34,7 +34,6 @@ pub fn configs(
         let mut config = first.clone();
         config.setup = own.setup;
         config.setup.tuning = first.setup.tuning;
-        config.tuning.driver = DriverChoice::Mio;
         let share = |rate| (rate + u64::from(place)) / u64::from(count);
         config.rate = first.rate.map(share);
         Ok(config)

@@ -16,7 +16,10 @@ const LIFE_MS_MAX: u64 = 12_000;
 
 /// Runs the gateway with this number until the site closes. Fails if the gateway exits by itself.
 pub fn run(site: &Site, number: usize, random: &mut Random) -> Result<()> {
-    let flags = format!("--http 127.0.0.1:0 --exit-with-parent --timeout {CALL_TIMEOUT}");
+    let threads = 1 + number;
+    let flags = format!(
+        "--http 127.0.0.1:0 --http-threads {threads} --exit-with-parent --timeout {CALL_TIMEOUT}"
+    );
     let flags = Vec::from_iter(flags.split(' '));
     loop {
         let mut program = Program::start("gateway", &site.folder, &flags)?;

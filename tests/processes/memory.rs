@@ -1,0 +1,67 @@
+//! The memory budget of a node, and its huge pages. `tests/interop/memory.py` measures the memory under load.
+
+use std::fs;
+
+use crate::order_http::{append, gateway_of, request};
+use crate::support::{Testnet, eventually, run, twostep};
+
+#[test]
+fn a_budget_that_is_too_small_is_refused_with_its_source() {
+    let testnet = Testnet::new(4, "");
+    run(testnet.node_command(0, "--memory-bytes 1MiB"))
+        .refused("--memory-bytes: expected 134217728 to");
+}
+
+#[test]
+fn a_small_budget_spaces_large_bodies_and_the_order_stays_whole() {
+    const APPENDS: u64 = 4;
+    let mut testnet = Testnet::new(4, "--order");
+    (0..4).for_each(|node| testnet.start(node, "--memory-bytes 128MiB"));
+    testnet.wait_ready();
+    let client = testnet.client(0);
+    let (_, port) = gateway_of(&mut testnet, &client, "--http-threads 3");
+    let decree_of = |key: u64| {
+        append(port, &key.to_string(), &vec![7; 250 << 10])["decree"]
+            .as_u64()
+            .unwrap()
+    };
+    let decrees = Vec::from_iter((0..=APPENDS).map(decree_of));
+    let last = decrees.last().unwrap();
+    // The share of a decree is 128 KiB.
+    assert!(last - decrees[0] >= APPENDS * 250 / 128, "{decrees:?}");
+    let (_, lines) = request(
+        port,
+        &format!("GET /order?from=oldest&until={last}"),
+        "",
+        b"",
+    )
+    .unwrap();
+    assert_eq!(lines.matches("operation_base64").count(), decrees.len());
+    let counters = &testnet.status(0)["counters"];
+    assert_eq!(counters["memory.budget"], 128 << 20);
+    assert!(counters["memory.used_buffers"].as_u64() > Some(APPENDS * 250_000));
+}
+
+#[test]
+fn only_a_large_store_gets_huge_pages() {
+    let has_huge_pages = |process: &str| {
+        fs::read_to_string(format!("/proc/{process}/status"))
+            .unwrap()
+            .contains("THP_enabled:\t1")
+    };
+    if !has_huge_pages("self") {
+        return eprintln!("not tested: this system offers no huge pages");
+    }
+    let testnet = Testnet::running(4, "");
+    let node = testnet.status(0)["pid"].to_string();
+    assert!(!has_huge_pages(&node));
+    let client = testnet.client(0);
+    run(twostep(&format!(
+        "bench --cluster {} --keys 70000 --keep-keys --for 100ms",
+        client.display()
+    )))
+    .ok();
+    eventually("the node allows huge pages", || {
+        has_huge_pages(&node).then_some(())
+    });
+}
