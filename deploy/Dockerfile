@@ -2,6 +2,7 @@
 FROM debian:stable-slim
 COPY twostep /usr/local/bin/twostep
 USER 27100:27100
+ENV TWOSTEP_LANES=auto
 EXPOSE 27100 27200
 ENTRYPOINT ["twostep"]
 CMD ["node", "--config", "/var/lib/twostep/node/config.toml", "--listen", "0.0.0.0:27100", "--ops", "0.0.0.0:27200"]

@@ -86,6 +86,7 @@ spec:
           ports:
             - {name: links, containerPort: 27100}
             - {name: ops, containerPort: 27200}
+          # The image sets `lanes = "auto"`. The README says when to add limits, and to pin.
           resources:
             requests: {cpu: "1", memory: 2Gi}
           startupProbe:

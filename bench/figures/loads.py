@@ -19,13 +19,14 @@ def report(command: str) -> dict[str, Any]:
     return json.loads(output.splitlines()[-1])
 
 
+def speed_of(load: dict[str, float]) -> dict[str, float]:
+    return {"a second": load["ops_per_s"], "p50, ms": load["p50_us"] / 1000, "p99, ms": load["p99_us"] / 1000}
+
+
 def bench(flags: str) -> dict[str, float]:
     whole = report(f"bench {flags}")
-    speed = whole.get("follower", whole)
     return {
-        "a second": speed["ops_per_s"],
-        "p50, ms": speed["p50_us"] / 1000,
-        "p99, ms": speed["p99_us"] / 1000,
+        **speed_of(whole.get("follower", whole)),
         "CPU for each, µs": whole["cpu_us_per_op"],
         "busy": whole["busy"],
         "snapshots": whole["snapshots"],

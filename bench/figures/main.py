@@ -12,17 +12,20 @@ from pathlib import Path
 import chart
 import cometbft
 import gateway
+import kafka
 import lasting
 import loads
 import ordering
 import peers
 import replicas
+import single_appends
 from tables import Rows, replace, table
 
 ROOT = Path(__file__).resolve().parents[2]
 PAGE = ROOT / "bench/measurements.md"
 # The heading of the first column, and what measures each row once.
 TABLES: dict[str, tuple[str, Callable[[], Rows]]] = {
+    "kafka": ("system, and load", kafka.figures),
     "appends": ("appends of one producer, up to a follower", loads.appends),
     "main": ("calls of the key-value store", loads.main),
     "loads": ("flags", loads.others),
@@ -31,6 +34,7 @@ TABLES: dict[str, tuple[str, Callable[[], Rows]]] = {
     "peers": ("system, and calls in flight", peers.on_loopback),
     "peers-links": ("system, and links", peers.on_slow_links),
     "order": ("what", ordering.figures),
+    "appends-http": ("server, and connections", single_appends.figures),
     "replicas": ("each way", replicas.figures),
     "upkeep": ("what", lasting.figures),
     "gateway": ("`redis-benchmark`", gateway.figures),
@@ -51,10 +55,23 @@ def caption(runs: int) -> str:
 def write(name: str, runs: list[Rows]) -> None:
     text = f"{table(TABLES[name][0], runs)}\n\n{caption(len(runs))}"
     replace(PAGE, name, text)
-    if name in ("appends", "main"):
+    if name == "main":
         replace(ROOT / "README.md", name, table(TABLES[name][0], runs, ["a second", "p50, ms", "p99, ms"]))
+    elif name == "kafka":
+        replace(ROOT / "README.md", name, kafka.summary(runs))
+        (ROOT / "docs/kafka.svg").write_text(chart.beside_kafka(PAGE.read_text()))
     elif name == "peers":
-        (ROOT / "docs/peers.svg").write_text(chart.draw(PAGE.read_text()))
+        (ROOT / "docs/peers.svg").write_text(chart.beside_peers(PAGE.read_text()))
+
+
+def measure(names: list[str], rounds: int) -> None:
+    runs: dict[str, list[Rows]] = {name: [] for name in names}
+    for number in range(rounds):
+        for name, measured in runs.items():
+            os.sync()
+            measured.append(TABLES[name][1]())
+            print(f"round {number + 1}, {name}: {measured[-1]}", file=sys.stderr, flush=True)
+            write(name, measured)
 
 
 def main() -> None:
@@ -63,22 +80,21 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=5, help="how often to measure each figure (default: 5)")
     parser.add_argument("--check", action="store_true", help=argparse.SUPPRESS)
     args = parser.parse_args()
-    runs: dict[str, list[Rows]] = {name: [] for name in args.tables or TABLES}
-    if unknown := runs.keys() - TABLES.keys():
+    names = args.tables or list(TABLES)
+    if unknown := set(names) - TABLES.keys():
         parser.error(f"no table {min(unknown)}; there are {', '.join(TABLES)}")
     if args.rounds < 1:
         parser.error("--rounds: expected at least 1")
     if os.geteuid() != 0:
         parser.error("it needs root, for a network of its own")
     for program in "etcd", "nats-server":
-        if any(name.startswith("peers") for name in runs) and not shutil.which(program):
+        if any(name.startswith("peers") for name in names) and not shutil.which(program):
             parser.error(f"the tables of peers need {program} on the PATH; install it, or name other tables")
-    for number in range(0 if args.check else args.rounds):
-        for name, measured in runs.items():
-            os.sync()
-            measured.append(TABLES[name][1]())
-            print(f"round {number + 1}, {name}: {measured[-1]}", file=sys.stderr, flush=True)
-            write(name, measured)
+    if not args.check:
+        # Idle brokers would take processor time from the other tables.
+        with kafka.RUNNING:
+            measure([name for name in names if name == "kafka"], args.rounds)
+        measure([name for name in names if name != "kafka"], args.rounds)
 
 
 if __name__ == "__main__":

@@ -37,7 +37,7 @@ fn a_small_budget_spaces_large_bodies_and_the_order_stays_whole() {
     )
     .unwrap();
     assert_eq!(lines.matches("operation_base64").count(), decrees.len());
-    let counters = &testnet.status(0)["counters"];
+    let counters = &testnet.status(0).unwrap()["counters"];
     assert_eq!(counters["memory.budget"], 128 << 20);
     assert!(counters["memory.used_buffers"].as_u64() > Some(APPENDS * 250_000));
 }
@@ -53,7 +53,7 @@ fn only_a_large_store_gets_huge_pages() {
         return eprintln!("not tested: this system offers no huge pages");
     }
     let testnet = Testnet::running(4, "");
-    let node = testnet.status(0)["pid"].to_string();
+    let node = testnet.status(0).unwrap()["pid"].to_string();
     assert!(!has_huge_pages(&node));
     let client = testnet.client(0);
     run(twostep(&format!(

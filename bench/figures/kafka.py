@@ -1,0 +1,84 @@
+"""Appends up to a consumer, in twostep and in Kafka."""
+
+import functools
+import statistics
+import sys
+from contextlib import ExitStack
+from dataclasses import replace
+
+import loads
+from brokers import Brokers, Shape, running
+from tables import Rows, number
+
+MANY_CLIENTS = "100 clients, one each"
+WITH_MACS = "twostep, `fab` with MACs"
+SHAPES = {
+    "one at a time": Shape(1),
+    "1,024 in flight": Shape(1024),
+    "8,192 in flight": Shape(8192),
+    "8,192 of 64 bytes": Shape(8192, op_bytes=64),
+    "20,000 a second": Shape(8192, rate=20_000, seconds=60),
+    MANY_CLIENTS: Shape(1, producers=100),
+}
+# Kafka is warm once no rate has beaten its best by this factor, for so many rounds in a row.
+GAIN, FLAT_ROUNDS = 1.05, 2
+WARMING_ROUNDS_MAX = 20
+RUNNING = ExitStack()
+
+
+def warm(brokers: Brokers) -> None:
+    best, flat = dict.fromkeys(SHAPES, 0.0), 0
+    for done in range(WARMING_ROUNDS_MAX):
+        rates = {label: brokers.measure(replace(shape, seconds=6), False)["ops_per_s"] for label, shape in SHAPES.items()}
+        brokers.measure(Shape(1024, seconds=3), True)
+        print(f"warming Kafka, round {done + 1}: {rates}", file=sys.stderr, flush=True)
+        flat = 0 if any(rates[label] > GAIN * best[label] for label in SHAPES) else flat + 1
+        if flat == FLAT_ROUNDS:
+            return
+        best = {label: max(best[label], rates[label]) for label in SHAPES}
+    sys.exit(f"Kafka still gets faster after {WARMING_ROUNDS_MAX} rounds; measure on a quieter machine")
+
+
+def ours(shape: Shape, flags: str = "") -> dict[str, float]:
+    rate = f"--rate {shape.rate * shape.producers}" if shape.rate else ""
+    sizes = f"--producers {shape.producers} --pipeline {shape.in_flight} --op-bytes {shape.op_bytes}"
+    report = loads.report(f"bench {sizes} {rate} --for {shape.seconds}s {flags}")
+    assert report["busy"] == 0, report
+    return report["follower"]
+
+
+def one_round(brokers: Brokers) -> Rows:
+    reports = {}
+    for label, shape in SHAPES.items():
+        reports[f"twostep; {label}"] = ours(shape)
+        if label == MANY_CLIENTS:
+            reports[f"{WITH_MACS}; {label}"] = ours(shape, "--mode fab --macs")
+        reports[f"Kafka; {label}"] = brokers.measure(shape, False)
+        reports[f"Kafka, flushed; {label}"] = brokers.measure(shape, True)
+    return {label: loads.speed_of(report) for label, report in reports.items()}
+
+
+@functools.cache
+def warm_brokers() -> Brokers:
+    """They serve all rounds, and end with `RUNNING`."""
+    brokers = RUNNING.enter_context(running())
+    warm(brokers)
+    return brokers
+
+
+def figures() -> Rows:
+    return one_round(warm_brokers())
+
+
+def summary(runs: list[Rows]) -> str:
+    """The medians, with a column for each system."""
+
+    def cell(row: str) -> str:
+        rate, p50, p99 = (number(statistics.median(run[row][column] for run in runs)) for column in runs[0][row])
+        return f"{rate}; {p50}, {p99}"
+
+    def line(heading: str, ours: str, label: str) -> str:
+        return f"| {heading} | {' | '.join(cell(f'{system}; {label}') for system in (ours, 'Kafka', 'Kafka, flushed'))} |"
+
+    lines = [line(label, "twostep", label) for label in SHAPES] + [line("the same in mode `fab`, with MACs", WITH_MACS, MANY_CLIENTS)]
+    return "\n".join(["| a second; p50, p99 in ms | twostep, synced | Kafka, not flushed | Kafka, flushed |", "|---|---|---|---|", *lines])

@@ -1,0 +1,183 @@
+import java.io.BufferedReader;
+import java.io.InputStreamReader;
+import java.nio.ByteBuffer;
+import java.nio.charset.StandardCharsets;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Locale;
+import java.util.Map;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ExecutorService;
+import java.util.concurrent.Executors;
+import java.util.concurrent.Semaphore;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicReference;
+import java.util.concurrent.locks.LockSupport;
+import org.HdrHistogram.Histogram;
+import org.apache.kafka.clients.admin.Admin;
+import org.apache.kafka.clients.admin.NewTopic;
+import org.apache.kafka.clients.consumer.KafkaConsumer;
+import org.apache.kafka.clients.producer.Callback;
+import org.apache.kafka.clients.producer.KafkaProducer;
+import org.apache.kafka.clients.producer.ProducerRecord;
+import org.apache.kafka.common.TopicPartition;
+import org.apache.kafka.common.serialization.ByteArrayDeserializer;
+import org.apache.kafka.common.serialization.ByteArraySerializer;
+
+/**
+ * The loads of `twostep bench --producers`, on one partition of Kafka. Each line of the input names a load, and gets a
+ * line of JSON. One process runs all loads, so that its code stays compiled.
+ */
+public final class Load {
+    private static final long SECOND_NS = 1_000_000_000L;
+    private static final long PATIENCE_S = 60;
+
+    /** With a rate of 0, an answer starts the next record. Rate and `inFlight` hold for each producer. */
+    private record Shape(boolean flushes, int producers, int inFlight, int bytes, int rate, int seconds) {
+        static Shape parse(String line) {
+            String[] words = line.split(" ");
+            return new Shape(words[0].equals("flush"), Integer.parseInt(words[1]), Integer.parseInt(words[2]),
+                    Integer.parseInt(words[3]), Integer.parseInt(words[4]), Integer.parseInt(words[5]));
+        }
+    }
+
+    private final String brokers;
+    private final String topic;
+    private final Shape shape;
+    private final AtomicReference<Exception> failure = new AtomicReference<>();
+
+    private Load(String brokers, String topic, Shape shape) {
+        this.brokers = brokers;
+        this.topic = topic;
+        this.shape = shape;
+    }
+
+    public static void main(String[] args) throws Exception {
+        var input = new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));
+        try (Admin admin = Admin.create(Map.<String, Object>of("bootstrap.servers", args[0]))) {
+            long deadline = System.nanoTime() + PATIENCE_S * SECOND_NS;
+            while (admin.describeCluster().nodes().get().size() < 3) {
+                check(System.nanoTime() < deadline, "a broker has not joined");
+                Thread.sleep(200);
+            }
+            int loads = 0;
+            for (String line = input.readLine(); line != null; line = input.readLine()) {
+                Load load = new Load(args[0], "load-" + loads++, Shape.parse(line));
+                admin.createTopics(List.of(load.newTopic())).all().get();
+                String report = load.run();
+                admin.deleteTopics(List.of(load.topic)).all().get();
+                System.out.println(report);
+            }
+        }
+    }
+
+    private NewTopic newTopic() {
+        long flushEvery = shape.flushes ? 1 : Long.MAX_VALUE;
+        return new NewTopic(topic, 1, (short) 3)
+                .configs(Map.of("min.insync.replicas", "2", "flush.messages", Long.toString(flushEvery)));
+    }
+
+    private KafkaProducer<byte[], byte[]> newProducer() {
+        boolean isDeep = shape.inFlight > 1;
+        Map<String, Object> config = Map.of(
+                "bootstrap.servers", brokers,
+                "acks", "all",
+                "enable.idempotence", true,
+                "enable.metrics.push", false,
+                "linger.ms", shape.inFlight >= 1024 && shape.rate == 0 ? 1 : 0,
+                "batch.size", isDeep ? 256 << 10 : 16 << 10,
+                "send.buffer.bytes", -1);
+        return new KafkaProducer<>(config, new ByteArraySerializer(), new ByteArraySerializer());
+    }
+
+    private KafkaConsumer<byte[], byte[]> newConsumer() {
+        Map<String, Object> config = Map.of(
+                "bootstrap.servers", brokers,
+                "enable.metrics.push", false,
+                "auto.offset.reset", "earliest",
+                "max.poll.records", 10_000,
+                "max.partition.fetch.bytes", 4 << 20,
+                "receive.buffer.bytes", -1);
+        return new KafkaConsumer<>(config, new ByteArrayDeserializer(), new ByteArrayDeserializer());
+    }
+
+    private String run() throws Exception {
+        List<KafkaProducer<byte[], byte[]>> producers = new ArrayList<>();
+        ExecutorService threads = Executors.newCachedThreadPool();
+        try (var consumer = newConsumer()) {
+            // A first record of each producer opens all connections before the clock starts.
+            while (producers.size() < shape.producers) {
+                var producer = newProducer();
+                producers.add(producer);
+                producer.send(new ProducerRecord<>(topic, stamped(System.nanoTime()))).get(PATIENCE_S, TimeUnit.SECONDS);
+            }
+            consumer.assign(List.of(new TopicPartition(topic, 0)));
+            consume(consumer, CompletableFuture.completedFuture((long) shape.producers), System.nanoTime());
+
+            long began = System.nanoTime();
+            CompletableFuture<Long> sent = CompletableFuture.completedFuture(0L);
+            for (var producer : producers) {
+                sent = sent.thenCombine(CompletableFuture.supplyAsync(() -> produce(producer, began), threads), Long::sum);
+            }
+            return consume(consumer, sent, began);
+        } finally {
+            threads.shutdownNow();
+            producers.forEach(producer -> producer.close(Duration.ofSeconds(1)));
+        }
+    }
+
+    private byte[] stamped(long dueNs) {
+        return ByteBuffer.allocate(shape.bytes).putLong(dueNs).array();
+    }
+
+    /** Returns how many records it has sent. */
+    private long produce(KafkaProducer<byte[], byte[]> producer, long began) {
+        Semaphore room = new Semaphore(shape.inFlight);
+        Callback onAnswer = (place, error) -> {
+            if (error != null) {
+                failure.set(error);
+            }
+            room.release();
+        };
+        for (long sent = 0; ; sent++) {
+            room.acquireUninterruptibly();
+            long now = System.nanoTime();
+            if (now - began >= shape.seconds * SECOND_NS) {
+                return sent;
+            }
+            long due = shape.rate == 0 ? now : began + sent * SECOND_NS / shape.rate;
+            for (; now < due; now = System.nanoTime()) {
+                LockSupport.parkNanos(due - now);
+            }
+            producer.send(new ProducerRecord<>(topic, 0, null, stamped(due)), onAnswer);
+        }
+    }
+
+    /** Returns the report, once it has all that was sent. */
+    private String consume(KafkaConsumer<byte[], byte[]> consumer, CompletableFuture<Long> sent, long began) throws Exception {
+        Histogram micros = new Histogram(3);
+        long last = began;
+        while (!sent.isDone() || micros.getTotalCount() < sent.get()) {
+            var records = consumer.poll(Duration.ofMillis(100));
+            long now = System.nanoTime();
+            for (var record : records) {
+                micros.recordValue((now - ByteBuffer.wrap(record.value()).getLong()) / 1000);
+                last = now;
+            }
+            if (failure.get() != null) {
+                throw failure.get();
+            }
+            check(now - last < PATIENCE_S * SECOND_NS, "the consumer lacks records");
+        }
+        check(micros.getTotalCount() == sent.get(), "the consumer got more records than were sent");
+        return String.format(Locale.ROOT, "{\"ops_per_s\": %.1f, \"p50_us\": %d, \"p99_us\": %d}",
+                (double) sent.get() * SECOND_NS / (last - began), micros.getValueAtPercentile(50), micros.getValueAtPercentile(99));
+    }
+
+    private static void check(boolean holds, String otherwise) {
+        if (!holds) {
+            throw new IllegalStateException(otherwise);
+        }
+    }
+}
