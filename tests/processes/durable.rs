@@ -2,6 +2,7 @@
 //! are full, or hang.
 
 use std::fs;
+use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -46,19 +47,22 @@ fn a_killed_node_comes_back_as_what_it_was() {
 fn power_cut(testnet: &mut Testnet) -> Option<u64> {
     thread::scope(|scope| {
         let folder = testnet.client(0);
-        let calling = scope.spawn(move || {
-            let mut answers = Vec::new();
+        let (sender, answered) = mpsc::channel();
+        scope.spawn(move || {
             loop {
                 let ended = client(&folder, "2s", "incr n");
                 if !ended.status.success() {
-                    return answers;
+                    return;
                 }
-                answers.push(ended.stdout.trim().parse::<u64>().unwrap());
+                let answer: u64 = ended.stdout.trim().parse().unwrap();
+                sender.send(answer).unwrap();
             }
         });
+        // Beside a busy disk, one command can take longer than the time below.
+        let mut answers = Vec::from_iter(answered.recv());
         thread::sleep(Duration::from_millis(700));
         (0..6).for_each(|node| testnet.kill(node));
-        let answers = calling.join().unwrap();
+        answers.extend(answered);
         assert!(answers.is_sorted_by(|one, next| one < next), "{answers:?}");
         answers.last().copied()
     })
