@@ -86,9 +86,10 @@ spec:
           ports:
             - {name: links, containerPort: 27100}
             - {name: ops, containerPort: 27200}
-          # The image sets `lanes = "auto"`. The README says when to add limits, and to pin.
+          # The image sets `lanes = "auto"`. Without a limit, that counts all cores of the host.
           resources:
             requests: {cpu: "1", memory: 2Gi}
+            limits: {cpu: "4"}
           startupProbe:
             httpGet: {path: /healthz, port: ops}
             timeoutSeconds: 3

@@ -119,7 +119,7 @@ impl HttpService {
         let _entered = connections.map(Handle::enter);
         let listener = TcpListener::from_std(listener.into_std()?)?;
         Ok(tokio::spawn(async move {
-            serve_until(listener, front, Arc::new(count_refusal), &self.is_ending).await
+            serve_until(listener, front, Arc::new(count_refusal), &self.is_ending).await;
         }))
     }
 

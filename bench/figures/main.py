@@ -90,7 +90,9 @@ def main() -> None:
     for program in "etcd", "nats-server":
         if any(name.startswith("peers") for name in names) and not shutil.which(program):
             parser.error(f"the tables of peers need {program} on the PATH; install it, or name other tables")
-    if not args.check:
+    if args.check:
+        print(*names)
+    else:
         # Idle brokers would take processor time from the other tables.
         with kafka.RUNNING:
             measure([name for name in names if name == "kafka"], args.rounds)

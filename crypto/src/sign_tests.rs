@@ -1,4 +1,5 @@
 use curve25519_dalek::constants::{ED25519_BASEPOINT_TABLE, EIGHT_TORSION};
+use curve25519_dalek::edwards::EdwardsPoint;
 
 use super::*;
 use crate::ids::{ClientId, ClusterId, Epoch, NodeId};

@@ -79,7 +79,7 @@ fn what_lanes_cannot_do_is_named() {
     refused("--lanes 0", "lanes = 0: expected 1 to 64");
     refused(
         "--pin first",
-        "expected cores such as 2 or 0,4-7, found \"first\"",
+        "expected cores such as 2 or 0,4-7, or `auto`, found \"first\"",
     );
     refused(
         "--first-start --lanes 2 --pin 1000",

@@ -35,7 +35,8 @@ impl From<Mode> for FaultModel {
 #[derive(Args, Clone, Copy, Debug)]
 pub struct TentativeFlag {
     /// Let nodes execute requests before they are decided, on state that they can undo. A client then
-    /// has its answer after three message delays instead of four. Not in mode crash [default: on if f = 1]
+    /// has its answer after three message delays instead of four. Not in mode crash, and not while the nodes
+    /// are within 0.5 ms of each other [default: on if f = 1]
     #[arg(long, value_name = "on|off", num_args = 0..=1, require_equals = true, default_missing_value = "on", value_parser = BoolishValueParser::new())]
     tentative: Option<bool>,
 }

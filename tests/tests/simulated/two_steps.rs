@@ -208,7 +208,7 @@ fn adjacent_nodes_send_less_and_delay_no_call() {
             match what {
                 Observation::Committed { called, .. } => assert_eq!(at.0 - called.0, 4 * HOP_NS),
                 Observation::Event(_, event) => {
-                    assert!(!matches!(event, Event::Retransmitted(_)), "{event:?}")
+                    assert!(!matches!(event, Event::Retransmitted(_)), "{event:?}");
                 }
             }
         }

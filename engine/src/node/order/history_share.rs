@@ -4,7 +4,18 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-use crate::order::messages::PIECE_BYTES_MAX;
+use crate::order::links::Asked;
+use crate::order::messages::{PIECE_BYTES_MAX, Topic};
+
+/// Only bulk counts. So a full share holds up no question by which a client checks what others have sent.
+pub(super) fn history_bytes(asked: Asked) -> usize {
+    match asked {
+        Asked::Question(one) if matches!(one.topic, Topic::Decrees | Topic::Chunks) => {
+            one.bytes_max.clamp(1, PIECE_BYTES_MAX)
+        }
+        Asked::Question(_) | Asked::Inquiry(_) => 0,
+    }
+}
 
 /// All loops of a node share it.
 pub(super) struct HistoryShare {
@@ -12,10 +23,10 @@ pub(super) struct HistoryShare {
     pub bytes_max: usize,
 }
 
-/// What the links of one loop take: a whole piece for each open question, and all that they have not sent.
+/// What the links of one loop take: what their open questions ask for, and all that they have not sent.
 pub(super) struct LinkCharges<L> {
     share: Arc<HistoryShare>,
-    /// The open questions of each link that takes anything.
+    /// The bytes that each link has asked for, if it takes anything.
     open: BTreeMap<L, usize>,
     charged: usize,
 }
@@ -35,13 +46,15 @@ impl<L: Copy + Ord> LinkCharges<L> {
             || queued_bytes == 0 && self.open.get(&link).is_none_or(|open| *open == 0)
     }
 
-    pub fn on_question(&mut self, link: L) {
-        *self.open.entry(link).or_default() += 1;
-        self.charge(self.charged + PIECE_BYTES_MAX);
+    pub fn on_question(&mut self, link: L, bytes: usize) {
+        *self.open.entry(link).or_default() += bytes;
+        self.charge(self.charged + bytes);
     }
 
-    pub fn on_answer(&mut self, link: L) {
-        *self.open.get_mut(&link).expect("its question was open") -= 1;
+    pub fn on_answer(&mut self, link: L, bytes: usize) {
+        if bytes > 0 {
+            *self.open.get_mut(&link).expect("its question was open") -= bytes;
+        }
     }
 
     pub fn recount(&mut self, queued_bytes: impl Fn(L) -> usize) {
@@ -50,7 +63,7 @@ impl<L: Copy + Ord> LinkCharges<L> {
         }
         let mut sum = 0;
         self.open.retain(|link, open| {
-            let bytes = *open * PIECE_BYTES_MAX + queued_bytes(*link);
+            let bytes = *open + queued_bytes(*link);
             sum += bytes;
             bytes > 0
         });
@@ -84,12 +97,12 @@ mod tests {
         let [mut stalled, mut other] = [(); 2].map(|()| LinkCharges::new(Arc::clone(&share)));
         for _ in 0..2 {
             assert!(stalled.admits('s', 0));
-            stalled.on_question('s');
+            stalled.on_question('s', PIECE_BYTES_MAX);
         }
-        (0..2).for_each(|_| stalled.on_answer('s'));
+        (0..2).for_each(|_| stalled.on_answer('s', PIECE_BYTES_MAX));
         stalled.recount(|_| 2 * PIECE_BYTES_MAX);
         assert!(!stalled.admits('s', 1) && other.admits('o', 0));
-        other.on_question('o');
+        other.on_question('o', PIECE_BYTES_MAX);
         assert!(!other.admits('o', 0));
         stalled.recount(|_| 0);
         assert!(other.admits('o', 0));

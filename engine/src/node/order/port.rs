@@ -9,7 +9,7 @@ use twostep_net::{Body, LinkId, WakeUp, queue};
 use super::client_links::{ClientLinks, QUEUED_BYTES_MAX};
 use super::exchanges::Exchanges;
 use super::held::HeldQuestions;
-use super::history_share::LinkCharges;
+use super::history_share::{LinkCharges, history_bytes};
 use super::job::Job;
 use super::shared::KeptOrder;
 use crate::execution::responder::{DIRECT_BYTES_MAX, Reply};
@@ -42,6 +42,8 @@ struct Asker<L> {
     id: u64,
     /// Of a direct question.
     exchange: Option<u64>,
+    /// What its answer may take of the share for history.
+    history_bytes: usize,
 }
 
 impl<L: Copy + Ord + Send + 'static> OrderPort<L> {
@@ -78,6 +80,7 @@ impl<L: Copy + Ord + Send + 'static> OrderPort<L> {
             link,
             id,
             exchange: None,
+            history_bytes: 0,
         };
         let at_once = match request {
             OrderRequest::Question(question) => self.ask(net, asker, Asked::Question(question)),
@@ -119,18 +122,21 @@ impl<L: Copy + Ord + Send + 'static> OrderPort<L> {
 
     /// None if the answer comes later.
     fn ask(&mut self, net: &impl ClientLinks<L>, asker: Asker<L>, asked: Asked) -> Option<Content> {
+        let asker = Asker {
+            history_bytes: history_bytes(asked),
+            ..asker
+        };
         let job = Job {
             client: asker.client,
             asked,
             reply: Box::new(self.reply_to(asker)),
         };
+        let queued = net.queued_bytes(asker.link);
         let is_taken = self.has_room(net, asker)
-            && self
-                .history
-                .admits(asker.link, net.queued_bytes(asker.link))
+            && (asker.history_bytes == 0 || self.history.admits(asker.link, queued))
             && self.order.jobs.send(job).is_ok();
         if is_taken {
-            self.history.on_question(asker.link);
+            self.history.on_question(asker.link, asker.history_bytes);
         }
         (!is_taken).then_some(Content::Busy)
     }
@@ -188,9 +194,7 @@ impl<L: Copy + Ord + Send + 'static> OrderPort<L> {
                     .exchanges
                     .piece((asker.link, exchange), std::mem::take(bytes), 0);
             }
-            if asker.exchange.is_none() {
-                self.history.on_answer(asker.link);
-            }
+            self.history.on_answer(asker.link, asker.history_bytes);
             send(net, asker, answer);
         }
         self.history.recount(|link| net.queued_bytes(link));

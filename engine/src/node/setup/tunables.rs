@@ -83,7 +83,7 @@ tunables! {
     order_bytes: u64 = 256 << 20, "BYTES", "Bytes of the order that a learner with a journal keeps on disk for followers and mirrors. 0 is no limit. Prefer `cluster set retention=…`: this option can then only keep more";
     order_age_s: u64 = 0, "SECONDS", "How long a learner keeps the order on disk, within `order_bytes`. 0 is no limit. With both at 0 it keeps the order for ever";
     snapshot_bytes: usize = 1 << 30, "BYTES", "Bytes of snapshots that a learner without a journal keeps in memory. It signs and serves no larger ones. Raise it above the size of your state";
-    pool_bytes: usize = 512 << 20, "BYTES", "Free buffers that the node keeps for reuse, at least the window times the largest body. Raise it with those limits";
+    pool_bytes: usize = 512 << 20, "BYTES", "Free buffers that the node keeps for reuse, at least the window times the largest body. Raise it with those limits. A lower `memory_bytes` comes first";
     state_machine: StateMachineKind = StateMachineKind::KeyValue, "NAME", "Replicated state machine: `key-value`, `abci` for an application in another process, or `null`, which does nothing. Use `null` to measure ordering alone";
     abci: String = "tcp://127.0.0.1:26658".to_owned(), "URL", "Where the application of `state_machine = abci` listens: tcp://HOST:PORT or unix:///PATH";
     abci_snapshots: bool = true, "BOOL", "Put snapshots of the ABCI application into those of the node. Switch it off at all nodes if their applications make different bytes";

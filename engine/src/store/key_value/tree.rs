@@ -28,7 +28,6 @@ pub(super) struct Tree {
     patches: Patches,
 }
 
-#[expect(clippy::large_enum_variant, reason = "a box would add a cache miss")]
 enum Node {
     Leaf(Page<Bytes>),
     Branch(Page<Tree>),
