@@ -194,7 +194,8 @@ impl SubProtocols {
                 let trips = &mut self.round_trips;
                 trips.on_pong(from, number, turn.now);
                 transfer.round_trip = trips.to_quorum().unwrap_or(transfer.round_trip);
-                ordering.is_near = !trips.is_distant();
+                // The first pong shows no distance. A leader that took it for a LAN would time a round too short.
+                ordering.is_near = trips.to_quorum().is_some() && !trips.is_distant();
                 ordering.adjacent = trips.adjacent(turn.member.others());
                 if let Some(proposer) = &mut ordering.proposer {
                     proposer.on_round_trip(trips);
