@@ -18,7 +18,7 @@ pub enum MessageKind {
     Propose,
     /// A vote, from an acceptor to learners.
     Accepted,
-    /// What a learner has learned: to the leader at once, to others for several decrees at a time.
+    /// What a learner has learned: to the leader for each decree, to others for several decrees at a time.
     Ack,
     /// The answers of a learner to the client.
     Replies,
@@ -89,6 +89,8 @@ impl Trace {
         let mut cluster = InMemoryCluster::new(model, f, state_machine);
         let session = cluster.open();
         (0..3).for_each(|_| cluster.commit(session, operation, count));
+        // Votes carry the acknowledgements of the decree before, so that one must run in the same way.
+        cluster.record(session, operation, count);
         Trace::of(nodes, &cluster.record(session, operation, count))
     }
 
@@ -164,7 +166,7 @@ mod tests {
             let proposals = acceptors - 1;
             // Every acceptor sends to every learner, except to itself.
             let votes = acceptors * learners - learners;
-            // Learners acknowledge to the leader at once, to all others later, for many decrees.
+            // Learners acknowledge to the leader with their next vote, to all others later, for many decrees.
             let acks = learners - 1;
             assert_eq!(
                 MessageKind::ALL.map(|kind| trace.messages(kind).count()),
@@ -177,13 +179,14 @@ mod tests {
     }
 
     #[test]
-    fn a_party_sends_after_quorums_and_waits_for_no_acknowledgement() {
+    fn a_party_sends_after_quorums_and_acknowledges_with_its_vote() {
         let trace = record(1, 1);
-        let acks = trace
-            .turns
-            .iter()
-            .map(|turn| turn.after[MessageKind::Ack as usize]);
-        assert_eq!(acks.sum::<u32>(), 0);
+        for turn in &trace.turns {
+            let sends = |kind| turn.sends.iter().any(|one| one.kind == kind);
+            assert!(!sends(MessageKind::Ack) || sends(MessageKind::Accepted));
+            // Only the leader gets any.
+            assert!(turn.from == 0 || turn.after[MessageKind::Ack as usize] == 0);
+        }
         // The learner of node 1 needs five votes, and one of them is its own.
         let replies = |turn: &&Turn| {
             turn.sends
