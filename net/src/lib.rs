@@ -87,7 +87,7 @@ pub use sleeper::Sleeper;
 #[doc(hidden)]
 pub mod __private {
     pub use crate::pinning::spawn_thread;
-    pub use crate::pool::bounded::{pool_within, used_bytes, window_bytes};
+    pub use crate::pool::bounded::{pool_within, used_bytes};
     use crate::queue::{SendError, Sender};
 
     /// As [`Sender::send`], but it wakes the loop only if `must_wake` says so once the item is queued.

@@ -1,4 +1,6 @@
-//! Hints for the processor's caches. For the other crates of twostep only.
+//! Hints for the processor's caches, and a bound of a pool. For the other crates of twostep only.
+
+pub use super::bounded::window_bytes;
 
 /// The most bytes of one hint. The processor finds the rest of a longer run by itself.
 const BYTES_MAX: usize = 640;

@@ -27,7 +27,7 @@ pub(crate) const LATER_TUNABLES: &[LaterTunable] = &[
     LaterTunable {
         key: "memory_bytes",
         unit: "BYTES",
-        help: "Memory for all buffers, caches and queues of the node, without its state. 0 is 1 GiB, or half of the container's limit if that is less. Set it, to the same value at all nodes, if memory is short",
+        help: "Memory for all buffers, caches and queues of the node, without its state. 0 is 1 GiB, or half of the container's limit if that is less. If memory is short, set it to 128MiB or more, the same at all nodes",
         range: memory_budget::BYTES_MIN as u64..=1 << 44,
         field: |options| &mut options.memory_bytes,
     },

@@ -96,7 +96,7 @@ impl MemoryBudget {
 
 #[cfg(test)]
 mod tests {
-    use twostep_net::__private::window_bytes;
+    use twostep_net::pool::__private::window_bytes;
 
     use super::*;
 

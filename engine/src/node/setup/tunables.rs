@@ -229,7 +229,7 @@ impl NodeOptions {
         if self.pool_bytes < bodies {
             return Err(format!(
                 "pool_bytes = {} is below {bodies}, the {window} open decrees times the largest body of {body} bytes; \
-                 raise it, or make a cluster with a smaller window",
+                 raise it, or make a cluster with a smaller window. To save memory, set memory_bytes in its place",
                 self.pool_bytes
             ));
         }

@@ -36,7 +36,7 @@ pub(super) mod witness;
 
 use std::collections::BTreeMap;
 
-use twostep_net::__private::window_bytes;
+use twostep_net::pool::__private::window_bytes;
 
 pub(crate) use self::checkpointing::Checkpointing;
 pub(crate) use self::learning::Execution;
