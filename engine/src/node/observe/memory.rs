@@ -1,5 +1,6 @@
 //! The parts of a node's memory. They travel among the counters of its status, which can get no more fields.
 
+#[cfg(feature = "ops")]
 use super::status::NodeStatus;
 
 /// Bytes. `docs/memory.md` explains the parts.
@@ -12,7 +13,6 @@ pub(crate) struct MemoryStatus {
 }
 
 impl MemoryStatus {
-    pub const PREFIX: &str = "memory.";
     const BUDGET: &str = "memory.budget";
 
     pub fn counters(self) -> impl Iterator<Item = (&'static str, u64)> {
@@ -27,6 +27,11 @@ impl MemoryStatus {
             .into_iter()
             .map(|(name, bytes)| (name, bytes as u64))
     }
+}
+
+#[cfg(feature = "ops")]
+impl MemoryStatus {
+    pub const PREFIX: &str = "memory.";
 
     pub fn budget_of(status: &NodeStatus) -> Option<u64> {
         status.counters.get(Self::BUDGET).copied()
