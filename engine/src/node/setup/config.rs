@@ -49,6 +49,7 @@ pub struct NodeConfig {
     pub(crate) identity_path: Option<PathBuf>,
     /// None if the options are in no file.
     pub(crate) path: Option<PathBuf>,
+    #[cfg_attr(not(feature = "program"), allow(dead_code))]
     pub(crate) later: LaterOptions,
     pub(crate) memory: MemoryBudget,
     pub(crate) scrub: Arc<ScrubBudget>,
