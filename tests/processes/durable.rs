@@ -59,7 +59,7 @@ fn power_cut(testnet: &mut Testnet) -> Option<u64> {
             }
         });
         // Beside a busy disk, one command can take longer than the time below.
-        let mut answers = Vec::from_iter(answered.recv());
+        let mut answers: Vec<u64> = answered.iter().take(1).collect();
         thread::sleep(Duration::from_millis(700));
         (0..6).for_each(|node| testnet.kill(node));
         answers.extend(answered);
