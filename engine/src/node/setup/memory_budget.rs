@@ -10,7 +10,7 @@ use crate::configuration::Limits;
 const USUAL_BYTES: usize = 1 << 30;
 /// Below this, the parts that have no share would not fit.
 pub(super) const BYTES_MIN: usize = 128 << 20;
-/// The log keeps one old decree for so many bytes of the budget. The order on disk has the others.
+/// The node divides its budget by this to get the most decrees of its log. It reads older ones from disk.
 const BYTES_PER_OLD_DECREE: usize = 32 << 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

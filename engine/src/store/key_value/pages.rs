@@ -11,7 +11,7 @@ use super::tree::Tree;
 /// An image loads this many values before it needs them.
 const VALUES_AHEAD: usize = 6;
 
-/// A map with this many keys no longer fits the reach of a TLB with small pages.
+/// A map with this many keys exceeds the reach of a TLB with small pages.
 const LARGE_KEYS: usize = 1 << 16;
 
 static ON_LARGE: OnceLock<fn()> = OnceLock::new();

@@ -57,7 +57,7 @@ impl Ordering {
         }
     }
 
-    /// As leader: the decrees up to this one are no longer in flight.
+    /// As leader: only the decrees above this one are in flight.
     pub(super) fn landed(&self, member: &Member) -> Decree {
         self.progress(member)
             .max(self.learned_ahead_of_acks(member))
