@@ -76,7 +76,10 @@ fn what_lanes_cannot_do_is_named() {
     let refused = |more: &str, expected: &str| {
         run(testnet.node_command(0, more)).refused(expected);
     };
-    refused("--lanes 0", "lanes = 0: expected 1 to 64");
+    refused(
+        "--lanes 0",
+        "--lanes: lanes = 0: expected 1 to 64, or `auto`",
+    );
     refused(
         "--pin first",
         "expected cores such as 2 or 0,4-7, or `auto`, found \"first\"",

@@ -9,7 +9,9 @@ use crate::support::{Testnet, eventually, run, twostep};
 fn a_budget_that_is_too_small_is_refused_with_its_source() {
     let testnet = Testnet::new(4, "");
     run(testnet.node_command(0, "--memory-bytes 1MiB"))
-        .refused("--memory-bytes: expected 134217728 to");
+        .refused("--memory-bytes: expected 128MiB to 16TiB, found 1MiB");
+    run(testnet.node_command(0, "--memory-bytes much"))
+        .refused("--memory-bytes: expected a size such as");
 }
 
 #[test]
@@ -39,6 +41,7 @@ fn a_small_budget_spaces_large_bodies_and_the_order_stays_whole() {
     assert_eq!(lines.matches("operation_base64").count(), decrees.len());
     let counters = &testnet.status(0).unwrap()["counters"];
     assert_eq!(counters["memory.budget"], 128 << 20);
+    assert!(testnet.log(0).contains("the memory budget is 128 MiB"));
     assert!(counters["memory.used_buffers"].as_u64() > Some(APPENDS * 250_000));
 }
 

@@ -21,7 +21,7 @@ const SIGNATURE_AT: u64 = 140;
 fn a_wrong_option_of_the_scrub_is_refused_with_its_source() {
     let testnet = Testnet::new(4, "");
     run(testnet.node_command(0, "--scrub-bytes-per-s 0"))
-        .refused("--scrub-bytes-per-s: expected 65536 to");
+        .refused("--scrub-bytes-per-s: expected 64KiB to");
     let mut node = testnet.node_command(0, "");
     node.env("TWOSTEP_SCRUB_PERIOD_S", "500ms");
     run(node).refused("TWOSTEP_SCRUB_PERIOD_S: expected a multiple of 1s");

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use tracing::info;
 use twostep_net::{Reactor, Sleeper, Transport, queue};
 
 use super::host::hosted::Hosted;
@@ -164,6 +165,7 @@ impl NodeBuilder {
             &driver,
             &options,
         );
+        info!("the memory budget is {} MiB", config.memory.bytes >> 20);
         let work: Box<dyn FnOnce() -> Result<(), NodeError>> = if options.lanes == 1 {
             Box::new(move || single::run(host, reactors.remove(0)))
         } else {

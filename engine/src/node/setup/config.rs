@@ -49,7 +49,10 @@ pub struct NodeConfig {
     pub(crate) identity_path: Option<PathBuf>,
     /// None if the options are in no file.
     pub(crate) path: Option<PathBuf>,
-    #[cfg_attr(not(feature = "program"), allow(dead_code))]
+    #[cfg_attr(
+        not(feature = "program"),
+        allow(dead_code, reason = "only a reload reads it")
+    )]
     pub(crate) later: LaterOptions,
     pub(crate) memory: MemoryBudget,
     pub(crate) scrub: Arc<ScrubBudget>,
@@ -198,7 +201,7 @@ impl NodeConfig {
             .options
             .fitted(&cluster.configuration)
             .check(cluster.configuration.limits())
-            .map_err(|what| FileError::whole(path, what))?;
+            .map_err(|what| refusal(path, overrides, what))?;
         Ok(NodeConfig {
             folder: files.folder,
             node,
@@ -216,6 +219,18 @@ impl NodeConfig {
             epochs,
             clusters,
         })
+    }
+}
+
+/// Names the flag, variable or file that has set the option with whose key `what` begins.
+fn refusal(path: &Path, overrides: &[Override], what: String) -> ConfigError {
+    let key = what.split([' ', ':']).next();
+    match overrides.iter().rfind(|change| Some(change.key) == key) {
+        Some(change) => ConfigError::Setting {
+            source_name: change.source.clone(),
+            what,
+        },
+        None => FileError::whole(path, what).into(),
     }
 }
 

@@ -58,10 +58,22 @@ impl LaterTunable {
 
     /// The error says what was expected.
     pub fn set(&self, options: &mut LaterOptions, text: &str) -> Result<(), String> {
-        let value = u64::read(&units::plain(text, self.unit)?)?;
+        let is_size = self.unit == "BYTES";
+        let value = if is_size {
+            units::size(text)?
+        } else {
+            u64::read(&units::plain(text, self.unit)?)?
+        };
         if !self.range.contains(&value) && value != self.value(LaterOptions::default()) {
-            let (least, most) = (self.range.start(), self.range.end());
-            return Err(format!("expected {least} to {most}, found {value}"));
+            let show = |value: &u64| {
+                if is_size {
+                    units::size_text(*value)
+                } else {
+                    value.to_string()
+                }
+            };
+            let (least, most) = (show(self.range.start()), show(self.range.end()));
+            return Err(format!("expected {least} to {most}, found {text}"));
         }
         *(self.field)(options) = value;
         Ok(())

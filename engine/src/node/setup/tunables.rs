@@ -201,7 +201,7 @@ impl NodeOptions {
         within("log_decrees", self.log_decrees, window, 1 << 30)?;
         within("log_bytes", self.log_bytes, body, 1 << 44)?;
         within("spin_us", self.spin_us, 0, 10_000)?;
-        within("lanes", self.lane_count(), 1, LANES_MAX)?;
+        within("lanes", self.lane_count(), 1, LANES_MAX).map_err(|what| what + ", or `auto`")?;
         within(
             "journal_segment_bytes",
             self.journal_segment_bytes,

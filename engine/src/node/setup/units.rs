@@ -20,6 +20,13 @@ pub fn size<T: TryFrom<u64>>(text: &str) -> Result<T, String> {
     bytes.ok_or_else(|| format!("expected a size such as 4096, 10MB or 64MiB, found \"{text}\""))
 }
 
+/// Writes a number of bytes in the largest binary unit that divides it.
+pub(super) fn size_text(bytes: u64) -> String {
+    const UNITS: [&str; 5] = ["", "KiB", "MiB", "GiB", "TiB"];
+    let power = (bytes.max(1).trailing_zeros() as usize / 10).min(UNITS.len() - 1);
+    format!("{}{}", bytes >> (10 * power), UNITS[power])
+}
+
 /// The value of a tunable with this unit, as a bare number if it is a time or a size.
 pub(super) fn plain(text: &str, unit: &str) -> Result<String, String> {
     let unit = match unit {
