@@ -18,7 +18,7 @@ fn a_budget_that_is_too_small_is_refused_with_its_source() {
 fn a_small_budget_spaces_large_bodies_and_the_order_stays_whole() {
     const APPENDS: u64 = 4;
     let mut testnet = Testnet::new(4, "--order");
-    (0..4).for_each(|node| testnet.start(node, "--memory-bytes 128MiB"));
+    (0..4).for_each(|node| testnet.start(node, "--memory-bytes 128MiB --log-bytes 100MiB"));
     testnet.wait_ready();
     let client = testnet.client(0);
     let (_, port) = gateway_of(&mut testnet, &client, "--http-threads 3");
@@ -41,7 +41,12 @@ fn a_small_budget_spaces_large_bodies_and_the_order_stays_whole() {
     assert_eq!(lines.matches("operation_base64").count(), decrees.len());
     let counters = &testnet.status(0).unwrap()["counters"];
     assert_eq!(counters["memory.budget"], 128 << 20);
-    assert!(testnet.log(0).contains("the memory budget is 128 MiB"));
+    let log = testnet.log(0);
+    assert!(log.contains("the memory budget is 128 MiB"), "{log}");
+    assert!(
+        log.contains("log_bytes = 104857600 exceeds its share") && !log.contains("stream_bytes"),
+        "{log}"
+    );
     assert!(counters["memory.used_buffers"].as_u64() > Some(APPENDS * 250_000));
 }
 

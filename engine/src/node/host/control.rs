@@ -180,6 +180,7 @@ impl Host {
         };
         wanted.fitted(configuration).check(configuration.limits())?;
         let fitted = wanted.in_epoch(configuration, self.resources.memory);
+        wanted.log_unfit(configuration, self.resources.memory);
         self.resources.options = wanted;
         self.step(links, now, Input::Limits(fitted.leader_limits()));
         Ok(())

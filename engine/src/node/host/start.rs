@@ -109,7 +109,9 @@ impl Start {
             destroy_old_keys(config.identity_path.as_deref(), &config.identity);
         }
         let cluster = &config.cluster;
-        config.options.log_unfit(&cluster.configuration);
+        config
+            .options
+            .log_unfit(&cluster.configuration, config.memory);
         let mut options = config
             .options
             .in_epoch(&cluster.configuration, config.memory);

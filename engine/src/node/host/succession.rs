@@ -161,7 +161,7 @@ impl Host {
         let (configuration, resources) = (&cluster.configuration, &self.resources);
         let options = resources.options.in_epoch(configuration, resources.memory);
         if configuration.limits() != self.identification.cluster.configuration.limits() {
-            resources.options.log_unfit(configuration);
+            resources.options.log_unfit(configuration, resources.memory);
             self.pool = resources.memory.pool(&options, configuration.limits());
         }
         let abilities = Abilities {

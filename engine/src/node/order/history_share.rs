@@ -40,15 +40,18 @@ impl<L: Copy + Ord> LinkCharges<L> {
         }
     }
 
-    /// A link that takes nothing always gets a piece, so clients that do not read cannot starve the others.
+    /// A link always gets one piece at a time, also behind a few replies. So clients that do not read cannot
+    /// starve the others.
     pub fn admits(&self, link: L, queued_bytes: usize) -> bool {
         self.share.bytes.load(Relaxed) < self.share.bytes_max
-            || queued_bytes == 0 && self.open.get(&link).is_none_or(|open| *open == 0)
+            || queued_bytes < PIECE_BYTES_MAX && self.open.get(&link).is_none_or(|open| *open == 0)
     }
 
     pub fn on_question(&mut self, link: L, bytes: usize) {
-        *self.open.entry(link).or_default() += bytes;
-        self.charge(self.charged + bytes);
+        if bytes > 0 {
+            *self.open.entry(link).or_default() += bytes;
+            self.charge(self.charged + bytes);
+        }
     }
 
     pub fn on_answer(&mut self, link: L, bytes: usize) {
@@ -101,12 +104,15 @@ mod tests {
         }
         (0..2).for_each(|_| stalled.on_answer('s', PIECE_BYTES_MAX));
         stalled.recount(|_| 2 * PIECE_BYTES_MAX);
-        assert!(!stalled.admits('s', 1) && other.admits('o', 0));
+        assert!(!stalled.admits('s', PIECE_BYTES_MAX) && other.admits('o', 100));
         other.on_question('o', PIECE_BYTES_MAX);
         assert!(!other.admits('o', 0));
         stalled.recount(|_| 0);
         assert!(other.admits('o', 0));
         drop(other);
+        // A link that asks for no history pays nothing for its other traffic.
+        stalled.on_question('s', 0);
+        stalled.recount(|_| PIECE_BYTES_MAX);
         assert_eq!(share.bytes.load(Relaxed), 0);
     }
 }

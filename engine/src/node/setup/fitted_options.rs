@@ -43,14 +43,21 @@ impl NodeOptions {
         }
     }
 
-    /// Logs the options that do not fit the limits of an epoch.
-    pub(crate) fn log_unfit(&self, configuration: &Configuration) {
+    /// Logs the options that do not fit the limits of an epoch, and the chosen ones that the budget lowers.
+    pub(crate) fn log_unfit(&self, configuration: &Configuration, memory: MemoryBudget) {
         let (fitted, epoch) = (self.fitted(configuration), configuration.epoch());
+        let lowered = self.in_epoch(configuration, memory);
         for tunable in TUNABLES {
             let (key, wanted, used) = (tunable.key, (tunable.show)(self), (tunable.show)(&fitted));
             if wanted != used {
                 warn!(
                     "{key} = {wanted} does not fit the limits of epoch {epoch}: this node uses {used}; write that into its config.toml"
+                );
+            }
+            let share = (tunable.show)(&lowered);
+            if share != used && wanted != tunable.default_text() {
+                warn!(
+                    "{key} = {wanted} exceeds its share of the memory budget: this node uses {share}; lower it, or raise memory_bytes"
                 );
             }
         }
