@@ -3,11 +3,12 @@
 //! A client that signs each small bundle makes each node check one signature for each decree. With
 //! tables, that takes 64 additions in place of 253 doublings and about 70 additions.
 //!
-//! *Cost.* A table has 640 KiB, and takes as long as about 20 checks. A process has at most nine. All
-//! inputs are public, so the time may depend on them.
+//! *Cost.* A table has 640 KiB, and takes as long as about 20 checks. All nodes would pause for that at the
+//! same decree, so each check adds only one row. A process has at most nine tables. All inputs are public,
+//! so the time may depend on them.
 
 use std::iter::successors;
-use std::sync::{Arc, LazyLock, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use curve25519_dalek::constants::ED25519_BASEPOINT_POINT;
 use curve25519_dalek::edwards::EdwardsPoint;
@@ -21,7 +22,7 @@ const KEYS_MAX: usize = 8;
 /// A key gets its table at this score. So no sequence of keys makes tables cost more than a third.
 const SCORE_MAX: u32 = 64;
 
-static OF_BASEPOINT: LazyLock<Multiples> = LazyLock::new(|| Multiples::of(ED25519_BASEPOINT_POINT));
+static OF_BASEPOINT: Multiples = Multiples([const { OnceLock::new() }; DIGITS]);
 static FREQUENT: Mutex<FrequentKeys> = Mutex::new(FrequentKeys(Vec::new()));
 
 /// Returns s·B − k·A for the basepoint B and the key A.
@@ -32,26 +33,36 @@ pub(crate) fn difference(s: &Scalar, k: &Scalar, key: &VerifyingKey) -> EdwardsP
         .count(key.as_bytes());
     let minus_a = -key.to_edwards();
     match table {
-        Some(table) => {
-            OF_BASEPOINT.times(s) + table.get_or_init(|| Multiples::of(minus_a)).times(k)
+        Some(table) if OF_BASEPOINT.grow(&ED25519_BASEPOINT_POINT) && table.grow(&minus_a) => {
+            OF_BASEPOINT.times(s) + table.times(k)
         }
-        None => EdwardsPoint::vartime_double_scalar_mul_basepoint(k, &minus_a, s),
+        _ => EdwardsPoint::vartime_double_scalar_mul_basepoint(k, &minus_a, s),
     }
 }
 
-/// Row i has the multiples of 256^i times the point, from 0 to `DIGIT_MAX`.
-struct Multiples(Vec<EdwardsPoint>);
+/// Row i has the multiples of 256^i times the point, from 0 to `DIGIT_MAX`. Rows are made in their order.
+#[derive(Default)]
+struct Multiples([OnceLock<Vec<EdwardsPoint>>; DIGITS]);
 
 impl Multiples {
-    fn of(mut unit: EdwardsPoint) -> Multiples {
-        let mut points = Vec::with_capacity(DIGITS * (DIGIT_MAX + 1));
-        for _ in 0..DIGITS {
-            let row = successors(Some(EdwardsPoint::default()), |sum| Some(sum + unit));
-            points.extend(row.take(DIGIT_MAX + 1));
-            let half = points[points.len() - 1];
-            unit = half + half;
-        }
-        Multiples(points)
+    /// Adds the next row. Returns true if the table was complete already.
+    fn grow(&self, point: &EdwardsPoint) -> bool {
+        let Some(next) = self.0.iter().position(|row| row.get().is_none()) else {
+            return true;
+        };
+        self.0[next].get_or_init(|| {
+            let half = next.checked_sub(1).map(|last| self.row(last)[DIGIT_MAX]);
+            let unit = half.map_or(*point, |half| half + half);
+            let sums = successors(Some(EdwardsPoint::default()), |sum| Some(sum + unit));
+            let mut row = Vec::with_capacity(DIGIT_MAX + 1);
+            row.extend(sums.take(DIGIT_MAX + 1));
+            row
+        });
+        false
+    }
+
+    fn row(&self, number: usize) -> &[EdwardsPoint] {
+        self.0[number].get().expect("the row was made")
     }
 
     fn times(&self, scalar: &Scalar) -> EdwardsPoint {
@@ -61,7 +72,7 @@ impl Multiples {
             let digit = usize::from(scalar.as_bytes()[row]) + usize::from(carry);
             carry = digit > DIGIT_MAX;
             let magnitude = digit.min(2 * DIGIT_MAX - digit);
-            (carry, self.0[row * (DIGIT_MAX + 1) + magnitude])
+            (carry, self.row(row)[magnitude])
         });
         assert!(!carry, "a scalar is below 2^253");
         let mut sum = EdwardsPoint::default();
@@ -78,12 +89,12 @@ struct FrequentKeys(Vec<Candidate>);
 struct Candidate {
     key: [u8; 32],
     score: u32,
-    table: Option<Arc<OnceLock<Multiples>>>,
+    table: Option<Arc<Multiples>>,
 }
 
 impl FrequentKeys {
     /// Counts a check. Returns the place of the key's table, if the key has earned one.
-    fn count(&mut self, key: &[u8; 32]) -> Option<Arc<OnceLock<Multiples>>> {
+    fn count(&mut self, key: &[u8; 32]) -> Option<Arc<Multiples>> {
         if let Some(known) = self.0.iter_mut().find(|known| known.key == *key) {
             known.score = SCORE_MAX.min(known.score + 1);
             if known.score == SCORE_MAX {
@@ -114,7 +125,9 @@ mod tests {
     #[test]
     fn a_table_multiplies_as_the_library_does_also_with_torsion_and_long_carries() {
         let point = ED25519_BASEPOINT_POINT * Scalar::from(7_u8) + EIGHT_TORSION[1];
-        let table = Multiples::of(point);
+        let table = Multiples::default();
+        (0..DIGITS).for_each(|_| assert!(!table.grow(&point)));
+        assert!(table.grow(&point));
         for byte in 0..=u8::MAX {
             let mut repeated = [byte; 32];
             repeated[31] &= 0x0f;
