@@ -44,6 +44,7 @@ pub mod fault;
 mod flow;
 mod fragments;
 mod hello;
+mod huge_pages;
 mod large_packet;
 pub mod link;
 pub mod mio;
@@ -89,6 +90,11 @@ pub mod __private {
     pub use crate::pinning::spawn_thread;
     pub use crate::pool::bounded::{pool_within, used_bytes};
     use crate::queue::{SendError, Sender};
+
+    /// Which memory gets transparent huge pages.
+    pub mod huge_pages {
+        pub use crate::huge_pages::{allow_everywhere, make_contiguous, restrict};
+    }
 
     /// As [`Sender::send`], but it wakes the loop only if `must_wake` says so once the item is queued.
     pub fn send_waking_if<T>(

@@ -168,11 +168,13 @@ fn main() -> ExitCode {
         }
         _ => ExitCode::FAILURE,
     };
-    if !matches!(
-        what,
-        What::Recipe(_) | What::LockKeeper(_) | What::Passive(_)
-    ) {
-        allocator::keep_huge_pages_for_large_store();
+    match what {
+        // The programs of users would inherit the restriction.
+        What::Recipe(_) | What::LockKeeper(_) | What::Passive(_) => {}
+        // Simulated time has no tail.
+        #[cfg(feature = "lab")]
+        What::Sim(_) => {}
+        _ => allocator::restrict_huge_pages(),
     }
     let result = match what {
         #[cfg(feature = "lab")]

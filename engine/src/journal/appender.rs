@@ -122,7 +122,7 @@ impl Appender {
         let first = segment::create(&*folder, shape.owner, 1, length)?;
         let mut appender = Appender {
             kept: VecDeque::new(),
-            pages: Pages::default(),
+            pages: Pages::behind(0),
             lacks_front: false,
             lent_bytes: 0,
             written_to: 0,

@@ -9,12 +9,14 @@
 
 use std::ops::Range;
 
+use twostep_net::__private::huge_pages;
+
 use crate::disk::uncached::{PAGE_BYTES, padding};
 
 /// The buffer shrinks to this size after a large group. Bytes.
 const KEPT_BYTES: usize = 4 << 20;
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Pages {
     /// New entries are appended here.
     pub buffer: Vec<u8>,
@@ -25,8 +27,10 @@ pub(super) struct Pages {
 impl Pages {
     /// For entries that begin `front_bytes` into a page. The caller fills [`front`](Self::front).
     pub fn behind(front_bytes: usize) -> Pages {
+        let mut buffer = vec![0; front_bytes];
+        huge_pages::make_contiguous(&mut buffer, KEPT_BYTES);
         Pages {
-            buffer: vec![0; front_bytes],
+            buffer,
             front: 0..front_bytes,
         }
     }
@@ -67,7 +71,10 @@ impl Pages {
         self.buffer.copy_within(end - kept..end, start);
         self.front.end = start + kept;
         self.buffer.truncate(self.front.end);
-        self.buffer.shrink_to(KEPT_BYTES);
+        if self.buffer.capacity() > KEPT_BYTES {
+            self.buffer.shrink_to(KEPT_BYTES);
+            huge_pages::make_contiguous(&mut self.buffer, KEPT_BYTES);
+        }
     }
 
     /// The next entries begin a page.
