@@ -32,6 +32,8 @@ use crate::order::messages::Content;
 pub use crate::platform::{Entered, Next, Platform, Task, enter, wall_clock};
 pub use crate::proof::write::{ProofForm, write_proof};
 #[cfg(feature = "store")]
+pub use crate::store::key_value::pages::on_large_store;
+#[cfg(feature = "store")]
 pub use crate::store::recipes::watch::Watched;
 use crate::types::NodeId;
 use crate::{Mirror, StateMachine};

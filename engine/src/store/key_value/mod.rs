@@ -38,7 +38,7 @@ mod living;
 mod look_ahead;
 mod map;
 mod page;
-mod pages;
+pub(crate) mod pages;
 mod patches;
 mod steps;
 pub mod transaction;

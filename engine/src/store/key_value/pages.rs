@@ -2,9 +2,7 @@
 
 use std::fmt;
 use std::io;
-use std::sync::Arc;
-
-use twostep_net::__private::huge_pages;
+use std::sync::{Arc, OnceLock};
 
 use super::bytes::Bytes;
 use super::image::{Entries, entry_bytes};
@@ -15,6 +13,13 @@ const VALUES_AHEAD: usize = 6;
 
 /// A map with this many keys exceeds the reach of a TLB with small pages.
 const LARGE_KEYS: usize = 1 << 16;
+
+static ON_LARGE: OnceLock<fn()> = OnceLock::new();
+
+/// Calls `notify` whenever a store in the memory of this process becomes large. Only the first one counts.
+pub fn on_large_store(notify: fn()) {
+    let _ = ON_LARGE.set(notify);
+}
 
 #[derive(Clone, Default)]
 pub(super) struct Pages {
@@ -119,8 +124,10 @@ impl Pages {
         });
         if tree.len() > keys {
             *bytes += entry_bytes(key, 0);
-            if keys == LARGE_KEYS {
-                huge_pages::allow_everywhere();
+            if keys == LARGE_KEYS
+                && let Some(notify) = ON_LARGE.get()
+            {
+                notify();
             }
         }
     }
