@@ -83,7 +83,8 @@ def shrink_decrees(cluster: Cluster) -> None:
     """Bodies of 4 KiB make thousands of decrees a second. No command makes such a cluster, so all keys join an edited one."""
     file = cluster.path / "small.toml"
     text = (cluster.path / "node-0/cluster.toml").read_text()
-    for limit, size in ("body_bytes_max", 4096), ("request_bytes_max", 1024):
+    # With such bodies a snapshot holds only 500 kB, and each session that a load leaves behind takes 2 kB.
+    for limit, size in ("body_bytes_max", 4096), ("request_bytes_max", 1024), ("sessions_per_client_max", 64):
         text = re.sub(rf"(?m)^{limit} = .*", f"{limit} = {size}", text)
     file.write_text(text)
     folders = [old.parent for old in cluster.path.glob("*/cluster.toml")]
@@ -121,6 +122,7 @@ def soak(decrees: int) -> None:
             assert follower.returncode < 0
             append(cluster, "--pipeline 1 --for 100ms")
             append(cluster, "--op-bytes 400 --for 8s", way="--order")
+            assert "the state is too large" not in cluster.log("node-0")
             quarters[4 * done // decrees].append([holdings(cluster, node) for node in NODES])
             print(done, quarters[4 * done // decrees][-1][1], flush=True)
     risen = []
