@@ -114,8 +114,8 @@ def soak(decrees: int) -> None:
         cluster.run("twostep cluster set retention=256MiB --cluster admin-0 --yes")
         quarters: list[list[list[dict[str, float]]]] = [[], [], [], []]
         while (done := status(cluster, 0)["executed"]) < decrees:
-            # This one is killed, and the others say goodbye.
-            reading = "twostep client follow --cluster client-2 --from oldest".split()
+            # This one is killed, and the others say goodbye. It begins on disk, where the retention cannot overtake it.
+            reading = f"twostep client follow --cluster client-2 --from {max(1, done - 30_000)}".split()
             with subprocess.Popen(reading, cwd=cluster.path, stdout=subprocess.DEVNULL) as follower:
                 time.sleep(0.3)
                 follower.kill()
