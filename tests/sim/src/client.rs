@@ -16,7 +16,7 @@ pub(crate) mod retaining;
 mod storing;
 mod visiting;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -99,8 +99,10 @@ pub struct SimClient {
     pub asked: u64,
     /// A request of an admin that waits for a session.
     change: Option<Vec<u8>>,
-    /// Those that were sent, by token.
-    changes: BTreeMap<u64, Vec<u8>>,
+    /// The tokens of those that were sent.
+    changes: BTreeSet<u64>,
+    /// Only this one is repeated, since the admin has seen the others in the order.
+    last_change: Option<Vec<u8>>,
     cluster: Cluster,
     fx: Collector,
 }
@@ -267,7 +269,8 @@ impl SimClient {
             busy: true,
             asked: 0,
             change: None,
-            changes: BTreeMap::new(),
+            changes: BTreeSet::new(),
+            last_change: None,
             cluster: Cluster::new(configuration, &[]),
             fx: Collector {
                 pool: pool.clone(),
@@ -316,6 +319,11 @@ impl SimClient {
     /// Sends a request of an admin at its next turn.
     pub fn administer(&mut self, request: Vec<u8>) {
         self.change = Some(request);
+    }
+
+    /// The number of a change lets it count once.
+    fn repeat_change(&mut self) {
+        self.change = self.change.take().or_else(|| self.last_change.clone());
     }
 
     /// A node shows that the epoch has ended.
@@ -426,7 +434,8 @@ impl SimClient {
             self.token += 1;
             let called = self.core.administer(handle, &request, self.token, now);
             called.expect("there is room");
-            self.changes.insert(self.token, request);
+            self.changes.insert(self.token);
+            self.last_change = Some(request);
             self.sessions.get_mut(&handle).expect("it is open").newest = Some(self.token);
         }
         for handle in handles {
@@ -612,11 +621,10 @@ impl SimClient {
                 {
                     self.end_retention_call(session, end);
                 }
-                End::Call { token, end } if self.changes.contains_key(&token) => {
-                    let request = self.changes.remove(&token);
+                End::Call { token, end } if self.changes.contains(&token) => {
+                    self.changes.remove(&token);
                     if !matches!(end, call_history::End::Committed { .. }) {
-                        // Its number lets it count once.
-                        self.change = self.change.take().or(request);
+                        self.repeat_change();
                     }
                 }
                 End::Call { token, end } => {

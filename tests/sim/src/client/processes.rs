@@ -106,8 +106,9 @@ impl SimClient {
         }
         let (configuration, seed) = (&self.fx.configuration, self.random.word());
         self.core = new_core(configuration, &load, self.place, &self.identity, seed);
-        let unanswered = std::mem::take(&mut self.changes).into_values().next_back();
-        self.change = self.change.take().or(unanswered);
+        if !std::mem::take(&mut self.changes).is_empty() {
+            self.repeat_change();
+        }
         if let Some(numbers) = &mut self.fx.old_numbers {
             // Other clients keep their links, so they must ignore the answers to their last run.
             *numbers = OldNumbers::default();

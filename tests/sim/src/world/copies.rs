@@ -3,6 +3,7 @@
 //! Operators wait for the repair before they take a copy away. The faults of a scenario do not, so they
 //! may forfeit a decree.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -185,7 +186,7 @@ impl World<'_> {
             }
             self.reached.note("decree lost beyond the promise");
         }
-        let mut notes = Vec::new();
+        let mut notes = BTreeMap::new();
         for node in self.live_learners().iter() {
             self.read_copy(node, &mut notes)?;
             self.check_served(node)?;
@@ -226,20 +227,14 @@ impl World<'_> {
     }
 
     /// Reads all that a learner claims to have, and compares it with the order and with the `notes` of
-    /// other learners.
+    /// other learners. A learner that executes again after a divergence serves more than it claims.
     pub(super) fn read_copy(
         &self,
         node: NodeId,
-        notes: &mut Vec<Option<Note>>,
+        notes: &mut BTreeMap<u64, Note>,
     ) -> Result<(), Finding> {
         let (holdings, id) = (self.nodes[node].holdings(), node.0);
         let mut next = holdings.floor.max(1);
-        notes.resize(
-            notes
-                .len()
-                .max(usize::try_from(holdings.end).expect("few decrees")),
-            None,
-        );
         let saved = self.nodes[node]
             .host
             .as_ref()
@@ -254,8 +249,7 @@ impl World<'_> {
             };
             next = first + decrees.len() as u64;
             for (decree, one) in (first..).zip(decrees) {
-                let known = notes[usize::try_from(decree).expect("few decrees")]
-                    .get_or_insert_with(|| one.note.clone());
+                let known = notes.entry(decree).or_insert_with(|| one.note.clone());
                 if *known != one.note || !self.order.has(Decree(decree), one.batch.value()) {
                     return found(
                         Property::Order,

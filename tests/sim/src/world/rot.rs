@@ -2,6 +2,7 @@
 
 mod sector;
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use twostep_engine::__private::FileSystem;
@@ -187,7 +188,7 @@ impl World<'_> {
             );
         }
         if self.live_learners().contains(node) {
-            self.read_copy(node, &mut Vec::new())?;
+            self.read_copy(node, &mut BTreeMap::new())?;
         }
         Ok(())
     }
