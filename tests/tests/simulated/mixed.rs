@@ -568,13 +568,11 @@ fn new_learners_of_version_1_lose_power_before_they_have_saved_any_order() {
 }
 
 #[test]
-#[ignore = "slow"]
 fn the_admin_repeats_the_newer_of_two_unanswered_changes() {
     is_clean_and_reaches(270_102_448, "client revoked");
 }
 
 #[test]
-#[ignore = "slow"]
 fn the_copy_of_a_diverged_learner_is_judged_while_it_executes_again() {
     is_clean_and_reaches(270_102_506, "snapshot installed");
 }
