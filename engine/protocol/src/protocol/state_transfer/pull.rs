@@ -1,7 +1,7 @@
 //! When a learner with a gap asks for what it lacks.
 //!
 //! ```text
-//!  pull, a range ──► values ──► fetch ──► bodies, executed ──► rest ──► pull, the next range …     while it is ranges behind
+//!  pull, a range ──► values ──► fetch ──► bodies, executed ──► rest ──► pull, the next range …     while it is far behind
 //!  pull          ──► values ──► fetch ──► bodies, executed ──► pull …                              at the end
 //! ```
 //!
@@ -22,6 +22,10 @@ pub const PULL_MAX: u64 = 256;
 
 /// The longest rest after a range, as a multiple of the time that the range took.
 pub const REST_MAX: u32 = 3;
+
+/// It takes this many last ranges without a rest. That slows the others only briefly, whereas each rest
+/// adds to what they must send.
+const LAST_RANGES: u64 = 4;
 
 /// How much faster the others may order while this learner rests.
 const FASTER: u32 = 2;
@@ -70,7 +74,7 @@ impl Pull {
     }
 
     fn rest(&self, now: Time, known: Decree, behind: u64) -> Duration {
-        if behind <= self.range || self.times > 1 {
+        if behind <= LAST_RANGES * self.range || self.times > 1 {
             return Duration::ZERO;
         }
         let short = |decrees: u64| u32::try_from(decrees).unwrap_or(u32::MAX);
@@ -124,7 +128,7 @@ mod tests {
 
     #[test]
     fn it_does_not_rest_if_nearly_there_or_not_answered_at_once() {
-        for (known, times, what) in [(512, 1, "nearly there"), (9_000, 2, "asked twice")] {
+        for (known, times, what) in [(1_280, 1, "nearly there"), (9_000, 2, "asked twice")] {
             let (known, learned) = (Decree(known), Decree(0));
             let mut pull = Pull::default();
             for _ in 0..times {
