@@ -4,6 +4,7 @@
 //! session or one that all sessions share, so that the checkers can tell each effect from all
 //! others. Besides, it reads these counters without an order.
 
+mod administering;
 mod collector;
 mod gullible;
 mod last_reads;
@@ -316,16 +317,6 @@ impl SimClient {
         self.cluster.configuration.epoch().0 as usize
     }
 
-    /// Sends a request of an admin at its next turn.
-    pub fn administer(&mut self, request: Vec<u8>) {
-        self.change = Some(request);
-    }
-
-    /// The number of a change lets it count once.
-    fn repeat_change(&mut self) {
-        self.change = self.change.take().or_else(|| self.last_change.clone());
-    }
-
     /// A node shows that the epoch has ended.
     fn follow(&mut self, now: Time, birth: &Birth) {
         let Some(next) = self.cluster.succeed(birth).filter(|_| !self.is_byzantine()) else {
@@ -427,17 +418,7 @@ impl SimClient {
             self.sessions.insert(session, entry);
         }
         let handles: Vec<SessionHandle> = self.sessions.keys().copied().collect();
-        let ready = |handle: &&SessionHandle| self.can_call(**handle, &self.sessions[*handle]);
-        if let Some(handle) = handles.iter().find(ready).copied()
-            && let Some(request) = self.change.take()
-        {
-            self.token += 1;
-            let called = self.core.administer(handle, &request, self.token, now);
-            called.expect("there is room");
-            self.changes.insert(self.token);
-            self.last_change = Some(request);
-            self.sessions.get_mut(&handle).expect("it is open").newest = Some(self.token);
-        }
+        self.send_change(&handles, now);
         for handle in handles {
             self.send_retention_call(handle, now);
             while self.can_call(handle, &self.sessions[&handle])
@@ -622,10 +603,7 @@ impl SimClient {
                     self.end_retention_call(session, end);
                 }
                 End::Call { token, end } if self.changes.contains(&token) => {
-                    self.changes.remove(&token);
-                    if !matches!(end, call_history::End::Committed { .. }) {
-                        self.repeat_change();
-                    }
+                    self.end_change(token, &end);
                 }
                 End::Call { token, end } => {
                     let call = self.finish(session, token, &end, now);
