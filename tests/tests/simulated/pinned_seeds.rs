@@ -189,8 +189,8 @@ fn a_node_without_its_disk_rejoins_after_its_first_peers_have_died_or_left() {
 
 #[test]
 #[ignore = "slow"]
-fn new_learners_of_version_1_lose_power_before_they_have_saved_any_order() {
-    is_clean_and_reaches(742_339_511, "order of version 1 not kept");
+fn the_order_of_version_1_need_not_be_on_disk() {
+    is_clean_and_reaches(270_120_236, "order of version 1 not kept");
 }
 
 #[test]

@@ -193,7 +193,7 @@ impl World<'_> {
         }
         self.reached.note_times(
             "order of version 1 not kept",
-            (self.stored_from() > 1).into(),
+            (self.stored_from() > self.kept_by_all_from()).into(),
         );
         self.reached.note_times(
             "order removed by retention",
