@@ -215,6 +215,9 @@ impl Mutant {
         };
         let mut scenario = Scenario::draw(&options, seed);
         scenario.clients.gullible = self.gullible;
+        if self.tentative {
+            scenario.favour_tentative_answers();
+        }
         if self.reads {
             scenario.clients.read_per_mille = 900;
             // Some learners are far ahead of others.

@@ -69,17 +69,21 @@ impl Scenario {
         self.byzantine_nodes.iter().any(|one| one.node == NodeId(0))
     }
 
-    /// The first leader, which lies, becomes the only liar and plays this strategy on calm links.
-    pub(super) fn mislead_learners(&mut self, strategy: &'static str) {
-        self.keep_liars(|node| node == NodeId(0));
-        self.byzantine_nodes[0].strategies = vec![strategy];
-        self.byzantine_clients.clear();
-        // On even links, tentative answers arrive before the final ones.
+    /// With even links and quick nodes, tentative answers arrive before the final ones.
+    pub(crate) fn favour_tentative_answers(&mut self) {
         self.links.delay_min_ns = self.links.delay_max_ns * 9 / 10;
         self.syncs.delay_max_ns /= 16;
         self.execution_max_ns /= 16;
         self.links.loss_per_mille = 0;
         self.links.late_per_mille = 0;
+    }
+
+    /// The first leader, which lies, becomes the only liar and plays this strategy on calm links.
+    pub(super) fn mislead_learners(&mut self, strategy: &'static str) {
+        self.keep_liars(|node| node == NodeId(0));
+        self.byzantine_nodes[0].strategies = vec![strategy];
+        self.byzantine_clients.clear();
+        self.favour_tentative_answers();
         // The other faults wait, because most of them would cost the liar its lead.
         for fault in &mut self.faults {
             fault.at += OPERATIONS_MIN;
