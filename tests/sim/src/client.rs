@@ -102,7 +102,7 @@ pub struct SimClient {
     change: Option<Vec<u8>>,
     /// The tokens of those that were sent.
     changes: BTreeSet<u64>,
-    /// Only this one is repeated, since the admin has seen the others in the order.
+    /// The newest sent request. Only it is repeated, since the admin has seen the others in the order.
     last_change: Option<Vec<u8>>,
     cluster: Cluster,
     fx: Collector,

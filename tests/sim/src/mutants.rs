@@ -57,7 +57,7 @@ pub struct Mutant {
     cut_leader: bool,
     disks: DiskFaults,
     model: Option<FaultModel>,
-    /// Whether the cluster executes tentatively.
+    /// Whether the cluster executes tentatively, on links that favour those answers.
     tentative: bool,
     gullible: Gullible,
     /// Whether clients read much.

@@ -1,4 +1,4 @@
-//! The requests of an admin or a new node. The newest one is repeated until it has committed.
+//! The requests of an admin or a new node. After any failure, the newest one is sent again.
 
 use twostep_engine::client::{SessionHandle, call_history};
 use twostep_engine::types::Time;
@@ -11,7 +11,7 @@ impl SimClient {
         self.change = Some(request);
     }
 
-    /// The number of a change lets it count once.
+    /// The nodes apply a repeated change once, because it has a number.
     pub(super) fn repeat_change(&mut self) {
         self.change = self.change.take().or_else(|| self.last_change.clone());
     }

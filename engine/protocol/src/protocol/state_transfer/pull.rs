@@ -23,7 +23,7 @@ pub const PULL_MAX: u64 = 256;
 /// The longest rest after a range, as a multiple of the time that the range took.
 pub const REST_MAX: u32 = 3;
 
-/// It takes this many last ranges without a rest. That slows the others only briefly, whereas each rest
+/// A learner takes this many last ranges without a rest. That slows the others only briefly, whereas each rest
 /// adds to what they must send.
 const LAST_RANGES: u64 = 4;
 
@@ -128,14 +128,14 @@ mod tests {
 
     #[test]
     fn it_does_not_rest_if_nearly_there_or_not_answered_at_once() {
-        for (known, times, what) in [(1_280, 1, "nearly there"), (9_000, 2, "asked twice")] {
+        for (known, times, rests) in [(1_280, 1, false), (1_281, 1, true), (9_000, 2, false)] {
             let (known, learned) = (Decree(known), Decree(0));
             let mut pull = Pull::default();
             for _ in 0..times {
                 pull.ask(Time(0), known, learned, PULL_MAX, Duration::from_secs(1));
             }
             pull.ask_on(Time(100 * MS), known, learned.plus(PULL_MAX));
-            assert_eq!(pull.at, Some(Time(100 * MS)), "{what}");
+            assert_eq!(pull.at.unwrap() > Time(100 * MS), rests, "{known:?}");
         }
     }
 }
