@@ -43,7 +43,7 @@ fn a_learner_without_decrees_lowers_no_floor() {
     is_clean_and_reaches(55_007_404, "order removed by retention");
 }
 
-/// The order had mended its side of a shared file, and the status called the journal sound, too.
+/// A node repaired the order in a file that its journal shares. Its status then hid the damage in the journal.
 #[test]
 #[ignore = "slow"]
 fn damage_in_a_shared_file_counts_until_the_journal_is_scrubbed() {
