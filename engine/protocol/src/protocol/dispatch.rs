@@ -191,6 +191,7 @@ impl SubProtocols {
                 Ok(())
             }
             Message::Pong { number } => {
+                change.on_pong(from, number, turn);
                 let trips = &mut self.round_trips;
                 trips.on_pong(from, number, turn.now);
                 transfer.round_trip = trips.to_quorum().unwrap_or(transfer.round_trip);
@@ -240,6 +241,10 @@ impl SubProtocols {
             }
             Message::Dispute(voucher) => change.on_dispute(from, &voucher, ordering, turn),
             Message::Verdict(verdict) => change.on_verdict(from, verdict, turn),
+            Message::Submit {
+                retry: false,
+                bundle,
+            } => self.on_forwarded(from, bundle, turn),
             Message::Submit { bundle, .. } => {
                 let member = turn.member;
                 let passes = |bundle: &Bundle| self.gate.passes(bundle, member);

@@ -26,6 +26,7 @@
 pub mod client_auth;
 mod dispatch;
 pub mod dispersal;
+mod forwarding;
 pub(crate) mod gate;
 mod laggards;
 pub mod lost_disk;
@@ -61,6 +62,7 @@ use self::client_auth::ClientAuth;
 use self::client_auth::prechecked::{Horizon, Precheck, Prechecked};
 use self::client_auth::verifier::RequestVerifier;
 use self::dispersal::Dispersal;
+use self::forwarding::Forwarding;
 use self::gate::{Gate, GatePort};
 use self::member::Member;
 pub use self::ordering::DiskHistory;
@@ -126,6 +128,7 @@ struct SubProtocols {
     /// A host reaches a wrapped replica only by a shared reference.
     gate_port: RefCell<GatePort>,
     round_trips: RoundTrips,
+    forwarding: Forwarding,
     /// As leader: the bundles of this turn whose signatures it checks together.
     unchecked: Vec<Bundle>,
     catch_up_goal: CatchUpGoal,
@@ -177,6 +180,7 @@ impl Replica {
             gate_port: RefCell::default(),
             wake_at: None,
             round_trips: RoundTrips::new(&member),
+            forwarding: Forwarding::default(),
             unchecked: Vec::new(),
             catch_up_goal: CatchUpGoal::default(),
             status_at: Time(0),
@@ -354,6 +358,9 @@ impl SubProtocols {
                 self.ordering.answer_retry(found, turn);
             }
             Input::Settled { asker, names } if asker == turn.member.me => {
+                if self.on_forwarded_looked_up(names, turn) {
+                    return;
+                }
                 // A node trusts its own session table. Only a proposer asks, so this is not
                 // refused.
                 let _ = self.regency_change.on_settled(asker, names, 1);
@@ -503,6 +510,7 @@ impl SubProtocols {
         // What follows is for the regency that the node is in after a suspicion.
         self.work_off_agenda(turn);
         let (ordering, change) = (&mut self.ordering, &mut self.regency_change);
+        change.review_waiting(ordering, turn);
         change.ask_learners(ordering, turn);
         change.retransmit_waiting(ordering.regency, turn);
         change.ask_for_retries(turn);
@@ -620,8 +628,7 @@ impl SubProtocols {
             // The decree was delivered before the divergence was known. Its results are wrong.
             return;
         }
-        self.regency_change
-            .on_executed(decree, replies, &self.ordering, turn.now);
+        self.regency_change.on_replies(replies);
         if let Some((client, _)) = replies.groups().next()
             && let Some(number) = self.round_trips.ping_client(turn.now)
         {

@@ -132,10 +132,10 @@ impl SubProtocols {
             // Clients send retries to every node, so this is no mistake.
             Ok(())
         } else {
-            // The answer tells the client who leads.
-            Err(Refusal::NotLeader)
+            self.forward(&bundle, turn)
         };
-        if taken.is_err() {
+        // The answer also tells the client who leads.
+        if taken.is_err() || !leading && !retry {
             let message = Message::Busy {
                 regency,
                 retry_after_ms: BUSY_RETRY_MS,

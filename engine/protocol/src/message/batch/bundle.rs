@@ -107,10 +107,6 @@ impl<'a> BundleView<'a> {
         })
     }
 
-    pub(crate) fn encoded_len(&self) -> usize {
-        self.encoded.len()
-    }
-
     /// Appends the bundle without its authenticator. Its digest stays the same.
     pub fn write_bare(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.encoded[..4]);

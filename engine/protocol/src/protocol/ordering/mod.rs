@@ -217,6 +217,15 @@ impl Ordering {
         self.acks.reached_by(member.quorums().progress)
     }
 
+    /// How far a session table that this node asks has executed.
+    pub(crate) fn executed_or_progress(&self, member: &Member) -> Decree {
+        if self.answers_questions() {
+            self.execution.executed
+        } else {
+            self.progress(member)
+        }
+    }
+
     /// As the leader: no decree above this one is decided in its regency or below.
     pub fn highest_proposed(&self) -> Decree {
         let proposed = self.proposer.as_ref().map(Proposer::proposed);

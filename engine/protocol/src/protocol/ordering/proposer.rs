@@ -25,7 +25,7 @@ use crate::protocol::round_trips::RoundTrips;
 use crate::protocol::window::Window;
 use crate::timing::pacer::{BATCHES_MAX, Pacer, Room};
 use crate::timing::retransmission::{Earliest, Pace, Resend};
-use crate::types::{ClientId, Decree, Digest, Time, Timestamp, Value, earlier};
+use crate::types::{ClientId, Decree, Digest, Seq, SessionId, Time, Timestamp, Value, earlier};
 
 const SEEN_MAX: usize = 16_384;
 /// All copies that are retransmitted at once have no more bytes than the window, or than this.
@@ -63,7 +63,7 @@ pub struct Proposer {
     shards: ShardBenefit,
     /// When there will be room on the links.
     next_at: Option<Time>,
-    /// The digests of retries that it took in this regency.
+    /// The digests of retries and forwarded bundles that it took in this regency.
     seen: BTreeSet<Digest>,
 }
 
@@ -125,11 +125,54 @@ impl Proposer {
             return Ok(());
         }
         self.waiting.add(bundle, tracked, now, tuning)?;
+        self.note_taken(digest);
+        Ok(())
+    }
+
+    /// Takes a tracked retry in place of the waiting bundles that have no other requests.
+    pub(crate) fn replace_by(
+        &mut self,
+        retry: Bundle,
+        now: Time,
+        tuning: &Tuning,
+    ) -> Result<(), Refusal> {
+        let view = retry.view();
+        let names: BTreeSet<_> = view.requests().map(|one| (one.session, one.seq)).collect();
+        self.drop_waiting(view.client, |bundle| {
+            let view = bundle.view();
+            view.requests()
+                .all(|one| names.contains(&(one.session, one.seq)))
+        });
+        self.submit_once(retry, true, now, tuning)
+    }
+
+    /// Whether tracked retries go before the bundles of all clients.
+    pub(crate) fn put_retries_first(&mut self, are_first: bool) {
+        self.waiting.retries_first = are_first;
+    }
+
+    /// The decree by which it has proposed all of these requests, if it has done so above `above`.
+    pub(crate) fn proposed_in(
+        &self,
+        client: ClientId,
+        mut names: BTreeSet<(SessionId, Seq)>,
+        above: Decree,
+    ) -> Option<Decree> {
+        let mut open = self.proposals().filter(|(decree, _)| *decree > above);
+        open.find_map(|(decree, batch)| {
+            let own = batch.bundles().filter(|bundle| bundle.client == client);
+            for request in own.flat_map(|bundle| bundle.requests()) {
+                names.remove(&(request.session, request.seq));
+            }
+            names.is_empty().then_some(decree)
+        })
+    }
+
+    pub(crate) fn note_taken(&mut self, digest: Digest) {
         if self.seen.len() >= SEEN_MAX {
             self.seen.clear();
         }
         self.seen.insert(digest);
-        Ok(())
     }
 
     pub(crate) fn has_taken(&self, retry: &Digest) -> bool {

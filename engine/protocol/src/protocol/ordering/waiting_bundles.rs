@@ -6,6 +6,7 @@
 //! | a bundle arrives | it waits behind those of its client, if these take less room than is free |
 //! | a tracked retry arrives | the same, in a queue and a room of its own: the other proposers judge a leader by them |
 //! | a decree has room | the client that was served least, by cost, is next; its retries go first |
+//! | retries are urgent | they go before the bundles of all clients, the oldest first |
 //! | a client has its share in flight | it waits, except for tracked retries, until f+1 learners acknowledge some of it, and then as long again as that took, up to [`REST_MAX`] |
 //!
 //! The turns are those of start-time fair queueing: a client's place rises by the cost of each of
@@ -89,6 +90,7 @@ pub struct WaitingBundles {
     active: usize,
     /// When the newest bundle came from another client than the one before.
     shared_at: Option<Time>,
+    pub(super) retries_first: bool,
 }
 
 #[derive(Debug, Default)]
@@ -196,7 +198,7 @@ impl WaitingBundles {
         batch: &mut VecDeque<Waiting>,
     ) {
         let mut room = bytes_max;
-        while let Some(&(place, id)) = self.turns.first() {
+        while let Some((place, id)) = self.next_turn() {
             let client = self.clients.get_mut(&id).expect("it has a turn");
             let mut queues = client.queues.iter_mut().zip(&mut self.sizes);
             let next = queues.find(|(queue, _)| queue.size.bundles > 0);
@@ -216,16 +218,27 @@ impl WaitingBundles {
             client.in_flight += cost;
             client.place = place + cost as u64;
             client.has_turn = false;
-            self.served = place;
+            self.served = self.turns.first().map_or(place, |(first, _)| *first);
             self.in_flight.push_back(InFlight {
                 decree,
                 client: id,
                 cost,
                 since: now,
             });
-            self.turns.pop_first();
+            self.turns.remove(&(place, id));
             self.line_up(id, now);
         }
+    }
+
+    fn next_turn(&self) -> Option<(u64, ClientId)> {
+        if !self.retries_first || self.sizes[RETRIES].bundles == 0 {
+            return self.turns.first().copied();
+        }
+        let oldest = self.clients.iter().filter_map(|(id, client)| {
+            let retry = client.queues[RETRIES].waiting.front()?;
+            Some((retry.since, (client.place, *id)))
+        });
+        oldest.min().map(|(_, turn)| turn)
     }
 
     /// f+1 learners acknowledged everything up to `progress`.

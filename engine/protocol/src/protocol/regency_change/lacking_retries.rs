@@ -29,6 +29,9 @@ impl LackingRetries {
         let of_holder = || self.named.iter().filter(|one| one.holder == holder);
         let known = of_holder().any(|one| one.bundle == bundle);
         if !known && of_holder().count() < OF_EACH_MAX {
+            // A liar that names it again and again must not pass the other holders.
+            let same = self.named.iter().filter(|one| one.bundle == bundle);
+            let ask_at = same.map(|one| one.ask_at).fold(ask_at, Time::max);
             self.named.push(NamedRetry {
                 client,
                 bundle,
@@ -55,7 +58,7 @@ impl LackingRetries {
         mut ask: impl FnMut(NodeId, ClientId, Digest),
     ) {
         while let Some(place) = self.named.iter().position(|one| one.ask_at <= now) {
-            let due = self.named.swap_remove(place);
+            let due = self.named.remove(place);
             ask(due.holder, due.client, due.bundle);
             for other in &mut self.named {
                 if other.bundle == due.bundle {
@@ -79,6 +82,18 @@ mod tests {
             asked.push((holder.0, bundle.0[0]));
         });
         asked
+    }
+
+    #[test]
+    fn a_holder_that_never_answers_keeps_no_other_one_from_its_turn() {
+        let mut lacking = LackingRetries::default();
+        let holders = (0..=100).flat_map(|now| {
+            for holder in [3, 1].map(NodeId) {
+                lacking.add(CLIENT, Digest([7; 32]), holder, Time(now));
+            }
+            asked(&mut lacking, now)
+        });
+        assert_eq!(Vec::from_iter(holders), [(3, 7), (1, 7)]);
     }
 
     #[test]

@@ -15,7 +15,7 @@
 //! |---|---|
 //! | [`pacemaker`], `suspicion` | when a proposer suspects its leader, and how votes become a proof |
 //! | `open_votes` | the votes that a leader must not leave undecided |
-//! | `turn_around` | whether a leader that makes progress is too slow |
+//! | `turn_around`, `link_probe` | whether a leader that makes progress is too slow |
 //! | `hand_over` | a leader lets another proposer lead |
 //! | [`waiting_requests`], `retries` | the requests that a leader must not ignore |
 //! | this one | how a node enters a regency: its promise and its report |
@@ -30,11 +30,12 @@ mod hand_over;
 mod lacking_retries;
 mod leading;
 pub mod lease;
+mod link_probe;
 pub mod new_leader;
 mod open_votes;
 pub mod pacemaker;
 mod relay_counts;
-mod retries;
+pub(super) mod retries;
 mod suspicion;
 mod turn_around;
 mod unordered_retries;

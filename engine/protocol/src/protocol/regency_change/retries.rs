@@ -5,7 +5,7 @@
 //!                              │ keeps it among the waiting requests
 //!                              ├─ leads: orders it
 //!                              ├─ a regency is entered, and each T0: the leader gets it
-//!                              ├─ learns: asks its own session table whether it is settled
+//!                              ├─ learns: asks its own session table whether it is settled, and again each T0/4
 //!                              └─ does not learn, or lags: asks the learners every T0/4
 //! ```
 //!
@@ -25,10 +25,12 @@ use crate::protocol::ordering::proposer::Proposer;
 use crate::protocol::regency_change::RegencyChange;
 use crate::protocol::regency_change::waiting_requests::Added;
 use crate::protocol::turn::Turn;
-use crate::types::{ClientId, Decree, Digest, NodeId, NodeSet, Regency, Time};
+use crate::types::{ClientId, Decree, Digest, NodeId, NodeSet, Regency};
 
 /// A proposer that lacks a retry asks for it after this part of T0.
 const PATIENCE: u32 = 16;
+/// A proposer reminds the leader of this many bundles each T0/4.
+const REMINDERS_MAX: usize = 16;
 
 impl RegencyChange {
     /// A client retries a bundle. All proposers get it, so that no leader can censor it.
@@ -46,13 +48,8 @@ impl RegencyChange {
             turn.ask(Question::Retried(bundle.clone()));
         }
         let added = self.add(&bundle, turn.member.me, ordering, turn);
-        if added.relayer && self.may_relay(&bundle, turn) {
-            let suspicion = self.suspicion.as_ref();
-            let held = suspicion.map(|one| one.waiting.holding(&bundle));
-            for held in held.into_iter().flatten() {
-                relay(held, turn.member.proposers(), turn);
-            }
-            self.on_told(&bundle, turn.now);
+        if added.relayer {
+            self.relay_new(&bundle, turn.member.proposers(), ordering.regency, turn);
         }
         self.order(bundle, turn.member.me, added, ordering, turn)
     }
@@ -158,23 +155,27 @@ impl RegencyChange {
             })?,
         };
         let added = self.add(&bundle, from, ordering, turn);
-        if added.requests && self.may_relay(&bundle, turn) {
-            relay(&bundle, leader(ordering.regency, member), turn);
-            self.on_told(&bundle, now);
+        if added.requests {
+            let regency = ordering.regency;
+            self.relay_new(&bundle, leader(regency, member), regency, turn);
         }
         self.order(bundle, from, added, ordering, turn)
     }
 
-    fn on_told(&mut self, bundle: &Bundle, now: Time) {
-        if let Some(suspicion) = &mut self.suspicion {
-            suspicion.waiting.on_told(Some(bundle), now);
-        }
-    }
-
-    fn may_relay(&mut self, bundle: &Bundle, turn: &Turn<'_>) -> bool {
+    /// Tells these proposers of the requests of a bundle, as far as its client has relays left.
+    fn relay_new(&mut self, bundle: &Bundle, to: NodeSet, regency: Regency, turn: &mut Turn<'_>) {
+        let Some(suspicion) = &mut self.suspicion else {
+            return;
+        };
         let (client, interval) = (bundle.view().client, turn.member.interval());
-        let suspicion = self.suspicion.as_mut();
-        suspicion.is_some_and(|one| one.relay_counts.may_relay(client, turn.now, interval))
+        let (counts, leader) = (&mut suspicion.relay_counts, leader(regency, turn.member));
+        let to = counts.receivers(client, [to, leader], turn.now, interval);
+        if !to.is_empty() {
+            for held in suspicion.waiting.holding(bundle) {
+                relay(held, to, turn);
+            }
+            suspicion.waiting.on_told(Some(bundle), turn.now);
+        }
     }
 
     /// The kept bundle with the same digest, which was verified.
@@ -199,14 +200,20 @@ impl RegencyChange {
         };
         let progress = suspicion.progress;
         suspicion.lacking.on_retry(&bundle.digest());
-        let added = suspicion.waiting.track(bundle, relayer, turn.now, progress);
+        let (member, waiting) = (turn.member, &mut suspicion.waiting);
+        // Each proposer may judge the leader by other retries of the client.
+        let is_judged = member.leads(ordering.regency) && relayer != member.me;
+        let rooms = if is_judged {
+            member.proposers().len()
+        } else {
+            1
+        };
+        let added = waiting.track_within(rooms, bundle, relayer, turn.now, progress);
         if added.requests && ordering.answers_questions() {
             let client = bundle.view().client;
-            turn.ask(Question::Settled {
-                asker: turn.member.me,
-                client,
-                names: suspicion.waiting.names_of(client),
-            });
+            for names in waiting.name_lists(client) {
+                look_up(client, names, turn);
+            }
         }
         added
     }
@@ -264,24 +271,57 @@ impl RegencyChange {
 
     /// As leader: orders the waiting requests that were not ordered yet, if there is room.
     pub fn order_waiting(&mut self, ordering: &mut Ordering, turn: &Turn<'_>) {
-        let progress = ordering.progress(turn.member);
+        let (progress, executed) = (
+            ordering.progress(turn.member),
+            ordering.executed_or_progress(turn.member),
+        );
         if let (Some(suspicion), Some(proposer)) = (&mut self.suspicion, &mut ordering.proposer) {
             let (now, tuning, waiting) = (turn.now, &turn.member.tuning, &suspicion.waiting);
             let ready = suspicion
                 .unordered
                 .take_ready(progress, |client| proposer.progress_of(client).1);
+            proposer.put_retries_first(suspicion.unordered.is_urgent());
             for bundle in ready {
-                let settled = waiting
-                    .kept(bundle.view().client, &bundle.digest())
-                    .is_none();
-                if !settled
-                    && proposer
-                        .submit_once(bundle.clone(), true, now, tuning)
-                        .is_err()
-                {
-                    suspicion.unordered.put_back(bundle);
+                let client = bundle.view().client;
+                if waiting.kept(client, &bundle.digest()).is_none() {
+                    continue;
+                }
+                let proposed = proposer.proposed_in(client, waiting.tracked_in(&bundle), executed);
+                if proposed.is_some() || proposer.replace_by(bundle.clone(), now, tuning).is_err() {
+                    suspicion
+                        .unordered
+                        .put_back(bundle, proposed.unwrap_or_default());
                 }
             }
+        }
+    }
+
+    /// Each T0/4, makes sure that the leader is judged only by what it knows and can execute. Another request
+    /// may have made a tracked one stale, and the leader may have dropped one that was too far ahead.
+    pub fn review_waiting(&mut self, ordering: &Ordering, turn: &mut Turn<'_>) {
+        let Some(suspicion) = &mut self.suspicion else {
+            return;
+        };
+        if suspicion.waiting.is_empty() {
+            suspicion.review_at = None;
+            return;
+        }
+        let (next, executed) = (turn.now + turn.member.t0() / 4, ordering.execution.executed);
+        let (due, reviewed) = *suspicion.review_at.get_or_insert((next, Decree::NONE));
+        if due > turn.now {
+            return;
+        }
+        suspicion.review_at = Some((next, executed));
+        if executed == reviewed && ordering.answers_questions() {
+            return;
+        }
+        if ordering.answers_questions() {
+            for (client, names) in suspicion.waiting.names() {
+                look_up(client, names, turn);
+            }
+        }
+        for bundle in suspicion.waiting.bundles_by_age().take(REMINDERS_MAX) {
+            relay(bundle, leader(ordering.regency, turn.member), turn);
         }
     }
 
@@ -313,10 +353,11 @@ impl RegencyChange {
 
     /// A proposer that does not learn, or is behind, asks the learners what is settled.
     pub fn ask_learners(&mut self, ordering: &Ordering, turn: &mut Turn<'_>) {
+        let common = Some(self.common()).filter(|_| ordering.answers_questions());
         let Some(suspicion) = &mut self.suspicion else {
             return;
         };
-        let progress = suspicion.progress;
+        let progress = common.unwrap_or(suspicion.progress);
         let sees = ordering.answers_questions() && ordering.execution.executed >= progress;
         if sees || suspicion.waiting.is_empty() {
             suspicion.ask_at = None;
@@ -356,28 +397,6 @@ impl RegencyChange {
             .keep_clients(|client| verifier.knows(client));
     }
 
-    /// This node has executed a decree.
-    pub fn on_executed(
-        &mut self,
-        decree: Decree,
-        replies: &Replies,
-        ordering: &Ordering,
-        now: Time,
-    ) {
-        let suspicion = self.suspicion.as_mut();
-        if let Some(suspicion) = suspicion.filter(|suspicion| !suspicion.waiting.is_empty()) {
-            let batch = ordering
-                .learner
-                .as_ref()
-                .and_then(|learner| learner.log.get(decree));
-            let times = (now, suspicion.pacemaker.timeout());
-            suspicion
-                .turn_around
-                .on_executed(decree, batch, replies, times);
-            self.on_replies(replies);
-        }
-    }
-
     /// Executed requests do not wait any more.
     pub fn on_replies(&mut self, replies: &Replies) {
         let suspicion = self.suspicion.as_mut();
@@ -410,12 +429,22 @@ fn verified(bundle: Bundle, member: &Member) -> Result<Bundle, Refusal> {
 }
 
 /// Whether every node can verify the bundle.
-fn is_signed(bundle: &Bundle, member: &Member) -> bool {
+pub(in crate::protocol) fn is_signed(bundle: &Bundle, member: &Member) -> bool {
     match bundle.view().authenticator {
         Authenticator::Signature(_) | Authenticator::Identified { .. } => true,
         Authenticator::Mac(_) => false,
         Authenticator::None => member.configuration.admission() == Admission::Link,
     }
+}
+
+/// Asks this node's session table which of these requests are settled.
+pub(in crate::protocol) fn look_up(client: ClientId, names: Vec<u8>, turn: &mut Turn<'_>) {
+    let asker = turn.member.me;
+    turn.ask(Question::Settled {
+        asker,
+        client,
+        names,
+    });
 }
 
 fn leader(regency: Regency, member: &Member) -> NodeSet {

@@ -33,13 +33,13 @@ use crate::protocol::regency_change::lacking_retries::LackingRetries;
 use crate::protocol::regency_change::open_votes::OpenVotes;
 use crate::protocol::regency_change::pacemaker::{Pacemaker, RegencyVotes};
 use crate::protocol::regency_change::relay_counts::RelayCounts;
-use crate::protocol::regency_change::turn_around::{TurnAround, allowance};
+use crate::protocol::regency_change::turn_around::{Measured, TurnAround, allowance};
 use crate::protocol::regency_change::unordered_retries::UnorderedRetries;
 use crate::protocol::regency_change::waiting_requests::{OverdueLimits, WaitingRequests};
 use crate::protocol::round_trips::RecentRoundTrips;
 use crate::protocol::turn::Turn;
 use crate::timing::retransmission::Resend;
-use crate::types::{Decree, Regency, Time, earlier};
+use crate::types::{Decree, NodeId, Regency, Time, earlier};
 
 pub(crate) struct Suspicion {
     pub pacemaker: Pacemaker,
@@ -65,6 +65,8 @@ pub(crate) struct Suspicion {
     pub(super) ask_at: Option<(Time, Decree)>,
     /// When to send the waiting requests to the leader again. None while nothing waits.
     pub(super) relay_at: Option<Time>,
+    /// When to look at the waiting requests again, and what was executed at the last look.
+    pub(super) review_at: Option<(Time, Decree)>,
     pub(super) relay_counts: RelayCounts,
     pub(super) lacking: LackingRetries,
     pub(super) unordered: UnorderedRetries,
@@ -100,6 +102,7 @@ impl Suspicion {
             has_suspected: false,
             ask_at: None,
             relay_at: None,
+            review_at: None,
             relay_counts: RelayCounts::default(),
             lacking: LackingRetries::default(),
             unordered: UnorderedRetries::default(),
@@ -135,44 +138,20 @@ impl Suspicion {
     }
 
     /// Whether the leader is too slow, although it may make progress. A leader hurries instead.
-    fn is_slow(&mut self, ordering: &Ordering, trips: RecentRoundTrips, turn: &Turn<'_>) -> bool {
-        let (now, member) = (turn.now, turn.member);
-        self.turn_around.due = None;
+    fn is_slow(&mut self, regency: Regency, own: Measured, turn: &mut Turn<'_>) -> bool {
         // Nobody lies in mode `crash`, and one proposer with a slow link could depose leader after leader.
-        if member.crash_only() {
+        if turn.member.crash_only() {
             return false;
         }
-        let leads = member.leads(ordering.regency);
-        let patience = if leads {
-            member.t0() / 4
-        } else {
-            self.pacemaker.patience()
-        };
-        // Full links may go on to carry only repetitions for a while, so a busy leader stays excused.
-        let busy_at = self.turn_around.busy_at;
-        let excused_until = busy_at.map_or(Time(0), |at| at + self.request_patience());
-        if now < excused_until {
-            self.turn_around.due = (!self.waiting.is_empty()).then_some(excused_until);
-            self.turn_around.forget_pings();
+        let judge = &mut self.turn_around;
+        judge.due = None;
+        if turn.member.leads(regency) {
+            let is_urgent = own.executed.is_some() && judge.must_hurry(&self.waiting, turn);
+            self.unordered.set_urgent(is_urgent);
             return false;
         }
-        let oldest = if leads {
-            self.waiting.since()
-        } else {
-            self.waiting.relayed_since()
-        };
-        // Only a node that has executed all that others have can tell what the leader has left out.
-        let sees = ordering.answers_questions() && ordering.execution.executed >= self.progress;
-        let due = oldest.map(|oldest| oldest.max(excused_until) + patience);
-        let is_late = due.is_some_and(|due| due <= now) && (sees || leads);
-        self.turn_around.due = due.filter(|due| *due > now);
-        if leads && is_late && ordering.answers_questions() {
-            self.unordered.hurry();
-        }
-        let limits = (self.pacemaker.timeout(), member.interval());
-        let is_distant = self.turn_around.is_distant(trips, limits, now);
         // A late request stays late, and one vote is enough.
-        !leads && self.voted <= ordering.regency && (is_late || is_distant)
+        self.voted <= regency && judge.is_slow(&self.waiting, &self.pacemaker, own, turn)
     }
 
     /// Whether work waits that the leader must do before it may hand its place over.
@@ -204,7 +183,7 @@ impl Suspicion {
         self.inherited = self.progress;
         self.unordered.clear();
         self.open_votes = OpenVotes::default();
-        self.turn_around.forget_pings();
+        self.turn_around = TurnAround::default();
     }
 
     pub(super) fn deadline(&self, current: Regency) -> Option<Time> {
@@ -223,6 +202,7 @@ impl Suspicion {
             ask_at,
             self.turn_around.due,
             self.relay_at,
+            self.review_at.map(|(at, _)| at),
             self.lacking.deadline(),
         ]
         .into_iter()
@@ -247,7 +227,7 @@ impl RegencyChange {
         let step = turn.outbox.sync_time(now)
             + trips.quorum.unwrap_or_default()
             + ordering.execution.pace.slow_time(now);
-        let allowance = allowance(step, member.t0(), member.interval());
+        let allowance = allowance(step, Duration::ZERO, member.t0(), member.interval());
         suspicion.pacemaker.set_allowance(allowance);
         let progress = ordering.progress(member);
         let common = if member.crash_only() {
@@ -301,9 +281,23 @@ impl RegencyChange {
         }
         let overdue = suspicion.waiting.is_overdue(now, progress, limits);
         let unsigned = auth.gives_up(now, timeout / 2);
-        let slow = suspicion.is_slow(ordering, trips, turn);
+        let own = Measured {
+            trips,
+            step,
+            executed: Some(ordering.execution.executed).filter(|_| ordering.answers_questions()),
+            common,
+        };
+        let slow = suspicion.is_slow(ordering.regency, own, turn);
         turn.agenda.suspect |=
             (fired || overdue || slow || unsigned || held_back) && turn.outbox.is_writable();
+    }
+
+    /// A node answers a ping, perhaps that of a probe.
+    pub fn on_pong(&mut self, from: NodeId, number: u64, turn: &Turn<'_>) {
+        if let Some(suspicion) = &mut self.suspicion {
+            let probe = &mut suspicion.turn_around.probe;
+            probe.on_pong(from, number, turn.now, turn.member);
+        }
     }
 
     /// What n_l − f learners acknowledged, as far as this proposer knows.

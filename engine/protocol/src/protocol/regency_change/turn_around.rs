@@ -1,26 +1,18 @@
 //! Whether the leader is slower than the others would be (protocol.md section 4, "Turn-around").
 //!
-//! Any decree restarts the timer, also an empty one. So a proposer also judges the leader by
-//!
-//! | measure | limit |
-//! |---|---|
-//! | how long a retry waits while the leader orders few new requests | T, and the [`allowance`] |
-//! | the round trip to the leader, for [`SLOW_INTERVALS`] | T, and ten round trips to a quorum |
-//!
-//! The leader can move neither limit: the proposer measures its own disk, and the other nodes.
+//! Any decree restarts the timer, also an empty one. So a proposer also limits how long a retry waits, and
+//! how long the leader's pings take. The limit is T and the [`allowance`], which the leader cannot
+//! move: the proposer measures its own disk, execution and links.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::machine::Replies;
-use crate::message::Outcome;
-use crate::message::batch::{Batch, request_bytes};
+use crate::protocol::regency_change::link_probe::LinkProbe;
+use crate::protocol::regency_change::pacemaker::Pacemaker;
+use crate::protocol::regency_change::waiting_requests::WaitingRequests;
 use crate::protocol::round_trips::{ROUND_TRIPS, RecentRoundTrips};
+use crate::protocol::turn::Turn;
 use crate::types::{Decree, Time};
 
-/// A leader is busy if it orders this many bytes of new requests within T. An uplink of 1 Mbit/s
-/// carries that to five nodes.
-const BUSY_BYTES: usize = 4 << 10;
 /// A request may wait for this many syncs, round trips and executions.
 const STEPS: u32 = 4;
 /// The longest such step that counts, in intervals. A journal that takes twice as long hangs.
@@ -29,46 +21,86 @@ const SLOW_INTERVALS: u32 = 8;
 
 #[derive(Debug, Default)]
 pub(super) struct TurnAround {
-    /// When the leader last completed [`BUSY_BYTES`].
-    pub busy_at: Option<Time>,
-    /// Since when it counts, and what the leader has ordered since.
-    counted: (Time, usize),
+    pub probe: LinkProbe,
     /// Since when the leader answers pings late.
     slow_since: Option<Time>,
+    /// Since when a late retry waits, and what n_l − f learners had acknowledged when it became late.
+    late: Option<(Time, Decree)>,
     /// When a retry will have waited too long.
     pub due: Option<Time>,
 }
 
-/// What slow disks, queues and executions add to each time-out. `step` is one of each. Half of T0 is
-/// meant for them, so this is zero in a healthy cluster.
-pub(super) fn allowance(step: Duration, t0: Duration, interval: Duration) -> Duration {
-    (step.min(interval * STEP_INTERVALS_MAX) * STEPS).saturating_sub(t0 / 2)
+/// What a proposer knows without asking the leader.
+#[derive(Clone, Copy)]
+pub(super) struct Measured {
+    pub trips: RecentRoundTrips,
+    /// One sync, round trip and slow execution.
+    pub step: Duration,
+    /// None if it has no state.
+    pub executed: Option<Decree>,
+    /// What n_l − f learners acknowledged.
+    pub common: Decree,
+}
+
+/// What slow steps, and the time for `sending`, add to a time-out. Half of T0 is meant for them, so this
+/// is zero in a healthy cluster.
+pub(super) fn allowance(
+    step: Duration,
+    sending: Duration,
+    t0: Duration,
+    interval: Duration,
+) -> Duration {
+    (step.min(interval * STEP_INTERVALS_MAX) * STEPS + sending).saturating_sub(t0 / 2)
 }
 
 impl TurnAround {
-    /// This node has executed a decree while retries wait. `batch` is None if the log has dropped it.
-    pub fn on_executed(
-        &mut self,
-        decree: Decree,
-        batch: Option<&Batch>,
-        replies: &Replies,
-        (now, timeout): (Time, Duration),
-    ) {
-        if now.since(self.counted.0) > timeout {
-            self.counted = (now, 0);
-        }
-        self.counted.1 += batch.map_or(BUSY_BYTES, |batch| new_bytes(decree, batch, replies));
-        if self.counted.1 >= BUSY_BYTES {
-            (self.busy_at, self.counted) = (Some(now), (now, 0));
-        }
+    /// As leader: whether retries must go first.
+    pub fn must_hurry(&mut self, waiting: &WaitingRequests, turn: &Turn<'_>) -> bool {
+        let due = waiting.since().map(|since| since + turn.member.t0() / 4);
+        self.has_come(due, turn.now)
     }
 
-    pub fn forget_pings(&mut self) {
-        self.slow_since = None;
+    /// As another proposer: whether the leader is too slow.
+    pub fn is_slow(
+        &mut self,
+        waiting: &WaitingRequests,
+        pacemaker: &Pacemaker,
+        own: Measured,
+        turn: &mut Turn<'_>,
+    ) -> bool {
+        let (now, member, timeout) = (turn.now, turn.member, pacemaker.timeout());
+        let (t0, interval) = (member.t0(), member.interval());
+        let oldest = waiting.oldest_told().filter(|_| own.executed.is_some());
+        // The timer suffices for a leader that orders nothing, and probes would delay its successor.
+        let is_passed = |(since, _)| now.since(since) > pacemaker.waited(now).max(t0 / 4);
+        if oldest.is_some_and(is_passed) || own.trips.leader >= Some(timeout) {
+            self.probe
+                .measure(own.trips.quorum.unwrap_or_default(), turn);
+        }
+        let body = member.configuration.limits().body_bytes_max as usize;
+        let bytes = body + oldest.map_or(0, |(_, backlog)| backlog);
+        let Some(sending) = self.probe.time_for(bytes, now, member) else {
+            (self.due, self.slow_since) = (None, None);
+            return false;
+        };
+        let limit = timeout + allowance(own.step, sending, t0, interval);
+        let since = oldest.map(|(since, _)| since);
+        let is_late = self.has_come(since.map(|since| since + limit), now);
+        self.late = since.filter(|_| is_late).map(|since| {
+            let known = self.late.filter(|late| late.0 == since);
+            known.unwrap_or((since, own.common))
+        });
+        let is_left_out = |(_, common)| own.executed >= Some(common);
+        self.is_distant(own.trips, (limit, interval), now) || self.late.is_some_and(is_left_out)
+    }
+
+    fn has_come(&mut self, due: Option<Time>, now: Time) -> bool {
+        self.due = due.filter(|due| *due > now);
+        due.is_some_and(|due| due <= now)
     }
 
     /// Whether the leader has answered pings late for long enough. If so, that time begins anew.
-    pub fn is_distant(
+    fn is_distant(
         &mut self,
         trips: RecentRoundTrips,
         (timeout, interval): (Duration, Duration),
@@ -85,49 +117,6 @@ impl TurnAround {
     }
 }
 
-/// The bytes of the requests that a decree executed, up to about [`BUSY_BYTES`]. A leader can repeat old
-/// requests at will, so they do not count.
-fn new_bytes(decree: Decree, batch: &Batch, replies: &Replies) -> usize {
-    let entries = replies
-        .groups()
-        .flat_map(|(_, entries)| entries.iter().flatten());
-    let executed = entries.filter(|reply| {
-        use Outcome::{Executed, ExecutedDigest, ExecutedReplyGone, Opened};
-        let has_run = matches!(
-            reply.outcome,
-            Executed(_) | ExecutedDigest(_) | ExecutedReplyGone | Opened(_)
-        );
-        has_run && reply.decree == decree
-    });
-    let names = executed.map(|reply| (reply.session, reply.seq));
-    let mut new: BTreeSet<_> = names.take(BUSY_BYTES.div_ceil(request_bytes(0))).collect();
-    let mut bytes = 0;
-    for bundle in batch.bundles() {
-        if new.is_empty() || bytes >= BUSY_BYTES {
-            break;
-        }
-        let (mut new_bytes, mut old_bytes, mut last_new) = (0, 0, None);
-        for request in bundle.requests() {
-            let len = request_bytes(request.operation.len());
-            let name = (request.session, request.seq);
-            // The operations of a batch of appends share one name.
-            if last_new == Some(name) || new.remove(&name) {
-                last_new = Some(name);
-                new_bytes += len;
-            } else {
-                old_bytes += len;
-            }
-        }
-        // The header and the signature of a bundle fill the links, too.
-        bytes += if old_bytes == 0 {
-            bundle.encoded_len()
-        } else {
-            new_bytes
-        };
-    }
-    bytes
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -136,7 +125,8 @@ mod tests {
 
     #[test]
     fn only_slow_steps_add_to_a_time_out_and_only_up_to_a_bound() {
-        let added = [2, 31, 300, 60_000].map(|ms| allowance(MS * ms, MS * 250, MS * 500));
+        let added =
+            [2, 31, 300, 60_000].map(|ms| allowance(MS * ms, Duration::ZERO, MS * 250, MS * 500));
         assert_eq!(added, [0, 0, 1075, 3875].map(|ms| MS * ms));
     }
 

@@ -8,7 +8,7 @@
 //!
 //! After [`DECREES_MAX`] decrees it is ordered in any case: the other proposers judge the leader by
 //! it, a client may always have more bundles waiting, and a busy session table may not answer.
-//! A leader that is not busy waits for T0/4 at most, because the others then give it little time
+//! Once a request has waited for T0/4, all retries are urgent, because the others give the leader little time
 //! ([`super::turn_around`]).
 
 use crate::message::batch::Bundle;
@@ -22,6 +22,7 @@ pub struct UnorderedRetries {
     retries: Vec<UnorderedRetry>,
     /// What f+1 learners had acknowledged at the last try. None if something else has changed.
     tried_at: Option<Decree>,
+    is_urgent: bool,
 }
 
 #[derive(Debug)]
@@ -32,6 +33,8 @@ struct UnorderedRetry {
     /// What f+1 learners had acknowledged at its first try.
     since: Option<Decree>,
     looked_up: bool,
+    /// A decree that may settle it.
+    awaited: Decree,
 }
 
 impl UnorderedRetries {
@@ -44,6 +47,7 @@ impl UnorderedRetries {
             after,
             since: None,
             looked_up,
+            awaited: Decree::NONE,
         });
     }
 
@@ -56,13 +60,15 @@ impl UnorderedRetries {
         }
     }
 
-    /// Makes all retries ready.
-    pub(super) fn hurry(&mut self) {
-        for retry in self
-            .retries
-            .iter_mut()
-            .filter(|retry| retry.after > 0 || !retry.looked_up)
-        {
+    pub(super) fn is_urgent(&self) -> bool {
+        self.is_urgent
+    }
+
+    /// Urgent retries wait neither for other bundles nor for the session table.
+    pub(super) fn set_urgent(&mut self, is_urgent: bool) {
+        self.is_urgent = is_urgent;
+        let retries = self.retries.iter_mut();
+        for retry in retries.filter(|retry| is_urgent && (retry.after > 0 || !retry.looked_up)) {
             (retry.after, retry.looked_up) = (0, true);
             self.tried_at = None;
         }
@@ -81,19 +87,20 @@ impl UnorderedRetries {
         self.tried_at = Some(progress);
         let ready = self.retries.extract_if(.., |retry| {
             let since = *retry.since.get_or_insert(progress);
-            let done = done(retry.bundle.view().client) >= retry.after;
+            let done = done(retry.bundle.view().client) >= retry.after && progress >= retry.awaited;
             retry.looked_up && done || progress.since(since) >= DECREES_MAX
         });
         ready.map(|retry| retry.bundle).collect()
     }
 
-    /// There was no room for a retry. It is ready again once f+1 learners have acknowledged more.
-    pub fn put_back(&mut self, bundle: Bundle) {
+    /// The retry is ready again once f+1 learners have acknowledged more, and at least `awaited`.
+    pub fn put_back(&mut self, bundle: Bundle, awaited: Decree) {
         self.retries.push(UnorderedRetry {
             bundle,
             after: 0,
             since: None,
             looked_up: true,
+            awaited,
         });
     }
 }
@@ -122,7 +129,7 @@ mod tests {
         assert_eq!(ready(&mut retries, 1, 2), [], "others of her are under way");
         assert_eq!(ready(&mut retries, 1, 3), [], "nothing has changed");
         assert_eq!(ready(&mut retries, 2, 3), [alice]);
-        retries.put_back(retry(alice));
+        retries.put_back(retry(alice), Decree::NONE);
         assert_eq!(ready(&mut retries, 2, 0), []);
         assert_eq!(ready(&mut retries, 3, 0), [alice]);
         retries.add(retry(alice), 1, true);

@@ -61,8 +61,8 @@ struct TrackedRequest {
     relayers: NodeSet,
     /// What f+1 learners had acknowledged when f+1 proposers had relayed it.
     relayed_at: Option<Decree>,
-    /// When that was.
-    relayed_since: Time,
+    /// The bytes of all kept bundles when it began to wait. A leader may order them first.
+    backlog: usize,
     /// When this proposer first told a leader of it. Each new leader is told at once.
     told_at: Option<Time>,
     settled_by: NodeSet,
@@ -108,10 +108,23 @@ impl WaitingRequests {
         now: Time,
         progress: Decree,
     ) -> Added {
+        self.track_within(1, bundle, relayer, now, progress)
+    }
+
+    /// The same with `rooms` times the bounds of a client.
+    pub(crate) fn track_within(
+        &mut self,
+        rooms: usize,
+        bundle: &Bundle,
+        relayer: NodeId,
+        now: Time,
+        progress: Decree,
+    ) -> Added {
         self.oldest = None;
         let view = bundle.view();
         let waiting = self.clients.entry(view.client).or_default();
-        let fits = waiting.bundles.is_empty() || waiting.bytes + bundle.len() <= CLIENT_BYTES_MAX;
+        let fits =
+            waiting.bundles.is_empty() || waiting.bytes + bundle.len() <= CLIENT_BYTES_MAX * rooms;
         let room = fits && self.bytes + bundle.len() <= self.bytes_max;
         // What is executed of a kept bundle is not new when a late copy comes.
         let kept = (waiting.bundles.iter()).any(|kept| kept.digest() == bundle.digest());
@@ -121,13 +134,13 @@ impl WaitingRequests {
         let mut tracked_requests = 0;
         // A client uses a session only after f+1 learners have told it that the session is open.
         for name in names.filter(|(session, _)| session.decree <= progress) {
-            if room && !kept && waiting.requests.len() < TRACKED_MAX {
+            if room && !kept && waiting.requests.len() < TRACKED_MAX * rooms {
                 waiting.requests.entry(name).or_insert(TrackedRequest {
                     since: now,
                     since_decree: progress,
                     relayers: NodeSet::EMPTY,
                     relayed_at: None,
-                    relayed_since: now,
+                    backlog: self.bytes + bundle.len(),
                     told_at: None,
                     settled_by: NodeSet::EMPTY,
                 });
@@ -136,7 +149,7 @@ impl WaitingRequests {
                 tracked_requests += 1;
                 added.relayer |= tracked.relayers.insert(relayer);
                 if tracked.relayers.len() >= self.relay_quorum && tracked.relayed_at.is_none() {
-                    (tracked.relayed_at, tracked.relayed_since) = (Some(progress), now);
+                    tracked.relayed_at = Some(progress);
                 }
             }
         }
@@ -192,12 +205,17 @@ impl WaitingRequests {
     /// The names of all tracked requests, by client, as [`RequestNames`] carry them.
     pub fn names(&self) -> impl Iterator<Item = (ClientId, Vec<u8>)> {
         let clients = self.clients.iter();
-        clients.map(|(client, waiting)| (*client, waiting.names()))
+        clients.flat_map(|(client, waiting)| waiting.names().map(|names| (*client, names)))
     }
 
     pub fn names_of(&self, client: ClientId) -> Vec<u8> {
+        self.name_lists(client).flatten().collect()
+    }
+
+    /// The same in lists that each fit into one [`RequestNames`].
+    pub(crate) fn name_lists(&self, client: ClientId) -> impl Iterator<Item = Vec<u8>> {
         let waiting = self.clients.get(&client);
-        waiting.map_or_else(Vec::new, WaitingClient::names)
+        waiting.into_iter().flat_map(WaitingClient::names)
     }
 
     /// Forgets requests that have a reply: they were executed, or ordered and refused.
@@ -273,6 +291,7 @@ impl WaitingRequests {
         for waiting in self.clients.values_mut() {
             for tracked in waiting.requests.values_mut() {
                 (tracked.since, tracked.since_decree) = (now, progress);
+                tracked.backlog = self.bytes;
                 tracked.relayed_at = tracked.relayed_at.map(|_| progress);
             }
         }
@@ -316,10 +335,27 @@ impl WaitingRequests {
         }
     }
 
-    /// When the oldest relayed request began to wait. A request counts once f+1 proposers hold it and this
-    /// one has told the leader, because the other f may lie, and a client can use up its immediate relays.
-    pub(crate) fn relayed_since(&self) -> Option<Time> {
-        self.oldest().relayed
+    /// Since when the leader has known of the oldest request, and the bytes of retries that may go first.
+    pub(crate) fn oldest_told(&self) -> Option<(Time, usize)> {
+        let told = self.oldest().told;
+        told.map(|(since, backlog)| (since, backlog.max(self.bytes)))
+    }
+
+    /// The kept bundles, beginning with those of the client that has waited longest.
+    pub(crate) fn bundles_by_age(&self) -> impl Iterator<Item = &Bundle> {
+        let mut clients = Vec::from_iter(self.clients.values());
+        clients.sort_by_cached_key(|client| client.requests.values().map(|one| one.since).min());
+        clients.into_iter().flat_map(|client| &client.bundles)
+    }
+
+    /// The names of the tracked requests of a bundle.
+    pub(crate) fn tracked_in(&self, bundle: &Bundle) -> BTreeSet<RequestName> {
+        let view = bundle.view();
+        let own = self.clients.get(&view.client);
+        let names = view.requests().filter_map(|request| name(&request));
+        names
+            .filter(|name| own.is_some_and(|own| own.requests.contains_key(name)))
+            .collect()
     }
 
     /// Since when the oldest request waits.
@@ -369,12 +405,15 @@ impl WaitingRequests {
 }
 
 impl WaitingClient {
-    fn names(&self) -> Vec<u8> {
-        let mut names = Vec::new();
-        for (session, seq) in self.requests.keys() {
-            RequestNames::write(*session, *seq, &mut names);
-        }
-        names
+    fn names(&self) -> impl Iterator<Item = Vec<u8>> {
+        let mut left = self.requests.keys();
+        std::iter::from_fn(move || {
+            let mut names = Vec::new();
+            for (session, seq) in left.by_ref().take(TRACKED_MAX) {
+                RequestNames::write(*session, *seq, &mut names);
+            }
+            Some(names).filter(|names| !names.is_empty())
+        })
     }
 }
 

@@ -20,8 +20,8 @@ pub(super) struct Oldest {
     busy: Option<Time>,
     /// A request counts here W decrees after f+1 proposers relayed it.
     pub ignored: Option<Time>,
-    /// A request counts here once f+1 proposers hold it and this one has told the leader.
-    pub relayed: Option<Time>,
+    /// A request counts here, with its backlog, once this proposer has told the leader.
+    pub told: Option<(Time, usize)>,
 }
 
 impl Oldest {
@@ -46,11 +46,9 @@ impl Oldest {
             if let Some(relayed_at) = one.relayed_at {
                 let is_ignored = progress.since(relayed_at) >= window;
                 oldest.ignored = earlier(oldest.ignored, is_ignored.then_some(one.since));
-                let told = one
-                    .told_at
-                    .map(|at| at.max(one.since).max(one.relayed_since));
-                oldest.relayed = earlier(oldest.relayed, told);
             }
+            let told = one.told_at.map(|at| (at.max(one.since), one.backlog));
+            oldest.told = oldest.told.into_iter().chain(told).min();
         }
         oldest
     }

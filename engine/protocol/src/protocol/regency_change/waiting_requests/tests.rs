@@ -282,10 +282,10 @@ fn the_turn_around_begins_when_this_proposer_has_told_the_leader() {
     waiting.track(&call, ME, Time(1), PROGRESS);
     waiting.track(&call, NodeId(3), Time(2), PROGRESS);
     waiting.on_told(Some(&calls(ALICE, 2..3)), Time(3));
-    assert_eq!(waiting.relayed_since(), None);
+    assert_eq!(waiting.oldest_told(), None);
     waiting.on_told(None, Time(4));
     waiting.on_told(Some(&call), Time(5));
-    assert_eq!(waiting.relayed_since(), Some(Time(4)));
+    assert_eq!(waiting.oldest_told(), Some((Time(4), call.len())));
 }
 
 #[test]
