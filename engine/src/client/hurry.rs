@@ -1,65 +1,118 @@
-//! Which calls a client retries early (protocol.md section 4, "Turn-around").
+//! When a client retries calls early, and how many (protocol.md section 4, "Hurried calls").
 //!
-//! Nodes judge a leader only by retries, and the time-out of a call follows the answers. So a leader
-//! that slows down little by little would never be judged. If the cluster is far away or busy, an early
+//! Nodes judge a leader only by retries, and the time-out and the window of a client follow the answers. So a
+//! leader that slows down little by little would never be judged. If the cluster is far away or busy, an early
 //! retry does not help, and the client tries it ever more seldom.
 
 use std::time::Duration;
 
+use crate::protocol::regency_change::waiting_requests::TRACKED_MAX;
 use crate::types::Time;
 
-/// A call is slow after this many halves of `retry`. On a LAN, nodes enforce that for a hurried one.
-const SLOW_HALVES: u32 = 5;
-/// While hurrying helps, each slow call lets the client hurry this many.
-const HURRIED_PER_SLOW: u32 = 8;
-const HURRIED_MAX: u32 = 64;
-/// The pause after a hurried call that was slow, in `retry`. It doubles up to the second number.
+/// The client hurries no further call while the hurried ones have this many bytes.
+const BYTES_MAX: usize = 256 << 10;
+/// How long a hurry lasts after the last slow call, in `retry`.
+const LASTS: u32 = 20;
+/// The pause after a hurry that did not help, in `retry`. It doubles up to the second number.
 const PAUSE_MIN: u32 = 10;
 const PAUSE_MAX: u32 = 320;
+
+/// A number of calls, and their bytes.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Amount {
+    calls: usize,
+    bytes: usize,
+}
+
+impl Amount {
+    pub fn add(&mut self, bytes: usize) {
+        (self.calls, self.bytes) = (self.calls + 1, self.bytes + bytes);
+    }
+}
 
 #[derive(Debug)]
 pub(super) struct Hurry {
     retry: Duration,
-    /// How many of the next calls to hurry.
-    left: u32,
-    /// Whether the last hurried call was fast.
-    helps: bool,
+    /// When the present or last hurry ends. None if it did not help.
+    until: Option<Time>,
+    /// How many calls may be hurried at a time.
+    window: usize,
     paused_until: Time,
     pause: u32,
+    /// The other calls that were answered in the period that ends at this time.
+    served: (Time, Amount),
 }
 
 impl Hurry {
     pub fn new(retry: Duration) -> Hurry {
         Hurry {
             retry,
-            left: 0,
-            helps: false,
+            until: None,
+            window: 1,
             paused_until: Time(0),
             pause: PAUSE_MIN,
+            served: (Time(0), Amount::default()),
         }
     }
 
-    /// Whether to retry a new call after `retry`, however long answers usually take.
-    pub fn take(&mut self) -> bool {
-        let is_hurried = self.left > 0;
-        self.left -= u32::from(is_hurried);
-        is_hurried
+    /// When to hurry a call that was made at `begun`.
+    pub fn due(&self, begun: Time, now: Time) -> Time {
+        let is_on = self.until > Some(now);
+        let due = if is_on {
+            begun + self.retry
+        } else {
+            self.slow_at(begun)
+        };
+        due.max(self.paused_until)
     }
 
-    pub fn on_answer(&mut self, took: Duration, was_hurried: bool, now: Time) {
-        let is_slow = took > self.retry.saturating_mul(SLOW_HALVES) / 2;
-        match (is_slow, was_hurried) {
-            (false, true) => (self.helps, self.pause) = (true, PAUSE_MIN),
-            (true, false) if self.helps => {
-                self.left = HURRIED_MAX.min(self.left + HURRIED_PER_SLOW);
+    /// When the answer to a hurried call is late. On a LAN, nodes enforce this time.
+    pub fn late_at(&self, hurried_at: Time) -> Time {
+        hurried_at + self.retry + self.retry / 2
+    }
+
+    fn slow_at(&self, begun: Time) -> Time {
+        self.late_at(begun + self.retry)
+    }
+
+    /// Whether to hurry a call that is due, beside those that are `hurried` already.
+    pub fn takes(&mut self, begun: Time, hurried: Amount, now: Time) -> bool {
+        self.begin_if_slow(begun, now);
+        now >= self.paused_until && hurried.calls < self.window && hurried.bytes < BYTES_MAX
+    }
+
+    fn begin_if_slow(&mut self, begun: Time, now: Time) {
+        if now >= self.paused_until && self.slow_at(begun) <= now {
+            let before = self.until.replace(now + self.retry.saturating_mul(LASTS));
+            if before.is_some_and(|ended| ended <= now) && self.window > 1 {
+                self.pause = PAUSE_MIN;
             }
-            (true, false) if now >= self.paused_until => {
-                self.left = 1;
-                self.paused_until = now + self.retry.saturating_mul(self.pause);
-                self.pause = PAUSE_MAX.min(self.pause * 2);
-            }
-            (_, false) => {}
-            (true, true) => (self.helps, self.left) = (false, 0),
+        }
+    }
+
+    pub fn on_late(&mut self, now: Time) {
+        if self.until.take().is_some() {
+            self.paused_until = now + self.retry.saturating_mul(self.pause);
+            (self.window, self.pause) = (1, PAUSE_MAX.min(self.pause * 2));
+        }
+    }
+
+    pub fn on_answer(&mut self, begun: Time, bytes: usize, was_hurried: bool, now: Time) {
+        if was_hurried {
+            self.window = TRACKED_MAX.min(self.window + usize::from(self.until.is_some()));
+            return;
+        }
+        // A call may be slow after its ordinary retry.
+        self.begin_if_slow(begun, now);
+        let (ends, served) = &mut self.served;
+        if *ends <= now {
+            (*ends, *served) = (now + self.retry + self.retry, Amount::default());
+        }
+        served.add(bytes);
+        // No hurry could enforce more than this.
+        if served.calls >= 2 * TRACKED_MAX || served.bytes >= BYTES_MAX {
+            (*ends, *served) = (now + self.retry + self.retry, Amount::default());
+            self.paused_until = self.paused_until.max(*ends);
         }
     }
 }
@@ -70,22 +123,35 @@ mod tests {
 
     const MS: Duration = Duration::from_millis(1);
 
-    /// How many of 1,000 calls in a row are hurried, if they then take this long, and otherwise 1 s.
-    fn hurried(took: Duration) -> usize {
-        let (mut hurry, mut now) = (Hurry::new(MS * 200), Time(0));
-        let calls = (0..1000).filter(|_| {
-            let is_hurried = hurry.take();
-            let took = if is_hurried { took } else { MS * 1000 };
-            now = now + took;
-            hurry.on_answer(took, is_hurried, now);
-            is_hurried
-        });
-        calls.count()
+    /// Of 1,000 calls in a row, how many are hurried and how many are slow. A retry gets its answer after
+    /// `took`, and a first copy after 1 s.
+    fn hurried_and_slow(took: Duration) -> (usize, usize) {
+        let (mut hurry, mut now, mut counts) = (Hurry::new(MS * 200), Time(0), (0, 0));
+        for _ in 0..1000 {
+            let (begun, due) = (now, hurry.due(now, now));
+            now = begun + MS * 1000;
+            if due < now && hurry.takes(begun, Amount::default(), due) {
+                (now, counts.0) = (due + took, counts.0 + 1);
+                if now > hurry.late_at(due) {
+                    hurry.on_late(now);
+                }
+            }
+            counts.1 += usize::from(now.since(begun) > MS * 500);
+        }
+        counts
     }
 
     #[test]
     fn most_calls_are_hurried_if_that_helps_and_hardly_any_if_not() {
-        assert!(hurried(MS * 450) > 880);
-        assert!((10..25).contains(&hurried(MS * 1000)));
+        assert_eq!(hurried_and_slow(MS * 250), (1000, 100));
+        assert!((10..25).contains(&hurried_and_slow(MS * 500).0));
+    }
+
+    #[test]
+    fn a_client_that_gets_many_answers_hurries_nothing() {
+        let (mut hurry, now) = (Hurry::new(MS * 200), Time(0) + MS * 9000);
+        (0..128).for_each(|_| hurry.on_answer(now, 1, false, now));
+        assert!(!hurry.takes(Time(0), Amount::default(), now + MS * 399));
+        assert!(hurry.takes(Time(0), Amount::default(), now + MS * 400));
     }
 }

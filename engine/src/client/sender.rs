@@ -42,6 +42,8 @@ pub(super) struct Sender {
     trusted: bool,
     /// Sign until the leader changes: the present leader asked for it.
     signed_for_now: bool,
+    /// Sign, because the proposer that forwards the bundles could spoil tags.
+    pub(super) is_forwarded: bool,
     sent: SentBundles,
     /// The least time of the next bundles.
     pub(super) least_time: Option<Timestamp>,
@@ -71,6 +73,7 @@ impl Sender {
             tagged: BundleWriter::new(client),
             other: BundleWriter::new(client),
             signed_for_now: false,
+            is_forwarded: false,
             sent: SentBundles::new(),
             least_time: None,
             configuration,
@@ -82,11 +85,10 @@ impl Sender {
     /// The proof for a request that is sent for the first time. Opens and retries use the proof of
     /// an Open: a signature, unless the link is enough.
     pub(super) fn proof(&self, kind: RequestKind) -> Proof {
+        let signs = self.signed || self.signed_for_now || self.is_forwarded;
         match self.configuration.admission() {
             Admission::Link if !self.signed => Proof::Link,
-            Admission::Mac if !self.signed && !self.signed_for_now && kind != RequestKind::Open => {
-                Proof::Tags
-            }
+            Admission::Mac if !signs && kind != RequestKind::Open => Proof::Tags,
             _ => Proof::Signature,
         }
     }

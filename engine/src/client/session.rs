@@ -16,7 +16,6 @@ use super::{CallRefused, SessionHandle};
 
 /// When a call ends, the client keeps up to this much of its buffer for the next call.
 const KEPT_BYTES_MAX: usize = 8192;
-const TAKEN_ALONG_BYTES_MAX: usize = 64 << 10;
 
 /// The most unresolved numbers of one session (protocol.md section 5.1).
 pub(super) const UNRESOLVED_MAX: u64 = 64;
@@ -39,8 +38,8 @@ pub(super) struct Call {
     /// When it was made, and when it was sent.
     pub(super) begun: Time,
     pub(super) since: Time,
-    /// Whether its first retry does not wait for the measured time-out.
-    pub(super) is_hurried: bool,
+    /// When it was retried before its time-out. None again once the answer is late.
+    pub(super) hurried_at: Option<Time>,
     /// When the call ends without an answer.
     pub(super) deadline: Time,
     /// When the client sends it to all nodes.
@@ -256,26 +255,6 @@ impl Session {
             self.recent = newest;
         }
         call.sent = call.sent.saturating_add(1);
-    }
-
-    /// Whether an early retry of the new call at `place` is cheap, with the calls that it takes along.
-    pub(super) fn may_hurry(&self, place: usize) -> bool {
-        let open_bytes = || {
-            self.in_order(self.active)
-                .map(|place| self.calls[place].bytes().len())
-                .sum::<usize>()
-        };
-        self.calls[place].kind != RequestKind::Admin || open_bytes() <= TAKEN_ALONG_BYTES_MAX
-    }
-
-    /// The number of the last named append whose early retry is due. It takes the earlier calls along.
-    /// Otherwise it would pass them at the leader, and learners would refuse it and all later ones.
-    pub(super) fn hurried_append(&self, now: Time) -> Option<Seq> {
-        let calls = self.in_order(self.active).map(|place| &self.calls[place]);
-        let due = calls.filter(|call| {
-            call.kind == RequestKind::Admin && call.is_hurried && call.sent == 1 && call.due <= now
-        });
-        due.map(|call| call.seq).max()
     }
 
     /// The request that closes the session. Its number is one that no call has.

@@ -275,8 +275,12 @@ impl ClientCore {
         self.reads.saw(decree);
         self.answered_at = Some(now);
         let call = &self.sessions[at.session as usize].calls[at.place];
-        self.hurry
-            .on_answer(now.since(call.begun), call.is_hurried, now);
+        self.hurry.on_answer(
+            call.begun,
+            call.bytes().len(),
+            call.hurried_at.is_some(),
+            now,
+        );
         // The other calls of a bundle would measure the same again.
         if call.sent == 1 && self.measured != (call.bundle, decree) {
             self.measured = (call.bundle, decree);
@@ -351,7 +355,7 @@ impl ClientCore {
         self.by_nonce.remove(&call.seq);
         self.by_nonce.insert(nonce, at.session);
         (call.seq, call.sent, call.looked_up) = (nonce, 0, false);
-        call.due = now + self.retry_time.wait();
+        (call.due, call.hurried_at) = (now + self.retry_time.wait(), None);
         call.tally.reset();
         session.state = State::Opening(nonce);
         if session.recent < self.newest.get() {

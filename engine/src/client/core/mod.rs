@@ -14,7 +14,8 @@
 //! | `Grant` of the leader | has at most this much in flight |
 //! | `WantSignature` for a bundle sent with tags | sends the signature. If the leader asks, it signs all bundles until the leader changes, and retransmits what it had sent with tags |
 //! | time-out of a call | retransmits it, *signed*, to all proposers and learners, at growing intervals |
-//! | a slow answer | retries some of the next calls early, so that the nodes judge the leader (`hurry.rs`) |
+//! | no link to the leader | signs new bundles, and sends them through another proposer |
+//! | a slow call | retries some calls early, so that the nodes judge the leader (`hurry.rs`) |
 //! | the link to the leader ends | retransmits all calls at once |
 //! | deadline of a call | ends it as `Unknown`. One that waits for room ends as `Busy` once its answer would be too late |
 //!
@@ -28,6 +29,7 @@
 mod answers;
 mod claiming;
 mod epochs;
+mod hurrying;
 mod reading;
 mod retries;
 mod sending;
@@ -112,6 +114,8 @@ pub struct ClientCore {
     newest: Belief<Decree>,
     dates: Dates,
     links: NodeSet,
+    /// How many proposers have failed to forward bundles, and the first bundle that the present one got.
+    forwarder: (usize, u64),
     nonces: u64,
     sessions: Vec<Session>,
     free: Vec<u32>,
@@ -192,6 +196,7 @@ impl ClientCore {
             newest: Belief::new(nodes, classes, quorums.reply),
             dates: Dates::new(&configuration, classes, tuning.retry_max),
             links: NodeSet::EMPTY,
+            forwarder: (0, 0),
             nonces: seed,
             sessions: Vec::new(),
             free: Vec::new(),
@@ -299,14 +304,14 @@ impl ClientCore {
         self.claims.nodes.insert(node);
     }
 
-    /// The host has lost its link to `node`. If that leads, it may be dead: the client sends its calls to
+    /// The host has lost its link to `node`. If new calls went there, the client sends its calls to
     /// all others at once.
     pub fn link_down(&mut self, node: NodeId, now: Time) {
-        let linked = self.links.contains(node);
+        let was_first_hop = self.first_hop() == Some(node);
         self.links.remove(node);
         self.reads.on_link_down(node);
         self.dates.forget(node);
-        if linked && node == self.leader() {
+        if was_first_hop {
             self.retransmit_all(now);
         }
     }
@@ -450,8 +455,8 @@ impl ClientCore {
             self.flush_reads(now, fx);
         }
         let has_new = !self.fresh.is_empty() || !self.closing.is_empty();
-        if has_new && self.links.contains(self.leader()) {
-            self.send_new(now, fx);
+        if has_new && let Some(first_hop) = self.first_hop() {
+            self.send_new(first_hop, now, fx);
         }
     }
 
@@ -498,21 +503,21 @@ impl ClientCore {
 
     /// Starts the timers of a call, and lists it for the next flush.
     fn begin_call(&mut self, index: u32, place: usize, token: u64, now: Time) {
-        let is_hurried = self.sessions[index as usize].may_hurry(place) && self.hurry.take();
-        let wait = if is_hurried {
-            self.tuning.retry
-        } else {
-            self.retry_time.wait()
-        };
-        let (due, deadline) = (now + wait, now + self.tuning.deadline);
+        let (due, deadline) = (now + self.retry_time.wait(), now + self.tuning.deadline);
         let session = &mut self.sessions[index as usize];
         let call = &mut session.calls[place];
         (call.token, call.since, call.due, call.deadline) = (token, now, due, deadline);
-        (call.begun, call.is_hurried, call.looked_up) = (now, is_hurried, false);
+        (call.begun, call.hurried_at, call.looked_up) = (now, None, false);
         self.fresh_bytes += request_bytes(call.bytes().len());
         self.list(index);
         self.unresolved += 1;
-        self.sweep_at = earlier(self.sweep_at, Some(due.min(deadline)));
+        if self
+            .sweep_at
+            .is_none_or(|at| at > deadline.min(now + self.tuning.retry))
+        {
+            let next = due.min(deadline).min(self.hurry.due(now, now));
+            self.sweep_at = earlier(self.sweep_at, Some(next));
+        }
     }
 
     /// Lists a session for the next flush.

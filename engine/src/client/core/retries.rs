@@ -18,16 +18,19 @@ impl ClientCore {
     /// Ends the calls past their deadline, and retransmits those that are due.
     pub(super) fn sweep(&mut self, now: Time, fx: &mut dyn ClientEffects) {
         let targets = self.contacts.minus(self.contacts.minus(self.links));
-        let serves = self.links.contains(self.leader())
+        let serves = self.first_hop().is_some()
             && !self.pacer.window.is_empty()
             && self.retry_time.timeouts() < TIMEOUTS_MAX;
-        self.sweep_at = None;
+        self.sweep_at = if targets.is_empty() {
+            None
+        } else {
+            self.hurry_calls(now)
+        };
         // Calls that were never sent have to fit on the links, as in a flush.
         let (room, mut fresh) = (self.pacer.window.room(now), 0);
         let (start, mut next) = (self.first_swept, self.first_swept);
         for index in (start..self.sessions.len()).chain(0..start) {
             let session = u32::try_from(index).expect("below sessions_max");
-            let hurried = self.sessions[index].hurried_append(now);
             for place in self.sessions[index].in_order(self.sessions[index].active) {
                 let call = &self.sessions[index].calls[place];
                 let end = self.end_of(call);
@@ -36,8 +39,7 @@ impl ClientCore {
                     continue;
                 }
                 let due = self.due(call, serves, now);
-                let is_taken_along = call.sent == 1 && Some(call.seq) < hurried;
-                if due > now && !is_taken_along {
+                if due > now {
                     self.sweep_at = earlier(self.sweep_at, Some(due.min(end)));
                     continue;
                 }
@@ -47,14 +49,19 @@ impl ClientCore {
                 let call = &mut calls[place];
                 if targets.is_empty() {
                     call.due = now + self.tuning.retry;
-                } else if call.sent == 0 && !fits {
+                } else if call.sent == 0 && !fits && call.hurried_at.is_none() {
                     // The next answer makes room.
                     (self.held, self.first_swept) = (true, next);
                     self.sweep_at = earlier(self.sweep_at, Some(end));
                     continue;
                 } else {
-                    if call.sent == 1 && !call.looked_up && !call.is_hurried && due <= now {
-                        self.retry_time.timed_out(call.since, now);
+                    if call.sent == 1 && !call.looked_up {
+                        if call.hurried_at.is_none() {
+                            self.retry_time.timed_out(call.since, now);
+                        }
+                        if call.bundle >= self.forwarder.1 {
+                            self.forwarder = (self.forwarder.0 + 1, self.next_bundle);
+                        }
                     }
                     call.due = now + self.retry_time.wait_after(call.sent);
                     *unsent &= !(1 << place);
@@ -99,15 +106,15 @@ impl ClientCore {
     /// When to retransmit a call: at its time-out, or later if the leader seems to serve. `serves`:
     /// whether the leader has calls to answer, and does not ignore them.
     fn due(&self, call: &Call, serves: bool, now: Time) -> Time {
+        if call.hurried_at.is_some() && call.sent <= 1 {
+            return call.due;
+        }
         let retry = self.tuning.retry;
         // The client obeys a busy leader for at most one time-out, because the leader may lie.
         let due = call.due.max(self.pacer.held_until().min(call.due + retry));
         if call.sent == 0 && serves {
             // The calls in flight show whether the leader serves.
             return due.max(now + retry);
-        }
-        if call.is_hurried && call.sent <= 1 {
-            return call.due;
         }
         if call.sent == 1
             && !call.looked_up

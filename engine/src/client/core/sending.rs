@@ -9,17 +9,30 @@ use super::ClientCore;
 use super::retries::TIMEOUTS_MAX;
 use crate::client::{CallRefused, ClientEffects, SessionHandle};
 use crate::message::batch::request_bytes;
-use crate::types::{NodeSet, Time};
+use crate::types::{NodeId, NodeSet, Time};
 
 const ASK_AGAIN_AFTER: Duration = Duration::from_millis(2);
 
 impl ClientCore {
+    /// Who gets new bundles: the leader, or without a link to it a proposer that forwards them.
+    pub(super) fn first_hop(&self) -> Option<NodeId> {
+        let leader = self.leader();
+        if self.links.contains(leader) {
+            return Some(leader);
+        }
+        let others = self.linked(self.proposers);
+        // With too few links no answer could come, and an unsent call still ends without doubt.
+        let place = self.reachable().then(|| self.forwarder.0 % others.len())?;
+        others.iter().nth(place)
+    }
+
     /// Closes sessions, and sends bundles of calls while the pacer allows it.
-    pub(super) fn send_new(&mut self, now: Time, fx: &mut dyn ClientEffects) {
-        let leader = NodeSet::one(self.leader());
+    pub(super) fn send_new(&mut self, first_hop: NodeId, now: Time, fx: &mut dyn ClientEffects) {
+        let to = NodeSet::one(first_hop);
+        self.sender.is_forwarded = first_hop != self.leader();
         for request in self.closing.drain(..) {
             let proof = self.sender.proof(request.kind);
-            let sent = self.sender.add(&(request, false), proof, false, leader, fx);
+            let sent = self.sender.add(&(request, false), proof, false, to, fx);
             self.counters.bundles += sent;
         }
         // First copies that the leader ignores would take the room of the retries. So only one bundle in each
@@ -32,7 +45,7 @@ impl ClientCore {
                 break;
             }
             let bytes = match self.pacer.room(self.fresh_bytes, now) {
-                Room::Bytes(room) => self.fill_bundle(room, leader, now, fx),
+                Room::Bytes(room) => self.fill_bundle(room, to, now, fx),
                 Room::Until(at) => {
                     self.room_at = at;
                     break;
@@ -44,15 +57,15 @@ impl ClientCore {
             if bytes > 0 {
                 self.tried_at = now;
                 self.on_bundle_sent(bytes, is_busy, now);
-                self.counters.bundles += self.sender.send_all(false, leader, fx);
+                self.counters.bundles += self.sender.send_all(false, to, fx);
             }
         }
-        self.counters.bundles += self.sender.send_all(false, leader, fx);
+        self.counters.bundles += self.sender.send_all(false, to, fx);
     }
 
     /// When the calls that wait get their next try. None if none wait, or they wait for an answer or a link.
     pub(in crate::client) fn sends_at(&self) -> Option<Time> {
-        let sends = !self.fresh.is_empty() && self.links.contains(self.leader());
+        let sends = !self.fresh.is_empty() && self.first_hop().is_some();
         self.room_at.filter(|_| sends)
     }
 
@@ -73,9 +86,7 @@ impl ClientCore {
             .session(session)
             .is_some_and(|session| session.unsent != 0);
         match room {
-            Room::Bytes(_) if has_unsent && !self.links.contains(self.leader()) => {
-                Room::Until(None)
-            }
+            Room::Bytes(_) if has_unsent && self.first_hop().is_none() => Room::Until(None),
             // The flush sends the earlier calls, and the next turn asks again.
             Room::Bytes(room) if has_unsent && room < self.fresh_bytes + bytes => {
                 Room::Until(Some(now + ASK_AGAIN_AFTER))
@@ -122,7 +133,7 @@ impl ClientCore {
     fn fill_bundle(
         &mut self,
         room: usize,
-        leader: NodeSet,
+        to: NodeSet,
         now: Time,
         fx: &mut dyn ClientEffects,
     ) -> usize {
@@ -143,10 +154,10 @@ impl ClientCore {
                 session.count_copy(place, self.newest.get());
                 let request = session.request(place);
                 let proof = self.sender.proof(request.0.kind);
-                self.counters.bundles += self.sender.add(&request, proof, false, leader, fx);
+                self.counters.bundles += self.sender.add(&request, proof, false, to, fx);
                 let call = &mut session.calls[place];
                 (call.bundle, call.since) = (self.next_bundle, now);
-                call.due = if call.is_hurried { call.due } else { due };
+                call.due = due;
             }
             session.listed = false;
             self.fresh.pop_front();

@@ -16,19 +16,18 @@ fn send(client: &mut TestClient, pipeline: &mut Pipeline) {
 }
 
 #[test]
-fn a_hurried_batch_takes_the_earlier_ones_along() {
+fn the_oldest_batch_is_hurried_first() {
     let mut client = TestClient::open();
     let mut pipeline = pipeline_of(&client);
     let slow = Duration::from_secs(1);
     (0..50).for_each(|_| client.core.retry_time.answered(slow));
     send(&mut client, &mut pipeline);
-    client.core.hurry.on_answer(slow, false, client.now);
     send(&mut client, &mut pipeline);
     send(&mut client, &mut pipeline);
-    client.now = client.now + client.core.tuning.retry;
+    client.now = client.now + client.core.tuning.retry * 5 / 2;
     assert_eq!(
         Vec::from_iter(client.flush().iter().map(|one| one.seq)),
-        [1, 1, 2, 2]
+        [1, 1]
     );
     assert_eq!(client.core.retry_time.timeouts(), 0);
 }
