@@ -65,6 +65,8 @@ pub struct SimClient {
     pub revoked: bool,
     /// The number of its present links. Messages on earlier ones are lost.
     pub link: u32,
+    /// A node to which it has no link.
+    pub(crate) unreached: Option<NodeId>,
     pub store: StoreUser,
     producing: Option<Producing>,
     pub(crate) retention: RetentionCalls,
@@ -247,6 +249,7 @@ impl SimClient {
             gone: false,
             revoked: false,
             link: 0,
+            unreached: None,
             orders_questions: true,
             store: StoreUser::new(seed, place),
             producing: None,
@@ -398,7 +401,8 @@ impl SimClient {
     /// Opens sessions, makes calls and sends. `up`: the nodes that are up.
     pub fn turn(&mut self, now: Time, up: NodeSet) {
         self.follow_impatience(now);
-        self.follow_visit(now, up);
+        self.follow_visit(now, up.minus(self.unreached.into_iter().collect()));
+        self.set_unreached(self.unreached, now);
         self.close_lapsed();
         while self.sessions.len() < self.load.sessions {
             let counter = self.own_counter(self.sessions.len());

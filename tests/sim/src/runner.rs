@@ -12,7 +12,8 @@
 //!    up nodes, and makes mistakes. Then messages arrive a day late;
 //! 5. **rest**: clients make no more calls. Every call must end, every live learner must execute
 //!    everything, and all states must be equal;
-//! 6. **endings**: a lying leader must serve lone calls in time, and a distant follower must begin. Then all
+//! 6. **endings**: a lying leader must serve lone calls in time, and a distant follower must begin.
+//!    A missing link must cost little, and a lying client must not depose correct leaders. Then all
 //!    writers die, and the leader too. A fresh read and a new follower must get all that was acknowledged.
 //!    At last, f+1 learners alone must serve the order.
 
@@ -553,6 +554,12 @@ fn run_endings(world: &mut World<'_>, seed: u64) -> Result<(), Failure> {
         return Err(Failure::Stall("a distant follower never begins".to_owned()));
     }
     if let Some(what) = world.find_slow_call()? {
+        return Err(Failure::Stall(what));
+    }
+    if let Some(what) = world.find_costly_link(seed)? {
+        return Err(Failure::Stall(what));
+    }
+    if let Some(what) = world.find_unsteady_leaders()? {
         return Err(Failure::Stall(what));
     }
     let read = world

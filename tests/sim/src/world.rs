@@ -31,6 +31,7 @@ mod late_messages;
 mod lives;
 mod long_order;
 mod mirror;
+mod missing_links;
 mod node;
 mod nodes;
 mod operator;
@@ -41,12 +42,14 @@ mod queue;
 mod restoring;
 mod retention;
 mod retried;
+mod rogue;
 mod rot;
 mod salvaging;
 mod scale;
 mod situations;
 mod standstill;
 mod states;
+mod steadiness;
 mod watch;
 mod watching;
 mod wrong_program;
@@ -80,6 +83,8 @@ use self::retention::Retaining;
 use self::retried::RetriedRequests;
 pub use self::standstill::{Goal, Milestones};
 use self::watch::SimWatch;
+#[doc(hidden)]
+pub use self::{missing_links::MissingLink, rogue::Rogue};
 use crate::byzantine::clients::BAD_SIGNATURE;
 use crate::checkers::history::HistoryChecker;
 use crate::checkers::images::ImageChecker;
@@ -514,7 +519,14 @@ impl<'f> World<'f> {
 
     fn send(&mut self, from: End, to: End, bytes: &Body, part: ClientPart) {
         let volume = self.volume(from, to, bytes.len(), part);
-        let copies = self.intercept(from, to, bytes).unwrap_or(1);
+        let copies = match (from, to) {
+            (End::Client(client), End::Node(node)) | (End::Node(node), End::Client(client))
+                if self.clients[client].unreached == Some(node) =>
+            {
+                0
+            }
+            _ => self.intercept(from, to, bytes).unwrap_or(1),
+        };
         let mut lost = true;
         for _ in 0..copies {
             for at in self.arrivals(from, to, volume) {

@@ -45,6 +45,9 @@
 //! | `gap-leaver`, `lone-gap-leaver` | proposer | keeps a NOOP at the end of the window, at all acceptors or at one | open votes are work that waits (4) |
 //! | `vote-claimer` | acceptor | names a vote that it never cast to all but the leader | proposers ask the leader for the decree (4) |
 //! | `call-holder`, `call-hoarder` | proposer | holds each retry for 0.9·T, or for 15·T, and repeats an old bundle meanwhile | the turn-around (4) |
+//! | `busy-holder`, `busy-hoarder` | proposer | the same while it serves a lying client at once | nothing that a leader orders excuses it (4) |
+//! | `learner-delayer` | proposer | keeps all correct learners but one behind | a retry waits until n_l − f learners have it (4) |
+//! | `throttler` | proposer | grants clients no room | hurried calls need none (4) |
 //! | `pace-liar` | any | sends clients false `Grant` and `Busy` | clients obey only the leader, and hurry slow calls (5.2) |
 //! | `promise-liar` | any | tells a node without its disk too little or too much of the past | proofs; f+1 answers (5.5) |
 
@@ -54,6 +57,7 @@ pub mod collusion;
 mod dripping;
 pub mod electing;
 pub mod endorsing;
+mod excusing;
 pub mod favouring;
 mod gaps;
 pub mod greedy;
@@ -87,6 +91,7 @@ use self::electing::{
     Flooder, Hoarder, Inflater, ProofForger, RepeatedSigner, Restless, VoucherForger,
 };
 use self::endorsing::{FalseEndorser, VerdictForger};
+use self::excusing::{LearnerDelayer, SeemsBusy, Throttler};
 use self::favouring::Favourer;
 use self::gaps::{GapLeaver, VoteClaimer};
 use self::holding::CallHolder;
@@ -186,8 +191,20 @@ const REPEATED_SIGNER: Entry = entry("repeated-signer", proposer, make::<Repeate
 /// Nor this one: only there do clients believe it.
 const BACKDATER: Entry = entry("backdating-learner", learner, make::<BackdatingLearner>);
 
+/// Liars know the requests of a client that helps them by these first bytes.
+pub(crate) const ACCOMPLICE: &[u8] = b"\xffaccomplice";
+pub(crate) const SEEMS_BUSY: &str = "busy-hoarder";
+
+/// Only tests play these.
+const DIRECTED: &[Entry] = &[
+    entry("busy-holder", proposer, make::<SeemsBusy<90>>),
+    entry("learner-delayer", proposer, make::<LearnerDelayer>),
+    entry("throttler", proposer, make::<Throttler>),
+];
+
 /// These need a world that suits them, so only the mixed draw has them.
-const SCHEMES: [Entry; 6] = [
+const SCHEMES: [Entry; 7] = [
+    entry(SEEMS_BUSY, proposer, make::<SeemsBusy<1500>>),
     entry("slow-source", learner, make::<SlowSource>),
     entry("batch-skipper", proposer, make::<BatchSkipper>),
     entry("reordering-leader", proposer, make::<Reorderer>),
@@ -234,6 +251,7 @@ pub fn by_name(name: &str) -> Option<&'static Entry> {
         .chain(&SCHEMES)
         .chain(&RARE_STRATEGIES)
         .chain(CUNNING)
+        .chain(DIRECTED)
         .chain([&REPEATED_SIGNER, &BACKDATER]);
     entries.find(|entry| entry.name == name)
 }

@@ -1,11 +1,21 @@
 //! A simulated client that comes and goes ([`Visit`]).
 
-use twostep_engine::types::{NodeSet, Time};
+use twostep_engine::types::{NodeId, NodeSet, Time};
 
 use super::SimClient;
 use crate::visit::Visit;
 
 impl SimClient {
+    pub(crate) fn set_unreached(&mut self, node: Option<NodeId>, now: Time) {
+        let before = std::mem::replace(&mut self.unreached, node);
+        if let Some(back) = before.filter(|_| before != node) {
+            self.core.link_up(back);
+        }
+        if let Some(node) = node {
+            self.core.link_down(node, now);
+        }
+    }
+
     /// Follows the links of the visit. Once its calls are made, goes and comes back.
     pub(super) fn follow_visit(&mut self, now: Time, up: NodeSet) {
         let Some(visit) = &mut self.visit else { return };

@@ -4,6 +4,7 @@ use twostep_engine::quorum::FaultModel;
 use twostep_engine::types::NodeId;
 
 use super::{ClientLoad, Fault, FaultKind, OPERATIONS_MIN, Scenario, corrupt_some, is_restart};
+use crate::byzantine::SEEMS_BUSY;
 use crate::byzantine::clients::{BAD_SIGNATURE, ByzantineClient};
 use crate::random::Random;
 use crate::topology::{Topology, node_id};
@@ -134,7 +135,15 @@ impl Scenario {
 
     /// The first leader is slow and nothing else, and no fault takes the lead from it.
     fn hold_calls(&mut self, random: &mut Random) {
-        let strategy = *random.pick(&["call-holder", "call-hoarder"]);
+        let mut strategy = *random.pick(&["call-holder", "call-hoarder"]);
+        if random.chance(500) {
+            // As on a LAN, a call takes a small part of T0. Otherwise the liar would often lose its lead by chance.
+            strategy = SEEMS_BUSY;
+            self.links.delay_min_ns /= 16;
+            self.links.delay_max_ns /= 16;
+            self.syncs.delay_max_ns /= 16;
+            (self.execution_max_ns, self.turn_ns) = (self.execution_max_ns / 16, self.turn_ns / 16);
+        }
         self.keep_liars(|node| node == NodeId(0));
         self.byzantine_nodes[0].strategies = vec![strategy];
         self.byzantine_clients.clear();

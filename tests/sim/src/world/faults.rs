@@ -31,6 +31,7 @@ impl World<'_> {
         self.trace
             .line(|| "the links and the disks heal".to_owned());
         self.network.heal();
+        (0..self.clients.len()).for_each(|client| self.set_unreached(client, None));
         let settled = self.nodes.0.iter_mut().map(|node| {
             node.syncs.hang_per_mille = 0;
             node.settled_at.max(self.now)

@@ -197,7 +197,7 @@ impl<'f> World<'f> {
         timeouts.max().expect("some proposer is correct")
     }
 
-    /// The longest time for which an idle leader can hold a retry that a correct proposer knows: 2T + 12δ.
+    /// The longest time for which a leader can hold a retry that a correct proposer knows: 2T + 12δ.
     pub(super) fn turn_around_bound(&self) -> Duration {
         let sync = Duration::from_nanos(self.scenario.syncs.delay_max_ns);
         self.timeout_max() * 2 + (self.hop() + sync) * 12

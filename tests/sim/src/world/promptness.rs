@@ -1,13 +1,16 @@
-//! The bound on service beside liars (protocol.md section 4, "Turn-around"): an idle leader orders a
+//! The bound on service beside liars (protocol.md section 4, "Turn-around"): a leader orders a
 //! retry soon, or loses the lead.
 
 use twostep_engine::quorum::FaultModel;
 
-use super::World;
+use super::{Rogue, World};
+use crate::byzantine::SEEMS_BUSY;
 use crate::checkers::Violation;
 
 /// The lone calls that one client makes. A liar needs a few to show what it does.
 const CALLS: u32 = 3;
+/// What an accomplice sends in each T0/2.
+const ACCOMPLICE_BYTES: usize = 6 << 10;
 
 impl World<'_> {
     /// The world is healed and at rest. Returns what took too long, if anything did.
@@ -17,22 +20,37 @@ impl World<'_> {
         let is_judged = judges.count() > self.configuration.f()
             && self.configuration.model() != FaultModel::Crash
             && self.byzantine.contains(self.leader());
-        if is_judged {
-            // A leader that was busy stays excused for a while.
-            self.run(self.turn_around_bound() * 2, |_| false)?;
-        }
+        let mut liars = self.scenario.byzantine_nodes.iter();
+        let has_accomplice = is_judged && liars.any(|liar| liar.strategies.contains(&SEEMS_BUSY));
+        let mut accomplice = if has_accomplice {
+            Rogue::open(self)?
+        } else {
+            None
+        };
+        self.reached
+            .note_times("leader with an accomplice", accomplice.is_some().into());
+        let load = (ACCOMPLICE_BYTES, self.scenario.tuning.t0 / 2);
+        let mut run =
+            |world: &mut World<'_>, bound, done: &dyn Fn(&World<'_>) -> bool| match &mut accomplice
+            {
+                Some(rogue) => rogue.keep_busy(world, load, bound, done),
+                None => world.run(bound, done),
+            };
         for _ in (0..CALLS).filter(|_| is_judged) {
             let (committed, regency) = (self.committed, self.regencies.last().copied());
             let is_over = |world: &World<'_>| {
                 world.committed > committed || world.regencies.last().copied() != regency
             };
             self.ask(0, 1);
-            self.run(self.rest_bound(), |world| {
+            let bound = self.rest_bound();
+            run(self, bound, &|world| {
                 is_over(world) || world.work_is_known()
             })?;
             let bound = self.turn_around_bound();
             self.reached.note("call timed beside a lying leader");
-            if !self.run(bound, |world| is_over(world) || !world.work_is_known())? {
+            if !run(self, bound, &|world| {
+                is_over(world) || !world.work_is_known()
+            })? {
                 let leader = self.leader().0;
                 return Ok(Some(format!(
                     "after {bound:?}: n{leader} holds a retry, and still leads"

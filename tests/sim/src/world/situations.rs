@@ -105,6 +105,7 @@ impl World<'_> {
         let situation = match message {
             Message::ProposeShard { .. } => "shard of a correct leader",
             Message::Shard { .. } => "shard passed on",
+            Message::Submit { retry: false, .. } => "bundle forwarded",
             Message::Endorse(_) => "plan endorsed",
             Message::Dispute(_) => "dispute of a correct leader",
             Message::Verdict(_) => "verdict of a correct referee",

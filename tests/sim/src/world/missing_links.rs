@@ -1,0 +1,115 @@
+//! The bound on service without one link: a call takes at most two more message delays (guarantee 6).
+
+use std::time::Duration;
+
+use twostep_engine::types::{NodeId, NodeSet};
+
+use super::World;
+use crate::checkers::Violation;
+use crate::random::Random;
+
+/// Four of a call, and the two more.
+const DELAYS: u32 = 6;
+const CALLS: usize = 7;
+/// For so many seconds a name may lead to an old address.
+const STALE_S: u32 = 30;
+
+#[derive(Clone, Copy, Debug)]
+pub enum MissingLink {
+    /// Between client 0 and this node.
+    OfClient(NodeId),
+    /// The name of this node leads to an old address. It dials the other nodes, but no client reaches it.
+    OldAddress(NodeId),
+    Between(NodeId, NodeId),
+    OneWay(NodeId, NodeId),
+}
+
+impl World<'_> {
+    /// The link stays away until the world heals.
+    #[doc(hidden)]
+    pub fn remove_link(&mut self, link: MissingLink) {
+        self.trace.line(|| format!("missing: {link:?}"));
+        match link {
+            MissingLink::OfClient(node) => self.set_unreached(0, Some(node)),
+            MissingLink::OldAddress(node) => {
+                (0..self.clients.len()).for_each(|client| self.set_unreached(client, Some(node)));
+            }
+            MissingLink::Between(one, other) => {
+                self.remove_link(MissingLink::OneWay(one, other));
+                self.remove_link(MissingLink::OneWay(other, one));
+            }
+            MissingLink::OneWay(from, to) => {
+                self.cut(
+                    NodeSet::one(from),
+                    NodeSet::one(to),
+                    Duration::from_hours(24),
+                );
+            }
+        }
+    }
+
+    pub(super) fn set_unreached(&mut self, client: usize, node: Option<NodeId>) {
+        if self.clients[client].unreached != node {
+            self.clients[client].set_unreached(node, self.now);
+            self.schedule_turn(client, self.now);
+        }
+    }
+
+    /// The world is healed and at rest. If no node is faulty, this times lone calls without a drawn link.
+    pub(crate) fn find_costly_link(&mut self, seed: u64) -> Result<Option<String>, Violation> {
+        let nodes = self.configuration.nodes();
+        if !nodes
+            .iter()
+            .all(|node| self.is_correct(node) && self.nodes[node].is_up)
+        {
+            return Ok(None);
+        }
+        let link = self.draw_link(&mut Random::fork(seed, "missing link"));
+        self.remove_link(link);
+        let (keeps, pause) = (self.keeps_observed, self.second() * STALE_S / 8);
+        self.keep_observed();
+        for _ in 0..CALLS {
+            self.run(pause, |_| false)?;
+            self.ask(0, 1);
+        }
+        self.run(pause, |_| false)?;
+        let is_served = self.run(self.rest_bound(), |world| world.unresolved() == 0)?;
+        let mut times = self.take_times();
+        self.keeps_observed = keeps;
+        self.heal();
+        times.sort_unstable();
+        let (median, bound) = (times.get(times.len() / 2), self.call_bound());
+        self.reached
+            .note_times("call timed without a link", times.len() as u64);
+        Ok((!is_served || median > Some(&bound))
+            .then(|| format!("without {link:?} calls take {times:?}, and not {bound:?}")))
+    }
+
+    /// Half of the links end at the leader.
+    fn draw_link(&self, random: &mut Random) -> MissingLink {
+        let mut nodes = Vec::from_iter(self.configuration.nodes().iter());
+        let one = if random.chance(500) {
+            self.leader()
+        } else {
+            *random.pick(&nodes)
+        };
+        nodes.retain(|node| *node != one);
+        let other = *random.pick(&nodes);
+        *random.pick(&[
+            MissingLink::OfClient(one),
+            MissingLink::OldAddress(one),
+            MissingLink::Between(one, other),
+            MissingLink::OneWay(one, other),
+            MissingLink::OneWay(other, one),
+        ])
+    }
+
+    /// A vote may wait for the sync before its own.
+    fn call_bound(&self) -> Duration {
+        let scenario = &self.scenario;
+        let delay_ns = self.network.healed_delay_max_ns() + scenario.turn_ns;
+        let work_ns = 2 * scenario.syncs.delay_max_ns + scenario.execution_max_ns;
+        (Duration::from_nanos(delay_ns) + scenario.sending(1)) * DELAYS
+            + Duration::from_nanos(work_ns)
+    }
+}

@@ -1,0 +1,107 @@
+//! Neither a client nor a load deposes a correct leader (protocol.md section 4).
+
+use std::time::Duration;
+
+use twostep_engine::quorum::FaultModel;
+use twostep_engine::types::{NodeId, NodeSet};
+use twostep_sim::factory::Honest;
+use twostep_sim::scenario::Scenario;
+use twostep_sim::world::World;
+
+use crate::lan::{MBIT, MODELS, MS, SECOND, WITH_LIARS, lan, pass, rogue};
+
+fn with_links(mut scenario: Scenario, delay_us: u64, mbit: u64) -> Scenario {
+    let links = &mut scenario.links;
+    (links.delay_min_ns, links.delay_max_ns) = (delay_us * 1000, delay_us * 1000);
+    links.rate = Some(mbit * MBIT);
+    scenario
+}
+
+fn idle(scenario: Scenario) -> World<'static> {
+    let mut world = World::new(scenario, 1, &Honest, false);
+    world.set_clients_busy(false);
+    pass(&mut world, SECOND);
+    world
+}
+
+#[test]
+fn a_retry_that_becomes_stale_deposes_nobody() {
+    for model in MODELS {
+        let mut world = idle(lan(model, 1, 1));
+        let mut client = rogue(&mut world);
+        let before = world.decrees();
+        for _ in 0..3 {
+            client.overtake_retry(&mut world);
+            pass(&mut world, SECOND * 3);
+        }
+        assert_eq!(world.regency_changes(), 0, "{model}");
+        assert_eq!(
+            world.decrees(),
+            before.plus(3),
+            "{model}: no retry is ordered"
+        );
+    }
+}
+
+/// The client fills its queue at the leader, and shows each node as many other retries as it tracks.
+#[test]
+#[ignore = "slow"]
+fn other_retries_at_each_node_depose_nobody() {
+    let mut changes = Vec::new();
+    for (delay_us, mbit) in [(250, 1000), (250, 100), (10_000, 20), (40_000, 1000)] {
+        let mut world = idle(with_links(lan(FaultModel::Lean, 1, 1), delay_us, mbit));
+        let mut sessions = [(); 5].map(|()| rogue(&mut world));
+        for _ in 0..200 {
+            sessions[4].send(&mut world, NodeSet::one(NodeId(0)), false, (1, 16 << 10));
+        }
+        for (node, session) in (0..4).map(NodeId).zip(&mut sessions) {
+            for _ in 0..64 {
+                session.send(&mut world, NodeSet::one(node), true, (1, 15 << 10));
+            }
+        }
+        pass(&mut world, SECOND * 20);
+        changes.push(world.regency_changes());
+    }
+    assert_eq!(changes, [0; 4]);
+}
+
+fn lasts_ten_minutes(scenario: Scenario, slower_than: Duration) {
+    let model = scenario.model;
+    let open = scenario.clients.count * scenario.clients.sessions * scenario.clients.pipeline;
+    let mut world = World::new(scenario, 1, &Honest, false);
+    pass(&mut world, SECOND * 600);
+    let (calls, changes) = (world.committed, world.regency_changes());
+    let mean = SECOND * 600 * u32::try_from(open).unwrap() / u32::try_from(calls).unwrap();
+    println!("{model}: {calls} calls of {mean:?} each, {changes} changes");
+    assert!(changes <= 1 && mean > slower_than);
+}
+
+#[test]
+#[ignore = "slow"]
+fn ten_minutes_of_overload_change_the_leader_at_most_once() {
+    let mut scenario = lan(FaultModel::Lean, 20, 64);
+    scenario.clients.put_per_mille = 0;
+    scenario.scale.as_mut().unwrap().costs.request = 2_000_000;
+    lasts_ten_minutes(scenario, SECOND);
+}
+
+#[test]
+#[ignore = "slow"]
+fn ten_minutes_of_full_slow_links_change_the_leader_at_most_once() {
+    for (clients, delay_us) in [(4, 250), (50, 10_000)] {
+        lasts_ten_minutes(
+            with_links(lan(FaultModel::Lean, clients, 64), delay_us, 2),
+            SECOND,
+        );
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn ten_minutes_of_slow_disks_change_the_leader_at_most_once() {
+    for model in WITH_LIARS {
+        let mut scenario = lan(model, 8, 8);
+        (scenario.syncs.delay_min_ns, scenario.syncs.delay_max_ns) = (100_000_000, 600_000_000);
+        lasts_ten_minutes(scenario, MS * 300);
+    }
+}
