@@ -110,7 +110,7 @@ impl Hurry {
         }
         served.add(bytes);
         // No hurry could enforce more than this.
-        if served.calls >= 2 * TRACKED_MAX || served.bytes >= BYTES_MAX {
+        if served.calls >= 2 * TRACKED_MAX || served.bytes >= 2 * BYTES_MAX {
             (*ends, *served) = (now + self.retry + self.retry, Amount::default());
             self.paused_until = self.paused_until.max(*ends);
         }

@@ -76,7 +76,8 @@ fn the_calls_of_an_accomplice_excuse_no_leader() {
 #[test]
 #[ignore = "slow"]
 fn no_lying_leader_makes_the_median_call_longer_than_two_t0() {
-    let liars: [&[&str]; 4] = [
+    let liars: [&[&str]; 5] = [
+        &["probe-jammer"],
         &["busy-hoarder"],
         &["busy-holder"],
         &["busy-holder", "throttler"],

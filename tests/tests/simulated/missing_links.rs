@@ -62,6 +62,8 @@ fn a_busy_client_keeps_most_of_its_rate_through_another_proposer() {
     let [direct, forwarded] = [3, 0].map(|node| {
         let mut world = world(FaultModel::Lean, false, 128);
         world.remove_link(MissingLink::OfClient(NodeId(node)));
+        // The small grant from before the first pings runs out.
+        pass(&mut world, SECOND * 2);
         world.set_clients_busy(true);
         pass(&mut world, MS * 200);
         world.committed

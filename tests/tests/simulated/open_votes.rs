@@ -58,7 +58,7 @@ fn an_idle_cluster_closes_the_gap_that_its_leader_left() {
             let liars = liar(0, strategy);
             let mut world = World::new(lan(model, Topology::Shared), 1, &liars, false);
             open_sessions(&mut world);
-            let closed = world.run(SECOND * 4, |world| world.decrees().0 >= WINDOW);
+            let closed = world.run(SECOND * 3, |world| world.decrees().0 >= WINDOW);
             assert_eq!(closed, Ok(true), "{model}, {strategy}");
             assert_eq!(world.regency_changes(), 1, "{model}, {strategy}");
         }
@@ -76,7 +76,7 @@ fn a_leader_that_serves_calls_below_a_gap_is_replaced_and_reads_go_on() {
         (clients.retry, clients.read_per_mille) = (SECOND / 5, 500);
         let liars = liar(0, "gap-leaver");
         let mut world = World::new(scenario, 1, &liars, false);
-        let replaced = world.run(SECOND * 4, |world| world.regency_changes() > 0);
+        let replaced = world.run(SECOND * 3, |world| world.regency_changes() > 0);
         assert_eq!(replaced, Ok(true), "{model}");
         world.run(SECOND, |_| false).expect("clean");
         let [answered, ordered] = world.reads();

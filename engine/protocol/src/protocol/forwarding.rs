@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::machine::Refusal;
+use crate::machine::{Refusal, Replies};
 use crate::message::batch::Bundle;
 use crate::message::{Message, RequestNames};
 use crate::protocol::SubProtocols;
@@ -39,6 +39,17 @@ struct Forwarded {
     bundle: Bundle,
 }
 
+impl Forwarding {
+    /// The bundles of these clients have arrived, so they may send more.
+    pub fn on_executed(&mut self, replies: &Replies) {
+        if !self.sent.is_empty() {
+            for (client, _) in replies.groups() {
+                self.sent.remove(&client);
+            }
+        }
+    }
+}
+
 impl SubProtocols {
     /// A client has sent a new bundle to this node, which does not lead. The leader checks it.
     pub(super) fn forward(&mut self, bundle: &Bundle, turn: &mut Turn<'_>) -> Result<(), Refusal> {
@@ -48,7 +59,8 @@ impl SubProtocols {
             return Err(Refusal::NotLeader);
         }
         let (progress, (decree, since)) = (self.ordering.progress(member), own.sent_since);
-        if progress > decree || turn.now.since(since) >= member.interval() {
+        let has_moved = progress > decree && !self.ordering.answers_questions();
+        if has_moved || turn.now.since(since) >= member.interval() {
             own.sent.clear();
             own.sent_since = (progress, turn.now);
         }

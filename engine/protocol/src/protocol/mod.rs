@@ -629,6 +629,7 @@ impl SubProtocols {
             return;
         }
         self.regency_change.on_replies(replies);
+        self.forwarding.on_executed(replies);
         if let Some((client, _)) = replies.groups().next()
             && let Some(number) = self.round_trips.ping_client(turn.now)
         {

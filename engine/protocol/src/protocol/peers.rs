@@ -35,6 +35,8 @@ pub struct Peers {
     me: NodeId,
     /// The most signatures of one peer that this node verifies.
     checks_max: usize,
+    /// A leader that this node compares with its own links. It gets a quarter of its share, so it cannot fill them.
+    pub(crate) doubted: Option<NodeId>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -113,6 +115,7 @@ impl Peers {
             interval,
             peers: vec![Peer::default(); configuration.members().len()],
             me,
+            doubted: None,
             // A referee also gets the voucher in the `Dispute`.
             checks_max: (2 + verdict) * largest,
         }
@@ -169,6 +172,7 @@ impl Peers {
     }
 
     pub fn may_serve(&mut self, node: NodeId, bytes: usize, now: Time) -> bool {
+        let bytes = bytes.saturating_mul(if self.doubted == Some(node) { 4 } else { 1 });
         let interval = self.interval;
         let peer = self.get_mut(node);
         peer.is_some_and(|peer| {

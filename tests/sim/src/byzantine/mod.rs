@@ -47,6 +47,7 @@
 //! | `call-holder`, `call-hoarder` | proposer | holds each retry for 0.9·T, or for 15·T, and repeats an old bundle meanwhile | the turn-around (4) |
 //! | `busy-holder`, `busy-hoarder` | proposer | the same while it serves a lying client at once | nothing that a leader orders excuses it (4) |
 //! | `learner-delayer` | proposer | keeps all correct learners but one behind | a retry waits until n_l − f learners have it (4) |
+//! | `probe-jammer` | proposer | fills the links of the others when it expects their probes | the best of eight probes at varying times counts (4) |
 //! | `throttler` | proposer | grants clients no room | hurried calls need none (4) |
 //! | `pace-liar` | any | sends clients false `Grant` and `Busy` | clients obey only the leader, and hurry slow calls (5.2) |
 //! | `promise-liar` | any | tells a node without its disk too little or too much of the past | proofs; f+1 answers (5.5) |
@@ -62,6 +63,7 @@ pub mod favouring;
 mod gaps;
 pub mod greedy;
 mod holding;
+mod jamming;
 pub mod keeping;
 pub mod leading;
 pub mod learning;
@@ -95,6 +97,7 @@ use self::excusing::{LearnerDelayer, SeemsBusy, Throttler};
 use self::favouring::Favourer;
 use self::gaps::{GapLeaver, VoteClaimer};
 use self::holding::CallHolder;
+use self::jamming::ProbeJammer;
 use self::keeping::LeadKeeper;
 use self::leading::{Backdater, Censor, Equivocator, Poisoner, Slow, Stale, TagSpoiler};
 use self::learning::{BackdatingLearner, LyingLearner, SnapshotLiar};
@@ -199,6 +202,7 @@ pub(crate) const SEEMS_BUSY: &str = "busy-hoarder";
 const DIRECTED: &[Entry] = &[
     entry("busy-holder", proposer, make::<SeemsBusy<90>>),
     entry("learner-delayer", proposer, make::<LearnerDelayer>),
+    entry("probe-jammer", proposer, make::<ProbeJammer>),
     entry("throttler", proposer, make::<Throttler>),
 ];
 

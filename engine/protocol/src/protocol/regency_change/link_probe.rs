@@ -15,9 +15,11 @@ const COPIES_MIN: usize = 16 << 10;
 const COPIES_MAX: usize = 1 << 20;
 /// Probes take about one part in this many of the time of the links.
 const PAUSE_FACTOR: u32 = 32;
-/// How long a probe may stay without answers, and how long its result counts. In intervals.
+/// In intervals: how long a probe may stay without answers, how long probes outlast their cause, and how
+/// long a result counts.
 const LOST_AFTER: u32 = 4;
-const COUNTS_FOR: u32 = 16;
+const GO_ON_FOR: u32 = 16;
+const COUNTS_FOR: u32 = 64;
 /// Sets the number of its ping apart from those that measure round trips.
 const MARK: u64 = 1 << 63;
 
@@ -25,9 +27,10 @@ const MARK: u64 = 1 << 63;
 pub(super) struct LinkProbe {
     open: Option<Probe>,
     /// The newest first, each with its time.
-    answered: [Option<(Probe, Duration)>; 3],
+    answered: [Option<(Probe, Duration)>; 8],
     next_bytes: usize,
     next_at: Time,
+    until: Option<Time>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -40,10 +43,26 @@ struct Probe {
 }
 
 impl LinkProbe {
+    /// Probes go on for a while, so that the leader cannot choose their times.
+    pub fn want(&mut self, turn: &Turn<'_>) {
+        self.until = Some(turn.now + turn.member.interval() * GO_ON_FOR);
+    }
+
+    /// None unless it probes at present.
+    pub fn deadline(&self) -> Option<Time> {
+        self.until.map(|_| self.next_at)
+    }
+
+    /// How long the newest probe took.
+    pub fn newest(&self) -> Option<Duration> {
+        self.answered[0].map(|(_, took)| took)
+    }
+
     /// Sends a probe, if one is due. `round_trip`: the newest one to a quorum.
     pub fn measure(&mut self, round_trip: Duration, turn: &mut Turn<'_>) {
         let (now, member) = (turn.now, turn.member);
-        if now < self.next_at {
+        self.until.take_if(|until| *until <= now);
+        if self.until.is_none() || now < self.next_at {
             return;
         }
         let bytes = if self.open.is_none() && self.time_for(0, now, member).is_some() {
@@ -94,7 +113,9 @@ impl LinkProbe {
         self.next_at = if self.next_bytes > probe.bytes {
             now
         } else {
-            now + (took * PAUSE_FACTOR).clamp(interval, interval * COUNTS_FOR / 2)
+            // No other node knows to the nanosecond when the answer came.
+            let per_cent = 50 + took.subsec_nanos() % 101;
+            now + (took * PAUSE_FACTOR).clamp(interval, interval * GO_ON_FOR / 2) * per_cent / 100
         };
     }
 

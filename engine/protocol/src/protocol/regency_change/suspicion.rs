@@ -144,14 +144,17 @@ impl Suspicion {
             return false;
         }
         let judge = &mut self.turn_around;
-        judge.due = None;
         if turn.member.leads(regency) {
-            let is_urgent = own.executed.is_some() && judge.must_hurry(&self.waiting, turn);
+            let is_urgent = judge.must_hurry(&self.waiting, turn) && own.executed.is_some();
             self.unordered.set_urgent(is_urgent);
             return false;
         }
         // A late request stays late, and one vote is enough.
-        self.voted <= regency && judge.is_slow(&self.waiting, &self.pacemaker, own, turn)
+        if self.voted > regency {
+            *judge = TurnAround::default();
+            return false;
+        }
+        judge.is_slow(&self.waiting, &self.pacemaker, own, turn)
     }
 
     /// Whether work waits that the leader must do before it may hand its place over.
@@ -201,6 +204,7 @@ impl Suspicion {
             resend,
             ask_at,
             self.turn_around.due,
+            self.turn_around.probe.deadline(),
             self.relay_at,
             self.review_at.map(|(at, _)| at),
             self.lacking.deadline(),
@@ -224,9 +228,8 @@ impl RegencyChange {
             return;
         };
         suspicion.pacemaker.set_t0(member.t0());
-        let step = turn.outbox.sync_time(now)
-            + trips.quorum.unwrap_or_default()
-            + ordering.execution.pace.slow_time(now);
+        let work = turn.outbox.sync_time(now) + ordering.execution.pace.slow_time(now);
+        let step = work + trips.quorum.unwrap_or_default();
         let allowance = allowance(step, Duration::ZERO, member.t0(), member.interval());
         suspicion.pacemaker.set_allowance(allowance);
         let progress = ordering.progress(member);
@@ -283,11 +286,12 @@ impl RegencyChange {
         let unsigned = auth.gives_up(now, timeout / 2);
         let own = Measured {
             trips,
-            step,
+            work,
             executed: Some(ordering.execution.executed).filter(|_| ordering.answers_questions()),
             common,
         };
         let slow = suspicion.is_slow(ordering.regency, own, turn);
+        turn.peers.doubted = suspicion.turn_around.probe.deadline().map(|_| leader);
         turn.agenda.suspect |=
             (fired || overdue || slow || unsigned || held_back) && turn.outbox.is_writable();
     }

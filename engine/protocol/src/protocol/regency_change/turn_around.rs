@@ -1,8 +1,8 @@
 //! Whether the leader is slower than the others would be (protocol.md section 4, "Turn-around").
 //!
 //! Any decree restarts the timer, also an empty one. So a proposer also limits how long a retry waits, and
-//! how long the leader's pings take. The limit is T and the [`allowance`], which the leader cannot
-//! move: the proposer measures its own disk, execution and links.
+//! how long the leader's pings take. The limit is T and the [`allowance`] for what the proposer measures
+//! of its own disk, execution and links.
 
 use std::time::Duration;
 
@@ -34,8 +34,8 @@ pub(super) struct TurnAround {
 #[derive(Clone, Copy)]
 pub(super) struct Measured {
     pub trips: RecentRoundTrips,
-    /// One sync, round trip and slow execution.
-    pub step: Duration,
+    /// One sync and one slow execution.
+    pub work: Duration,
     /// None if it has no state.
     pub executed: Option<Decree>,
     /// What n_l − f learners acknowledged.
@@ -74,16 +74,19 @@ impl TurnAround {
         // The timer suffices for a leader that orders nothing, and probes would delay its successor.
         let is_passed = |(since, _)| now.since(since) > pacemaker.waited(now).max(t0 / 4);
         if oldest.is_some_and(is_passed) || own.trips.leader >= Some(timeout) {
-            self.probe
-                .measure(own.trips.quorum.unwrap_or_default(), turn);
+            self.probe.want(turn);
         }
+        let round_trip = own.trips.quorum.unwrap_or_default();
+        self.probe.measure(round_trip, turn);
         let body = member.configuration.limits().body_bytes_max as usize;
         let bytes = body + oldest.map_or(0, |(_, backlog)| backlog);
         let Some(sending) = self.probe.time_for(bytes, now, member) else {
             (self.due, self.slow_since) = (None, None);
             return false;
         };
-        let limit = timeout + allowance(own.step, sending, t0, interval);
+        // The leader knows when pings leave, and could fill the links just then.
+        let step = own.work + round_trip.min(self.probe.newest().unwrap_or_default());
+        let limit = timeout + allowance(step, sending, t0, interval);
         let since = oldest.map(|(since, _)| since);
         let is_late = self.has_come(since.map(|since| since + limit), now);
         self.late = since.filter(|_| is_late).map(|since| {
