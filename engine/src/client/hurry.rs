@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use super::session::Call;
 use crate::protocol::regency_change::waiting_requests::TRACKED_MAX;
 use crate::types::Time;
 
@@ -39,7 +40,7 @@ pub(super) struct Hurry {
     window: usize,
     paused_until: Time,
     pause: u32,
-    /// The other calls that were answered in the period that ends at this time.
+    /// The calls that were answered in the period that ends at this time.
     served: (Time, Amount),
 }
 
@@ -97,20 +98,26 @@ impl Hurry {
         }
     }
 
-    pub fn on_answer(&mut self, begun: Time, bytes: usize, was_hurried: bool, now: Time) {
-        if was_hurried {
+    /// `open`: how many calls the client has, with this one.
+    pub fn on_answer(&mut self, call: &Call, open: usize, now: Time) {
+        let has_backlog = open > TRACKED_MAX;
+        if call.hurried_at.is_none() {
+            // A call may be slow after its ordinary retry.
+            self.begin_if_slow(call.begun, now);
+        } else {
             self.window = TRACKED_MAX.min(self.window + usize::from(self.until.is_some()));
-            return;
+            if !has_backlog {
+                return;
+            }
         }
-        // A call may be slow after its ordinary retry.
-        self.begin_if_slow(begun, now);
         let (ends, served) = &mut self.served;
         if *ends <= now {
             (*ends, *served) = (now + self.retry + self.retry, Amount::default());
         }
-        served.add(bytes);
-        // No hurry could enforce more than this.
-        if served.calls >= 2 * TRACKED_MAX || served.bytes >= 2 * BYTES_MAX {
+        served.add(call.bytes().len());
+        // No hurry could enforce more than two rounds. A backlog mostly means full links, where retries do harm.
+        let rounds = if has_backlog { 1 } else { 2 };
+        if served.calls >= rounds * TRACKED_MAX || served.bytes >= rounds * BYTES_MAX {
             (*ends, *served) = (now + self.retry + self.retry, Amount::default());
             self.paused_until = self.paused_until.max(*ends);
         }
@@ -150,7 +157,7 @@ mod tests {
     #[test]
     fn a_client_that_gets_many_answers_hurries_nothing() {
         let (mut hurry, now) = (Hurry::new(MS * 200), Time(0) + MS * 9000);
-        (0..128).for_each(|_| hurry.on_answer(now, 1, false, now));
+        (0..128).for_each(|_| hurry.on_answer(&Call::default(), 1, now));
         assert!(!hurry.takes(Time(0), Amount::default(), now + MS * 399));
         assert!(hurry.takes(Time(0), Amount::default(), now + MS * 400));
     }

@@ -105,7 +105,7 @@ fn no_lying_leader_makes_the_median_call_longer_than_two_t0() {
 fn a_throttled_client_with_many_calls_still_gets_answers() {
     let service = under(FaultModel::Lean, &["busy-holder", "throttler"], (1, 512));
     assert!(
-        !service.is_replaced && service.per_second >= 200,
+        !service.is_replaced && service.per_second >= 95,
         "{service:?}"
     );
 }

@@ -25,7 +25,8 @@ fn reach(
         assert!(report.is_clean(), "{report:?}");
         wanted(&report)
     };
-    assert!(seeds.into_iter().any(reaches), "no seed reached it");
+    let seed = seeds.into_iter().find(|seed| reaches(*seed));
+    println!("seed {} reaches it", seed.expect("no seed reached it"));
 }
 
 /// A correct party receives a lie of this strategy, in a run that has this situation.

@@ -275,12 +275,7 @@ impl ClientCore {
         self.reads.saw(decree);
         self.answered_at = Some(now);
         let call = &self.sessions[at.session as usize].calls[at.place];
-        self.hurry.on_answer(
-            call.begun,
-            call.bytes().len(),
-            call.hurried_at.is_some(),
-            now,
-        );
+        self.hurry.on_answer(call, self.unresolved, now);
         // The other calls of a bundle would measure the same again.
         if call.sent == 1 && self.measured != (call.bundle, decree) {
             self.measured = (call.bundle, decree);

@@ -290,7 +290,7 @@ impl RegencyChange {
             executed: Some(ordering.execution.executed).filter(|_| ordering.answers_questions()),
             common,
         };
-        let slow = suspicion.is_slow(ordering.regency, own, turn);
+        let slow = !fired && suspicion.is_slow(ordering.regency, own, turn);
         turn.peers.doubted = suspicion.turn_around.probe.deadline().map(|_| leader);
         turn.agenda.suspect |=
             (fired || overdue || slow || unsigned || held_back) && turn.outbox.is_writable();
