@@ -6,7 +6,7 @@ use clap::Command;
 const GROUPS: [(&str, &[&str]); 6] = [
     ("Use a cluster", &["client", "consumers", "lock", "elect", "barrier", "watch", "gateway", "mirror", "check"]),
     ("Make one", &["testnet", "keygen", "join", "node", "restore", "migrate"]),
-    ("Operate it", &["status", "top", "doctor", "cluster", "lead", "backup"]),
+    ("Operate it", &["status", "top", "doctor", "safe-to-stop", "cluster", "lead", "backup"]),
     ("Do without nodes", &["passive"]),
     ("Try, measure and test", &["dev", "bench", "chaos", "sim"]),
     ("Set up your shell", &["completions", "man"]),

@@ -54,6 +54,7 @@ mod output;
 mod passive;
 mod recipes;
 mod restore;
+mod safe_to_stop;
 mod screen;
 mod status;
 mod testnet;
@@ -90,6 +91,8 @@ enum What {
     Testnet(testnet::NewTestnetArgs),
     /// Say whether the cluster orders, what is wrong, and what to do
     Status(status::StatusArgs),
+    /// Say whether the cluster keeps its quorum and its copies without a node
+    SafeToStop(safe_to_stop::SafeToStopArgs),
     /// Show the status live
     Top(status::NodesFlags),
     /// Check the machine of a node: limits, disk, clock, keys, and the way to each peer
@@ -182,6 +185,7 @@ fn main() -> ExitCode {
         What::Node(args) => Ok(node::run(&args)),
         What::Testnet(args) => testnet::run(&args),
         What::Status(args) => status::run(&args),
+        What::SafeToStop(args) => safe_to_stop::run(&args),
         What::Top(nodes) => top::run(&nodes),
         What::Doctor(args) => doctor::run(&args),
         What::Backup(args) => backup::backup(&args),

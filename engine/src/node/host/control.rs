@@ -34,6 +34,10 @@ impl Host {
         }
         if now >= self.readiness.1 {
             self.readiness.1 = now + READINESS_EVERY;
+            if let Some(replica) = self.machine.replica() {
+                let readiness = replica.readiness(self.time(now));
+                self.watch_peers(&readiness, self.time(now));
+            }
             if self.readiness.0 != Some(self.is_ready(self.time(now))) {
                 self.collector.ask_readiness();
             }

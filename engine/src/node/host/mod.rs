@@ -21,6 +21,7 @@ pub mod hosted;
 mod journaling;
 mod messages;
 mod outcome;
+mod peer_watch;
 pub mod ports;
 pub mod replica_host;
 pub mod report;

@@ -16,6 +16,7 @@ use super::client_pauses::ClientPauses;
 use super::effects::{Outbox, Sink};
 use super::execution::Execution;
 use super::hosted::HostedMachine;
+use super::peer_watch::SettledDecree;
 use super::ports::Links;
 use super::sleep::SleepWatch;
 use super::snapshots::Snapshots;
@@ -106,6 +107,7 @@ pub struct Host {
     pub(super) told: BTreeMap<Party, Time>,
     /// The readiness that was logged last, and when to check again.
     pub(super) readiness: (Option<bool>, Instant),
+    pub(super) settled: SettledDecree,
     pub(super) refused: RefusedTime,
     pub(super) pauses: ClientPauses,
     pub(super) wall_clock: WallClock,

@@ -32,7 +32,7 @@ impl Host {
         let uptime = now.saturating_duration_since(self.started);
         let recorder = self.outbox.recorder.as_ref();
         let figures = recorder.map(|recorder| (recorder, recorder.stats()));
-        let now = self.time(now);
+        let (instant, now) = (now, self.time(now));
         let (replica, who) = (self.replica()?, &self.identification);
         let report = replica.report();
         let readiness = replica.readiness(now);
@@ -53,6 +53,7 @@ impl Host {
             state: state.to_string(),
             application: application.to_string(),
         });
+        let peer_reports = self.peer_reports(&links.peers, (&report, &readiness), instant);
         let mut peers = self.peers(links.peers.into_iter(), now, &report.peers);
         for (peer, round_trip) in peers.iter_mut().zip(&report.round_trips) {
             peer.round_trip_ms = round_trip.map(in_ms);
@@ -159,6 +160,7 @@ impl Host {
                 ])
                 .map(|(name, count)| (name.to_owned(), count))
                 .chain(self.outbox.order.space_status().counters())
+                .chain(peer_reports.counters())
                 .chain(links.lanes)
                 .chain(consumers.into_iter().flatten())
                 .collect(),

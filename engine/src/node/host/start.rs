@@ -270,6 +270,7 @@ impl Start {
             told: BTreeMap::new(),
             // Peers need a moment to connect.
             readiness: (None, now + 4 * READINESS_EVERY),
+            settled: Default::default(),
             refused: RefusedTime::default(),
             pauses: ClientPauses::default(),
             wall_clock: WallClock::new(self.clock.clone()),

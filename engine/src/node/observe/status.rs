@@ -171,6 +171,11 @@ impl NodeStatus {
         self
     }
 
+    /// How many nodes may lie.
+    pub(crate) fn liars_max(&self) -> usize {
+        if self.mode == "crash" { 0 } else { self.f }
+    }
+
     /// Why the state machine of this node waits, if it does.
     pub fn stall(&self) -> Option<&str> {
         let own = self.missing.iter().find(|one| one.node == self.node);

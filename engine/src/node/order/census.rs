@@ -30,18 +30,10 @@ const WINDOW_PAUSES: (u64, u64) = (2, 3600);
 impl Upkeep {
     /// What the other learners have said lately.
     pub fn peer_holdings(&self) -> Vec<(NodeId, Holdings)> {
-        let bulletins = self.fresh_bulletins().into_iter();
+        let bulletins = self.order.fresh_bulletins().into_iter();
         let learners = self.order.configuration().learners();
         let of_learners = bulletins.filter(|(node, _)| learners.contains(*node));
         of_learners.map(|(node, it)| (node, it.holdings)).collect()
-    }
-
-    fn fresh_bulletins(&self) -> Vec<(NodeId, Bulletin)> {
-        let epoch = self.order.configuration().epoch().0;
-        let peers = self.order.peers.lock();
-        let is_fresh = |(age, it): &(u32, Bulletin)| *age <= FRESH_ROUNDS && it.epoch == epoch;
-        let fresh = peers.heard.iter().filter(|(_, heard)| is_fresh(heard));
-        fresh.map(|(node, it)| (*node, it.1.clone())).collect()
     }
 
     /// Sends a bulletin now. Unless it goes `to_all`, it spares nodes that may not understand it.
@@ -71,7 +63,7 @@ impl Upkeep {
 
     /// A time that this node's clock and f others have passed. One wrong clock must expire nothing.
     pub fn shared_clock(&self) -> Option<Duration> {
-        let mut clocks = Vec::from_iter(self.fresh_bulletins().iter().map(|it| it.1.clock));
+        let mut clocks = Vec::from_iter(self.order.fresh_bulletins().iter().map(|it| it.1.clock));
         let own = own_clock();
         clocks.push(own);
         clocks.sort_unstable();
@@ -86,6 +78,14 @@ fn own_clock() -> Duration {
 }
 
 impl KeptOrder {
+    pub(super) fn fresh_bulletins(&self) -> Vec<(NodeId, Bulletin)> {
+        let epoch = self.configuration().epoch().0;
+        let peers = self.peers.lock();
+        let is_fresh = |(age, it): &(u32, Bulletin)| *age <= FRESH_ROUNDS && it.epoch == epoch;
+        let fresh = peers.heard.iter().filter(|(_, heard)| is_fresh(heard));
+        fresh.map(|(node, it)| (*node, it.1.clone())).collect()
+    }
+
     /// None without a disk.
     pub fn storage(&self) -> Option<StorageStatus> {
         let gaps = self.holdings().gaps;
@@ -113,7 +113,7 @@ impl KeptOrder {
     }
 
     /// The nodes that may run a release without bulletins.
-    fn unheard(&self) -> NodeSet {
+    pub(super) fn unheard(&self) -> NodeSet {
         let now = self.configuration();
         if Rule::LinkedNotes.holds_in(now.version()) {
             return NodeSet::EMPTY;
@@ -184,6 +184,7 @@ pub(super) async fn run(upkeep: &Upkeep) {
         }
         upkeep.tell_peers(round.is_power_of_two() || round.is_multiple_of(UNHEARD_ROUNDS));
         let wishes = upkeep
+            .order
             .fresh_bulletins()
             .into_iter()
             .filter(|it| it.1.wants_window)
@@ -239,6 +240,7 @@ pub(super) async fn run(upkeep: &Upkeep) {
             && ends.pop_front().is_some()
             && now.learners().minus(upkeep.order.unheard()) == now.learners();
         let repairing = upkeep
+            .order
             .fresh_bulletins()
             .into_iter()
             .filter(|it| it.1.is_repairing);

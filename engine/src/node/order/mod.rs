@@ -32,6 +32,7 @@ mod keeper;
 mod opening;
 mod part;
 mod part_writer;
+mod peer_reports;
 mod peers;
 mod port;
 mod repair;

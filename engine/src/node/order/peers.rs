@@ -3,11 +3,11 @@
 //! ```text
 //! TAG | 0 | a question or an inquiry
 //! TAG | 1 | its answer
-//! TAG | 2 | a bulletin, in postcard's format
+//! TAG | 2 | a bulletin | the nodes that its sender misses, a bit for each; both in postcard's format
 //! TAG | 3 | a notice of the gate, which `host/gating.rs` takes
 //! ```
 //!
-//! Releases before 0.3.0 count them as malformed.
+//! Releases before 0.3.0 count them as malformed. Release 0.3.0 ignores what follows a bulletin.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -24,7 +24,7 @@ use crate::order::holdings::Holdings;
 use crate::order::links::{Asked, Replier};
 use crate::order::messages::{Answer, TAG};
 use crate::order::request::OrderRequest;
-use crate::types::{ClientId, NodeId, Time};
+use crate::types::{ClientId, NodeId, NodeSet, Time};
 
 const QUESTION: u8 = 0;
 const ANSWER: u8 = 1;
@@ -74,6 +74,9 @@ pub(super) struct State {
     served: BTreeMap<NodeId, usize>,
     /// With the rounds of the census since each came.
     pub heard: BTreeMap<NodeId, (u32, Bulletin)>,
+    /// The nodes that do not take part, as this node and as each peer sees it.
+    pub missing: NodeSet,
+    pub missed_by: BTreeMap<NodeId, NodeSet>,
 }
 
 impl Peers {
@@ -132,7 +135,7 @@ impl Peers {
     }
 
     pub fn tell(&self, node: NodeId, bulletin: &Bulletin) {
-        let bytes = postcard::to_stdvec(bulletin).expect("memory takes any bulletin");
+        let bytes = encode(bulletin, self.lock().missing);
         self.send(node, BULLETIN, (bytes, Vec::new()));
     }
 
@@ -162,9 +165,10 @@ impl Peers {
                 self.wake_upkeep();
             }
             (&BULLETIN, bulletin) => {
-                let bulletin = postcard::from_bytes::<Bulletin>(bulletin).ok();
-                let bulletin = bulletin.filter(|it| it.holdings.is_bounded())?;
-                self.lock().heard.insert(from, (0, bulletin));
+                let (bulletin, missing) = decode(bulletin)?;
+                let mut state = self.lock();
+                state.heard.insert(from, (0, bulletin));
+                state.missed_by.insert(from, missing);
             }
             _ => return None,
         }
@@ -207,6 +211,23 @@ impl Peers {
     }
 }
 
+fn encode(bulletin: &Bulletin, missing: NodeSet) -> Vec<u8> {
+    let bits: u128 = missing.iter().map(|node| 1_u128 << node.0).sum();
+    postcard::to_stdvec(&(bulletin, bits)).expect("memory takes any bulletin")
+}
+
+fn decode(bytes: &[u8]) -> Option<(Bulletin, NodeSet)> {
+    let (bulletin, rest) = postcard::take_from_bytes::<Bulletin>(bytes).ok()?;
+    let bits: u128 = match rest {
+        [] => 0,
+        rest => postcard::from_bytes(rest).ok()?,
+    };
+    let missing = (0..128_u16)
+        .filter(|node| bits >> node & 1 == 1)
+        .map(NodeId);
+    (bulletin.holdings.is_bounded()).then(|| (bulletin, missing.collect()))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -229,6 +250,12 @@ mod tests {
         let pinned = "03 04 ac02 0205060709 01 00 01 0a0b".replace(' ', "");
         let written = postcard::to_stdvec(&bulletin).unwrap();
         assert_eq!(hex::encode(&written), pinned);
+        assert_eq!(decode(&written), Some((bulletin.clone(), NodeSet::EMPTY)));
+        let missing = NodeSet::from_iter([0, 7].map(NodeId));
+        let longer = encode(&bulletin, missing);
+        assert_eq!(hex::encode(&longer), pinned + "8101");
+        assert_eq!(decode(&longer), Some((bulletin.clone(), missing)));
+        assert_eq!(postcard::from_bytes(&longer), Ok(bulletin.clone()));
         assert_eq!(postcard::from_bytes(&written), Ok(bulletin));
         assert_eq!([QUESTION, ANSWER, BULLETIN], [0, 1, 2]);
     }

@@ -9,6 +9,8 @@ use prometheus_client::registry::Registry;
 
 use crate::node::observe::consumers::{ConsumersStatus, NamedConsumer};
 use crate::node::observe::memory::MemoryStatus;
+use crate::node::observe::peer_reports::PeerReports;
+use crate::node::observe::safe_to_stop::why_unsafe_to_stop;
 use crate::node::observe::space::SpaceStatus;
 use crate::node::observe::status::{JournalStatus, NodeStatus, PeerStatus, QuorumStatus};
 use crate::node::observe::storage::StorageStatus;
@@ -25,6 +27,7 @@ type Metric<T> = (
 const OF_NODE: &[Metric<NodeStatus>] = &[
     (Gauge, "orders", "Whether the cluster orders, as this node sees it.", |s| flag(s.orders)),
     (Gauge, "ready", "Whether the cluster orders and this node does its part.", |s| flag(s.why_not_serving().is_none())),
+    (Gauge, "safe_to_stop", "Whether the cluster keeps its quorum and its copies without this node.", |s| flag(why_unsafe_to_stop(s, None).is_none())),
     (Gauge, "leads", "Whether this node leads.", |s| flag(s.leader == s.node)),
     (Gauge, "leader", "The number of the leader.", |s| Some(s.leader.into())),
     (Gauge, "regency", "The regency. It rises with each change of the leader.", |s| count(s.regency)),
@@ -259,6 +262,7 @@ impl Output<'_> {
         left.retain(|(name, _)| !name.starts_with(StorageStatus::PREFIX));
         left.retain(|(name, _)| !name.starts_with(ConsumersStatus::PREFIX));
         left.retain(|(name, _)| !name.starts_with(MemoryStatus::PREFIX));
+        left.retain(|(name, _)| !name.starts_with(PeerReports::PREFIX));
         for &[prefix, name, label, help] in OF_COUNTERS {
             let taken = left.extract_if(.., |(name, _)| name.starts_with(prefix));
             self.family(

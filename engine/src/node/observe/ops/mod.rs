@@ -6,6 +6,7 @@
 //! | `/metrics` | the status for Prometheus |
 //! | `/healthz` | 200 if the node's loops answer |
 //! | `/readyz` | 200 if the cluster orders and this node does its part; else 503 with the reason |
+//! | `/safe-to-stop` | 200 if the cluster keeps its quorum and its copies without this node; else 503 with the reason |
 //! | `/status` | the status in JSON |
 //!
 //! The port has its own thread, and asks the control socket as any other program does. Requests
@@ -34,6 +35,7 @@ use tokio::task::spawn_blocking;
 
 use super::control::{self, ControlError};
 use super::overview::Overview;
+use super::safe_to_stop::why_unsafe_to_stop;
 use super::status::NodeStatus;
 
 /// A loop that takes longer to answer counts as stuck.
@@ -60,6 +62,7 @@ pub fn serve_node(address: SocketAddr, folder: PathBuf) -> Result<SocketAddr> {
         .route("/metrics", get(metrics))
         .route("/healthz", get(health))
         .route("/readyz", get(readiness))
+        .route("/safe-to-stop", get(safe_to_stop))
         .route("/status", get(status));
     server::start(address, routes.with_state(Recent::new(ask)))
 }
@@ -124,6 +127,13 @@ async fn readiness(node: Node) -> Response {
         let why = waits.as_ref().map(|why| format!("stuck: {why}"));
         why.or_else(|| status.why_not_serving())
             .map_or(Ok("ready\n"), |why| Err(unavailable(&why)))
+    })
+    .await
+}
+
+async fn safe_to_stop(node: Node) -> Response {
+    respond(node, |(status, _)| {
+        why_unsafe_to_stop(status, None).map_or(Ok("safe to stop\n"), |why| Err(unavailable(&why)))
     })
     .await
 }

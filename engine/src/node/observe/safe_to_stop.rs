@@ -1,0 +1,120 @@
+//! Whether the cluster keeps its quorum and its copies without one node, judged by that node's status.
+//!
+//! A peer counts if it takes part, keeps up, has not lied, and has links to the other peers that count.
+//! One end of each missing link is left out, so a peer's false report costs one node: no more than its
+//! silence would.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::peer_reports::{PeerReports, UNHEARD_MAX};
+use super::status::{NodeStatus, PeerStatus};
+use super::storage::StorageStatus;
+
+/// Whether [`why_unsafe_to_stop`] needs an earlier status, because the node runs a release before 0.4.0.
+pub fn needs_earlier_status(status: &NodeStatus) -> bool {
+    PeerReports::of(status).is_none()
+}
+
+/// None if the node may stop. `earlier` is its status of some seconds ago.
+pub fn why_unsafe_to_stop(status: &NodeStatus, earlier: Option<&NodeStatus>) -> Option<String> {
+    let reports = PeerReports::of(status).or_else(|| Some(inferred(status, earlier?)));
+    let Some(reports) = reports.filter(|_| !status.quorums.is_empty()) else {
+        return Some("the node does not say enough about its peers".to_owned());
+    };
+    lost_quorum(status, &reports)
+        .or_else(|| status.why_not_serving().filter(|_| !status.orders))
+        .or_else(|| lost_copies(status, &reports))
+}
+
+/// What two statuses of an old node show.
+fn inferred(status: &NodeStatus, earlier: &NodeStatus) -> PeerReports {
+    let had_link = |peer: &&PeerStatus| {
+        let mut before = earlier.peers.iter();
+        before.any(|it| it.node == peer.node && it.up && it.links_lost == peer.links_lost)
+    };
+    let just_linked = status.peers.iter().filter(|peer| !had_link(peer));
+    // Its count includes its own copy, and decrees that are lost for good.
+    let storage = StorageStatus::of(status)
+        .filter(|it| it.repairing_peers > 0 && status.roles.contains("learner"));
+    PeerReports {
+        settled_decree: earlier.learned,
+        copies: storage.map(|it| it.copies.unwrap_or(0).saturating_sub(1)),
+        just_linked: just_linked.map(|peer| peer.node).collect(),
+        ..PeerReports::default()
+    }
+}
+
+fn lost_quorum(status: &NodeStatus, reports: &PeerReports) -> Option<String> {
+    if reports.unheard.len() >= UNHEARD_MAX {
+        return Some("too many links between the other nodes are missing".to_owned());
+    }
+    let reason = |peer: &PeerStatus| Some((peer.node, why_uncounted(peer, status, reports)?));
+    let mut uncounted: BTreeMap<u16, String> = status.peers.iter().filter_map(reason).collect();
+    while let Some((node, other)) = worst_linked(&reports.unheard, &uncounted) {
+        uncounted.insert(node, format!("its link to node {other} is missing"));
+    }
+    status.quorums.iter().find_map(|quorum| {
+        let role = quorum
+            .role
+            .trim_start_matches("executing ")
+            .trim_end_matches('s');
+        let members = status.peers.iter().filter(|peer| peer.roles.contains(role));
+        let reasons = Vec::from_iter(members.clone().filter_map(|peer| {
+            Some(format!(
+                "; node {}: {}",
+                peer.node,
+                uncounted.get(&peer.node)?
+            ))
+        }));
+        let left = members.count() - reasons.len();
+        (left < quorum.needed).then(|| {
+            format!(
+                "{left} of {} needed {} would be left{}",
+                quorum.needed,
+                quorum.role,
+                reasons.concat()
+            )
+        })
+    })
+}
+
+fn why_uncounted(peer: &PeerStatus, status: &NodeStatus, reports: &PeerReports) -> Option<String> {
+    if let Some(missing) = status.missing.iter().find(|it| it.node == peer.node) {
+        return Some(missing.why.clone());
+    }
+    let why = if !peer.up {
+        "not connected"
+    } else if status.lies_seen.iter().any(|lie| lie.node == peer.node) {
+        "it has lied, so replace it first"
+    } else if reports.just_linked.contains(&peer.node) {
+        "it has only just connected"
+    } else if reports.unready.contains(&peer.node) {
+        "it lags, or its state machine waits"
+    } else if peer.roles.contains("learner") && peer.learned < Some(reports.settled_decree) {
+        "it lags"
+    } else {
+        return None;
+    };
+    Some(why.to_owned())
+}
+
+/// The counted node that lacks the most links to counted nodes, and one of those.
+fn worst_linked(unheard: &[(u16, u16)], uncounted: &BTreeMap<u16, String>) -> Option<(u16, u16)> {
+    let mut lacking: BTreeMap<u16, BTreeSet<u16>> = BTreeMap::new();
+    for (by, node) in unheard {
+        if !uncounted.contains_key(by) && !uncounted.contains_key(node) {
+            lacking.entry(*by).or_default().insert(*node);
+            lacking.entry(*node).or_default().insert(*by);
+        }
+    }
+    let (node, others) = lacking.iter().max_by_key(|(_, others)| others.len())?;
+    Some((*node, *others.first()?))
+}
+
+fn lost_copies(status: &NodeStatus, reports: &PeerReports) -> Option<String> {
+    let needed = status.liars_max() as u64 + 1;
+    let copies = reports.copies.filter(|copies| *copies < needed)?;
+    Some(format!(
+        "some decrees would have {copies} of {needed} needed copies; let the other learners end their repair"
+    ))
+}

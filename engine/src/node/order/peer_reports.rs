@@ -1,0 +1,64 @@
+//! Sums up the bulletins of the other nodes for the status.
+
+use super::peers::Bulletin;
+use super::shared::KeptOrder;
+use crate::node::observe::peer_reports::PeerReports;
+use crate::order::holdings::even_ranges;
+use crate::types::{NodeId, NodeSet};
+
+impl KeptOrder {
+    /// The next bulletins say that these nodes do not take part.
+    pub fn set_missing(&self, missing: NodeSet) {
+        self.peers.lock().missing = missing;
+    }
+
+    /// Only the links and the copies of the `serving` peers count.
+    pub fn peer_reports(&self, serving: NodeSet) -> PeerReports {
+        let mut bulletins = self.fresh_bulletins();
+        let repairing = bulletins.iter().filter(|(_, it)| it.is_repairing);
+        let mut reports = PeerReports {
+            repairing: repairing.map(|(node, _)| node.0).collect(),
+            ..PeerReports::default()
+        };
+        bulletins.retain(|(node, _)| serving.contains(*node));
+        for (by, _) in &bulletins {
+            let missed = self.peers.lock().missed_by.get(by).copied();
+            for node in missed.unwrap_or_default().iter() {
+                if node == *by {
+                    reports.unready.push(node.0);
+                } else if serving.contains(node) {
+                    reports.unheard.push((by.0, node.0));
+                }
+            }
+        }
+        reports.copies = self.copies_elsewhere(&bulletins);
+        reports
+    }
+
+    /// Only a gap costs a copy. No wait brings back what a retention has deleted, and each bulletin is
+    /// older than the newest decrees. None if this node has no copy, or a learner is too old to tell.
+    fn copies_elsewhere(&self, bulletins: &[(NodeId, Bulletin)]) -> Option<u64> {
+        let learners = self.configuration().learners();
+        let has_copy = self.shelf.is_some() && learners.contains(self.me);
+        if !has_copy || learners.minus(self.unheard()) != learners {
+            return None;
+        }
+        let others = bulletins
+            .iter()
+            .filter(|(node, _)| learners.contains(*node));
+        let others = others.map(|(_, bulletin)| &bulletin.holdings);
+        let own = self.holdings();
+        let ranges = even_ranges(others.clone().chain([&own]), own.floor..own.end);
+        let held = ranges
+            .iter()
+            .map(|range| range.start)
+            .filter(|decree| own.has(*decree));
+        let copies = held.map(|decree| {
+            let holders = others
+                .clone()
+                .filter(|it| decree >= it.end || !it.lacks(decree));
+            holders.count() as u64
+        });
+        copies.min()
+    }
+}
