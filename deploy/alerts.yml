@@ -131,3 +131,32 @@ groups:
         annotations:
           summary: "Replicas of a named consumer report different digests."
           runbook: docs/runbook.md#consumer-diverged
+      - alert: TwostepOrderStalled
+        expr: twostep_stalled_seconds{work=~"decrees|checkpoints"} > 0
+        for: 15s
+        labels: {severity: critical}
+        annotations:
+          summary: "The work `{{ $labels.work }}` does not advance at {{ $labels.instance }}."
+          runbook: docs/runbook.md#order-stalled
+      - alert: TwostepSnapshotsStalled
+        expr: twostep_stalled_seconds{work=~"snapshot_.*"} > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The work `{{ $labels.work }}` does not advance at {{ $labels.instance }}."
+          runbook: docs/runbook.md#snapshots-stalled
+      - alert: TwostepUpkeepStalled
+        expr: twostep_stalled_seconds{work=~"repair|retention|scrub"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The work `{{ $labels.work }}` does not advance at {{ $labels.instance }}."
+          runbook: docs/runbook.md#upkeep-stalled
+      - alert: TwostepGatewayLacksLink
+        # The nodes also speak for gateways that nobody scrapes. Their median counts, because one may lie.
+        expr: twostep_gateway_missing_links > 0 or quantile by (job, peer) (0.5, twostep_peer_unlinked_gateways) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "A gateway has no link to a node."
+          runbook: docs/runbook.md#gateway-lacks-a-link

@@ -22,6 +22,7 @@ pub use crate::node::lifecycle::heritage::Heritage;
 pub use crate::node::observe::safe_to_stop::{needs_earlier_status, why_unsafe_to_stop};
 pub use crate::node::observe::space::SpaceStatus;
 pub use crate::node::observe::storage::StorageStatus;
+pub use crate::node::observe::verdict::{are_all_sound, is_quorum_sound};
 pub use crate::node::order::backed_up::BackedUpOrder;
 pub use crate::node::setup::bearer_token::BearerToken;
 pub use crate::node::setup::format::parse_generated;
@@ -29,6 +30,7 @@ pub use crate::node::setup::own_client::OwnClient;
 use crate::node::testnet::{self, TestnetError, TestnetPlan};
 pub use crate::order::holdings::{Holdings, common_floor, copies, even_ranges};
 use crate::order::inquiry::Inquiry;
+pub use crate::order::inquiry::SnapshotReport;
 use crate::order::messages::Content;
 pub use crate::platform::{Entered, Next, Platform, Task, enter, wall_clock};
 pub use crate::proof::write::{ProofForm, write_proof};
@@ -130,6 +132,39 @@ pub async fn ask_holdings(client: &Client, learner: NodeId) -> Option<Holdings> 
     postcard::from_bytes(&bytes)
         .ok()
         .filter(Holdings::is_bounded)
+}
+
+/// What a learner says of its snapshots. None if it is silent, or runs a release before 0.4.0.
+pub async fn ask_snapshots(client: &Client, learner: NodeId) -> Option<SnapshotReport> {
+    let Content::Bytes(bytes) = client.inquire(learner, Inquiry::Snapshots).await?.content else {
+        return None;
+    };
+    postcard::from_bytes(&bytes).ok()
+}
+
+/// The proposers and learners to which the client has no link, with the reasons.
+pub async fn missing_links(client: &Client) -> Vec<(NodeId, String)> {
+    client.missing_links().await.unwrap_or_default()
+}
+
+/// Tells a learner that the client has no link to `node`.
+pub async fn report_missing_link(client: &Client, learner: NodeId, node: NodeId) {
+    client
+        .inquire(learner, Inquiry::NoLink { node: node.0 })
+        .await;
+}
+
+/// The first decree that was ordered under this rule, as far as the folder knows.
+pub fn first_decree_under(rule: Rule, folder: &crate::ClientFolder) -> Option<u64> {
+    let epochs = folder.epochs_with(&[]).ok()?;
+    let first = epochs
+        .iter()
+        .position(|epoch| rule.holds_in(epoch.version()))?;
+    Some(if first == 0 {
+        1
+    } else {
+        epochs[first].base().0 + 1
+    })
 }
 
 /// Lets a mirror without a state take the state machine of its cluster, if `others` makes that.

@@ -15,7 +15,7 @@ use anyhow::{Context, Result, bail};
 use clap::Args;
 use serde_json::{Value, json};
 use twostep_engine::__private::consumers::status_lines;
-use twostep_engine::__private::{SpaceStatus, StorageStatus};
+use twostep_engine::__private::{SpaceStatus, are_all_sound, is_quorum_sound};
 use twostep_engine::node::check_format;
 use twostep_engine::node::config::CONFIG_FILE;
 use twostep_engine::node::control::ControlError;
@@ -44,6 +44,10 @@ pub struct StatusArgs {
     /// Print the status of every node as one line of JSON
     #[arg(long)]
     json: bool,
+    /// Succeed although up to f of the nodes are silent or in trouble. Use it in a check that no single
+    /// node may fail, and name at least 2f+1 nodes
+    #[arg(long)]
+    quorum: bool,
 }
 
 #[derive(Args)]
@@ -66,7 +70,7 @@ impl NodesFlags {
     }
 }
 
-/// Ends with status 0 if the cluster orders, no node diverged, waits for its application or for disk space, or
+/// Ends with status 0 if the cluster orders, no node diverged, stalls, waits for its application or for disk space, or
 /// repairs its files, and all nodes that were asked answered.
 pub fn run(args: &StatusArgs) -> Result<ExitCode> {
     let sources = args.nodes.sources()?;
@@ -110,17 +114,10 @@ pub fn run(args: &StatusArgs) -> Result<ExitCode> {
         notes.insert(0, overview.lines().join("\n"));
         print_line!("{}", printable(&notes.join("\n\n")));
     }
-    let diverged = differing.is_some() || known.iter().any(|node| node.diverged.is_some());
-    let is_stalled = known.iter().any(|node| {
-        node.stall().is_some() || SpaceStatus::of(node).is_some_and(|it| it.is_gate_shut)
-    });
-    let mut storages = known.iter().filter_map(|node| StorageStatus::of(node));
-    // One node speaks for those that were not asked.
-    let is_repairing =
-        storages.any(|it| it.is_repairing() || known.len() == 1 && it.repairing_peers > 0);
-    Ok(exit_code(
-        known.len() == asked && overview.orders && !diverged && !is_stalled && !is_repairing,
-    ))
+    Ok(exit_code(match args.quorum {
+        true => is_quorum_sound(&known, asked),
+        false => are_all_sound(&known, asked),
+    }))
 }
 
 /// The forecast of the disk that fills first, if any is filling.

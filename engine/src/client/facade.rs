@@ -272,6 +272,15 @@ impl Client {
         Ok(answered)
     }
 
+    /// The proposers and learners without a link, with the reasons. It waits for no call. None if the
+    /// client has ended.
+    pub(crate) async fn missing_links(&self) -> Option<Vec<(NodeId, String)>> {
+        let (answer, answered) = oneshot::channel();
+        let command = Command::MissingLinks(answer, self.holds.0.permit().await?);
+        self.shared.commands.send(command).ok()?;
+        answered.await.ok()
+    }
+
     /// None if the node has no link, or the client has ended.
     pub(super) async fn ask_about_order(
         &self,

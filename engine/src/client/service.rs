@@ -192,6 +192,8 @@ pub(super) enum Command {
     Read(Read),
     AskAboutOrder(OrderQuestion),
     Hold(Hold),
+    /// Asks for the proposers and learners without a link, with the reasons.
+    MissingLinks(oneshot::Sender<Vec<(NodeId, String)>>, OwnedSemaphorePermit),
     Produce(Box<NewPipeline>),
     Close(SessionHandle),
     /// The last command. Closed sessions are told to the cluster before the loop ends.
@@ -381,6 +383,7 @@ impl ClientService {
         match command {
             Command::AskAboutOrder(question) => self.order_questions.ask(client, question),
             Command::Hold(hold) => self.order_questions.hold(client, hold),
+            Command::MissingLinks(answer, _permit) => drop(answer.send(client.unreachable())),
             Command::Produce(new) => self.pipelines.start(*new),
             Command::Open { answer, .. } if answer.is_closed() => {}
             Command::Open { answer, permit } => match core.open_session(self.pending.next, now) {

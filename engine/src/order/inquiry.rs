@@ -19,6 +19,19 @@ pub enum Inquiry {
     Summaries { below: u64 },
     /// The checkpoint certificates of these decrees, ascending: pairs of decree and bytes, in postcard's format.
     Certificates { from: u64, below: u64 },
+    /// The learner's [`SnapshotReport`]. Since release 0.4.0.
+    Snapshots,
+    /// A gateway says that it has no link to this node. The answer is empty. Since release 0.4.0.
+    NoLink { node: u16 },
+}
+
+/// What a learner says of its snapshots. It may lie.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SnapshotReport {
+    /// The decree of the newest one that it has stored with its certificate.
+    pub certified: u64,
+    /// The decree of the newest one that it has written, or has failed to write.
+    pub attempted: u64,
 }
 
 impl Inquiry {

@@ -114,6 +114,11 @@ mod tests {
         pin(OrderRequest::Inquiry(Inquiry::Holdings), "40 00");
         pin(OrderRequest::Inquiry(summaries), "40 01 ac02");
         pin(OrderRequest::Inquiry(certificates), "40 02 07 09");
+        pin(OrderRequest::Inquiry(Inquiry::Snapshots), "40 03");
+        pin(
+            OrderRequest::Inquiry(Inquiry::NoLink { node: 7 }),
+            "40 04 07",
+        );
     }
 
     #[test]
@@ -155,7 +160,7 @@ mod tests {
 
     #[test]
     fn kinds_and_variants_without_pinned_bytes_are_refused() {
-        for head in ["06", "42", "ff", "40 03", "41 03", "80 0700000000000000 05"] {
+        for head in ["06", "42", "ff", "40 05", "41 03", "80 0700000000000000 05"] {
             let unknown = message(&format!("{head} {}", "00".repeat(28)));
             assert_eq!(OrderRequest::parse(&unknown), None, "{head}");
         }

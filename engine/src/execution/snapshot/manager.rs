@@ -14,6 +14,7 @@ use twostep_protocol::snapshot::certification;
 use super::certificate_file::encode;
 use super::image::Image;
 use super::manifest::{self, CheckedChunks, Manifest};
+use super::progress::SnapshotProgress;
 use super::receiving::Receiving;
 use super::store::Store;
 use super::{apart_max, chunk_bytes, chunks_max};
@@ -56,6 +57,10 @@ pub struct SnapshotManager {
     outcomes: VecDeque<SnapshotManagerOutcome>,
     /// Why the store has something that is not damaged, and yet of no use to this node.
     unreadable: Option<io::Error>,
+    /// As in [`SnapshotProgress`].
+    attempted: Decree,
+    failed: Option<Decree>,
+    chunks: u64,
 }
 
 /// The result of a task or of work.
@@ -105,6 +110,9 @@ impl SnapshotManager {
             is_left_over: true,
             outcomes: VecDeque::new(),
             unreadable: None,
+            attempted: Decree::NONE,
+            failed: None,
+            chunks: 0,
         };
         manager.unreadable = manager.load_all().err();
         manager
@@ -134,6 +142,19 @@ impl SnapshotManager {
         self.imaging.is_some() || self.waiting.is_some()
     }
 
+    pub(crate) fn progress(&self) -> SnapshotProgress {
+        let uncertified = self.kept.last().filter(|kept| !kept.is_certified());
+        SnapshotProgress {
+            held: self.newest_decree().unwrap_or_default(),
+            attempted: self.attempted,
+            failed: self.failed,
+            is_writing: self.has_work(),
+            chunks: self.chunks,
+            uncertified_bytes: uncertified
+                .map(|kept| (kept.manifest.len() * self.chunk_bytes) as u64),
+        }
+    }
+
     /// The decree of the image that [`work`](Self::work) reads. No later one replaces it from now on.
     pub(crate) fn begin_image(&mut self) -> Option<Decree> {
         if self.imaging.is_none()
@@ -159,15 +180,22 @@ impl SnapshotManager {
         if let Some(ordered) = &imaging.image.ordered_since {
             imaging.ordered_before = ordered.get();
         }
+        self.chunks += u64::from(self.failed.is_none());
         match self.read_chunk(&mut imaging) {
             Ok(true) => self.imaging = Some(imaging),
             Ok(false) => self.finish_image(decree, imaging.manifest),
             Err(error) => {
-                warn!("no snapshot after decree {decree}, so the journal stays: {error}");
-                self.store.remove(decree);
+                self.on_unwritten(decree, &error);
                 self.report(SnapshotOutcome::Failed { decree });
             }
         }
+    }
+
+    fn on_unwritten(&mut self, decree: Decree, error: &io::Error) {
+        warn!("no snapshot after decree {decree}, so the journal stays: {error}");
+        self.attempted = self.attempted.max(decree);
+        self.failed = Some(decree);
+        self.store.remove(decree);
     }
 
     /// The time from the last chunk of an image to its next one.
@@ -232,8 +260,8 @@ impl SnapshotManager {
     fn finish_image(&mut self, decree: Decree, manifest: Manifest) {
         let bytes = manifest.to_bytes();
         let root = manifest::root(&self.scope, &bytes);
-        if self.put(decree, 0, &Body::from_vec(bytes)).is_err() {
-            self.store.remove(decree);
+        if let Err(error) = self.put(decree, 0, &Body::from_vec(bytes)) {
+            self.on_unwritten(decree, &error);
             return self.report(SnapshotOutcome::Failed { decree });
         }
         self.insert(KeptSnapshot {
@@ -242,6 +270,7 @@ impl SnapshotManager {
             manifest,
             certificate: None,
         });
+        self.attempted = self.attempted.max(decree);
         self.report(SnapshotOutcome::Imaged { decree, root });
         let mut awaited = self.awaited.iter();
         let awaited = awaited.find(|certificate| certificate.snapshot.decree == decree);
@@ -287,14 +316,15 @@ impl SnapshotManager {
             return;
         }
         // Another root means that the state of this node has diverged.
-        let same = self.kept[at].root == snapshot.root;
-        if !same
-            || self
-                .store
-                .seal(decree, &encode(&certificate, self.is_signed))
-                .is_err()
-        {
+        if self.kept[at].root != snapshot.root {
             return self.remove(decree);
+        }
+        if let Err(error) = self
+            .store
+            .seal(decree, &encode(&certificate, self.is_signed))
+        {
+            self.forget(decree);
+            return self.on_unwritten(decree, &error);
         }
         self.kept[at].certificate = Some(certificate.clone());
         self.report(SnapshotOutcome::Held(Box::new(certificate)));
@@ -304,6 +334,9 @@ impl SnapshotManager {
     /// Removes uncertified snapshots that are older than a certified one: nobody will certify them.
     /// The replica decides when certified ones go.
     fn forget_uncertified(&mut self) {
+        self.failed = self
+            .failed
+            .filter(|failed| Some(*failed) > self.newest_decree());
         let newest = self.newest_decree().filter(|_| self.is_left_over);
         if let Some(old) = self.receiving.take_if(|it| Some(it.decree()) < newest) {
             self.store.remove(old.decree());

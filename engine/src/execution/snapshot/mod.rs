@@ -34,6 +34,7 @@ pub mod folder_store;
 mod image;
 mod manager;
 mod manifest;
+pub(crate) mod progress;
 mod receiving;
 pub(crate) mod resting;
 mod sealed;

@@ -36,6 +36,7 @@ impl Host {
             self.readiness.1 = now + READINESS_EVERY;
             if let Some(replica) = self.machine.replica() {
                 let readiness = replica.readiness(self.time(now));
+                self.watch_progress(&readiness);
                 self.watch_peers(&readiness, self.time(now));
             }
             if self.readiness.0 != Some(self.is_ready(self.time(now))) {

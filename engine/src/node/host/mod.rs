@@ -23,6 +23,7 @@ mod messages;
 mod outcome;
 mod peer_watch;
 pub mod ports;
+mod progress;
 pub mod replica_host;
 pub mod report;
 mod sleep;

@@ -8,6 +8,7 @@ use twostep_net::{Counters, PeerState};
 
 use super::execution::ExecutionReport;
 use super::hosted::HostedMachine;
+use super::peer_watch::linked_for;
 use super::replica_host::Host;
 use crate::message::Status;
 use crate::node::links::report::LinksReport;
@@ -17,7 +18,11 @@ use crate::node::observe::status::{
 };
 use crate::node::observe::storage::StorageStatus;
 use crate::node::roles_in_words;
+use crate::platform;
 use crate::types::{Digest, NodeId, Party, Time};
+
+/// By this time after the start of a peer, gateways have dialled it, and their reports have expired.
+const REDIALLED_WITHIN: Duration = Duration::from_secs(10);
 
 /// A node, and its last `Status` with the time of arrival.
 type HeardStatus = (NodeId, Option<(Status, Time)>);
@@ -54,6 +59,7 @@ impl Host {
             application: application.to_string(),
         });
         let peer_reports = self.peer_reports(&links.peers, (&report, &readiness), instant);
+        let running = linked_for(REDIALLED_WITHIN, &links.peers, instant).minus(readiness.missing);
         let mut peers = self.peers(links.peers.into_iter(), now, &report.peers);
         for (peer, round_trip) in peers.iter_mut().zip(&report.round_trips) {
             peer.round_trip_ms = round_trip.map(in_ms);
@@ -161,6 +167,13 @@ impl Host {
                 .map(|(name, count)| (name.to_owned(), count))
                 .chain(self.outbox.order.space_status().counters())
                 .chain(peer_reports.counters())
+                .chain(self.outbox.order.watchdog.counters(platform::now()))
+                .chain(
+                    self.outbox
+                        .order
+                        .gateway_links
+                        .counters(running, platform::now()),
+                )
                 .chain(links.lanes)
                 .chain(consumers.into_iter().flatten())
                 .collect(),

@@ -13,15 +13,17 @@
 
 use std::collections::VecDeque;
 use std::fmt;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use tracing::error;
 use twostep_net::{WakeUp, queue};
 
 use super::archive_questions::ArchiveQuestions;
+use crate::disk::lock;
 use crate::execution::executor::Executor;
+use crate::execution::snapshot::progress::SnapshotProgress;
 use crate::execution::snapshot::{Image, SnapshotManager, SnapshotManagerOutcome};
 use crate::execution::state_machine::{ChunkSource, StateMachine, StateTrouble, TroubleKind};
 use crate::machine::{ArchiveAnswer, ArchiveTask, Input, SnapshotOutcome, SnapshotTask};
@@ -71,6 +73,7 @@ pub(crate) struct Snapshots {
     waiting: VecDeque<SnapshotWork>,
     /// Bytes of archived bodies that wait for the replica.
     archived: Arc<AtomicUsize>,
+    progress: Arc<Mutex<SnapshotProgress>>,
     worker: Worker,
 }
 
@@ -85,12 +88,14 @@ impl Snapshots {
         let (work, tasks) = queue::bounded(WORK_MAX, background.waker());
         let (sender, outcomes) = queue::bounded_both(WORK_MAX, waker, background.waker());
         let archived = Arc::new(AtomicUsize::new(0));
+        let progress = Arc::new(Mutex::new(manager.progress()));
         let own_waker = background.waker();
         let worker = background.start(SnapshotsTask {
             manager,
             history,
             own_waker,
             archived: Arc::clone(&archived),
+            progress: Arc::clone(&progress),
             tasks,
             outcomes: sender,
             unsent: None,
@@ -103,6 +108,7 @@ impl Snapshots {
             outcomes,
             waiting: VecDeque::new(),
             archived,
+            progress,
             worker: worker.map_err(NodeError::Thread)?,
         })
     }
@@ -110,6 +116,10 @@ impl Snapshots {
     /// Ends the thread, and does not wait for it.
     pub fn stop(&self) {
         self.worker.stop();
+    }
+
+    pub fn progress(&self) -> SnapshotProgress {
+        *lock(&self.progress)
     }
 
     /// The queue for the images of the execution.
@@ -239,6 +249,7 @@ struct SnapshotsTask {
     history: EpochHistory,
     own_waker: WakeUp,
     archived: Arc<AtomicUsize>,
+    progress: Arc<Mutex<SnapshotProgress>>,
     tasks: queue::Receiver<SnapshotWork>,
     outcomes: queue::Sender<WorkOutcome>,
     /// The outcome that found no room.
@@ -283,6 +294,7 @@ impl Task for SnapshotsTask {
                 }
             }
         }
+        *lock(&self.progress) = self.manager.progress();
         self.send_outcomes();
         Next::Now
     }

@@ -97,6 +97,9 @@ impl Host {
                 FromSnapshots::Input(input) => {
                     let is_held = matches!(input, Input::Snapshot(SnapshotOutcome::Held(_)));
                     self.resources.may_remove_epochs |= is_held;
+                    if is_held {
+                        self.outbox.order.on_snapshots(&self.snapshots.progress());
+                    }
                     self.step(links, now, input);
                 }
                 FromSnapshots::Install(install) => self.execution.install(install),

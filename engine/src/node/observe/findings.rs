@@ -7,10 +7,13 @@ use std::collections::BTreeSet;
 use serde::Serialize;
 
 use super::consumers::ConsumersStatus;
-use super::orders::{differing_states, listed};
+use super::gateway_links::unlinked_gateways;
+use super::orders::{differing_states, listed, tolerated_faults};
+use super::peer_reports::PeerReports;
 use super::space::SpaceStatus;
 use super::status::NodeStatus;
 use super::storage::StorageStatus;
+use super::watchdog::Work;
 
 #[derive(Debug, Serialize)]
 pub struct Finding {
@@ -96,6 +99,23 @@ const ASK_IT: Remedy = Remedy(
     "First look",
     "Run `twostep status --dir NODE-FOLDER` for that node.",
 );
+const GATEWAY_LINK: Remedy = Remedy(
+    "Gateway lacks a link",
+    "The gateway's log says why. Repair the route or the firewall.",
+);
+const ORDER_STALLED: Remedy = Remedy(
+    "Order stalled",
+    "Follow the other findings first. Then read the logs of this node and of the leader.",
+);
+const UNWRITTEN: Remedy = Remedy(
+    "Snapshots stalled",
+    "Its journal and its memory grow. Correct the cause that its log names, and run `twostep cluster snapshot`.",
+);
+const UNCERTIFIED: Remedy = Remedy(
+    UNWRITTEN.0,
+    "Its journal and its memory grow. Check that equal states give equal snapshots: a HashMap does not.",
+);
+const UPKEEP_STALLED: Remedy = Remedy("Upkeep stalled", "Read its log, and check its disk.");
 
 impl Remedy {
     fn of(&self, what: String) -> Finding {
@@ -144,6 +164,7 @@ pub fn findings(known: &[&NodeStatus], witness: &NodeStatus, orders: bool) -> Ve
             found.push(ASK_IT.of(format!("Node {node} does not take part: {why}.")));
         }
     }
+    found.extend(missing_links(known, witness));
     found.extend(space_troubles(known));
     let ahead_s = time_ahead_s(known);
     found.extend(ahead_s.map(|seconds| {
@@ -154,16 +175,68 @@ pub fn findings(known: &[&NodeStatus], witness: &NodeStatus, orders: bool) -> Ve
     for status in known {
         found.extend(own_troubles(status, ahead_s.is_some()));
         found.extend(storage_troubles(status));
+        found.extend(stalls(status));
     }
     let others = StorageStatus::of(witness).map_or(0, |storage| storage.repairing_peers);
     if others > 0 && known.len() == 1 {
         let by = witness.node;
+        let named = match PeerReports::of(witness).unwrap_or_default().repairing {
+            nodes if nodes.is_empty() => String::new(),
+            nodes => format!(" Nodes {} say so.", listed(&nodes)),
+        };
         found.push(FEW_COPIES.of(format!(
-            "Node {by} reports that {others} other nodes repair their files."
+            "Node {by} reports that {others} other nodes repair their files.{named}"
         )));
     }
     found.extend(consumer_troubles(known));
     found
+}
+
+fn stalls(status: &NodeStatus) -> impl Iterator<Item = Finding> {
+    Work::ALL.into_iter().filter_map(|work| {
+        let remedy = match work {
+            Work::Decrees | Work::Checkpoints => ORDER_STALLED,
+            Work::SnapshotWrites => UNWRITTEN,
+            Work::SnapshotCertificates => UNCERTIFIED,
+            Work::Repair | Work::Retention | Work::Scrub => UPKEEP_STALLED,
+        };
+        let (node, seconds) = (status.node, work.stalled_seconds(status));
+        (seconds > 0).then(|| {
+            remedy.of(format!(
+                "Node {node} has STALLED for {seconds} s: {}.",
+                work.symptom()
+            ))
+        })
+    })
+}
+
+/// The links that gateways and nodes other than the witness lack.
+fn missing_links(known: &[&NodeStatus], witness: &NodeStatus) -> Vec<Finding> {
+    let is_heard = |node: u16| witness.missing.iter().all(|it| it.node != node);
+    // A node that was asked speaks for itself.
+    let mut unheard = BTreeSet::from_iter(PeerReports::of(witness).unwrap_or_default().unheard);
+    unheard.retain(|(by, _)| known.iter().all(|own| own.node != *by));
+    for status in known.iter().filter(|it| it.node != witness.node) {
+        let is_missing = |node: u16| status.missing.iter().any(|it| it.node == node);
+        let silent = status
+            .peers
+            .iter()
+            .filter(|it| !it.up || is_missing(it.node) && it.trouble.is_none());
+        unheard.extend(silent.map(|peer| (status.node, peer.node)));
+    }
+    unheard.retain(|(by, node)| is_heard(*by) && is_heard(*node));
+    let of_nodes = unheard.into_iter().map(|(by, node)| {
+        SPLIT.of(format!(
+            "Node {node} runs, but node {by} says that it does not hear it."
+        ))
+    });
+    let unlinked = BTreeSet::from_iter(known.iter().flat_map(|it| unlinked_gateways(it)));
+    let of_gateways = unlinked.into_iter().map(|(node, client)| {
+        GATEWAY_LINK.of(format!(
+            "Node {node} runs, but a gateway of client {client} reports no link to it."
+        ))
+    });
+    of_nodes.chain(of_gateways).collect()
 }
 
 fn consumer_troubles(known: &[&NodeStatus]) -> impl Iterator<Item = Finding> {
@@ -187,7 +260,7 @@ fn consumer_troubles(known: &[&NodeStatus]) -> impl Iterator<Item = Finding> {
 
 /// How far the time of the cluster is ahead of its clocks, if f wrong clocks cannot explain that.
 fn time_ahead_s(known: &[&NodeStatus]) -> Option<f64> {
-    let (mut behind, mut ahead_of_all) = (Vec::new(), None);
+    let (mut behind, mut ahead_of_all) = (Vec::new(), Vec::new());
     for status in known {
         let Some((clock_s, offset_ms)) = status.clock_s.zip(status.clock_offset_ms) else {
             continue;
@@ -198,11 +271,22 @@ fn time_ahead_s(known: &[&NodeStatus]) -> Option<f64> {
         let ahead_s = status.agreed_time_s.max(chosen_s) - clock_s;
         behind.extend((ahead_s > allowed_s).then_some(ahead_s));
         if status.agreed_time_s - chosen_s > allowed_s {
-            ahead_of_all = Some(status.agreed_time_s - chosen_s);
+            ahead_of_all.push(status.agreed_time_s - chosen_s);
         }
     }
-    let are_many = known.iter().all(|status| behind.len() > status.f);
+    let are_many = behind.len() > tolerated_faults(known);
     let least = behind.into_iter().reduce(f64::min);
+    // Only learners know the agreed time. One of several may lie about it.
+    let learners = known
+        .iter()
+        .filter(|status| status.agreed_time_s > 0.0)
+        .count();
+    let is_confirmed =
+        ahead_of_all.len() > tolerated_faults(known) || ahead_of_all.len() >= learners;
+    let ahead_of_all = ahead_of_all
+        .into_iter()
+        .reduce(f64::min)
+        .filter(|_| is_confirmed);
     least.filter(|_| are_many).or(ahead_of_all)
 }
 
@@ -216,7 +300,7 @@ pub fn accusers(node: u16, known: &[&NodeStatus]) -> (Vec<u16>, bool) {
         .filter(accuses)
         .map(|status| status.node)
         .collect();
-    let is_sure = known.iter().all(|status| accusers.len() > status.f);
+    let is_sure = accusers.len() > tolerated_faults(known);
     (Vec::from_iter(accusers), is_sure)
 }
 

@@ -3,6 +3,7 @@
 pub(crate) mod consumers;
 pub mod control;
 pub mod findings;
+pub(crate) mod gateway_links;
 pub(crate) mod memory;
 #[cfg(feature = "ops")]
 pub mod ops;
@@ -19,3 +20,5 @@ pub mod status;
 pub(crate) mod storage;
 pub mod testing;
 pub mod timeline;
+pub(crate) mod verdict;
+pub(crate) mod watchdog;

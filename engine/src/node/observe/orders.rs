@@ -13,11 +13,10 @@ pub fn in_one_line(nodes: &[&NodeStatus], asked: usize) -> (bool, String) {
         return (false, "orders: unknown, no node answers".to_owned());
     };
     let says_yes = nodes.iter().filter(|node| node.orders).count();
-    // One liar must not lower the bar.
-    let f = nodes.iter().map(|node| node.f).max().unwrap_or(first.f);
+    let f = tolerated_faults(nodes);
     let orders = says_yes >= asked.min(f.saturating_add(1));
     if !orders && says_yes > 0 && nodes.len() - says_yes <= f {
-        let needed = asked.min(f + 1);
+        let needed = asked.min(f.saturating_add(1));
         let why =
             format!("only {says_yes} of {asked} nodes that were asked say yes, {needed} needed");
         return (false, format!("orders: unknown, {why}"));
@@ -66,21 +65,37 @@ pub fn in_one_line(nodes: &[&NodeStatus], asked: usize) -> (bool, String) {
     }
 }
 
+/// The median of what the nodes take for f, so that a minority can neither lower nor raise it.
+pub(crate) fn tolerated_faults(nodes: &[&NodeStatus]) -> usize {
+    median(nodes.iter().map(|node| node.f)).unwrap_or(0)
+}
+
+/// The higher one of two middle values.
+fn median<T: Ord>(values: impl Iterator<Item = T>) -> Option<T> {
+    let mut values = Vec::from_iter(values);
+    values.sort_unstable();
+    let middle = values.len() / 2;
+    values.into_iter().nth(middle)
+}
+
 /// Nodes go on voting while their state machines wait, but clients get no answers from them.
 fn without_execution(nodes: &[&NodeStatus]) -> Option<String> {
     let stalled = nodes.iter().filter(|node| node.stall().is_some());
     let stalled: Vec<u16> = stalled.map(|node| node.node).collect();
-    let roles = nodes.iter().flat_map(|node| &node.quorums);
-    let role = roles
-        .filter(|role| role.role == "executing learners")
-        .max_by_key(|role| role.serving)?;
+    let (needed, members) = median(nodes.iter().filter_map(|node| {
+        let role = node
+            .quorums
+            .iter()
+            .find(|it| it.role == "executing learners")?;
+        Some((role.needed, role.members))
+    }))?;
     let names = listed(&stalled);
     let executing = nodes
         .iter()
         .filter(|node| node.roles.contains("learner") && node.stall().is_none());
-    if stalled.is_empty() || executing.count() >= role.needed {
+    if stalled.is_empty() || executing.count() >= needed {
         None
-    } else if role.members.saturating_sub(stalled.len()) < role.needed {
+    } else if members.saturating_sub(stalled.len()) < needed {
         Some(format!(
             "orders: NO, the state machines of nodes {names} wait, so clients get no answers"
         ))

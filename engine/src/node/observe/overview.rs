@@ -10,6 +10,7 @@ use super::findings::{Finding, accusers, findings};
 use super::orders::in_one_line;
 use super::status::NodeStatus;
 use super::storage::StorageStatus;
+use super::watchdog::Work;
 
 #[derive(Serialize)]
 pub struct Overview<'a> {
@@ -135,6 +136,9 @@ impl<'a> Row<'a> {
                 Condition::Troubled
             }
             Some(own) if StorageStatus::of(own).is_some_and(|it| it.is_repairing()) => {
+                Condition::Troubled
+            }
+            Some(own) if Work::ALL.iter().any(|work| work.stalled_seconds(own) > 0) => {
                 Condition::Troubled
             }
             _ => Condition::Ready,

@@ -118,3 +118,96 @@ fn lost_copies(status: &NodeStatus, reports: &PeerReports) -> Option<String> {
         "some decrees would have {copies} of {needed} needed copies; let the other learners end their repair"
     ))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::node::observe::status::{LieStatus, MissingNode};
+    use crate::node::observe::testing::sound;
+
+    type Change = fn(&mut NodeStatus, &mut PeerReports);
+
+    fn answer(f: u16, change: Change) -> Option<String> {
+        let (mut status, mut reports) = (sound(0, f), PeerReports::default());
+        (reports.settled_decree, reports.copies) = (9, Some(u64::from(f) + 1));
+        change(&mut status, &mut reports);
+        status.counters.extend(reports.counters());
+        why_unsafe_to_stop(&status, None)
+    }
+
+    fn abstains(status: &mut NodeStatus, node: u16) {
+        let why = "abstaining".to_owned();
+        status.missing.push(MissingNode { node, why });
+    }
+
+    #[test]
+    fn each_trouble_of_a_peer_costs_exactly_one_node() {
+        let troubles: [(&str, Change); 8] = [
+            ("not connected", |status, _| status.peers[2].up = false),
+            ("abstaining", |status, _| abstains(status, 3)),
+            ("it lags", |status, _| status.peers[2].learned = Some(8)),
+            ("it lags, or", |_, reports| reports.unready = vec![3]),
+            ("it has only just", |_, reports| {
+                reports.just_linked = vec![3]
+            }),
+            ("its link to node 1", |_, reports| {
+                reports.unheard = vec![(1, 3)]
+            }),
+            ("its link", |_, reports| {
+                reports.unheard = [1, 2, 4, 5, 6, 7, 8].map(|node| (3, node)).into()
+            }),
+            ("it has lied", |status, _| {
+                status.lies_seen.push(LieStatus {
+                    node: 3,
+                    how: String::new(),
+                    count: 1,
+                })
+            }),
+        ];
+        for (words, trouble) in troubles {
+            let why = answer(1, trouble).expect(words);
+            assert!(
+                why.starts_with(&format!(
+                    "2 of 3 needed acceptors would be left; node 3: {words}"
+                )),
+                "{why}"
+            );
+            assert_eq!(answer(2, trouble), None, "{words}");
+        }
+        assert!(answer(2, |_, reports| reports.unheard = vec![(1, 2), (3, 4)]).is_some());
+    }
+
+    #[test]
+    fn a_troubled_node_may_stop_unless_the_order_stands_or_needs_its_copy() {
+        assert_eq!(answer(1, |status, _| abstains(status, 0)), None);
+        assert!(
+            answer(1, |status, _| status.orders = false)
+                .unwrap()
+                .contains("requests wait")
+        );
+        assert!(
+            answer(1, |_, reports| reports.copies = Some(1))
+                .unwrap()
+                .contains("1 of 2 needed copies")
+        );
+    }
+
+    #[test]
+    fn an_old_node_is_judged_by_two_statuses() {
+        let earlier = sound(0, 1);
+        assert!(needs_earlier_status(&earlier) && why_unsafe_to_stop(&earlier, None).is_some());
+        let may_stop = |change: fn(&mut NodeStatus)| {
+            let mut status = earlier.clone();
+            change(&mut status);
+            why_unsafe_to_stop(&status, Some(&earlier)).is_none()
+        };
+        assert!(may_stop(|status| status.learned = 20));
+        assert!(!may_stop(|status| status.peers[0].learned = Some(8)));
+        assert!(!may_stop(|status| status.peers[0].links_lost = 1));
+        assert!(!may_stop(|status| {
+            status.counters.extend(
+                ["storage.copies", "storage.repairing_peers"].map(|name| (name.to_owned(), 2)),
+            );
+        }));
+    }
+}

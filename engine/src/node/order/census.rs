@@ -14,9 +14,10 @@ use super::shared::KeptOrder;
 use super::upkeep::Upkeep;
 use crate::disk::lock;
 use crate::node::observe::storage::StorageStatus;
+use crate::node::observe::watchdog::Work;
 use crate::order::epoch_of;
 use crate::order::holdings::{Holdings, common_floor, copies, even_ranges};
-use crate::platform::wall_clock;
+use crate::platform::{self, wall_clock};
 use crate::types::{Decree, NodeId, NodeSet};
 
 const EVERY: Duration = Duration::from_secs(1);
@@ -253,6 +254,11 @@ pub(super) async fn run(upkeep: &Upkeep) {
         if is_learner && all.len() == now.learners().len() {
             note_lost(upkeep, &own, &all);
         }
+        let lacking = upkeep.order.storage().filter(|it| it.lacking > 0);
+        upkeep
+            .order
+            .watchdog
+            .note(Work::Repair, lacking.map(|it| it.repaired), platform::now());
         upkeep.sleep(EVERY).await;
     }
 }

@@ -140,6 +140,9 @@ impl OrderThreads {
                 disk.as_ref().map(|(.., upkeep)| upkeep.waker()),
             )),
             health: health::Health::default(),
+            snapshots: Mutex::default(),
+            watchdog: Default::default(),
+            gateway_links: Default::default(),
         });
         let mut workers = vec![serving.start(Server::new(&order, waiting))];
         if let Some((shelf, holes, upkeep)) = disk {

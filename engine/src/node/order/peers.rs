@@ -21,6 +21,7 @@ use twostep_net::{Body, WakeUp};
 use super::job::Job;
 use crate::disk::lock;
 use crate::order::holdings::Holdings;
+use crate::order::inquiry::Inquiry;
 use crate::order::links::{Asked, Replier};
 use crate::order::messages::{Answer, TAG};
 use crate::order::request::OrderRequest;
@@ -149,6 +150,10 @@ impl Peers {
         match message.strip_prefix(&[TAG])?.split_first()? {
             (&QUESTION, question) => {
                 let (id, request) = OrderRequest::parse(question)?;
+                if matches!(request, OrderRequest::Inquiry(Inquiry::NoLink { .. })) {
+                    // A node must not pose as a gateway.
+                    return None;
+                }
                 self.serve(from, id, request.asked()?, jobs);
             }
             (&ANSWER, answer) => {

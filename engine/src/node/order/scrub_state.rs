@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex};
 
 use crate::disk::lock;
@@ -15,6 +16,8 @@ const SEAMS_MAX: usize = 64;
 
 pub(super) struct ScrubState {
     pub budget: Arc<ScrubBudget>,
+    /// The number of jobs that could not check a file, and have had no complete pass since.
+    pub failing_jobs: AtomicUsize,
     /// The node's folder.
     pub folder: PathBuf,
     pub first_epoch: ClusterFile,
@@ -38,6 +41,7 @@ impl ScrubState {
             config_path: config.path.clone(),
             identity_path: config.identity_path.clone(),
             first_of_run,
+            failing_jobs: AtomicUsize::new(0),
             seams: Mutex::default(),
             refuted: Mutex::default(),
         }

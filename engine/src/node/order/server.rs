@@ -9,13 +9,14 @@ use super::history::History;
 use super::job::Job;
 use super::shared::KeptOrder;
 use crate::disk::folder::DiskFolder;
+use crate::disk::lock;
 use crate::execution::snapshot::folder_store::{FileKind, FolderStore};
 use crate::order::answers::{Saved, answer};
 use crate::order::inquiry::Inquiry;
 use crate::order::links::Asked;
 use crate::order::messages::{Answer, Content, DECREES_MAX, PIECE_BYTES_MAX, Question, Topic};
-use crate::platform::{Next, Task};
-use crate::types::{ClientId, Decree};
+use crate::platform::{self, Next, Task};
+use crate::types::{ClientId, Decree, NodeId};
 
 pub(super) struct Server {
     history: History,
@@ -50,6 +51,16 @@ impl Server {
         };
         let content = match asked {
             Asked::Inquiry(Inquiry::Holdings) => encoded(&self.history.order.holdings()),
+            Asked::Inquiry(Inquiry::Snapshots) => encoded(&*lock(&self.history.order.snapshots)),
+            Asked::Inquiry(Inquiry::NoLink { node }) => {
+                let order = &self.history.order;
+                if order.configuration().member(NodeId(node)).is_some() {
+                    order
+                        .gateway_links
+                        .on_report(client, NodeId(node), platform::now());
+                }
+                Content::Bytes(Vec::new())
+            }
             _ if is_withheld => Content::Withheld,
             Asked::Question(question) => match self.first_unexpired(question) {
                 Some(next) => Content::Lacks(next),

@@ -20,11 +20,15 @@ use crate::disk::lock;
 use crate::execution::notes::Note;
 use crate::execution::recent::SharedDecrees;
 use crate::execution::responder::Responder;
+use crate::execution::snapshot::progress::SnapshotProgress;
 use crate::journal::archive::Index;
 use crate::message::Certificate;
 use crate::message::batch::Batch;
+use crate::node::observe::gateway_links::GatewayLinks;
+use crate::node::observe::watchdog::{Watchdog, Work};
 use crate::node::setup::epochs::Epochs;
 use crate::order::holdings::Holdings;
+use crate::order::inquiry::SnapshotReport;
 use crate::order::{epoch_of, write_certificate};
 use crate::types::{Decree, NodeId};
 
@@ -60,6 +64,9 @@ pub(crate) struct KeptOrder {
     pub(super) is_segment_wanted: AtomicBool,
     pub(super) peers: Arc<Peers>,
     pub(super) health: Health,
+    pub(super) snapshots: Mutex<SnapshotReport>,
+    pub watchdog: Watchdog,
+    pub gateway_links: GatewayLinks,
 }
 
 #[derive(Clone, Debug)]
@@ -90,8 +97,23 @@ impl KeptOrder {
                 contents.raise_floor(resumed + 1);
             }
         }
+        if self.shelf.is_some() {
+            self.watchdog.feed(Work::Retention, crate::platform::now());
+            self.watchdog.feed(Work::Scrub, crate::platform::now());
+        }
         self.has_started.store(true, Ordering::Release);
         self.peers.wake_upkeep();
+    }
+
+    pub fn executed(&self) -> u64 {
+        self.recent.lock().executed
+    }
+
+    /// The progress begins anew with each epoch, and the report does not.
+    pub fn on_snapshots(&self, progress: &SnapshotProgress) {
+        let mut report = lock(&self.snapshots);
+        report.certified = report.certified.max(progress.held.0);
+        report.attempted = report.attempted.max(progress.attempted.0);
     }
 
     pub fn history_bytes(&self) -> usize {

@@ -190,13 +190,19 @@ impl Shelf {
     }
 
     pub fn remove(&self, first: u64) {
-        if !self.lock().remove_part(first) {
-            return;
-        }
-        for path in paths(&self.folder, first) {
+        if self.lock().remove_part(first) {
             // A later start finds a file that stays.
-            let _ = remove_later(&path);
+            let _ = self.remove_files(first);
         }
+    }
+
+    /// Removes the files of a part that the contents no longer have.
+    pub fn remove_files(&self, first: u64) -> io::Result<()> {
+        let removed = paths(&self.folder, first).map(|path| match remove_later(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            removed => removed.map_err(aside::naming(&path)),
+        });
+        removed.into_iter().collect()
     }
 
     /// Gives the files of a part the ending `.damaged`.

@@ -8,12 +8,14 @@ use prometheus_client::metrics::MetricType::{self, Counter, Gauge, Histogram};
 use prometheus_client::registry::Registry;
 
 use crate::node::observe::consumers::{ConsumersStatus, NamedConsumer};
+use crate::node::observe::gateway_links::{UNLINKED, unlinked_gateways};
 use crate::node::observe::memory::MemoryStatus;
 use crate::node::observe::peer_reports::PeerReports;
 use crate::node::observe::safe_to_stop::why_unsafe_to_stop;
 use crate::node::observe::space::SpaceStatus;
 use crate::node::observe::status::{JournalStatus, NodeStatus, PeerStatus, QuorumStatus};
 use crate::node::observe::storage::StorageStatus;
+use crate::node::observe::watchdog::{STALLED, Work};
 
 /// Type, name, help text, and value. The library appends `_total` to counters.
 type Metric<T> = (
@@ -205,6 +207,7 @@ impl Collector for Scrape {
                 out.family(kind, [name, "consumer", help], values)?;
             }
         }
+        out.progress(status)?;
         out.counters(status)?;
         out.stages(status)
     }
@@ -257,12 +260,25 @@ impl Output<'_> {
         Ok(())
     }
 
+    fn progress(&mut self, status: &NodeStatus) -> fmt::Result {
+        let help = "For how long work that is due has not advanced. 0 unless that is too long.";
+        let stalls = Work::ALL.map(|work| (work.name(), count(work.stalled_seconds(status))));
+        self.family(Gauge, ["stalled_seconds", "work", help], stalls.into_iter())?;
+        let help = "Clients with a gateway that reports no link to a running peer.";
+        let unlinked = status.peers.iter().map(|peer| {
+            let reports = unlinked_gateways(status).filter(|(node, _)| *node == peer.node);
+            (peer.node, Some(reports.count() as f64))
+        });
+        self.family(Gauge, ["peer_unlinked_gateways", "peer", help], unlinked)
+    }
+
     fn counters(&mut self, status: &NodeStatus) -> fmt::Result {
         let mut left = Vec::from_iter(&status.counters);
         left.retain(|(name, _)| !name.starts_with(StorageStatus::PREFIX));
         left.retain(|(name, _)| !name.starts_with(ConsumersStatus::PREFIX));
         left.retain(|(name, _)| !name.starts_with(MemoryStatus::PREFIX));
         left.retain(|(name, _)| !name.starts_with(PeerReports::PREFIX));
+        left.retain(|(name, _)| !name.starts_with(STALLED) && !name.starts_with(UNLINKED));
         for &[prefix, name, label, help] in OF_COUNTERS {
             let taken = left.extract_if(.., |(name, _)| name.starts_with(prefix));
             self.family(

@@ -10,10 +10,11 @@ mod by_size;
 mod compaction;
 mod limits;
 
+use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use tracing::info;
+use tracing::{info, warn};
 use twostep_protocol::__private::Rule;
 
 use self::by_age::AgeLimit;
@@ -27,11 +28,15 @@ use super::upkeep::Upkeep;
 use crate::disk::folder::DiskFolder;
 use crate::disk::lock;
 use crate::execution::snapshot::folder_store::FolderStore;
+use crate::node::observe::watchdog::Work;
 use crate::node::setup::tunables::NodeOptions;
 use crate::order::holdings::{Holdings, common_floor};
+use crate::platform;
 use crate::types::NodeId;
 
 const EVERY: Duration = Duration::from_secs(1);
+/// The node retries the deletion of this many parts. Its next start finds the others.
+const UNDELETED_MAX: usize = 4096;
 
 pub(super) struct Retention {
     order: Arc<KeptOrder>,
@@ -42,6 +47,10 @@ pub(super) struct Retention {
     snapshot: u64,
     /// What has raised the floor last, for the log.
     reason: String,
+    /// Whether it keeps expired decrees, because no snapshot covers them.
+    awaits_snapshot: bool,
+    /// The parts whose files the disk has refused to delete.
+    undeleted: VecDeque<u64>,
 }
 
 /// What the node should keep.
@@ -60,6 +69,7 @@ pub(super) async fn run(upkeep: &Upkeep, retention: &Mutex<Retention>) {
         while lock(retention).apply(upkeep).is_none() {
             upkeep.sleep(Duration::ZERO).await;
         }
+        lock(retention).end_turn(&upkeep.shelf);
         compaction.turn(upkeep, lock(retention).part_limits());
         upkeep.sleep(EVERY).await;
     }
@@ -84,6 +94,8 @@ impl Retention {
             by_age: AgeLimit::new(order),
             snapshot: 0,
             reason: "the retention before this start".to_owned(),
+            awaits_snapshot: false,
+            undeleted: VecDeque::new(),
         }
     }
 
@@ -100,8 +112,10 @@ impl Retention {
         let wanted = self.wanted(upkeep)?;
         let before = shelf.lock().floor();
         let has_room = wanted.floor < before;
+        self.awaits_snapshot = false;
         if wanted.floor > before {
             let floor = wanted.floor.min(self.needed_from());
+            self.awaits_snapshot = floor < wanted.floor;
             shelf.lock().raise_floor(floor);
             self.reason = wanted.reason;
         } else if has_room {
@@ -199,7 +213,26 @@ impl Retention {
         }
     }
 
-    fn delete_parts(&self, shelf: &Shelf) {
+    /// Retries the deletions that have failed, and feeds the watchdog unless the retention is held up.
+    fn end_turn(&mut self, shelf: &Shelf) {
+        while let Some(&first) = self.undeleted.front() {
+            // A repair may have fetched the part again, after the retention became longer.
+            let is_in_use = shelf.lock().parts().contains_key(&first);
+            if !is_in_use && shelf.remove_files(first).is_err() {
+                return self.undeleted.rotate_left(1);
+            }
+            self.undeleted.pop_front();
+        }
+        let (watchdog, now) = (&self.order.watchdog, platform::now());
+        let is_stalled = |work| watchdog.stalled_for(work, now).is_some();
+        let snapshots_stall =
+            is_stalled(Work::SnapshotWrites) || is_stalled(Work::SnapshotCertificates);
+        if !(self.awaits_snapshot && snapshots_stall) {
+            watchdog.feed(Work::Retention, now);
+        }
+    }
+
+    fn delete_parts(&mut self, shelf: &Shelf) {
         let contents = shelf.lock();
         let is_unused =
             |first: &u64| !contents.is_open(*first) && contents.extent(*first).is_empty();
@@ -214,7 +247,14 @@ impl Retention {
             end - 1,
             self.reason
         );
-        unused.iter().for_each(|first| shelf.remove(*first));
+        for first in unused {
+            let is_removed = shelf.lock().remove_part(first);
+            if is_removed && let Err(error) = shelf.remove_files(first) {
+                warn!("cannot delete {error}; the node retries until it works");
+                self.undeleted.push_front(first);
+                self.undeleted.truncate(UNDELETED_MAX);
+            }
+        }
         shelf.sweep(false);
     }
 

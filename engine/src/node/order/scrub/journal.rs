@@ -42,8 +42,9 @@ struct JournalScrub {
 
 impl JournalScrub {
     async fn check(&mut self, files: &EpochFiles, pace: &mut Pace<'_>) {
-        let Ok(folder) = DiskFolder::open(&files.journal) else {
-            return;
+        let folder = match DiskFolder::open(&files.journal) {
+            Ok(folder) => folder,
+            Err(error) => return pace.on_unchecked(&files.journal, &error),
         };
         let (upkeep, (segments, durable)) = (pace.upkeep, files.index.segments());
         let (health, epoch) = (&upkeep.order.health, files.configuration.epoch());
@@ -96,6 +97,13 @@ impl JournalScrub {
             let mut checked = read(&folder, segment, last, pace).await;
             if checked.is_err() && repair_header() {
                 checked = read(&folder, segment, last, pace).await;
+            }
+            if let Some(error) = checked
+                .as_ref()
+                .err()
+                .filter(|it| !is_rot(it) && is_needed())
+            {
+                pace.on_unchecked(&path, error);
             }
             if let Some(error) = checked.err().filter(|it| is_rot(it) && is_needed()) {
                 if error.kind() == std::io::ErrorKind::NotFound {

@@ -32,7 +32,9 @@ pub(super) use self::order::{order, survey, suspects};
 use super::shared::EpochFiles;
 use super::upkeep::Upkeep;
 use crate::disk::file_system;
+use crate::node::observe::watchdog::Work;
 use crate::node::setup::epochs::BIRTH_FILE;
+use crate::platform;
 
 const COUNT_EVERY: Duration = Duration::from_secs(1);
 
@@ -62,6 +64,9 @@ async fn count(upkeep: &Upkeep) {
         }
         health.figures().scrubbed_bytes = budget.read_bytes.load(Ordering::Relaxed);
         health.figures().damage_found += budget.uncounted_repairs.swap(0, Ordering::Relaxed);
+        if upkeep.scrub.failing_jobs.load(Ordering::Relaxed) == 0 {
+            upkeep.order.watchdog.feed(Work::Scrub, platform::now());
+        }
         upkeep.sleep(COUNT_EVERY).await;
     }
 }

@@ -132,7 +132,7 @@ async fn check(first: u64, chain: &mut Chain, pace: &mut Pace<'_>) {
     }
     let checked = match checked {
         Ok(checked) => checked,
-        Err(error) => return warn!("{}: cannot check it: {error}", path.display()),
+        Err(error) => return pace.on_unchecked(&path, &error),
     };
     let mut contents = shelf.lock();
     if !contents.parts().contains_key(&first) || extent.is_empty() {

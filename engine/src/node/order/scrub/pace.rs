@@ -5,6 +5,8 @@ use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use tracing::warn;
+
 use crate::disk::file_system::{self, Access};
 use crate::disk::scrub_budget::SHORT_PERIOD;
 use crate::node::order::upkeep::Upkeep;
@@ -24,6 +26,10 @@ pub(super) struct Pace<'a> {
     /// The rest after the next pass that leaves something to repair.
     retry: Duration,
     is_hurried: bool,
+    /// Whether this pass has left a file unchecked.
+    has_skipped: bool,
+    /// Whether the job counts among the failing ones.
+    is_failing: bool,
 }
 
 impl Pace<'_> {
@@ -35,6 +41,8 @@ impl Pace<'_> {
             pass_began: platform::now(),
             retry: SHORT_PERIOD,
             is_hurried: false,
+            has_skipped: false,
+            is_failing: false,
         }
     }
 
@@ -43,6 +51,19 @@ impl Pace<'_> {
         Pace {
             is_hurried: true,
             ..Pace::new(upkeep)
+        }
+    }
+
+    /// The job could not check this file or folder, and has no sign of damage either.
+    pub fn on_unchecked(&mut self, path: &Path, error: &io::Error) {
+        warn!("{}: cannot check it: {error}", path.display());
+        // A hurried job makes no passes, so it would fail for good.
+        self.has_skipped = !self.is_hurried;
+        if self.has_skipped && !std::mem::replace(&mut self.is_failing, true) {
+            self.upkeep
+                .scrub
+                .failing_jobs
+                .fetch_add(1, Ordering::Relaxed);
         }
     }
 
@@ -67,8 +88,17 @@ impl Pace<'_> {
         self.upkeep.sleep(owed.max(least)).await;
     }
 
-    /// Ends a pass. The next one begins after the period, or sooner if it `is_urgent`.
+    /// Ends a pass. The next one begins after the period, or sooner if it `is_urgent` or this one
+    /// has left a file unchecked.
     pub async fn rest(&mut self, is_urgent: impl Fn() -> bool) {
+        let has_skipped = std::mem::take(&mut self.has_skipped);
+        if !has_skipped && std::mem::take(&mut self.is_failing) {
+            self.upkeep
+                .scrub
+                .failing_jobs
+                .fetch_sub(1, Ordering::Relaxed);
+        }
+        let is_urgent = || has_skipped || is_urgent();
         let bytes = std::mem::take(&mut self.in_pass);
         let due = self.pass_began + self.upkeep.scrub.budget.period(bytes);
         let least = if is_urgent() {

@@ -41,17 +41,21 @@ struct SnapshotScrub<'a, 'b> {
 pub(super) async fn run(upkeep: &Upkeep) {
     let mut pace = Pace::new(upkeep);
     loop {
-        let has_failed = match upkeep.order.files() {
-            Some(files) => check(
+        let mut has_failed = false;
+        if let Some(files) = upkeep.order.files()
+            && let Err(error) = check(
                 &files.snapshots,
                 &files.configuration,
                 Repair::InPlace,
                 &mut pace,
             )
             .await
-            .is_err(),
-            None => false,
-        };
+        {
+            has_failed = true;
+            if !is_rot(&error) && !upkeep.order.health.has_damage_in(&files.snapshots) {
+                pace.on_unchecked(&files.snapshots, &error);
+            }
+        }
         pace.rest(|| has_failed).await;
     }
 }

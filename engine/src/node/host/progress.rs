@@ -1,0 +1,66 @@
+//! Tells the watchdog how far the decrees, the checkpoints and the snapshots are.
+
+use std::time::Duration;
+
+use super::replica_host::Host;
+use crate::node::observe::watchdog::Work;
+use crate::platform;
+use crate::protocol::Readiness;
+
+/// Another learner may write its snapshot this slowly: half as fast as one that rests.
+const SNAPSHOT_BYTES_PER_S: u64 = 5_000_000;
+
+impl Host {
+    pub(super) fn watch_progress(&self, readiness: &Readiness) {
+        let (order, own, now) = (&self.outbox.order, &readiness.own, platform::now());
+        let configuration = &self.identification.cluster.configuration;
+        let executed = order.executed();
+        // Each of these obstacles is a finding of its own.
+        let is_able = readiness
+            .quorums
+            .iter()
+            .all(|role| role.serving >= role.needed)
+            && !own.diverged
+            && !own.journal_stuck
+            && self.stall_reason().is_none()
+            && configuration.learners().contains(self.identification.node);
+
+        let waits = readiness.stalled
+            || readiness.behind.is_some()
+            || own.voted.max(own.learned).0 > executed;
+        order
+            .watchdog
+            .note(Work::Decrees, (is_able && waits).then_some(executed), now);
+
+        let checkpoint = executed - executed % configuration.limits().checkpoint_every;
+        let is_due = is_able && checkpoint > own.low.0;
+        order
+            .watchdog
+            .note(Work::Checkpoints, is_due.then_some(own.low.0), now);
+
+        self.watch_snapshots(own.journal_stuck);
+        order.watchdog.log(now);
+    }
+
+    /// An image waits until the journal has its decrees.
+    fn watch_snapshots(&self, is_journal_stuck: bool) {
+        let (order, progress, now) = (
+            &self.outbox.order,
+            self.snapshots.progress(),
+            platform::now(),
+        );
+        let is_due = progress.is_writing && !is_journal_stuck || progress.failed.is_some();
+        order
+            .watchdog
+            .note(Work::SnapshotWrites, is_due.then_some(progress.chunks), now);
+
+        let bytes = progress.uncertified_bytes;
+        let written_by_all = now + Duration::from_secs(bytes.unwrap_or(0) / SNAPSHOT_BYTES_PER_S);
+        order.watchdog.note(
+            Work::SnapshotCertificates,
+            bytes.map(|_| progress.held.0),
+            written_by_all,
+        );
+        order.on_snapshots(&progress);
+    }
+}
