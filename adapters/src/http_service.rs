@@ -18,7 +18,7 @@ use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
-use twostep_engine::__private::BearerToken;
+use twostep_engine::__private::{BearerToken, missing_links};
 use twostep_engine::Decree;
 use twostep_engine::client::SessionPool;
 
@@ -226,7 +226,11 @@ async fn readiness(State(service): State<Arc<HttpService>>) -> Result<&'static s
 }
 
 async fn figures(State(service): State<Arc<HttpService>>) -> impl IntoResponse {
-    let text = service.metrics.to_text(service.newest().await);
+    let missing = match service.order() {
+        Some(order) => Some(missing_links(order.sessions.client()).await.len()),
+        None => None,
+    };
+    let text = service.metrics.to_text(service.newest().await, missing);
     ([(CONTENT_TYPE, Metrics::CONTENT_TYPE)], text)
 }
 

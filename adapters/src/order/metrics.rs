@@ -49,8 +49,8 @@ impl Metrics {
             .inc();
     }
 
-    /// `newest` is None unless the gateway is ready.
-    pub fn to_text(&self, newest: Option<Decree>) -> String {
+    /// `newest` is None unless the gateway is ready, and `missing_links` until it has connected.
+    pub fn to_text(&self, newest: Option<Decree>, missing_links: Option<usize>) -> String {
         let (mut all, mut text) = (Registry::with_prefix("twostep_gateway"), String::new());
         all.register(
             "ready",
@@ -62,6 +62,13 @@ impl Metrics {
                 "newest_decree",
                 "The newest decree of the cluster",
                 ConstGauge::new(newest as f64),
+            );
+        }
+        if let Some(missing) = missing_links {
+            all.register(
+                "missing_links",
+                "Proposers and learners to which the gateway has no link",
+                ConstGauge::new(missing as f64),
             );
         }
         all.register(

@@ -22,7 +22,7 @@ const LARGE_READS_MAX: usize = 16;
 const SHARE_BYTES_MIN: usize = 4 << 20;
 
 pub(crate) struct Order {
-    pub(super) sessions: Arc<SessionPool>,
+    pub sessions: Arc<SessionPool>,
     pub(super) streams: Arc<Semaphore>,
     large_reads: Semaphore,
     pub(super) ends: Ends,
