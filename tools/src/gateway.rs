@@ -2,6 +2,7 @@
 
 #[cfg(feature = "order")]
 mod http;
+mod links;
 #[cfg(not(feature = "order"))]
 mod no_http;
 mod positions;
@@ -181,6 +182,7 @@ async fn serve(args: &GatewayArgs, connections: Option<&Handle>) -> Result<ExitC
         Either::Right(_) => return Ok(ExitCode::SUCCESS),
     };
     let sessions = Arc::new(SessionPool::new(client, args.connection.timeout));
+    tokio::spawn(links::watch(Arc::downgrade(&sessions)));
     let machine = connection::machine(sessions.client(), &folder);
     if let Some(kind) = machine.filter(|kind| *kind != MachineKind::Abci) {
         ensure!(
