@@ -5,7 +5,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 use futures_util::future::join_all;
-use twostep_engine::__private::{Holdings, Rule, ask_holdings, common_floor, copies, even_ranges};
+use twostep_engine::__private::{
+    Holdings, Rule, ask_holdings, common_floor, copies, even_ranges, first_decree_under,
+};
 use twostep_engine::client::{Client, Cluster};
 use twostep_engine::configuration::Successor;
 use twostep_engine::types::{NodeId, NodeSet};
@@ -13,6 +15,17 @@ use twostep_engine::types::{NodeId, NodeSet};
 use crate::connection::Connection;
 
 const ASK_EVERY: Duration = Duration::from_millis(200);
+
+/// What one look at the learners leaves to the next.
+#[derive(Default)]
+struct Search {
+    /// The decrees before this one need no copies.
+    start: u64,
+    /// The end at the first look. Later decrees are those of learners that keep up.
+    end: Option<u64>,
+    /// The result of [`deleted_below`] at the first look, or 0 once it has fallen.
+    unrefilled_below: Option<u64>,
+}
 
 /// Waits until the learners that stay have enough copies of each decree: f+1, since f may lie. If the
 /// change `is_forced`, it only warns.
@@ -27,15 +40,25 @@ pub fn wait_for_copies(
             let cluster = client.cluster();
             next(&cluster)?.staying_learners(&cluster.configuration).0
         };
-        // The decrees after this first look are those of learners that keep up.
-        let mut end = None;
-        while let Some((range, found)) = endangered(client, staying, &mut end).await {
+        let mut search = Search::default();
+        while let Some((range, found)) = endangered(client, staying, &mut search).await {
             let (first, last) = (range.start, range.end - 1);
             if is_forced {
                 print_notice!("DECREES {first} TO {last} MAY BE LOST: they have only {found} copies on the learners that stay");
                 break;
             }
             if Instant::now() > until {
+                // One true copy of such a decree refills the others. So a claim that has refilled nothing may be a lie.
+                let linked_from = first_decree_under(Rule::LinkedNotes, &connection.folder()?);
+                let unproven = linked_from.unwrap_or(u64::MAX)..search.unrefilled_below.unwrap_or(0);
+                if unproven.contains(&first) {
+                    print_notice!(
+                        "a learner that leaves claims decrees {first} to {}, but has sent none of them. The retention of all others has deleted them, so the change continues",
+                        unproven.end - 1
+                    );
+                    search.start = unproven.end;
+                    continue;
+                }
                 bail!(
                     "decrees {first} to {last} of the order have only {found} copies on the learners that stay. Wait until \
                      `twostep status --dir NODE-FOLDER` shows no repair, and start the nodes that are down. With --force these decrees may be lost"
@@ -54,7 +77,7 @@ pub fn wait_for_copies(
 async fn endangered(
     client: &Client,
     staying: NodeSet,
-    end: &mut Option<u64>,
+    search: &mut Search,
 ) -> Option<(Range<u64>, usize)> {
     let now = client.cluster().configuration;
     let (leaving, quorum) = (now.learners().minus(staying), now.quorums().reply);
@@ -75,21 +98,41 @@ async fn endangered(
     }
     let mut ends = Vec::from_iter(told.iter().map(|(_, holdings)| holdings.end));
     ends.sort_unstable();
-    let end = *end.get_or_insert(
+    let end = *search.end.get_or_insert(
         ends.iter()
             .rev()
             .nth(quorum - 1)
             .copied()
             .unwrap_or(u64::MAX),
     );
-    first_endangered(&told, (staying, leaving), quorum, end)
+    let floor = deleted_below(&told, (staying, leaving), quorum);
+    if floor < *search.unrefilled_below.get_or_insert(floor) {
+        search.unrefilled_below = Some(0);
+    }
+    first_endangered(&told, (staying, leaving), quorum, search.start..end)
+}
+
+/// All learners that stay say that they have deleted the decrees below this one. 0 if more learners leave
+/// than may lie.
+fn deleted_below(
+    told: &[(NodeId, Holdings)],
+    (staying, leaving): (NodeSet, NodeSet),
+    quorum: usize,
+) -> u64 {
+    let floor = |node| {
+        told.iter()
+            .find(|it| it.0 == node)
+            .map_or(0, |it| it.1.floor)
+    };
+    let lowest = staying.iter().map(floor).min();
+    lowest.filter(|_| leaving.len() < quorum).unwrap_or(0)
 }
 
 fn first_endangered(
     told: &[(NodeId, Holdings)],
     (staying, leaving): (NodeSet, NodeSet),
     quorum: usize,
-    end: u64,
+    span: Range<u64>,
 ) -> Option<(Range<u64>, usize)> {
     let of = |nodes: NodeSet| {
         told.iter()
@@ -99,7 +142,7 @@ fn first_endangered(
     let all = of(staying.union(leaving));
     let floors = of(leaving).map(|holdings| holdings.floor);
     let oldest = floors.fold(common_floor(all.clone(), quorum), u64::min);
-    let ranges = even_ranges(all, oldest.max(1)..end);
+    let ranges = even_ranges(all, oldest.max(span.start).max(1)..span.end);
     ranges.into_iter().find_map(|range| {
         // Waiting is useless for a learner whose retention has passed these decrees.
         let expired = of(staying).filter(|one| range.start < one.floor && !one.has_room);
@@ -129,7 +172,7 @@ mod tests {
                 NodeSet::from_iter((1..4).map(NodeId)),
                 NodeSet::one(NodeId(0)),
             );
-            first_endangered(&told, nodes, 2, 100)
+            first_endangered(&told, nodes, 2, 0..100)
         };
         assert_eq!(without_first(false), None);
         assert_eq!(without_first(true), Some((1..50, 0)));
@@ -152,7 +195,7 @@ mod tests {
                 NodeSet::from_iter((0..4).map(NodeId)),
                 NodeSet::one(NodeId(node)),
             );
-            first_endangered(told, (all.minus(leaving), leaving), 2, 100)
+            first_endangered(told, (all.minus(leaving), leaving), 2, 0..100)
         };
         assert_eq!(without(&told, 3), None);
         assert_eq!(without(&told, 0), Some((1..40, 1)));
