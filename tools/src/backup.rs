@@ -145,12 +145,6 @@ fn wait_for(dir: &Path, decree: Decree, patience: Duration) -> Result<Backup> {
     }
 }
 
-/// Lets the cluster make a snapshot, and prints its decree.
-pub async fn order_snapshot(client: &Client, session: &Session) -> Result<ExitCode> {
-    print_line!("{}", make_snapshot(client, session).await?);
-    Ok(ExitCode::SUCCESS)
-}
-
 /// Returns the decree of the snapshot, which the learners may still be writing.
 pub async fn make_snapshot(client: &Client, session: &Session) -> Result<u64> {
     let AdminReply::Ordered(Decree(ordered)) = session.administer(&AdminRequest::Snapshot).await?

@@ -18,12 +18,14 @@ mod retention;
 mod retention_file;
 mod settings;
 mod skip;
+mod snapshot;
 mod survey;
 mod waiting;
 
 use std::io::{self, IsTerminal};
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
@@ -64,7 +66,11 @@ enum ClusterCommand {
         json: bool,
     },
     /// Let the learners certify a snapshot now, for `twostep backup`. Prints its decree
-    Snapshot,
+    Snapshot {
+        /// How long the learners may take to write it. Raise it for a very large state. With 0, the command only orders it
+        #[arg(long, value_name = "TIME", value_parser = crate::arguments::duration, default_value = "10m")]
+        wait: Duration,
+    },
     /// Add nodes. They take roles over from nodes that have several
     Add {
         /// Where it listens, and the public keys that `twostep keygen --node` printed
@@ -170,7 +176,7 @@ pub fn run(args: &ClusterArgs) -> Result<ExitCode> {
             return connection
                 .with_pool(async |pool| waiting::show_all(connection, pool, *json).await);
         }
-        ClusterCommand::Snapshot => return connection.with_session(crate::backup::order_snapshot),
+        ClusterCommand::Snapshot { wait } => return snapshot::run(connection, *wait),
         ClusterCommand::Clients(what) => return clients::run(what, connection),
         ClusterCommand::Sign { change } => {
             if let Some(signed) = SignedRetention::read(change, &connection.folder()?)? {

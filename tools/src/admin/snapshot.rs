@@ -1,0 +1,78 @@
+//! `twostep cluster snapshot`: orders a snapshot, and waits until f+1 learners have it with its certificate.
+
+use std::collections::BTreeMap;
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+use anyhow::Result;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use twostep_engine::__private::{Rule, ask_snapshots};
+use twostep_engine::client::Client;
+use twostep_engine::types::NodeSet;
+
+use crate::backup::make_snapshot;
+use crate::connection::Connection;
+use crate::exit::{Failure, Status};
+
+const ASK_EVERY: Duration = Duration::from_millis(50);
+
+pub fn run(connection: &Connection, wait: Duration) -> Result<ExitCode> {
+    connection.with_session(async |client, session| {
+        let decree = make_snapshot(client, session).await?;
+        if wait.is_zero() {
+            print_notice!("the snapshot is ordered, and may not be certified yet");
+        } else if let Err(why) = wait_for_certificate(client, decree, wait, connection.timeout).await {
+            let what = format!(
+                "the snapshot after decree {decree} is ordered, but NOT certified so far: {why}. Run `twostep status --dir NODE-FOLDER`"
+            );
+            return Err(Failure(Status::Unknown, what).into());
+        }
+        print_line!("{decree}");
+        Ok(ExitCode::SUCCESS)
+    })
+}
+
+/// The learners may write for `wait`. Once enough have ended, the certificate must follow within `timeout`.
+async fn wait_for_certificate(
+    client: &Client,
+    decree: u64,
+    wait: Duration,
+    timeout: Duration,
+) -> Result<(), &'static str> {
+    let epoch = client.configuration();
+    let learners = epoch.learners();
+    // So many include f+1 that do not lie, whose snapshots make a certificate.
+    let enough = epoch.model().liars(epoch.f()) + epoch.f() + 1;
+    let may_be_old = !Rule::AgreedRetention.holds_in(epoch.version());
+    let ask = async |learner, pause| {
+        tokio::time::sleep(pause).await;
+        (learner, ask_snapshots(client, learner).await)
+    };
+    let mut questions =
+        FuturesUnordered::from_iter(learners.iter().map(|it| ask(it, Duration::ZERO)));
+    let (mut reports, mut asked) = (BTreeMap::new(), NodeSet::EMPTY);
+    let (began, mut ended_at) = (Instant::now(), None);
+    while let Some((learner, report)) = questions.next().await {
+        asked.insert(learner);
+        reports.extend(report.map(|report| (learner, report)));
+        if reports.values().filter(|it| it.certified >= decree).count() > epoch.f() {
+            return Ok(());
+        }
+        if may_be_old && asked == learners && reports.len() < enough {
+            print_notice!(
+                "the snapshot is ordered, but nodes before release 0.4.0 do not say whether it is certified"
+            );
+            return Ok(());
+        }
+        let ended = reports.values().filter(|it| it.attempted >= decree).count();
+        if ended >= enough && ended_at.get_or_insert_with(Instant::now).elapsed() > timeout {
+            return Err("the snapshots of the learners differ, or they cannot write them");
+        }
+        if began.elapsed() > wait {
+            break;
+        }
+        questions.push(ask(learner, ASK_EVERY));
+    }
+    Err("too few learners have written it within --wait")
+}
