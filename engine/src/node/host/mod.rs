@@ -26,6 +26,7 @@ pub mod ports;
 mod progress;
 pub mod replica_host;
 pub mod report;
+mod settled_decree;
 mod sleep;
 mod snapshots;
 pub mod start;

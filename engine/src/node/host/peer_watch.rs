@@ -7,18 +7,10 @@ use twostep_net::PeerState;
 use super::replica_host::Host;
 use crate::node::observe::peer_reports::PeerReports;
 use crate::protocol::{Readiness, ReplicaReport};
-use crate::types::{Decree, NodeSet, Time};
+use crate::types::{NodeSet, Time};
 
 /// After this time, a new link has carried a bulletin, and clients have dialled a restarted peer.
 const NEW_LINK: Duration = Duration::from_secs(2);
-
-/// How far this node was at two recent times. A peer's status is compared with the older one.
-#[derive(Default)]
-pub(super) struct SettledDecree {
-    older: Decree,
-    newer: Decree,
-    next_at: Time,
-}
 
 impl Host {
     pub(super) fn watch_peers(&mut self, readiness: &Readiness, now: Time) {
@@ -27,15 +19,10 @@ impl Host {
             missing.insert(self.identification.node);
         }
         self.outbox.order.set_missing(missing);
-        if now >= self.settled.next_at {
-            // A status counts for two intervals.
-            let interval = Duration::from_millis(self.resources.options.t0_ms.max(500));
-            self.settled = SettledDecree {
-                older: self.settled.newer,
-                newer: readiness.own.learned.max(readiness.own.low),
-                next_at: now + 2 * interval,
-            };
-        }
+        // A status counts for two intervals.
+        let interval = Duration::from_millis(self.resources.options.t0_ms.max(500));
+        let reached = readiness.own.learned.max(readiness.own.low);
+        self.settled.sample(reached, 2 * interval, now);
     }
 
     pub(super) fn peer_reports(

@@ -148,20 +148,20 @@ mod tests {
             ("it lags", |status, _| status.peers[2].learned = Some(8)),
             ("it lags, or", |_, reports| reports.unready = vec![3]),
             ("it has only just", |_, reports| {
-                reports.just_linked = vec![3]
+                reports.just_linked = vec![3];
             }),
             ("its link to node 1", |_, reports| {
-                reports.unheard = vec![(1, 3)]
+                reports.unheard = vec![(1, 3)];
             }),
             ("its link", |_, reports| {
-                reports.unheard = [1, 2, 4, 5, 6, 7, 8].map(|node| (3, node)).into()
+                reports.unheard = [1, 2, 4, 5, 6, 7, 8].map(|node| (3, node)).into();
             }),
             ("it has lied", |status, _| {
                 status.lies_seen.push(LieStatus {
                     node: 3,
                     how: String::new(),
                     count: 1,
-                })
+                });
             }),
         ];
         for (words, trouble) in troubles {

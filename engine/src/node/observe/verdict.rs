@@ -95,7 +95,7 @@ mod tests {
                         ..SpaceStatus::default()
                     }
                     .counters(),
-                )
+                );
             },
             |it| {
                 (it.quorums[1].serving, it.quorums[1].needed) = (99, 99);
