@@ -21,10 +21,10 @@ def rolling_restart(cluster, load, nodes=range(4)):
     cluster.start("load", f"twostep bench --cluster ../client-0 --for 200s --json {load}")
     time.sleep(1.5)
     for node in nodes:
+        cluster.run(f"twostep safe-to-stop --dir node-{node} --wait 20s")
         assert cluster.terminate(f"node-{node}") == 0
         time.sleep(0.3)
         cluster.start_nodes([node])
-        time.sleep(1)
     cluster.processes["load"].send_signal(signal.SIGINT)
     cluster.processes["load"].wait(PATIENCE_S)
     return json.loads(cluster.log("load").splitlines()[-1])
@@ -105,7 +105,7 @@ class Operations(unittest.TestCase):
             self.check(f"systemd-analyze security --offline=true --threshold=20 {unit}")
         self.check(f"systemd-sysusers --dry-run {deploy}/sysusers.conf")
         self.check(f"promtool check rules {deploy}/alerts.yml")
-        self.check(f"promtool test rules {HERE}/alerts_of_space.yml")
+        self.check(f"promtool test rules {HERE}/alerts_of_space.yml {HERE}/alerts_of_stalls.yml")
         self.check(f"kubernetes-validate --strict {deploy}/kubernetes.yaml {deploy}/kubernetes-gateway.yaml")
         self.check("bash -n", input=self.check("twostep completions bash"))
         self.check(f"twostep man {folder}")

@@ -152,6 +152,18 @@ class Runbook(unittest.TestCase):
         self.assertIn("at least 4 of 4", self.follow(2, *steps("Too few copies")))
         self.recovered()
 
+    def test_snapshots_stalled(self) -> None:
+        find, repeat = steps("Snapshots stalled")
+        obstacle = self.cluster.path / f"node-2/snapshots/snapshot-{128:020}.chunks"
+        obstacle.mkdir()
+        self.assertEqual(self.follow(2, repeat), "128\n")
+        self.alert("SnapshotsStalled")
+        self.assertIn("no snapshot after decree 128", self.follow(2, find))
+        obstacle.rmdir()
+        self.follow(2, repeat)
+        self.alert("SnapshotsStalled", fires=False)
+        self.recovered()
+
     def test_restored_from_a_vm_snapshot(self):
         cluster = self.cluster
         cluster.stop("node-2")

@@ -60,7 +60,7 @@ fn scrubbed_often(flags: &str) -> Testnet {
 }
 
 /// A cluster in which only node 3 has the first decrees, and is down. Returns how to ask for them, and the answer.
-fn with_one_copy() -> (Testnet, String, Vec<Value>) {
+pub fn with_one_copy() -> (Testnet, String, Vec<Value>) {
     let mut testnet = Testnet::running(4, &format!("{SMALL} --order-bytes 0"));
     fill(&testnet);
     let range = format!("--from 1 --until {}", executed(&testnet, 3));
