@@ -19,6 +19,7 @@ pub use crate::execution::kind::MachineKind;
 pub use crate::mirror::saving::Saving;
 use crate::node::backup::{Backup, BackupError};
 pub use crate::node::lifecycle::heritage::Heritage;
+pub use crate::node::links::own_name::loopback_warning;
 pub use crate::node::observe::safe_to_stop::{needs_earlier_status, why_unsafe_to_stop};
 pub use crate::node::observe::space::SpaceStatus;
 pub use crate::node::observe::storage::StorageStatus;

@@ -87,6 +87,7 @@ pub use sleeper::Sleeper;
 /// For the other crates of twostep only. It may change in any release.
 #[doc(hidden)]
 pub mod __private {
+    pub use crate::net::origin::LinkOrigin;
     pub use crate::pinning::spawn_thread;
     pub use crate::pool::bounded::{pool_within, used_bytes};
     use crate::queue::{SendError, Sender};
@@ -94,6 +95,20 @@ pub mod __private {
     /// Which memory gets transparent huge pages.
     pub mod huge_pages {
         pub use crate::huge_pages::{allow_everywhere, make_contiguous, restrict};
+    }
+
+    /// Loops that serve one node must show the same [`Net::boot`](crate::Net::boot).
+    pub fn set_boot(net: &mut crate::Net, boot: [u8; 16]) {
+        net.local.boot = boot;
+    }
+
+    /// A loop does not dial a node while another loop of its process has a link to that node.
+    pub fn set_linked_elsewhere(
+        net: &mut crate::Net,
+        node: twostep_crypto::NodeId,
+        is_linked: bool,
+    ) {
+        net.set_linked_elsewhere(node, is_linked);
     }
 
     /// As [`Sender::send`], but it wakes the loop only if `must_wake` says so once the item is queued.

@@ -469,7 +469,7 @@ impl Link {
     }
 }
 
-/// Which side dials: the node with the lower id, and clients. So two nodes do not dial each other.
+/// Which side dials first: the node with the lower id, and clients. The other node may dial, too.
 pub fn dials(me: Party, peer: Party) -> bool {
     match (me, peer) {
         (Party::Node(me), Party::Node(peer)) => me < peer,

@@ -5,6 +5,7 @@
 
 mod datagrams;
 mod lifecycle;
+pub(crate) mod origin;
 mod peers;
 mod table;
 mod transfer;

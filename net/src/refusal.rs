@@ -299,6 +299,11 @@ impl LinkError {
         )
     }
 
+    pub(crate) fn crossed() -> Self {
+        let words = "both sides dialled at once; the other connection stays";
+        Self::new(Refusal::Replaced, words, words)
+    }
+
     /// Two processes take turns to replace each other's link.
     pub(crate) fn two_processes(party: Party) -> Self {
         Self::new(

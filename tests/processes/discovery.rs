@@ -156,7 +156,7 @@ fn a_node_that_kept_only_its_keys_does_not_vote_as_a_new_one() {
     );
 }
 
-/// Node 3 dials nobody, so the others must learn its address.
+/// The others must learn the address of node 3.
 #[test]
 #[ignore = "slow"]
 fn a_node_moves_without_an_epoch() {

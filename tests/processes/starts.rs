@@ -62,7 +62,7 @@ fn clients_and_nodes_start_while_the_name_of_any_one_node_is_unknown() {
             format!("\"127.0.0.1:{port}\""),
             format!("\"gone.invalid:{port}\""),
         );
-        // Each node dials those with higher numbers.
+        // The node with the lower number dials first.
         let starting = usize::from(unknown == 0);
         let files: [PathBuf; 2] =
             [testnet.client(0), testnet.node(starting)].map(|folder| folder.join("cluster.toml"));

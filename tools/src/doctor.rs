@@ -11,6 +11,7 @@ use anyhow::{Result, anyhow, ensure};
 use clap::Args;
 use rustix::net::sockopt;
 use rustix::process::{Resource, getrlimit};
+use twostep_engine::__private::loopback_warning;
 use twostep_engine::client::Cluster;
 use twostep_engine::configuration::Limits;
 use twostep_engine::discovery::News;
@@ -84,6 +85,9 @@ pub fn run(DoctorArgs { dir, config, json }: &DoctorArgs) -> Result<ExitCode> {
     print("fsync", sync_time(dir));
     print("space", space(&config));
     print("clock", clock(dir));
+    if let Some(warning) = own_name(&config) {
+        print("own name", Ok(Warning(warning)));
+    }
     let cluster = &config.cluster;
     // Nodes may have moved since the cluster file was written.
     let listed = Cluster::new(&cluster.configuration, &cluster.nodes());
@@ -213,6 +217,19 @@ fn clock(dir: &Path) -> Result<Outcome> {
         "{words}. The node may refuse to vote, and counts among the faulty ones. Repair the time service. If this clock is right, run `twostep status --dir NODE-FOLDER` for all nodes"
     );
     Ok(Fine(words))
+}
+
+/// A node that runs knows best where it listens, because a flag may have told it.
+fn own_name(config: &NodeConfig) -> Option<String> {
+    let (cluster, node) = (&config.cluster, config.node);
+    if config.options.listen.is_some() {
+        return None;
+    }
+    let found = cluster.listen_address(node).ok()?;
+    let warning = loopback_warning(&cluster.addresses[usize::from(node.0)], found)?;
+    let running = control::health(&config.folder, Duration::from_secs(5));
+    let listens_elsewhere = running.is_ok_and(|(status, _)| status.listen != found.to_string());
+    (!listens_elsewhere).then_some(warning)
 }
 
 fn peer(node: NodeId, address: &Address, cluster: &ClusterFile) -> Result<Outcome> {

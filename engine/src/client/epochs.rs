@@ -6,7 +6,7 @@
 use std::sync::{Arc, PoisonError, RwLock};
 
 use twostep_crypto::PublicIdentity;
-use twostep_net::{Address, Net, dials};
+use twostep_net::{Address, Net};
 use twostep_protocol::certificates::prove_birth;
 
 use crate::configuration::{Configuration, Successor};
@@ -104,10 +104,10 @@ pub(crate) fn change_links(
     dial(net, nodes, wanted);
 }
 
-/// Dials the nodes among `wanted` that this party has to dial. Links that are up stay.
+/// Dials the nodes among `wanted`. Links that are up stay.
 pub(crate) fn dial(net: &mut Net, nodes: &[(NodeId, Address)], wanted: NodeSet) {
     for (node, address) in nodes {
-        if wanted.contains(*node) && dials(net.me(), Party::Node(*node)) {
+        if wanted.contains(*node) {
             net.dial(Party::Node(*node), address.clone());
         }
     }

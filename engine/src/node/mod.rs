@@ -68,7 +68,7 @@ mod builder;
 pub(crate) mod host;
 mod lanes;
 pub(crate) mod lifecycle;
-mod links;
+pub(crate) mod links;
 pub(crate) mod observe;
 pub(crate) mod order;
 #[cfg(feature = "program")]

@@ -12,6 +12,7 @@ use std::time::Duration;
 use twostep_crypto::{ClientId, Party};
 
 use super::Net;
+use super::origin::LinkOrigin;
 use super::peers::Dial;
 use super::table::{Connection, Phase};
 use crate::driver::Key;
@@ -164,7 +165,7 @@ impl Net {
     }
 
     /// Registers a link whose peer is proved. Returns the peer, or none if there are too many
-    /// links.
+    /// links, or if another link to that node stays.
     pub(crate) fn came_up(&mut self, link: LinkId) -> Option<Party> {
         let connection = self.connection(link)?;
         let peer = connection.link.peer()?;
@@ -172,6 +173,12 @@ impl Net {
         // The directory may have changed since the Hello. A replaced node must not speak as its successor.
         if party.node().is_some() && self.local.directory.public(party) != Some(public) {
             self.refuse(link, &LinkError::unknown_key(party));
+            return None;
+        }
+        let origin = LinkOrigin::of(self, link)?;
+        let present = self.peers.get(&party).and_then(|peer| peer.origin);
+        if present.is_some_and(|present| present.outranks(&origin)) {
+            self.refuse(link, &LinkError::crossed());
             return None;
         }
         if accepted && let Party::Client(client) = party {
@@ -207,11 +214,12 @@ impl Net {
             let peer = self.peer_entry(party);
             peer.state.up_since = Some(now);
             peer.state.last_error = None;
-            // If we are dialling this peer too, that attempt fails or replaces this link.
-            if peer.dial == Dial::Under(link) || !matches!(peer.dial, Dial::Under(_)) {
-                peer.dial = Dial::Idle;
+            peer.origin = Some(origin);
+            if peer.dial == Dial::Under(link) {
+                (peer.dial, peer.reached_at) = (Dial::Idle, Some(now));
             }
             self.replace_link(party, link);
+            self.cancel_dial(party);
         }
         Some(party)
     }

@@ -2,16 +2,23 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use twostep_crypto::{NodeId, Party};
 
 use super::Net;
+use super::origin::LinkOrigin;
 use super::table::Phase;
 use crate::address::Address;
-use crate::link::{Link, LinkId};
+use crate::link::{Link, LinkId, dials};
 use crate::refusal::{LinkDown, LinkError, RemoteEnd};
 use crate::tcp::Backoff;
+
+/// The node with the higher id waits this long before each attempt, so that dials seldom cross.
+const HEAD_START: Duration = Duration::from_millis(250);
+/// It also waits this long after its last dial has made a link. If a node before release 0.4.0 has lost
+/// both links in a crossing, that node's next attempt then meets no other.
+const REST_AFTER_LINK: Duration = Duration::from_secs(3);
 
 /// The state of a peer: of each node that was ever connected, and of each party that we dial.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,6 +44,12 @@ pub(super) struct Peer {
     attempts: usize,
     /// The process whose link a newer one replaced last, by its boot nonce.
     pub(super) replaced: Option<[u8; 16]>,
+    /// How its link came up, while it has one.
+    pub(super) origin: Option<LinkOrigin>,
+    /// When a link that we dialled last came up.
+    pub(super) reached_at: Option<Instant>,
+    /// Whether another loop of this process has a link to it.
+    is_linked_elsewhere: bool,
     pub(super) backoff: Backoff,
     pub(super) dial: Dial,
 }
@@ -45,9 +58,20 @@ pub(super) struct Peer {
 pub(super) enum Dial {
     Idle,
     At(Instant),
+    /// An attempt is due, but the peer has a head start until then.
+    Yielding(Instant),
     /// The lookup of its name with this number is under way.
     LookUp(u64),
     Under(LinkId),
+}
+
+impl Dial {
+    fn due_at(self) -> Option<Instant> {
+        match self {
+            Dial::At(at) | Dial::Yielding(at) => Some(at),
+            Dial::Idle | Dial::LookUp(_) | Dial::Under(_) => None,
+        }
+    }
 }
 
 impl Net {
@@ -56,8 +80,8 @@ impl Net {
     }
 
     /// Connects to `party` at `address`, and reconnects after each loss until
-    /// [`undial`](Self::undial). Each attempt resolves a name anew. [`crate::dials`] says which
-    /// side dials.
+    /// [`undial`](Self::undial). Each attempt resolves a name anew. Two nodes may dial each
+    /// other, and get one link. [`crate::dials`] says which side tries first.
     pub fn dial(&mut self, party: Party, address: impl Into<Address>) {
         let (now, address) = (self.now, address.into());
         let peer = self.peer_entry(party);
@@ -78,7 +102,7 @@ impl Net {
         };
         let under_way = match peer.dial {
             Dial::Under(link) => Some(link),
-            Dial::Idle | Dial::At(_) | Dial::LookUp(_) => None,
+            Dial::Idle | Dial::At(_) | Dial::Yielding(_) | Dial::LookUp(_) => None,
         };
         let up = peer.state.link;
         peer.state.dialled = None;
@@ -98,12 +122,41 @@ impl Net {
         self.peers.values().map(|peer| peer.state.clone())
     }
 
+    pub(crate) fn set_linked_elsewhere(&mut self, node: NodeId, is_linked: bool) {
+        let party = Party::Node(node);
+        self.peer_entry(party).is_linked_elsewhere = is_linked;
+        if is_linked {
+            self.cancel_dial(party);
+            let peer = self.peer_entry(party);
+            (peer.state.last_error, peer.backoff) = (None, Backoff::new());
+        } else {
+            self.dial_again(party);
+        }
+    }
+
+    /// Ends our attempt, because `party` has a link. The attempt is not up at the peer either: the side
+    /// that dials is up first.
+    pub(super) fn cancel_dial(&mut self, party: Party) {
+        let dial = std::mem::replace(&mut self.peer_entry(party).dial, Dial::Idle);
+        if let Dial::Under(attempt) = dial {
+            self.drop_connection(attempt, LinkDown::ClosedHere);
+            // The service would log that the peer has no link.
+            self.downs.retain(|(link, ..)| *link != attempt);
+        }
+    }
+
     pub(super) fn dial_due(&mut self) {
-        let now = self.now;
+        let (now, me) = (self.now, self.me());
+        for (party, peer) in &mut self.peers {
+            if dials(*party, me) && matches!(peer.dial, Dial::At(at) if at <= now) {
+                let rested = peer.reached_at.map_or(now, |at| at + REST_AFTER_LINK);
+                peer.dial = Dial::Yielding(rested.max(now + HEAD_START));
+            }
+        }
         let due: Vec<(Party, Address)> = self
             .peers
             .iter()
-            .filter(|(_, peer)| matches!(peer.dial, Dial::At(at) if at <= now))
+            .filter(|(_, peer)| peer.dial.due_at().is_some_and(|at| at <= now))
             .filter_map(|(&party, peer)| Some((party, peer.state.dialled.clone()?)))
             .collect();
         for (party, address) in due {
@@ -115,13 +168,7 @@ impl Net {
         self.dial_next = self
             .peers
             .values()
-            .filter_map(|peer| {
-                if let Dial::At(at) = peer.dial {
-                    Some(at)
-                } else {
-                    None
-                }
-            })
+            .filter_map(|peer| peer.dial.due_at())
             .min();
     }
 
@@ -236,22 +283,34 @@ impl Net {
             if let Some(since) = peer.state.up_since.take() {
                 peer.backoff.was_up(since, now);
             }
-            peer.state.link = None;
+            (peer.state.link, peer.origin) = (None, None);
         }
         if peer.dial == Dial::Under(link) {
             peer.dial = Dial::Idle;
         }
         if peer.state.link.is_none() {
             peer.state.last_error = Some(words);
-            if peer.state.dialled.is_some() && peer.dial == Dial::Idle {
-                let at = peer.backoff.next(now, &mut self.random);
-                self.dial_at(party, at);
-            }
+        }
+        self.dial_again(party);
+    }
+
+    fn dial_again(&mut self, party: Party) {
+        if let Some(peer) = self.peers.get_mut(&party)
+            && peer.state.link.is_none()
+            && peer.state.dialled.is_some()
+            && peer.dial == Dial::Idle
+        {
+            let at = peer.backoff.next(self.now, &mut self.random);
+            self.dial_at(party, at);
         }
     }
 
     pub(super) fn dial_at(&mut self, party: Party, at: Instant) {
-        self.peer_entry(party).dial = Dial::At(at);
+        let peer = self.peer_entry(party);
+        if peer.is_linked_elsewhere {
+            return;
+        }
+        peer.dial = Dial::At(at);
         self.dial_next = Some(self.dial_next.map_or(at, |next| next.min(at)));
     }
 
@@ -269,6 +328,9 @@ impl Net {
             tried: None,
             attempts: 0,
             replaced: None,
+            origin: None,
+            reached_at: None,
+            is_linked_elsewhere: false,
             backoff: Backoff::new(),
             dial: Dial::Idle,
         })

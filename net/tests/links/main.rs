@@ -2,6 +2,7 @@
 //! has a crate of its own.
 
 mod common;
+mod crossing;
 mod hostile;
 mod lanes;
 mod loopback;

@@ -2,6 +2,8 @@
 
 #[path = "../links/common.rs"]
 mod common;
+#[path = "../links/crossing.rs"]
+mod crossing;
 #[path = "../links/loopback.rs"]
 mod loopback;
 #[path = "../links/public_pages.rs"]

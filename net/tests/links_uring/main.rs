@@ -3,6 +3,8 @@
 
 #[path = "../links/common.rs"]
 mod common;
+#[path = "../links/crossing.rs"]
+mod crossing;
 #[path = "../links/hostile.rs"]
 mod hostile;
 #[path = "../links/lanes.rs"]

@@ -6,6 +6,7 @@
 
 use std::vec::Drain;
 
+use twostep_net::__private::LinkOrigin;
 use twostep_net::LinkId;
 
 use crate::node::links::report::LinksReport;
@@ -29,7 +30,7 @@ pub(super) struct Chunk {
     reports: Vec<(u64, LinksReport)>,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 enum Arrival {
     Bytes {
         link: LinkId,
@@ -40,6 +41,7 @@ enum Arrival {
     Up {
         link: LinkId,
         party: Party,
+        origin: Option<Box<LinkOrigin>>,
     },
     Down {
         link: LinkId,
@@ -59,8 +61,12 @@ pub(super) enum Item<'a> {
     },
     /// A message that the lane has checked.
     Prechecked(Prechecked),
-    /// A link of the lane is up.
-    Up { link: LinkId, party: Party },
+    /// A link of the lane is up. Links to nodes have an origin.
+    Up {
+        link: LinkId,
+        party: Party,
+        origin: Option<LinkOrigin>,
+    },
     /// A link of the lane is down.
     Down { link: LinkId, party: Party },
     /// The report of the lane for this round.
@@ -90,8 +96,13 @@ impl Chunk {
         self.prechecked.push(message);
     }
 
-    pub fn push_up(&mut self, link: LinkId, party: Party) {
-        self.arrivals.push(Arrival::Up { link, party });
+    pub fn push_up(&mut self, link: LinkId, party: Party, origin: Option<LinkOrigin>) {
+        let origin = origin.map(Box::new);
+        self.arrivals.push(Arrival::Up {
+            link,
+            party,
+            origin,
+        });
     }
 
     pub fn push_down(&mut self, link: LinkId, party: Party) {
@@ -150,7 +161,15 @@ impl<'a> Iterator for Items<'a> {
                     .next()
                     .expect("one was pushed with its arrival"),
             ),
-            Arrival::Up { link, party } => Item::Up { link, party },
+            Arrival::Up {
+                link,
+                party,
+                origin,
+            } => Item::Up {
+                link,
+                party,
+                origin: origin.map(|origin| *origin),
+            },
             Arrival::Down { link, party } => Item::Down { link, party },
             Arrival::Entered => Item::Entered,
             Arrival::Report => {

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use tracing::{debug, info};
+use twostep_net::__private::{LinkOrigin, set_linked_elsewhere};
 use twostep_net::pool::{Body, Pool};
 use twostep_net::{Address, LinkDown, LinkId, Net, RemoteEnd, SendOutcome, Service, WakeUp, queue};
 
@@ -33,8 +34,10 @@ pub(super) enum LaneCommand {
     Output(Arc<Output>),
     /// Read nothing of a client for this long.
     Pause(ClientId, Duration),
-    /// Close a link: the same node has a newer one at another lane.
+    /// Close a link: the same node has one at another lane, which stays.
     Close(LinkId),
+    /// Whether another lane has a link to a node that this lane dials.
+    LinkedElsewhere(NodeId, bool),
     /// Report what the links have done, for this round.
     Report(u64),
     Fault(Fault),
@@ -286,7 +289,7 @@ impl Service for Lane {
         }
     }
 
-    fn link_up(&mut self, _net: &mut Net, link: LinkId, party: Party) {
+    fn link_up(&mut self, net: &mut Net, link: LinkId, party: Party) {
         let state = &mut self.state;
         match party {
             Party::Node(node) => {
@@ -298,7 +301,8 @@ impl Service for Lane {
                 state.clients.add(client, link);
             }
         }
-        state.chunk.push_up(link, party);
+        let origin = party.node().and_then(|_| LinkOrigin::of(net, link));
+        state.chunk.push_up(link, party, origin);
     }
 
     fn link_down(&mut self, net: &mut Net, link: LinkId, end: RemoteEnd, why: &LinkDown) {
@@ -331,6 +335,9 @@ impl Service for Lane {
                     }
                 }
                 LaneCommand::Close(link) => net.close(link),
+                LaneCommand::LinkedElsewhere(node, is_linked) => {
+                    set_linked_elsewhere(net, node, is_linked);
+                }
                 LaneCommand::Report(round) => {
                     let report = self.report(net);
                     self.send_report(round, report);

@@ -92,6 +92,19 @@ impl LaneLinks {
         self.senders().for_each(LaneSender::retry);
     }
 
+    /// A link of `lane` to `party` came up or ended.
+    pub fn tell_dialling_lane(&mut self, lane: usize, party: Party) {
+        let Some(node) = party.node() else {
+            return;
+        };
+        let dialling = usize::from(node.0) % self.lanes.len();
+        if lane != dialling {
+            let others = self.table.lanes(To::Nodes(NodeSet::one(node))) & !(1 << dialling);
+            let sender = &mut self.lanes[dialling].sender;
+            sender.set_linked_elsewhere(node, others != 0);
+        }
+    }
+
     fn senders(&mut self) -> impl Iterator<Item = &mut LaneSender> {
         self.lanes.iter_mut().map(|lane| &mut lane.sender)
     }

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | outputs | lost, as on a slow link; the protocol retransmits |
 //! | pauses of clients | lost; the next refused message repeats them |
-//! | epochs, addresses, closes, reports, faults, the end of faults | kept, and tried again in every turn, before new outputs |
+//! | epochs, addresses, links of other lanes, closes, reports, faults, the end of faults | kept, and tried again in every turn, before new outputs |
 //!
 //! Nothing retransmits the second kind. A lost request for a report would stop `status` for ever,
 //! and a lost close would leave two links to one node. A lane that takes a command out of a full
@@ -27,7 +27,8 @@ const FAULTS_MAX: usize = 64;
 pub(super) struct LaneSender {
     commands: queue::Sender<LaneCommand>,
     /// Oldest first. Bounded: one report, a close for each link to a node, [`FAULTS_MAX`] faults,
-    /// one end of faults, one list of addresses, and the epochs that admins began meanwhile.
+    /// one end of faults, one list of addresses, one notice of a link for each node,
+    /// and the epochs that admins began meanwhile.
     kept: VecDeque<LaneCommand>,
 }
 
@@ -60,6 +61,14 @@ impl LaneSender {
         self.kept
             .retain(|command| !matches!(command, LaneCommand::Redial(_)));
         self.send(LaneCommand::Redial(addresses.to_vec()));
+    }
+
+    /// Tells the lane whether another one has a link to `node`.
+    pub fn set_linked_elsewhere(&mut self, node: NodeId, is_linked: bool) {
+        self.kept.retain(
+            |command| !matches!(command, LaneCommand::LinkedElsewhere(other, _) if *other == node),
+        );
+        self.send(LaneCommand::LinkedElsewhere(node, is_linked));
     }
 
     /// Makes the lane close a link.

@@ -19,9 +19,9 @@
 //! | seal, write | lane | one MAC and one write per link and turn |
 //!
 //! *Links.* All lanes listen at the node's address with `SO_REUSEPORT`: the operating system gives
-//! each connection to one of them. Lane K mod N dials node K. When a node connects at a second
-//! lane, the order loop closes its older link. The bounds of [`twostep_net::Limits`] hold for each
-//! lane.
+//! each connection to one of them. Lane K mod N dials node K, unless another lane has a link to it.
+//! When a node connects at a second lane, the order loop closes one link, by the same rule as a single
+//! loop. The bounds of [`twostep_net::Limits`] hold for each lane.
 //!
 //! *Queues* are bounded. If the order loop has no room for a lane's chunk, the lane stops reading,
 //! and the peers slow down. If a lane has no room for messages, they are lost, as on a slow link,

@@ -84,15 +84,21 @@ impl OrderLoop {
                     host.on_message(links, time, (from, Asker { lane, link }), bytes);
                 }
                 Item::Prechecked(message) => host.on_prechecked(links, time, message),
-                Item::Up { link, party } => {
-                    for (lane, older) in links.table.up(lane, link, party) {
-                        links.lanes[lane].sender.close(older);
+                Item::Up {
+                    link,
+                    party,
+                    origin,
+                } => {
+                    for (lane, spare) in links.table.up(lane, link, party, origin) {
+                        links.lanes[lane].sender.close(spare);
                     }
+                    links.tell_dialling_lane(lane, party);
                     host.on_link_up(links, time, party);
                 }
                 Item::Down { link, party } => {
                     links.table.down(lane, link, party);
                     links.lanes[lane].sender.on_closed(link);
+                    links.tell_dialling_lane(lane, party);
                 }
                 Item::Report(round, report) => host.collector.on_links(lane, round, *report),
             }

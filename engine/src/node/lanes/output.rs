@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use twostep_net::__private::LinkOrigin;
 use twostep_net::LinkId;
 use twostep_net::packet::GAP_BYTES_MIN;
 use twostep_net::pool::Body;
@@ -95,8 +96,16 @@ impl Output {
 pub(super) struct LinkTable {
     /// By lane: the nodes that the lane has a link to.
     nodes: Vec<NodeSet>,
-    node_links: Vec<(NodeId, usize, LinkId)>,
+    node_links: Vec<NodeLink>,
     client_links: std::collections::BTreeMap<ClientId, Vec<(usize, LinkId)>>,
+}
+
+#[derive(Debug)]
+struct NodeLink {
+    node: NodeId,
+    lane: usize,
+    link: LinkId,
+    origin: Option<LinkOrigin>,
 }
 
 impl LinkTable {
@@ -108,8 +117,15 @@ impl LinkTable {
         }
     }
 
-    /// Adds a link. Returns the links of other lanes to the same node, which it replaces.
-    pub fn up(&mut self, lane: usize, link: LinkId, party: Party) -> Vec<(usize, LinkId)> {
+    /// Adds a link. Returns the links to close: those of other lanes to the same node, or this one if
+    /// one of them outranks it.
+    pub fn up(
+        &mut self,
+        lane: usize,
+        link: LinkId,
+        party: Party,
+        origin: Option<LinkOrigin>,
+    ) -> Vec<(usize, LinkId)> {
         match party {
             Party::Client(client) => {
                 self.client_links
@@ -120,13 +136,21 @@ impl LinkTable {
             }
             Party::Node(node) => {
                 let older = self.node_links.iter();
-                let older = older
-                    .filter(|(one, other, _)| *one == node && *other != lane)
-                    .map(|(_, lane, link)| (*lane, *link))
-                    .collect();
-                self.node_links.push((node, lane, link));
+                let older = older.filter(|one| one.node == node && one.lane != lane);
+                let mut origins = older.clone().filter_map(|one| one.origin.zip(origin));
+                let spare = if origins.any(|(older, newer)| older.outranks(&newer)) {
+                    vec![(lane, link)]
+                } else {
+                    older.map(|one| (one.lane, one.link)).collect()
+                };
+                self.node_links.push(NodeLink {
+                    node,
+                    lane,
+                    link,
+                    origin,
+                });
                 self.nodes[lane].insert(node);
-                older
+                spare
             }
         }
     }
@@ -142,9 +166,9 @@ impl LinkTable {
                 }
             }
             Party::Node(node) => {
-                self.node_links.retain(|one| *one != (node, lane, link));
-                let still =
-                    |(one, other, _): &(NodeId, usize, LinkId)| (*one, *other) == (node, lane);
+                self.node_links
+                    .retain(|one| (one.node, one.lane, one.link) != (node, lane, link));
+                let still = |one: &NodeLink| (one.node, one.lane) == (node, lane);
                 if !self.node_links.iter().any(still) {
                     self.nodes[lane].remove(node);
                 }

@@ -480,7 +480,7 @@ fn a_lane_that_had_no_room_gets_all_commands_except_outputs_later() {
     let (link, party) = (LinkId::NONE, Party::Node(NodeId(1)));
     for lane in [0, 1] {
         let mut chunk = Chunk::default();
-        chunk.push_up(link, party);
+        chunk.push_up(link, party, None);
         loops
             .order
             .take(lane, &mut chunk, loops.order.host.time(now));

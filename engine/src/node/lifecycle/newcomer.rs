@@ -28,6 +28,7 @@ use crate::discovery::reachability::Probe;
 use crate::discovery::{News, Reachability};
 use crate::message::Birth;
 use crate::message::admin::{AdminReply, AdminRequest};
+use crate::node::links::own_name::warn_of_loopback;
 use crate::node::setup::config::{ConfigError, NodeFiles, Override};
 use crate::node::setup::epochs::{Epochs, present_keys};
 use crate::node::setup::folder;
@@ -261,6 +262,9 @@ impl Newcomer {
         let listen = listen.map_err(|error| cannot(&error))?;
         port.take_if(|port| port.address != listen);
         if port.is_none() {
+            if let (None, Ok(own)) = (options.listen, address.parse()) {
+                warn_of_loopback(&own, listen);
+            }
             let opened = NewcomerPort::open(listen, cluster, identity);
             *port = Some(opened.map_err(|error| cannot(&error))?);
         }
@@ -293,7 +297,7 @@ impl Newcomer {
         Reachability::ask(now, &cluster.nodes, transport)
             .check(&self.files.identity.public(), address)
             .map_err(|why| format!("the members do not reach this node at {address}: {why}"))?;
-        // Of two nodes, the one with the lower number dials.
+        // Of two nodes, the one with the lower number dials in every release.
         let dialled = next.members.iter().zip(&next.addresses);
         for (member, address) in dialled.skip(usize::from(node.0) + 1) {
             if member.is_present() && now.find(&member.public).is_none() {

@@ -6,9 +6,11 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use twostep_crypto::PublicIdentity;
-use twostep_net::{ClockOffset, Directory, NetError, Reactor, dials, free_address};
+use twostep_net::__private::set_boot;
+use twostep_net::{ClockOffset, Directory, NetError, Reactor, free_address};
 
 use super::descriptors::{self, LinkPlaces};
+use super::own_name::warn_of_loopback;
 use crate::client::host::{LoopTuning, reactor_config};
 use crate::configuration::Configuration;
 use crate::node::observe::public_pages::PublicPages;
@@ -20,7 +22,7 @@ use crate::types::Party;
 /// after the process has ended.
 const ADDRESS_FREE_WITHIN: Duration = Duration::from_secs(1);
 
-/// Makes the event loops, listens, and dials the peers that this node has to dial.
+/// Makes the event loops, listens, and dials all other nodes.
 #[expect(clippy::disallowed_methods, reason = "it waits for a real socket")]
 pub(crate) fn open(
     config: &NodeConfig,
@@ -31,11 +33,15 @@ pub(crate) fn open(
     let (node, cluster, identity) = (config.node, &config.cluster, &config.identity);
     let wanted = match options.listen {
         Some(listen) => listen,
-        None => cluster.listen_address(node)?,
+        None => {
+            let found = cluster.listen_address(node)?;
+            warn_of_loopback(&cluster.addresses[usize::from(node.0)], found);
+            found
+        }
     };
     let members = cluster.configuration.members().len();
     let places = LinkPlaces::new(descriptors::raise_limit(), members, options.lanes);
-    let mut reactors = Vec::new();
+    let mut reactors: Vec<Reactor> = Vec::new();
     for lane in 0..options.lanes {
         let tuning = LoopTuning {
             idle: options.idle(),
@@ -53,6 +59,9 @@ pub(crate) fn open(
             SharedDirectory(Arc::clone(directory)),
         )?;
         reactor.move_clock(clock.clone());
+        if let Some(first) = reactors.first_mut() {
+            set_boot(reactor.net(), first.net().boot());
+        }
         reactors.push(reactor);
     }
     let until = Instant::now() + ADDRESS_FREE_WITHIN;
@@ -65,7 +74,7 @@ pub(crate) fn open(
         }
     };
     for (peer, address) in cluster.nodes() {
-        if peer != node && dials(Party::Node(node), Party::Node(peer)) {
+        if peer != node {
             let lane = usize::from(peer.0) % reactors.len();
             reactors[lane].net().dial(Party::Node(peer), address);
         }

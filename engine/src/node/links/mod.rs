@@ -7,5 +7,6 @@ pub mod line_limit;
 pub mod link_change;
 pub mod listening;
 pub mod node_discovery;
+pub mod own_name;
 mod prober;
 pub mod report;
