@@ -35,6 +35,15 @@ pub struct Links {
     /// By sender and receiver.
     routes: Vec<Vec<Route>>,
     uplinks: Vec<Uplink>,
+    blocks: Vec<Block>,
+}
+
+/// A rule of a firewall.
+#[derive(Clone, Copy, Debug)]
+struct Block {
+    from: usize,
+    to: usize,
+    port: Option<u16>,
 }
 
 /// What a host sends passes here, frame after frame.
@@ -53,6 +62,7 @@ impl Links {
         Links {
             routes: vec![vec![route; hosts]; hosts],
             uplinks: vec![Uplink::default(); hosts],
+            blocks: Vec::new(),
         }
     }
 
@@ -73,6 +83,19 @@ impl Links {
             buffer,
             free_at: Duration::ZERO,
         };
+    }
+
+    /// Drops the frames from one host to another: all, or those for this port of TCP and UDP.
+    pub fn block(&mut self, from: usize, to: usize, port: Option<u16>) {
+        self.blocks.push(Block { from, to, port });
+    }
+
+    pub(super) fn is_blocked(&self, from: usize, to: usize, frame: &[u8]) -> bool {
+        let mut rules = self
+            .blocks
+            .iter()
+            .filter(|rule| (rule.from, rule.to) == (from, to));
+        rules.any(|rule| rule.port.is_none() || rule.port == port_of(frame))
     }
 
     pub(super) fn route(&self, from: usize, to: usize) -> Route {
@@ -98,6 +121,14 @@ impl Uplink {
         self.free_at = begins + lasts;
         Some(self.free_at)
     }
+}
+
+/// The destination port in an Ethernet frame with IPv4. TCP and UDP have it at the same place.
+fn port_of(frame: &[u8]) -> Option<u16> {
+    let packet = frame.get(14..)?;
+    let header_bytes = usize::from(packet.first()? & 0x0f) * 4;
+    let port = packet.get(header_bytes + 2..)?.first_chunk()?;
+    Some(u16::from_be_bytes(*port))
 }
 
 #[cfg(test)]

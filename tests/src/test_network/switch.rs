@@ -144,6 +144,9 @@ impl Forwarding {
             let Some(to) = to.filter(|to| *to < self.taps.len() && *to != from) else {
                 continue;
             };
+            if self.links.is_blocked(from, to, &frame) {
+                continue;
+            }
             let route = self.links.route(from, to);
             let left = self.links.uplink(from).departure(now, len);
             let Some(left) = left.filter(|_| !self.random.chance(route.loss_per_mille)) else {

@@ -13,6 +13,7 @@
 
 #[cfg(feature = "comparison")]
 mod comparison;
+mod link_faults;
 mod system;
 mod twostep;
 
@@ -28,6 +29,7 @@ use twostep_bench::__private::{Process, log_to};
 use twostep_sim::regions;
 use twostep_tests::test_network::{Detour, Links, Route, TestNetwork};
 
+use crate::link_faults::{Kind, Trials};
 use crate::system::{Result, Speed, System, percent};
 use crate::twostep::Twostep;
 
@@ -66,6 +68,9 @@ struct Args {
     /// Kill node 0, the first leader of `twostep`, this long after the start. Milliseconds
     #[arg(long, value_name = "MS")]
     kill_leader_at_ms: Option<u64>,
+    /// Try each single fault of these kinds on a new cluster, and fail unless it serves [default: all kinds]
+    #[arg(long, value_name = "KINDS", num_args = 0..=1, value_delimiter = ',', default_missing_value = "missing,one-way,firewall,old-address", conflicts_with_all = ["loopback", "kill_leader_at_ms", "rounds"])]
+    link_faults: Vec<Kind>,
     /// The number of measurements, each with a new cluster
     #[arg(long, value_name = "N", default_value_t = 1)]
     rounds: u32,
@@ -75,6 +80,34 @@ struct Args {
 }
 
 impl Args {
+    /// Bytes per second.
+    fn rate(&self) -> Option<u64> {
+        self.mbit.map(|mbit| mbit * 1_000_000 / 8)
+    }
+
+    /// Between the hosts of these nodes, and that of the load.
+    fn links(&self, nodes: usize) -> Links {
+        let mut links = Links::even(nodes + 1, Route::default());
+        for (one, other) in (0..=nodes).flat_map(|one| (0..one).map(move |other| (one, other))) {
+            let route = Route {
+                delay: self.delay(one, other),
+                jitter: milliseconds(self.jitter_ms),
+                loss_per_mille: self.loss_per_mille,
+                detour: Detour {
+                    at: milliseconds(self.detour_at_ms),
+                    extra: milliseconds(self.detour_ms),
+                },
+            };
+            links.set_route(one, other, route);
+        }
+        let rate = self.rate();
+        for host in 0..=nodes {
+            rate.into_iter()
+                .for_each(|rate| links.limit(host, rate, Duration::from_millis(100)));
+        }
+        links
+    }
+
     /// From host to host.
     fn delay(&self, one: usize, other: usize) -> Duration {
         if self.regions {
@@ -90,6 +123,16 @@ fn milliseconds(ms: f64) -> Duration {
 
 fn main() -> Result<()> {
     let (args, mut out) = (Args::parse(), io::stdout());
+    if !args.link_faults.is_empty() {
+        let parent = args.keep.clone().unwrap_or_else(std::env::temp_dir);
+        let trials = Trials {
+            twostep: &args.twostep,
+            links: &|nodes| args.links(nodes),
+            folder: parent.join(format!("test-network-{}", std::process::id())),
+            keeps: args.keep.is_some(),
+        };
+        return trials.run(&args.link_faults, &mut out);
+    }
     let twostep = Box::new(args.twostep.clone());
     let mut systems: Vec<(Box<dyn System>, Vec<Speed>)> = vec![(twostep, Vec::new())];
     #[cfg(feature = "comparison")]
@@ -131,24 +174,7 @@ fn main() -> Result<()> {
 /// Measures a new cluster on a new network. Returns its speed, and a line with all figures.
 fn measure(args: &Args, system: &dyn System, folder: &Path) -> Result<(Speed, String)> {
     let nodes = system.create(folder)?;
-    let mut links = Links::even(nodes + 1, Route::default());
-    for (one, other) in (0..=nodes).flat_map(|one| (0..one).map(move |other| (one, other))) {
-        let route = Route {
-            delay: args.delay(one, other),
-            jitter: milliseconds(args.jitter_ms),
-            loss_per_mille: args.loss_per_mille,
-            detour: Detour {
-                at: milliseconds(args.detour_at_ms),
-                extra: milliseconds(args.detour_ms),
-            },
-        };
-        links.set_route(one, other, route);
-    }
-    let rate = args.mbit.map(|mbit| mbit * 1_000_000 / 8);
-    for host in 0..=nodes {
-        rate.into_iter()
-            .for_each(|rate| links.limit(host, rate, Duration::from_millis(100)));
-    }
+    let (links, rate) = (args.links(nodes), args.rate());
     let network = if args.loopback {
         TestNetwork::loopback()?
     } else {

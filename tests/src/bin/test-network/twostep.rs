@@ -12,13 +12,13 @@ use twostep_tests::test_network::TestNetwork;
 
 use crate::system::{Measured, Result, Speed, System, percent};
 
-const PORT: u16 = 27_100;
+pub const PORT: u16 = 27_100;
 
 #[derive(Args, Clone, Debug)]
 pub struct Twostep {
     /// The program to measure
     #[arg(long, value_name = "FILE")]
-    twostep: PathBuf,
+    pub twostep: PathBuf,
     /// Options of `twostep testnet`, such as `--mode crash`
     #[arg(
         long,
@@ -47,12 +47,12 @@ struct Report {
 }
 
 impl Twostep {
-    fn is_in_memory(&self) -> bool {
+    pub fn is_in_memory(&self) -> bool {
         self.testnet.contains("memory")
     }
 
     /// The status of each node that runs.
-    fn statuses(&self, folder: &Path) -> Result<Vec<NodeStatus>> {
+    pub fn statuses(&self, folder: &Path) -> Result<Vec<NodeStatus>> {
         let output = Command::new(&self.twostep)
             .args(["status", "--json", "--dir"])
             .arg(folder)
@@ -131,8 +131,14 @@ impl System for Twostep {
     }
 
     fn load(&self, network: &TestNetwork, folder: &Path, host: usize) -> Result<Measured> {
-        let output = network
-            .command(host, &self.twostep)
+        Ok(self.bench(network.command(host, &self.twostep), folder)?.0)
+    }
+}
+
+impl Twostep {
+    /// Makes the load with this `program`. Also returns how many calls ended without a known outcome.
+    pub fn bench(&self, mut program: Command, folder: &Path) -> Result<(Measured, u64)> {
+        let output = program
             .args(["bench", "--json", "--cluster"])
             .arg(folder.join("client-0"))
             .args(&self.bench)
@@ -143,7 +149,7 @@ impl System for Twostep {
         };
         let report: Report = serde_json::from_str(json)?;
         let ms = |us: u64| us as f64 / 1000.0;
-        Ok(Measured {
+        let measured = Measured {
             operations: report.operations,
             speed: Speed {
                 ops_per_s: report.ops_per_s,
@@ -151,6 +157,7 @@ impl System for Twostep {
                 p99_ms: ms(report.p99_us),
             },
             failures: failures(&report, &self.statuses(folder)?),
-        })
+        };
+        Ok((measured, report.unknown))
     }
 }
