@@ -3,10 +3,12 @@
 //! Three times are enough: the right one, one far ahead, and the one to which all clocks are set back. One
 //! wall clock at a time is wrong, and may show any of them. It may be repaired, and then another one may
 //! slip, any number of times. A node hears f+1, n − f or all clocks at once, and may restart.
+//! It may vote for the right time, and drop that vote.
 //!
 //! - *A repaired clock is right*: a node whose wall clock is right never shows the time far ahead.
 //! - *Nothing is forgotten*: after all clocks were set back, nodes that knew the right time still show it,
 //!   and so does a node that hears f+1 of them. So all accept the values for which they voted.
+//! - *A voter keeps its time*: a node shows the time of its vote, whatever it has heard since.
 //! - *No vote is far ahead*, whatever a leader proposes. That leader is a second fault here, so nodes need
 //!   this rule only if f > 1.
 
@@ -26,6 +28,8 @@ struct Node {
     wall: u64,
     kept: u64,
     reached: u64,
+    /// Whether it holds a vote for the right time.
+    has_voted: bool,
     /// Whether it has heard f+1 nodes show the right time since its start.
     knows: bool,
 }
@@ -44,6 +48,7 @@ impl Node {
             wall,
             kept: 0,
             reached: 0,
+            has_voted: false,
             knows: false,
         }
     }
@@ -58,6 +63,7 @@ impl Node {
 
     fn set(self, wall: u64, rules: &RuleSet) -> Node {
         let kept = self.kept.max(rules.kept_clock(self.wall, self.reached));
+        let kept = if self.has_voted { kept.max(NOW) } else { kept };
         Node { wall, kept, ..self }
     }
 
@@ -84,6 +90,8 @@ fn next_states(state: State, rules: &RuleSet) -> Vec<State> {
     for (place, node) in nodes.into_iter().enumerate() {
         let others = || (0..NODES).filter(move |other| *other != place);
         let mut after = vec![Node::started(node.wall)];
+        let has_voted = !node.has_voted && node.shown() >= NOW && right == NOW;
+        after.push(Node { has_voted, ..node });
         if others().all(|other| nodes[other].wall == right) {
             after.extend([BACK, NOW, FAR].map(|wall| node.set(wall, rules)));
         }
@@ -132,6 +140,9 @@ fn search_with_votes(
             if latest_vote(node) == FAR {
                 return Err("no vote is far ahead");
             }
+            if node.has_voted && node.shown() < NOW {
+                return Err("a voter keeps its time");
+            }
             if node.knows && node.shown() < NOW {
                 return Err("nothing is forgotten");
             }
@@ -144,7 +155,7 @@ fn search_with_votes(
 
 #[test]
 fn clocks_that_slip_one_after_the_other_do_not_add_up() {
-    assert_eq!(search(&RIGHT), Ok(3835));
+    assert_eq!(search(&RIGHT), Ok(84_794));
 }
 
 #[test]

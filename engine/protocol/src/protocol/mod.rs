@@ -38,7 +38,7 @@ pub mod plan;
 mod readiness;
 pub mod reads;
 pub mod regency_change;
-mod report;
+pub(crate) mod report;
 pub mod restart;
 mod round_trips;
 pub mod seals;
@@ -389,10 +389,7 @@ impl SubProtocols {
             // [`Replica::step`] has taken it.
             Input::Epoch(_) | Input::Limits(_) => {}
             Input::Journal(state) => self.on_journal(state, turn),
-            Input::Clock(clock) => {
-                let (clocks, rules) = (&mut self.ordering.agreed_time.clocks, &self.ordering.rules);
-                clocks.set(clock, turn.now, turn.member, &**rules);
-            }
+            Input::Clock(clock) => self.ordering.on_clock(clock, turn.now, turn.member),
             Input::Wake(at) => self.ordering.agreed_time.own_wake = at,
             Input::Ahead(node) => self.succession.on_ahead(node),
             Input::Slept => self.regency_change.lease.on_sleep(turn.now),

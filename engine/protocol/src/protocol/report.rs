@@ -96,3 +96,11 @@ impl Replica {
         }
     }
 }
+
+/// Mode L: for how long at most new leaders refuse the reports of this node, because it has voted for a
+/// time that is still ahead (protocol.md section 11).
+pub fn vote_ahead(replica: &Replica, now: Time) -> Option<Duration> {
+    let ordering = &replica.protocols.ordering;
+    let voted = ordering.reported_time(&replica.member)?;
+    ordering.agreed_time.clocks.wait_for(voted, now)
+}

@@ -28,7 +28,7 @@ use crate::protocol::vote::{Proposal, Vote};
 use crate::protocol::window::Window;
 use crate::quorum::{Choice, Reported};
 use crate::timing::retransmission::{Earliest, Resend};
-use crate::types::{Decree, Regency, Time, Value};
+use crate::types::{Decree, Regency, Time, Timestamp, Value};
 
 #[derive(Debug)]
 pub struct Acceptor {
@@ -102,6 +102,12 @@ impl Acceptor {
     pub fn votes(&self) -> impl Iterator<Item = Vote> + '_ {
         let votes = self.votes.entries();
         votes.map(|(_, open)| open.proposal.vote())
+    }
+
+    /// The latest time among its votes for open decrees.
+    pub(crate) fn latest_time(&self) -> Option<Timestamp> {
+        let votes = self.votes.entries();
+        votes.map(|(_, open)| open.proposal.batch.time()).max()
     }
 
     pub fn promised(&self) -> Regency {

@@ -6,6 +6,7 @@
 //! must not block a recovery after all clocks were set back. So a node *keeps* a time that f+1 clocks
 //! showed: its clock goes on from there at half speed, until the wall clock has caught up. It keeps no time
 //! that only its own wall clock showed, so a clock that was ahead is right again as soon as it is repaired.
+//! It also keeps the time of its votes, which a correct leader took from f+1 clocks.
 
 use std::time::Duration;
 
@@ -35,6 +36,8 @@ pub(crate) struct Clocks {
     reached: Ahead,
     /// When the node last heard any clock, also its own.
     heard_at: Time,
+    /// `chosen` holds until then. A longer silence may be a jump of `now`, which no other clock made.
+    chosen_until: Time,
     /// Mode C: the last clock that was chosen, or since when none could be.
     settled: Result<Ahead, Option<Time>>,
 }
@@ -78,6 +81,7 @@ impl Clocks {
             chosen: None,
             reached: 0,
             heard_at: Time(0),
+            chosen_until: Time(0),
             settled: Err(None),
         }
     }
@@ -90,6 +94,23 @@ impl Clocks {
             self.kept = Kept::new(kept, clock, now);
         }
         self.own = Some(ahead(clock, now));
+    }
+
+    /// Mode L, after [`set`](Self::set): this node holds a vote for this time. A vote may be 2·D ahead of
+    /// the kept time, so keeping more would let a lying leader push that time ahead step by step.
+    pub fn keep_vote(&mut self, voted: Timestamp, now: Time) {
+        let time = voted - self.error_max * 2;
+        if time > self.own(now) {
+            self.kept = Kept::new(time, self.wall_clock(now), now);
+        }
+    }
+
+    /// If most nodes are far from voting for this time: how long that lasts at most.
+    pub fn wait_for(&self, time: Timestamp, now: Time) -> Option<Duration> {
+        let chosen = self.chosen(now)?;
+        // The chosen clock may be a kept one, which runs at half speed.
+        let accepted = chosen.min(self.wall_clock(now)) + self.error_max;
+        (time > chosen + self.error_max * 2).then(|| Duration::from_nanos(time.0 - accepted.0))
     }
 
     /// Mode L, after a restart: this node saw this time, so its clock was not more than D behind.
@@ -109,7 +130,8 @@ impl Clocks {
 
     /// The time for a new value. None while this node knows fewer than n − f clocks.
     pub fn chosen(&self, now: Time) -> Option<Timestamp> {
-        self.chosen.map(|ahead| at(now, ahead))
+        let chosen = self.chosen.filter(|_| now <= self.chosen_until);
+        chosen.map(|ahead| at(now, ahead))
     }
 
     /// When the chosen clock shows this time.
@@ -138,6 +160,9 @@ impl Clocks {
         (self.reached, self.heard_at) = (self.reached(now, member), now);
         self.note(node, ahead(clock, now), now, member.interval());
         let (quorums, patience) = (member.quorums(), member.interval() * CLOCK_INTERVALS);
+        if std::mem::replace(&mut self.chosen_until, now + patience) < now {
+            self.settled = Err(None);
+        }
         let acceptors = member.acceptors().iter();
         let heard = acceptors.filter_map(|node| self.peers[usize::from(node.0)]);
         let heard = heard.filter(|heard| now.since(heard.at) <= patience);
@@ -165,8 +190,8 @@ impl Clocks {
     }
 
     /// Mode C: of fewer than 2f+1 clocks, `chosen` may be a wrong one, and so may the earlier one that f+1
-    /// have reached. The node goes on with its last choice, within these two. After its start it has none,
-    /// and gives the missing acceptors some time.
+    /// have reached. The node goes on with its last choice, within these two. After its start or a long
+    /// silence it has none, and gives the missing acceptors some time.
     fn settle(&mut self, chosen: Ahead, now: Time, patience: Duration) -> Option<Ahead> {
         let earliest = self.reached.min(chosen);
         let settled = match &mut self.settled {

@@ -310,6 +310,22 @@ impl Ordering {
         agreed_time.on_status(from, status, now, (member, &*self.rules));
     }
 
+    /// The wall clock shows another time than this node expects.
+    pub fn on_clock(&mut self, clock: Timestamp, now: Time, member: &Member) {
+        let voted = self.reported_time(member);
+        let clocks = &mut self.agreed_time.clocks;
+        clocks.set(clock, now, member, &*self.rules);
+        if let Some(voted) = voted {
+            clocks.keep_vote(voted, now);
+        }
+    }
+
+    /// Mode L: the time that a new leader must accept before it counts the report of this node.
+    pub fn reported_time(&self, member: &Member) -> Option<Timestamp> {
+        let acceptor = self.acceptor.as_ref().filter(|_| member.is_lean());
+        acceptor?.latest_time()
+    }
+
     /// Whether this acceptor does not vote for a batch yet, because its time is too far ahead, or because
     /// it needs a later protocol version.
     fn is_early(&self, decree: Decree, batch: &Batch, turn: &Turn<'_>) -> bool {
