@@ -453,6 +453,7 @@ fn run_phases(world: &mut World<'_>, seed: u64, on_step: OnStep<'_>) -> Result<R
             )
         })?;
     }
+    run_clock_jumps(world, seed, on_step)?;
 
     world.set_clients_busy(false);
     let bound = world.rest_bound();
@@ -545,6 +546,32 @@ fn run_long_order(world: &mut World<'_>, seed: u64, on_step: OnStep<'_>) -> Resu
         );
         format!("of {} decrees executed: {behind}", order.end)
     })
+}
+
+fn run_clock_jumps(world: &mut World<'_>, seed: u64, on_step: OnStep<'_>) -> Result<(), Failure> {
+    let Some(jumps) = world.jump_clocks(seed)? else {
+        return Ok(());
+    };
+    let limit = world.scenario.tuning.t0 * FAULTS_T0_MAX;
+    let mut serve = |world: &mut World<'_>, may_wait: bool| {
+        let goal = Goal {
+            committed: world.committed + world.unresolved() as u64 + CALLS_PER_STEP,
+            decree: world.decrees().plus(world.scenario.limits.window),
+        };
+        let is_over = |world: &World<'_>| {
+            world.committed >= goal.committed || may_wait && world.stated_wait(&jumps).is_some()
+        };
+        run_until(world, (limit, goal), on_step, is_over, |_| {
+            "calls have no answer after clocks jumped ahead and came back".to_owned()
+        })
+    };
+    serve(world, true)?;
+    if let Some(wait) = world.stated_wait(&jumps) {
+        world.skip_wait(wait);
+        serve(world, false)?;
+    }
+    world.end_absence();
+    serve(world, false)
 }
 
 fn run_endings(world: &mut World<'_>, seed: u64) -> Result<(), Failure> {

@@ -15,6 +15,7 @@ mod answer_times;
 mod archive;
 mod catching_up;
 mod clients;
+mod clock_jumps;
 mod clocks;
 mod copies;
 mod distant;

@@ -215,6 +215,109 @@ fn clocks_that_go_back_during_a_leader_change_do_not_block_it() {
     assert!(!recovers_after_clocks_went_back(model, CLOCK_UNDER_MUST));
 }
 
+const JUMP: Duration = Duration::from_secs(100);
+const JUMP_NS: i64 = 100_000_000_000;
+
+/// An idle cluster, between two statuses.
+fn idle(model: FaultModel) -> World<'static> {
+    let mut world = World::new(scenario(model), 1, &twostep_sim::factory::Honest, false);
+    open_sessions(&mut world);
+    assert_eq!(world.run(T0 * 10, |_| false), Ok(false));
+    world
+}
+
+fn serves_within(world: &mut World<'_>, time: Duration) -> bool {
+    let served = world.run(time, |world| world.committed > 0);
+    served.expect("no property is violated")
+}
+
+/// A call wakes the leader after its timers have jumped. It must not take that time for the time of all.
+#[test]
+fn a_jump_of_the_leaders_timers_dates_no_batch() {
+    for model in MODELS {
+        let mut world = idle(model);
+        world.jump_timers(NodeId(0), JUMP);
+        world.ask(0, 1);
+        assert!(serves_within(&mut world, T0 * 20), "{model}");
+        world.shift_clock(NodeId(0), -JUMP_NS);
+        assert!(follows_clocks(&world), "{model}");
+    }
+}
+
+/// With two clocks, this is round 7 of `twostep chaos --seed 157236432`.
+#[test]
+fn three_nodes_continue_after_timers_jumped_and_the_clocks_came_back() {
+    for jumps in [&[(0, 112)][..], &[(0, 112), (2, 87)]] {
+        let mut world = idle(FaultModel::Lean);
+        assert_eq!(world.stop(NodeId(3)), Ok(()));
+        for &(node, seconds) in jumps {
+            world.jump_timers(NodeId(node), Duration::from_secs(seconds));
+            if jumps.len() > 1 && node != 0 {
+                // The agreed time may follow the second of two clocks.
+                world.set_clock(NodeId(node), 0);
+            }
+        }
+        world.ask(0, 1);
+        assert_eq!(world.run(T0 * 20, |_| false), Ok(false));
+        for &(node, seconds) in jumps {
+            world.shift_clock(NodeId(node), seconds.cast_signed() * -1_000_000_000);
+        }
+        assert!(serves_within(&mut world, T0 * 100), "{jumps:?}");
+    }
+}
+
+/// Node 3 is away for this long. The clocks of nodes 0 and 2 jump, and only the leader hears of both. Its
+/// next batch gets its own vote, and that of node 2 if `both_vote`. Then the clocks are right again.
+fn with_votes_ahead(both_vote: bool, absence: Duration) -> World<'static> {
+    let mut world = idle(FaultModel::Lean);
+    world.cut(nodes([3]), nodes([0, 1, 2]), absence);
+    world.cut(nodes([0, 1, 2]), nodes([3]), absence);
+    assert_eq!(world.run(T0 * 5, |_| false), Ok(false));
+    for (jumping, deaf) in [(0, 1), (2, 2)] {
+        world.lose(&[0], deaf, "Status", u32::MAX);
+        world.set_clock(NodeId(jumping), JUMP_NS);
+    }
+    assert_eq!(world.run(T0 * 2, |_| false), Ok(false));
+    if !both_vote {
+        world.lose(&[0], 2, "Propose", u32::MAX);
+    }
+    world.ask(0, 1);
+    assert!(!serves_within(&mut world, UNIT * 10));
+    for node in [0, 2] {
+        world.shift_clock(NodeId(node), -JUMP_NS);
+    }
+    assert!(!serves_within(&mut world, T0 * 2));
+    world.clear_intercepts();
+    world
+}
+
+#[test]
+fn all_accept_a_future_time_for_which_two_nodes_voted() {
+    let mut world = with_votes_ahead(true, JUMP * 2);
+    assert!(serves_within(&mut world, T0 * 100));
+}
+
+#[test]
+fn a_lone_vote_for_a_future_time_waits_for_the_fourth_node_or_as_long_as_it_says() {
+    let patience = T0 * 100;
+    for absence in [patience * 2, JUMP * 2] {
+        let mut world = with_votes_ahead(false, absence);
+        assert!(!serves_within(&mut world, patience));
+        let waits = [0, 1, 2].map(|node| world.vote_ahead(NodeId(node)));
+        let [Some(wait), None, None] = waits else {
+            panic!("{waits:?}")
+        };
+        assert_eq!(wait.as_secs(), 88);
+        let until_end = wait.min(absence - patience);
+        assert!(
+            serves_within(&mut world, until_end + patience),
+            "{absence:?}"
+        );
+        assert_eq!(world.run(T0 * 5, |_| false), Ok(false));
+        assert_eq!(world.vote_ahead(NodeId(0)), None);
+    }
+}
+
 /// One learner says all the time that it learned new decrees with an old time. Returns how often the
 /// leader was replaced.
 fn changes_with_one_liar(rules: RuleSet) -> u64 {

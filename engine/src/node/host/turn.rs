@@ -181,6 +181,16 @@ impl Host {
         FollowerLink::new(&self.outbox.order)
     }
 
+    /// Lets the simulator move the time of the replica ahead, as `clock-offset` does in a process.
+    pub fn jump_timers(&mut self, by: Duration) {
+        self.started -= by;
+    }
+
+    /// For how long at most the others refuse the time of a vote of this node.
+    pub fn vote_ahead(&self, now: Time) -> Option<Duration> {
+        twostep_protocol::__private::vote_ahead(self.machine.replica()?, now)
+    }
+
     /// The wall clock was set, so the next turn reads it.
     pub fn on_clock_set(&mut self) {
         self.wall_clock.begin();

@@ -12,6 +12,7 @@ use twostep_engine::types::{NodeId, Party};
 use super::World;
 use super::queue::NodeEvent;
 use crate::checkers::Finding;
+use crate::computer::instant;
 use crate::network::End;
 use crate::random::Random;
 use crate::trace::TraceEvent;
@@ -89,7 +90,7 @@ impl World<'_> {
             .unwrap_or_else(|| bytes.to_vec());
         let (now, sender) = (self.now, (Party::Node(from), self.asker));
         self.call_before_turn(node, |host, links| {
-            host.on_message(links, now, sender, bytes);
+            host.on_message(links, host.time(instant(now)), sender, bytes);
         })
     }
 

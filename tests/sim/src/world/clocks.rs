@@ -1,12 +1,14 @@
 //! The wall clocks of the nodes, and what they may do to the agreed time (protocol.md section 11).
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
-use twostep_engine::types::{Decree, NodeId, Time, Timestamp};
+use twostep_engine::types::{Decree, NodeId, NodeSet, Time, Timestamp};
 
 use super::World;
 use super::queue::ScheduledEvent;
 use crate::checkers::{Finding, Property, found};
+use crate::computer::instant;
 pub use crate::scenario::CLOCKS_BEGIN;
 use crate::scenario::Slips;
 use crate::topology::PerNode;
@@ -21,6 +23,8 @@ pub(super) struct Clocks {
     set_back: bool,
     /// Whether clocks slip now, or will.
     pub slip: bool,
+    /// The nodes that got a bundle since this set was emptied. A jump of the clocks waits for one.
+    pub called: NodeSet,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -48,6 +52,7 @@ impl Clocks {
             least: BTreeMap::new(),
             set_back: false,
             slip: false,
+            called: NodeSet::EMPTY,
         }
     }
 
@@ -89,6 +94,23 @@ impl World<'_> {
         self.trace
             .line(|| format!("the clock of n{} is set by {by_ns} ns", node.0));
         self.schedule_tick(node, self.now);
+    }
+
+    /// The wall clock of a node jumps ahead together with its timers, as in `twostep chaos`. The node
+    /// notices that in its next turn.
+    pub fn jump_timers(&mut self, node: NodeId, by: Duration) {
+        self.clocks.clocks[node].ahead += (Time(0) + by).0;
+        if let Some(host) = &mut self.nodes[node].host {
+            host.jump_timers(by);
+        }
+        self.trace
+            .line(|| format!("the clock and the timers of n{} jump by {by:?}", node.0));
+    }
+
+    /// The wait that the status of a node names, if the node has voted for a future time.
+    pub fn vote_ahead(&self, node: NodeId) -> Option<Duration> {
+        let host = self.nodes[node].host.as_ref()?;
+        host.vote_ahead(host.time(instant(self.now)))
     }
 
     pub(super) fn slip(&mut self, slips: Slips) {

@@ -78,6 +78,9 @@ impl<'f> World<'f> {
                 End::Node(_) => {}
             }
         }
+        if matches!(message, Message::Submit { .. }) {
+            self.clocks.called.insert(node);
+        }
         let mut retry = None;
         if let Message::Submit {
             retry: true,
@@ -118,7 +121,7 @@ impl<'f> World<'f> {
         wire::write_epoch(self.epochs.clusters[epoch].epoch(), &mut message);
         message.extend_from_slice(bytes);
         self.call_before_turn(node, |host, links| {
-            host.on_message(links, now, sender, &message);
+            host.on_message(links, host.time(instant(now)), sender, &message);
         })?;
         self.received = message;
         Ok(())
@@ -150,7 +153,9 @@ impl<'f> World<'f> {
     /// Gives the machine of a node one input.
     pub(super) fn step_machine(&mut self, node: NodeId, input: Input<'_>) -> Result<(), Finding> {
         let now = self.now;
-        self.call_before_turn(node, |host, links| host.step(links, now, input))
+        self.call_before_turn(node, |host, links| {
+            host.step(links, host.time(instant(now)), input)
+        })
     }
 
     /// Calls a host. The turn in which that happens ends shortly afterwards.
@@ -262,7 +267,7 @@ impl<'f> World<'f> {
             // The checkers see each state before the next task changes it.
             let now = self.now;
             self.call(node, |host, links| {
-                host.take_outcomes(links, now);
+                host.take_outcomes(links, host.time(instant(now)));
             })?;
         }
         match next {

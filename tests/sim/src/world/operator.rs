@@ -12,6 +12,7 @@ use twostep_engine::types::{NodeId, NodeSet};
 use super::World;
 use crate::byzantine::clients::BAD_SIGNATURE;
 use crate::checkers::{Finding, Property, Violation, found};
+use crate::computer::instant;
 use crate::disk::DiskFate;
 use crate::random::Random;
 use crate::scenario::{ClientMix, Fault, FaultKind};
@@ -248,7 +249,7 @@ impl World<'_> {
     fn ask_node(&mut self, node: NodeId, request: Request) -> Result<Receiver<Answer>, Finding> {
         let (now, mut answer) = (self.now, None);
         self.call_before_turn(node, |host, links| {
-            answer = Some(host.ask(links, now, request));
+            answer = Some(host.ask(links, host.time(instant(now)), request));
         })?;
         Ok(answer.expect("the node is up"))
     }
