@@ -24,6 +24,7 @@ pub use crate::node::observe::safe_to_stop::{needs_earlier_status, why_unsafe_to
 pub use crate::node::observe::space::SpaceStatus;
 pub use crate::node::observe::storage::StorageStatus;
 pub use crate::node::observe::verdict::{are_all_sound, is_quorum_sound};
+pub use crate::node::observe::vote_ahead::VoteAhead;
 pub use crate::node::order::backed_up::BackedUpOrder;
 pub use crate::node::setup::bearer_token::BearerToken;
 pub use crate::node::setup::format::parse_generated;

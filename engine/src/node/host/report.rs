@@ -17,6 +17,7 @@ use crate::node::observe::status::{
     AbstainsUntil, Digests, JournalStatus, NodeStatus, PeerStatus, QuorumStatus, missing, trouble,
 };
 use crate::node::observe::storage::StorageStatus;
+use crate::node::observe::vote_ahead::VoteAhead;
 use crate::node::roles_in_words;
 use crate::platform;
 use crate::types::{Digest, NodeId, Party, Time};
@@ -158,6 +159,7 @@ impl Host {
                 .counts
                 .named()
                 .chain(named(&counters))
+                .chain(self.vote_ahead(now).map(VoteAhead::counter))
                 .chain(self.memory().counters())
                 .chain(storage.into_iter().flat_map(StorageStatus::counters))
                 .chain([

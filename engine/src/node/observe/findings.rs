@@ -14,6 +14,7 @@ use super::space::SpaceStatus;
 use super::status::NodeStatus;
 use super::storage::StorageStatus;
 use super::watchdog::Work;
+use crate::node::observe::vote_ahead::VoteAhead;
 
 #[derive(Debug, Serialize)]
 pub struct Finding {
@@ -67,6 +68,10 @@ const APPLICATION_DIVERGED: Remedy = Remedy(
 const CLOCK: Remedy = Remedy(
     "Clock wrong",
     "Repair its time service. If its clock is right, run `twostep status --dir NODE-FOLDER` for all nodes.",
+);
+const VOTE_AHEAD: Remedy = Remedy(
+    "Clock wrong",
+    "If the order stands still, bring the missing nodes back, or wait that long.",
 );
 const TIME_AHEAD: Remedy = Remedy(
     "Time ran ahead",
@@ -405,6 +410,7 @@ fn own_troubles(status: &NodeStatus, time_is_ahead: bool) -> impl Iterator<Item 
         .filter(|ms| ms.unsigned_abs() > status.clock_error_max_ms)
         .filter(|ms| *ms > 0 || !time_is_ahead);
     let clock = clock.map(|ms| CLOCK.of(format!("Node {node}: ITS CLOCK IS WRONG by {ms:+} ms.")));
+    let vote = VoteAhead::of(status).map(|vote| VOTE_AHEAD.of(vote.in_words(node)));
     let stall = status.stall();
     let stall = stall.map(|why| {
         let has_diverged = why.contains("DIVERGED");
@@ -415,7 +421,7 @@ fn own_troubles(status: &NodeStatus, time_is_ahead: bool) -> impl Iterator<Item 
         };
         remedy.of(format!("Node {node} executes nothing: {why}."))
     });
-    [diverged, stall, abstains, journal, clock]
+    [diverged, stall, abstains, journal, clock, vote]
         .into_iter()
         .flatten()
 }

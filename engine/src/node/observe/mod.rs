@@ -21,4 +21,5 @@ pub(crate) mod storage;
 pub mod testing;
 pub mod timeline;
 pub(crate) mod verdict;
+pub(crate) mod vote_ahead;
 pub(crate) mod watchdog;

@@ -12,6 +12,7 @@ use clap::ValueEnum;
 use twostep_bench::LoadError;
 use twostep_bench::config::StopFlag;
 use twostep_bench::mixed_load::{LoadMonitor, MixedLoadConfig, MixedLoadReport, run_mixed_load};
+use twostep_engine::__private::VoteAhead;
 use twostep_engine::client::call_history;
 use twostep_engine::disk::faults::DiskFaults;
 use twostep_engine::node::orders::missing_in_words;
@@ -286,16 +287,19 @@ impl<'a> ChaosRun<'a> {
             let Some(status) = status else {
                 return format!("node {node} does not answer");
             };
+            let vote = VoteAhead::of(&status)
+                .map(|vote| format!(", voted for a time {} s ahead", vote.seconds));
             let journal = status.journal.map(|journal| journal.state);
             let abstains = status.abstaining.map(|why| format!(", abstains: {why}"));
             format!(
-                "node {node}: regency {}, low {}, learned {}, executed {}, journal {}{}",
+                "node {node}: regency {}, low {}, learned {}, executed {}, journal {}{}{}",
                 status.regency,
                 status.low,
                 status.learned,
                 status.executed,
                 journal.as_deref().unwrap_or("none"),
-                abstains.unwrap_or_default()
+                abstains.unwrap_or_default(),
+                vote.unwrap_or_default()
             )
         });
         words.collect::<Vec<_>>().join("; ")

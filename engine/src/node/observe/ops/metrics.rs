@@ -15,6 +15,7 @@ use crate::node::observe::safe_to_stop::why_unsafe_to_stop;
 use crate::node::observe::space::SpaceStatus;
 use crate::node::observe::status::{JournalStatus, NodeStatus, PeerStatus, QuorumStatus};
 use crate::node::observe::storage::StorageStatus;
+use crate::node::observe::vote_ahead::VoteAhead;
 use crate::node::observe::watchdog::{STALLED, Work};
 
 /// Type, name, help text, and value. The library appends `_total` to counters.
@@ -51,6 +52,7 @@ const OF_NODE: &[Metric<NodeStatus>] = &[
     (Gauge, "agreed_time_seconds", "The agreed time of the last executed decree, since 1970.", |s| Some(s.agreed_time_s)),
     (Gauge, "clock_offset_seconds", "How far this node's clock is ahead of the others.", |s| seconds(s.clock_offset_ms? as f64)),
     (Gauge, "clock_error_max_seconds", "How wrong a clock may be.", |s| seconds(s.clock_error_max_ms as f64)),
+    (Gauge, "vote_ahead_seconds", "For how long at most the others refuse the time of a vote of this node.", |s| count(VoteAhead::of(s).map_or(0, |vote| vote.seconds))),
     (Gauge, "timeout_unit_seconds", "The unit of the node's time-outs.", |s| seconds(s.t0_ms)),
     (Gauge, "quorum_round_trip_seconds", "The round trip to a quorum of acceptors.", |s| seconds(s.quorum_ms?)),
     (Gauge, "client_round_trip_seconds", "The median round trip to recent clients.", |s| seconds(s.clients_ms?)),
@@ -279,6 +281,7 @@ impl Output<'_> {
         left.retain(|(name, _)| !name.starts_with(MemoryStatus::PREFIX));
         left.retain(|(name, _)| !name.starts_with(PeerReports::PREFIX));
         left.retain(|(name, _)| !name.starts_with(STALLED) && !name.starts_with(UNLINKED));
+        left.retain(|(name, _)| *name != VoteAhead::COUNTER);
         for &[prefix, name, label, help] in OF_COUNTERS {
             let taken = left.extract_if(.., |(name, _)| name.starts_with(prefix));
             self.family(
