@@ -39,24 +39,45 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       volumes:
         - name: client
+          emptyDir: {}
+        - name: secret
           secret: {secretName: twostep-client, defaultMode: 0440}
         - name: token
           secret: {secretName: twostep-token, defaultMode: 0440}
-      containers:
-        - name: gateway
-          image: twostep:latest
-          command: [twostep, gateway, --cluster, /client, --http, "0.0.0.0:26657", --http-token-file, /token/token]
+      initContainers:
+        # A Secret has no subfolders, so the files epoch-N/birth come in an archive.
+        - name: folder
+          image: &image twostep:latest
+          workingDir: /client
+          command:
+            - sh
+            - -ec
+            - |
+              ln -sf /secret/cluster.toml /secret/identity .
+              if [ -f /secret/epochs.tar ]; then tar -xvf /secret/epochs.tar; fi
           volumeMounts:
             - {name: client, mountPath: /client}
-            - {name: token, mountPath: /token}
-          securityContext:
+            - {name: secret, mountPath: /secret}
+          securityContext: &restricted
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities: {drop: [ALL]}
+          # Four times the gateway's --memory.
+          resources: &resources
+            requests: {cpu: 500m, memory: 512Mi}
+            limits: {memory: 512Mi}
+      containers:
+        - name: gateway
+          image: *image
+          command: [twostep, gateway, --cluster, /client, --http, "0.0.0.0:26657", --http-token-file, /token/token]
+          volumeMounts:
+            - {name: client, mountPath: /client}
+            - {name: secret, mountPath: /secret}
+            - {name: token, mountPath: /token}
+          securityContext: *restricted
           ports:
             - {name: http, containerPort: 26657}
-          resources:
-            requests: {cpu: 500m, memory: 512Mi}
+          resources: *resources
           lifecycle:
             # The Service stops sending connections before the port closes.
             preStop:

@@ -55,6 +55,8 @@ spec:
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
+      # The wait in `preStop`, and time to hand the lead over.
+      terminationGracePeriodSeconds: 150
       affinity:
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
@@ -78,6 +80,11 @@ spec:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities: {drop: [ALL]}
+          # The image sets `lanes = "auto"`. Without a limit, that counts all cores of the host.
+          # The node's budget takes 1 GiB of this memory. The rest must hold the state.
+          resources: &resources
+            requests: {cpu: "1", memory: 2Gi}
+            limits: {cpu: "4", memory: 2Gi}
       containers:
         - name: node
           image: *image
@@ -86,14 +93,16 @@ spec:
           ports:
             - {name: links, containerPort: 27100}
             - {name: ops, containerPort: 27200}
-          # The image sets `lanes = "auto"`. Without a limit, that counts all cores of the host.
-          resources:
-            requests: {cpu: "1", memory: 2Gi}
-            limits: {cpu: "4"}
+          resources: *resources
+          lifecycle:
+            # A drain asks only the disruption budget, and a ready pod may still lack links or copies.
+            preStop:
+              exec: {command: [twostep, safe-to-stop, --dir, /var/lib/twostep/node, --wait, 2m]}
           startupProbe:
             httpGet: {path: /healthz, port: ops}
             timeoutSeconds: 3
-            failureThreshold: 360
+            periodSeconds: 3
+            failureThreshold: 1200
           livenessProbe:
             httpGet: {path: /healthz, port: ops}
             timeoutSeconds: 3
