@@ -36,7 +36,7 @@ from support import (
 MANUAL = ["README.md", "deploy/README.md"]
 MANUAL += sorted(str(page.relative_to(ROOT)) for page in ROOT.glob("docs/**/*.md"))
 
-# The blocks that no test types: the page, how the block begins, and why.
+# The blocks that no test here types: the page, how the block begins, and why. tests/deploy types those of deploy/.
 NOT_RUN = [
     (
         "README.md",
@@ -70,6 +70,10 @@ RUN_BY = {
     "docs/runbook.md#An ABCI application diverged": "test_second_day.py",
     "docs/abci.md#A chain of the Cosmos SDK": "test_cosmos.py",
     "docs/abci.md#Skip a block": "test_abci.py",
+    "deploy/README.md#The image": "../deploy/source_image.py",
+    "deploy/README.md#An admin's pod": "../deploy/manifests.py",
+    "deploy/README.md#A backup": "../deploy/manifests.py",
+    "deploy/README.md#Replace a node": "../deploy/manifests.py",
     # In the manual of 0.2.0.
     "docs/ordering.md#A consumer in Python": "test_ordering.py",
 }

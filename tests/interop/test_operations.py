@@ -106,7 +106,7 @@ class Operations(unittest.TestCase):
         self.check(f"systemd-sysusers --dry-run {deploy}/sysusers.conf")
         self.check(f"promtool check rules {deploy}/alerts.yml")
         self.check(f"promtool test rules {HERE}/alerts_of_space.yml {HERE}/alerts_of_stalls.yml")
-        self.check(f"kubernetes-validate --strict {deploy}/kubernetes.yaml {deploy}/kubernetes-gateway.yaml")
+        self.check(f"kubernetes-validate --strict {deploy}/kubernetes.yaml {deploy}/kubernetes-gateway.yaml {deploy}/kubernetes-admin.yaml")
         self.check("bash -n", input=self.check("twostep completions bash"))
         self.check(f"twostep man {folder}")
         self.assertIn("operations port", (folder / "twostep-node.1").read_text())
