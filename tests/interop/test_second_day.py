@@ -183,7 +183,7 @@ class Divergence(unittest.TestCase):
                 if len(bugs) > 1:
                     eventually("health says so", lambda: "stands still" in get(chain.http_port, "/health")[1])
                     # A snapshot of the cluster and a restart make no wrong result the truth.
-                    chain.run("twostep cluster snapshot --wait 0 --timeout 30s --cluster admin-0")
+                    chain.run("twostep cluster snapshot --timeout 30s --cluster admin-0")
                     chain.stop("node-1")
                     chain.start_node(1)
                 for node in bugs:

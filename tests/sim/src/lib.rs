@@ -70,6 +70,8 @@ pub mod world;
 /// What our other crates need. It may change in any release.
 #[doc(hidden)]
 pub mod __private {
+    pub use crate::world::missing_links::MissingLink;
+    pub use crate::world::rogue::Rogue;
     pub mod judge {
         pub use crate::judge::*;
     }

@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use twostep_engine::configuration::Tuning;
 use twostep_engine::quorum::FaultModel;
+use twostep_sim::__private::Rogue;
 use twostep_sim::scale::model::{CpuCosts, ScaleModel};
 use twostep_sim::scenario::Scenario;
 use twostep_sim::topology::Topology;
-use twostep_sim::world::{Rogue, World};
+use twostep_sim::world::World;
 
 pub const MS: Duration = Duration::from_millis(1);
 pub const T0: Duration = Duration::from_millis(250);

@@ -4,11 +4,12 @@ use twostep_engine::message::Message;
 use twostep_engine::message::batch::BundleWriter;
 use twostep_engine::quorum::FaultModel;
 use twostep_engine::types::{NodeId, NodeSet};
+use twostep_sim::__private::MissingLink;
 use twostep_sim::factory::Honest;
 use twostep_sim::network::LinkProfile;
 use twostep_sim::testing::operation;
 use twostep_sim::topology::client_identity;
-use twostep_sim::world::{MissingLink, World};
+use twostep_sim::world::World;
 
 use crate::lan::{MODELS, MS, SECOND, lan, median_and_longest, pass};
 
@@ -47,7 +48,7 @@ fn each_missing_link_costs_at_most_two_delays_and_no_leader() {
             }
         }
         for link in links {
-            world.remove_link(link);
+            link.remove_from(&mut world);
             let took = longest_call(&mut world);
             assert!(took <= usual + MS * 2, "{model}, {link:?}: {took:?}");
             assert_eq!(world.regency_changes(), 0, "{model}, {link:?}");
@@ -61,7 +62,7 @@ fn each_missing_link_costs_at_most_two_delays_and_no_leader() {
 fn a_busy_client_keeps_most_of_its_rate_through_another_proposer() {
     let [direct, forwarded] = [3, 0].map(|node| {
         let mut world = world(FaultModel::Lean, false, 128);
-        world.remove_link(MissingLink::OfClient(NodeId(node)));
+        MissingLink::OfClient(NodeId(node)).remove_from(&mut world);
         // The small grant from before the first pings runs out.
         pass(&mut world, SECOND * 2);
         world.set_clients_busy(true);
@@ -74,7 +75,7 @@ fn a_busy_client_keeps_most_of_its_rate_through_another_proposer() {
 #[test]
 fn a_client_leaves_a_proposer_that_forwards_nothing() {
     let mut world = world(FaultModel::Lean, false, 1);
-    world.remove_link(MissingLink::OfClient(NodeId(0)));
+    MissingLink::OfClient(NodeId(0)).remove_from(&mut world);
     world.lose(&[1], 0, "Submit", u32::MAX);
     assert!(longest_call(&mut world) > MS * 200);
     assert_eq!(longest_call(&mut world), MS * 5);

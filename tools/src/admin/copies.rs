@@ -1,5 +1,6 @@
 //! Keeps a change of the nodes from taking the last copies of the order along.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
@@ -15,6 +16,8 @@ use twostep_engine::types::{NodeId, NodeSet};
 use crate::connection::Connection;
 
 const ASK_EVERY: Duration = Duration::from_millis(200);
+/// A leaving learner has at least this long to send the first of the decrees that only it claims.
+const PROVES_WITHIN: Duration = Duration::from_secs(15);
 
 /// What one look at the learners leaves to the next.
 #[derive(Default)]
@@ -23,8 +26,9 @@ struct Search {
     start: u64,
     /// The end at the first look. Later decrees are those of learners that keep up.
     end: Option<u64>,
-    /// The result of [`deleted_below`] at the first look, or 0 once it has fallen.
+    /// The result of [`deleted_below`] at the first look, or 0 once a learner has refilled.
     unrefilled_below: Option<u64>,
+    floors: BTreeMap<NodeId, u64>,
 }
 
 /// Waits until the learners that stay have enough copies of each decree: f+1, since f may lie. If the
@@ -35,7 +39,7 @@ pub fn wait_for_copies(
     next: impl Fn(&Cluster) -> Result<Successor>,
 ) -> Result<()> {
     connection.with_client(async |client| {
-        let (until, mut has_told) = (Instant::now() + connection.timeout, false);
+        let (began, mut has_told) = (Instant::now(), false);
         let staying = {
             let cluster = client.cluster();
             next(&cluster)?.staying_learners(&cluster.configuration).0
@@ -47,11 +51,15 @@ pub fn wait_for_copies(
                 print_notice!("DECREES {first} TO {last} MAY BE LOST: they have only {found} copies on the learners that stay");
                 break;
             }
-            if Instant::now() > until {
+            if began.elapsed() > connection.timeout {
                 // One true copy of such a decree refills the others. So a claim that has refilled nothing may be a lie.
                 let linked_from = first_decree_under(Rule::LinkedNotes, &connection.folder()?);
                 let unproven = linked_from.unwrap_or(u64::MAX)..search.unrefilled_below.unwrap_or(0);
                 if unproven.contains(&first) {
+                    if began.elapsed() < PROVES_WITHIN {
+                        tokio::time::sleep(ASK_EVERY).await;
+                        continue;
+                    }
                     print_notice!(
                         "a learner that leaves claims decrees {first} to {}, but has sent none of them. The retention of all others has deleted them, so the change continues",
                         unproven.end - 1
@@ -106,8 +114,11 @@ async fn endangered(
             .unwrap_or(u64::MAX),
     );
     let floor = deleted_below(&told, (staying, leaving), quorum);
-    if floor < *search.unrefilled_below.get_or_insert(floor) {
-        search.unrefilled_below = Some(0);
+    let unrefilled_below = search.unrefilled_below.get_or_insert(floor);
+    for (node, holdings) in told.iter().filter(|it| staying.contains(it.0)) {
+        if search.floors.insert(*node, holdings.floor) > Some(holdings.floor) {
+            *unrefilled_below = 0;
+        }
     }
     first_endangered(&told, (staying, leaving), quorum, search.start..end)
 }

@@ -67,9 +67,9 @@ enum ClusterCommand {
     },
     /// Let the learners certify a snapshot now, for `twostep backup`. Prints its decree
     Snapshot {
-        /// How long the learners may take to write it. Raise it for a very large state. With 0, the command only orders it
-        #[arg(long, value_name = "TIME", value_parser = crate::arguments::duration, default_value = "10m")]
-        wait: Duration,
+        /// Fail unless the learners write it within this time. Without it, the command waits for --timeout, and then only warns. With 0, it only orders the snapshot
+        #[arg(long, value_name = "TIME", value_parser = crate::arguments::duration)]
+        wait: Option<Duration>,
     },
     /// Add nodes. They take roles over from nodes that have several
     Add {

@@ -17,10 +17,10 @@ use crate::exit::{Failure, Status};
 
 const ASK_EVERY: Duration = Duration::from_millis(50);
 
-pub fn run(connection: &Connection, wait: Duration) -> Result<ExitCode> {
+pub fn run(connection: &Connection, wait: Option<Duration>) -> Result<ExitCode> {
     connection.with_session(async |client, session| {
         let decree = make_snapshot(client, session).await?;
-        if wait.is_zero() {
+        if wait == Some(Duration::ZERO) {
             print_notice!("the snapshot is ordered, and may not be certified yet");
         } else if let Err(why) = wait_for_certificate(client, decree, wait, connection.timeout).await {
             let what = format!(
@@ -37,7 +37,7 @@ pub fn run(connection: &Connection, wait: Duration) -> Result<ExitCode> {
 async fn wait_for_certificate(
     client: &Client,
     decree: u64,
-    wait: Duration,
+    wait: Option<Duration>,
     timeout: Duration,
 ) -> Result<(), &'static str> {
     let epoch = client.configuration();
@@ -59,7 +59,7 @@ async fn wait_for_certificate(
         if reports.values().filter(|it| it.certified >= decree).count() > epoch.f() {
             return Ok(());
         }
-        if may_be_old && asked == learners && reports.len() < enough {
+        if may_be_old && asked == learners && reports.len() < enough && began.elapsed() > timeout {
             print_notice!(
                 "the snapshot is ordered, but nodes before release 0.4.0 do not say whether it is certified"
             );
@@ -69,10 +69,16 @@ async fn wait_for_certificate(
         if ended >= enough && ended_at.get_or_insert_with(Instant::now).elapsed() > timeout {
             return Err("the snapshots of the learners differ, or they cannot write them");
         }
-        if began.elapsed() > wait {
+        if ended_at.is_none() && began.elapsed() > wait.unwrap_or(timeout) {
             break;
         }
         questions.push(ask(learner, ASK_EVERY));
     }
-    Err("too few learners have written it within --wait")
+    if wait.is_some() {
+        return Err("too few learners have written it within --wait");
+    }
+    print_notice!(
+        "the snapshot is ordered, but NOT certified so far: too few learners have written it"
+    );
+    Ok(())
 }

@@ -24,10 +24,15 @@ pub enum MissingLink {
     OneWay(NodeId, NodeId),
 }
 
-impl World<'_> {
+impl MissingLink {
     /// The link stays away until the world heals.
-    #[doc(hidden)]
-    pub fn remove_link(&mut self, link: MissingLink) {
+    pub fn remove_from(self, world: &mut World<'_>) {
+        world.remove_link(self);
+    }
+}
+
+impl World<'_> {
+    fn remove_link(&mut self, link: MissingLink) {
         self.trace.line(|| format!("missing: {link:?}"));
         match link {
             MissingLink::OfClient(node) => self.set_unreached(0, Some(node)),

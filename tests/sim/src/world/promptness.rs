@@ -3,7 +3,8 @@
 
 use twostep_engine::quorum::FaultModel;
 
-use super::{Rogue, World};
+use super::World;
+use super::rogue::Rogue;
 use crate::byzantine::SEEMS_BUSY;
 use crate::checkers::Violation;
 

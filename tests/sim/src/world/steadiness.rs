@@ -1,6 +1,7 @@
 //! The bound on changes of the leader: no client deposes correct leaders (protocol.md section 4).
 
-use super::{Rogue, World};
+use super::World;
+use super::rogue::Rogue;
 use crate::checkers::Violation;
 
 /// A seed may draw a time-out that is too short for its links and disks. Each change doubles it.
