@@ -154,7 +154,7 @@ impl<'f> World<'f> {
     pub(super) fn step_machine(&mut self, node: NodeId, input: Input<'_>) -> Result<(), Finding> {
         let now = self.now;
         self.call_before_turn(node, |host, links| {
-            host.step(links, host.time(instant(now)), input)
+            host.step(links, host.time(instant(now)), input);
         })
     }
 
