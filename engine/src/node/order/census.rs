@@ -216,13 +216,9 @@ pub(super) async fn run(upkeep: &Upkeep) {
         let mut reached = Vec::from_iter(all.iter().map(|one| one.end));
         reached.sort_unstable();
         let quorum = now.quorums().reply;
-        ends.push_back(
-            reached
-                .iter()
-                .rev()
-                .nth(quorum - 1)
-                .map_or(own.end, |end| *end),
-        );
+        ends.push_back(reached.iter().rev().nth(quorum - 1).copied());
+        // A new node has heard nobody in its first round, and its own end says nothing of the order.
+        let end = ends.iter().flatten().next().copied().unwrap_or(own.end);
 
         let mut told = peers.clone();
         told.extend(is_learner.then(|| (upkeep.order.me, own.clone())));
@@ -236,7 +232,7 @@ pub(super) async fn run(upkeep: &Upkeep) {
             .map(|oldest| oldest.max(owed_from))
             .filter(|oldest| upkeep.order.had_rule(Rule::LinkedNotes, *oldest));
         let start = common_floor(all.iter().copied(), quorum).min(refillable.unwrap_or(u64::MAX));
-        let least = floors.least_copies(&told, start..ends[0], owed_from);
+        let least = floors.least_copies(&told, start..end, owed_from);
         let is_known = ends.len() > FRESH_ROUNDS as usize
             && ends.pop_front().is_some()
             && now.learners().minus(upkeep.order.unheard()) == now.learners();
