@@ -1,4 +1,5 @@
 //! A LAN with the default time-outs, links of 1 Gbit/s, and the measured costs of processors.
+//! Nodes with such costs have no journals.
 
 use std::time::Duration;
 

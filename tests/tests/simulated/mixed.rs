@@ -175,7 +175,12 @@ fn a_dismissed_node_displaces_no_session() {
     let seeds = (115..600).chain(0..115);
     reach(
         seeds,
-        |seed| run_seed(&options, seed),
+        |seed| {
+            let mut scenario = Scenario::draw(&options, seed);
+            let used = scenario.clients.count * scenario.clients.sessions;
+            scenario.limits.sessions_max = used.try_into().unwrap();
+            run_byzantine(scenario, seed)
+        },
         |report| report.reached.times("barred Open at a full table") > 0,
     );
 }

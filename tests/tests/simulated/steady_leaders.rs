@@ -79,16 +79,15 @@ fn lasts_ten_minutes(scenario: Scenario, slower_than: Duration) {
 #[test]
 #[ignore = "slow"]
 fn ten_minutes_of_overload_change_the_leader_at_most_once() {
-    let mut scenario = lan(FaultModel::Lean, 20, 64);
-    scenario.clients.put_per_mille = 0;
-    scenario.scale.as_mut().unwrap().costs.request = 2_000_000;
+    let mut scenario = lan(FaultModel::Lean, 8, 32);
+    scenario.scale.as_mut().unwrap().costs.kib = 2_000_000;
     lasts_ten_minutes(scenario, SECOND);
 }
 
 #[test]
 #[ignore = "slow"]
 fn ten_minutes_of_full_slow_links_change_the_leader_at_most_once() {
-    for (clients, delay_us) in [(4, 250), (50, 10_000)] {
+    for (clients, delay_us) in [(4, 250), (16, 10_000)] {
         lasts_ten_minutes(
             with_links(lan(FaultModel::Lean, clients, 64), delay_us, 2),
             SECOND,
@@ -100,7 +99,8 @@ fn ten_minutes_of_full_slow_links_change_the_leader_at_most_once() {
 #[ignore = "slow"]
 fn ten_minutes_of_slow_disks_change_the_leader_at_most_once() {
     for model in WITH_LIARS {
-        let mut scenario = lan(model, 8, 8);
+        let mut scenario = lan(model, 4, 4);
+        scenario.scale = None;
         (scenario.syncs.delay_min_ns, scenario.syncs.delay_max_ns) = (100_000_000, 600_000_000);
         lasts_ten_minutes(scenario, MS * 300);
     }

@@ -1,35 +1,30 @@
 //! Chooses the calls that a sweep retries early. `hurry.rs` says when, and how many.
 
 use super::ClientCore;
-use crate::client::hurry::Amount;
+use crate::client::hurry::{Amount, Hurry};
+use crate::client::session::Call;
 use crate::message::batch::RequestKind;
-use crate::types::{Time, earlier};
+use crate::types::Time;
 
 /// A client in a hurry walks over its calls at most this often in each `retry`.
 const WALKS_MAX: u32 = 16;
 
 impl ClientCore {
-    /// Makes the oldest calls due, so none passes an earlier one of its session. Returns when to look again.
-    pub(super) fn hurry_calls(&mut self, now: Time) -> Option<Time> {
-        let (mut due, mut hurried, mut next) = (Vec::new(), Amount::default(), None);
+    /// Makes the oldest calls due, so none passes an earlier one of its session.
+    pub(super) fn hurry_calls(&mut self, now: Time) {
+        let (mut due, mut hurried) = (Vec::new(), Amount::default());
         for (index, session) in self.sessions.iter_mut().enumerate() {
             for place in session.in_order(session.active) {
                 let call = &mut session.calls[place];
-                match call.hurried_at.map(|at| self.hurry.late_at(at)) {
-                    Some(late_at) if late_at <= now => {
+                let has_come = next_step(call, &self.hurry, now).is_some_and(|at| at <= now);
+                match (call.hurried_at, has_come) {
+                    (Some(_), true) => {
                         call.hurried_at = None;
                         self.hurry.on_late(now);
                     }
-                    Some(late_at) => {
-                        hurried.add(call.bytes().len());
-                        next = earlier(next, Some(late_at));
-                    }
-                    None if call.sent <= 1 => {
-                        let at = self.hurry.due(call.begun, now);
-                        next = earlier(next, Some(at));
-                        due.extend((at <= now).then_some((call.begun, call.seq, index, place)));
-                    }
-                    None => {}
+                    (Some(_), false) => hurried.add(call.bytes().len()),
+                    (None, true) => due.push((call.begun, call.seq, index, place)),
+                    (None, false) => {}
                 }
             }
         }
@@ -46,6 +41,28 @@ impl ClientCore {
                 self.pacer.hold_until(now + self.tuning.retry / 2);
             }
         }
-        next.map(|next| next.max(now + self.tuning.retry / WALKS_MAX))
+    }
+
+    /// When [`hurry_calls`](Self::hurry_calls) has work again.
+    pub(super) fn hurries_at(&self, now: Time) -> Option<Time> {
+        let calls = self.sessions.iter().flat_map(|session| {
+            session
+                .in_order(session.active)
+                .map(|place| &session.calls[place])
+        });
+        let next = calls
+            .filter_map(|call| next_step(call, &self.hurry, now))
+            .min()?;
+        Some(next.max(now + self.tuning.retry / WALKS_MAX))
+    }
+}
+
+/// When to hurry a call, or when a hurried one is late. A call near its deadline is left alone, so that an
+/// unsent one still ends without doubt.
+fn next_step(call: &Call, hurry: &Hurry, now: Time) -> Option<Time> {
+    match call.hurried_at {
+        Some(at) => Some(hurry.late_at(at)),
+        None if call.sent > 1 || hurry.late_at(hurry.late_at(now)) > call.deadline => None,
+        None => Some(hurry.due(call.begun, now)),
     }
 }

@@ -21,11 +21,10 @@ impl ClientCore {
         let serves = self.first_hop().is_some()
             && !self.pacer.window.is_empty()
             && self.retry_time.timeouts() < TIMEOUTS_MAX;
-        self.sweep_at = if targets.is_empty() {
-            None
-        } else {
-            self.hurry_calls(now)
-        };
+        self.sweep_at = None;
+        if !targets.is_empty() {
+            self.hurry_calls(now);
+        }
         // Calls that were never sent have to fit on the links, as in a flush.
         let (room, mut fresh) = (self.pacer.window.room(now), 0);
         let (start, mut next) = (self.first_swept, self.first_swept);
@@ -86,6 +85,9 @@ impl ClientCore {
                 let call = &self.sessions[index].calls[place];
                 self.sweep_at = earlier(self.sweep_at, Some(call.due.min(call.deadline)));
             }
+        }
+        if !targets.is_empty() {
+            self.sweep_at = earlier(self.sweep_at, self.hurries_at(now));
         }
         if fresh > 0 {
             self.on_bundle_sent(fresh, self.held, now);

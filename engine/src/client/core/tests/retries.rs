@@ -47,7 +47,7 @@ fn a_client_starts_without_any_one_node() {
         client.core.open_session(1000, client.now).unwrap();
         let mut sent = client.flush();
         if missing == 0 {
-            assert_eq!(sent, [], "node 0 leads");
+            assert_eq!((&sent[0].to[..], sent[0].retry), (&[1][..], false));
             sent = client.pass();
             assert_eq!((&sent[0].to[..], sent[0].retry), (&[1, 2, 3][..], true));
         }
@@ -147,14 +147,18 @@ fn calls_that_were_never_sent_end_as_busy() {
 }
 
 #[test]
-fn calls_wait_for_the_link_to_the_leader_but_not_for_ever() {
+fn calls_go_through_another_proposer_while_the_leader_has_no_link() {
     let mut client = TestClient::open();
     client.core.link_down(NodeId(0), client.now);
-    client.call(b"one", 5);
-    assert_eq!(client.flush(), []);
+    client.call(b"zero", 4);
+    let sent = client.flush();
+    assert_eq!(
+        (&sent[0].to[..], sent[0].retry, sent[0].proof),
+        (&[1][..], false, "signature")
+    );
+    client.executed(&[1, 2], 1, b"1");
     client.core.link_up(NodeId(0));
-    // It can be sent now.
-    assert_eq!(client.core.deadline().unwrap().max(client.now), client.now);
+    client.call(b"one", 5);
     assert_eq!(client.flush()[0].to, [0]);
     client.core.link_down(NodeId(0), client.now);
     let now = client.now;
@@ -162,8 +166,8 @@ fn calls_wait_for_the_link_to_the_leader_but_not_for_ever() {
     assert_eq!(sent[0].to, [1, 2, 3], "the leader may be dead");
     assert_eq!(client.now, now, "the client does not wait for a time-out");
     client.call(b"two", 6);
-    let mut sent = (0..3).flat_map(|_| client.pass());
-    let two = sent.find(|sent| sent.operation == b"two");
+    let mut sent = (0..6).flat_map(|_| client.pass());
+    let two = sent.find(|sent| sent.retry && sent.operation == b"two");
     assert_eq!(
         two.expect("the client does not wait for ever").to,
         [1, 2, 3]
