@@ -109,6 +109,8 @@ spec:
             failureThreshold: 30
           readinessProbe:
             httpGet: {path: /readyz, port: ops}
+            # For so long, gateways may still find the old address of the pod. The next eviction must wait for that.
+            initialDelaySeconds: 30
             timeoutSeconds: 3
             periodSeconds: 3
   volumeClaimTemplates:
