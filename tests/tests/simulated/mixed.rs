@@ -172,7 +172,7 @@ fn a_dismissed_node_displaces_no_session() {
         ..SimOptions::default()
     };
     // The first one reaches it. A change of the protocol may move the situation to another one.
-    let seeds = (115..600).chain(0..115);
+    let seeds = (162..600).chain(0..162);
     reach(
         seeds,
         |seed| {

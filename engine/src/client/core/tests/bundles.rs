@@ -206,19 +206,21 @@ fn overloaded(deadline: Duration) -> (usize, usize) {
     client.now = client.now + Duration::from_millis(40);
     client.answers_open(&[0, 1], nonce, 3, Outcome::Opened(SESSION));
     client.ended();
-    let (mut busy, mut committed, mut seen) = (0, 0, std::collections::BTreeSet::new());
+    let (mut busy, mut committed) = (0, 0);
+    let (mut seen, mut repeated) = (std::collections::BTreeSet::new(), 0);
     for token in 0..200 {
         while client.core.room(client.session) > 4 {
             client.call(&[7; 1024], token);
         }
         client.core.pacer.on_grant(2048, client.now);
         // A hurried call may have no other copy than its retry.
-        sent.extend(
-            client
-                .flush()
-                .into_iter()
-                .filter(|sent| seen.insert(sent.seq)),
-        );
+        for copy in client.flush() {
+            if seen.insert(copy.seq) {
+                sent.push_back(copy);
+            } else {
+                repeated += 1;
+            }
+        }
         client.now = client.now + Duration::from_millis(40);
         let first: SentRequest = sent.pop_front().expect("some calls fit");
         client.executed(&[0, 1], first.seq, b"1");
@@ -231,11 +233,7 @@ fn overloaded(deadline: Duration) -> (usize, usize) {
         }
     }
     // The client hurries a few, since a leader could also be slow by its grants.
-    assert!(
-        client.core.counters().retries < 20,
-        "{:?}",
-        client.core.counters()
-    );
+    assert!(repeated < 20, "{repeated}");
     (committed, busy)
 }
 
