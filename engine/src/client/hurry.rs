@@ -72,7 +72,7 @@ impl Hurry {
         hurried_at + self.retry + self.retry / 2
     }
 
-    fn slow_at(&self, begun: Time) -> Time {
+    pub fn slow_at(&self, begun: Time) -> Time {
         self.late_at(begun + self.retry)
     }
 

@@ -10,7 +10,7 @@ use crate::types::Time;
 const WALKS_MAX: u32 = 16;
 
 impl ClientCore {
-    /// Makes the oldest calls due, so none passes an earlier one of its session.
+    /// Makes the oldest calls due, so they keep their order within a session.
     pub(super) fn hurry_calls(&mut self, now: Time) {
         let (mut due, mut hurried) = (Vec::new(), Amount::default());
         for (index, session) in self.sessions.iter_mut().enumerate() {
@@ -63,6 +63,8 @@ fn next_step(call: &Call, hurry: &Hurry, now: Time) -> Option<Time> {
     match call.hurried_at {
         Some(at) => Some(hurry.late_at(at)),
         None if call.sent > 1 || hurry.late_at(hurry.late_at(now)) > call.deadline => None,
+        // It has waited for room, and a second copy right behind the first one would only fill the links.
+        None if call.since >= hurry.slow_at(call.begun) => Some(hurry.due(call.since, now)),
         None => Some(hurry.due(call.begun, now)),
     }
 }

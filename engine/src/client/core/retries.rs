@@ -62,7 +62,9 @@ impl ClientCore {
                             self.forwarder = (self.forwarder.0 + 1, self.next_bundle);
                         }
                     }
-                    call.due = now + self.retry_time.wait_after(call.sent);
+                    // A hurried call joins a queue that the time-out has not measured.
+                    let copies = call.sent + 2 * u32::from(call.hurried_at == Some(now));
+                    call.due = now + self.retry_time.wait_after(copies);
                     *unsent &= !(1 << place);
                     let first = call.sent == 0;
                     self.sessions[index].count_copy(place, self.newest.get());
