@@ -82,7 +82,8 @@ impl LinkProbe {
         self.open = Some(Probe {
             bytes,
             sent_at: now,
-            telling: round_trip * 2 + member.t0() / 16,
+            // Probes lengthen the round trips of busy nodes, so those must not let them grow further.
+            telling: round_trip.min(member.t0() / 10) * 2 + member.t0() / 16,
             answered_by: NodeSet::one(member.me),
         });
     }
