@@ -4,10 +4,13 @@ use super::ClientCore;
 use crate::client::hurry::{Amount, Hurry};
 use crate::client::session::Call;
 use crate::message::batch::RequestKind;
+use crate::protocol::regency_change::waiting_requests::TRACKED_MAX;
 use crate::types::Time;
 
 /// A client in a hurry walks over its calls at most this often in each `retry`.
 const WALKS_MAX: u32 = 16;
+/// A walk counts once more for each so many calls, so an overloaded client does not spend its time on them.
+const CALLS_PER_WALK: usize = 1024;
 
 impl ClientCore {
     /// Makes the oldest calls due, so they keep their order within a session.
@@ -27,6 +30,10 @@ impl ClientCore {
                     (None, false) => {}
                 }
             }
+        }
+        if due.len() > TRACKED_MAX {
+            due.select_nth_unstable(TRACKED_MAX);
+            due.truncate(TRACKED_MAX);
         }
         due.sort_unstable();
         for (begun, _, index, place) in due {
@@ -53,7 +60,8 @@ impl ClientCore {
         let next = calls
             .filter_map(|call| next_step(call, &self.hurry, now))
             .min()?;
-        Some(next.max(now + self.tuning.retry / WALKS_MAX))
+        let walks = u32::try_from(1 + self.unresolved / CALLS_PER_WALK).unwrap_or(u32::MAX);
+        Some(next.max(now + (self.tuning.retry / WALKS_MAX).saturating_mul(walks)))
     }
 }
 
