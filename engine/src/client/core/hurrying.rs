@@ -9,7 +9,7 @@ use crate::types::Time;
 
 /// A client in a hurry walks over its calls at most this often in each `retry`.
 const WALKS_MAX: u32 = 16;
-/// A walk counts once more for each so many calls, so an overloaded client does not spend its time on them.
+/// The client lengthens the pause between walks by one step for this many open calls.
 const CALLS_PER_WALK: usize = 1024;
 
 impl ClientCore {
