@@ -70,10 +70,23 @@ pub mod world;
 /// What our other crates need. It may change in any release.
 #[doc(hidden)]
 pub mod __private {
+    use std::time::Duration;
+
+    use twostep_engine::types::NodeId;
+
+    use crate::world::World;
     pub use crate::world::missing_links::MissingLink;
     pub use crate::world::rogue::Rogue;
     pub mod judge {
         pub use crate::judge::*;
+    }
+
+    pub fn jump_timers(world: &mut World<'_>, node: NodeId, by: Duration) {
+        world.jump_timers(node, by);
+    }
+
+    pub fn vote_ahead(world: &World<'_>, node: NodeId) -> Option<Duration> {
+        world.vote_ahead(node)
     }
 }
 

@@ -13,6 +13,7 @@ use twostep_engine::quorum::FaultModel;
 use twostep_engine::store::key_value::{KeyValue, Operation};
 use twostep_engine::types::{ClientId, Decree, NodeId, Seq, SessionId, Timestamp};
 use twostep_net::pool::Body;
+use twostep_sim::__private::{jump_timers, vote_ahead};
 use twostep_sim::byzantine::nodes::{ByzantineNode, ByzantineNodes};
 use twostep_sim::factory::{NodeFactory, Restart, with_rules};
 use twostep_sim::rules::{
@@ -236,7 +237,7 @@ fn serves_within(world: &mut World<'_>, time: Duration) -> bool {
 fn a_jump_of_the_leaders_timers_dates_no_batch() {
     for model in MODELS {
         let mut world = idle(model);
-        world.jump_timers(NodeId(0), JUMP);
+        jump_timers(&mut world, NodeId(0), JUMP);
         world.ask(0, 1);
         assert!(serves_within(&mut world, T0 * 20), "{model}");
         world.shift_clock(NodeId(0), -JUMP_NS);
@@ -251,7 +252,7 @@ fn three_nodes_continue_after_timers_jumped_and_the_clocks_came_back() {
         let mut world = idle(FaultModel::Lean);
         assert_eq!(world.stop(NodeId(3)), Ok(()));
         for &(node, seconds) in jumps {
-            world.jump_timers(NodeId(node), Duration::from_secs(seconds));
+            jump_timers(&mut world, NodeId(node), Duration::from_secs(seconds));
             if jumps.len() > 1 && node != 0 {
                 // The agreed time may follow the second of two clocks.
                 world.set_clock(NodeId(node), 0);
@@ -303,7 +304,7 @@ fn a_lone_vote_for_a_future_time_waits_for_the_fourth_node_or_as_long_as_it_says
     for absence in [patience * 2, JUMP * 2] {
         let mut world = with_votes_ahead(false, absence);
         assert!(!serves_within(&mut world, patience));
-        let waits = [0, 1, 2].map(|node| world.vote_ahead(NodeId(node)));
+        let waits = [0, 1, 2].map(|node| vote_ahead(&world, NodeId(node)));
         let [Some(wait), None, None] = waits else {
             panic!("{waits:?}")
         };
@@ -314,7 +315,7 @@ fn a_lone_vote_for_a_future_time_waits_for_the_fourth_node_or_as_long_as_it_says
             "{absence:?}"
         );
         assert_eq!(world.run(T0 * 5, |_| false), Ok(false));
-        assert_eq!(world.vote_ahead(NodeId(0)), None);
+        assert_eq!(vote_ahead(&world, NodeId(0)), None);
     }
 }
 

@@ -98,7 +98,7 @@ impl World<'_> {
 
     /// The wall clock of a node jumps ahead together with its timers, as in `twostep chaos`. The node
     /// notices that in its next turn.
-    pub fn jump_timers(&mut self, node: NodeId, by: Duration) {
+    pub(crate) fn jump_timers(&mut self, node: NodeId, by: Duration) {
         self.clocks.clocks[node].ahead += (Time(0) + by).0;
         if let Some(host) = &mut self.nodes[node].host {
             host.jump_timers(by);
@@ -108,7 +108,7 @@ impl World<'_> {
     }
 
     /// The wait that the status of a node names, if the node has voted for a future time.
-    pub fn vote_ahead(&self, node: NodeId) -> Option<Duration> {
+    pub(crate) fn vote_ahead(&self, node: NodeId) -> Option<Duration> {
         let host = self.nodes[node].host.as_ref()?;
         host.vote_ahead(host.time(instant(self.now)))
     }
