@@ -59,6 +59,13 @@ impl ExecutionPace {
         self.is_busy(t0, now) || is_on_its_way && self.was_slow(now)
     }
 
+    /// Whether a leader waits for an execution that is fast, but has fallen a `window` behind. A leader that
+    /// began much further behind does not wait, because the others would replace it before it has caught up.
+    pub(super) fn is_outrun(&self, proposed: Decree, window: u64, now: Time) -> bool {
+        let advances = self.begun.is_some_and(|begun| now.since(begun) < WAIT_MAX);
+        advances && (window..=window + window / 8).contains(&proposed.since(self.executed))
+    }
+
     /// While execution is slow: the least time that is expected between two decrees.
     pub fn between_decrees(&self, t0: Duration, now: Time) -> Option<Duration> {
         self.was_slow(now).then_some(t0 / SLOW_PART)
@@ -86,6 +93,19 @@ mod tests {
 
     fn at(ms: u64) -> Time {
         Time(ms * 1_000_000)
+    }
+
+    #[test]
+    fn a_leader_stays_within_a_window_of_an_execution_that_advances() {
+        let mut pace = ExecutionPace::default();
+        assert!(
+            !pace.is_outrun(Decree(256), 256, at(0)),
+            "its learner has a gap"
+        );
+        pace.observe((Decree(0), Decree(200)), T0, at(0));
+        let waits = [255, 256, 1000].map(|proposed| pace.is_outrun(Decree(proposed), 256, at(1)));
+        assert_eq!(waits, [false, true, false]);
+        assert!(!pace.is_outrun(Decree(256), 256, at(5000)), "it has halted");
     }
 
     #[test]

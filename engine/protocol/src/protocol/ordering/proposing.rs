@@ -30,7 +30,9 @@ impl Ordering {
         let progress = self.landed(member);
         while let Some(proposer) = &mut self.proposer {
             let pace = &self.execution.pace;
-            if pace.holds(proposer.proposed(), member.t0(), now) && !proposer.spacing.is_due() {
+            let waits = pace.holds(proposer.proposed(), member.t0(), now)
+                || pace.is_outrun(proposer.proposed(), member.window(), now);
+            if waits && !proposer.spacing.is_due() {
                 return proposer.rest();
             }
             proposer.alone_for = pace.between_decrees(member.t0(), now);
