@@ -8,7 +8,7 @@ use twostep_sim::factory::Honest;
 use twostep_sim::scenario::Scenario;
 use twostep_sim::world::World;
 
-use crate::lan::{MBIT, MODELS, MS, SECOND, WITH_LIARS, lan, pass, rogue};
+use crate::lan::{MBIT, MODELS, MS, SECOND, lan, pass, rogue};
 
 fn with_links(mut scenario: Scenario, delay_us: u64, mbit: u64) -> Scenario {
     let links = &mut scenario.links;
@@ -69,8 +69,14 @@ fn lasts_ten_minutes(scenario: Scenario, slower_than: Duration) {
     let model = scenario.model;
     let open = scenario.clients.count * scenario.clients.sessions * scenario.clients.pipeline;
     let mut world = World::new(scenario, 1, &Honest, false);
-    pass(&mut world, SECOND * 600);
-    let (calls, changes) = (world.committed, world.regency_changes());
+    let mut changes = 0;
+    // In mode `crash` each proposer that suspects enters a regency of its own, and only the highest leads.
+    for _ in 0..60_000 {
+        let before = world.regency_changes();
+        pass(&mut world, MS * 10);
+        changes += u32::from(world.regency_changes() > before);
+    }
+    let calls = world.committed;
     let mean = SECOND * 600 * u32::try_from(open).unwrap() / u32::try_from(calls).unwrap();
     println!("{model}: {calls} calls of {mean:?} each, {changes} changes");
     assert!(changes <= 1 && mean > slower_than);
@@ -79,26 +85,26 @@ fn lasts_ten_minutes(scenario: Scenario, slower_than: Duration) {
 #[test]
 #[ignore = "slow"]
 fn ten_minutes_of_overload_change_the_leader_at_most_once() {
-    let mut scenario = lan(FaultModel::Lean, 8, 32);
-    scenario.scale.as_mut().unwrap().costs.kib = 2_000_000;
-    lasts_ten_minutes(scenario, SECOND);
+    for model in MODELS {
+        let mut scenario = lan(model, 8, 32);
+        scenario.scale.as_mut().unwrap().costs.kib = 2_000_000;
+        lasts_ten_minutes(scenario, SECOND);
+    }
 }
 
 #[test]
 #[ignore = "slow"]
 fn ten_minutes_of_full_slow_links_change_the_leader_at_most_once() {
-    for (clients, delay_us) in [(4, 250), (16, 10_000)] {
-        lasts_ten_minutes(
-            with_links(lan(FaultModel::Lean, clients, 64), delay_us, 2),
-            SECOND,
-        );
+    let near = MODELS.map(|model| (model, 4, 250));
+    for (model, clients, delay_us) in near.into_iter().chain([(FaultModel::Lean, 16, 10_000)]) {
+        lasts_ten_minutes(with_links(lan(model, clients, 64), delay_us, 2), SECOND);
     }
 }
 
 #[test]
 #[ignore = "slow"]
 fn ten_minutes_of_slow_disks_change_the_leader_at_most_once() {
-    for model in WITH_LIARS {
+    for model in MODELS {
         let mut scenario = lan(model, 4, 4);
         scenario.scale = None;
         (scenario.syncs.delay_min_ns, scenario.syncs.delay_max_ns) = (100_000_000, 600_000_000);

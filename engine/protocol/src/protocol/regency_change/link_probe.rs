@@ -48,6 +48,10 @@ impl LinkProbe {
         self.until = Some(turn.now + turn.member.interval() * GO_ON_FOR);
     }
 
+    pub fn stop(&mut self) {
+        self.until = None;
+    }
+
     /// None unless it probes at present.
     pub fn deadline(&self) -> Option<Time> {
         self.until.map(|_| self.next_at)
@@ -133,5 +137,5 @@ impl LinkProbe {
 
 fn body_bytes(copies: usize, member: &Member) -> usize {
     let most = member.configuration.limits().body_bytes_max as usize;
-    most.min(copies / member.others().len())
+    most.min(copies / member.others().len().max(1))
 }

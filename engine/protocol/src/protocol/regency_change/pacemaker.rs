@@ -63,9 +63,8 @@ impl Pacemaker {
         self.allowance = allowance;
     }
 
-    /// The time-out with the allowance.
-    pub(super) fn patience(&self) -> Duration {
-        self.timeout() + self.allowance
+    pub(super) fn allowance(&self) -> Duration {
+        self.allowance
     }
 
     pub fn timeout(&self) -> Duration {
@@ -73,7 +72,7 @@ impl Pacemaker {
     }
 
     pub fn deadline(&self) -> Option<Time> {
-        self.armed_at.map(|at| at + self.patience())
+        self.armed_at.map(|at| at + self.timeout() + self.allowance)
     }
 
     /// For how long the timer has run.

@@ -329,7 +329,7 @@ impl RegencyChange {
     pub(super) fn relay_waiting(&mut self, regency: Regency, turn: &mut Turn<'_>) {
         let (leads, t0) = (turn.member.leads(regency), turn.member.t0());
         if let Some(suspicion) = self.suspicion.as_mut().filter(|_| !leads) {
-            suspicion.relay_at = Some(turn.now + t0);
+            (suspicion.relayed_at, suspicion.relay_at) = (turn.now, Some(turn.now + t0));
             suspicion.waiting.on_told(None, turn.now);
             for bundle in suspicion.waiting.bundles() {
                 relay(bundle, leader(regency, turn.member), turn);
@@ -347,7 +347,9 @@ impl RegencyChange {
             suspicion.relay_at = None;
         } else if *suspicion.relay_at.get_or_insert(now + t0 / 2) <= now {
             suspicion.relay_at = Some(now + t0);
-            self.relay_waiting(regency, turn);
+            if suspicion.may_repeat(suspicion.relayed_at, now) {
+                self.relay_waiting(regency, turn);
+            }
         }
     }
 
@@ -369,6 +371,10 @@ impl RegencyChange {
             return;
         }
         suspicion.ask_at = Some(next);
+        if !suspicion.may_repeat(suspicion.asked_at, turn.now) {
+            return;
+        }
+        suspicion.asked_at = turn.now;
         for (client, names) in suspicion.waiting.names() {
             let names = RequestNames::new(client, &names).expect("they were written as names");
             // Busy learners may never be as far as the newest progress, but they settle most by it.

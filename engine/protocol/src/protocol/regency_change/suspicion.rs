@@ -5,7 +5,7 @@
 //! | the timer fires with work waiting | suspect |
 //! | a waiting request is overdue | suspect |
 //! | the leader is slow ([`turn_around`](super::turn_around)) | suspect |
-//! | the leader has held back the agreed time for T (`agreed_time`) | suspect |
+//! | the leader has held back the agreed time for T and the allowance (`agreed_time`) | suspect |
 //! | the leader says that it lost its disk, or a vote stays open (`open_votes`) | the timer runs as if work were waiting |
 //! | a client does not sign a bundle that f+1 acceptors cannot verify ([`auth_failures`](crate::protocol::client_auth::auth_failures)) | the leader suspects itself |
 //! | the leader proposes two values for one decree | suspect at once |
@@ -33,7 +33,7 @@ use crate::protocol::regency_change::lacking_retries::LackingRetries;
 use crate::protocol::regency_change::open_votes::OpenVotes;
 use crate::protocol::regency_change::pacemaker::{Pacemaker, RegencyVotes};
 use crate::protocol::regency_change::relay_counts::RelayCounts;
-use crate::protocol::regency_change::turn_around::{Measured, TurnAround, allowance};
+use crate::protocol::regency_change::turn_around::{Measured, TurnAround};
 use crate::protocol::regency_change::unordered_retries::UnorderedRetries;
 use crate::protocol::regency_change::waiting_requests::{OverdueLimits, WaitingRequests};
 use crate::protocol::round_trips::RecentRoundTrips;
@@ -65,6 +65,9 @@ pub(crate) struct Suspicion {
     pub(super) ask_at: Option<(Time, Decree)>,
     /// When to send the waiting requests to the leader again. None while nothing waits.
     pub(super) relay_at: Option<Time>,
+    /// When it last asked the learners, and when it last sent the leader all waiting requests.
+    pub(super) asked_at: Time,
+    pub(super) relayed_at: Time,
     /// When to look at the waiting requests again, and what was executed at the last look.
     pub(super) review_at: Option<(Time, Decree)>,
     pub(super) relay_counts: RelayCounts,
@@ -102,6 +105,8 @@ impl Suspicion {
             has_suspected: false,
             ask_at: None,
             relay_at: None,
+            asked_at: Time(0),
+            relayed_at: Time(0),
             review_at: None,
             relay_counts: RelayCounts::default(),
             lacking: LackingRetries::default(),
@@ -133,28 +138,35 @@ impl Suspicion {
     /// How long a request may wait at a leader that serves nobody. Not less if the nodes are near each
     /// other: on full links a request waits for those before it, not for messages.
     pub(super) fn request_patience(&self) -> Duration {
-        (self.pacemaker.timeout() * 4).max(self.request_patience_min)
-            + (self.pacemaker.patience() - self.pacemaker.timeout())
+        (self.pacemaker.timeout() * 4).max(self.request_patience_min) + self.pacemaker.allowance()
+    }
+
+    /// Whether to repeat messages about all waiting requests. Their number grows with an overload, so the
+    /// pause between them must grow, too.
+    pub(super) fn may_repeat(&self, sent_at: Time, now: Time) -> bool {
+        now.since(sent_at) >= self.pacemaker.allowance() / 3
     }
 
     /// Whether the leader is too slow, although it may make progress. A leader hurries instead.
     fn is_slow(&mut self, regency: Regency, own: Measured, turn: &mut Turn<'_>) -> bool {
+        let judge = &mut self.turn_around;
+        // A late request stays late, and one vote is enough.
+        let has_voted = self.voted > regency;
+        if has_voted {
+            judge.restart();
+        } else {
+            judge.probe_links(&self.waiting, &self.pacemaker, own, turn);
+        }
         // Nobody lies in mode `crash`, and one proposer with a slow link could depose leader after leader.
         if turn.member.crash_only() {
             return false;
         }
-        let judge = &mut self.turn_around;
         if turn.member.leads(regency) {
             let is_urgent = judge.must_hurry(&self.waiting, turn) && own.executed.is_some();
             self.unordered.set_urgent(is_urgent);
             return false;
         }
-        // A late request stays late, and one vote is enough.
-        if self.voted > regency {
-            *judge = TurnAround::default();
-            return false;
-        }
-        judge.is_slow(&self.waiting, &self.pacemaker, own, turn)
+        !has_voted && judge.is_slow(&self.waiting, &self.pacemaker, own, turn)
     }
 
     /// Whether work waits that the leader must do before it may hand its place over.
@@ -186,7 +198,7 @@ impl Suspicion {
         self.inherited = self.progress;
         self.unordered.clear();
         self.open_votes = OpenVotes::default();
-        self.turn_around = TurnAround::default();
+        self.turn_around.restart();
     }
 
     pub(super) fn deadline(&self, current: Regency) -> Option<Time> {
@@ -230,7 +242,9 @@ impl RegencyChange {
         suspicion.pacemaker.set_t0(member.t0());
         let work = turn.outbox.sync_time(now) + ordering.execution.pace.slow_time(now);
         let step = work + trips.quorum.unwrap_or_default();
-        let allowance = allowance(step, Duration::ZERO, member.t0(), member.interval());
+        let allowance = suspicion
+            .turn_around
+            .timer_allowance(step, &suspicion.waiting, turn);
         suspicion.pacemaker.set_allowance(allowance);
         let progress = ordering.progress(member);
         let common = if member.crash_only() {
@@ -274,7 +288,7 @@ impl RegencyChange {
         // Such a leader may serve all requests, so progress does not excuse it.
         let late = ordering.agreed_time.is_late(timeout);
         let late_since = late.then(|| suspicion.late_since.unwrap_or(now));
-        let held_back = late_since.is_some_and(|since| now.since(since) >= timeout);
+        let held_back = late_since.is_some_and(|since| now.since(since) >= timeout + allowance);
         suspicion.late_since = if held_back { Some(now) } else { late_since };
         // In a busy cluster some learners always lack the newest decrees for a moment.
         let stands = lacks && suspicion.pacemaker.waited(now) >= member.t0() / 2;
@@ -291,7 +305,8 @@ impl RegencyChange {
             common,
         };
         let slow = !fired && suspicion.is_slow(ordering.regency, own, turn);
-        turn.peers.doubted = suspicion.turn_around.probe.deadline().map(|_| leader);
+        let probes = suspicion.turn_around.probe.deadline().is_some();
+        turn.peers.doubted = (probes && !member.crash_only()).then_some(leader);
         turn.agenda.suspect |=
             (fired || overdue || slow || unsigned || held_back) && turn.outbox.is_writable();
     }

@@ -44,16 +44,59 @@ pub(super) struct Measured {
 
 /// What slow steps, and the time for `sending`, add to a time-out. Half of T0 is meant for them, so this
 /// is zero in a healthy cluster.
-pub(super) fn allowance(
-    step: Duration,
-    sending: Duration,
-    t0: Duration,
-    interval: Duration,
-) -> Duration {
+fn allowance(step: Duration, sending: Duration, t0: Duration, interval: Duration) -> Duration {
     (step.min(interval * STEP_INTERVALS_MAX) * STEPS + sending).saturating_sub(t0 / 2)
 }
 
 impl TurnAround {
+    /// Forgets the leader. The results of probes stay, because they describe this node.
+    pub fn restart(&mut self) {
+        self.probe.stop();
+        (self.slow_since, self.late, self.due) = (None, None, None);
+    }
+
+    /// Measures this node's links while retries or the leader's pings are late.
+    pub fn probe_links(
+        &mut self,
+        waiting: &WaitingRequests,
+        pacemaker: &Pacemaker,
+        own: Measured,
+        turn: &mut Turn<'_>,
+    ) {
+        let (now, t0) = (turn.now, turn.member.t0());
+        let oldest = waiting.oldest_told().filter(|_| own.executed.is_some());
+        // The timer suffices for a leader that orders nothing, and probes would delay its successor.
+        let is_passed = |(since, _)| now.since(since) > pacemaker.waited(now).max(t0 / 4);
+        if oldest.is_some_and(is_passed) || own.trips.leader >= Some(pacemaker.timeout()) {
+            self.probe.want(turn);
+        }
+        self.probe
+            .measure(own.trips.quorum.unwrap_or_default(), turn);
+    }
+
+    /// How long this node would need to send one largest body and the tracked retries. None without a recent probe.
+    fn sending(&self, waiting: &WaitingRequests, turn: &Turn<'_>) -> Option<Duration> {
+        let body = turn.member.configuration.limits().body_bytes_max as usize;
+        let bytes = body + waiting.oldest_told().map_or(0, |(_, backlog)| backlog);
+        self.probe.time_for(bytes, turn.now, turn.member)
+    }
+
+    /// The allowance of the timer. It has a bound, because the timer must also find a leader that has died.
+    pub fn timer_allowance(
+        &self,
+        step: Duration,
+        waiting: &WaitingRequests,
+        turn: &Turn<'_>,
+    ) -> Duration {
+        let sending = self.sending(waiting, turn).unwrap_or_default();
+        allowance(
+            step + sending / STEPS,
+            Duration::ZERO,
+            turn.member.t0(),
+            turn.member.interval(),
+        )
+    }
+
     /// As leader: whether retries must go first.
     pub fn must_hurry(&mut self, waiting: &WaitingRequests, turn: &Turn<'_>) -> bool {
         let due = waiting.since().map(|since| since + turn.member.t0() / 4);
@@ -66,21 +109,13 @@ impl TurnAround {
         waiting: &WaitingRequests,
         pacemaker: &Pacemaker,
         own: Measured,
-        turn: &mut Turn<'_>,
+        turn: &Turn<'_>,
     ) -> bool {
         let (now, member, timeout) = (turn.now, turn.member, pacemaker.timeout());
         let (t0, interval) = (member.t0(), member.interval());
         let oldest = waiting.oldest_told().filter(|_| own.executed.is_some());
-        // The timer suffices for a leader that orders nothing, and probes would delay its successor.
-        let is_passed = |(since, _)| now.since(since) > pacemaker.waited(now).max(t0 / 4);
-        if oldest.is_some_and(is_passed) || own.trips.leader >= Some(timeout) {
-            self.probe.want(turn);
-        }
         let round_trip = own.trips.quorum.unwrap_or_default();
-        self.probe.measure(round_trip, turn);
-        let body = member.configuration.limits().body_bytes_max as usize;
-        let bytes = body + oldest.map_or(0, |(_, backlog)| backlog);
-        let Some(sending) = self.probe.time_for(bytes, now, member) else {
+        let Some(sending) = self.sending(waiting, turn) else {
             (self.due, self.slow_since) = (None, None);
             return false;
         };
