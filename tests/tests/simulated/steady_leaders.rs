@@ -74,7 +74,12 @@ fn lasts_ten_minutes(scenario: Scenario, slower_than: Duration) {
     for _ in 0..60_000 {
         let before = world.regency_changes();
         pass(&mut world, MS * 10);
-        changes += u32::from(world.regency_changes() > before);
+        let new = world.regency_changes() - before;
+        changes += if model == FaultModel::Crash {
+            new.min(1)
+        } else {
+            new
+        };
     }
     let calls = world.committed;
     let mean = SECOND * 600 * u32::try_from(open).unwrap() / u32::try_from(calls).unwrap();

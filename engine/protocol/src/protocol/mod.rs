@@ -517,7 +517,8 @@ impl SubProtocols {
         self.propose(turn);
         let ordering = &mut self.ordering;
         ordering.acknowledge(turn);
-        for (proposal, receivers) in ordering.overdue_proposals(turn) {
+        let leaving = |bytes| self.regency_change.leaving_time(bytes, turn);
+        for (proposal, receivers) in ordering.overdue_proposals(leaving, turn) {
             turn.send(receivers, &proposal.message());
             turn.retransmitted(Retransmission::Propose);
         }

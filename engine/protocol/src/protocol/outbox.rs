@@ -64,7 +64,8 @@ pub(crate) struct Outbox {
     journal: JournalState,
     /// Since when records wait to be stored.
     waits_since: Option<Time>,
-    /// How long the last syncs took that something waited for. Each later sync takes an eighth off an older time.
+    /// How long the last syncs took that something waited for. A much faster sync halves this time.
+    /// A slightly faster one takes an eighth off, because a slow disk is also uneven.
     sync_took: Duration,
     /// Whether the journal was in trouble at the end of the last turn.
     was_in_trouble: bool,
@@ -121,7 +122,8 @@ impl Outbox {
         );
         self.stored = self.stored.max(seq);
         if let Some(since) = self.waits_since {
-            self.sync_took = now.since(since).max(self.sync_took * 7 / 8);
+            let (took, before) = (now.since(since), self.sync_took);
+            self.sync_took = took.max((took * 4).clamp(before / 2, before * 7 / 8));
         }
         self.waits_since = (self.stored < self.awaited()).then_some(now);
     }

@@ -31,6 +31,8 @@ pub(super) struct LinkProbe {
     next_bytes: usize,
     next_at: Time,
     until: Option<Time>,
+    /// The earliest time for another probe out of turn.
+    verifies_from: Time,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -48,8 +50,22 @@ impl LinkProbe {
         self.until = Some(turn.now + turn.member.interval() * GO_ON_FOR);
     }
 
+    /// Probes at once, because the results excuse a leader that may be dead, and the links may be idle by now.
+    /// The leader can choose this time, so ordinary probes must come in between.
+    pub fn verify(&mut self, turn: &Turn<'_>) {
+        let (now, member) = (turn.now, turn.member);
+        if self.verifies_from <= now && self.time_for(0, now, member).is_some() {
+            self.want(turn);
+            self.verifies_from = now + member.interval() * GO_ON_FOR;
+            if self.open.is_none() {
+                self.next_at = now;
+            }
+        }
+    }
+
+    /// Sends no probe until one is wanted, and then at once.
     pub fn stop(&mut self) {
-        self.until = None;
+        (self.until, self.next_at, self.verifies_from) = (None, Time(0), Time(0));
     }
 
     /// None unless it probes at present.

@@ -242,9 +242,7 @@ impl RegencyChange {
         suspicion.pacemaker.set_t0(member.t0());
         let work = turn.outbox.sync_time(now) + ordering.execution.pace.slow_time(now);
         let step = work + trips.quorum.unwrap_or_default();
-        let allowance = suspicion
-            .turn_around
-            .timer_allowance(step, &suspicion.waiting, turn);
+        let allowance = suspicion.turn_around.timer_allowance(step, turn);
         suspicion.pacemaker.set_allowance(allowance);
         let progress = ordering.progress(member);
         let common = if member.crash_only() {
@@ -286,7 +284,7 @@ impl RegencyChange {
         };
         let fired = suspicion.pacemaker.fires(now);
         // Such a leader may serve all requests, so progress does not excuse it.
-        let late = ordering.agreed_time.is_late(timeout);
+        let late = ordering.agreed_time.is_late(timeout + allowance);
         let late_since = late.then(|| suspicion.late_since.unwrap_or(now));
         let held_back = late_since.is_some_and(|since| now.since(since) >= timeout + allowance);
         suspicion.late_since = if held_back { Some(now) } else { late_since };
@@ -309,6 +307,18 @@ impl RegencyChange {
         turn.peers.doubted = (probes && !member.crash_only()).then_some(leader);
         turn.agenda.suspect |=
             (fired || overdue || slow || unsigned || held_back) && turn.outbox.is_writable();
+    }
+
+    /// How long a leader waits at least before it repeats a body. It is zero in a healthy cluster, and leaves
+    /// time for a repeat before the timers fire.
+    pub fn leaving_time(&self, bytes: usize, turn: &Turn<'_>) -> Duration {
+        self.suspicion.as_ref().map_or(Duration::ZERO, |suspicion| {
+            let probe = &suspicion.turn_around.probe;
+            let sending = probe
+                .time_for(bytes * 2, turn.now, turn.member)
+                .unwrap_or_default();
+            sending.min(suspicion.pacemaker.allowance() / 2)
+        })
     }
 
     /// A node answers a ping, perhaps that of a probe.

@@ -70,25 +70,22 @@ impl TurnAround {
         if oldest.is_some_and(is_passed) || own.trips.leader >= Some(pacemaker.timeout()) {
             self.probe.want(turn);
         }
+        if pacemaker.waited(now) >= pacemaker.timeout() {
+            self.probe.verify(turn);
+        }
         self.probe
             .measure(own.trips.quorum.unwrap_or_default(), turn);
     }
 
-    /// How long this node would need to send one largest body and the tracked retries. None without a recent probe.
-    fn sending(&self, waiting: &WaitingRequests, turn: &Turn<'_>) -> Option<Duration> {
+    /// How long this node would need to send one largest body and a `backlog`. None without a recent probe.
+    fn sending(&self, backlog: usize, turn: &Turn<'_>) -> Option<Duration> {
         let body = turn.member.configuration.limits().body_bytes_max as usize;
-        let bytes = body + waiting.oldest_told().map_or(0, |(_, backlog)| backlog);
-        self.probe.time_for(bytes, turn.now, turn.member)
+        self.probe.time_for(body + backlog, turn.now, turn.member)
     }
 
     /// The allowance of the timer. It has a bound, because the timer must also find a leader that has died.
-    pub fn timer_allowance(
-        &self,
-        step: Duration,
-        waiting: &WaitingRequests,
-        turn: &Turn<'_>,
-    ) -> Duration {
-        let sending = self.sending(waiting, turn).unwrap_or_default();
+    pub fn timer_allowance(&self, step: Duration, turn: &Turn<'_>) -> Duration {
+        let sending = self.sending(0, turn).unwrap_or_default();
         allowance(
             step + sending / STEPS,
             Duration::ZERO,
@@ -115,7 +112,7 @@ impl TurnAround {
         let (t0, interval) = (member.t0(), member.interval());
         let oldest = waiting.oldest_told().filter(|_| own.executed.is_some());
         let round_trip = own.trips.quorum.unwrap_or_default();
-        let Some(sending) = self.sending(waiting, turn) else {
+        let Some(sending) = self.sending(oldest.map_or(0, |(_, backlog)| backlog), turn) else {
             (self.due, self.slow_since) = (None, None);
             return false;
         };
