@@ -2,13 +2,16 @@
 
 use std::time::Duration;
 
+use twostep_engine::message::Message;
 use twostep_engine::quorum::FaultModel;
-use twostep_engine::types::{NodeId, NodeSet};
+use twostep_engine::types::{Decree, Digest, NodeId, NodeSet, Value};
+use twostep_net::pool::Body;
 use twostep_sim::factory::Honest;
+use twostep_sim::network::End;
 use twostep_sim::scenario::Scenario;
 use twostep_sim::world::World;
 
-use crate::lan::{MBIT, MODELS, MS, SECOND, lan, pass, rogue};
+use crate::lan::{MBIT, MODELS, MS, SECOND, T0, lan, pass, rogue};
 
 fn with_links(mut scenario: Scenario, delay_us: u64, mbit: u64) -> Scenario {
     let links = &mut scenario.links;
@@ -63,6 +66,63 @@ fn other_retries_at_each_node_depose_nobody() {
         changes.push(world.regency_changes());
     }
     assert_eq!(changes, [0; 4]);
+}
+
+/// Each node queues this many bodies of 256 KiB for all others, which discard them.
+fn fill_links(world: &mut World<'_>, bodies: usize) {
+    let nodes = world.configuration().nodes();
+    let padding = Message::Fetched {
+        decree: Decree::NONE,
+        value: Value(Digest([0; 32])),
+        body: Body::from_vec(vec![0; 256 << 10]),
+    };
+    for node in nodes.iter().flat_map(|node| vec![node; bodies]) {
+        world.forge(node, nodes.minus(NodeSet::one(node)), &padding);
+    }
+}
+
+#[test]
+fn a_past_queue_excuses_no_dead_leader() {
+    let mut world = idle(with_links(lan(FaultModel::Lean, 1, 1), 250, 200));
+    for _ in 0..3 {
+        fill_links(&mut world, 20);
+        pass(&mut world, MS * 400);
+    }
+    pass(&mut world, SECOND * 2);
+    let before = world.sent_bytes(End::Node(NodeId(1)));
+    world.stop(NodeId(0)).expect("clean");
+    world.ask(0, 1);
+    assert_eq!(
+        world.run(T0 * 3, |world| world.regency_changes() > 0),
+        Ok(true)
+    );
+    assert!(
+        world.sent_bytes(End::Node(NodeId(1))) > before + (16 << 10),
+        "it has probed again"
+    );
+}
+
+#[test]
+fn a_large_call_on_measured_slow_links_leaves_once_and_deposes_nobody() {
+    const BYTES: usize = 200 << 10;
+    for model in MODELS {
+        let mut world = World::new(with_links(lan(model, 4, 64), 250, 4), 1, &Honest, false);
+        let mut client = rogue(&mut world);
+        pass(&mut world, SECOND * 5);
+        world.set_clients_busy(false);
+        pass(&mut world, SECOND * 5);
+        let (leader, nodes) = (world.leader(), world.configuration().nodes());
+        let (sent, changes) = (world.sent_bytes(End::Node(leader)), world.regency_changes());
+        client.send(&mut world, NodeSet::one(leader), false, (1, BYTES));
+        world.ask(0, 20);
+        pass(&mut world, SECOND * 5);
+        let copies = (world.sent_bytes(End::Node(leader)) - sent) / BYTES as u64;
+        assert!(
+            (1..=nodes.len() as u64).contains(&copies),
+            "{model}: {copies}"
+        );
+        assert_eq!(world.regency_changes(), changes, "{model}");
+    }
 }
 
 fn lasts_ten_minutes(scenario: Scenario, slower_than: Duration) {
