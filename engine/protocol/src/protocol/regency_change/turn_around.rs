@@ -18,6 +18,9 @@ const STEPS: u32 = 4;
 /// The longest such step that counts, in intervals. A journal that takes twice as long hangs.
 const STEP_INTERVALS_MAX: u32 = 2;
 const SLOW_INTERVALS: u32 = 8;
+/// The timer allows for a body of at most this length. A leader on slow links keeps its batches much shorter,
+/// and each byte delays the replacement of a dead one.
+const TIMER_BYTES_MAX: usize = 512 << 10;
 
 #[derive(Debug, Default)]
 pub(super) struct TurnAround {
@@ -77,15 +80,13 @@ impl TurnAround {
             .measure(own.trips.quorum.unwrap_or_default(), turn);
     }
 
-    /// How long this node would need to send one largest body and a `backlog`. None without a recent probe.
-    fn sending(&self, backlog: usize, turn: &Turn<'_>) -> Option<Duration> {
-        let body = turn.member.configuration.limits().body_bytes_max as usize;
-        self.probe.time_for(body + backlog, turn.now, turn.member)
-    }
-
     /// The allowance of the timer. It has a bound, because the timer must also find a leader that has died.
     pub fn timer_allowance(&self, step: Duration, turn: &Turn<'_>) -> Duration {
-        let sending = self.sending(0, turn).unwrap_or_default();
+        let body = turn.member.configuration.limits().body_bytes_max as usize;
+        let sending = self
+            .probe
+            .time_for(body.min(TIMER_BYTES_MAX), turn.now, turn.member)
+            .unwrap_or_default();
         allowance(
             step + sending / STEPS,
             Duration::ZERO,
@@ -112,7 +113,9 @@ impl TurnAround {
         let (t0, interval) = (member.t0(), member.interval());
         let oldest = waiting.oldest_told().filter(|_| own.executed.is_some());
         let round_trip = own.trips.quorum.unwrap_or_default();
-        let Some(sending) = self.sending(oldest.map_or(0, |(_, backlog)| backlog), turn) else {
+        let body = member.configuration.limits().body_bytes_max as usize;
+        let bytes = body + oldest.map_or(0, |(_, backlog)| backlog);
+        let Some(sending) = self.probe.time_for(bytes, now, member) else {
             (self.due, self.slow_since) = (None, None);
             return false;
         };
