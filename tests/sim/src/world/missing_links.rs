@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use twostep_engine::types::{NodeId, NodeSet};
 
-use super::World;
+use super::{Observation, World};
 use crate::checkers::Violation;
 use crate::random::Random;
 
@@ -79,6 +79,8 @@ impl World<'_> {
         }
         self.run(pause, |_| false)?;
         let is_served = self.run(self.rest_bound(), |world| world.unresolved() == 0)?;
+        // A lying client may still have calls open, which it has delayed itself.
+        self.observed.retain(|seen| matches!(seen.what, Observation::Committed { client: 0, .. }));
         let mut times = self.take_times();
         self.keeps_observed = keeps;
         self.heal();
