@@ -202,3 +202,16 @@ fn the_admin_repeats_the_newer_of_two_unanswered_changes() {
 fn the_copy_of_a_diverged_learner_is_judged_while_it_executes_again() {
     is_clean_and_reaches(270_102_506, "snapshot installed");
 }
+
+/// A power cut left a part of an old epoch's journal. Then the only snapshot rotted, and the node refused to start.
+#[test]
+#[ignore = "slow"]
+fn a_half_removed_journal_of_an_old_epoch_prevents_no_start() {
+    is_clean_and_reaches(270_310_259, "start with rot");
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_slow_calls_of_a_lying_client_are_not_blamed_on_a_missing_link() {
+    is_clean_and_reaches(270_310_134, "call timed without a link");
+}

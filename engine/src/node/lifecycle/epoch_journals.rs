@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use tracing::warn;
 use twostep_crypto::Identity;
 
 use super::durable::{self, Durable};
@@ -11,6 +12,7 @@ use crate::disk::file_system;
 use crate::disk::folder::DiskFolder;
 use crate::execution::executor::Executor;
 use crate::execution::state_machine::StateMachine;
+use crate::journal::JournalError;
 use crate::message::Birth;
 use crate::node::order::KeptOrder;
 use crate::node::setup::epochs::{BIRTH_FILE, Epochs};
@@ -166,7 +168,17 @@ impl Epochs {
             if epoch > 0 {
                 executor.enter(configuration, None);
             }
-            let durable = open(epoch)?;
+            let durable = match open(epoch) {
+                // The node may have ended while it removed this journal, whose promises no longer matter.
+                Err(JournalError::Missing { path }) => {
+                    warn!(
+                        "{}: missing, so the node needs a snapshot of another learner",
+                        path.display()
+                    );
+                    continue;
+                }
+                opened => opened?,
+            };
             durable.attach(order, configuration);
             let mut manager = durable.snapshot_manager(configuration)?;
             let fitted = options.in_epoch(configuration, memory);

@@ -80,7 +80,8 @@ impl World<'_> {
         self.run(pause, |_| false)?;
         let is_served = self.run(self.rest_bound(), |world| world.unresolved() == 0)?;
         // A lying client may still have calls open, which it has delayed itself.
-        self.observed.retain(|seen| matches!(seen.what, Observation::Committed { client: 0, .. }));
+        self.observed
+            .retain(|seen| matches!(seen.what, Observation::Committed { client: 0, .. }));
         let mut times = self.take_times();
         self.keeps_observed = keeps;
         self.heal();
