@@ -114,6 +114,9 @@ pub fn run(args: &StatusArgs) -> Result<ExitCode> {
         notes.insert(0, overview.lines().join("\n"));
         print_line!("{}", printable(&notes.join("\n\n")));
     }
+    if args.quorum && known.iter().any(|node| asked.div_ceil(2) <= node.f) {
+        print_notice!("--quorum tolerates f faulty nodes only if you name at least 2f+1 nodes");
+    }
     Ok(exit_code(match args.quorum {
         true => is_quorum_sound(&known, asked),
         false => are_all_sound(&known, asked),

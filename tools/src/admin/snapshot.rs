@@ -9,13 +9,14 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use twostep_engine::__private::{Rule, ask_snapshots};
 use twostep_engine::client::Client;
-use twostep_engine::types::NodeSet;
 
 use crate::backup::make_snapshot;
 use crate::connection::Connection;
 use crate::exit::{Failure, Status};
 
 const ASK_EVERY: Duration = Duration::from_millis(50);
+/// Nodes before release 0.4.0 ignore the question, and newer ones answer it at once.
+const SILENCE_MAX: Duration = Duration::from_secs(2);
 
 pub fn run(connection: &Connection, wait: Option<Duration>) -> Result<ExitCode> {
     connection.with_session(async |client, session| {
@@ -51,15 +52,19 @@ async fn wait_for_certificate(
     };
     let mut questions =
         FuturesUnordered::from_iter(learners.iter().map(|it| ask(it, Duration::ZERO)));
-    let (mut reports, mut asked) = (BTreeMap::new(), NodeSet::EMPTY);
+    let (mut reports, patience) = (BTreeMap::new(), wait.unwrap_or(timeout));
     let (began, mut ended_at) = (Instant::now(), None);
-    while let Some((learner, report)) = questions.next().await {
-        asked.insert(learner);
-        reports.extend(report.map(|report| (learner, report)));
+    loop {
+        if let Ok(Some((learner, report))) = tokio::time::timeout(ASK_EVERY, questions.next()).await
+        {
+            reports.extend(report.map(|report| (learner, report)));
+            questions.push(ask(learner, ASK_EVERY));
+        }
+        let waited = began.elapsed();
         if reports.values().filter(|it| it.certified >= decree).count() > epoch.f() {
             return Ok(());
         }
-        if may_be_old && asked == learners && reports.len() < enough && began.elapsed() > timeout {
+        if may_be_old && reports.len() < enough && waited > patience.min(SILENCE_MAX) {
             print_notice!(
                 "the snapshot is ordered, but nodes before release 0.4.0 do not say whether it is certified"
             );
@@ -69,10 +74,9 @@ async fn wait_for_certificate(
         if ended >= enough && ended_at.get_or_insert_with(Instant::now).elapsed() > timeout {
             return Err("the snapshots of the learners differ, or they cannot write them");
         }
-        if ended_at.is_none() && began.elapsed() > wait.unwrap_or(timeout) {
+        if ended_at.is_none() && waited > patience {
             break;
         }
-        questions.push(ask(learner, ASK_EVERY));
     }
     if wait.is_some() {
         return Err("too few learners have written it within --wait");
