@@ -367,7 +367,7 @@ impl Start {
             None
         } else {
             kept_state::resume(
-                epochs,
+                (epochs, clusters),
                 me,
                 options,
                 self.disk_faults.clone(),

@@ -109,6 +109,23 @@ impl Epochs {
         })
     }
 
+    /// Whether the journal of an earlier epoch lacks some of its files, so that [`replay`](Self::replay) skips it.
+    pub(super) fn has_partial_journal(
+        &self,
+        clusters: &[ClusterFile],
+        node: NodeId,
+        options: &NodeOptions,
+    ) -> bool {
+        let folders = self.folders_before(self.since(0).len());
+        folders.iter().zip(clusters).any(|(folder, cluster)| {
+            file_system::exists(&folder.join(durable::JOURNAL_FOLDER))
+                && matches!(
+                    Durable::open(folder, &cluster.configuration, node, options),
+                    Err(JournalError::Missing { .. })
+                )
+        })
+    }
+
     /// Whether this node begins at decree 1: it has been a learner from there on, and has no snapshot.
     pub fn executes_from_start(
         &self,

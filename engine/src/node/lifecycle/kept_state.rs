@@ -15,15 +15,15 @@ use crate::configuration::Configuration;
 use crate::disk::faults::DiskFaultHandle;
 use crate::execution::executor::{Executor, KeptState};
 use crate::execution::state_machine::{StateMachine, StateTrouble, TroubleKind};
-use crate::node::NodeError;
 use crate::node::order::KeptOrder;
 use crate::node::setup::epochs::Epochs;
 use crate::node::setup::tunables::NodeOptions;
+use crate::node::{ClusterFile, NodeError};
 use crate::types::{Decree, NodeId};
 
 /// Opens the journal of the present epoch, and lets the executor resume. None if it has kept nothing that fits.
 pub(crate) fn resume<S: StateMachine>(
-    epochs: &Epochs,
+    (epochs, clusters): (&Epochs, &[ClusterFile]),
     (configuration, node): (&Configuration, NodeId),
     options: &NodeOptions,
     faults: Option<DiskFaultHandle>,
@@ -44,11 +44,15 @@ pub(crate) fn resume<S: StateMachine>(
     let results = durable.journal.checkpoint().map(|signed| signed.results);
     let mut snapshots = durable.snapshot_manager(configuration)?;
     let lacks_snapshot = snapshots.newest_decree().unwrap_or_default() < needed(kept, options);
-    let has_gap = durable.journal.is_pruned() || !epochs.has_earlier_journal();
+    let has_gap = || {
+        durable.journal.is_pruned()
+            || !epochs.has_earlier_journal()
+            || epochs.has_partial_journal(clusters, node, options)
+    };
     // Only an execution makes the notes that the order still lacks.
     let newest = snapshots.newest_decree().unwrap_or(configuration.base());
     let is_behind = lacks_snapshot || (newest..decree).contains(&order.saved());
-    if results != Some(signed) || is_behind && (!has_gap || snapshots.newest().is_some()) {
+    if results != Some(signed) || is_behind && (!has_gap() || snapshots.newest().is_some()) {
         info!(
             "the state on disk, of decree {decree}, does not fit the journal and the snapshots: the node makes it anew"
         );
