@@ -64,7 +64,13 @@ async fn wait_for_certificate(
         if reports.values().filter(|it| it.certified >= decree).count() > epoch.f() {
             return Ok(());
         }
-        if may_be_old && reports.len() < enough && waited > patience.min(SILENCE_MAX) {
+        // More than f answers can still show the certificate.
+        let silence = if reports.len() > epoch.f() {
+            timeout
+        } else {
+            SILENCE_MAX
+        };
+        if may_be_old && reports.len() < enough && waited > silence {
             print_notice!(
                 "the snapshot is ordered, but nodes before release 0.4.0 do not say whether it is certified"
             );
