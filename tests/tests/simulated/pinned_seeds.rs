@@ -215,3 +215,10 @@ fn a_half_removed_journal_of_an_old_epoch_prevents_no_start() {
 fn the_slow_calls_of_a_lying_client_are_not_blamed_on_a_missing_link() {
     is_clean_and_reaches(270_310_134, "call timed without a link");
 }
+
+/// One of three learners died, and another one had skipped a decree with a snapshot.
+#[test]
+#[ignore = "slow"]
+fn one_copy_of_a_decree_of_version_1_is_not_owed_to_a_follower() {
+    is_clean_and_reaches(270_313_016, "writers and leader died");
+}

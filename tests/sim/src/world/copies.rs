@@ -102,12 +102,31 @@ impl World<'_> {
             .map_or(first, |decree| decree + 1)
     }
 
+    /// The newest decree from `first` on that a live learner has skipped, and that no repair can bring back.
+    /// Before protocol version 3, a repair needs f+1 copies (`docs/ordering.md`, "Repair").
+    pub(super) fn last_unprovable_gap(&self, first: u64) -> Option<Decree> {
+        let all = self.holdings(self.live_learners());
+        let is_unprovable = |decree: &u64| {
+            let may_have = all
+                .iter()
+                .filter(|one| one.has(*decree) || *decree >= one.end)
+                .count();
+            may_have < all.len()
+                && may_have <= self.configuration.f()
+                && !self.has_linked_notes(*decree)
+        };
+        (first..=self.decrees().0).rfind(is_unprovable).map(Decree)
+    }
+
     fn is_linked(&self, decree: u64) -> bool {
+        // A learner that has diverged keeps other links.
+        self.corrupted.is_empty() && self.has_linked_notes(decree)
+    }
+
+    fn has_linked_notes(&self, decree: u64) -> bool {
         let mut epochs = self.epochs.clusters.iter();
         let epoch = epochs.rfind(|epoch| epoch.base().0 < decree);
-        // A learner that has diverged keeps other links.
-        self.corrupted.is_empty()
-            && epoch.is_some_and(|it| Rule::LinkedNotes.holds_in(it.version()))
+        epoch.is_some_and(|it| Rule::LinkedNotes.holds_in(it.version()))
     }
 
     /// The newest decree that a live learner should have, and lacks although the others can prove it.
