@@ -203,7 +203,7 @@ fn the_copy_of_a_diverged_learner_is_judged_while_it_executes_again() {
     is_clean_and_reaches(270_102_506, "snapshot installed");
 }
 
-/// A power cut left a part of an old epoch's journal. Then the only snapshot rotted, and the node refused to start.
+/// A power cut leaves a part of an old epoch's journal, and then the only snapshot rots.
 #[test]
 #[ignore = "slow"]
 fn a_half_removed_journal_of_an_old_epoch_prevents_no_start() {
@@ -216,7 +216,7 @@ fn the_slow_calls_of_a_lying_client_are_not_blamed_on_a_missing_link() {
     is_clean_and_reaches(270_310_134, "call timed without a link");
 }
 
-/// One of three learners died, and another one had skipped a decree with a snapshot.
+/// One of three learners dies, and another one has skipped a decree with a snapshot.
 #[test]
 #[ignore = "slow"]
 fn one_copy_of_a_decree_of_version_1_is_not_owed_to_a_follower() {
