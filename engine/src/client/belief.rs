@@ -54,22 +54,42 @@ impl<T: Copy + Ord + Default> Belief<T> {
             return false;
         }
         *reached = number;
-        // The quadratic search over a few nodes is cheap, and rare.
-        let has_quorum = |number: T| {
-            let reached = |node: &NodeId| self.reached[usize::from(node.0)] >= number;
+        let believed = self.with_quorum();
+        let moved = believed > self.believed;
+        self.raise(believed);
+        moved
+    }
+
+    /// Takes a number that may be below the replica's earlier ones, as after the loss of its disk. The belief
+    /// falls only if none of the `linked` replicas supports it, so liars cannot move it back and forth.
+    /// Returns whether it fell.
+    pub(super) fn retract(&mut self, from: NodeId, number: T, linked: NodeSet) -> bool {
+        let Some(reached) = self.reached.get_mut(usize::from(from.0)) else {
+            return false;
+        };
+        *reached = number.min(*reached);
+        let believed = self.believed;
+        let supports = |node: NodeId| self.reached.get(usize::from(node.0)) >= Some(&believed);
+        if number >= believed || linked.iter().any(supports) {
+            return false;
+        }
+        // The other replicas tell their numbers again when their links return.
+        for reached in self.reached.iter_mut().filter(|one| **one >= believed) {
+            *reached = T::default();
+        }
+        self.believed = self.with_quorum();
+        true
+    }
+
+    /// The quadratic search over a few nodes is cheap, and rare.
+    fn with_quorum(&self) -> T {
+        let has_quorum = |number: &T| {
+            let reached = |node: &NodeId| self.reached[usize::from(node.0)] >= *number;
             let enough = |class: &NodeSet| class.iter().filter(reached).count() >= self.quorum;
             self.classes.iter().any(enough)
         };
-        let believed = self
-            .reached
-            .iter()
-            .copied()
-            .filter(|number| has_quorum(*number))
-            .max()
-            .unwrap_or(self.believed);
-        let moved = believed > self.believed;
-        self.believed = believed;
-        moved
+        let numbers = self.reached.iter().copied();
+        numbers.filter(has_quorum).max().unwrap_or_default()
     }
 }
 
@@ -103,12 +123,24 @@ mod tests {
         assert!(belief.update(NodeId(1), Regency(3)));
         // The second largest, not the liar's.
         assert_eq!(belief.get(), Regency(3));
-        // A belief never falls.
+        // A late reply does not lower it.
         assert!(!belief.update(NodeId(1), Regency(2)));
         assert!(!belief.update(NodeId(2), Regency(3)), "nothing new");
         assert!(belief.update(NodeId(2), Regency(4)));
         assert_eq!(belief.get(), Regency(4));
         assert!(!belief.update(NodeId(6), Regency(9)), "not a member");
+    }
+
+    #[test]
+    fn the_belief_falls_once_no_linked_replica_supports_it() {
+        let mut belief = Belief::new(5, [nodes(0..5), nodes(0..5)], 1);
+        for (node, regency) in [(0, 5), (1, 1), (4, 5)] {
+            belief.update(NodeId(node), Regency(regency));
+        }
+        assert!(!belief.retract(NodeId(0), Regency(1), nodes(0..5)));
+        assert!(belief.retract(NodeId(0), Regency(1), nodes(0..4)));
+        assert_eq!(belief.get(), Regency(1));
+        assert!(belief.update(NodeId(4), Regency(5)), "its link is back");
     }
 
     #[test]

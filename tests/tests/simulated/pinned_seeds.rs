@@ -222,3 +222,10 @@ fn the_slow_calls_of_a_lying_client_are_not_blamed_on_a_missing_link() {
 fn one_copy_of_a_decree_of_version_1_is_not_owed_to_a_follower() {
     is_clean_and_reaches(270_313_016, "writers and leader died");
 }
+
+/// Only a client hears of a regency before the node that has claimed it loses its disk.
+#[test]
+#[ignore = "slow"]
+fn a_client_gives_up_a_regency_that_no_node_remembers() {
+    is_clean_and_reaches(270_314_519, "call timed without a link");
+}

@@ -60,6 +60,9 @@ impl ClientCore {
                 self.newest.update(from, status.learned);
                 self.dates.on_clock(from, status.clock, now);
                 self.on_regency(now, from, status.regency);
+                if self.belief.retract(from, status.regency, self.links) {
+                    self.on_new_leader(now);
+                }
             }
             Message::Busy {
                 retry_after_ms: TOO_EARLY,
@@ -123,9 +126,12 @@ impl ClientCore {
     }
 
     fn on_regency(&mut self, now: Time, from: NodeId, regency: Regency) {
-        if !self.belief.update(from, regency) {
-            return;
+        if self.belief.update(from, regency) {
+            self.on_new_leader(now);
         }
+    }
+
+    fn on_new_leader(&mut self, now: Time) {
         // The new leader has none of the old one's bundles, and the old one's wishes are void.
         self.pacer.on_new_leader();
         self.retry_time.forget();
