@@ -36,18 +36,19 @@ class Entry:
 
 def violations(plan: Plan, history: History) -> Iterator[Violation]:
     mempools = Mempools(plan)
-    origins: dict[tuple[int, str], int] = {}
+    first_calls: dict[tuple[int, str], int] = {}
     for position, event in enumerate(history.events):
         match event:
             # Equal gifts cannot be told apart.
             case Checked(tx=tx) if "gift" not in parse(tx).words:
                 yield from mempools.on_check(event, position)
-            case Prepared(node, height):
-                # Other learners may repeat the maker's call to check its additions.
-                if origins.setdefault((height, event.time_and_proposer), node) == node:
+            case Prepared(_, height):
+                # Without a genesis file, each learner repeats the maker's call to check its additions.
+                first = first_calls.setdefault((height, event.time_and_proposer), position)
+                if plan.has_genesis or first == position:
                     yield from mempools.on_offer(event)
-            case Processed(_, height, txs, is_accepted=False):
-                mempools.on_rejection(height, txs)
+            case Processed(_, _, txs, is_accepted=False):
+                mempools.on_rejection(txs)
             case Committed(node, height):
                 mempools.on_commit(node, history.blocks[height].txs)
             case Stopped(node):
@@ -64,7 +65,6 @@ class Mempools:
         self.pools: list[dict[bytes, Entry]] = [{} for _ in NODES]
         self.entries: list[tuple[bytes, Entry]] = []
         self.last_rechecked = [0 for _ in NODES]
-        self.rejected_heights: set[int] = set()
 
     def on_check(self, check: Checked, position: int) -> Iterator[Violation]:
         pool = self.pools[check.node]
@@ -81,8 +81,7 @@ class Mempools:
         if check.code:
             del pool[check.tx]
 
-    def on_rejection(self, height: int, txs: list[bytes]) -> None:
-        self.rejected_heights.add(height)
+    def on_rejection(self, txs: list[bytes]) -> None:
         for pool in self.pools:
             for tx in pool.keys() & txs:
                 pool[tx].was_rejected = True
@@ -108,8 +107,8 @@ class Mempools:
         for tx in left:
             if pool[tx].arrival < max(arrivals, default=0) and not self.may_skip(tx):
                 pool[tx].skipped_by = pool[tx].skipped_by or offer
-        # A maker may try a smaller block after one that the others did not sign.
-        if offer.height in self.rejected_heights or any(map(self.may_skip, pool)):
+        # A maker tries smaller blocks to find the transaction that the others lack.
+        if any(map(self.may_skip, pool)):
             return
         if left and pool[left[0]].outlived_commit and not pool[left[0]].skipped_by:
             longer = [*offer.offered, left[0]]
