@@ -138,6 +138,13 @@ groups:
         annotations:
           summary: "The work `{{ $labels.work }}` does not advance at {{ $labels.instance }}."
           runbook: docs/runbook.md#order-stalled
+      - alert: TwostepChainStalled
+        expr: twostep_stalled_seconds{work="blocks"} > 0
+        for: 15s
+        labels: {severity: critical}
+        annotations:
+          summary: "An ABCI block is due at {{ $labels.instance }}, and none comes."
+          runbook: docs/runbook.md#the-chain-stands-still
       - alert: TwostepSnapshotsStalled
         expr: twostep_stalled_seconds{work=~"snapshot_.*"} > 0
         for: 1m

@@ -22,6 +22,7 @@ use twostep_engine::__private::{BearerToken, missing_links};
 use twostep_engine::Decree;
 use twostep_engine::client::SessionPool;
 
+use crate::chain_health::{ChainHealth, STANDS_STILL};
 use crate::exchange::Exchange;
 use crate::http_server::{Handler, serve_until};
 use crate::order::metrics::Metrics;
@@ -37,6 +38,8 @@ const OTHER_ROUTE: &str = "other";
 pub struct HttpService {
     token: Option<BearerToken>,
     cluster: watch::Sender<Cluster>,
+    /// None unless the cluster is known to make blocks.
+    pub(crate) chain: watch::Sender<Option<ChainHealth>>,
     metrics: Arc<Metrics>,
     is_ending: watch::Sender<bool>,
 }
@@ -55,6 +58,7 @@ impl HttpService {
         Arc::new(HttpService {
             token,
             cluster: watch::Sender::new(Cluster::Sought),
+            chain: watch::Sender::new(None),
             metrics: Arc::default(),
             is_ending: watch::Sender::new(false),
         })
@@ -218,11 +222,18 @@ impl Handler for Front {
 }
 
 async fn readiness(State(service): State<Arc<HttpService>>) -> Result<&'static str, Problem> {
-    service
-        .newest()
-        .await
-        .map(|_| "ready\n")
-        .ok_or_else(Problem::cut_off)
+    service.newest().await.ok_or_else(Problem::cut_off)?;
+    if service
+        .chain
+        .borrow()
+        .is_some_and(|chain| !chain.is_healthy)
+    {
+        return Err(Problem(
+            StatusCode::SERVICE_UNAVAILABLE,
+            STANDS_STILL.to_owned(),
+        ));
+    }
+    Ok("ready\n")
 }
 
 async fn figures(State(service): State<Arc<HttpService>>) -> impl IntoResponse {
@@ -230,7 +241,10 @@ async fn figures(State(service): State<Arc<HttpService>>) -> impl IntoResponse {
         Some(order) => Some(missing_links(order.sessions.client()).await.len()),
         None => None,
     };
-    let text = service.metrics.to_text(service.newest().await, missing);
+    let newest = service.newest().await;
+    let text = service
+        .metrics
+        .to_text(newest, missing, *service.chain.borrow());
     ([(CONTENT_TYPE, Metrics::CONTENT_TYPE)], text)
 }
 

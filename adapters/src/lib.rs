@@ -20,11 +20,15 @@ pub mod __private {
     pub use crate::http_service::HttpService;
     #[cfg(feature = "order")]
     pub use crate::order::position_events::PositionEvents;
+    #[cfg(feature = "http")]
+    pub use crate::rpc::health::watch_chain;
 }
 #[cfg(feature = "abci")]
 pub mod abci;
 #[cfg(any(feature = "order", feature = "redis"))]
 pub mod budget;
+#[cfg(feature = "order")]
+mod chain_health;
 #[cfg(feature = "order")]
 mod exchange;
 #[cfg(feature = "order")]

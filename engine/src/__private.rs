@@ -20,6 +20,7 @@ pub use crate::mirror::saving::Saving;
 use crate::node::backup::{Backup, BackupError};
 pub use crate::node::lifecycle::heritage::Heritage;
 pub use crate::node::links::own_name::loopback_warning;
+pub use crate::node::observe::chain_progress::ChainProgress;
 pub use crate::node::observe::safe_to_stop::{needs_earlier_status, why_unsafe_to_stop};
 pub use crate::node::observe::space::SpaceStatus;
 pub use crate::node::observe::storage::StorageStatus;
@@ -147,6 +148,18 @@ pub async fn ask_snapshots(client: &Client, learner: NodeId) -> Option<SnapshotR
 /// The proposers and learners to which the client has no link, with the reasons.
 pub async fn missing_links(client: &Client) -> Vec<(NodeId, String)> {
     client.missing_links().await.unwrap_or_default()
+}
+
+/// [`Client::ask_directly`], but None if the learner surely has not got the question.
+pub async fn ask_directly_if_linked(
+    client: &Client,
+    node: NodeId,
+    question: &[u8],
+) -> Option<Result<Vec<u8>, crate::client::DirectError>> {
+    match client.exchange(node, question).await {
+        Ok(answer) => Some(Ok(answer)),
+        Err(error) => error.map(Err),
+    }
 }
 
 /// Tells a learner that the client has no link to `node`.

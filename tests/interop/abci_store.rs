@@ -4,6 +4,7 @@
 //! | transaction | effect |
 //! |---|---|
 //! | `fatal` | ends the process |
+//! | `held=1` | holds FinalizeBlock up while the folder of the process has the file `held` |
 //! | `omit` | is left out by PrepareProposal |
 //! | `poison` | ends the process in ProcessProposal |
 //! | `reject` | makes ProcessProposal reject the block |
@@ -15,7 +16,9 @@ use std::collections::BTreeMap;
 use std::error::Error;
 use std::io::{self, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
+use std::path::Path;
 use std::sync::Mutex;
+use std::time::Duration;
 use std::{env, process, thread};
 
 use prost::Message;
@@ -85,7 +88,12 @@ impl Store {
                 let error = "upgrade needed".to_owned();
                 Answer::Exception(abci::ResponseException { error })
             }
-            Ask::FinalizeBlock(block) => Answer::FinalizeBlock(self.finalize(block)),
+            Ask::FinalizeBlock(block) => {
+                while block.txs.iter().any(|tx| tx == "held=1") && Path::new("held").exists() {
+                    thread::sleep(Duration::from_millis(10));
+                }
+                Answer::FinalizeBlock(self.finalize(block))
+            }
             Ask::Commit(_) => {
                 self.commit();
                 Answer::Commit(Default::default())
@@ -201,7 +209,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         .parse()?;
     let store = &Mutex::new(Store {
         divergence: format!("diverge={}", process::id()).into(),
-        is_upgraded: std::path::Path::new("upgraded").exists(),
+        is_upgraded: Path::new("upgraded").exists(),
         ..Store::default()
     });
     let listener = TcpListener::bind(("127.0.0.1", port))?;

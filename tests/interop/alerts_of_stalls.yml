@@ -10,6 +10,7 @@ tests:
       - {series: 'twostep_stalled_seconds{work="repair"}', values: 0x10 60+60x10}
       - {series: 'twostep_stalled_seconds{work="retention"}', values: 0x10 60+60x10}
       - {series: 'twostep_stalled_seconds{work="scrub"}', values: 0x10 60+60x10}
+      - {series: 'twostep_stalled_seconds{work="blocks"}', values: 0x10 60+60x10}
       - {series: twostep_gateway_missing_links, values: 0x10 1x10}
       - {series: 'twostep_peer_unlinked_gateways{peer="0", instance="liar"}', values: 1x20}
       - {series: 'twostep_peer_unlinked_gateways{peer="0", instance="b"}', values: 0x10 1x10}
@@ -25,3 +26,4 @@ tests:
           - {labels: '{alertname="TwostepSnapshotsStalled"}', value: 2}
           - {labels: '{alertname="TwostepUpkeepStalled"}', value: 3}
           - {labels: '{alertname="TwostepGatewayLacksLink"}', value: 2}
+          - {labels: '{alertname="TwostepChainStalled"}', value: 1}

@@ -267,6 +267,19 @@ class Failures(unittest.TestCase):
             cluster.processes["node-0"].terminate()
             cluster.processes["node-0"].wait(10)
 
+    def test_a_node_that_is_stopped_in_a_block_commits_it_first(self):
+        with AbciCluster("abci-store PORT") as cluster:
+            cluster.wait_equal(range(4))
+            (cluster.path / "app-3/held").touch()
+            cluster.commit("held=1")
+            eventually("it is in a block", lambda: "has not answered" in cluster.status(3).get("error", ""))
+            cluster.processes["node-3"].terminate()
+            eventually("it waits", lambda: "ends once the application has committed" in cluster.log("node-3"))
+            (cluster.path / "app-3/held").unlink()
+            self.assertEqual(cluster.processes["node-3"].wait(PATIENCE_S), 0)
+            cluster.start_node(3)
+            cluster.wait_equal(range(4))
+
 
 class Makers(unittest.TestCase):
     def test_followers_get_each_transaction_of_the_chain_once_and_nothing_else(self):
@@ -316,6 +329,31 @@ class Makers(unittest.TestCase):
             cluster.wait_ready()
             self.assertEqual((cluster.rpc("health"), cluster.commit("deposit ann 1")["code"]), ({}, 0))
 
+    def test_a_chain_that_stands_says_so_everywhere_until_the_runbook_is_followed(self):
+        with AbciCluster("abci-store PORT") as cluster:
+            cluster.commit("first=1")
+            cluster.wait_ready()
+            cluster.rpc("broadcast_tx_sync", tx="reject")
+            probes = [(cluster.http_port, "/readyz"), (cluster.http_port, "/health")]
+            probes += [(cluster.ops_port + node, "/readyz") for node in range(4)]
+            eventually("all probes fail", lambda: all(get(*probe)[0] == 503 and "stands still" in get(*probe)[1] for probe in probes))
+            self.assertRaisesRegex(AssertionError, "chain stands still", cluster.run, "twostep status --dir .")
+            self.assertIn("no new block: ProcessProposal rejects", "".join(cluster.log(f"node-{node}") for node in range(4)))
+            synced = cluster.rpc("status")["sync_info"]
+            self.assertTrue(synced["catching_up"])
+            metrics = get(cluster.ops_port, "/metrics")[1] + get(cluster.http_port, "/metrics")[1]
+            figures = {name: float(value) for name, value in re.findall(r"^twostep_(\S+) (\S+)$", metrics, re.MULTILINE)}
+            height = int(synced["latest_block_height"])
+            names = "chain_height", "gateway_chain_height", "mempool_transactions", "mempool_bytes", "ready", "gateway_ready"
+            self.assertEqual([figures[name] for name in names], [height, height, 1, len("reject"), 0, 0])
+            self.assertGreater(figures['stalled_seconds{work="blocks"}'], 0)
+            for node in range(4):
+                cluster.terminate(f"node-{node}")
+                cluster.start_node(node)
+                cluster.wait_ready([node])
+            eventually("all probes pass", lambda: all(get(*probe)[0] == 200 for probe in probes))
+            self.assertEqual(cluster.commit("last=1")["code"], 0)
+
     def test_another_learner_makes_the_blocks_whichever_one_is_frozen(self):
         with AbciCluster("abci-store PORT") as cluster:
             for name in "app-0", "node-1", "node-2", "app-3", "node-0":
@@ -325,15 +363,13 @@ class Makers(unittest.TestCase):
                 cluster.processes[name].send_signal(signal.SIGCONT)
             cluster.wait_equal(range(4))
 
-    def test_a_transaction_that_spoils_each_proposal_holds_up_no_other(self):
+    def test_a_transaction_that_is_left_out_or_ends_the_applications_holds_up_no_other(self):
         key = {"type": "tendermint/PubKeyEd25519", "value": base64.b64encode(bytes(32)).decode()}
         genesis = {"chain_id": "demo-1", "genesis_time": "2026-01-01T00:00:00Z", "validators": [{"pub_key": key, "power": "1"}]}
         with AbciCluster("abci-store PORT", genesis=genesis) as cluster:
             cluster.commit("first=1")
-            for tx in "omit", "reject":
-                cluster.rpc("broadcast_tx_sync", tx=tx)
+            cluster.rpc("broadcast_tx_sync", tx="omit")
             cluster.put(range(20))
-            eventually("it is dropped", lambda: all("drops the transaction" in cluster.log(f"node-{node}") for node in range(4)))
             for name in "app-0", "app-1":
                 cluster.processes[name].send_signal(signal.SIGSTOP)
             for tx in "one=1", "poison", "two=2":

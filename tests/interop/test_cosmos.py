@@ -171,7 +171,7 @@ class KvStore(unittest.TestCase):
             eventually("it listens", lambda: get(port, "/health")[0])
 
             def send(n):
-                return json.loads(get([port, chain.http_port][n % 2], f"/broadcast_tx_commit?tx=%22k{n}:{n}%22")[1])
+                return json.loads(get([port, chain.http_port][n % 2], f"/broadcast_tx_commit?tx=%22k{n}={n}%22")[1])
 
             with ThreadPoolExecutor(16) as pool:
                 heights = [int(answer["result"]["height"]) for answer in pool.map(send, range(200))]

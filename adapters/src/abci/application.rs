@@ -284,6 +284,9 @@ impl Application {
     }
 
     pub fn finalize(&mut self, shared: &Shared, block: &Block) -> Result<Finalized, AbciError> {
+        if self.consensus.has_delayed_end() {
+            return Err(AbciError::Interrupted);
+        }
         let request = requests::finalize_block(&shared.options.genesis, block);
         let sent = request.txs.len();
         if let Some(unfinished) = &shared.unfinished {

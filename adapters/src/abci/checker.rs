@@ -90,12 +90,13 @@ impl Checker {
     ) -> Result<Vec<Verdict>, AbciError> {
         self.recheck(mempool)?;
         let mut locked = lock(mempool);
-        let first = locked.entries().len();
         let admit = |(nonce, tx): (u64, Bytes)| {
             let key = (tx_hash(&tx), if self.has_genesis_file { 0 } else { nonce });
             locked.admit(key, &tx, (self.bytes_max, floor), since)
         };
         let admissions: Vec<_> = txs.into_iter().map(admit).collect();
+        let new = admissions.iter().filter(|one| **one == Admission::New);
+        let first = locked.entries().len() - new.count();
         drop(locked);
         let checked = self.check(mempool, first, CheckTxType::New);
         let mut checked = checked

@@ -12,6 +12,7 @@ use prost::bytes::{Buf, Bytes, BytesMut};
 use rustix::net::sockopt::{self, Timeout};
 use rustix::net::{RecvFlags, recv};
 use tendermint_proto::v0_38::abci::{Request, RequestFlush, Response, request, response};
+use tracing::warn;
 use twostep_engine::node::Stall;
 
 use super::error::{AbciError, OptionsError};
@@ -23,6 +24,8 @@ const VARINT_BYTES_MAX: usize = 10;
 pub const POLL_EVERY: Duration = Duration::from_millis(100);
 /// After this time the status says that the node waits.
 const SLOW_AFTER: Duration = Duration::from_secs(1);
+/// A node that ends waits this long for the application to finish its block.
+const FINISHES_WITHIN: Duration = Duration::from_secs(60);
 /// The time between two TCP keep-alive probes.
 const PROBE_EVERY: Duration = Duration::from_secs(10);
 
@@ -63,6 +66,10 @@ pub struct Connection {
     is_quiet: bool,
     /// The application's port, if that is one of this machine.
     pub local_port: Option<u16>,
+    /// Whether the present request is FinalizeBlock or Commit.
+    is_in_block: bool,
+    /// Since then the end of the node waits for a block.
+    delays_end_since: Option<Instant>,
 }
 
 impl Connection {
@@ -97,6 +104,8 @@ impl Connection {
             patience,
             is_quiet: false,
             local_port,
+            is_in_block: false,
+            delays_end_since: None,
         })
     }
 
@@ -115,6 +124,10 @@ impl Connection {
             &mut [0],
             RecvFlags::PEEK | RecvFlags::DONTWAIT,
         ) == Err(rustix::io::Errno::AGAIN)
+    }
+
+    pub fn has_delayed_end(&self) -> bool {
+        self.delays_end_since.is_some()
     }
 
     pub fn exchange(&mut self, request: request::Value) -> Result<response::Value, AbciError> {
@@ -136,6 +149,10 @@ impl Connection {
         requests: Vec<request::Value>,
         read: impl Fn(Bytes) -> Result<T, AbciError>,
     ) -> Result<Vec<T>, AbciError> {
+        self.is_in_block = matches!(
+            requests[..],
+            [request::Value::FinalizeBlock(_) | request::Value::Commit(_)]
+        );
         let (count, mut frames) = (requests.len(), Vec::new());
         for value in requests
             .into_iter()
@@ -183,11 +200,22 @@ impl Connection {
         }
     }
 
+    /// An application that holds half of a block would need a restart.
+    fn delays_end(&mut self) -> bool {
+        let begin = || {
+            let seconds = FINISHES_WITHIN.as_secs();
+            warn!("the node ends once the application has committed its block, or in {seconds} s");
+            Instant::now()
+        };
+        self.is_in_block
+            && self.delays_end_since.get_or_insert_with(begin).elapsed() < FINISHES_WITHIN
+    }
+
     /// How many bytes a read or write moved, if the node may go on waiting.
-    fn progress(&self, moved: io::Result<usize>, begun: Instant) -> Result<usize, AbciError> {
+    fn progress(&mut self, moved: io::Result<usize>, begun: Instant) -> Result<usize, AbciError> {
         let waited = begun.elapsed();
         if waited > SLOW_AFTER {
-            if self.stall.is_interrupted() {
+            if self.stall.is_interrupted() && !self.delays_end() {
                 return Err(AbciError::Interrupted);
             }
             if !self.is_quiet {

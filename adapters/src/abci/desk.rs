@@ -1,6 +1,6 @@
 //! Where direct questions wait: for a height, and then for a thread. None waits for the execution loop.
 
-use std::sync::mpsc::SyncSender;
+use std::sync::mpsc::{SyncSender, TrySendError};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -8,7 +8,7 @@ use twostep_engine::NodeId;
 use twostep_engine::execution::responder::Reply;
 
 use super::block::{Header, Outcome};
-use super::direct::{Ask, Topic};
+use super::direct::{Ask, Topic, encode};
 use super::locks::lock;
 
 /// A question waits this long for the height that it needs.
@@ -26,6 +26,17 @@ pub struct Job {
     pub node: Option<Arc<NodeId>>,
     pub asked_at: Instant,
     pub reply: Reply,
+}
+
+impl Job {
+    /// A client also hears "busy" if an answer is lost. So a gateway needs a refusal to know that this
+    /// learner does not hold its transactions.
+    fn refuse(self) {
+        if matches!(self.ask.topic, Topic::Submit(_)) {
+            self.reply
+                .send(encode(&Err::<(), _>("the learners are busy, or lag")));
+        }
+    }
 }
 
 /// None wakes a thread.
@@ -104,7 +115,9 @@ impl Desk {
     pub fn take(&self, mut job: Job) {
         job.ask.floor = job.ask.floor.max(0);
         let (served, parked) = &mut *lock(&self.state);
-        parked.retain(|one| one.asked_at.elapsed() < FLOOR_WITHIN);
+        parked
+            .extract_if(.., |one| one.asked_at.elapsed() >= FLOOR_WITHIN)
+            .for_each(Job::refuse);
         let behind = job.ask.floor.saturating_sub(served.header.height);
         if behind <= 0 {
             return self.pass_on(job);
@@ -113,6 +126,8 @@ impl Desk {
         let has_room = is_small(&job.ask.topic) || large.count() < LARGE_MAX;
         if behind <= BEHIND_MAX && has_room && parked.len() < PARKED_MAX {
             parked.push(job);
+        } else {
+            job.refuse();
         }
     }
 
@@ -127,7 +142,9 @@ impl Desk {
             ref topic if is_small(topic) => &queues.store,
             _ => &queues.mempool,
         };
-        let _ = queue.try_send(Some(job));
+        if let Err(TrySendError::Full(Some(job))) = queue.try_send(Some(job)) {
+            job.refuse();
+        }
     }
 
     /// Lets another thread store and commit the newest block. False if there is no such thread.

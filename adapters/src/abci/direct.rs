@@ -43,7 +43,8 @@ pub enum Topic {
     /// The block of this height, and its `ResponseFinalizeBlock`.
     Block(i64),
     Response(i64),
-    /// [`Tip`]. This topic and those below are of protocol version 3.
+    /// [`Tip`], and since release 0.4.0 whether the next block is long overdue.
+    /// This topic and those below are of protocol version 3.
     Tip,
     /// `ChainStatus`, whose latest block is that of the floor.
     Status,

@@ -3,25 +3,22 @@
 //! ```text
 //! usual    a batch          envelope | an empty operation for each owed transaction | the transactions
 //! large    one operation    envelope, which holds the transactions
+//! delivery a batch          a mark | empty operations
 //! ```
 //!
 //! Each operation that followers get needs a request of its own, and a batch must fit into one
-//! request. So the transactions of a large block are *owed*: they take the empty places in the next batch.
+//! request. So the transactions of a large block are *owed*: they take the empty places in the next batches.
+//! A large block has no such places. So deliveries precede it if transactions are owed, from protocol version 4 on.
 
 use prost::Message;
 use prost::bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use twostep_crypto::{Identity, NodeId};
-use twostep_engine::__private::BatchHead;
 
-use super::proposal::{Acceptance, Making, Origin, PREFIX, Proposal, Signers};
+use super::proposal::{Acceptance, Making, PREFIX, Proposal, Signers};
 
-/// What an envelope takes beside origins and signatures, and what it takes for each signature. Upper bounds.
-const HEAD_BYTES: usize = 256;
-const SIGNATURE_BYTES: usize = 72;
-/// What an origin takes without the hash of an original, at most.
-const ORIGIN_BYTES: usize = 13;
-const ORIGINAL_BYTES: usize = 34;
+/// The first operation of a delivery.
+pub const DELIVERY: &[u8] = b"\xff\x00twostep delivery\x00\xff";
 
 /// A learner has the results that a block names, and its application accepts the block.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -76,7 +73,7 @@ pub fn operations(mut proposal: Proposal, mut approvals: Vec<Approval>) -> Vec<B
         approvals,
     };
     let envelope = postcard::to_extend(&envelope, PREFIX.to_vec()).expect("memory takes it");
-    let places = (0..owed).map(|_| Bytes::new());
+    let places = (0..if is_large { 0 } else { owed }).map(|_| Bytes::new());
     let all = [envelope.into()].into_iter().chain(places);
     all.chain(txs).collect()
 }
@@ -90,10 +87,10 @@ pub fn open(signers: &Signers, operations: &[&[u8]]) -> Option<Proposal> {
     } = postcard::from_bytes(first.strip_prefix(PREFIX)?).ok()?;
     let mut proposal = Proposal::decode(proposal).ok()?;
     let making = proposal.making.as_ref()?;
-    let txs = rest.get(making.owed as usize..)?;
     if !making.is_large {
+        let txs = rest.get(making.owed as usize..)?;
         proposal.txs = txs.iter().map(|tx| Bytes::copy_from_slice(tx)).collect();
-    } else if !txs.is_empty() {
+    } else if !rest.is_empty() {
         return None;
     }
     let hash = proposal.hash();
@@ -104,77 +101,23 @@ pub fn open(signers: &Signers, operations: &[&[u8]]) -> Option<Proposal> {
     is_signed.then_some(proposal)
 }
 
-/// What a batch can hold beside its envelope.
-#[derive(Clone, Copy, Debug)]
-pub struct Room {
-    bytes: usize,
-    places: usize,
-    /// What a transaction takes beside its bytes.
-    each: usize,
-}
-
-impl Room {
-    pub fn of(signers: &Signers, owed: u32) -> Room {
-        let configuration = &signers.configuration;
-        let envelope = HEAD_BYTES + SIGNATURE_BYTES * configuration.learners().len();
-        let taken = BatchHead::BYTES_MAX + envelope + BatchHead::MEMBER_BYTES * (1 + owed as usize);
-        let bytes = (configuration.limits().request_bytes_max as usize).saturating_sub(taken);
-        let places = (BatchHead::MEMBERS_MAX - 1).saturating_sub(owed as usize);
-        Room {
-            bytes,
-            places: places.min(bytes / BatchHead::MEMBER_BYTES),
-            each: BatchHead::MEMBER_BYTES + ORIGIN_BYTES,
-        }
-    }
-
-    fn for_origins(self, origins: &[Origin]) -> Room {
-        let is_rewritten = origins.iter().any(|one| !one.original.is_empty());
-        Room {
-            each: self.each + usize::from(is_rewritten) * ORIGINAL_BYTES,
-            ..self
-        }
-    }
-
-    /// How many of the first transactions fit.
-    pub fn fitting<'a>(self, txs: impl IntoIterator<Item = &'a Bytes>) -> usize {
-        let mut bytes = 0;
-        let fits = |tx: &&Bytes| {
-            bytes += tx.len() + self.each;
-            bytes <= self.bytes
-        };
-        txs.into_iter().take(self.places).take_while(fits).count()
-    }
-
-    /// The most transactions of a large block.
-    pub fn places(self) -> usize {
-        self.places
-    }
-
-    /// Whether this proposal can be ordered, and followers can get its transactions.
-    pub fn takes(self, proposal: &Proposal) -> bool {
-        let (txs, making) = (&proposal.txs, proposal.making.clone().unwrap_or_default());
-        if making.is_large {
-            return making.owed == 0 && txs.len() <= self.places;
-        }
-        self.for_origins(&proposal.origins).fitting(txs) == txs.len()
-    }
-
-    /// Makes a proposal that exceeds the batch a large one, and drops what even that cannot have.
-    pub fn trim(self, proposal: &mut Proposal) {
-        let mut count = self.for_origins(&proposal.origins).fitting(&proposal.txs);
-        if let Some(making) = proposal.making.as_mut().filter(|making| making.owed == 0)
-            && count < proposal.txs.len()
-        {
-            (making.is_large, count) = (true, self.places);
-        }
-        proposal.txs.truncate(count);
-        proposal.origins.truncate(count);
-    }
+/// Batches with a place for each owed transaction, and at most `places_max` in each.
+pub fn deliveries(owed: u32, places_max: usize) -> impl Iterator<Item = Vec<Bytes>> {
+    let (owed, places_max) = (owed as usize, places_max.max(1));
+    (0..owed).step_by(places_max).map(move |first| {
+        let mut operations = vec![Bytes::new(); 1 + places_max.min(owed - first)];
+        operations[0] = Bytes::from_static(DELIVERY);
+        operations
+    })
 }
 
 #[cfg(test)]
 mod tests {
+    use twostep_engine::__private::BatchHead;
+
+    use super::super::proposal::Origin;
     use super::super::proposal::tests::{nodes, signers};
+    use super::super::room::Room;
     use super::*;
 
     fn proposal(txs: Vec<Bytes>, is_large: bool, owed: u32) -> Proposal {
@@ -209,7 +152,7 @@ mod tests {
     #[test]
     fn a_block_needs_three_of_four_learners_and_two_that_vouch() {
         let txs = vec![Bytes::from("a"), Bytes::from("b")];
-        for proposal in [proposal(txs.clone(), false, 2), proposal(txs, true, 0)] {
+        for proposal in [proposal(txs.clone(), false, 2), proposal(txs, true, 2)] {
             let sound = approved(&proposal, &[(3, true), (0, false), (1, true)]);
             assert_eq!(opened(&sound).as_ref(), Some(&proposal));
             for by in [
@@ -224,32 +167,40 @@ mod tests {
         }
     }
 
+    fn is_a_batch(operations: &[Bytes]) -> bool {
+        let members = operations
+            .iter()
+            .map(|one| one.len() + BatchHead::MEMBER_BYTES);
+        BatchHead::BYTES_MAX + members.sum::<usize>() <= 256 << 10
+            && operations.len() <= BatchHead::MEMBERS_MAX
+    }
+
     #[test]
     fn what_has_room_fits_a_request() {
-        let signers = signers(0);
         let all = [0, 1, 2, 3].map(|node| (node, true));
         for (length, owed) in [(1, 1), (1, 9000), (250, 100), (130_000, 1)] {
-            let (txs, room) = (
-                vec![Bytes::from(vec![7; length]); 20_000],
-                Room::of(&signers, owed),
-            );
+            let mut txs = vec![Bytes::from(vec![7; length]); 20_000];
+            let (room, counts) = (Room::of(&signers(0), owed), Vec::from_iter(1..txs.len()));
+            txs.truncate(counts.partition_point(|count| room.fits(&txs[..*count])));
             let origin = Origin {
                 nonce: u64::MAX,
-                original: vec![1; 32].into(),
+                original: Bytes::new(),
             };
-            let mut proposal = Proposal {
+            let proposal = Proposal {
                 origins: vec![origin; txs.len()],
                 ..proposal(txs, false, owed)
             };
-            assert!(!room.takes(&proposal));
-            room.trim(&mut proposal);
             assert!(room.takes(&proposal) && !proposal.txs.is_empty());
-            let operations = approved(&proposal, &all);
-            let members = operations
-                .iter()
-                .map(|one| one.len() + BatchHead::MEMBER_BYTES);
-            assert!(BatchHead::BYTES_MAX + members.sum::<usize>() <= 256 << 10);
-            assert!(operations.len() <= BatchHead::MEMBERS_MAX);
+            assert!(is_a_batch(&approved(&proposal, &all)));
+        }
+    }
+
+    #[test]
+    fn deliveries_fit_requests_and_have_a_place_for_each_owed_transaction() {
+        for owed in [0, 1, 9999, 10_000, 25_000] {
+            let all = Vec::from_iter(deliveries(owed, Room::of(&signers(0), 0).places()));
+            assert!(all.iter().all(|one| is_a_batch(one) && one[0] == DELIVERY));
+            assert_eq!(all.concat().len() - all.len(), owed as usize);
         }
     }
 }

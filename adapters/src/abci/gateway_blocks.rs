@@ -5,20 +5,17 @@ use std::time::Instant;
 use prost::Message;
 use prost::bytes::Bytes;
 
-use super::consensus::tx_bytes;
 use super::direct::Prepared;
 use super::locks::lock;
 use super::proposal::{Acceptance, Proposal};
 use super::proposing::{Attempt, Draft, Proposer};
 
-/// What a proposal needs in a request beside its transactions, and beside each of them, at most.
-const SIGNATURES_BYTES: usize = 4096;
-const ENTRY_BYTES: usize = 20;
 const REJECTED: &str = "ProcessProposal rejects the block, or it exceeds max_tx_bytes";
 
 /// Proposes the next block, and signs it.
 pub fn prepare(proposer: &mut Proposer<'_>, time: u64, even_empty: bool) -> Attempt<Prepared> {
-    let (shared, mut txs) = (proposer.shared, proposer.reap()?);
+    let shared = proposer.shared;
+    shared.checker.lock().recheck(&shared.mempool)?;
     let last = shared.latest();
     let is_due = even_empty
         || shared.waits_since().is_some()
@@ -32,39 +29,21 @@ pub fn prepare(proposer: &mut Proposer<'_>, time: u64, even_empty: bool) -> Atte
     if let Err(why) = proposer.check_place(&empty) {
         return Ok(Err(why));
     }
-    let limits = shared.signers().map(|one| *one.configuration.limits());
-    let (room, mut bytes) = (limits.unwrap_or_default().request_bytes_max as usize, 0);
-    let fits = |tx: &&Bytes| {
-        bytes += tx_bytes(tx) + ENTRY_BYTES;
-        bytes + SIGNATURES_BYTES <= room
+    let Draft {
+        proposal, taken, ..
+    } = match proposer.choose(&empty, usize::MAX, usize::MAX)? {
+        Ok(draft) => draft,
+        Err(why) => return Ok(Err(why)),
     };
-    let fitting = txs.iter().take_while(fits).count().max(1);
-    loop {
-        let Draft {
-            proposal,
-            offered,
-            taken,
-        } = proposer.choose(&empty, (&txs, fitting.min(txs.len())), |_| {})?;
-        let encoded = Bytes::from(proposal.encode_to_vec());
-        match accept(proposer, &proposal, &encoded)? {
-            Ok(acceptance) => {
-                return Ok(Ok(Prepared {
-                    height: last.height,
-                    proposal: Some((encoded, acceptance)),
-                    leaves_some: taken < lock(&shared.mempool).entries().len(),
-                    takes_some: taken > 0,
-                }));
-            }
-            // Halving brings the transaction that spoils the block to the front.
-            Err(_) if offered > 1 => txs.truncate(offered / 2),
-            Err(why) => {
-                if offered == 1 {
-                    Proposer::drop_oldest(shared, &why);
-                }
-                return Ok(Err(why));
-            }
-        }
-    }
+    let encoded = Bytes::from(proposal.encode_to_vec());
+    Ok(
+        accept(proposer, &proposal, &encoded)?.map(|acceptance| Prepared {
+            height: last.height,
+            proposal: Some((encoded, acceptance)),
+            leaves_some: taken < lock(&shared.mempool).entries().len(),
+            takes_some: taken > 0,
+        }),
+    )
 }
 
 /// Signs the proposal of another learner, who may lie.
@@ -75,7 +54,7 @@ pub fn process(proposer: &mut Proposer<'_>, encoded: &Bytes) -> Attempt<Acceptan
     if let Err(why) = proposer.check_place(&proposal) {
         return Ok(Err(why));
     }
-    let why = match proposer.vouches(&proposal)? {
+    let why = match proposer.vouches(&proposal, usize::MAX)? {
         Some(true) => return accept(proposer, &proposal, encoded),
         Some(false) => "the proposal has transactions that the other learners did not get",
         None => "the proposal is malformed, or exceeds max_gas",

@@ -33,6 +33,8 @@ pub struct Health {
     pub is_halted: Flag,
     /// Whether the node has yet to try the application. A start takes stored blocks without it.
     pub is_unknown: Flag,
+    /// Whether the next block is long overdue.
+    pub stands_still: Flag,
     /// Why the application fails, and why no quorum shares its results.
     complaints: Mutex<[Option<String>; 2]>,
 }

@@ -51,6 +51,8 @@ pub struct AbciMachine {
     has_proposals: bool,
     reads: Reads,
     substitutes: Substitutes,
+    /// How many of the owed transactions the followers have got in deliveries.
+    delivered: usize,
     /// Of each image that a restart may begin with: the decree of its last block, and its first height.
     images: RefCell<VecDeque<(Decree, i64)>>,
     trouble: OnceCell<StateTrouble>,
@@ -83,6 +85,7 @@ impl AbciMachine {
             has_proposals: false,
             reads: Reads::new(),
             substitutes: Vec::new(),
+            delivered: 0,
             images: RefCell::default(),
             trouble: OnceCell::new(),
         })
@@ -110,25 +113,39 @@ impl AbciMachine {
         Ok(())
     }
 
-    /// The block of a node, in the invocations of one call. Followers get only transactions of the chain.
+    /// The block or the delivery of a node, in the invocations of one call. Followers get only
+    /// transactions of the chain.
     fn execute_envelope(
-        &self,
+        &mut self,
         signers: &Signers,
         call: &[Invocation<'_>],
     ) -> Result<Substitutes, AbciError> {
-        let (shared, decree) = (&self.shared, call[0].context.decree);
         let operations = Vec::from_iter(call.iter().map(|one| one.operation));
+        if signers.has_deliveries() && operations[0] == envelope::DELIVERY {
+            let (owed, places) = (self.undelivered()?, call.len() - 1);
+            self.delivered += owed.len().min(places);
+            return Ok(filled(places, owed));
+        }
         if let Some(proposal) = envelope::open(signers, &operations) {
-            if shared.latest().owed_height > 0 {
-                commit_now(shared)?;
-            }
-            let owed = shared.owed()?;
-            if self.execute_proposal(&proposal, decree)? {
-                let owed = (1..).zip(owed.into_iter().map(|tx| Some(tx.into())));
-                return Ok([(0, None)].into_iter().chain(owed).collect());
+            let usual = proposal.making.as_ref().filter(|one| !one.is_large);
+            let (owed, places) = (
+                self.undelivered()?,
+                usual.map_or(0, |one| one.owed as usize),
+            );
+            if owed.len() <= places && self.execute_proposal(&proposal, call[0].context.decree)? {
+                self.delivered = 0;
+                return Ok(filled(places, owed));
             }
         }
         Ok(hidden(call))
+    }
+
+    /// The transactions that followers still lack.
+    fn undelivered(&self) -> Result<Vec<Bytes>, AbciError> {
+        if self.shared.latest().owed_height > 0 {
+            commit_now(&self.shared)?;
+        }
+        Ok(self.shared.owed()?.split_off(self.delivered))
     }
 
     /// Transactions that come straight from clients are one block.
@@ -190,7 +207,7 @@ impl AbciMachine {
         self.images
             .borrow_mut()
             .push_back((Decree(latest.decree), earliest));
-        Ok(Image::new(store.read()?, &latest)?)
+        Ok(Image::new(store.read()?, &latest, self.delivered)?)
     }
 
     fn prune(&self, certified: Decree) -> Result<(), AbciError> {
@@ -305,6 +322,7 @@ impl StateMachine for AbciMachine {
         }
         *lock(&self.shared.signers) = Some(Arc::new(signers));
         self.has_proposals = Rule::AbciProposals.holds_in(configuration.version());
+        self.shared.new_epoch.notify_one();
     }
 
     fn responder(&mut self) -> Option<Arc<dyn Responder>> {
@@ -358,9 +376,10 @@ impl StateMachine for AbciMachine {
         driver.disconnect();
         let restored =
             self.noting_trouble(image::restore(&shared.store, chunks).map_err(AbciError::Store));
-        let mut latest =
+        let (mut latest, delivered) =
             restored.ok_or_else(|| io::Error::other("the block store has failed"))??;
         self.images.take();
+        self.delivered = delivered;
         if latest.header.is_genesis() {
             latest.header = shared.options.genesis.header();
         }
@@ -388,4 +407,11 @@ impl Drop for AbciMachine {
 
 fn hidden(invocations: &[Invocation<'_>]) -> Substitutes {
     (0..invocations.len()).map(|place| (place, None)).collect()
+}
+
+/// Hides the first operation of a call, and puts transactions into the places after it. Hides the spare places.
+fn filled(places: usize, txs: Vec<Bytes>) -> Substitutes {
+    let txs = txs.into_iter().map(|tx| Some(tx.into()));
+    let all = [None].into_iter().chain(txs).chain(std::iter::repeat(None));
+    (0..=places).zip(all).collect()
 }

@@ -4,7 +4,7 @@
 //! again after a refusal, and after it has failed in a block.
 
 use std::collections::{HashMap, HashSet, VecDeque};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use prost::bytes::Bytes;
 
@@ -18,6 +18,9 @@ const TXS_MAX: usize = 20_000;
 const BYTES_MAX: usize = 64 << 20;
 /// The mempool remembers this number of committed transactions, and refuses their duplicates.
 pub const COMMITTED_MAX: usize = 100_000;
+/// How long a maker skips a transaction that too few learners hold. The time doubles with each skip.
+const SKIP_MIN: Duration = Duration::from_secs(2);
+const SKIP_DOUBLINGS_MAX: u32 = 12;
 
 /// CometBFT's words, which clients look for.
 pub const DUPLICATE: &str = "tx already exists in cache";
@@ -29,6 +32,14 @@ pub struct Entry {
     /// None until CheckTx has accepted it.
     pub gas: Option<i64>,
     pub since: Instant,
+    skipped_until: Option<Instant>,
+    skips: u32,
+}
+
+impl Entry {
+    pub fn is_skipped(&self) -> bool {
+        self.skipped_until.is_some()
+    }
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -59,6 +70,8 @@ pub struct Mempool {
     horizon: i64,
     /// When CheckTx last accepted a new transaction.
     pub grown_at: Option<Instant>,
+    /// No skip ends before this time. None if no entry is skipped.
+    skip_ends_at: Option<Instant>,
 }
 
 impl Mempool {
@@ -71,13 +84,18 @@ impl Mempool {
         self.entries.iter().take_while(|entry| entry.gas.is_some())
     }
 
-    /// When the oldest waiting transaction came.
-    pub fn waits_since(&self) -> Option<Instant> {
-        self.waiting().next().map(|entry| entry.since)
+    /// The entries that this learner offers to its application.
+    pub fn offered(&self) -> impl Iterator<Item = &Entry> {
+        self.waiting().filter(|entry| !entry.is_skipped())
     }
 
-    pub fn is_committed(&self, key: &TxKey) -> bool {
-        self.committed.contains_key(key)
+    /// When the oldest of these came.
+    pub fn waits_since(&self) -> Option<Instant> {
+        self.offered().next().map(|entry| entry.since)
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.bytes
     }
 
     /// Those of a block's transactions. Mostly they are the first entries, which saves hashing them again.
@@ -112,8 +130,14 @@ impl Mempool {
             }
             is_known |= !committed.has_failed;
         }
+        if self.is_full_for(tx) && self.skip_ends_at.take().is_some() {
+            self.retain_from(0, |entry| !entry.is_skipped());
+        }
         let (count, bytes, length) = (self.entries.len(), self.bytes, tx.len());
-        Admission::Refused(if count == TXS_MAX || bytes + length > BYTES_MAX {
+        // Any other refusal tells the gateway that this learner does not hold the transaction.
+        Admission::Refused(if is_known {
+            DUPLICATE.to_owned()
+        } else if self.is_full_for(tx) {
             format!(
                 "mempool is full: number of txs {count} (max: {TXS_MAX}), total txs bytes {bytes} (max: {BYTES_MAX})"
             )
@@ -122,8 +146,6 @@ impl Mempool {
                 "Tx too large. Max size is {}, but got {length}",
                 bytes_max.min(TX_BYTES_MAX)
             )
-        } else if is_known {
-            DUPLICATE.to_owned()
         } else if floor < self.horizon {
             "the gateway lags behind the nodes; send the transaction again".to_owned()
         } else {
@@ -134,6 +156,8 @@ impl Mempool {
                 tx: tx.clone(),
                 gas: None,
                 since: now,
+                skipped_until: None,
+                skips: 0,
             });
             return Admission::New;
         })
@@ -151,9 +175,31 @@ impl Mempool {
         }
     }
 
-    /// Moves the first entries behind the others.
-    pub fn defer(&mut self, count: usize) {
-        self.entries.rotate_left(count.min(self.entries.len()));
+    fn is_full_for(&self, tx: &[u8]) -> bool {
+        self.entries.len() == TXS_MAX || self.bytes + tx.len() > BYTES_MAX
+    }
+
+    /// Stops offering an entry for a while. It keeps its place, unless the mempool fills meanwhile.
+    pub fn skip(&mut self, key: Option<TxKey>, now: Instant) {
+        if let Some(entry) = self.entries.iter_mut().find(|one| Some(one.key) == key) {
+            let until = now + SKIP_MIN * (1 << entry.skips);
+            entry.skips = SKIP_DOUBLINGS_MAX.min(entry.skips + 1);
+            entry.skipped_until = Some(until);
+            self.skip_ends_at = Some(self.skip_ends_at.map_or(until, |at| at.min(until)));
+        }
+    }
+
+    pub fn end_skips(&mut self, now: Instant) {
+        if self.skip_ends_at.is_some_and(|at| at <= now) {
+            for entry in &mut self.entries {
+                entry.skipped_until.take_if(|until| *until <= now);
+            }
+            self.skip_ends_at = self
+                .entries
+                .iter()
+                .filter_map(|one| one.skipped_until)
+                .min();
+        }
     }
 
     /// A block has been executed anew. Each of its transactions comes with whether it failed now.
@@ -201,7 +247,7 @@ impl Mempool {
             gas = gas.saturating_add(entry.gas.unwrap_or(0));
             bytes <= bytes_max && gas <= gas_max
         };
-        let fitting = self.waiting().take_while(fits);
+        let fitting = self.offered().take_while(fits);
         fitting.map(|entry| entry.tx.clone()).collect()
     }
 }
@@ -243,6 +289,27 @@ mod tests {
         assert_eq!(admit(&mut mempool, 2), duplicate, "it has succeeded now");
         mempool.on_revised([(key(2), true)].into_iter());
         assert_eq!(admit(&mut mempool, 2), Admission::New);
+    }
+
+    #[test]
+    fn a_skipped_transaction_keeps_its_place_unless_the_mempool_fills() {
+        let (mut mempool, now) = (Mempool::default(), Instant::now());
+        assert!((1..=2).all(|name| admit(&mut mempool, name) == Admission::New));
+        mempool.retain_from(0, |entry| entry.gas.replace(0).is_none());
+        let offered = |mempool: &Mempool| Vec::from_iter(mempool.offered().map(|one| one.tx[0]));
+        for expected in [&[1, 2][..], &[2]] {
+            mempool.skip(Some(key(1)), now);
+            assert_eq!(offered(&mempool), [2]);
+            mempool.end_skips(now + SKIP_MIN);
+            assert_eq!(offered(&mempool), expected);
+        }
+        let mut add = |nonce| mempool.admit(([9; 32], nonce), &"x".into(), (9, 1), now);
+        assert!((1..TXS_MAX as u64).all(|nonce| add(nonce) == Admission::New));
+        assert!(matches!(add(0), Admission::Refused(why) if why.contains("full")));
+        assert_eq!(
+            admit(&mut mempool, 2),
+            Admission::Refused(DUPLICATE.to_owned())
+        );
     }
 
     #[test]

@@ -1,47 +1,34 @@
 //! Says which entry of the mempool each transaction of a proposal stands for.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 
 use prost::bytes::Bytes;
 
-use super::block::{TxKey, tx_hash};
+use super::block::TxKey;
 use super::mempool::{Entry, Mempool};
 use super::proposal::{Origin, Proposal};
 
-/// PrepareProposal got the first `offered` entries. An unknown transaction is a rewritten one if the
-/// number has stayed, and the entry in its place is gone. Returns how many stand for an entry.
-pub fn name(mempool: &Mempool, proposal: &mut Proposal, offered: usize) -> usize {
-    let txs = &proposal.txs;
+/// Only equal bytes stand for an entry. Returns how many transactions do.
+pub fn name(mempool: &Mempool, proposal: &mut Proposal) -> usize {
     let mut nonces: HashMap<&[u8], Vec<u64>> = HashMap::new();
-    for entry in mempool.entries().iter().rev() {
+    for entry in mempool
+        .entries()
+        .iter()
+        .rev()
+        .filter(|one| !one.is_skipped())
+    {
         nonces.entry(&entry.tx).or_default().push(entry.key.1);
     }
-    let kept: HashSet<&[u8]> = txs.iter().map(|tx| &tx[..]).collect();
-    let (mut origins, mut named) = (Vec::new(), 0);
-    for (place, tx) in txs.iter().enumerate() {
-        let is_replaced = |entry: &&Entry| txs.len() == offered && !kept.contains(&entry.tx[..]);
-        let origin = if let Some(nonce) = nonces.get_mut(&tx[..]).and_then(Vec::pop) {
-            Some(Origin {
-                nonce,
-                original: Bytes::new(),
-            })
-        } else if let Some(entry) = mempool.entries().get(place).filter(is_replaced)
-            && !mempool.is_committed(&(tx_hash(tx), 0))
-        {
-            Some(Origin {
-                nonce: entry.key.1,
-                original: Bytes::copy_from_slice(&entry.key.0),
-            })
-        } else {
-            None
+    let nonce_of = |tx: &Bytes| nonces.get_mut(&tx[..])?.pop();
+    let named = Vec::from_iter(proposal.txs.iter().map(nonce_of));
+    if named.iter().flatten().any(|nonce| *nonce != 0) {
+        let origin = |nonce: &Option<u64>| Origin {
+            nonce: nonce.unwrap_or(0),
+            original: Bytes::new(),
         };
-        named += usize::from(origin.is_some());
-        origins.push(origin.unwrap_or_default());
+        proposal.origins = named.iter().map(origin).collect();
     }
-    if origins.iter().any(|origin| *origin != Origin::default()) {
-        proposal.origins = origins;
-    }
-    named
+    named.iter().flatten().count()
 }
 
 /// What the proposal of another learner has to do with this mempool.
@@ -50,11 +37,9 @@ pub struct Claims {
     /// The entries that it names, in its order, and their gas.
     pub held: Vec<Bytes>,
     pub gas: i64,
-    /// The entries that it says were rewritten.
-    replaced: Vec<Bytes>,
-    /// Its transactions that are rewritten or added.
-    made: Vec<Bytes>,
-    /// Whether it names an entry that this mempool lacks.
+    /// What it adds, if only this learner's own PrepareProposal can show that this is not forged.
+    pub added: Vec<Bytes>,
+    /// Whether it names an entry that this mempool lacks, or says that other bytes stand for one.
     pub is_lacking: bool,
 }
 
@@ -74,40 +59,30 @@ impl Claims {
         let mut claims = Claims::default();
         for ((place, tx), key) in txs.iter().enumerate().zip(mempool.keys_of(txs, origins)) {
             let origin = origins.get(place);
-            let Some(entry) = waiting.remove(&key) else {
+            let Some(entry) = waiting.remove(&key).filter(|entry| entry.tx == tx) else {
                 let is_added = origin.is_none_or(|origin| *origin == Origin::default());
                 claims.is_lacking |= !is_added;
-                claims.made.extend((!has_genesis_file).then(|| tx.clone()));
+                claims.added.extend((!has_genesis_file).then(|| tx.clone()));
                 continue;
             };
             claims.held.push(entry.tx.clone());
             claims.gas = claims.gas.saturating_add(entry.gas.unwrap_or(0));
-            if entry.tx != tx {
-                claims.replaced.push(entry.tx.clone());
-                claims.made.extend((!has_genesis_file).then(|| tx.clone()));
-            }
         }
         Some(claims)
     }
 
-    /// Whether only this learner's own PrepareProposal can show that the proposer has forged nothing.
-    pub fn need_comparing(&self) -> bool {
-        !self.replaced.is_empty() || !self.made.is_empty()
-    }
-
-    /// `own` is what this learner's application makes of the held entries.
-    pub fn agree_with(&self, own: &[Bytes]) -> bool {
+    /// Whether this learner's application, which has made `own` of the `offered` entries, adds the same.
+    pub fn agree_with(&self, offered: &[Bytes], own: &[Bytes]) -> bool {
         let mut counts: HashMap<&Bytes, usize> = HashMap::new();
         own.iter()
             .for_each(|tx| *counts.entry(tx).or_default() += 1);
-        let is_kept = self.replaced.iter().any(|tx| counts.contains_key(tx));
         let mut take = |tx| {
             let count = counts.get_mut(tx).filter(|count| **count > 0);
             count.map(|count| *count -= 1).is_some()
         };
-        // A copy of a held entry is an addition only beyond the held ones.
-        self.held.iter().for_each(|tx| _ = take(tx));
-        !is_kept && self.made.iter().all(take)
+        // A copy of an entry is an addition only beyond the offered ones.
+        offered.iter().for_each(|tx| _ = take(tx));
+        self.added.iter().all(take)
     }
 }
 
@@ -116,47 +91,48 @@ mod tests {
     use std::time::Instant;
 
     use super::*;
+    use crate::abci::block::tx_hash;
 
     fn txs(all: &[&'static str]) -> Vec<Bytes> {
         all.iter().copied().map(Bytes::from).collect()
     }
 
-    /// The mempool has these transactions, and the application makes `chosen` of the first one.
-    fn prepared(waiting: &[&'static str], chosen: &[&'static str]) -> (Mempool, Proposal) {
+    /// The mempool has "a", and the application makes `chosen` of it.
+    fn prepared(chosen: &[&'static str]) -> (Mempool, Proposal) {
         let mut mempool = Mempool::default();
-        for tx in txs(waiting) {
-            mempool.admit((tx_hash(&tx), 0), &tx, (99, 0), Instant::now());
-        }
+        mempool.admit((tx_hash(b"a"), 7), &"a".into(), (99, 0), Instant::now());
         let mut proposal = Proposal {
             txs: txs(chosen),
             ..Proposal::default()
         };
-        name(&mempool, &mut proposal, 1);
+        name(&mempool, &mut proposal);
         (mempool, proposal)
     }
 
     #[test]
-    fn only_an_unknown_transaction_in_the_place_of_an_entry_is_a_rewritten_one() {
-        let origins = |chosen| prepared(&["low", "high"], chosen).1.origins;
-        assert_eq!(origins(&["LOW"])[0].original, tx_hash(b"low")[..]);
-        assert_eq!(origins(&["high"]), []);
-        assert_eq!(origins(&["added", "low"]), []);
+    fn other_bytes_never_stand_for_an_entry() {
+        let (mempool, mut proposal) = prepared(&["added"]);
+        assert_eq!(proposal.origins, []);
+        proposal.origins.push(Origin {
+            nonce: 7,
+            original: Bytes::from_owner(tx_hash(b"a")),
+        });
+        assert!(Claims::of(&mempool, &proposal, true).unwrap().is_lacking);
     }
 
     #[test]
-    fn a_liar_replaces_nothing_and_adds_only_with_a_genesis_file() {
+    fn a_liar_adds_only_with_a_genesis_file() {
         for has_file in [false, true] {
             let vouches = |chosen, own| {
-                let (mempool, proposal) = prepared(&["a"], chosen);
+                let (mempool, proposal) = prepared(chosen);
                 let claims = Claims::of(&mempool, &proposal, has_file).unwrap();
-                !claims.is_lacking && claims.agree_with(&txs(own))
+                !claims.is_lacking && claims.agree_with(&txs(&["a"]), &txs(own))
             };
-            assert!(!vouches(&["forged"], &["a"]));
             assert!(vouches(&["A"], &["A"]) && vouches(&["a", "b"], &["a", "b"]));
             assert_eq!(vouches(&["forged"], &["A"]), has_file);
             assert_eq!(vouches(&["a", "a"], &["a"]), has_file);
         }
-        let (lacking, replacing) = (prepared(&[], &[]).0, prepared(&["a"], &["A"]).1);
-        assert!(Claims::of(&lacking, &replacing, true).unwrap().is_lacking);
+        let claims = Claims::of(&Mempool::default(), &prepared(&["a"]).1, false);
+        assert!(claims.unwrap().is_lacking);
     }
 }

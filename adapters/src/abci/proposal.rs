@@ -86,7 +86,7 @@ pub struct Origin {
     /// Tells equal transactions apart. With `genesis.json` it is 0: they are duplicates.
     #[prost(uint64, tag = "1")]
     pub nonce: u64,
-    /// The hash of the client's bytes, if PrepareProposal has rewritten them.
+    /// Only in blocks of releases 0.2.0 and 0.3.0: the hash of the entry whose place this transaction took.
     #[prost(bytes = "bytes", tag = "2")]
     pub original: Bytes,
 }
@@ -153,6 +153,10 @@ impl Signers {
 
     pub fn has_makers(&self) -> bool {
         Rule::AbciMakers.holds_in(self.configuration.version())
+    }
+
+    pub fn has_deliveries(&self) -> bool {
+        Rule::AbciDeliveries.holds_in(self.configuration.version())
     }
 
     pub fn node_of(&self, identity: &Identity) -> Option<NodeId> {

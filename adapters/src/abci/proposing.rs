@@ -8,16 +8,17 @@ use tracing::warn;
 use twostep_engine::NodeId;
 
 use super::application::Application;
-use super::block::{Block, Header};
+use super::block::{Block, Header, TxKey};
 use super::consensus::tx_bytes;
 use super::direct::Judgement;
 use super::driver::{DriverState, last_outcome, next_consensus, set_consensus};
-use super::envelope::{Approval, Room};
+use super::envelope::Approval;
 use super::error::AbciError;
 use super::locks::lock;
 use super::origins::{self, Claims};
 use super::proposal::{Making, Proposal, Signers};
 use super::requests;
+use super::room::Room;
 use super::shared::Shared;
 
 /// How old the time of a block may be when a learner is asked about it. Nanoseconds.
@@ -35,6 +36,9 @@ pub struct Draft {
     /// How many entries of the mempool the application got, and how many the proposal names.
     pub offered: usize,
     pub taken: usize,
+    /// The first of the offered entries.
+    pub oldest: Option<TxKey>,
+    pub made_at: Instant,
 }
 
 pub struct Proposer<'a> {
@@ -64,41 +68,45 @@ impl Proposer<'_> {
         }
     }
 
-    pub fn reap(&self) -> Result<Vec<Bytes>, AbciError> {
-        self.shared.checker.lock().reap(&self.shared.mempool)
+    /// The first transactions of the mempool, within these bounds and those of a block.
+    fn reap(&self, count_max: usize, bytes_max: usize) -> Result<Vec<Bytes>, AbciError> {
+        let (txs, mut bytes) = (self.shared.checker.lock().reap(&self.shared.mempool)?, 0);
+        let fits = |tx: &Bytes| {
+            bytes += tx_bytes(tx);
+            bytes <= bytes_max
+        };
+        Ok(txs.into_iter().take(count_max).take_while(fits).collect())
     }
 
-    /// What the application makes of the first `count` of the reaped `txs`. `trim` may shorten that.
-    ///
-    /// What it leaves out must not hide what waits behind it. So if it takes none, it gets all `txs`. If it
-    /// takes none of these, they go to the end of the mempool.
+    /// What the application makes of the mempool. The draft has exactly its answer.
     pub fn choose(
         &mut self,
         empty: &Proposal,
-        (txs, mut count): (&[Bytes], usize),
-        trim: impl Fn(&mut Proposal),
-    ) -> Result<Draft, AbciError> {
-        loop {
-            let mut proposal = Proposal {
-                txs: txs[..count].to_vec(),
-                ..empty.clone()
-            };
-            proposal.txs = self.prepare(&proposal)?;
-            let taken = origins::name(&lock(&self.shared.mempool), &mut proposal, count);
-            trim(&mut proposal);
-            if taken > 0 || count == txs.len() {
-                if taken == 0 {
-                    let _checker = self.shared.checker.lock();
-                    lock(&self.shared.mempool).defer(count);
-                }
-                return Ok(Draft {
-                    proposal,
-                    offered: count,
-                    taken,
-                });
-            }
-            count = txs.len();
+        count_max: usize,
+        bytes_max: usize,
+    ) -> Attempt<Draft> {
+        let mut proposal = Proposal {
+            txs: self.reap(count_max, bytes_max)?,
+            ..empty.clone()
+        };
+        let offered = proposal.txs.len();
+        let oldest = lock(&self.shared.mempool)
+            .offered()
+            .next()
+            .map(|one| one.key);
+        proposal.txs = self.prepare(&proposal, bytes_max)?;
+        let bytes = txs_bytes(&proposal.txs);
+        let allowed = next_consensus(self.shared, self.application).txs_bytes_max();
+        if bytes > allowed {
+            return Ok(Err(exceeds(bytes, allowed)));
         }
+        Ok(Ok(Draft {
+            taken: origins::name(&lock(&self.shared.mempool), &mut proposal),
+            proposal,
+            offered,
+            oldest,
+            made_at: self.asked_at,
+        }))
     }
 
     /// The block that this learner makes. The application gets at most `limit` transactions.
@@ -106,7 +114,7 @@ impl Proposer<'_> {
         &mut self,
         signers: &Signers,
         (me, next_maker): (NodeId, NodeId),
-        limit: usize,
+        limit: Option<usize>,
     ) -> Attempt<Draft> {
         let owed = self.owed()?;
         let empty = Proposal {
@@ -122,14 +130,24 @@ impl Proposer<'_> {
         if let Err(why) = self.check_place(&empty) {
             return Ok(Err(why));
         }
-        let (room, mut txs) = (Room::of(signers, owed), self.reap()?);
-        txs.truncate(limit.min(room.places()));
-        if owed > 0 {
-            txs.truncate(room.fitting(&txs));
+        let room = Room::of(signers, owed);
+        let (count_max, mut bytes_max) = (limit.unwrap_or(room.txs_max()), room.txs_bytes_max());
+        loop {
+            let mut draft = match self.choose(&empty, count_max, bytes_max)? {
+                Ok(draft) => draft,
+                refusal => return Ok(refusal),
+            };
+            let proposal = &mut draft.proposal;
+            proposal.making.get_or_insert_default().is_large = !room.fits(&proposal.txs);
+            if room.takes(proposal) {
+                return Ok(Ok(draft));
+            }
+            // Protocol version 3 bounds the number of transactions, which ABCI cannot tell the application.
+            match txs_bytes(&proposal.txs) {
+                bytes if (1..=bytes_max).contains(&bytes) => bytes_max = bytes / 2,
+                bytes => return Ok(Err(exceeds(bytes, bytes_max))),
+            }
         }
-        let count = Some(room.fitting(&txs)).filter(|count| *count > 0);
-        let offer = (&txs[..], count.unwrap_or(txs.len()));
-        self.choose(&empty, offer, |one| room.trim(one)).map(Ok)
     }
 
     /// Judges the block of a maker, who may lie.
@@ -161,13 +179,9 @@ impl Proposer<'_> {
         }
         turns.on_proposal(making, waits.1);
         drop(turns);
-        if making.owed != self.owed()? || !Room::of(&signers, making.owed).takes(proposal) {
-            return Ok(Ok(None));
-        }
-        let Some(vouches) = self.vouches(proposal)? else {
-            return Ok(Ok(None));
-        };
-        let Some(hash) = self.process(proposal)? else {
+        let judged = self.judge(proposal, &signers);
+        lock(&shared.turns).on_judged(Instant::now());
+        let Some((hash, vouches)) = judged? else {
             return Ok(Ok(None));
         };
         let approval = Approval::new(&signers, &identity, (&hash, vouches));
@@ -175,32 +189,61 @@ impl Proposer<'_> {
         Ok(Ok(approval))
     }
 
+    /// The hash of a block that this learner approves, and whether it vouches for it.
+    fn judge(
+        &mut self,
+        proposal: &Proposal,
+        signers: &Signers,
+    ) -> Result<Option<(Bytes, bool)>, AbciError> {
+        let owed = self.owed()?;
+        let room = Room::of(signers, owed);
+        if proposal.making.as_ref().is_none_or(|one| one.owed != owed) || !room.takes(proposal) {
+            return Ok(None);
+        }
+        let Some(vouches) = self.vouches(proposal, room.txs_bytes_max())? else {
+            return Ok(None);
+        };
+        Ok(self.process(proposal)?.map(|hash| (hash, vouches)))
+    }
+
     /// Whether this learner knows that the proposer has forged nothing. None if the proposal is malformed
     /// or exceeds `max_gas`.
-    pub fn vouches(&mut self, proposal: &Proposal) -> Result<Option<bool>, AbciError> {
+    pub fn vouches(
+        &mut self,
+        proposal: &Proposal,
+        bytes_max: usize,
+    ) -> Result<Option<bool>, AbciError> {
         let has_genesis_file = self.shared.options.genesis.has_file();
         let gas_max = next_consensus(self.shared, self.application).gas_max();
         let claims = Claims::of(&lock(&self.shared.mempool), proposal, has_genesis_file);
         let Some(claims) = claims.filter(|claims| claims.gas <= gas_max) else {
             return Ok(None);
         };
-        if claims.is_lacking || !claims.need_comparing() {
+        if claims.is_lacking || claims.added.is_empty() {
             return Ok(Some(!claims.is_lacking));
         }
-        let own = self.prepare(&Proposal {
+        let mut offer = Proposal {
             txs: claims.held.clone(),
             origins: Vec::new(),
             ..proposal.clone()
-        })?;
-        Ok(Some(claims.agree_with(&own)))
+        };
+        if claims.agree_with(&offer.txs, &self.prepare(&offer, bytes_max)?) {
+            return Ok(Some(true));
+        }
+        // The application may have made the additions of entries that the proposal leaves out.
+        offer.txs = self.reap(usize::MAX, bytes_max)?;
+        let is_new = offer.txs != claims.held;
+        Ok(Some(
+            is_new && claims.agree_with(&offer.txs, &self.prepare(&offer, bytes_max)?),
+        ))
     }
 
     /// The hash of the block, if the application accepts it. A block that it has just accepted does not go
     /// to it again.
     pub fn process(&mut self, proposal: &Proposal) -> Result<Option<Bytes>, AbciError> {
         let (genesis, block) = (&self.shared.options.genesis, self.block(proposal));
-        let (hash, bytes) = (&block.header.hash, block.txs.iter().map(|tx| tx_bytes(tx)));
-        if bytes.sum::<usize>() > genesis.consensus_of(&block.header).txs_bytes_max() {
+        let hash = &block.header.hash;
+        if txs_bytes(&block.txs) > genesis.consensus_of(&block.header).txs_bytes_max() {
             return Ok(None);
         }
         let is_known = self.state.processed == Some((hash.clone(), true));
@@ -217,18 +260,6 @@ impl Proposer<'_> {
         let before = self.state.processed.replace((hash.clone(), is_accepted));
         self.state.had_rival |= before.is_some_and(|(before, _)| before != hash);
         Ok(is_accepted.then(|| hash.clone()))
-    }
-
-    /// Drops the oldest transaction, because no block with it is accepted.
-    pub fn drop_oldest(shared: &Shared, why: &str) {
-        let (_checker, mut is_first) = (shared.checker.lock(), true);
-        lock(&shared.mempool).retain_from(0, |entry| {
-            if is_first {
-                let hash = hex::encode_upper(entry.key.0);
-                warn!("this node drops the transaction {hash}: {why}");
-            }
-            !std::mem::take(&mut is_first)
-        });
     }
 
     pub fn check_place(&self, proposal: &Proposal) -> Result<(), String> {
@@ -279,12 +310,12 @@ impl Proposer<'_> {
     }
 
     /// What the application makes of the offered transactions.
-    fn prepare(&mut self, offer: &Proposal) -> Result<Vec<Bytes>, AbciError> {
+    fn prepare(&mut self, offer: &Proposal, bytes_max: usize) -> Result<Vec<Bytes>, AbciError> {
         let genesis = &self.shared.options.genesis;
         if self.state.takes_proposals[0] == Some(false) {
             return Ok(offer.txs.clone());
         }
-        let request = requests::prepare_proposal(genesis, &self.block(offer));
+        let request = requests::prepare_proposal(genesis, &self.block(offer), bytes_max);
         let chosen = self.application.prepare(request);
         let txs = self.noting_failure((0, &offer.txs), chosen)?;
         Ok(if txs.is_empty() && !genesis.has_file() {
@@ -315,4 +346,12 @@ impl Proposer<'_> {
         }
         answer
     }
+}
+
+fn txs_bytes(txs: &[Bytes]) -> usize {
+    txs.iter().map(|tx| tx_bytes(tx)).sum()
+}
+
+fn exceeds(bytes: usize, bytes_max: usize) -> String {
+    format!("PrepareProposal returns {bytes} bytes, although max_tx_bytes is {bytes_max}")
 }

@@ -61,7 +61,12 @@ pub fn process_proposal(genesis: &Genesis, block: &Block) -> RequestProcessPropo
 }
 
 /// The transactions of the block are those that the application may choose from.
-pub fn prepare_proposal(genesis: &Genesis, block: &Block) -> RequestPrepareProposal {
+pub fn prepare_proposal(
+    genesis: &Genesis,
+    block: &Block,
+    bytes_max: usize,
+) -> RequestPrepareProposal {
+    let bytes_max = bytes_max.min(genesis.consensus_of(&block.header).txs_bytes_max());
     let request = finalize_block(genesis, block);
     let votes = request.decided_last_commit.unwrap_or_default().votes;
     let votes = votes.into_iter().map(|vote| ExtendedVoteInfo {
@@ -70,7 +75,7 @@ pub fn prepare_proposal(genesis: &Genesis, block: &Block) -> RequestPreparePropo
         ..ExtendedVoteInfo::default()
     });
     RequestPrepareProposal {
-        max_tx_bytes: (genesis.consensus_of(&block.header).txs_bytes_max() as u64).cast_signed(),
+        max_tx_bytes: (bytes_max as u64).cast_signed(),
         txs: request.txs,
         local_last_commit: Some(ExtendedCommitInfo {
             round: 0,

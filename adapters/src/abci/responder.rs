@@ -34,7 +34,7 @@ use super::proposal::Proposal;
 use super::proposing::{Attempt, Proposer};
 use super::query::Filter;
 use super::store::{BLOCKS, RESPONSES, Table};
-use super::{gateway_blocks, maker, reads, submitting};
+use super::{gateway_blocks, maker, progress, reads, submitting};
 
 /// How often a node looks at its application, and repeats CheckTx if no transaction has made it do so.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
@@ -154,6 +154,7 @@ pub fn start(shared: &Arc<Learner>, index: Index) -> io::Result<Reception> {
     shared.health.is_unknown.set(true);
     shared.health.restate(&shared.stall);
     maker::start(shared)?;
+    progress::start(shared)?;
     let (weak, name) = (Arc::downgrade(shared), "index".to_owned());
     let keep = move || keep_index(&weak, &index);
     thread::Builder::new().name(name).spawn(keep)?;
@@ -271,7 +272,7 @@ impl Worker {
                 want(shared, height);
                 encode(&tip(shared))
             }
-            Topic::Tip => encode(&tip(shared)),
+            Topic::Tip => encode(&(tip(shared), shared.health.stands_still.get())),
             Topic::Status => reads::status(shared, floor)
                 .map_err(|why| why.to_string())?
                 .encode_to_vec(),

@@ -8,7 +8,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use prost::bytes::Bytes;
 use tokio::time::{Instant, timeout_at};
-use twostep_engine::__private::EqualAnswers;
+use twostep_engine::__private::{EqualAnswers, ask_directly_if_linked};
 use twostep_engine::NodeId;
 use twostep_engine::client::{DirectError, SessionPool};
 
@@ -17,7 +17,7 @@ use super::direct::{Ask, encode};
 /// Once n − f learners have answered, the others get as long again, and at least this.
 const GRACE_MIN: Duration = Duration::from_millis(250);
 
-type RawAnswer = (NodeId, Result<Vec<u8>, DirectError>);
+type RawAnswer = (NodeId, Option<Result<Vec<u8>, DirectError>>);
 
 /// One question to all learners.
 pub struct Round<'a> {
@@ -31,6 +31,10 @@ pub struct Round<'a> {
     refusals: EqualAnswers<String>,
     /// How many nodes run another state machine.
     strangers: usize,
+    /// How many learners may have worked on the question, although their answers are lost.
+    pub lost: usize,
+    /// When all learners but f had answered or failed.
+    pub mostly_answered_at: Option<std::time::Instant>,
 }
 
 impl<'a> Round<'a> {
@@ -40,7 +44,7 @@ impl<'a> Round<'a> {
         let configuration = client.configuration();
         let ask = |node| -> BoxFuture<'a, RawAnswer> {
             let question = Arc::clone(&question);
-            Box::pin(async move { (node, client.ask_directly(node, &question).await) })
+            Box::pin(async move { (node, ask_directly_if_linked(client, node, &question).await) })
         };
         Round {
             pending: configuration.learners().iter().map(ask).collect(),
@@ -51,6 +55,8 @@ impl<'a> Round<'a> {
             grace: GRACE_MIN,
             refusals: EqualAnswers::default(),
             strangers: 0,
+            lost: 0,
+            mostly_answered_at: None,
         }
     }
 
@@ -61,15 +67,17 @@ impl<'a> Round<'a> {
                 .await
                 .ok()??;
             if self.pending.len() == self.f {
+                self.mostly_answered_at = Some(std::time::Instant::now());
                 self.deadline = self
                     .deadline
                     .min(Instant::now() + self.begun.elapsed().max(self.grace));
             }
-            self.strangers += usize::from(raw == Err(DirectError::Unsupported));
-            match raw.ok().and_then(|raw| postcard::from_bytes(&raw).ok()) {
-                Some(Ok(answer)) => return Some((node, answer)),
-                Some(Err(why)) => self.refusals.add(node, why),
-                None => {}
+            let Some(raw) = raw else { continue };
+            match raw.map(|raw| postcard::from_bytes(&raw)) {
+                Ok(Ok(Ok(answer))) => return Some((node, answer)),
+                Ok(Ok(Err(why))) => self.refusals.add(node, why),
+                Err(DirectError::Unsupported) => self.strangers += 1,
+                _ => self.lost += 1,
             }
         }
     }

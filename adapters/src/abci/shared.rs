@@ -45,6 +45,7 @@ pub struct Shared {
     pub turns: Mutex<Turns>,
     /// A block may be due, or has come.
     pub wake_maker: Notify,
+    pub new_epoch: Notify,
     pub end_maker: Notify,
 }
 
@@ -70,6 +71,7 @@ impl Shared {
             mempool: Mutex::default(),
             turns: Mutex::new(Turns::new(Instant::now())),
             wake_maker: Notify::new(),
+            new_epoch: Notify::new(),
             end_maker: Notify::new(),
         }
     }
@@ -102,7 +104,7 @@ impl Shared {
         self.wake_maker.notify_one();
     }
 
-    /// The transactions that followers still lack. The store must have the latest block.
+    /// The transactions of the last large block, until a node makes the next block. The store must have the latest block.
     pub fn owed(&self) -> Result<Vec<Bytes>, redb::Error> {
         Ok(match self.latest().owed_height {
             0 => Vec::new(),

@@ -12,8 +12,9 @@ use twostep_engine::types::NodeSet;
 use super::block::Header;
 use super::proposal::Making;
 
-/// The time that each learner gets for a block, before the next one in the ring makes it.
-pub const PATIENCE: Duration = Duration::from_secs(2);
+/// The bounds of [`Turns::patience`].
+pub const PATIENCE_MIN: Duration = Duration::from_secs(2);
+const PATIENCE_MAX: Duration = Duration::from_secs(60);
 /// A learner wants the turn if a transaction has waited this long, and it has made no block meanwhile.
 const STARVES_AFTER: Duration = Duration::from_secs(1);
 /// After this time, and two blocks for each learner, it approves only blocks that bring the turn nearer.
@@ -26,9 +27,13 @@ pub struct Turns {
     /// The learner that the newest block names.
     named: NodeId,
     named_at: Instant,
-    /// When that block came, or else when a learner first proposed the next one.
+    /// When that block came, or else when this learner judged a maker's first proposal of the next one.
     pub heard_at: Instant,
     heard: BTreeSet<u32>,
+    /// Since then the application has such a proposal.
+    judges_since: Option<Instant>,
+    /// How long this learner has lately needed to make or to judge a block.
+    own_work: Duration,
     /// Somebody wants a block of this height.
     pub wanted: i64,
     /// The hash of the last block that this learner has made or approved.
@@ -56,6 +61,8 @@ impl Turns {
             named_at: now,
             heard_at: now,
             heard: BTreeSet::new(),
+            judges_since: None,
+            own_work: Duration::ZERO,
             wanted: 0,
             seen: Bytes::new(),
             own_turn_at: now,
@@ -95,11 +102,35 @@ impl Turns {
         self.passed_over = if starves { self.passed_over + 1 } else { 0 };
     }
 
+    /// The time that each learner gets for a block, before the next one in the ring makes it. Only this
+    /// learner's own work raises it, so a maker gains nothing by waiting.
+    pub fn patience(&self) -> Duration {
+        PATIENCE_MAX.min(PATIENCE_MIN + 2 * self.own_work)
+    }
+
+    pub fn on_own_work(&mut self, took: Duration) {
+        self.own_work = took.clamp(self.own_work, PATIENCE_MAX / 2);
+    }
+
+    /// Quick blocks lower the patience again, by a quarter each.
+    pub fn on_height_took(&mut self, took: Duration) {
+        self.own_work = took.clamp(self.own_work * 3 / 4, self.own_work);
+    }
+
     /// A maker that proposes again and again gains no more time.
     pub fn on_proposal(&mut self, making: &Making, now: Instant) {
-        if self.heard.insert(making.maker) {
+        self.judges_since = self.heard.insert(making.maker).then_some(now);
+    }
+
+    pub fn on_judged(&mut self, now: Instant) {
+        if let Some(since) = self.judges_since.take() {
             self.heard_at = now;
+            self.on_own_work(now - since);
         }
+    }
+
+    pub fn is_judging(&self) -> bool {
+        self.judges_since.is_some()
     }
 
     /// This learner's application has left out all that waits, so another turn would not help soon.
@@ -140,7 +171,7 @@ impl Turns {
             && since.is_some_and(|since| now >= since + INSISTS_AFTER);
         let maker = node(making.maker);
         let is_nearer = distance(node(making.next_maker), me) < distance(self.named, me);
-        let is_in_turn = maker == self.named || now >= self.named_at + PATIENCE;
+        let is_in_turn = maker == self.named || now >= self.named_at + PATIENCE_MIN;
         !insists || maker == me || is_nearer && is_in_turn
     }
 }
@@ -216,8 +247,9 @@ mod tests {
         let begun = Instant::now();
         let mut turns = Turns::new(begun);
         for later in [1, 2] {
-            turns.on_proposal(&making(0, 0), begun + PATIENCE * later);
+            turns.on_proposal(&making(0, 0), begun + PATIENCE_MIN * later);
+            turns.on_judged(begun + PATIENCE_MIN * later);
         }
-        assert_eq!(turns.heard_at, begun + PATIENCE);
+        assert_eq!(turns.heard_at, begun + PATIENCE_MIN);
     }
 }

@@ -11,6 +11,8 @@ use twostep_engine::__private::resident_bytes;
 use twostep_engine::Decree;
 use twostep_engine::node::cpu_seconds;
 
+use crate::chain_health::ChainHealth;
+
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct Request {
     route: &'static str,
@@ -49,14 +51,28 @@ impl Metrics {
             .inc();
     }
 
-    /// `newest` is None unless the gateway is ready, and `missing_links` until it has connected.
-    pub fn to_text(&self, newest: Option<Decree>, missing_links: Option<usize>) -> String {
+    /// `newest` is None unless the cluster answers, and `missing_links` until it has connected.
+    pub fn to_text(
+        &self,
+        newest: Option<Decree>,
+        missing_links: Option<usize>,
+        chain: Option<ChainHealth>,
+    ) -> String {
         let (mut all, mut text) = (Registry::with_prefix("twostep_gateway"), String::new());
         all.register(
             "ready",
-            "Whether the cluster answers the gateway",
-            ConstGauge::new(i64::from(newest.is_some())),
+            "Whether the cluster answers the gateway, and no chain stands still",
+            ConstGauge::new(i64::from(
+                newest.is_some() && chain.is_none_or(|it| it.is_healthy),
+            )),
         );
+        if let Some(chain) = chain {
+            all.register(
+                "chain_height",
+                "The newest block of the ABCI chain",
+                ConstGauge::new(chain.height),
+            );
+        }
         if let Some(Decree(newest)) = newest {
             all.register(
                 "newest_decree",

@@ -20,6 +20,7 @@ use super::render;
 use super::request::{Encoding, Params, Request, RpcError, response};
 use crate::abci::direct::{Topic, Unconfirmed};
 use crate::abci::genesis::Genesis;
+use crate::chain_health::STANDS_STILL;
 
 /// As in CometBFT.
 const GENESIS_CHUNK_BYTES: usize = 16 << 20;
@@ -83,9 +84,7 @@ impl Server {
             "num_unconfirmed_txs" => self.unconfirmed(0).await,
             "health" => match chain.tip(true).await? {
                 (_, true) => Ok(json!({})),
-                (_, false) => Err(RpcError::internal(
-                    "the chain stands still: too few applications are up with equal results; see `twostep status --dir NODE-FOLDER`",
-                )),
+                (_, false) => Err(RpcError::internal(STANDS_STILL)),
             },
             "status" => {
                 let (status, is_healthy) = chain.status().await?;

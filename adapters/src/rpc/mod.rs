@@ -7,6 +7,7 @@ mod blocks;
 mod broadcast;
 mod chain;
 mod events;
+pub(crate) mod health;
 mod history;
 mod learners;
 mod methods;
@@ -15,6 +16,7 @@ mod render;
 mod request;
 mod submitting;
 mod tips;
+mod verdicts;
 mod waiters;
 mod websocket;
 
@@ -119,6 +121,7 @@ async fn on_get(
     let outcome = server.call(&method, &Params::Uri(params)).await;
     let status = match outcome {
         Err(RpcError::Method(_)) => StatusCode::NOT_FOUND,
+        Err(_) if method == "health" => StatusCode::SERVICE_UNAVAILABLE,
         _ => StatusCode::OK,
     };
     (status, Json(response(&json!(-1), outcome)))

@@ -27,7 +27,8 @@ fn vouched(tips: &[Tip], quorum: usize) -> Option<i64> {
     heights.iter().rev().nth(quorum - 1).copied()
 }
 
-/// The newest height, and whether a quorum can make the next block. It looks at all learners only if
+/// The newest height, and whether a quorum can make the next block and does not find it overdue.
+/// It looks at all learners only if
 /// `with_health` asks for that.
 ///
 /// A block that any gateway has confirmed is at f+1 learners, so one of any n − f has it.
@@ -41,14 +42,18 @@ pub async fn newest(sessions: &SessionPool, with_health: bool) -> Result<(i64, b
     };
     loop {
         let (mut round, mut tips) = (Round::new(sessions, &ask), Vec::<Tip>::new());
-        let mut found = None;
+        let (mut found, mut well) = (None, 0);
         while let Some((_, answer)) = round.next().await {
-            tips.extend(unpack::<Tip>(&answer));
+            let Ok((tip, rest)) = postcard::take_from_bytes::<Tip>(&answer) else {
+                continue;
+            };
+            let stands_still = unpack(rest).unwrap_or(false);
+            well += usize::from(tip.is_up && !tip.has_diverged && !stands_still);
+            tips.push(tip);
             let Some(height) = vouched(&tips, quorums.reply) else {
                 continue;
             };
-            let is_well = |tip: &&Tip| tip.is_up && !tip.has_diverged;
-            let is_healthy = tips.iter().filter(is_well).count() >= quorums.checkpoint;
+            let is_healthy = well >= quorums.checkpoint;
             let within = tips.iter().filter(|tip| tip.height <= height).count();
             found = Some((height, is_healthy));
             if within >= quorums.learners - quorums.f && (is_healthy || !with_health) {

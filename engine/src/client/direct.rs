@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use thiserror::Error;
 
 use super::facade::Client;
+use super::order_questions::NoAnswer;
 use crate::execution::responder::DIRECT_BYTES_MAX;
 use crate::order::direct::{DIRECT_PIECE_BYTES, Piece, Step};
 use crate::order::messages::Content;
@@ -36,6 +37,16 @@ impl Client {
         node: NodeId,
         question: &[u8],
     ) -> Result<Vec<u8>, DirectError> {
+        let answer = self.exchange(node, question).await;
+        answer.map_err(|error| error.unwrap_or(DirectError::NoLink))
+    }
+
+    /// The error is None if a piece of the question never left, for lack of a link.
+    pub(crate) async fn exchange(
+        &self,
+        node: NodeId,
+        question: &[u8],
+    ) -> Result<Vec<u8>, Option<DirectError>> {
         let exchange = EXCHANGES.fetch_add(1, Ordering::Relaxed);
         let ask = async |step, bytes| {
             let piece = Piece {
@@ -43,11 +54,13 @@ impl Client {
                 step,
                 bytes,
             };
-            let answer = self.ask_about_order(node, piece.to_bytes(0)).await;
-            match answer.ok_or(DirectError::NoLink)?.content {
-                Content::Bytes(bytes) => Ok(bytes),
-                Content::Busy => Err(DirectError::Busy),
-                Content::Lacks(_) | Content::Withheld => Err(DirectError::Unsupported),
+            let answer = self.try_ask_about_order(node, piece.to_bytes(0)).await;
+            match answer.map(|answer| answer.content) {
+                Ok(Content::Bytes(bytes)) => Ok(bytes),
+                Ok(Content::Busy) => Err(Some(DirectError::Busy)),
+                Ok(Content::Lacks(_) | Content::Withheld) => Err(Some(DirectError::Unsupported)),
+                Err(NoAnswer::Unsent) if !matches!(step, Step::More) => Err(None),
+                Err(_) => Err(Some(DirectError::NoLink)),
             }
         };
         let (mut rest, mut steps) = (question, (Step::First, Step::Whole));
@@ -58,7 +71,7 @@ impl Client {
         let mut answer = ask(steps.1, rest).await?;
         while answer.pop() == Some(1) {
             if answer.len() > DIRECT_BYTES_MAX || answer.len() % DIRECT_PIECE_BYTES != 0 {
-                return Err(DirectError::Busy);
+                return Err(Some(DirectError::Busy));
             }
             answer.extend(ask(Step::More, &[]).await?);
         }

@@ -28,7 +28,7 @@ use super::epochs::Cluster;
 use super::gathering::Gathering;
 use super::handover::Handover;
 use super::inbox::Inbox;
-use super::order_questions::{Asker, HOLDS_MAX, Hold, OrderQuestion};
+use super::order_questions::{Asker, HOLDS_MAX, Hold, NoAnswer, OrderQuestion};
 use super::order_timeout::OrderTimeout;
 use super::pipelines::{NewPipeline, PipelineHandle};
 use super::read_ahead::Shares;
@@ -287,8 +287,16 @@ impl Client {
         node: NodeId,
         question: Vec<u8>,
     ) -> Option<messages::Answer> {
+        self.try_ask_about_order(node, question).await.ok()
+    }
+
+    pub(super) async fn try_ask_about_order(
+        &self,
+        node: NodeId,
+        question: Vec<u8>,
+    ) -> Result<messages::Answer, NoAnswer> {
         let (answer, answered) = oneshot::channel();
-        let permit = self.shared.permit().await?;
+        let permit = self.shared.permit().await.ok_or(NoAnswer::Unsent)?;
         let asked = OrderQuestion {
             node,
             question,
@@ -298,8 +306,11 @@ impl Client {
         self.shared
             .commands
             .send(Command::AskAboutOrder(asked))
-            .ok()?;
-        answered.await.ok()
+            .map_err(|_| NoAnswer::Unsent)?;
+        answered
+            .await
+            .map_err(|_| NoAnswer::Lost)?
+            .ok_or(NoAnswer::Unsent)
     }
 
     /// The protocol version of the present epoch.

@@ -31,8 +31,17 @@ pub(super) struct OrderQuestion {
     pub permit: Option<OwnedSemaphorePermit>,
 }
 
+/// Why a question has no answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum NoAnswer {
+    Unsent,
+    /// The node may have got the question.
+    Lost,
+}
+
 pub(super) enum Asker {
-    Future(oneshot::Sender<Answer>),
+    /// It gets None if the question never leaves.
+    Future(oneshot::Sender<Option<Answer>>),
     /// It has bounds of its own.
     Reader {
         replier: Replier,
@@ -62,7 +71,7 @@ impl Asker {
     fn reply(self, answer: Answer) {
         match self {
             // The future may be gone.
-            Asker::Future(sender) => drop(sender.send(answer)),
+            Asker::Future(sender) => drop(sender.send(Some(answer))),
             Asker::Reader {
                 replier,
                 started,
@@ -105,6 +114,8 @@ impl OrderQuestions {
         set_id(&mut asked.question, self.next);
         if self.send(client, asked.node, &std::mem::take(&mut asked.question)) {
             self.waiting.insert(self.next, asked);
+        } else if let Asker::Future(sender) = asked.asker {
+            drop(sender.send(None));
         }
     }
 

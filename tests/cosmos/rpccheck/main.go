@@ -61,7 +61,7 @@ func main() {
 	time.Sleep(time.Second)
 
 	get(node.Health(ctx))
-	done := get(node.BroadcastTxCommit(ctx, []byte("name:ann")))
+	done := get(node.BroadcastTxCommit(ctx, []byte("name=ann")))
 	height := &done.Height
 	expect(done.TxResult.Code == 0 && len(done.TxResult.Events) > 0)
 	expect(string(get(node.ABCIQuery(ctx, "", []byte("name"))).Response.Value) == "ann")
@@ -88,7 +88,7 @@ func main() {
 	expect(get(types.GenesisDocFromJSON(chunk)).ChainID == genesis.ChainID)
 
 	expect(get(node.CheckTx(ctx, []byte("no sign"))).Code != 0 && get(node.BroadcastTxSync(ctx, []byte("no sign"))).Code != 0)
-	expect(strings.Contains(refused(node.BroadcastTxSync(ctx, []byte("name:ann"))), "tx already exists in cache"))
+	expect(strings.Contains(refused(node.BroadcastTxSync(ctx, []byte("name=ann"))), "tx already exists in cache"))
 	expect(get(node.NumUnconfirmedTxs(ctx)).Total == 0 && len(get(node.UnconfirmedTxs(ctx, nil)).Txs) == 0)
 	expect(strings.Contains(refused(node.ConsensusState(ctx)), "no rounds"))
 

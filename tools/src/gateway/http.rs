@@ -70,6 +70,10 @@ impl Http {
                 twostep_engine::node::ClusterFile::load(&folder.cluster.path)?.configuration;
             let mut options = twostep_adapters::rpc::RpcOptions::default();
             (options.empty_blocks, options.cors_origins) = (empty_blocks, cors_origins.to_vec());
+            tokio::spawn(twostep_adapters::__private::watch_chain(
+                Arc::clone(sessions),
+                Arc::clone(&self.service),
+            ));
             twostep_adapters::rpc::routes(Arc::clone(sessions), &first, self.address, &options)
         };
         self.service.on_connected(Arc::clone(sessions), rpc);

@@ -104,6 +104,8 @@ rules! {
     PullsAhead = 4,
     /// A leader on a LAN needs no prompt acknowledgement of a small decree that it has learned itself.
     DelayedAcks = 4,
+    /// Followers may get the transactions of a large ABCI block before the next block, so that may be large, too.
+    AbciDeliveries = 4,
 }
 
 /// An epoch needs a newer program.

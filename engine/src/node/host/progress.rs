@@ -1,8 +1,9 @@
-//! Tells the watchdog how far the decrees, the checkpoints and the snapshots are.
+//! Tells the watchdog how far the decrees, the checkpoints, the blocks and the snapshots are.
 
 use std::time::Duration;
 
 use super::replica_host::Host;
+use crate::node::observe::chain_progress::{ChainProgress, Report};
 use crate::node::observe::watchdog::Work;
 use crate::platform;
 use crate::protocol::Readiness;
@@ -38,8 +39,21 @@ impl Host {
             .watchdog
             .note(Work::Checkpoints, is_due.then_some(own.low.0), now);
 
+        if let Some((chain, stands_for)) = self.chain() {
+            let since = stands_for.and_then(|time| now.checked_sub(time));
+            order.watchdog.note(
+                Work::Blocks,
+                since.map(|_| chain.height),
+                since.unwrap_or(now),
+            );
+        }
+
         self.watch_snapshots(own.journal_stuck);
         order.watchdog.log(now);
+    }
+
+    pub(super) fn chain(&self) -> Option<Report> {
+        ChainProgress::reported(self.stall.as_ref()?)
     }
 
     /// An image waits until the journal has its decrees.

@@ -160,6 +160,11 @@ impl Host {
                 .named()
                 .chain(named(&counters))
                 .chain(self.vote_ahead(now).map(VoteAhead::counter))
+                .chain(
+                    self.chain()
+                        .into_iter()
+                        .flat_map(|(chain, _)| chain.counters()),
+                )
                 .chain(self.memory().counters())
                 .chain(storage.into_iter().flat_map(StorageStatus::counters))
                 .chain([

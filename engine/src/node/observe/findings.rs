@@ -120,6 +120,10 @@ const UNCERTIFIED: Remedy = Remedy(
     UNWRITTEN.0,
     "Its journal and its memory grow. Check that equal states give equal snapshots: a HashMap does not.",
 );
+const CHAIN_STANDS: Remedy = Remedy(
+    "The chain stands still",
+    "Follow the other findings first. Then look for `no new block` in the logs of the learners.",
+);
 const UPKEEP_STALLED: Remedy = Remedy("Upkeep stalled", "Read its log, and check its disk.");
 
 impl Remedy {
@@ -204,6 +208,7 @@ fn stalls(status: &NodeStatus) -> impl Iterator<Item = Finding> {
             Work::SnapshotWrites => UNWRITTEN,
             Work::SnapshotCertificates => UNCERTIFIED,
             Work::Repair | Work::Retention | Work::Scrub => UPKEEP_STALLED,
+            Work::Blocks => CHAIN_STANDS,
         };
         let (node, seconds) = (status.node, work.stalled_seconds(status));
         (seconds > 0).then(|| {

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use tracing::warn;
 
+use super::chain_progress::Report;
 use crate::configuration::Configuration;
 use crate::message::batch::{Batch, RequestKind};
 use crate::message::skip::SkipDecision;
@@ -24,6 +25,7 @@ pub struct Stall {
     /// The height that each names, and the last decree that ordered it.
     skips: Arc<Mutex<VecDeque<(u64, Decree)>>>,
     halted_at: Arc<OnceLock<Decree>>,
+    pub(super) chain: Arc<Mutex<Option<Report>>>,
 }
 
 impl Stall {

@@ -199,7 +199,9 @@ impl NodeStatus {
             .missing
             .iter()
             .find(|missing| missing.node == self.node);
-        let own = own.map(|own| own.why.clone());
+        let blocks = super::watchdog::Work::Blocks;
+        let chain = || (blocks.stalled_seconds(self) > 0).then(|| blocks.symptom().to_owned());
+        let own = own.map(|own| own.why.clone()).or_else(chain);
         cluster
             .into_iter()
             .chain(own)

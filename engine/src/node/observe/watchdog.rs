@@ -24,10 +24,11 @@ pub(crate) enum Work {
     Repair,
     Retention,
     Scrub,
+    Blocks,
 }
 
 impl Work {
-    pub const ALL: [Work; 7] = [
+    pub const ALL: [Work; 8] = [
         Work::Decrees,
         Work::Checkpoints,
         Work::SnapshotWrites,
@@ -35,6 +36,7 @@ impl Work {
         Work::Repair,
         Work::Retention,
         Work::Scrub,
+        Work::Blocks,
     ];
 
     pub fn name(self) -> &'static str {
@@ -46,6 +48,7 @@ impl Work {
             Work::Repair => "repair",
             Work::Retention => "retention",
             Work::Scrub => "scrub",
+            Work::Blocks => "blocks",
         }
     }
 
@@ -61,13 +64,14 @@ impl Work {
             Work::Repair => "its repair fetches none of the decrees that it lacks",
             Work::Retention => "its retention cannot delete old decrees",
             Work::Scrub => "its scrub cannot check its files",
+            Work::Blocks => "its chain stands still, although a block is due",
         }
     }
 
     /// How long the work may be due without an advance.
     fn patience(self) -> Duration {
         Duration::from_secs(match self {
-            Work::SnapshotWrites | Work::SnapshotCertificates => 10,
+            Work::SnapshotWrites | Work::SnapshotCertificates | Work::Blocks => 10,
             Work::Decrees | Work::Checkpoints | Work::Retention | Work::Scrub => 30,
             Work::Repair => 60,
         })

@@ -7,6 +7,7 @@ use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder, NoLabelSet, 
 use prometheus_client::metrics::MetricType::{self, Counter, Gauge, Histogram};
 use prometheus_client::registry::Registry;
 
+use crate::node::observe::chain_progress::ChainProgress;
 use crate::node::observe::consumers::{ConsumersStatus, NamedConsumer};
 use crate::node::observe::gateway_links::{UNLINKED, unlinked_gateways};
 use crate::node::observe::memory::MemoryStatus;
@@ -101,6 +102,13 @@ const OF_SPACE: &[Metric<SpaceStatus>] = &[
 ];
 
 #[rustfmt::skip]
+const OF_CHAIN: &[Metric<ChainProgress>] = &[
+    (Gauge, "chain_height", "The newest block that the ABCI application has committed.", |c| count(c.height)),
+    (Gauge, "mempool_transactions", "Transactions in the mempool.", |c| count(c.mempool_txs)),
+    (Gauge, "mempool_bytes", "The size of the transactions in the mempool.", |c| count(c.mempool_bytes)),
+];
+
+#[rustfmt::skip]
 const OF_PEER: &[Metric<PeerStatus>] = &[
     (Gauge, "peer_up", "Whether the link to a peer is up.", |p| flag(p.up)),
     (Gauge, "peer_silence_seconds", "The time since a peer's last status.", |p| seconds(p.heard_ms_ago? as f64)),
@@ -190,6 +198,9 @@ impl Collector for Scrape {
         }
         if let Some(storage) = StorageStatus::of(status) {
             out.table(OF_STORAGE, &storage)?;
+        }
+        if let Some(chain) = ChainProgress::of(status) {
+            out.table(OF_CHAIN, &chain)?;
         }
         if let Some(space) = SpaceStatus::of(status) {
             out.table(OF_SPACE, &space)?;
@@ -282,6 +293,7 @@ impl Output<'_> {
         left.retain(|(name, _)| !name.starts_with(PeerReports::PREFIX));
         left.retain(|(name, _)| !name.starts_with(STALLED) && !name.starts_with(UNLINKED));
         left.retain(|(name, _)| *name != VoteAhead::COUNTER);
+        left.retain(|(name, _)| !ChainProgress::COUNTERS.contains(&name.as_str()));
         for &[prefix, name, label, help] in OF_COUNTERS {
             let taken = left.extract_if(.., |(name, _)| name.starts_with(prefix));
             self.family(

@@ -1,0 +1,69 @@
+//! Tells the node the height and the mempool, and notices a chain that stands still.
+//!
+//! It has a thread of its own, because each other one may wait for the application.
+
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+use std::{io, thread};
+
+use twostep_engine::__private::{ChainProgress, is_running};
+
+use super::driver::Learner;
+use super::locks::lock;
+use super::proposing::wall_time;
+
+const LOOK_EVERY: Duration = Duration::from_millis(250);
+/// The chain stands still if a block is due for as long as this number of makers may take.
+const TURNS_MAX: u32 = 5;
+
+/// The thread ends with the state machine.
+pub fn start(learner: &Arc<Learner>) -> io::Result<()> {
+    let (learner, name) = (Arc::downgrade(learner), "chain-progress".to_owned());
+    thread::Builder::new()
+        .name(name)
+        .spawn(move || watch(&learner))
+        .map(drop)
+}
+
+fn watch(learner: &Weak<Learner>) {
+    let mut due: Option<Due> = None;
+    while let Some(learner) = learner.upgrade() {
+        let (height, now) = (learner.desk.height(), Instant::now());
+        let begin = || Due {
+            height,
+            since: now,
+            allowed: lock(&learner.turns).patience() * TURNS_MAX,
+        };
+        due = is_block_due(&learner, now)
+            .then(|| due.filter(|due| due.height == height).unwrap_or_else(begin));
+        let overdue = due.filter(|due| now - due.since >= due.allowed);
+        learner.health.stands_still.set(overdue.is_some());
+        let mempool = lock(&learner.mempool);
+        let progress = ChainProgress {
+            height: height.cast_unsigned(),
+            mempool_txs: mempool.entries().len() as u64,
+            mempool_bytes: mempool.bytes() as u64,
+        };
+        drop(mempool);
+        progress.report(&learner.stall, overdue.map(|due| now - due.since));
+        drop(learner);
+        thread::sleep(LOOK_EVERY);
+    }
+}
+
+/// The block after this height.
+#[derive(Clone, Copy)]
+struct Due {
+    height: i64,
+    since: Instant,
+    allowed: Duration,
+}
+
+fn is_block_due(learner: &Learner, now: Instant) -> bool {
+    let newest = learner.desk.served().header;
+    let has_begun = !newest.is_genesis() || newest.time <= wall_time(now);
+    let is_needed =
+        learner.waits_since().is_some() || learner.empty_block_at().is_some_and(|at| at <= now);
+    let is_maker = learner.has_makers() && learner.me().is_some() && is_running(&learner.stall);
+    is_maker && has_begun && is_needed
+}
