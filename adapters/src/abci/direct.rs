@@ -8,6 +8,8 @@ use super::envelope::Approval;
 use super::proposal::Acceptance;
 
 pub const READ_ONLY: &str = "the gateway's client may only read";
+/// Ends the refusal of a learner whose application may have kept a transaction in its own mempool.
+pub const DURING_CHECK: &str = " during CheckTx";
 
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Ask {

@@ -4,6 +4,7 @@
 //! for an application that takes the block, or for the ordered decision of admins to skip it.
 
 use std::thread;
+use std::time::Instant;
 
 use prost::Message;
 use prost::bytes::Bytes;
@@ -152,10 +153,12 @@ fn finalize(
     let mut mempool = lock(&shared.mempool);
     mempool.finalizing = mempool.keys_of(block.passed_txs(), &block.origins);
     drop(mempool);
+    let begun = Instant::now();
     let Finalized {
         results: response,
         whole,
     } = application.finalize(shared, block)?;
+    lock(&shared.turns).executing_time = begun.elapsed();
     block.set_results(&response);
     if block.header.is_fatal {
         warn!("block {height} goes without its transactions, as admins have decided");

@@ -57,7 +57,7 @@ pub fn process(proposer: &mut Proposer<'_>, encoded: &Bytes) -> Attempt<Acceptan
     let why = match proposer.vouches(&proposal, usize::MAX)? {
         Some(true) => return accept(proposer, &proposal, encoded),
         Some(false) => "the proposal has transactions that the other learners did not get",
-        None => "the proposal is malformed, or exceeds max_gas",
+        None => "the proposal is malformed",
     };
     Ok(Err(why.to_owned()))
 }

@@ -180,8 +180,8 @@ impl Mempool {
     }
 
     /// Stops offering an entry for a while. It keeps its place, unless the mempool fills meanwhile.
-    pub fn skip(&mut self, key: Option<TxKey>, now: Instant) {
-        if let Some(entry) = self.entries.iter_mut().find(|one| Some(one.key) == key) {
+    pub fn skip(&mut self, key: TxKey, now: Instant) {
+        if let Some(entry) = self.entries.iter_mut().find(|one| one.key == key) {
             let until = now + SKIP_MIN * (1 << entry.skips);
             entry.skips = SKIP_DOUBLINGS_MAX.min(entry.skips + 1);
             entry.skipped_until = Some(until);
@@ -298,7 +298,7 @@ mod tests {
         mempool.retain_from(0, |entry| entry.gas.replace(0).is_none());
         let offered = |mempool: &Mempool| Vec::from_iter(mempool.offered().map(|one| one.tx[0]));
         for expected in [&[1, 2][..], &[2]] {
-            mempool.skip(Some(key(1)), now);
+            mempool.skip(key(1), now);
             assert_eq!(offered(&mempool), [2]);
             mempool.end_skips(now + SKIP_MIN);
             assert_eq!(offered(&mempool), expected);

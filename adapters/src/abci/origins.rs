@@ -34,9 +34,8 @@ pub fn name(mempool: &Mempool, proposal: &mut Proposal) -> usize {
 /// What the proposal of another learner has to do with this mempool.
 #[derive(Debug, Default)]
 pub struct Claims {
-    /// The entries that it names, in its order, and their gas.
+    /// The entries that it names, in its order.
     pub held: Vec<Bytes>,
-    pub gas: i64,
     /// What it adds, if only this learner's own PrepareProposal can show that this is not forged.
     pub added: Vec<Bytes>,
     /// Whether it names an entry that this mempool lacks, or says that other bytes stand for one.
@@ -66,7 +65,6 @@ impl Claims {
                 continue;
             };
             claims.held.push(entry.tx.clone());
-            claims.gas = claims.gas.saturating_add(entry.gas.unwrap_or(0));
         }
         Some(claims)
     }

@@ -15,6 +15,8 @@ use super::proposing::wall_time;
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 /// The chain stands still if a block is due for as long as this number of makers may take.
 const TURNS_MAX: u32 = 5;
+/// It does so after this time at the latest.
+const DUE_FOR_MAX: Duration = Duration::from_secs(60);
 
 /// The thread ends with the state machine.
 pub fn start(learner: &Arc<Learner>) -> io::Result<()> {
@@ -32,7 +34,7 @@ fn watch(learner: &Weak<Learner>) {
         let begin = || Due {
             height,
             since: now,
-            allowed: lock(&learner.turns).patience() * TURNS_MAX,
+            allowed: DUE_FOR_MAX.min(lock(&learner.turns).patience() * TURNS_MAX),
         };
         due = is_block_due(&learner, now)
             .then(|| due.filter(|due| due.height == height).unwrap_or_else(begin));
@@ -62,8 +64,9 @@ struct Due {
 fn is_block_due(learner: &Learner, now: Instant) -> bool {
     let newest = learner.desk.served().header;
     let has_begun = !newest.is_genesis() || newest.time <= wall_time(now);
-    let is_needed =
-        learner.waits_since().is_some() || learner.empty_block_at().is_some_and(|at| at <= now);
-    let is_maker = learner.has_makers() && learner.me().is_some() && is_running(&learner.stall);
-    is_maker && has_begun && is_needed
+    // In protocol version 2 only a gateway wants empty blocks.
+    let empty_at = learner.empty_block_at().filter(|_| learner.has_makers());
+    let is_needed = learner.waits_since().is_some() || empty_at.is_some_and(|at| at <= now);
+    let takes_part = learner.health.is_up() && learner.me().is_some() && is_running(&learner.stall);
+    takes_part && has_begun && is_needed
 }

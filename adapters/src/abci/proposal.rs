@@ -65,6 +65,10 @@ impl Proposal {
         blake3::derive_key("twostep block", &self.encode_to_vec())
     }
 
+    pub fn is_large(&self) -> bool {
+        self.making.as_ref().is_some_and(|one| one.is_large)
+    }
+
     /// Like release 0.2.0, it skips the field `making`, whatever that holds.
     pub fn of_gateway(mut encoded: Bytes) -> Option<Proposal> {
         let mut proposal = Proposal::default();

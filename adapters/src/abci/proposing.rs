@@ -131,7 +131,10 @@ impl Proposer<'_> {
             return Ok(Err(why));
         }
         let room = Room::of(signers, owed);
-        let (count_max, mut bytes_max) = (limit.unwrap_or(room.txs_max()), room.txs_bytes_max());
+        let (count_max, mut bytes_max) = (
+            limit.unwrap_or(usize::MAX).min(room.txs_max()),
+            room.txs_bytes_max(),
+        );
         loop {
             let mut draft = match self.choose(&empty, count_max, bytes_max)? {
                 Ok(draft) => draft,
@@ -153,7 +156,7 @@ impl Proposer<'_> {
     /// Judges the block of a maker, who may lie.
     pub fn approve(&mut self, proposal: &Proposal, maker: NodeId) -> Attempt<Judgement> {
         let shared = self.shared;
-        let Some((signers, (me, identity))) = shared.signers().zip(shared.me()) else {
+        let Some((signers, (_, identity))) = shared.signers().zip(shared.me()) else {
             return Ok(Err("the node is no learner of its epoch".to_owned()));
         };
         let making = proposal.making.as_ref();
@@ -171,13 +174,11 @@ impl Proposer<'_> {
         if making.last_outcome != last_outcome(shared, self.application)[..] {
             return Ok(Err(OTHER_RESULTS.to_owned()));
         }
-        let waits = (shared.waits_since(), Instant::now());
-        let own = (me, learners.len());
-        let mut turns = lock(&shared.turns);
-        if !turns.permits(making, own, waits) {
+        let (mut turns, now) = (lock(&shared.turns), Instant::now());
+        if !turns.permits(making, learners.len(), now) {
             return Ok(Err("the learners wait for their turns".to_owned()));
         }
-        turns.on_proposal(making, waits.1);
+        turns.on_proposal(making, now);
         drop(turns);
         let judged = self.judge(proposal, &signers);
         lock(&shared.turns).on_judged(Instant::now());
@@ -206,17 +207,15 @@ impl Proposer<'_> {
         Ok(self.process(proposal)?.map(|hash| (hash, vouches)))
     }
 
-    /// Whether this learner knows that the proposer has forged nothing. None if the proposal is malformed
-    /// or exceeds `max_gas`.
+    /// Whether this learner knows that the proposer has forged nothing. None if the proposal is malformed.
     pub fn vouches(
         &mut self,
         proposal: &Proposal,
         bytes_max: usize,
     ) -> Result<Option<bool>, AbciError> {
         let has_genesis_file = self.shared.options.genesis.has_file();
-        let gas_max = next_consensus(self.shared, self.application).gas_max();
         let claims = Claims::of(&lock(&self.shared.mempool), proposal, has_genesis_file);
-        let Some(claims) = claims.filter(|claims| claims.gas <= gas_max) else {
+        let Some(claims) = claims else {
             return Ok(None);
         };
         if claims.is_lacking || claims.added.is_empty() {

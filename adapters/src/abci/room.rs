@@ -67,15 +67,17 @@ impl Room {
     pub fn txs_max(self) -> usize {
         match self.owed {
             _ if self.has_deliveries => usize::MAX,
-            0 => self.places,
+            0 => self.places / 2,
             _ => self.places.min(self.bytes / 2 / EACH_BYTES),
         }
     }
 
     /// Whether this proposal can be ordered, and followers can get its transactions.
     pub fn takes(self, proposal: &Proposal) -> bool {
-        if proposal.making.as_ref().is_some_and(|one| one.is_large) {
-            return self.has_deliveries || self.owed == 0 && proposal.txs.len() <= self.places;
+        if proposal.is_large() {
+            // The next block needs some places of its own.
+            let leaves_places = proposal.txs.len() <= self.places * 3 / 4;
+            return self.has_deliveries || self.owed == 0 && leaves_places;
         }
         self.fits(&proposal.txs)
     }

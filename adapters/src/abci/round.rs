@@ -12,7 +12,7 @@ use twostep_engine::__private::{EqualAnswers, ask_directly_if_linked};
 use twostep_engine::NodeId;
 use twostep_engine::client::{DirectError, SessionPool};
 
-use super::direct::{Ask, encode};
+use super::direct::{Ask, DURING_CHECK, encode};
 
 /// Once n − f learners have answered, the others get as long again, and at least this.
 const GRACE_MIN: Duration = Duration::from_millis(250);
@@ -73,9 +73,12 @@ impl<'a> Round<'a> {
                     .min(Instant::now() + self.begun.elapsed().max(self.grace));
             }
             let Some(raw) = raw else { continue };
-            match raw.map(|raw| postcard::from_bytes(&raw)) {
+            match raw.map(|raw| postcard::from_bytes::<Result<Bytes, String>>(&raw)) {
                 Ok(Ok(Ok(answer))) => return Some((node, answer)),
-                Ok(Ok(Err(why))) => self.refusals.add(node, why),
+                Ok(Ok(Err(why))) => {
+                    self.lost += usize::from(why.ends_with(DURING_CHECK));
+                    self.refusals.add(node, why);
+                }
                 Err(DirectError::Unsupported) => self.strangers += 1,
                 _ => self.lost += 1,
             }

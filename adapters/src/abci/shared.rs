@@ -97,8 +97,8 @@ impl Shared {
         if header.is_pending || Arc::ptr_eq(&header, &before.header) {
             return;
         }
-        let own = (self.me().map(|me| me.0), self.waits_since());
-        lock(&self.turns).on_block(&header, own, Instant::now());
+        let me = self.me().map(|me| me.0);
+        lock(&self.turns).on_block(&header, me, Instant::now());
         self.desk.serve(header, outcome);
         self.health.set_divergence(&self.stall, None);
         self.wake_maker.notify_one();

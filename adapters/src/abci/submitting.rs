@@ -7,7 +7,7 @@ use prost::bytes::Bytes;
 use tendermint_proto::v0_38::abci::ResponseCheckTx;
 
 use super::checker::Checker;
-use super::direct::Verdict;
+use super::direct::{DURING_CHECK, Verdict};
 use super::driver::{Learner, halted, no_answer};
 use super::error::AbciError;
 
@@ -71,6 +71,6 @@ fn with_checker<T>(
     }
     work(&mut checker).map_err(|error| {
         health.has_lost_checks.set(true);
-        no_answer(&error)
+        no_answer(&error) + DURING_CHECK
     })
 }

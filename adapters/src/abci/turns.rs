@@ -17,10 +17,9 @@ pub const PATIENCE_MIN: Duration = Duration::from_secs(2);
 const PATIENCE_MAX: Duration = Duration::from_secs(60);
 /// A learner wants the turn if a transaction has waited this long, and it has made no block meanwhile.
 const STARVES_AFTER: Duration = Duration::from_secs(1);
-/// After this time, and two blocks for each learner, it approves only blocks that bring the turn nearer.
+/// After a wish has lasted this long, and two blocks for each learner, it is overdue.
 const INSISTS_AFTER: Duration = Duration::from_secs(5);
-const WISH_HOLDS_FOR: Duration = Duration::from_secs(2);
-/// A learner that had the turn and made no block does not get it for this long.
+/// A learner that had the turn and made no block does not get it for this long, unless its wish is overdue.
 const SHUNNED_FOR: Duration = Duration::from_secs(10);
 
 pub struct Turns {
@@ -32,17 +31,33 @@ pub struct Turns {
     heard: BTreeSet<u32>,
     /// Since then the application has such a proposal.
     judges_since: Option<Instant>,
-    /// How long this learner has lately needed to make or to judge a block.
-    own_work: Duration,
+    /// How long this learner has lately needed to make a block, and how long its last attempt took.
+    making_time: Duration,
+    last_attempt: Duration,
+    /// How long its application took to judge the last proposal, and to execute the last block.
+    judging_time: Duration,
+    pub executing_time: Duration,
     /// Somebody wants a block of this height.
     pub wanted: i64,
     /// The hash of the last block that this learner has made or approved.
     pub seen: Bytes,
     own_turn_at: Instant,
-    /// The blocks of others since this learner began to starve.
-    passed_over: usize,
-    wishes: BTreeMap<NodeId, Instant>,
+    wishes: BTreeMap<NodeId, Wish>,
     failed_at: BTreeMap<NodeId, Instant>,
+}
+
+/// A learner wants the turn. It tells all learners, also itself.
+struct Wish {
+    since: Instant,
+    repeated_at: Instant,
+    /// The blocks of others since the wish began.
+    passed_over: usize,
+}
+
+impl Wish {
+    fn is_overdue(&self, learners: usize, now: Instant) -> bool {
+        self.passed_over > 2 * learners && now >= self.since + INSISTS_AFTER
+    }
 }
 
 /// The steps from one learner to another in the ring of their numbers.
@@ -62,11 +77,13 @@ impl Turns {
             heard_at: now,
             heard: BTreeSet::new(),
             judges_since: None,
-            own_work: Duration::ZERO,
+            making_time: Duration::ZERO,
+            last_attempt: Duration::ZERO,
+            judging_time: Duration::ZERO,
+            executing_time: Duration::ZERO,
             wanted: 0,
             seen: Bytes::new(),
             own_turn_at: now,
-            passed_over: 0,
             wishes: BTreeMap::new(),
             failed_at: BTreeMap::new(),
         }
@@ -78,43 +95,52 @@ impl Turns {
         among.iter().filter(is_before).map(|_| 1).sum()
     }
 
-    /// `waits_since`: when the oldest transaction came that the block has left in the mempool.
-    pub fn on_block(
-        &mut self,
-        header: &Header,
-        (me, waits_since): (Option<NodeId>, Option<Instant>),
-        now: Instant,
-    ) {
+    pub fn on_block(&mut self, header: &Header, me: Option<NodeId>, now: Instant) {
+        let is_turn_over = now >= self.named_at + self.patience_with_wishes();
         (self.named_at, self.heard_at) = (now, now);
         self.heard.clear();
         let Some(making) = &header.making else { return };
         let maker = node(making.maker);
         if maker != self.named {
             self.failed_at.insert(self.named, now);
+            // A wish outlasts a turn that a rival has cut short.
+            if let Some(wish) = self.wishes.get_mut(&self.named).filter(|_| is_turn_over) {
+                (wish.since, wish.passed_over) = (now + SHUNNED_FOR, 0);
+            }
         }
         self.failed_at.retain(|_, at| now < *at + SHUNNED_FOR);
         self.wishes.remove(&maker);
+        for wish in self.wishes.values_mut() {
+            wish.passed_over += 1;
+        }
         self.named = node(making.next_maker);
         if Some(maker) == me {
             self.own_turn_at = now;
         }
-        let starves = self.starves(waits_since, now);
-        self.passed_over = if starves { self.passed_over + 1 } else { 0 };
     }
 
     /// The time that each learner gets for a block, before the next one in the ring makes it. Only this
     /// learner's own work raises it, so a maker gains nothing by waiting.
     pub fn patience(&self) -> Duration {
-        PATIENCE_MAX.min(PATIENCE_MIN + 2 * self.own_work)
+        let work = self
+            .making_time
+            .max(self.judging_time + self.executing_time);
+        PATIENCE_MAX.min(PATIENCE_MIN + 2 * work)
     }
 
-    pub fn on_own_work(&mut self, took: Duration) {
-        self.own_work = took.clamp(self.own_work, PATIENCE_MAX / 2);
+    /// The turn of a learner that wants one. A liar's quick blocks do not shorten it.
+    fn patience_with_wishes(&self) -> Duration {
+        (PATIENCE_MIN + 2 * self.last_attempt).clamp(self.patience(), PATIENCE_MAX)
     }
 
-    /// Quick blocks lower the patience again, by a quarter each.
+    pub fn on_own_attempt(&mut self, took: Duration) {
+        self.last_attempt = took;
+        self.making_time = took.clamp(self.making_time, PATIENCE_MAX / 2);
+    }
+
+    /// A learner may make no block for a long time, so each quick one of another maker counts, too.
     pub fn on_height_took(&mut self, took: Duration) {
-        self.own_work = took.clamp(self.own_work * 3 / 4, self.own_work);
+        self.making_time = took.clamp(self.making_time * 3 / 4, self.making_time);
     }
 
     /// A maker that proposes again and again gains no more time.
@@ -125,7 +151,7 @@ impl Turns {
     pub fn on_judged(&mut self, now: Instant) {
         if let Some(since) = self.judges_since.take() {
             self.heard_at = now;
-            self.on_own_work(now - since);
+            self.judging_time = now - since;
         }
     }
 
@@ -139,7 +165,22 @@ impl Turns {
     }
 
     pub fn on_wish(&mut self, from: NodeId, now: Instant) {
-        self.wishes.insert(from, now);
+        let lasting = self.wishes(now).find(|(one, _)| *one == from);
+        let (since, passed_over) = lasting.map_or((now, 0), |(_, it)| (it.since, it.passed_over));
+        self.wishes.insert(
+            from,
+            Wish {
+                since,
+                repeated_at: now,
+                passed_over,
+            },
+        );
+    }
+
+    /// A wish ends unless it is repeated. A learner is silent while it attempts a block.
+    fn wishes(&self, now: Instant) -> impl Iterator<Item = (NodeId, &Wish)> {
+        let all = self.wishes.iter().map(|(one, wish)| (*one, wish));
+        all.filter(move |(_, wish)| now < wish.repeated_at + self.patience_with_wishes())
     }
 
     pub fn starves(&self, waits_since: Option<Instant>, now: Instant) -> bool {
@@ -147,32 +188,41 @@ impl Turns {
     }
 
     /// The nearest learner that wants the turn, or else the `leader` of the order, which saves a message delay.
-    pub fn next_maker(&self, me: NodeId, leader: Option<NodeId>, now: Instant) -> NodeId {
+    pub fn next_maker(
+        &self,
+        (me, learners): (NodeId, usize),
+        leader: Option<NodeId>,
+        now: Instant,
+    ) -> NodeId {
         let is_trusted = |one: &NodeId| {
-            let failed_at = self.failed_at.get(one);
-            *one != me && failed_at.is_none_or(|at| now >= *at + SHUNNED_FOR)
+            self.failed_at
+                .get(one)
+                .is_none_or(|at| now >= *at + SHUNNED_FOR)
         };
-        let wishes = self.wishes.iter();
-        let wishing = wishes.filter(|(_, at)| now < **at + WISH_HOLDS_FOR);
-        let trusted = wishing.map(|(one, _)| *one).filter(is_trusted);
-        let nearest = trusted.min_by_key(|one| distance(me, *one));
+        let counts = |(one, wish): &(NodeId, &Wish)| {
+            *one != me && (is_trusted(one) || wish.is_overdue(learners, now))
+        };
+        let wishing = self.wishes(now).filter(counts).map(|(one, _)| one);
+        let nearest = wishing.min_by_key(|one| distance(me, *one));
         nearest.or(leader.filter(is_trusted)).unwrap_or(me)
     }
 
-    /// False if the block is one more of a maker that keeps this learner's transactions out.
-    pub fn permits(
-        &self,
-        making: &Making,
-        (me, learners): (NodeId, usize),
-        (waits_since, now): (Option<Instant>, Instant),
-    ) -> bool {
-        let since = waits_since.map(|since| since.max(self.own_turn_at));
-        let insists = self.passed_over > 2 * learners
-            && since.is_some_and(|since| now >= since + INSISTS_AFTER);
-        let maker = node(making.maker);
-        let is_nearer = distance(node(making.next_maker), me) < distance(self.named, me);
-        let is_in_turn = maker == self.named || now >= self.named_at + PATIENCE_MIN;
-        !insists || maker == me || is_nearer && is_in_turn
+    /// False if the block keeps the turn from a learner whose wish is overdue. All learners refuse it, because
+    /// one refusal stops no block. They give in once each has had a turn: a liar may tell its wish only to some.
+    pub fn permits(&self, making: &Making, learners: usize, now: Instant) -> bool {
+        let (maker, next) = (node(making.maker), node(making.next_maker));
+        let turns_passed =
+            (now - self.named_at).as_millis() / self.patience_with_wishes().as_millis();
+        let is_in_turn = maker == self.named || turns_passed > 0;
+        let is_served = |one: NodeId| {
+            one == maker
+                || is_in_turn
+                    && (one == self.named || distance(next, one) < distance(self.named, one))
+        };
+        let mut overdue = self
+            .wishes(now)
+            .filter(|(_, wish)| wish.is_overdue(learners, now));
+        turns_passed >= learners as u128 || overdue.all(|(one, _)| is_served(one))
     }
 }
 
@@ -203,7 +253,7 @@ mod tests {
     fn the_ring_begins_at_the_named_learner_and_skips_those_that_are_down() {
         let now = Instant::now();
         let mut turns = Turns::new(now);
-        turns.on_block(&block(0, 2), (None, None), now);
+        turns.on_block(&block(0, 2), None, now);
         let ranks = |among: &[u16]| [0, 1, 3].map(|me| turns.rank(NodeId(me), set(among)));
         assert_eq!(ranks(&[0, 1, 2, 3]), [2, 3, 1]);
         assert_eq!(ranks(&[0, 1, 3]), [1, 2, 0]);
@@ -213,33 +263,40 @@ mod tests {
     fn the_turn_goes_to_a_wish_then_to_the_leader_and_not_to_who_wasted_it() {
         let (now, me, leader) = (Instant::now(), NodeId(2), Some(NodeId(0)));
         let mut turns = Turns::new(now);
-        assert_eq!(turns.next_maker(me, None, now), me);
-        assert_eq!(turns.next_maker(me, leader, now), NodeId(0));
-        turns.on_block(&block(2, 2), (Some(me), None), now);
-        assert_eq!(turns.next_maker(me, leader, now), me);
+        assert_eq!(turns.next_maker((me, 4), None, now), me);
+        assert_eq!(turns.next_maker((me, 4), leader, now), NodeId(0));
+        turns.on_block(&block(2, 2), Some(me), now);
+        assert_eq!(turns.next_maker((me, 4), leader, now), me);
         for wisher in [0, 1, 3] {
             turns.on_wish(NodeId(wisher), now);
         }
-        assert_eq!(turns.next_maker(me, leader, now), NodeId(3));
-        assert_eq!(turns.next_maker(me, leader, now + SHUNNED_FOR), NodeId(0));
+        assert_eq!(turns.next_maker((me, 4), leader, now), NodeId(3));
+        assert_eq!(
+            turns.next_maker((me, 4), leader, now + SHUNNED_FOR),
+            NodeId(0)
+        );
     }
 
     #[test]
-    fn a_learner_that_is_passed_over_approves_only_blocks_that_bring_its_turn_nearer() {
-        let (begun, me) = (Instant::now(), NodeId(2));
-        let (mut turns, now) = (Turns::new(begun), begun + INSISTS_AFTER);
-        let permitted = |turns: &Turns| {
-            [0, 1, 2, 3].map(|next| turns.permits(&making(0, next), (me, 4), (Some(begun), now)))
-        };
+    fn an_overdue_wish_permits_only_blocks_that_bring_its_turn_nearer() {
+        let (mut turns, mut now) = (Turns::new(Instant::now()), Instant::now());
+        let permitted =
+            |turns: &Turns, now| [0, 1, 2, 3].map(|next| turns.permits(&making(0, next), 4, now));
         for _ in 0..=8 {
-            assert_eq!(permitted(&turns), [true; 4]);
-            turns.on_block(&block(0, 0), (Some(me), Some(begun)), now);
+            now += STARVES_AFTER;
+            turns.on_wish(NodeId(2), now);
+            assert_eq!(permitted(&turns, now), [true; 4]);
+            turns.on_block(&block(0, 0), None, now);
         }
-        assert_eq!(permitted(&turns), [false, true, true, false]);
-        turns.on_block(&block(0, 1), (Some(me), Some(begun)), now);
-        assert_eq!(permitted(&turns), [false; 4], "it is the turn of another");
-        turns.on_block(&block(2, 0), (Some(me), Some(begun)), now);
-        assert_eq!(permitted(&turns), [true; 4]);
+        assert_eq!(permitted(&turns, now), [false, true, true, false]);
+        turns.on_block(&block(0, 1), None, now);
+        assert_eq!(
+            permitted(&turns, now),
+            [false; 4],
+            "it is the turn of another"
+        );
+        turns.on_block(&block(2, 0), None, now);
+        assert_eq!(permitted(&turns, now), [true; 4]);
     }
 
     #[test]

@@ -154,9 +154,7 @@ impl Broadcaster {
         let (answer, answered) = oneshot::channel();
         // If the task has ended, the answer is dropped.
         let _ = self.submissions.send(Submission { nonce, tx, answer });
-        answered
-            .await
-            .map_err(|_| RpcError::internal("the gateway ends"))?
+        answered.await.map_err(|_| in_doubt("the gateway ends"))?
     }
 
     fn exceeds_a_read(&self, tx: &[u8]) -> bool {
@@ -192,27 +190,24 @@ impl Broadcaster {
         if checked.code != 0 {
             return Ok((checked, Default::default()));
         }
-        let done = self
-            .chain
-            .sessions
-            .call(tx)
-            .await
-            .map_err(RpcError::internal)?;
+        let done = self.chain.sessions.call(tx).await.map_err(in_doubt)?;
         let TxResult {
             height,
             index,
             result,
             ..
-        } = decode(&done.reply)?;
+        } = decode(&done.reply).map_err(|error| in_doubt(error.text()))?;
         // The transaction is committed, with or without its log and events.
         let full = self.chain.block(height).await.ok();
         let result = full
             .and_then(|full| full.response.tx_results.get(index as usize).cloned())
             .or(result);
         let unknown = "the transaction has no result; do the nodes run with --state-machine abci?";
-        Ok((
-            checked,
-            (height, result.ok_or_else(|| RpcError::internal(unknown))?),
-        ))
+        Ok((checked, (height, result.ok_or_else(|| in_doubt(unknown))?)))
     }
+}
+
+/// An error after the transaction has left. Wallets look for these words.
+fn in_doubt(why: impl std::fmt::Display) -> RpcError {
+    RpcError::Internal(format!("{why}. The transaction may still be executed"))
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use prost::bytes::Bytes;
 use tendermint_proto::v0_38::abci::ExecTxResult;
-use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 use super::blocks::Demand;
 use super::chain::Chain;
@@ -53,18 +53,18 @@ pub async fn run(
             // The question for a block follows this one on each link, unless this one goes in pieces.
             demand.submitted.notify_one();
             demand.submitting.send_modify(|count| *count += 1);
-            submit(&chain, batch).await;
+            submit(&chain, batch, permit).await;
             demand.submitting.send_modify(|count| *count -= 1);
             if bytes > BATCH_BYTES {
                 demand.submitted.notify_one();
             }
-            drop(permit);
         });
     }
 }
 
 /// Asks once, because CheckTx changes the application.
-async fn submit(chain: &Chain, batch: Vec<Submission>) {
+async fn submit(chain: &Chain, batch: Vec<Submission>, permit: OwnedSemaphorePermit) {
+    let mut permit = Some(permit);
     let txs = batch
         .iter()
         .map(|one| (one.nonce, one.tx.clone()))
@@ -81,6 +81,8 @@ async fn submit(chain: &Chain, batch: Vec<Submission>) {
     while !open.is_empty()
         && let Some((node, answer)) = round.next().await
     {
+        // A refusal waits for the last learners, and the next batch need not.
+        permit.take_if(|_| round.mostly_answered_at.is_some());
         let told = unpack::<Vec<Verdict>>(&answer).ok();
         for (all, verdict) in verdicts
             .iter_mut()

@@ -10,7 +10,7 @@ use tokio::sync::{Notify, oneshot};
 
 use super::blocks::Demand;
 use super::chain::Chain;
-use crate::abci::block::TxKey;
+use crate::abci::block::{TxKey, tx_hash};
 
 const AGAIN_AFTER: Duration = Duration::from_millis(100);
 
@@ -86,11 +86,14 @@ impl Waiters {
                 .enumerate()
                 .take(full.block.txs.len())
             {
-                for sender in state
-                    .senders
-                    .remove(&full.block.key(place))
-                    .unwrap_or_default()
-                {
+                // A maker of an earlier release may say that other bytes stand for a transaction.
+                let nonce = full
+                    .block
+                    .origins
+                    .get(place)
+                    .map_or(0, |origin| origin.nonce);
+                let key = (tx_hash(&full.block.txs[place]), nonce);
+                for sender in state.senders.remove(&key).unwrap_or_default() {
                     let _ = sender.send((height, result.clone()));
                 }
             }

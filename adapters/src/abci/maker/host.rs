@@ -18,6 +18,7 @@ use super::census::Census;
 use super::pacing::Pacing;
 use super::retries::{Next, Retries, Tally};
 use super::schedule::{LOOK_EVERY, Schedule, Step, View};
+use crate::abci::block::hex;
 use crate::abci::desk::Served;
 use crate::abci::direct::{Ask, Judgement, Topic};
 use crate::abci::driver::Learner;
@@ -224,7 +225,7 @@ impl<'a> Maker<'a> {
                 Err(tally) => tally,
             };
             if let Some(at) = round.mostly_answered_at {
-                lock(&learner.turns).on_own_work(at - begun);
+                lock(&learner.turns).on_own_attempt(at - begun);
             }
             let age = learner.waits_since().unwrap_or(begun).elapsed();
             match retries.next(
@@ -237,9 +238,19 @@ impl<'a> Maker<'a> {
                     sleep(pause).await;
                 }
                 Next::Shorten => {}
-                Next::SkipOldest => lock(&learner.mempool).skip(draft.oldest, Instant::now()),
+                Next::SkipOldest => {
+                    let key = draft.oldest.unwrap_or_default();
+                    warn!(
+                        "this node skips the transaction {} for a while: too few learners vouch for a block with it",
+                        hex(key.0)
+                    );
+                    lock(&learner.mempool).skip(key, Instant::now());
+                }
                 Next::Discard(why) => return Err(why.to_owned()),
                 Next::AwaitQuorum => {
+                    if draft.proposal.is_large() && begun.elapsed() > DRAFT_HOLDS_FOR {
+                        self.pacing.on_large_block_failed();
+                    }
                     self.draft = Some(draft);
                     let refusal = round.refusal();
                     if refusal.as_deref() == Some(OTHER_RESULTS) {
@@ -262,7 +273,13 @@ impl<'a> Maker<'a> {
         if let Some(draft) = self.draft.take().filter(holds) {
             return Ok(draft);
         }
-        let next_maker = lock(&learner.turns).next_maker(self.me, self.leader, asked_at);
+        let (room, learners) = (
+            Room::of(&self.signers, 0),
+            self.signers.configuration.learners().len(),
+        );
+        let limit = limit.or_else(|| self.pacing.offer_max(&lock(&learner.mempool), room));
+        let next_maker =
+            lock(&learner.turns).next_maker((self.me, learners), self.leader, asked_at);
         learner.drive(|application, state| {
             if learner.latest().height != self.newest.header.height {
                 return Ok(Err("another block has come".to_owned()));
@@ -335,12 +352,16 @@ impl<'a> Maker<'a> {
             Either::Right(_) => None,
         };
         if learner.desk.height() < height {
-            self.draft = Some(draft);
+            if draft.proposal.is_large() && why.is_some() {
+                self.pacing.on_large_block_failed();
+            } else {
+                self.draft = Some(draft);
+            }
             return Err(why.unwrap_or_else(|| "the order did not take it".to_owned()));
         }
         let (is_loaded, now) = (learner.waits_since().is_some(), Instant::now());
         let mut turns = lock(&learner.turns);
-        turns.on_own_work(now - begun);
+        turns.on_own_attempt(now - begun);
         if draft.offered > 0 && draft.taken == 0 {
             self.pacing.on_all_omitted(draft.made_at);
             turns.rest(now);

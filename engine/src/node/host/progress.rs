@@ -40,7 +40,11 @@ impl Host {
             .note(Work::Checkpoints, is_due.then_some(own.low.0), now);
 
         if let Some((chain, stands_for)) = self.chain() {
-            let since = stands_for.and_then(|time| now.checked_sub(time));
+            // Otherwise the chain may well advance without this node.
+            let keeps_up = readiness.behind.is_none() && self.stall_reason().is_none();
+            let since = stands_for
+                .filter(|_| keeps_up)
+                .and_then(|time| now.checked_sub(time));
             order.watchdog.note(
                 Work::Blocks,
                 since.map(|_| chain.height),

@@ -36,7 +36,7 @@ impl ChainProgress {
             .zip([self.height, self.mempool_txs, self.mempool_bytes])
     }
 
-    pub(crate) fn of(status: &NodeStatus) -> Option<ChainProgress> {
+    pub fn of(status: &NodeStatus) -> Option<ChainProgress> {
         let [height, txs, bytes] = Self::COUNTERS.map(|name| status.counters.get(name).copied());
         Some(ChainProgress {
             height: height?,

@@ -7,7 +7,7 @@ use std::time::Duration;
 use self::world::{Fault, Speeds, TICK, World};
 use crate::abci::proposal::tests::signers;
 
-const SEEDS: u64 = 200;
+const SEEDS: u64 = 3000;
 const S: Duration = Duration::from_secs(1);
 const QUICK: Speeds = Speeds {
     prepare: TICK,
@@ -104,11 +104,14 @@ fn no_maker_keeps_out_a_transaction_that_one_correct_learner_holds() {
             Fault::Idle,
             Fault::Slow,
             Fault::Teasing,
-            Fault::Censoring(dice.time()),
+            Fault::Censoring {
+                pause: dice.time(),
+                next: dice.below(4).into(),
+            },
         ];
         let (faulty, fault) = (world.named(), faults[usize::from(dice.below(5))]);
         world.fail(faulty, fault);
-        // Two blocks for each learner may pass before a holder insists. Then the turn goes round the ring.
+        // Two blocks for each learner may pass before a wish is overdue. Then the turn goes round the ring.
         let bound = 5 * S + 16 * (2 * S + 3 * block);
         (0..8).try_for_each(|_| {
             let (first, count) = (dice.below(3), 1 + dice.below(3));

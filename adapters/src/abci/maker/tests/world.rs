@@ -23,8 +23,11 @@ pub enum Fault {
     Slow,
     /// It proposes again and again, and has nothing ordered.
     Teasing,
-    /// It makes empty blocks that name itself, each after this pause.
-    Censoring(Duration),
+    /// It makes empty blocks in and out of turn, each after the pause, and always names the same next maker.
+    Censoring {
+        pause: Duration,
+        next: usize,
+    },
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -175,9 +178,7 @@ impl<'a> World<'a> {
         for block in &self.chain[learner.newest.height.try_into().unwrap()..] {
             let Attempt { header, txs, .. } = &self.attempts[*block];
             learner.mempool.retain(|tx, _| !txs.contains(tx));
-            learner
-                .turns
-                .on_block(header, (Some(id(node)), learner.waits_since()), now);
+            learner.turns.on_block(header, Some(id(node)), now);
             learner.schedule.on_block(&mut learner.turns, now);
             (learner.newest, learner.newest_at) = (header.clone(), now);
         }
@@ -198,7 +199,6 @@ impl<'a> World<'a> {
         let making = self.making(number);
         let (learner, attempt) = (&mut self.learners[node], &mut self.attempts[number]);
         let is_next = attempt.header.height == learner.newest.height + 1;
-        let waits = (learner.waits_since(), self.now);
         match (job, learner.fault) {
             (Job::Prepare(_), _) if !is_next => learner.attempt = None,
             (Job::Prepare(_), None) => return Some(self.speeds.prepare),
@@ -206,7 +206,7 @@ impl<'a> World<'a> {
                 return Some(self.speeds.prepare + Duration::from_secs(20));
             }
             (_, None | Some(Fault::Slow))
-                if is_next && learner.turns.permits(&making, (id(node), 4), waits) =>
+                if is_next && learner.turns.permits(&making, 4, self.now) =>
             {
                 learner.turns.on_proposal(&making, self.now);
                 return Some(self.speeds.process);
@@ -224,14 +224,19 @@ impl<'a> World<'a> {
             (Some(Fault::Dead), _) => {}
             (Some(Fault::Idle), _) => self.wish(node, true),
             (_, Some(attempt)) => self.pursue(node, attempt),
-            (Some(Fault::Censoring(pause)), _) if now < learner.newest_at + pause => {}
-            (Some(Fault::Censoring(_) | Fault::Teasing), _) => {
+            (Some(Fault::Censoring { pause, .. }), _) if now < learner.newest_at + pause => {}
+            (Some(Fault::Censoring { next, .. }), _) => {
+                self.wish(node, true);
+                let attempt = self.attempt(node, id(next), Vec::new());
+                self.propose(attempt);
+            }
+            (Some(Fault::Teasing), _) => {
                 let attempt = self.attempt(node, id(node), Vec::new());
                 self.propose(attempt);
             }
             (None | Some(Fault::Slow), _) if self.has_turn(node) => {
                 let learner = &self.learners[node];
-                let next = learner.turns.next_maker(id(node), None, now);
+                let next = learner.turns.next_maker((id(node), 4), None, now);
                 let attempt = self.attempt(node, next, learner.mempool.keys().copied().collect());
                 self.learners[node].jobs.push_back(Job::Prepare(attempt));
             }
@@ -327,7 +332,7 @@ impl<'a> World<'a> {
         } else {
             return;
         }
-        learner.turns.on_own_work(now - attempt.begun);
+        learner.turns.on_own_attempt(now - attempt.begun);
         learner.attempt = None;
     }
 }
