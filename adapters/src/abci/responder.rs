@@ -43,7 +43,7 @@ const INDEX_EVERY: Duration = Duration::from_millis(500);
 const POLLS_EVERY: Duration = Duration::from_secs(1);
 
 /// The most open questions of one node.
-const NODE_QUESTIONS_MAX: usize = 6;
+pub const NODE_QUESTIONS_MAX: usize = 6;
 
 type Answer = Result<Vec<u8>, String>;
 

@@ -98,7 +98,10 @@ impl Shared {
             return;
         }
         let me = self.me().map(|me| me.0);
-        lock(&self.turns).on_block(&header, me, Instant::now());
+        let learners = self
+            .signers()
+            .map_or(0, |all| all.configuration.learners().len());
+        lock(&self.turns).on_block(&header, (me, learners), Instant::now());
         self.desk.serve(header, outcome);
         self.health.set_divergence(&self.stall, None);
         self.wake_maker.notify_one();

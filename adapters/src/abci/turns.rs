@@ -95,23 +95,31 @@ impl Turns {
         among.iter().filter(is_before).map(|_| 1).sum()
     }
 
-    pub fn on_block(&mut self, header: &Header, me: Option<NodeId>, now: Instant) {
-        let is_turn_over = now >= self.named_at + self.patience_with_wishes();
+    pub fn on_block(
+        &mut self,
+        header: &Header,
+        (me, learners): (Option<NodeId>, usize),
+        now: Instant,
+    ) {
+        let (named_at, patience) = (self.named_at, self.patience_with_wishes());
         (self.named_at, self.heard_at) = (now, now);
         self.heard.clear();
         let Some(making) = &header.making else { return };
         let maker = node(making.maker);
         if maker != self.named {
             self.failed_at.insert(self.named, now);
-            // A wish outlasts a turn that a rival has cut short.
-            if let Some(wish) = self.wishes.get_mut(&self.named).filter(|_| is_turn_over) {
+            // A wish outlasts each turn that a rival could cut short.
+            if let Some(wish) = self.wishes.get_mut(&self.named)
+                && wish.is_overdue(learners, named_at)
+                && now >= named_at + patience
+            {
                 (wish.since, wish.passed_over) = (now + SHUNNED_FOR, 0);
             }
         }
         self.failed_at.retain(|_, at| now < *at + SHUNNED_FOR);
         self.wishes.remove(&maker);
         for wish in self.wishes.values_mut() {
-            wish.passed_over += 1;
+            wish.passed_over += usize::from(now < wish.repeated_at + patience);
         }
         self.named = node(making.next_maker);
         if Some(maker) == me {
@@ -165,8 +173,11 @@ impl Turns {
     }
 
     pub fn on_wish(&mut self, from: NodeId, now: Instant) {
-        let lasting = self.wishes(now).find(|(one, _)| *one == from);
-        let (since, passed_over) = lasting.map_or((now, 0), |(_, it)| (it.since, it.passed_over));
+        let lasting = self
+            .wishes
+            .get(&from)
+            .filter(|it| now < it.repeated_at + PATIENCE_MAX);
+        let (since, passed_over) = lasting.map_or((now, 0), |it| (it.since, it.passed_over));
         self.wishes.insert(
             from,
             Wish {
@@ -177,7 +188,7 @@ impl Turns {
         );
     }
 
-    /// A wish ends unless it is repeated. A learner is silent while it attempts a block.
+    /// A wish rests unless it is repeated. A learner is silent while it attempts a block.
     fn wishes(&self, now: Instant) -> impl Iterator<Item = (NodeId, &Wish)> {
         let all = self.wishes.iter().map(|(one, wish)| (*one, wish));
         all.filter(move |(_, wish)| now < wish.repeated_at + self.patience_with_wishes())
@@ -187,6 +198,12 @@ impl Turns {
         waits_since.is_some_and(|since| now >= since.max(self.own_turn_at) + STARVES_AFTER)
     }
 
+    pub fn is_shunned(&self, learner: NodeId, now: Instant) -> bool {
+        self.failed_at
+            .get(&learner)
+            .is_some_and(|at| now < *at + SHUNNED_FOR)
+    }
+
     /// The nearest learner that wants the turn, or else the `leader` of the order, which saves a message delay.
     pub fn next_maker(
         &self,
@@ -194,11 +211,7 @@ impl Turns {
         leader: Option<NodeId>,
         now: Instant,
     ) -> NodeId {
-        let is_trusted = |one: &NodeId| {
-            self.failed_at
-                .get(one)
-                .is_none_or(|at| now >= *at + SHUNNED_FOR)
-        };
+        let is_trusted = |one: &NodeId| !self.is_shunned(*one, now);
         let counts = |(one, wish): &(NodeId, &Wish)| {
             *one != me && (is_trusted(one) || wish.is_overdue(learners, now))
         };
@@ -253,7 +266,7 @@ mod tests {
     fn the_ring_begins_at_the_named_learner_and_skips_those_that_are_down() {
         let now = Instant::now();
         let mut turns = Turns::new(now);
-        turns.on_block(&block(0, 2), None, now);
+        turns.on_block(&block(0, 2), (None, 4), now);
         let ranks = |among: &[u16]| [0, 1, 3].map(|me| turns.rank(NodeId(me), set(among)));
         assert_eq!(ranks(&[0, 1, 2, 3]), [2, 3, 1]);
         assert_eq!(ranks(&[0, 1, 3]), [1, 2, 0]);
@@ -265,7 +278,7 @@ mod tests {
         let mut turns = Turns::new(now);
         assert_eq!(turns.next_maker((me, 4), None, now), me);
         assert_eq!(turns.next_maker((me, 4), leader, now), NodeId(0));
-        turns.on_block(&block(2, 2), Some(me), now);
+        turns.on_block(&block(2, 2), (Some(me), 4), now);
         assert_eq!(turns.next_maker((me, 4), leader, now), me);
         for wisher in [0, 1, 3] {
             turns.on_wish(NodeId(wisher), now);
@@ -286,16 +299,16 @@ mod tests {
             now += STARVES_AFTER;
             turns.on_wish(NodeId(2), now);
             assert_eq!(permitted(&turns, now), [true; 4]);
-            turns.on_block(&block(0, 0), None, now);
+            turns.on_block(&block(0, 0), (None, 4), now);
         }
         assert_eq!(permitted(&turns, now), [false, true, true, false]);
-        turns.on_block(&block(0, 1), None, now);
+        turns.on_block(&block(0, 1), (None, 4), now);
         assert_eq!(
             permitted(&turns, now),
             [false; 4],
             "it is the turn of another"
         );
-        turns.on_block(&block(2, 0), None, now);
+        turns.on_block(&block(2, 0), (None, 4), now);
         assert_eq!(permitted(&turns, now), [true; 4]);
     }
 

@@ -66,12 +66,15 @@ impl Schedule {
         }
         self.first_due_at.get_or_insert(now);
         let is_named = self.is_named(turns);
+        let wants_turn = turns.starves(view.waits_since, now);
         // A learner that has not approved its newest block may lag.
-        if is_named && !view.newest.is_genesis() && turns.seen == view.newest.hash {
+        let is_current = !view.newest.is_genesis() && turns.seen == view.newest.hash;
+        // Only a wish protects its turn from a rival that names it and then overtakes it.
+        let needs_wish = wants_turn && turns.is_shunned(self.me, now);
+        if is_named && is_current && !needs_wish {
             return Step::Make;
         }
         let late_at = turns.heard_at.max(*self.due_since.get_or_insert(now)) + LOOK_EVERY;
-        let wants_turn = turns.starves(view.waits_since, now);
         let wants_block = wants_turn || view.is_cold;
         let first = if wants_block || is_named {
             now

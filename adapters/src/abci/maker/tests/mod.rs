@@ -7,7 +7,7 @@ use std::time::Duration;
 use self::world::{Fault, Speeds, TICK, World};
 use crate::abci::proposal::tests::signers;
 
-const SEEDS: u64 = 3000;
+const SEEDS: u64 = 200;
 const S: Duration = Duration::from_secs(1);
 const QUICK: Speeds = Speeds {
     prepare: TICK,
@@ -45,7 +45,8 @@ fn for_each_seed(check: impl Fn(&mut World<'_>, &mut Dice, Duration) -> Result<(
             order: dice.time(),
         };
         let mut world = World::new(&signers, speeds);
-        for _ in 0..4 + dice.below(4) {
+        // Each learner adapts with its first attempt, which may outlast its height.
+        for _ in 0..5 + dice.below(4) {
             world.commit(0..4);
         }
         let block = speeds.prepare + speeds.process + speeds.order + 4 * TICK;

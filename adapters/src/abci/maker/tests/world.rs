@@ -10,6 +10,7 @@ use crate::abci::direct::Tip;
 use crate::abci::maker::census::Census;
 use crate::abci::maker::schedule::{Schedule, Step, View};
 use crate::abci::proposal::{Making, Signers};
+use crate::abci::responder::NODE_QUESTIONS_MAX;
 use crate::abci::turns::Turns;
 
 pub const TICK: Duration = Duration::from_millis(50);
@@ -178,7 +179,7 @@ impl<'a> World<'a> {
         for block in &self.chain[learner.newest.height.try_into().unwrap()..] {
             let Attempt { header, txs, .. } = &self.attempts[*block];
             learner.mempool.retain(|tx, _| !txs.contains(tx));
-            learner.turns.on_block(header, Some(id(node)), now);
+            learner.turns.on_block(header, (Some(id(node)), 4), now);
             learner.schedule.on_block(&mut learner.turns, now);
             (learner.newest, learner.newest_at) = (header.clone(), now);
         }
@@ -188,8 +189,16 @@ impl<'a> World<'a> {
     }
 
     fn propose(&mut self, attempt: usize) {
-        for learner in &mut self.learners {
-            learner.jobs.push_back(Job::Process(attempt));
+        let maker = self.making(attempt).maker;
+        for node in 0..4 {
+            let is_of_maker =
+                |job: &&Job| matches!(job, Job::Process(one) if self.making(*one).maker == maker);
+            if self.learners[node].jobs.iter().filter(is_of_maker).count() + 1 < NODE_QUESTIONS_MAX
+            {
+                self.learners[node].jobs.push_back(Job::Process(attempt));
+            } else {
+                self.attempts[attempt].answers.push(false);
+            }
         }
     }
 
