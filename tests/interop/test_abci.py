@@ -302,6 +302,10 @@ class Makers(unittest.TestCase):
             eventually("the last one", lambda: b"last=1".hex() in cluster.log("follower"))
             lines = [json.loads(line) for line in cluster.log("follower").splitlines() if line.startswith("{")]
             self.assertTrue([bytes.fromhex(line["operation"]) for line in lines] == chain)
+            cluster.run("twostep client follow --proof proof --cluster client-0")
+            check = f"twostep check proof --id {cluster.status(0)['status']['cluster']} --list --json"
+            listed = map(json.loads, cluster.run(check).splitlines())
+            self.assertTrue([bytes.fromhex(one["operation"]) for one in listed if one.get("executed")] == chain)
 
     def test_nothing_looks_healthy_while_the_applications_are_down(self):
         with AbciCluster(python(BANK / "bank.py")) as cluster:

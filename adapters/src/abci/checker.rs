@@ -74,6 +74,9 @@ impl Checker {
     pub fn on_commit(&mut self, next: &Consensus, had_txs: bool, had_rival: bool) {
         if had_txs {
             self.failures = 0;
+        }
+        // A short offer must not hide what waits behind transactions that the application leaves out.
+        if had_txs || !self.may_have_forgotten {
             self.offer_max = self.offer_max.and_then(|count| count.checked_mul(2));
         }
         (self.bytes_max, self.gas_max) = (next.txs_bytes_max(), next.gas_max());

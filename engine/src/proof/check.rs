@@ -251,6 +251,15 @@ impl Proven {
                 true if Part::parse(operation).is_some_and(|part| !part.is_last) => None,
                 true => Some(note.assembled.iter().any(|(last, _)| *last == index)),
             });
+            // The transactions of a large ABCI block take the places of empty operations.
+            let substitute = note.filter(|_| !is_part).and_then(|note| {
+                let place = note
+                    .assembled
+                    .binary_search_by_key(&index, |one| one.0)
+                    .ok()?;
+                Some(&note.assembled[place].1[..])
+            });
+            let operation = substitute.unwrap_or(operation);
             self.operations += 1;
             self.not_executed += u64::from(is_executed == Some(false));
             each(ProvenRequest {

@@ -407,7 +407,13 @@ fn serve(
             Ok(Request::Status { .. }) if let Some(reason) = stall.reason() => {
                 Answer::Error(reason)
             }
-            Ok(request) => hand_over(request, requests),
+            Ok(request) => match hand_over(request, requests) {
+                // The request may have waited for the start of the node.
+                Answer::Status(status) if let Some(reason) = status.stall() => {
+                    Answer::Error(reason.to_owned())
+                }
+                answer => answer,
+            },
             Err(error) => Answer::Error(format!(
                 "expected a request such as {{\"request\":\"status\"}}: {error}"
             )),
