@@ -54,6 +54,15 @@ pub fn ask_machine(
     told.map(|profile| profile.state_machine)
 }
 
+/// `stands_for`: how long the next block has been due, if that is too long.
+pub fn report_chain(
+    stall: &crate::node::Stall,
+    progress: ChainProgress,
+    stands_for: Option<Duration>,
+) {
+    *crate::disk::lock(&stall.chain) = Some((progress, stands_for));
+}
+
 /// Whether the node has read its files, and does not end yet.
 pub fn is_running(stall: &crate::node::Stall) -> bool {
     stall.is_running()

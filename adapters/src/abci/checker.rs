@@ -43,6 +43,8 @@ pub struct Checker {
     failures: u32,
     /// The most transactions of an offer, after a failure.
     offer_max: Option<usize>,
+    /// Whether the application has got an offer since the last Commit and the last failure.
+    has_offered: bool,
 }
 
 impl Checker {
@@ -76,7 +78,7 @@ impl Checker {
             self.failures = 0;
         }
         // A short offer must not hide what waits behind transactions that the application leaves out.
-        if had_txs || !self.may_have_forgotten {
+        if std::mem::take(&mut self.has_offered) || had_txs {
             self.offer_max = self.offer_max.and_then(|count| count.checked_mul(2));
         }
         (self.bytes_max, self.gas_max) = (next.txs_bytes_max(), next.gas_max());
@@ -134,6 +136,7 @@ impl Checker {
     /// offers brings the one that crashes it to the front.
     pub fn on_failure(&mut self, mempool: &Mutex<Mempool>, txs: &[Bytes]) {
         self.failures += 1;
+        self.has_offered = false;
         match txs {
             _ if self.failures == FAILURES_MAX => {
                 warn!(
@@ -158,6 +161,7 @@ impl Checker {
         let mut txs = lock(mempool).reap(self.bytes_max, self.gas_max);
         let most = self.offer_max.unwrap_or(usize::MAX);
         txs.truncate(if self.may_have_forgotten { 0 } else { most });
+        self.has_offered = !txs.is_empty();
         Ok(txs)
     }
 

@@ -6,7 +6,7 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
-use twostep_engine::__private::{ChainProgress, is_running};
+use twostep_engine::__private::{ChainProgress, is_running, report_chain};
 
 use super::driver::Learner;
 use super::locks::lock;
@@ -47,7 +47,7 @@ fn watch(learner: &Weak<Learner>) {
             mempool_bytes: mempool.bytes() as u64,
         };
         drop(mempool);
-        progress.report(&learner.stall, overdue.map(|due| now - due.since));
+        report_chain(&learner.stall, progress, overdue.map(|due| now - due.since));
         drop(learner);
         thread::sleep(LOOK_EVERY);
     }

@@ -19,7 +19,7 @@ const PATIENCE_MAX: Duration = Duration::from_secs(60);
 const STARVES_AFTER: Duration = Duration::from_secs(1);
 /// After a wish has lasted this long, and two blocks for each learner, it is overdue.
 const INSISTS_AFTER: Duration = Duration::from_secs(5);
-/// A learner that had the turn and made no block does not get it for this long, unless its wish is overdue.
+/// A learner that had the turn and made no block does not get it for this long, unless its wish is neglected.
 const SHUNNED_FOR: Duration = Duration::from_secs(10);
 
 pub struct Turns {
@@ -55,8 +55,13 @@ struct Wish {
 }
 
 impl Wish {
+    /// Whether it is half-way to being overdue.
+    fn is_neglected(&self, learners: usize) -> bool {
+        self.passed_over > learners && self.repeated_at >= self.since + INSISTS_AFTER / 2
+    }
+
     fn is_overdue(&self, learners: usize, now: Instant) -> bool {
-        self.passed_over > 2 * learners && now >= self.since + INSISTS_AFTER
+        self.passed_over > 2 * learners && now.min(self.repeated_at) >= self.since + INSISTS_AFTER
     }
 }
 
@@ -198,6 +203,17 @@ impl Turns {
         waits_since.is_some_and(|since| now >= since.max(self.own_turn_at) + STARVES_AFTER)
     }
 
+    /// The makers may not have heard such a wish. So this learner asks for the turn, to pass it on.
+    pub fn knows_neglected_wish(&self, (me, learners): (NodeId, usize), now: Instant) -> bool {
+        self.wishes(now)
+            .any(|(one, wish)| one != me && wish.is_neglected(learners))
+    }
+
+    /// A learner that has left must not get the turn.
+    pub fn on_epoch(&mut self) {
+        self.wishes.clear();
+    }
+
     pub fn is_shunned(&self, learner: NodeId, now: Instant) -> bool {
         self.failed_at
             .get(&learner)
@@ -213,7 +229,7 @@ impl Turns {
     ) -> NodeId {
         let is_trusted = |one: &NodeId| !self.is_shunned(*one, now);
         let counts = |(one, wish): &(NodeId, &Wish)| {
-            *one != me && (is_trusted(one) || wish.is_overdue(learners, now))
+            *one != me && (is_trusted(one) || wish.is_neglected(learners))
         };
         let wishing = self.wishes(now).filter(counts).map(|(one, _)| one);
         let nearest = wishing.min_by_key(|one| distance(me, *one));

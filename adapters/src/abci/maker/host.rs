@@ -25,7 +25,7 @@ use crate::abci::driver::Learner;
 use crate::abci::envelope::{self, Approval};
 use crate::abci::error::AbciError;
 use crate::abci::locks::lock;
-use crate::abci::proposal::{Proposal, Signers};
+use crate::abci::proposal::{Making, Proposal, Signers};
 use crate::abci::proposing::{Draft, OTHER_RESULTS, Proposer, wall_time};
 use crate::abci::room::Room;
 use crate::abci::round::Round;
@@ -69,6 +69,7 @@ async fn run_epoch(learner: &Learner) {
         sleep(pause).await;
         pause = LOOK_EVERY.min(pause * 2);
     };
+    lock(&learner.turns).on_epoch();
     loop {
         let pause = Box::pin(maker.step()).await.min(LOOK_EVERY);
         if !pause.is_zero() {
@@ -267,16 +268,17 @@ impl<'a> Maker<'a> {
         let (learner, asked_at) = (self.learner, Instant::now());
         // The transactions of a draft may be why the application has started anew.
         let is_cold = learner.health.is_cold.get();
+        let learners = self.signers.configuration.learners().len();
+        let is_fair = |making: &Making| lock(&learner.turns).permits(making, learners, asked_at);
         let holds = |draft: &Draft| {
-            asked_at < draft.made_at + DRAFT_HOLDS_FOR && (!is_cold || draft.offered == 0)
+            asked_at < draft.made_at + DRAFT_HOLDS_FOR
+                && (!is_cold || draft.offered == 0)
+                && draft.proposal.making.iter().all(is_fair)
         };
         if let Some(draft) = self.draft.take().filter(holds) {
             return Ok(draft);
         }
-        let (room, learners) = (
-            Room::of(&self.signers, 0),
-            self.signers.configuration.learners().len(),
-        );
+        let room = Room::of(&self.signers, 0);
         let limit = limit.or_else(|| self.pacing.offer_max(&lock(&learner.mempool), room));
         let next_maker =
             lock(&learner.turns).next_maker((self.me, learners), self.leader, asked_at);

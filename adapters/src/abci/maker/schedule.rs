@@ -66,7 +66,8 @@ impl Schedule {
         }
         self.first_due_at.get_or_insert(now);
         let is_named = self.is_named(turns);
-        let wants_turn = turns.starves(view.waits_since, now);
+        let wants_turn = turns.starves(view.waits_since, now)
+            || turns.knows_neglected_wish((self.me, self.learners.len()), now);
         // A learner that has not approved its newest block may lag.
         let is_current = !view.newest.is_genesis() && turns.seen == view.newest.hash;
         // Only a wish protects its turn from a rival that names it and then overtakes it.

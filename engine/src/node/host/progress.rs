@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use super::replica_host::Host;
-use crate::node::observe::chain_progress::{ChainProgress, Report};
+use crate::disk::lock;
+use crate::node::observe::chain_progress::Report;
 use crate::node::observe::watchdog::Work;
 use crate::platform;
 use crate::protocol::Readiness;
@@ -57,7 +58,7 @@ impl Host {
     }
 
     pub(super) fn chain(&self) -> Option<Report> {
-        ChainProgress::reported(self.stall.as_ref()?)
+        *lock(&self.stall.as_ref()?.chain)
     }
 
     /// An image waits until the journal has its decrees.

@@ -2,9 +2,7 @@
 
 use std::time::Duration;
 
-use super::stall::Stall;
 use super::status::NodeStatus;
-use crate::disk::lock;
 
 /// The progress, and for how long the chain stands still.
 pub(crate) type Report = (ChainProgress, Option<Duration>);
@@ -19,16 +17,6 @@ pub struct ChainProgress {
 impl ChainProgress {
     pub(crate) const COUNTERS: [&str; 3] =
         ["chain.height", "chain.mempool_txs", "chain.mempool_bytes"];
-
-    /// `stands_for`: how long the next block has been due, if that is too long.
-    pub fn report(self, stall: &Stall, stands_for: Option<Duration>) {
-        *lock(&stall.chain) = Some((self, stands_for));
-    }
-
-    /// The last report.
-    pub(crate) fn reported(stall: &Stall) -> Option<Report> {
-        *lock(&stall.chain)
-    }
 
     pub(crate) fn counters(self) -> impl Iterator<Item = (&'static str, u64)> {
         Self::COUNTERS

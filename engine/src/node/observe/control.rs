@@ -409,9 +409,10 @@ fn serve(
             }
             Ok(request) => match hand_over(request, requests) {
                 // The request may have waited for the start of the node.
-                Answer::Status(status) if let Some(reason) = status.stall() => {
-                    Answer::Error(reason.to_owned())
-                }
+                Answer::Status(status) => match status.stall() {
+                    Some(reason) => Answer::Error(reason.to_owned()),
+                    None => Answer::Status(status),
+                },
                 answer => answer,
             },
             Err(error) => Answer::Error(format!(

@@ -25,7 +25,7 @@ pub struct Stall {
     /// The height that each names, and the last decree that ordered it.
     skips: Arc<Mutex<VecDeque<(u64, Decree)>>>,
     halted_at: Arc<OnceLock<Decree>>,
-    pub(super) chain: Arc<Mutex<Option<Report>>>,
+    pub(crate) chain: Arc<Mutex<Option<Report>>>,
 }
 
 impl Stall {

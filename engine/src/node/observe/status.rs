@@ -158,6 +158,7 @@ pub struct NodeStatus {
 
 /// Begins the reason why a node is missing in its own status.
 const WAITS: &str = "its state machine waits: ";
+pub(super) const CHAIN_STANDS: &str = "its chain stands still, although a block is due";
 
 impl NodeStatus {
     /// A node whose state machine waits for another process is not ready, whatever its peers think.
@@ -199,8 +200,8 @@ impl NodeStatus {
             .missing
             .iter()
             .find(|missing| missing.node == self.node);
-        let blocks = super::watchdog::Work::Blocks;
-        let chain = || (blocks.stalled_seconds(self) > 0).then(|| blocks.symptom().to_owned());
+        let stands = self.counters.get("stalled_seconds.blocks") > Some(&0);
+        let chain = || stands.then(|| CHAIN_STANDS.to_owned());
         let own = own.map(|own| own.why.clone()).or_else(chain);
         cluster
             .into_iter()

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use tracing::{info, warn};
 
-use super::status::NodeStatus;
+use super::status::{CHAIN_STANDS, NodeStatus};
 use crate::disk::lock;
 
 /// The name of a work follows this.
@@ -64,7 +64,7 @@ impl Work {
             Work::Repair => "its repair fetches none of the decrees that it lacks",
             Work::Retention => "its retention cannot delete old decrees",
             Work::Scrub => "its scrub cannot check its files",
-            Work::Blocks => "its chain stands still, although a block is due",
+            Work::Blocks => CHAIN_STANDS,
         }
     }
 

@@ -122,3 +122,18 @@ fn no_maker_keeps_out_a_transaction_that_one_correct_learner_holds() {
         })
     });
 }
+
+#[test]
+fn a_wish_that_only_some_learners_hear_holds_no_block_up() {
+    let signers = signers(0);
+    for (liar, hearers) in (0..4).flat_map(|liar| (0..16).map(move |bits| (liar, bits))) {
+        let mut world = World::new(&signers, QUICK);
+        world.commit(0..4);
+        world.fail(liar, Fault::Whispering(hearers));
+        let slowest = (0..100).map(|_| world.commit(0..4)).max().unwrap();
+        assert!(
+            slowest <= S,
+            "liar {liar}, hearers {hearers:b}: {slowest:?}"
+        );
+    }
+}

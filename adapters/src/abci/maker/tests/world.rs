@@ -24,6 +24,8 @@ pub enum Fault {
     Slow,
     /// It proposes again and again, and has nothing ordered.
     Teasing,
+    /// It tells a wish only to the nodes with these bits, and makes an empty block in its turn.
+    Whispering(u8),
     /// It makes empty blocks in and out of turn, each after the pause, and always names the same next maker.
     Censoring {
         pause: Duration,
@@ -238,6 +240,15 @@ impl<'a> World<'a> {
                 self.wish(node, true);
                 let attempt = self.attempt(node, id(next), Vec::new());
                 self.propose(attempt);
+            }
+            (Some(Fault::Whispering(hearers)), _) => {
+                for other in (0..4).filter(|other| hearers >> other & 1 == 1) {
+                    self.learners[other].turns.on_wish(id(node), now);
+                }
+                if self.named() == node {
+                    let attempt = self.attempt(node, id((node + 3) % 4), Vec::new());
+                    self.propose(attempt);
+                }
             }
             (Some(Fault::Teasing), _) => {
                 let attempt = self.attempt(node, id(node), Vec::new());
