@@ -65,13 +65,15 @@ class Mempools:
         self.pools: list[dict[bytes, Entry]] = [{} for _ in NODES]
         self.entries: list[tuple[bytes, Entry]] = []
         self.last_rechecked = [0 for _ in NODES]
+        self.commits = [0 for _ in NODES]
 
     def on_check(self, check: Checked, position: int) -> Iterator[Violation]:
         pool = self.pools[check.node]
         entry = pool.get(check.tx)
         if not entry:
             if check.code == 0:
-                pool[check.tx] = Entry(position)
+                # CometBFT may add transactions in another order than that of their concurrent checks.
+                pool[check.tx] = Entry(position if self.plan.is_twostep else self.commits[check.node])
                 self.entries.append((check.tx, pool[check.tx]))
             return
         if check.is_recheck:
@@ -88,6 +90,7 @@ class Mempools:
 
     def on_commit(self, node: int, txs: list[bytes]) -> None:
         self.last_rechecked[node] = 0
+        self.commits[node] += 1
         for tx in txs:
             self.pools[node].pop(tx, None)
         for entry in self.pools[node].values():
@@ -111,8 +114,8 @@ class Mempools:
         if any(map(self.may_skip, pool)):
             return
         if left and pool[left[0]].outlived_commit and not pool[left[0]].skipped_by:
-            longer = [*offer.offered, left[0]]
-            if self.fits(longer, offer.max_tx_bytes - OVERHEAD_BYTES_MAX * len(longer)):
+            longer = [[*offer.offered, tx] for tx in left if pool[tx].arrival == pool[left[0]].arrival]
+            if all(self.fits(txs, offer.max_tx_bytes - OVERHEAD_BYTES_MAX * len(txs)) for txs in longer):
                 yield "offer-not-full", f"{label(left[0])} also fits into {describe(offer)}"
 
     def may_skip(self, tx: bytes) -> bool:
