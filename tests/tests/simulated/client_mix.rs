@@ -91,6 +91,6 @@ impl NodeFactory for OldStores {
 #[test]
 fn old_stores_show_keys_that_have_run_out() {
     let world = |seed| scenario(FaultModel::Lean, OldRelease::Nobody, seed);
-    let mut reports = (0..20).map(|seed| run_scenario(world(seed), seed, &OldStores));
+    let mut reports = (20..40).map(|seed| run_scenario(world(seed), seed, &OldStores));
     assert!(reports.any(|report| has_wrong_answer(&report)));
 }
