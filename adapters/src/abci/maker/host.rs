@@ -266,7 +266,7 @@ impl<'a> Maker<'a> {
     /// The kept draft, or else a new one of at most `limit` offered transactions.
     fn draft(&mut self, limit: Option<usize>) -> Result<Draft, String> {
         let (learner, asked_at) = (self.learner, Instant::now());
-        // The transactions of a draft may be why the application has started anew.
+        // A transaction of the kept draft may have crashed the application.
         let is_cold = learner.health.is_cold.get();
         let learners = self.signers.configuration.learners().len();
         let is_fair = |making: &Making| lock(&learner.turns).permits(making, learners, asked_at);

@@ -3,7 +3,7 @@
 //! | event | the node |
 //! |---|---|
 //! | SIGTERM | lets another node lead if it leads, then ends |
-//! | SIGINT | ends at once |
+//! | SIGINT | ends without a hand-over |
 //! | SIGHUP | reads its configuration again, and logs what that changed |
 //! | systemd started it | reports that it runs, and feeds the watchdog while its loops answer |
 
