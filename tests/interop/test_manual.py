@@ -53,7 +53,7 @@ NOT_RUN = [
     ("docs/measuring.md", "cargo run", "builds; .ci/long tests the test network"),
     ("docs/measuring.md", "apt-get install", "needs a package registry, and builds"),
     ("docs/measuring.md", "go run", "builds; .ci/long runs Porcupine"),
-    ("docs/scale.md", "cargo run", "builds, and simulates for ten minutes"),
+    ("docs/scale.md", "cargo run", "builds, and simulates for ten minutes"),  # of earlier releases
     ("deploy/README.md", "install target/dist", "needs a machine with systemd"),
     ("deploy/README.md", "install -m 644 deploy/twostep-gateway", "needs a machine with systemd"),
     ("deploy/README.md", "twostep man /usr", "writes into the system's folders"),

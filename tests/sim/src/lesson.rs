@@ -1,4 +1,4 @@
-//! Five algorithms decide one decree, and one process crashes at the worst moment. `docs/consensus.md`
+//! Five algorithms decide one decree, and one process crashes at the worst moment. `engine/docs/consensus.md`
 //! explains the stories.
 //!
 //! A story fixes who sends what to whom, and who crashes. The engine's own rules compute what follows,
@@ -353,7 +353,7 @@ mod tests {
             assert_eq!(story.contains("BLOCKED"), blocks, "{story}");
             let shown = format!("$ twostep sim --algorithm {name}\n{story}\n");
             assert!(
-                include_str!("../../../docs/consensus.md").contains(&shown),
+                include_str!("../../../engine/docs/consensus.md").contains(&shown),
                 "{shown}"
             );
         }

@@ -1,4 +1,4 @@
-//! Simulates how fast clusters of 4 to 101 nodes can be, and prints the tables of `docs/scale.md`.
+//! Simulates how fast clusters of 4 to 101 nodes can be, and prints the tables of `bench/scale.md`.
 //! It takes a few minutes. With arguments it simulates one cluster. A delay of 0 means five regions:
 //!
 //! ```text

@@ -1,5 +1,5 @@
 //! How fast clusters of many nodes can be: the real protocol code, on links with rates and delays,
-//! with measured costs of processors. `docs/scale.md` has the results.
+//! with measured costs of processors. `bench/scale.md` has the results.
 
 use std::fmt;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use crate::world::World;
 
 pub use crate::scale_model as model;
 
-/// Measured with `twostep bench` on a virtual machine with two cores (`docs/scale.md`).
+/// Measured with `twostep bench` on a virtual machine with two cores (`bench/scale.md`).
 const COSTS: CpuCosts = CpuCosts {
     message: 4500,
     kib: 800,
