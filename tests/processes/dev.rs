@@ -195,11 +195,10 @@ fn ctrl_c_twice_ends_it_at_once_and_leaves_nothing_either() {
     nothing_is_left(&folder);
 }
 
-/// Runs `dev` in a terminal of 80 columns, and presses each key after the line before it. Returns
-/// the lines after the last key.
-fn press(keys_after: &[(&str, &str)]) -> String {
+/// Starts a command in a terminal of 80 columns. Returns that terminal and its `TMPDIR`, too.
+pub fn in_terminal(arguments: &str) -> (Child, File, TempDir) {
     let flags = OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC;
-    let mut keys = File::from(openpt(flags).unwrap());
+    let keys = File::from(openpt(flags).unwrap());
     unlockpt(&keys).unwrap();
     let (ws_row, ws_col, ws_xpixel, ws_ypixel) = (24, 80, 0, 0);
     tcsetwinsize(
@@ -212,7 +211,7 @@ fn press(keys_after: &[(&str, &str)]) -> String {
         },
     )
     .unwrap();
-    let (dev, folder) = in_folder("dev --no-browser --rate 200 --for 90s");
+    let (dev, folder) = in_folder(arguments);
     let terminal = || ioctl_tiocgptpeer(&keys, flags).unwrap();
     let child = Command::new("setsid")
         .arg("-c")
@@ -224,6 +223,12 @@ fn press(keys_after: &[(&str, &str)]) -> String {
         .stderr(terminal())
         .spawn()
         .unwrap();
+    (child, keys, folder)
+}
+
+/// Runs `dev`, and presses each key after the line before it. Returns the lines after the last key.
+fn press(keys_after: &[(&str, &str)]) -> String {
+    let (child, mut keys, folder) = in_terminal("dev --no-browser --rate 200 --for 90s");
     let mut lines = BufReader::new(keys.try_clone().unwrap()).lines();
     for (expected, key) in keys_after {
         let mut read = lines.by_ref().map_while(Result::ok);

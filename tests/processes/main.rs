@@ -13,6 +13,7 @@ mod clients;
 mod clocks;
 mod command;
 mod dev;
+mod dev_server;
 mod dialling;
 mod discovery;
 mod drivers;

@@ -58,6 +58,7 @@ pub struct Screen {
     /// The width of lines without a terminal.
     pub columns: usize,
     last_line: Cell<String>,
+    status: Cell<String>,
 }
 
 impl Screen {
@@ -79,6 +80,7 @@ impl Screen {
             keys,
             columns: usize::MAX,
             last_line: Cell::default(),
+            status: Cell::default(),
         }
     }
 
@@ -88,14 +90,33 @@ impl Screen {
 
     /// Prints text in lines that fit.
     pub fn line(&self, text: &str) {
+        let columns = self.width();
+        let lines: Vec<String> = text.lines().map(|line| wrapped(line, columns)).collect();
+        self.whole_line(&lines.join("\n"));
+        self.last_line.set(text.to_owned());
+    }
+
+    /// Overwrites the last line of a terminal, so that nothing scrolls away. Other outputs get a
+    /// line for each change.
+    #[cfg(all(feature = "order", feature = "ops"))]
+    pub fn status(&self, text: &str) {
+        if self.status.replace(text.to_owned()) == text {
+            return;
+        } else if !self.keys {
+            return self.whole_line(text);
+        }
+        let text: String = text.chars().take(self.width() - 1).collect();
+        let clear = terminal::Clear(terminal::ClearType::UntilNewLine);
+        let mut out = io::stdout().lock();
+        let _ = write!(out, "\r{text}{clear}").and_then(|()| out.flush());
+    }
+
+    fn width(&self) -> usize {
         // Some terminals say that they have no columns.
         let size = terminal::size()
             .ok()
             .filter(|(columns, _)| self.keys && *columns > 0);
-        let columns = size.map_or(self.columns, |(columns, _)| columns.into());
-        let lines: Vec<String> = text.lines().map(|line| wrapped(line, columns)).collect();
-        self.whole_line(&lines.join("\n"));
-        self.last_line.set(text.to_owned());
+        size.map_or(self.columns, |(columns, _)| columns.into())
     }
 
     /// Prints what people paste or programs parse, and ignores a reader that went away.
@@ -160,6 +181,9 @@ fn wrapped(line: &str, columns: usize) -> String {
 impl Drop for Screen {
     fn drop(&mut self) {
         if self.keys {
+            if !self.status.take().is_empty() {
+                self.whole_line("");
+            }
             let _ = terminal::disable_raw_mode();
         }
     }

@@ -6,13 +6,17 @@
 //!                     ▲
 //!                     └── faults, by keys and at set times
 //! ```
+//!
+//! With `--order` it is a server to develop against instead, which `server/` implements.
 
 #[cfg(feature = "order")]
-mod order;
+mod gateway;
 #[cfg(feature = "ops")]
 mod page;
 mod run;
 mod schedule;
+#[cfg(all(feature = "order", feature = "ops"))]
+mod server;
 mod verdict;
 
 use std::collections::VecDeque;
@@ -52,6 +56,17 @@ const LOAD_DEFAULTS: LoadDefaults = LoadDefaults {
 
 #[derive(Args)]
 pub struct DevArgs {
+    /// Run a server to develop against: four nodes that only order, an HTTP gateway and a web page,
+    /// without load. It takes only --port, --dir, --for, --page and --no-browser
+    #[arg(long, conflicts_with_all = flags_of_load_test())]
+    order: bool,
+    /// With --order: the port of the gateway on 127.0.0.1. Use 0 for any free port
+    #[arg(long, value_name = "PORT", default_value_t = 26_657, requires = "order", conflicts_with_all = flags_of_load_test())]
+    port: u16,
+    /// With --order: keep the cluster in this directory, and continue from it after a restart
+    /// [default: a temporary directory]
+    #[arg(long, value_name = "DIR", requires = "order", conflicts_with_all = flags_of_load_test())]
+    dir: Option<std::path::PathBuf>,
     #[command(flatten)]
     cluster: LocalClusterFlags,
     /// How long to run, such as 10s [default: until `q` or Ctrl-C]
@@ -63,11 +78,11 @@ pub struct DevArgs {
     /// Kill the leader at this time, such as 3s. You can repeat this flag
     #[arg(long, value_name = "TIME", value_parser = duration)]
     kill_leader_at: Vec<Duration>,
-    /// Make a node lie. Without @NODE a fitting node is chosen: the leader for lies of leaders. An
+    /// Make a node lie. Without @NODE, `dev` selects a node with the role that the strategy needs. An
     /// unknown name lists all strategies. You can repeat this flag
     #[arg(long, value_name = "STRATEGY[@NODE]", value_parser = lie)]
     misbehave: Vec<Lie>,
-    /// When the node begins to lie, such as 3s [default: with the load]
+    /// When the node begins to lie, such as 3s [default: when the load starts]
     #[arg(long, value_name = "TIME", value_parser = duration, requires = "misbehave")]
     misbehave_at: Option<Duration>,
     /// Cut all links between two halves of the nodes at this time, such as 3s
@@ -80,10 +95,11 @@ pub struct DevArgs {
     /// change is remove, a spare node joins at the start. You can repeat this flag
     #[arg(long, value_name = "TIME=CHANGE", value_parser = reconfigure_at)]
     reconfigure_at: Vec<(Duration, NodeChange)>,
-    /// The address of the live page. Whoever reaches it can inject faults
+    /// The address of the live page. Anyone who can reach it can kill nodes [default: a free port on
+    /// 127.0.0.1; with --order, the port after --port]
     #[cfg(feature = "ops")]
-    #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:0")]
-    page: std::net::SocketAddr,
+    #[arg(long, value_name = "ADDR")]
+    page: Option<std::net::SocketAddr>,
     /// Do not open the live page in a browser
     #[arg(long)]
     no_browser: bool,
@@ -92,6 +108,23 @@ pub struct DevArgs {
     json: bool,
     #[command(flatten)]
     load: LoadFlags,
+}
+
+/// The flags that have no meaning with `--order`.
+fn flags_of_load_test() -> Vec<clap::Id> {
+    let own = [
+        "kill_at",
+        "kill_leader_at",
+        "misbehave",
+        "misbehave_at",
+        "partition_at",
+        "heal_at",
+        "reconfigure_at",
+        "json",
+    ];
+    let shared = LoadFlags::augment_args(LocalClusterFlags::augment_args(clap::Command::new("")));
+    let shared = shared.get_arguments().map(|flag| flag.get_id().clone());
+    shared.chain(own.map(clap::Id::from)).collect()
 }
 
 impl DevArgs {
@@ -140,8 +173,18 @@ impl DevArgs {
     }
 }
 
-/// Runs the cluster and judges it; ends with status 0 if the verdict is clean.
 pub fn run(args: &DevArgs) -> Result<ExitCode> {
+    match args.order {
+        #[cfg(all(feature = "order", feature = "ops"))]
+        true => server::run(args).map(|()| ExitCode::SUCCESS),
+        #[cfg(not(all(feature = "order", feature = "ops")))]
+        true => bail!("--order: build twostep with `--features order,ops`"),
+        false => load_test(args),
+    }
+}
+
+/// Runs the cluster under load, and succeeds if the verdict is clean.
+fn load_test(args: &DevArgs) -> Result<ExitCode> {
     let mut config = args.cluster.config(NodeOptions {
         faults: true,
         durability: Durability::Memory,
@@ -172,14 +215,14 @@ pub fn run(args: &DevArgs) -> Result<ExitCode> {
     };
     let ready_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
     #[cfg(feature = "order")]
-    let gateway = order::start(&cluster.client(2))?;
+    let gateway = gateway::Gateway::start(&cluster.client(2), ([127, 0, 0, 1], 0).into())?;
     let ready_at = Instant::now();
     screen.line(&format!(
         "READY after {ready_ms} ms: the cluster orders and executes"
     ));
     #[cfg(feature = "order")]
     gateway
-        .lines
+        .commands_beside_load()?
         .iter()
         .for_each(|line| screen.whole_line(line));
     let client = crate::output::quoted(&cluster.client(1));
@@ -191,7 +234,7 @@ pub fn run(args: &DevArgs) -> Result<ExitCode> {
     }
     #[cfg(feature = "ops")]
     let buttons = Some(page::open(
-        args.page,
+        args.page.unwrap_or(([127, 0, 0, 1], 0).into()),
         cluster.folder(),
         &screen,
         !args.no_browser,

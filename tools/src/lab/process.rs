@@ -129,7 +129,7 @@ impl LocalNode {
     }
 }
 
-fn tail(path: &Path) -> std::io::Result<String> {
+pub fn tail(path: &Path) -> std::io::Result<String> {
     let mut file = File::open(path)?;
     let length = fs::metadata(path)?.len();
     file.seek(SeekFrom::Start(length.saturating_sub(LOG_TAIL_BYTES)))?;

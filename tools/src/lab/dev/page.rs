@@ -2,7 +2,6 @@
 
 use std::net::SocketAddr;
 use std::os::unix::process::CommandExt;
-use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
@@ -23,16 +22,20 @@ use twostep_engine::node::status::NodeStatus;
 use crate::screen::{Button, Key, Screen};
 use crate::status::{Source, ask_all};
 
-/// Serves the page and prints its address. A person at a desktop gets a browser, too.
+/// Serves the picture of the nodes, and announces it.
 pub fn open(
     address: SocketAddr,
     folder: &std::path::Path,
     screen: &Screen,
     browser: bool,
 ) -> Result<Receiver<Button>> {
-    let (buttons, pressed) = sync_channel(4);
-    let address = serve_dev(address, folder.to_owned(), buttons).context("--page")?;
-    let url = format!("http://{address}");
+    let (url, pressed) = serve(address, folder, Router::new().route("/", get(page)))?;
+    announce(url, screen, browser);
+    Ok(pressed)
+}
+
+/// Prints the address of a page. A person at a desktop gets a browser, too.
+pub fn announce(url: String, screen: &Screen, browser: bool) {
     screen.line(&format!("watch it: {url}"));
     let has_desktop = ["DISPLAY", "WAYLAND_DISPLAY"]
         .iter()
@@ -48,15 +51,16 @@ pub fn open(
         // If this fails, the address is on the screen.
         std::thread::spawn(move || command.status());
     }
-    Ok(pressed)
 }
 
-/// Serves the page of all nodes in `folder`, with buttons.
-fn serve_dev(
+/// Serves `routes`, the overview of all nodes in `folder`, and the buttons. Returns the URL, too.
+pub fn serve(
     address: SocketAddr,
-    folder: PathBuf,
-    buttons: SyncSender<Button>,
-) -> Result<SocketAddr> {
+    folder: &std::path::Path,
+    routes: Router,
+) -> Result<(String, Receiver<Button>)> {
+    let (buttons, pressed) = sync_channel(4);
+    let folder = folder.to_owned();
     let ask = move || {
         let folders = folder
             .read_dir()
@@ -75,11 +79,17 @@ fn serve_dev(
         known.sort_by_key(|status| status.node);
         known
     };
-    let routes = Router::new()
-        .route("/", get(page))
+    let routes = routes
         .route("/overview", get(dev_overview).with_state(Recent::new(ask)))
         .route("/keys/{key}", post(press).with_state(buttons));
-    server::start(address, routes)
+    let address = server::start(address, routes).context("--page")?;
+    Ok((format!("http://{address}"), pressed))
+}
+
+/// False for a request from another site whose name leads to this machine.
+pub fn is_local(headers: &HeaderMap) -> bool {
+    let host = headers.get(HOST).and_then(|host| host.to_str().ok());
+    host.is_some_and(|host| host.starts_with("localhost:") || host.parse::<SocketAddr>().is_ok())
 }
 
 async fn dev_overview(State(nodes): State<Arc<Recent<Vec<NodeStatus>>>>) -> Response {
@@ -94,11 +104,8 @@ async fn press(
     headers: HeaderMap,
 ) -> (StatusCode, String) {
     // A browser lets no page of another site set this header, unless that site's name leads here.
-    let host = headers.get(HOST).and_then(|host| host.to_str().ok());
-    let is_local = host
-        .is_some_and(|host| host.starts_with("localhost:") || host.parse::<SocketAddr>().is_ok());
-    let Some(key) = Key::of(key).filter(|_| is_local && headers.contains_key("twostep-buttons"))
-    else {
+    let is_own_page = is_local(&headers) && headers.contains_key("twostep-buttons");
+    let Some(key) = Key::of(key).filter(|_| is_own_page) else {
         return (
             StatusCode::BAD_REQUEST,
             "expected a key of `twostep dev`, an IP address as host, and the header twostep-buttons\n".to_owned(),

@@ -1,0 +1,154 @@
+//! `dev --order` serves an order that only its user fills, and keeps it across restarts.
+
+use std::fs;
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpListener;
+use std::process::Command;
+use std::thread;
+
+use rustix::process::Signal;
+use serde_json::{Value, json};
+use twostep_bench::__private::Process;
+
+use crate::dev::in_terminal;
+use crate::order_http::{append, request};
+use crate::support::{
+    PATIENCE, base_port, end_of, eventually, in_folder, nothing_is_left, processes_of, run, twostep,
+};
+
+/// Returns once the server has printed `READY`.
+fn start(mut command: Command) -> Process {
+    let mut child = command.spawn().unwrap();
+    let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
+    if !lines.any(|line| line.unwrap().starts_with("READY")) {
+        panic!("{:?}", child.wait_with_output());
+    }
+    thread::spawn(move || lines.count());
+    child.into()
+}
+
+fn stop(mut server: Process) {
+    server.signal(Signal::INT);
+    assert!(eventually("it exits", || server.ended().unwrap()).success());
+}
+
+/// The operations that the page shows.
+fn shown(port: u16) -> Value {
+    eventually("the page has a view", || {
+        let (status, body) = request(port + 1, "GET /view", "host: 127.0.0.1:1\r\n", b"")?;
+        assert_eq!(status, 200, "{body}");
+        let view: Value = serde_json::from_str(&body).unwrap();
+        let operations = view["operations"].as_array()?.iter();
+        Some(operations.map(|one| one["text"].clone()).collect())
+    })
+}
+
+#[test]
+fn the_order_survives_a_stop_and_a_kill() {
+    let (home, port) = (tempfile::tempdir().unwrap(), base_port(2));
+    let serve = |port: u16| {
+        let mut command = twostep(&format!("dev --order --for 120s --port {port} --dir"));
+        command.arg(home.path().join("my log"));
+        command
+    };
+    let server = start(serve(port));
+    assert_eq!(shown(port), json!([]));
+    assert_eq!(append(port, "1", b"tea")["reply_base64"], "");
+    let foreign = request(port + 1, "GET /view", "host: shop.example\r\n", b"");
+    assert_eq!(foreign.unwrap().0, 400);
+    run(serve(0)).refused("another `twostep dev` uses this directory");
+    stop(server);
+    assert_eq!(processes_of(home.path()), [0; 0]);
+
+    let server = start(serve(port));
+    assert_eq!(append(port, "1", b"tea")["repeat"], true);
+    append(port, "2", b"milk");
+    drop(server);
+    eventually("the children exit with the server", || {
+        processes_of(home.path()).is_empty().then_some(())
+    });
+
+    let port = base_port(2);
+    let server = start(serve(port));
+    assert_eq!(shown(port), json!(["milk", "tea"]));
+    append(port, "3", b"\xff");
+    assert_eq!(shown_after(port, 3), json!([r"\xff", "milk", "tea"]));
+    stop(server);
+}
+
+fn shown_after(port: u16, count: usize) -> Value {
+    eventually("the page is current", || {
+        Some(shown(port)).filter(|all| all.get(count - 1).is_some())
+    })
+}
+
+#[test]
+fn keys_kill_and_restart_nodes_and_nothing_scrolls() {
+    let port = base_port(2);
+    let (child, mut terminal, folder) =
+        in_terminal(&format!("dev --order --no-browser --for 90s --port {port}"));
+    let mut output = BufReader::new(terminal.try_clone().unwrap());
+    // Each status ends with the sequence that clears the rest of its line.
+    let mut read_until = |expected: &str| {
+        let mut read = Vec::new();
+        while !String::from_utf8_lossy(&read).contains(expected) {
+            assert!(output.read_until(b'K', &mut read).unwrap() > 0);
+        }
+        String::from_utf8(read).unwrap()
+    };
+    let head = read_until("leads");
+    assert!(
+        head.contains(&format!("curl -d hello 127.0.0.1:{port}/order")),
+        "{head}"
+    );
+    assert!(
+        head.contains("q quit") && head.lines().count() < 12,
+        "{head}"
+    );
+    for (key, status) in [("k", "leads; down: "), ("h", "4 of 4 nodes run; node")] {
+        terminal.write_all(key.as_bytes()).unwrap();
+        assert!(!read_until(status).contains('\n'));
+        append(port, key, b"tea");
+    }
+    terminal.write_all(b"q").unwrap();
+    assert!(end_of(child, PATIENCE).status.success());
+    nothing_is_left(&folder);
+}
+
+#[test]
+fn a_wrong_start_names_its_cause_and_creates_nothing() {
+    let taken = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = taken.local_addr().unwrap();
+    for (flags, cause) in [
+        (
+            format!("--order --port {}", address.port()),
+            "another --port",
+        ),
+        (
+            format!("--order --port 0 --page {address}"),
+            "another --page",
+        ),
+        ("--order --rate 5".to_owned(), "--rate"),
+        ("--order --durability memory".to_owned(), "--durability"),
+        ("--port 0".to_owned(), "--order"),
+        ("--port 0 --json".to_owned(), "--port"),
+    ] {
+        let (command, folder) = in_folder(&format!("dev --for 1s {flags}"));
+        run(command).refused(cause);
+        nothing_is_left(&folder);
+    }
+
+    let home = tempfile::tempdir().unwrap();
+    let dir = home.path().display();
+    let serve = |below: &str| {
+        run(twostep(&format!(
+            "dev --order --for 1s --port 0 --dir {dir}{below}"
+        )))
+    };
+    fs::write(home.path().join("notes"), "mine").unwrap();
+    serve("").refused("contains \"notes\" but no cluster");
+    serve("/notes").refused("as a directory");
+    assert_eq!(home.path().read_dir().unwrap().count(), 1);
+    run(twostep(&format!("testnet --dir {dir}/store"))).ok();
+    serve("/store").refused("created with --order");
+}

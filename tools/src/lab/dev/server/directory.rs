@@ -1,0 +1,134 @@
+//! The data directory of the development server. It has the layout of `twostep testnet`.
+
+use std::fs::{self, File, TryLockError};
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, bail, ensure};
+use twostep_bench::__private::free_ports;
+use twostep_engine::node::config::CONFIG_FILE;
+use twostep_engine::node::testnet::client_folder;
+use twostep_net::Transport;
+
+use crate::interrupt::Interrupt;
+use crate::lab::process::own_command;
+
+/// The nodes keep their ports across restarts. Temporary clusters use lower ports, and outgoing
+/// connections higher ones.
+const NODE_PORTS: Range<u16> = 32_000..32_768;
+
+pub struct Directory {
+    path: PathBuf,
+    /// Deletes a temporary directory, also after a second Ctrl-C.
+    cleanup: Option<Interrupt>,
+    lock: File,
+}
+
+impl Directory {
+    /// Opens the cluster in `path`, or creates one if the directory is empty or absent.
+    pub fn open(path: Option<&Path>, interrupt: &Interrupt) -> Result<Directory> {
+        let cleanup = path.is_none().then(|| interrupt.clone());
+        let path = path.map_or_else(|| temporary(interrupt), |path| Ok(path.to_owned()))?;
+        let shown = path.display().to_string();
+        let lock = fs::create_dir_all(&path)
+            .and_then(|()| File::open(&path))
+            .with_context(|| format!("cannot use {shown} as a directory"))?;
+        let directory = Directory {
+            path,
+            cleanup,
+            lock,
+        };
+        directory.prepare().context(shown)?;
+        Ok(directory)
+    }
+
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    pub fn is_temporary(&self) -> bool {
+        self.cleanup.is_some()
+    }
+
+    /// The client of the gateway.
+    pub fn client(&self) -> PathBuf {
+        client_folder(&self.path, 0)
+    }
+
+    /// The subdirectories `KIND-NUMBER`, sorted by their numbers.
+    pub fn members(&self, kind: &str) -> Result<Vec<(u16, PathBuf)>> {
+        let number = |name: &str| name.strip_prefix(kind)?.strip_prefix('-')?.parse().ok();
+        let mut members = Vec::new();
+        for entry in fs::read_dir(&self.path)? {
+            let entry = entry?;
+            if let Some(number) = entry.file_name().to_str().and_then(number) {
+                members.push((number, entry.path()));
+            }
+        }
+        members.sort();
+        Ok(members)
+    }
+
+    fn prepare(&self) -> Result<()> {
+        match self.lock.try_lock() {
+            Err(TryLockError::WouldBlock) => {
+                bail!("another `twostep dev` uses this directory; stop it, or choose another --dir")
+            }
+            locked => locked?,
+        }
+        let nodes = self.members("node")?;
+        if nodes.is_empty() {
+            return self.create();
+        }
+        ensure!(
+            nodes.iter().any(|(_, node)| only_orders(node)),
+            "no node here has `state_machine = \"null\"` in its {CONFIG_FILE}; choose a new directory, or one that was created with --order"
+        );
+        ensure!(
+            self.client().is_dir(),
+            "the gateway needs the client directory client-0; copy it here"
+        );
+        Ok(())
+    }
+
+    /// Runs `testnet`, so that developers get the defaults that they will deploy.
+    fn create(&self) -> Result<()> {
+        for entry in fs::read_dir(&self.path)? {
+            let name = entry?.file_name();
+            ensure!(
+                name == "lost+found" || name.as_encoded_bytes().starts_with(b"."),
+                "this directory contains {name:?} but no cluster; choose a new or empty --dir"
+            );
+        }
+        let base_port = free_ports(NODE_PORTS, 4, Transport::Tcp)?.start;
+        let created = own_command()?
+            .args(["testnet", "--order", "--clients", "3", "--dir", "."])
+            .arg(format!("--base-port={base_port}"))
+            .current_dir(&self.path)
+            .output()?;
+        let why = String::from_utf8_lossy(&created.stderr);
+        ensure!(created.status.success(), "{}", why.trim());
+        Ok(())
+    }
+}
+
+impl Drop for Directory {
+    fn drop(&mut self) {
+        if let Some(cleanup) = &self.cleanup {
+            cleanup.delete_folder(&self.path);
+        }
+    }
+}
+
+fn temporary(interrupt: &Interrupt) -> Result<PathBuf> {
+    let made = tempfile::Builder::new().prefix("twostep-").tempdir();
+    let path = made.context("cannot create a temporary directory")?.keep();
+    interrupt.add_folder(&path);
+    Ok(path)
+}
+
+fn only_orders(node: &Path) -> bool {
+    let text = fs::read_to_string(node.join(CONFIG_FILE)).unwrap_or_default();
+    let options: toml::Table = text.parse().unwrap_or_default();
+    options.get("state_machine").and_then(toml::Value::as_str) == Some("null")
+}
