@@ -86,8 +86,15 @@ fn read(
         } else if number == 1 && line.starts_with(BYTE_ORDER_MARK) {
             line.drain(..BYTE_ORDER_MARK.len());
         }
-        line.pop_if(|last| *last == b'\n');
+        let has_line_feed = line.pop_if(|last| *last == b'\n').is_some();
         line.pop_if(|last| *last == b'\r');
+        // In an input with line feeds, a CR within a line is a byte of the operation.
+        if number == 1 && !has_line_feed && line.contains(&b'\r') {
+            bail!(refused(
+                r"the lines of the input end with CR alone; convert them with `tr '\r' '\n'`"
+                    .to_owned()
+            ));
+        }
         if line.len() > line_bytes_max {
             bail!(refused(format!(
                 "line {number} has more than {line_bytes_max} bytes; raise request_bytes_max"
@@ -135,6 +142,19 @@ mod tests {
         };
         read(BufReader::new(input), 60, batching, collect).map_err(|why| why.to_string())?;
         Ok(all)
+    }
+
+    #[test]
+    fn lines_that_end_with_cr_alone_are_refused_by_name() {
+        for input in [&b"a\rb"[..], b"a\rb\r", &b"a\r".repeat(100)] {
+            let why = batches(input, Batching::AsTheyCome).unwrap_err();
+            assert!(why.contains("CR alone"), "{why}");
+        }
+        assert_eq!(batches(b"a\r", Batching::One).unwrap(), ["a"]);
+        assert_eq!(
+            batches(b"a\rb\nc\rd", Batching::One).unwrap(),
+            ["a\rb|c\rd"]
+        );
     }
 
     #[test]
