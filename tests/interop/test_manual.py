@@ -79,6 +79,10 @@ RUN_BY = {
 }
 # A page with one of these links continues after the first block of that section.
 STARTS = {
+    "local.md#in-the-background": ("docs/local.md", "In the background"),
+    "docs/local.md#in-the-background": ("docs/local.md", "In the background"),
+    "local.md#a-cluster-of-your-own": ("docs/local.md", "A cluster of your own"),
+    "../docs/local.md#a-cluster-of-your-own": ("docs/local.md", "A cluster of your own"),
     "../README.md#a-cluster-of-your-own": ("README.md", "A cluster of your own"),
     "embedding.md#the-same-bank-in-python": (
         "docs/embedding.md",
@@ -87,7 +91,7 @@ STARTS = {
 }
 # An earlier manual prints its own number here.
 NEWEST_PROTOCOL = re.compile(r"(prints formats: protocol|prints version =) [23]")
-PORTS = [6379, *range(8000, 8003), *range(26650, 26653), 26657, *range(26660, 26664), *range(27100, 27106), *range(27200, 27204)]
+PORTS = [6379, *range(8000, 8003), *range(26650, 26653), 26657, 26658, *range(26660, 26664), *range(27100, 27106), *range(27200, 27204)]
 
 
 def is_excused(block):
