@@ -61,7 +61,7 @@ impl Metrics {
         let (mut all, mut text) = (Registry::with_prefix("twostep_gateway"), String::new());
         all.register(
             "ready",
-            "Whether the cluster answers the gateway, and no chain stands still",
+            "Whether the cluster answers the gateway, and no ABCI chain is stalled",
             ConstGauge::new(i64::from(
                 newest.is_some() && chain.is_none_or(|it| it.is_healthy),
             )),
@@ -83,7 +83,7 @@ impl Metrics {
         if let Some(missing) = missing_links {
             all.register(
                 "missing_links",
-                "Proposers and learners to which the gateway has no link",
+                "Proposers and learners that the gateway cannot reach",
                 ConstGauge::new(missing as f64),
             );
         }
@@ -99,7 +99,7 @@ impl Metrics {
         );
         all.register(
             "append_seconds",
-            "How long the cluster took for an append or a batch that got status 200",
+            "The latency of successful appends and batches",
             self.append_seconds.clone(),
         );
         all.register("streams", "Open streams of the order", self.streams.clone());

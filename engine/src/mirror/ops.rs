@@ -154,7 +154,7 @@ impl Collector for MirrorStatus {
             (Gauge, "executed_decree", "The highest executed decree.", count(self.executed)),
             (Gauge, "checkpoint_decree", "The newest certified checkpoint with the same results.", count(self.checked)),
             (Gauge, "behind_decrees", "How many more decrees the learners have.", self.behind.and_then(count)),
-            (Gauge, "behind_seconds", "How long ago the learners had no more than the mirror has.", self.behind_s),
+            (Gauge, "behind_seconds", "The time since the mirror was last current.", self.behind_s),
             (Gauge, "agreed_time_seconds", "The agreed time of the last executed decree, since 1970.", Some(self.agreed_time_s)),
             (Counter, "operations", "Operations that this process has executed.", count(self.operations)),
             (Counter, "cpu_seconds", "CPU time of the process.", Some(cpu_s)),

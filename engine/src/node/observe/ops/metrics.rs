@@ -29,32 +29,32 @@ type Metric<T> = (
 
 #[rustfmt::skip]
 const OF_NODE: &[Metric<NodeStatus>] = &[
-    (Gauge, "orders", "Whether the cluster orders, as this node sees it.", |s| flag(s.orders)),
-    (Gauge, "ready", "Whether the cluster orders and this node does its part.", |s| flag(s.why_not_serving().is_none())),
-    (Gauge, "safe_to_stop", "Whether the cluster keeps its quorum and its copies without this node.", |s| flag(why_unsafe_to_stop(s, None).is_none())),
+    (Gauge, "orders", "Whether the cluster accepts writes, in this node's view.", |s| flag(s.orders)),
+    (Gauge, "ready", "Whether the cluster orders and this node participates.", |s| flag(s.why_not_serving().is_none())),
+    (Gauge, "safe_to_stop", "Whether quorum and replication survive without this node.", |s| flag(why_unsafe_to_stop(s, None).is_none())),
     (Gauge, "leads", "Whether this node leads.", |s| flag(s.leader == s.node)),
-    (Gauge, "leader", "The number of the leader.", |s| Some(s.leader.into())),
-    (Gauge, "regency", "The regency. It rises with each change of the leader.", |s| count(s.regency)),
-    (Gauge, "epoch", "The epoch. It rises with each change of the nodes.", |s| Some(s.epoch.into())),
+    (Gauge, "leader", "The leader's node number.", |s| Some(s.leader.into())),
+    (Gauge, "regency", "Increases with each leader change.", |s| count(s.regency)),
+    (Gauge, "epoch", "Increases with each reconfiguration.", |s| Some(s.epoch.into())),
     (Gauge, "tolerated_faults", "How many faulty nodes the cluster tolerates: f.", |s| Some(s.f as f64)),
     (Gauge, "proposed_decree", "The highest decree that this node proposed as leader.", |s| count(s.proposed)),
-    (Gauge, "learned_decree", "The node has learned all decrees up to this one.", |s| count(s.learned)),
+    (Gauge, "learned_decree", "The highest decree learned without a gap.", |s| count(s.learned)),
     (Gauge, "executed_decree", "The highest executed decree.", |s| count(s.executed)),
     (Gauge, "checkpoint_decree", "The decree of the newest certified checkpoint.", |s| count(s.low)),
     (Gauge, "snapshot_decree", "The decree of the newest certified snapshot.", |s| count(s.snapshot)),
     (Gauge, "oldest_decree", "The oldest decree that the node serves to followers.", |s| count(s.oldest_decree?)),
     (Counter, "operations", "Operations that this process has executed.", |s| count(s.operations)),
-    (Gauge, "waiting_bundles", "Bundles of requests that wait at the leader.", |s| Some(s.waiting as f64)),
-    (Gauge, "client_links", "Links to clients.", |s| Some(s.client_links as f64)),
-    (Gauge, "diverged", "Whether the results of this node differ from those of the others.", |s| flag(s.diverged.is_some())),
+    (Gauge, "waiting_bundles", "Groups of requests queued at the leader.", |s| Some(s.waiting as f64)),
+    (Gauge, "client_links", "Client connections.", |s| Some(s.client_links as f64)),
+    (Gauge, "diverged", "Whether this node's results differ from the cluster's.", |s| flag(s.diverged.is_some())),
     (Gauge, "lacks_state", "Whether the node is new and still fetches the state.", |s| flag(s.lacks_state)),
     (Gauge, "lost_disk", "Whether the node abstains because it has no journal.", |s| flag(s.abstaining.as_deref() == Some("lost disk"))),
     (Gauge, "old_journal", "Whether the node abstains because its journal is an old copy.", |s| flag(s.abstaining.as_deref() == Some("old journal"))),
     (Gauge, "agreed_time_seconds", "The agreed time of the last executed decree, since 1970.", |s| Some(s.agreed_time_s)),
     (Gauge, "clock_offset_seconds", "How far this node's clock is ahead of the others.", |s| seconds(s.clock_offset_ms? as f64)),
-    (Gauge, "clock_error_max_seconds", "How wrong a clock may be.", |s| seconds(s.clock_error_max_ms as f64)),
-    (Gauge, "vote_ahead_seconds", "For how long at most the others refuse the time of a vote of this node.", |s| count(VoteAhead::of(s).map_or(0, |vote| vote.seconds))),
-    (Gauge, "timeout_unit_seconds", "The unit of the node's time-outs.", |s| seconds(s.t0_ms)),
+    (Gauge, "clock_error_max_seconds", "The tolerated clock error.", |s| seconds(s.clock_error_max_ms as f64)),
+    (Gauge, "vote_ahead_seconds", "How long peers may still reject this node's future-dated vote.", |s| count(VoteAhead::of(s).map_or(0, |vote| vote.seconds))),
+    (Gauge, "timeout_unit_seconds", "The base of the node's adaptive timeouts.", |s| seconds(s.t0_ms)),
     (Gauge, "quorum_round_trip_seconds", "The round trip to a quorum of acceptors.", |s| seconds(s.quorum_ms?)),
     (Gauge, "client_round_trip_seconds", "The median round trip to recent clients.", |s| seconds(s.clients_ms?)),
     (Counter, "signatures_made", "Signatures that the node made.", |s| count(s.signatures_made.total())),
@@ -62,30 +62,30 @@ const OF_NODE: &[Metric<NodeStatus>] = &[
     (Gauge, "uptime_seconds", "The time since the node started.", |s| Some(s.uptime_s)),
     (Counter, "cpu_seconds", "CPU time of the process.", |s| Some(s.cpu_s)),
     (Gauge, "resident_memory_bytes", "Resident memory of the process.", |s| count(s.resident_bytes)),
-    (Gauge, "memory_budget_bytes", "The memory for buffers, caches and queues.", |s| count(MemoryStatus::budget_of(s)?)),
+    (Gauge, "memory_budget_bytes", "The memory limit for buffers, caches and queues.", |s| count(MemoryStatus::budget_of(s)?)),
 ];
 
 #[rustfmt::skip]
 const OF_JOURNAL: &[Metric<JournalStatus>] = &[
-    (Gauge, "journal_writable", "Whether the journal takes records.", |j| flag(j.state == "ok" || j.state == "slow")),
-    (Gauge, "journal_slow", "Whether syncs take long.", |j| flag(j.state == "slow")),
+    (Gauge, "journal_writable", "Whether the journal accepts writes.", |j| flag(j.state == "ok" || j.state == "slow")),
+    (Gauge, "journal_slow", "Whether syncs are slow.", |j| flag(j.state == "slow")),
     (Gauge, "journal_low_space", "Whether the disk or the quota is almost full.", |j| flag(j.low_space)),
-    (Gauge, "journal_size_bytes", "The size of all files of the journal.", |j| count(j.bytes)),
-    (Gauge, "journal_segments", "Files of the journal.", |j| count(j.segments)),
+    (Gauge, "journal_size_bytes", "The journal's total size.", |j| count(j.bytes)),
+    (Gauge, "journal_segments", "Journal files.", |j| count(j.segments)),
     (Counter, "journal_records", "Records that became durable.", |j| count(j.records)),
     (Counter, "journal_written_bytes", "Bytes written to the journal.", |j| count(j.written_bytes)),
 ];
 
 #[rustfmt::skip]
 const OF_STORAGE: &[Metric<StorageStatus>] = &[
-    (Gauge, "order_copies", "The least number of learners that have a decree within retention.", |s| count(s.copies?)),
-    (Gauge, "order_lacking_decrees", "Decrees that this node still has to fetch from other learners.", |s| count(s.lacking)),
-    (Gauge, "order_lost_decrees", "Decrees that too few learners have for a repair.", |s| count(s.lost)),
+    (Gauge, "order_copies", "The lowest replication factor of any retained decree.", |s| count(s.copies?)),
+    (Gauge, "order_lacking_decrees", "Decrees that this node must still fetch.", |s| count(s.lacking)),
+    (Gauge, "order_lost_decrees", "Decrees with too few copies to repair.", |s| count(s.lost)),
     (Gauge, "order_writable", "Whether the node can save the order.", |s| flag(!s.is_unsaved)),
     (Counter, "order_repaired_decrees", "Decrees that the repair has fetched.", |s| count(s.repaired)),
-    (Counter, "order_repaired_bytes", "Their size.", |s| count(s.repaired_bytes)),
-    (Gauge, "damaged_files", "Files whose damage is not repaired yet.", |s| count(s.damaged_files)),
-    (Counter, "scrub_damage_found", "Damaged files that the scrub has found.", |s| count(s.damage_found)),
+    (Counter, "order_repaired_bytes", "Bytes that the repair has fetched.", |s| count(s.repaired_bytes)),
+    (Gauge, "damaged_files", "Corrupt files that await repair.", |s| count(s.damaged_files)),
+    (Counter, "scrub_damage_found", "Corrupt files that the scrub has found.", |s| count(s.damage_found)),
     (Counter, "scrub_read_bytes", "Bytes that the scrub has checked.", |s| count(s.scrubbed_bytes)),
     (Gauge, "disk_free_bytes", "The free space of the node's disk.", |s| count(s.free_bytes)),
     (Gauge, "disk_reserve_bytes", "The free space that the journal and the next snapshot need.", |s| count(s.reserve_bytes)),
@@ -93,11 +93,11 @@ const OF_STORAGE: &[Metric<StorageStatus>] = &[
 
 #[rustfmt::skip]
 const OF_SPACE: &[Metric<SpaceStatus>] = &[
-    (Gauge, "disk_lasts_seconds", "How long the disk lasts at the present rate. Absent unless it is filling.", |s| count(s.lasts_seconds?)),
-    (Gauge, "disk_reserve_file_bytes", "The space that the node holds for shortening the retention.", |s| count(s.reserve_file_bytes)),
-    (Gauge, "gate_shut", "Whether the node takes no operations, because too few disks have space.", |s| flag(s.is_gate_shut)),
-    (Counter, "order_wasted_bytes", "Ordered bytes that were no executed operations, under an agreed retention.", |s| count(s.wasted_bytes)),
-    (Gauge, "rationed_clients", "Clients that have wasted too much of the order.", |s| Some(s.rationed.len() as f64)),
+    (Gauge, "disk_lasts_seconds", "Estimated time until the disk is full. Absent unless it is filling.", |s| count(s.lasts_seconds?)),
+    (Gauge, "disk_reserve_file_bytes", "Space reserved so that a full node can shorten the retention.", |s| count(s.reserve_file_bytes)),
+    (Gauge, "gate_shut", "Whether the node refuses operations because disks are full.", |s| flag(s.is_gate_shut)),
+    (Counter, "order_wasted_bytes", "Ordered bytes that executed nothing, if a retention is set.", |s| count(s.wasted_bytes)),
+    (Gauge, "rationed_clients", "Clients throttled for requests that execute nothing.", |s| Some(s.rationed.len() as f64)),
     (Counter, "wasteful_leaders", "How often the node has suspected a leader for wasting space.", |s| count(s.wasteful_leaders)),
 ];
 
@@ -110,35 +110,35 @@ const OF_CHAIN: &[Metric<ChainProgress>] = &[
 
 #[rustfmt::skip]
 const OF_PEER: &[Metric<PeerStatus>] = &[
-    (Gauge, "peer_up", "Whether the link to a peer is up.", |p| flag(p.up)),
+    (Gauge, "peer_up", "Whether a peer is connected.", |p| flag(p.up)),
     (Gauge, "peer_silence_seconds", "The time since a peer's last status.", |p| seconds(p.heard_ms_ago? as f64)),
     (Gauge, "peer_round_trip_seconds", "The shortest recent round trip to a peer.", |p| seconds(p.round_trip_ms?)),
-    (Gauge, "peer_learned_decree", "How far a peer says that it has learned.", |p| count(p.learned?)),
-    (Counter, "peer_lost_links", "How often the link to a peer broke.", |p| count(p.links_lost)),
-    (Counter, "peer_dropped_messages", "Messages that found the send buffer to a peer full.", |p| count(p.messages_dropped)),
+    (Gauge, "peer_learned_decree", "The learned decree that a peer reports.", |p| count(p.learned?)),
+    (Counter, "peer_lost_links", "Broken connections to a peer.", |p| count(p.links_lost)),
+    (Counter, "peer_dropped_messages", "Messages dropped because a send buffer was full.", |p| count(p.messages_dropped)),
 ];
 
 #[rustfmt::skip]
 const OF_CONSUMERS: &[Metric<ConsumersStatus>] = &[
     (Gauge, "consumers", "Named consumers.", |c| count(c.count)),
-    (Gauge, "consumers_at_risk", "Consumers that need half of the hold or more.", |c| count(c.at_risk)),
+    (Gauge, "consumers_at_risk", "Consumers that use at least half of consumer_hold.", |c| count(c.at_risk)),
     (Gauge, "consumers_overrun", "Consumers whose cursor the retention has passed.", |c| count(c.overrun)),
     (Gauge, "consumers_diverged", "Consumers whose digest differs from that of their peers.", |c| count(c.diverged)),
-    (Gauge, "consumer_hold_bytes", "The most that the cluster keeps for a consumer beyond its retention.", |c| count(c.setting?.consumer_hold)),
+    (Gauge, "consumer_hold_bytes", "The most bytes kept for a consumer beyond the retention.", |c| count(c.setting?.consumer_hold)),
 ];
 
 #[rustfmt::skip]
 const OF_CONSUMER: &[Metric<NamedConsumer>] = &[
     (Gauge, "consumer_lag_decrees", "Decrees from a consumer's cursor to the newest operation.", |c| count(c.lag_decrees)),
-    (Gauge, "consumer_lag_seconds", "About the age of the next operation that a consumer needs.", |c| count(c.lag_seconds)),
-    (Gauge, "consumer_held_bytes", "What the cluster keeps for a consumer beyond its retention.", |c| count(c.held_bytes)),
+    (Gauge, "consumer_lag_seconds", "The approximate age of a consumer's next operation.", |c| count(c.lag_seconds)),
+    (Gauge, "consumer_held_bytes", "Bytes kept for a consumer beyond the retention.", |c| count(c.held_bytes)),
 ];
 
 #[rustfmt::skip]
 const OF_ROLE: &[Metric<QuorumStatus>] = &[
     (Gauge, "member_nodes", "Nodes with a role.", |role| Some(role.members as f64)),
-    (Gauge, "serving_nodes", "Nodes of a role that take part.", |role| Some(role.serving as f64)),
-    (Gauge, "needed_nodes", "Nodes of a role that the order needs.", |role| Some(role.needed as f64)),
+    (Gauge, "serving_nodes", "Participating nodes with a role.", |role| Some(role.serving as f64)),
+    (Gauge, "needed_nodes", "The quorum of a role.", |role| Some(role.needed as f64)),
 ];
 
 /// The counters of a status: a prefix of their names, then name, label and help text of the metric.
@@ -147,12 +147,12 @@ const OF_ROLE: &[Metric<QuorumStatus>] = &[
 const OF_COUNTERS: &[[&str; 4]] = &[
     ["decrees.by_", "decrees", "path", "Learned decrees: from votes, or pulled from other learners."],
     ["snapshots.", "snapshots", "outcome", "Snapshots that were certified or installed."],
-    ["disk.", "disk_events", "event", "How often the node found its journal to be old, or rejoined after a lost disk."],
-    ["retransmitted.", "retransmissions", "message", "Messages that were sent again for lack of an answer."],
-    ["net.bytes_", "network_bytes", "direction", "Bytes on all links."],
-    ["net.packets_", "network_packets", "direction", "Packets on all links."],
-    ["net.messages_", "network_messages", "direction", "Messages on all links."],
-    ["", "internal_events", "name", "The other counters of the status. Their names may change."],
+    ["disk.", "disk_events", "event", "Detections of an outdated journal, and rejoins after a lost disk."],
+    ["retransmitted.", "retransmissions", "message", "Retransmitted messages."],
+    ["net.bytes_", "network_bytes", "direction", "Bytes on all connections."],
+    ["net.packets_", "network_packets", "direction", "Packets on all connections."],
+    ["net.messages_", "network_messages", "direction", "Messages on all connections."],
+    ["", "internal_events", "name", "Internal counters, whose names may change."],
 ];
 
 /// Alerts watch these rise, so they must be there before the first one happens.
@@ -176,7 +176,7 @@ impl Collector for Scrape {
         let responsive: Metric<Scrape> = (
             Gauge,
             "responsive",
-            "Whether the node's loops answer.",
+            "Whether the node's event loops respond.",
             |s| flag(s.0.is_some()),
         );
         out.table(&[responsive], self)?;
@@ -189,7 +189,7 @@ impl Collector for Scrape {
             [
                 "memory_bytes",
                 "part",
-                "What buffers, caches and queues hold.",
+                "Memory used by buffers, caches and queues.",
             ],
             parts,
         )?;
@@ -239,9 +239,12 @@ impl Output<'_> {
             ("durability", &status.durability),
             ("encryption", &encryption),
         ];
-        let mut metric =
-            self.0
-                .encode_descriptor("node_info", "Which node this is.", None, Gauge)?;
+        let mut metric = self.0.encode_descriptor(
+            "node_info",
+            "Always 1. The labels describe the node.",
+            None,
+            Gauge,
+        )?;
         metric.encode_family(&labels)?.encode_gauge(&1)
     }
 
@@ -274,10 +277,10 @@ impl Output<'_> {
     }
 
     fn progress(&mut self, status: &NodeStatus) -> fmt::Result {
-        let help = "For how long work that is due has not advanced. 0 unless that is too long.";
+        let help = "How long pending work has been stalled, or 0.";
         let stalls = Work::ALL.map(|work| (work.name(), count(work.stalled_seconds(status))));
         self.family(Gauge, ["stalled_seconds", "work", help], stalls.into_iter())?;
-        let help = "Clients with a gateway that reports no link to a running peer.";
+        let help = "Clients whose gateway cannot reach a running peer.";
         let unlinked = status.peers.iter().map(|peer| {
             let reports = unlinked_gateways(status).filter(|(node, _)| *node == peer.node);
             (peer.node, Some(reports.count() as f64))
@@ -340,7 +343,7 @@ impl Output<'_> {
     }
 
     fn stages(&mut self, status: &NodeStatus) -> fmt::Result {
-        let help = "The time of each stage of a request's way through the node.";
+        let help = "The latency of each stage of a request.";
         let mut metric =
             self.0
                 .encode_descriptor("stage_duration_seconds", help, None, Histogram)?;
