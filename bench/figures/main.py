@@ -75,9 +75,9 @@ def measure(names: list[str], rounds: int) -> None:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(prog="bench/measure", description="Measures twostep, and rewrites the figures of the manual.")
-    parser.add_argument("tables", nargs="*", metavar="TABLE", help=f"{', '.join(TABLES)} (default: all)")
-    parser.add_argument("--rounds", type=int, default=5, help="how often to measure each figure (default: 5)")
+    parser = argparse.ArgumentParser(prog="bench/measure", description="Run the benchmarks, and update the figures in the manual.")
+    parser.add_argument("tables", nargs="*", metavar="TABLE", help=f"the tables to measure: {', '.join(TABLES)} (default: all)")
+    parser.add_argument("--rounds", type=int, default=5, help="how many times to measure each figure; raise it on a busy machine (default: 5)")
     parser.add_argument("--check", action="store_true", help=argparse.SUPPRESS)
     args = parser.parse_args()
     names = args.tables or list(TABLES)

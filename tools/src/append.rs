@@ -21,19 +21,19 @@ use crate::exit::{Failure, Status};
 
 #[derive(Args)]
 pub struct AppendArgs {
-    /// Append all lines or none, as one batch. A repeat with this key appends nothing. Without it, lines
-    /// leave in batches as they come
+    /// Append all lines as one atomic batch with this idempotency key, so that a retry appends no
+    /// duplicates. By default, the command sends lines in batches as it reads them
     #[arg(long, value_name = "KEY", value_parser = NonEmptyStringValueParser::new())]
     key: Option<String>,
-    /// Append the lines in order under this name of the client, after the operations that the name has.
-    /// This fences the name's earlier holder. Use it for long inputs
+    /// Append the lines in order as this named producer. This fences any earlier producer with the
+    /// same client and name. Use it for long inputs
     #[arg(long, value_name = "NAME", value_parser = name, conflicts_with = "key")]
     producer: Option<String>,
-    /// With --producer: skip as many lines as the name has operations, not counting empty lines. Use it to
-    /// continue with the same input after a failure
+    /// With --producer: skip one non-empty line for each operation that the producer has already
+    /// appended. Use it to rerun the same input after a failure
     #[arg(long, requires = "producer", conflicts_with = "key")]
     resume: bool,
-    /// Print a line of JSON for each batch
+    /// Print one line of JSON per batch
     #[arg(long)]
     json: bool,
 }

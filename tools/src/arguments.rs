@@ -14,11 +14,11 @@ use twostep_net::{Carrier, Transport};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Mode {
-    /// Fast Byzantine Paxos: 5f+1 nodes, and f of them may do anything
+    /// Fast Byzantine Paxos: 5f+1 nodes tolerate f Byzantine (arbitrarily faulty) nodes
     Fab,
-    /// The same with 5f−1 nodes. Clients sign each bundle
+    /// 5f−1 nodes tolerate f Byzantine nodes. Clients sign their requests
     Lean,
-    /// Paxos: 2f+1 nodes, and f of them may crash, but none may lie
+    /// Paxos: 2f+1 nodes tolerate f crashes but no Byzantine node, like Raft
     Crash,
 }
 
@@ -34,9 +34,9 @@ impl From<Mode> for FaultModel {
 
 #[derive(Args, Clone, Copy, Debug)]
 pub struct TentativeFlag {
-    /// Let nodes execute requests before they are decided, on state that they can undo. A client then
-    /// has its answer after three message delays instead of four. Not in mode crash, and not while the nodes
-    /// are within 0.5 ms of each other [default: on if f = 1]
+    /// Execute requests speculatively before they are decided, if the state machine can roll back.
+    /// Clients then get replies after three message delays instead of four. It does not apply in
+    /// mode crash, or while round trips between nodes take less than 0.5 ms [default: on if f = 1]
     #[arg(long, value_name = "on|off", num_args = 0..=1, require_equals = true, default_missing_value = "on", value_parser = BoolishValueParser::new())]
     tentative: Option<bool>,
 }
@@ -58,8 +58,9 @@ impl TentativeFlag {
 
 #[derive(Args, Clone, Copy, Debug)]
 pub struct LearnersFlag {
-    /// How many nodes execute requests: 3f+1, or 2f+1 in modes fab and lean. Use 2f+1 if execution costs
-    /// much [default: 3f+1, in mode crash 2f+1]
+    /// How many nodes execute requests. Modes fab and lean allow 3f+1 or 2f+1. Use 2f+1 if
+    /// execution is expensive, but Byzantine nodes can then delay replies
+    /// [default: 3f+1, in mode crash 2f+1]
     #[arg(long, value_name = "N")]
     learners: Option<usize>,
 }
@@ -87,15 +88,15 @@ impl LearnersFlag {
 
 #[derive(Args, Clone, Copy, Debug)]
 pub struct CarrierFlags {
-    /// How nodes and clients send messages. The cluster file sets it for all of them
+    /// The transport for all nodes and clients. It is stored in the cluster file
     #[arg(long, value_enum, default_value_t = TransportFlag::Tcp)]
     transport: TransportFlag,
-    /// With udp: maximum datagram size, without the headers of UDP and IP. Use 1472 on Ethernet,
-    /// 1200 across the Internet, and up to 65000 on one machine or with jumbo frames [default: 1472
-    /// in testnet, 65000 in dev and bench]
+    /// With `--transport udp`: maximum datagram size, excluding UDP and IP headers. Use 1472 on
+    /// Ethernet, 1200 across the Internet, and up to 65000 on one machine or with jumbo frames
+    /// [default: 1472 in testnet, 65000 in dev and bench]
     #[arg(long, value_name = "BYTES")]
     mtu: Option<usize>,
-    /// Encrypt all links. Switch it on if strangers can read the network
+    /// Encrypt all connections to and between nodes. Turn it on unless you trust the network
     #[arg(long, value_enum, default_value_t = Switch::Off)]
     encryption: Switch,
 }
@@ -132,9 +133,9 @@ impl CarrierFlags {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum TransportFlag {
-    /// Streams: the best choice on most networks
+    /// The best choice on most networks
     Tcp,
-    /// Datagrams: a lost one does not delay those after it. Linux only
+    /// For lossy networks: a lost packet does not delay later ones. Linux only
     Udp,
 }
 

@@ -21,21 +21,25 @@ use crate::exit::{Failure, Status};
 
 #[derive(Args)]
 pub struct BackupArgs {
-    /// The folder of the backup. Without --dir, this command checks an existing one
+    /// The backup directory to create. Without --dir, the command verifies an existing backup
     backup: PathBuf,
-    /// The folder of a node, running or not. The backup has its state, its order, and its votes
+    /// The directory of the node to back up, which may be running. The backup contains the node's
+    /// retained order, newest snapshot and votes, but no private keys
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
-    /// Wait for the snapshot after this decree, which `twostep cluster snapshot` printed. The backup ends at a snapshot then
+    /// Wait for the snapshot at this decree, as printed by `twostep cluster snapshot`. The backup
+    /// then omits the votes, and the decrees after its snapshot
     #[arg(long, value_name = "N", requires = "dir")]
     decree: Option<u64>,
-    /// An earlier backup on the same file system. The new one shares its files of the order, and copies only what is newer
+    /// Hard-link the order files of this earlier backup, and copy only newer ones. Use it to save
+    /// time and disk space. Both backups must be on the same file system
     #[arg(long, value_name = "DIR", requires = "dir")]
     previous: Option<PathBuf>,
-    /// Copy only the decrees and votes. Use it to salvage a node that is no learner, or whose snapshot or order is corrupt
+    /// Copy only the recent decrees and votes. Use it to salvage a node that is not a learner, or
+    /// whose snapshot or order files are corrupt
     #[arg(long, requires = "dir", conflicts_with_all = ["decree", "previous"])]
     without_snapshot: bool,
-    /// How long to wait for the snapshot. Raise it for a very large state
+    /// With --decree: how long to wait for the snapshot. Raise it for a very large state
     #[arg(long, value_name = "TIME", value_parser = duration, default_value = "10m")]
     wait: Duration,
 }

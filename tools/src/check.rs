@@ -16,17 +16,18 @@ use crate::numbers::grouped;
 
 #[derive(Args)]
 pub struct CheckArgs {
-    /// A proof that `client follow --proof` wrote, or the history that `bench --history` wrote. Give
-    /// several histories if clients on one machine called the same cluster at the same time
+    /// A proof from `twostep client follow --proof`, or a history from `twostep bench --history`.
+    /// Pass several histories if their clients used the same cluster concurrently from one machine
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
-    /// For a proof: the id of the cluster, or better its anchor, from somebody whom you trust. `twostep cluster show` prints both
+    /// For a proof: the cluster's anchor (preferred) or id. `twostep cluster show` prints both. Get
+    /// the value from a source that you trust
     #[arg(long, value_name = "ID")]
     id: Option<ClusterId>,
-    /// For a proof: print its operations, too, once it is verified
+    /// For a proof: also print its operations after verifying it
     #[arg(long, requires = "id")]
     list: bool,
-    /// Print lines of JSON
+    /// Print the results as lines of JSON
     #[arg(long)]
     json: bool,
 }

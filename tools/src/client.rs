@@ -28,7 +28,7 @@ const INPUT_BYTES_MAX: u64 = 64 << 20;
 
 #[derive(Args)]
 #[command(
-    after_help = "Exit status: 1 absent, 2 wrong arguments, 65 refused, 69 busy or down, 74 perhaps executed or done in part, 78 any other failure."
+    after_help = "Exit status: 1 key not found, 2 invalid arguments, 65 request refused, 69 cluster busy or down, 74 outcome unknown or partial, 78 any other failure."
 )]
 pub struct ClientArgs {
     #[command(subcommand)]
@@ -39,43 +39,44 @@ pub struct ClientArgs {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Set the value of a key
+    /// Set a key in the key-value store
     Put(PutArgs),
-    /// Print the value of a key. Without a flag, the read is ordered as writes are, unless the client is read-only
+    /// Print a key's value. By default the read goes through consensus like a write, unless the
+    /// client is read-only
     Get(GetArgs),
-    /// Remove a key
+    /// Delete a key
     Del {
         key: OsString,
-        /// Remove all keys that begin with it, and print their number
+        /// Delete all keys that start with KEY, and print how many were deleted
         #[arg(long)]
         prefix: bool,
     },
-    /// Add to the number of a key and print the sum
+    /// Increment a key's integer value, and print the result
     Incr {
         key: OsString,
         #[arg(default_value_t = 1, allow_negative_numbers = true)]
         by: i64,
     },
-    /// Append each line of the standard input to the order, and print the cursors
+    /// Append each line of standard input to the order, and print the cursors
     Append(AppendArgs),
-    /// Print each executed operation, in the agreed order
+    /// Print operations in the agreed order, and wait for new ones
     Follow(FollowArgs),
 }
 
 #[derive(Args)]
 struct PutArgs {
     key: OsString,
-    /// Without it, the value is the standard input, which must not be empty
+    /// The value. If omitted, it is read from standard input, which must not be empty
     #[arg(allow_negative_numbers = true)]
     value: Option<OsString>,
-    /// Remove the key after this time, unless it is set again. The cluster measures it by its agreed
+    /// Expire the key after this time, unless it is set again. Expiry uses the cluster's agreed
     /// time
     #[arg(long, value_name = "TIME", value_parser = duration)]
     ttl: Option<Duration>,
-    /// Only if the key has this value
+    /// Write only if the key has this value (compare-and-swap)
     #[arg(long, value_name = "VALUE", allow_negative_numbers = true)]
     if_value: Option<OsString>,
-    /// Only if the key has no value
+    /// Write only if the key does not exist
     #[arg(long, conflicts_with = "if_value")]
     if_absent: bool,
 }
@@ -83,24 +84,23 @@ struct PutArgs {
 #[derive(Args)]
 struct GetArgs {
     key: OsString,
-    /// Read without an order. The value is as new as any that this command has seen, or newer. It may
-    /// lack what others have just changed
+    /// Read without going through consensus, and accept a value that may miss recent writes
     #[arg(long)]
     stale: bool,
-    /// Read the newest value without an order. Use it for most reads: it takes one round trip while
-    /// nobody writes
+    /// Do a linearizable read without going through consensus. Use it for most reads: it takes one
+    /// round trip if there are no concurrent writes
     #[arg(long, conflicts_with = "stale")]
     fresh: bool,
-    /// Ask the mirror with this operations port in place of the cluster. Its value may be old
+    /// Read from the mirror with this --ops address instead of the cluster. The value may be stale
     #[arg(long, value_name = "ADDR", conflicts_with_all = ["stale", "fresh"])]
     mirror: Option<SocketAddr>,
-    /// With --mirror: a file with its bearer token
+    /// With --mirror: a file that contains the mirror's bearer token
     #[arg(long, value_name = "FILE", requires = "mirror", value_parser = crate::arguments::token)]
     http_token_file: Option<BearerToken>,
-    /// Print all keys that begin with it, each with its newest value
+    /// Print all keys that start with KEY, and their current values
     #[arg(long, conflicts_with_all = ["stale", "mirror"])]
     prefix: bool,
-    /// Print a line of JSON for each key
+    /// Print one line of JSON per key
     #[arg(long)]
     json: bool,
 }

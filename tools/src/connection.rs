@@ -21,14 +21,16 @@ const MACHINE_WITHIN: Duration = Duration::from_secs(2);
 
 #[derive(Args, Clone)]
 pub struct Connection {
-    /// The folder of a client, such as client-0 or admin-0. `testnet` makes it, and `dev` prints it
+    /// The client directory, such as client-0 or admin-0. `twostep testnet` creates it, and
+    /// `twostep dev` prints its path
     #[arg(long, value_name = "DIR", global = true, env = "TWOSTEP_CLUSTER")]
     cluster: Option<PathBuf>,
-    /// How long to wait for f+1 equal replies. Use more time if the cluster is far away or changes
-    /// its leader
+    /// How long to wait for f+1 matching replies. Raise it for a distant cluster, or to outlast a
+    /// slow leader change
     #[arg(long, value_name = "TIME", value_parser = duration, default_value = "10s", global = true)]
     pub timeout: Duration,
-    /// The network driver: `mio`, `uring` (mio where the system refuses io_uring) or `auto`
+    /// Network driver: `mio`, `uring` or `auto`. `uring` falls back to `mio` if io_uring is
+    /// unavailable
     #[arg(long, value_name = "NAME", default_value_t, global = true)]
     driver: DriverChoice,
     #[arg(skip)]

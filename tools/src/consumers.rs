@@ -15,7 +15,7 @@ use crate::exit::{Failure, Status};
 pub struct ConsumersArgs {
     #[command(subcommand)]
     what: Option<ConsumersCommand>,
-    /// List each consumer as one line of JSON
+    /// Print one line of JSON per listed consumer
     #[arg(long, global = true)]
     json: bool,
     #[command(flatten)]
@@ -24,22 +24,27 @@ pub struct ConsumersArgs {
 
 #[derive(Subcommand)]
 enum ConsumersCommand {
-    /// Show the consumers of all clients, and how far they lag. This is the default
+    /// List the consumers of all clients, with their lag. This is the default command
     List,
-    /// Create a consumer of this client, or move it forwards. Prints its cursor
+    /// Commit a cursor for one of this client's consumers, and print it. The first commit creates
+    /// the consumer; later commits only move it forwards
     Set {
+        /// The consumer's name
         name: String,
-        /// It needs everything after this: a cursor, `oldest` or `newest`
+        /// The position after which the consumer continues: a cursor, `oldest` or `newest`
         #[arg(value_parser = target)]
         cursor: Target,
-        /// A digest of its state at that cursor, to compare it with consumers of this name at other clients
+        /// A digest of the consumer's state at that cursor. Use it to detect diverged replicas: the
+        /// cluster compares the digests of all consumers with this name
         #[arg(long, value_name = "TEXT")]
         digest: Option<String>,
     },
-    /// Forget a consumer. Retention then deletes what only it has needed
+    /// Delete a consumer. The cluster stops retaining operations for it
     Delete {
+        /// The consumer's name
         name: String,
-        /// The id of its client, as the list shows it. Only an admin can name another client
+        /// The id of the client that owns the consumer, as shown by `twostep consumers list`. Only
+        /// an admin can delete another client's consumer
         #[arg(long, value_name = "CLIENT")]
         client: Option<ClientId>,
     },

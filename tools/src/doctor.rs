@@ -36,13 +36,13 @@ const SYNCS: usize = 21;
 
 #[derive(Args)]
 pub struct DoctorArgs {
-    /// The folder of a node on this machine. Run the command as the user of that node
+    /// The directory of a node on this machine. Run the command as the same user as the node
     #[arg(long, value_name = "DIR")]
     dir: PathBuf,
-    /// The node's configuration, if it is not in that folder
+    /// The node's config.toml. Set it if the file is outside --dir
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Print a line of JSON for each check
+    /// Print one line of JSON per check
     #[arg(long)]
     json: bool,
 }

@@ -22,20 +22,21 @@ use crate::exit::{Failure, Status};
 
 #[derive(Args)]
 pub struct FollowArgs {
-    /// Where to begin: `oldest`, `newest`, the number of a decree, or after a cursor that --json
-    /// printed [default: newest; with --proof: oldest]
+    /// Where to start: `oldest`, `newest`, a decree number, or a cursor from --json. With a cursor,
+    /// reading starts after it [default: newest; with --proof: oldest]
     #[arg(long, value_name = "START", value_parser = start)]
     from: Option<Start>,
-    /// End after this decree [default: never; with --proof: the newest]
+    /// Exit after this decree [default: never; with --proof: the newest]
     #[arg(long, value_name = "DECREE")]
     until: Option<u64>,
-    /// Print one line of JSON for each operation, with its bytes in hexadecimal
+    /// Print one line of JSON per operation, with its bytes in hexadecimal
     #[arg(long)]
     json: bool,
-    /// Write the decrees into this file, with all that `twostep check` needs to verify them
+    /// Write the decrees to this file as a proof that `twostep check` can verify offline
     #[arg(long, value_name = "FILE", conflicts_with = "json")]
     proof: Option<PathBuf>,
-    /// Do not mark in the proof what was not executed. Use it if release 0.2.0 must verify the proof
+    /// Omit the marks that show which requests were not executed. Use it if release 0.2.0 must
+    /// verify the proof
     #[arg(long, requires = "proof")]
     no_marks: bool,
 }

@@ -52,37 +52,42 @@ pub struct GatewayArgs {
     /// Serve the key-value store to Redis clients at this address, such as 127.0.0.1:6379
     #[arg(long, value_name = "ADDR", group = "listen")]
     redis: Option<SocketAddr>,
-    /// A file with the password that Redis clients must send
+    /// A file that contains the password that Redis clients must send
     #[arg(long, value_name = "FILE", requires = "redis")]
     redis_password_file: Option<PathBuf>,
-    /// Serve /order, and with the feature abci the RPC of CometBFT, at this address, such as 127.0.0.1:26657
+    /// Serve the HTTP API (/order) at this address, such as 127.0.0.1:26657. A binary with the
+    /// `abci` feature also serves CometBFT's RPC there
     #[arg(long, value_name = "ADDR", group = "listen")]
     http: Option<SocketAddr>,
-    /// A file with the bearer token that HTTP clients must send. Probes and /metrics need none
+    /// A file that contains the bearer token that HTTP clients must send. Health probes and
+    /// /metrics need no token
     #[arg(long, value_name = "FILE", requires = "http", value_parser = crate::arguments::token)]
     http_token_file: Option<BearerToken>,
-    /// The form of the server-sent events `position`. Change it only for an old consumer that ignores the types of events
+    /// The format of server-sent `position` events. Change it only for an old consumer that ignores
+    /// event types
     #[arg(long, value_name = "FORM", value_enum, default_value_t = Positions::Json)]
     position_events: Positions,
-    /// Exit if the cluster does not answer within --timeout after the start. READY then means that the gateway has connected
+    /// Exit if the cluster does not answer within --timeout at startup. Use it if READY must mean
+    /// that the gateway has connected
     #[arg(long)]
     require_cluster: bool,
-    /// With an ABCI application: make an empty block when there was none for this long, such as 5s
+    /// With an ABCI application: create an empty block after this long without a block, such as 5s
     /// [default: never]
     #[arg(long, value_name = "TIME", requires = "http", value_parser = crate::arguments::duration)]
     empty_blocks: Option<Duration>,
-    /// Let web pages of this origin use the RPC of CometBFT, such as `https://wallet.example`, or `*` for
-    /// any. You may repeat it
+    /// Allow web pages from this origin to call CometBFT's RPC. Pass an origin such as
+    /// `https://wallet.example`, or `*` for any. You can repeat this flag
     #[arg(long, value_name = "ORIGIN", requires = "http", value_parser = origin)]
     cors_origin: Vec<String>,
-    /// The memory that all clients may hold together: requests, queued commands, unread replies,
-    /// and streams of the order
+    /// Memory limit for the requests, queued commands, unread replies and order streams of all
+    /// connections together. Raise it for many clients or large requests
     #[arg(long, value_name = "BYTES", default_value = "128MiB", value_parser = twostep_engine::node::units::size::<usize>)]
     memory: usize,
-    /// Threads for HTTP connections and their appends. Raise it if the gateway keeps a core busy, and has more
+    /// Number of threads for HTTP connections and their appends. Raise it if the gateway saturates
+    /// one CPU while others are idle
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=256))]
     http_threads: u16,
-    /// End when the standard input ends. Use it if another program starts the gateway
+    /// Exit when standard input closes. Use it to stop the gateway together with its parent process
     #[arg(long)]
     exit_with_parent: bool,
     #[command(flatten)]

@@ -3,18 +3,31 @@
 use clap::Command;
 
 #[rustfmt::skip]
-const GROUPS: [(&str, &[&str]); 6] = [
-    ("Use a cluster", &["client", "consumers", "lock", "elect", "barrier", "watch", "gateway", "mirror", "check"]),
-    ("Make one", &["testnet", "keygen", "join", "node", "restore", "migrate"]),
-    ("Operate it", &["status", "top", "doctor", "safe-to-stop", "cluster", "lead", "backup"]),
-    ("Do without nodes", &["passive"]),
-    ("Try, measure and test", &["dev", "bench", "chaos", "sim"]),
+const GROUPS: [(&str, &[&str]); 7] = [
+    ("Append and follow", &["dev", "client", "gateway", "consumers", "check"]),
+    ("Create a cluster", &["testnet", "keygen", "join", "node", "restore", "migrate"]),
+    ("Operate a cluster", &["status", "top", "doctor", "safe-to-stop", "cluster", "lead", "backup"]),
+    ("Build on the key-value store", &["lock", "elect", "barrier", "watch", "mirror"]),
+    ("Run without nodes", &["passive"]),
+    ("Measure and test", &["bench", "chaos", "sim"]),
     ("Set up your shell", &["completions", "man"]),
 ];
 const NODE_OPTIONS: &str = "Options of each node";
+const QUICK_START: &str = "\
+Start four local nodes that only order, with an HTTP gateway at 127.0.0.1:26657:
+  twostep dev --order
+
+Then append to their log (the order) and follow it. DIR is the client directory that `dev` prints:
+  echo hello | twostep client append --cluster DIR
+  twostep client follow --from oldest --cluster DIR
+
+";
 
 pub fn arranged(command: Command) -> Command {
     let mut listed = String::new();
+    if command.find_subcommand("dev").is_some() {
+        listed.push_str(QUICK_START);
+    }
     for (heading, names) in GROUPS {
         // One command alone lets clap wrap each group as it does the whole list.
         let members = names
@@ -55,7 +68,8 @@ fn without_node_options(command: Command) -> Command {
         Some(NODE_OPTIONS) => one.hide(true),
         _ => one,
     });
-    command.after_help("It also takes the options of nodes, which `twostep node --help` lists.")
+    command
+        .after_help("This command also accepts most of the node options in `twostep node --help`.")
 }
 
 #[cfg(test)]

@@ -19,19 +19,23 @@ use crate::output::quoted;
 #[derive(Args)]
 #[command(group(ArgGroup::new("source").required(true).args(["cluster", "from"])))]
 pub struct JoinArgs {
-    /// The folder that `twostep keygen` made, or that of a client whose cluster was restored
+    /// The directory that `twostep keygen` created, or the directory of a client whose cluster was
+    /// restored
     dir: PathBuf,
-    /// The file of a new cluster, that `twostep cluster new` or `twostep restore` wrote
+    /// Join a new cluster. Pass the cluster file that `twostep cluster new` or `twostep restore`
+    /// wrote
     #[arg(long, value_name = "FILE")]
     cluster: Option<PathBuf>,
-    /// The address of any node of a running cluster. If the folder is that of a node, the node then
-    /// runs: it waits until an admin adds it, and serves
+    /// Join a running cluster through the node at this address. If DIR is a node directory, the
+    /// command also runs that node, which waits until an admin adds it
     #[arg(long, value_name = "ADDRESS")]
     from: Option<Address>,
-    /// The id that `twostep cluster show` prints. Without it, the command asks you to compare it
+    /// The expected cluster id, as printed by `twostep cluster show`. Without it, a first join asks
+    /// you to confirm the id
     #[arg(long, value_name = "ID", conflicts_with = "cluster")]
     id: Option<ClusterId>,
-    /// Believe the node at this address. Use it only on a network that you trust
+    /// Accept the cluster id without confirmation. Use it only if you trust the network and the
+    /// node at --from
     #[arg(long, conflicts_with = "cluster")]
     yes: bool,
 }

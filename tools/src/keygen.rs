@@ -14,15 +14,16 @@ use crate::output::quoted;
 
 #[derive(Args)]
 pub struct KeygenArgs {
-    /// The folder of the new client or node
+    /// The directory to create for the new client, node or admin
     dir: PathBuf,
-    /// The cluster file of any node or client of a running cluster. Without it, `twostep join` is the next step
+    /// The cluster file of a running cluster, copied from any node or client. If you omit it, run
+    /// `twostep join` next
     #[arg(long, value_name = "FILE")]
     cluster: Option<PathBuf>,
-    /// Make the folder of a node
+    /// Create a node directory instead of a client directory
     #[arg(long)]
     node: bool,
-    /// Make the folder of an admin: a client that may sign changes of the cluster
+    /// Create a directory for an admin: a client that may sign changes to the cluster
     #[arg(long, conflicts_with = "node")]
     admin: bool,
     #[command(flatten)]

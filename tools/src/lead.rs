@@ -19,13 +19,15 @@ const ASK_AGAIN_AFTER: Duration = Duration::from_millis(50);
 
 #[derive(Args)]
 pub struct LeadArgs {
-    /// The node that shall lead. `twostep status` says which one is near to the clients
+    /// The number of the new leader. `twostep status` shows which node is nearest to the clients
     node: u16,
-    /// The folder of the present leader, or the folder with all folders node-K that `testnet` made
+    /// The current leader's directory, or the directory that `twostep testnet` created for all
+    /// nodes
     #[arg(long, value_name = "DIR")]
     dir: PathBuf,
-    /// Do not ask the leader: the other nodes in --dir vote against it. If it is slow or refuses, run
-    /// this on the machines of f+1 other nodes; in mode crash, on that of the new leader
+    /// Make the other nodes in --dir vote the leader out, instead of asking it to step down. Use it
+    /// if the leader is slow or refuses. Run it on the machines of f+1 other nodes, or in mode
+    /// crash on the new leader's machine
     #[arg(long)]
     force: bool,
 }

@@ -72,7 +72,8 @@ use twostep_engine::node::program::explained;
 
 use crate::exit::Status;
 
-/// A Byzantine fault-tolerant ordering service that commits in two message delays.
+/// A Byzantine fault-tolerant ordering service: a replicated log that commits in two message
+/// delays.
 #[derive(Parser)]
 #[command(name = "twostep", version = version::line(), max_term_width = 110)]
 struct Command {
@@ -82,69 +83,69 @@ struct Command {
 
 #[derive(Subcommand)]
 enum What {
-    /// Start a cluster on this machine, put load on it, and judge it at the end
+    /// Run a local cluster: with --order to develop against, otherwise under a test load
     #[cfg(feature = "lab")]
     Dev(lab::dev::DevArgs),
     /// Run one node of a cluster
     Node(node::NodeArgs),
-    /// Make the folders of a new cluster, with keys, cluster file and configurations
+    /// Create the directories, keys and configuration for all nodes and clients of a new cluster
     Testnet(testnet::NewTestnetArgs),
-    /// Say whether the cluster orders, what is wrong, and what to do
+    /// Show the cluster's health, any problems, and how to fix them
     Status(status::StatusArgs),
-    /// Say whether the cluster keeps its quorum and its copies without a node
+    /// Check that stopping a node leaves a quorum and enough copies of the data
     SafeToStop(safe_to_stop::SafeToStopArgs),
-    /// Show the status live
+    /// Show the cluster's status, and refresh it continuously
     Top(status::NodesFlags),
-    /// Check the machine of a node: limits, disk, clock, keys, and the way to each peer
+    /// Check a node's machine: resource limits, disk, clock, keys and connections to peers
     Doctor(doctor::DoctorArgs),
-    /// Copy the state with its certificates and without keys, or check such a copy
+    /// Back up a node's order, state and votes, or verify a backup
     Backup(backup::BackupArgs),
-    /// Make the folders of a new cluster that begins with the state of a backup
+    /// Create a new cluster from the order and state in one or more backups
     Restore(restore::RestoreArgs),
-    /// Make the folders of a new cluster from those of a stopped one of format 2
+    /// Create a new cluster from a stopped cluster that uses storage format 2
     Migrate(migrate::MigrateArgs),
-    /// Let another node lead: one that is nearer to the clients, or any before maintenance
+    /// Transfer leadership, for example before maintenance or to a node nearer to the clients
     Lead(lead::LeadArgs),
-    /// Look at a running cluster and change it, as one of its admins
+    /// Create a cluster file, or show and change a cluster's nodes, clients and settings
     Cluster(admin::ClusterArgs),
-    /// Take a folder with keys into a cluster: a new one, or one that runs
+    /// Join a node or client to a new or running cluster
     Join(join::JoinArgs),
-    /// Make the keys of a new client, node or admin
+    /// Generate the keys for a new client, node or admin
     Keygen(keygen::KeygenArgs),
-    /// Run one operation of the key-value store, or follow the order
+    /// Append to the order, follow it, or use the key-value store
     Client(client::ClientArgs),
-    /// List the named consumers of the order with their lag, or set or delete one
+    /// List named consumers and their lag, commit a cursor, or delete a consumer
     Consumers(consumers::ConsumersArgs),
     #[command(flatten)]
     Recipe(recipes::Recipe),
-    /// Keep a log and locks on three folders or buckets, without any node
+    /// Keep a log and locks in three directories or S3 buckets, without running nodes
     Passive(passive::PassiveArgs),
-    /// Serve Redis or HTTP clients, beside their programs
+    /// Serve a cluster to applications over HTTP or the Redis protocol
     Gateway(gateway::GatewayArgs),
-    /// Run a replica that is no member, from the order of a cluster
+    /// Run a read-only replica of the state machine outside the cluster
     Mirror(mirror::MirrorArgs),
-    /// Put load on a cluster and measure it
+    /// Measure a cluster's throughput and latency
     #[cfg(feature = "lab")]
     Bench(lab::bench::BenchArgs),
-    /// Inject random faults into a cluster of processes, and judge the replies to its clients
+    /// Inject random faults into a local cluster, and check the replies that its clients get
     #[cfg(feature = "lab")]
     Chaos(Box<lab::chaos::ChaosArgs>),
-    /// Verify a proof of the order. Or check a history of `bench --history`: is it linearizable, and
-    /// is nothing lost or executed twice?
+    /// Verify a proof of the order, or check a recorded history for linearizability and
+    /// exactly-once execution
     Check(check::CheckArgs),
     /// Run one process of the baseline; `bench --baseline` starts it
     #[command(hide = true)]
     #[cfg(feature = "lab")]
     BaselineNode(lab::baseline::BaselineNodeArgs),
-    /// Run the command of a lock, and end all its processes with the holder; `lock` starts it
+    /// Run a lock's command, and kill its processes when the holder exits; `lock` starts it
     #[command(hide = true)]
     LockKeeper(guarded::keeper::KeeperArgs),
-    /// Run the deterministic simulator with seeded faults and checks after every step
+    /// Run the deterministic simulator, which injects faults and checks invariants after every step
     #[cfg(feature = "lab")]
     Sim(lab::sim::SimArgs),
     /// Print completions for a shell
     Completions { shell: clap_complete::Shell },
-    /// Write the man pages into a folder
+    /// Write the man pages to a directory
     Man { dir: PathBuf },
 }
 

@@ -11,7 +11,8 @@ use crate::testnet::TestnetArgs;
 
 #[derive(Args)]
 pub struct MigrateArgs {
-    /// The folder with the folders of the stopped nodes and of their clients. Nothing in it changes
+    /// The directory that contains the directories of the stopped nodes and their clients. The
+    /// command only reads it
     #[arg(long, value_name = "OLD")]
     from: PathBuf,
     #[command(flatten)]

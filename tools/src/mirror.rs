@@ -29,21 +29,22 @@ const ANSWER_BYTES_MAX: usize = 256 << 20;
 
 #[derive(Args)]
 pub struct MirrorArgs {
-    /// The folder of a client, such as client-0. A read-only client is enough
+    /// The client directory, such as client-0. A read-only client is enough
     #[arg(long, value_name = "DIR")]
     cluster: PathBuf,
-    /// The folder for the mirror's snapshots. It is made if it does not exist
+    /// The directory for the mirror's snapshots. It is created if necessary
     #[arg(long, value_name = "DIR")]
     dir: PathBuf,
-    /// Serve /metrics, /healthz, /readyz, /status, /digest and /query at this address. Use a private
-    /// one such as 127.0.0.1:27300, because /query gives the state to anybody without --http-token-file
+    /// Serve /metrics, /healthz, /readyz, /status, /digest and /query at this address. Use a
+    /// private address such as 127.0.0.1:27300: unless you set --http-token-file, anyone can read
+    /// the state through /query
     #[arg(long, value_name = "ADDR")]
     ops: Option<SocketAddr>,
-    /// A file with the bearer token that /query demands
+    /// A file that contains the bearer token required for /query
     #[arg(long, value_name = "FILE", requires = "ops", value_parser = crate::arguments::token)]
     http_token_file: Option<BearerToken>,
-    /// Run the ABCI application at this address in place of the store: tcp://HOST:PORT or unix:///PATH.
-    /// Put the nodes' genesis.json or app_state.json into the mirror's folder
+    /// Use the ABCI application at this address instead of the key-value store: tcp://HOST:PORT or
+    /// unix:///PATH. First copy the nodes' genesis.json or app_state.json into --dir
     #[arg(long, value_name = "URL")]
     abci: Option<String>,
 }

@@ -25,11 +25,11 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 
 #[derive(Args)]
 pub struct PassiveArgs {
-    /// A folder, or s3://BUCKET/PREFIX?endpoint=URL&region=NAME. Name three stores to tolerate the loss of one,
-    /// always in the same order
+    /// A store: a directory, or s3://BUCKET/PREFIX?endpoint=URL&region=NAME. Pass three stores to
+    /// tolerate the loss of one. Always list them in the same order
     #[arg(long = "store", required = true, value_name = "URL")]
     stores: Vec<String>,
-    /// The name of the log. One set of stores can hold many
+    /// The name of the log. Change it to keep several logs in the same stores
     #[arg(long, value_name = "NAME", default_value = "log", global = true)]
     log: String,
     #[command(subcommand)]
@@ -38,28 +38,28 @@ pub struct PassiveArgs {
 
 #[derive(Subcommand)]
 enum What {
-    /// Make a set of these empty stores, which must exist. Repeat it after an error
+    /// Initialise the stores, which must exist and be empty. It is safe to retry after an error
     Init,
-    /// Add an entry, and print its number
+    /// Append an entry, and print its number
     Append {
         entry: String,
-        /// Only if this is the number of the last entry. That makes the log a register with compare-and-swap
+        /// Append only if the last entry has this number. Use it for compare-and-swap
         #[arg(long, value_name = "NUMBER")]
         after: Option<u64>,
     },
     /// Print the last entries with their numbers
     Tail {
-        /// How many
+        /// Number of entries to print
         #[arg(short = 'n', long, value_name = "N", default_value_t = 10)]
         lines: u64,
-        /// Then wait for new ones
+        /// Keep running, and print new entries as they arrive
         #[arg(short, long)]
         follow: bool,
-        /// Print a line of JSON for each
+        /// Print one line of JSON per entry
         #[arg(long)]
         json: bool,
     },
-    /// Wait for a lock, and run a command while it is held
+    /// Acquire a lock, and run a command while holding it
     Lock(Held),
 }
 

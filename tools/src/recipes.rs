@@ -29,46 +29,51 @@ const NO_ANSWER: &str = "the cluster has not answered within --wait";
 
 #[derive(Subcommand)]
 pub enum Recipe {
-    /// Wait for a lock, and run a command while it is held
+    /// Acquire a lock, and run a command while holding it
     Lock {
         #[command(flatten)]
         held: Held,
-        /// How many may hold it at a time. All holders of this semaphore must pass the same number
+        /// How many processes may hold the lock at once. Raise it to get a semaphore. All holders
+        /// must pass the same number
         #[arg(long, value_name = "N", default_value = "1")]
         permits: NonZeroUsize,
         #[command(flatten)]
         connection: Connection,
     },
-    /// Stand for an election, or print the value of its winner
+    /// Run for leader among your own processes, or print the current winner's value
     Elect {
         #[command(flatten)]
         held: Held,
-        /// What others see while this process has won, such as its address [default: the host's name]
+        /// The value to publish while this process is the winner, such as its address
+        /// [default: the host name]
         #[arg(long)]
         value: Option<String>,
-        /// Only print the value of the present winner
+        /// Print the current winner's value without joining the election
         #[arg(long, conflicts_with_all = ["value", "command"])]
         show: bool,
         #[command(flatten)]
         connection: Connection,
     },
-    /// Wait until a number of processes wait here. The barrier then stays open
+    /// Wait until a given number of processes reach a barrier. The barrier then stays open
     Barrier {
+        /// The barrier's name
         name: String,
+        /// How many processes must arrive
         parties: usize,
-        /// How long a process still counts after it has died
+        /// How long a dead process still counts as waiting
         #[arg(long, value_name = "TIME", value_parser = duration, default_value = "10s")]
         ttl: Duration,
-        /// Give up after this time, with exit status 69 [default: wait for ever]
+        /// Exit with status 69 if the barrier has not opened within this time
+        /// [default: wait forever]
         #[arg(long, value_name = "TIME", value_parser = duration)]
         wait: Option<Duration>,
         #[command(flatten)]
         connection: Connection,
     },
-    /// Print the keys with a prefix, and then their changes
+    /// Print the keys that start with a prefix, then stream their changes
     Watch {
         prefix: String,
-        /// Print a line of JSON for each change. The value of a removed key is null
+        /// Print one line of JSON per change. A deleted key has the value null
         #[arg(long)]
         json: bool,
         #[command(flatten)]
@@ -78,15 +83,19 @@ pub enum Recipe {
 
 #[derive(Args)]
 pub struct Held {
+    /// The name of the lock or election
     pub name: String,
-    /// How long others wait after this process has died. Raise it to ride out longer outages
+    /// The lease duration: how long other processes wait if this one dies. Raise it to keep the
+    /// lease through longer outages
     #[arg(long, value_name = "TIME", value_parser = duration, default_value = "10s")]
     pub ttl: Duration,
-    /// Give up after this time, with exit status 69. 0 tries once [default: wait for ever]
+    /// Exit with status 69 if the lease is not acquired within this time. 0 tries once
+    /// [default: wait forever]
     #[arg(long, value_name = "TIME", value_parser = duration)]
     pub wait: Option<Duration>,
-    /// It gets the variable FENCING_NUMBER. If the lease is lost, it is killed
-    /// and the exit status is 75. Without a command, twostep prints the number and holds on until Ctrl-C
+    /// The command to run, with its fencing token in the environment variable FENCING_NUMBER. If
+    /// the lease is lost, twostep kills the command and exits with status 75. Without a command,
+    /// twostep prints the token and holds the lease until Ctrl-C
     #[arg(last = true)]
     pub command: Vec<OsString>,
 }

@@ -25,10 +25,12 @@ const SHOWN_BYTES: usize = 60;
 
 #[derive(Args)]
 pub struct RestoreArgs {
-    /// The folder that `twostep backup` wrote. After a disaster, name the backups of all survivors
+    /// The directory that `twostep backup` created. After a disaster, pass the backups of all
+    /// surviving nodes
     #[arg(required = true)]
     backup: Vec<PathBuf>,
-    /// Begin with the newest protocol version. Only then can a cluster continue the order of a backup of version 2
+    /// Start the new cluster with the newest protocol version. Use it to continue the order of a
+    /// version 2 backup
     #[arg(long)]
     upgrade: bool,
     #[command(flatten)]
@@ -39,25 +41,26 @@ pub struct RestoreArgs {
 
 #[derive(Args)]
 pub struct RestoreFlags {
-    /// Take only the state of the backup, and count decrees from 1. Old cursors then get status 409. Use it
-    /// if clients or gateways of release 0.2.0 must connect
+    /// Restore only the state, and start a new order at decree 1. Old cursors then fail with HTTP
+    /// status 409. Use it if clients or gateways of release 0.2.0 must connect
     #[arg(long, requires = "backup")]
     new_order: bool,
-    /// Do not admit the clients of the old cluster. Use it if their keys have leaked, or if one was revoked
-    /// after the backup
+    /// Do not restore the old cluster's clients. Use it if their keys have leaked, or if a client
+    /// was revoked after the backup
     #[arg(long, requires = "backup")]
     new_clients: bool,
-    /// Restore what is intact in damaged or incomplete backups, and name the rest
+    /// Restore the intact parts of corrupt or incomplete backups, and report what is lost
     #[arg(long, requires = "backup")]
     partial: bool,
-    /// Leave out all that follows the snapshot. Use it if the new nodes run a release before 0.4.0
+    /// Omit everything after the snapshot. Use it if the new nodes run a release before 0.4.0
     #[arg(long, requires = "backup", conflicts_with_all = ["choose", "trust_votes"])]
     snapshot_only: bool,
-    /// Take the votes of fewer than f+1 survivors as decided. The old cluster may have decided otherwise
+    /// Treat votes as decided even with backups of fewer than f+1 nodes. The restored order may
+    /// then differ from what the old cluster decided
     #[arg(long, requires = "backup")]
     trust_votes: bool,
-    /// Where votes cannot settle a decree: take the vote of this node, or end the order before the decree.
-    /// You can repeat this flag
+    /// Resolve a decree whose votes conflict. `DECREE=NODE` takes that node's vote, and
+    /// `DECREE=none` truncates the order before the decree. You can repeat this flag
     #[arg(long, requires = "backup", value_name = "DECREE=NODE|none")]
     choose: Vec<Choice>,
 }

@@ -21,10 +21,10 @@ const COMPARED_AFTER: Duration = Duration::from_secs(2);
 
 #[derive(Args)]
 pub struct SafeToStopArgs {
-    /// The folder of the running node that you want to stop
+    /// The directory of the running node that you want to stop
     #[arg(long, value_name = "DIR")]
     dir: PathBuf,
-    /// Wait this long for the answer to become yes, such as 5m. Use it in a rolling restart
+    /// How long to wait until stopping is safe, such as 5m. Use it in a rolling restart
     #[arg(long, value_name = "TIME", value_parser = duration)]
     wait: Option<Duration>,
 }

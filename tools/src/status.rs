@@ -37,15 +37,15 @@ const PATIENCE: Duration = Duration::from_secs(5);
 pub struct StatusArgs {
     #[command(flatten)]
     nodes: NodesFlags,
-    /// Also show the counters, times and digests of each node. With --dir, this flag and --json make
-    /// each node pause while it hashes its state
+    /// Also show each node's counters, timings and digests. With --dir, both this flag and --json
+    /// pause each node while it hashes its state
     #[arg(long)]
     details: bool,
-    /// Print the status of every node as one line of JSON
+    /// Print the status of all nodes as one line of JSON
     #[arg(long)]
     json: bool,
-    /// Succeed although up to f of the nodes are silent or in trouble. Use it in a check that no single
-    /// node may fail, and name at least 2f+1 nodes
+    /// Succeed even if up to f nodes are unreachable or unhealthy. Use it for a health check that
+    /// must tolerate a faulty node. Query at least 2f+1 nodes
     #[arg(long)]
     quorum: bool,
 }
@@ -53,10 +53,11 @@ pub struct StatusArgs {
 #[derive(Args)]
 #[group(required = true, multiple = false)]
 pub struct NodesFlags {
-    /// The folder of a node, or the folder with all folders node-K that `testnet` made
+    /// A node's directory, or the directory that `twostep testnet` created for all nodes
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
-    /// The operations ports of nodes on any machines, with commas between them. One node knows the whole cluster, but may lie
+    /// The comma-separated --ops addresses of local or remote nodes. Each node reports on the whole
+    /// cluster, but list several, because a faulty node may lie
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
     ops: Vec<String>,
 }

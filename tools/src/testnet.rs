@@ -19,8 +19,9 @@ use crate::exit::{Failure, Status};
 // `restore` and `migrate` share all flags but `--order`: they continue what the old cluster was.
 #[derive(Args)]
 pub struct NewTestnetArgs {
-    /// Make a cluster that only orders: it runs no state machine, and keeps each operation for seven days.
-    /// `twostep cluster set retention=…` changes that time
+    /// Create a cluster that only orders operations and runs no state machine. Use it as a
+    /// replicated log. The retention is seven days; change it with
+    /// `twostep cluster set retention=…`
     #[arg(long)]
     order: bool,
     #[command(flatten)]
@@ -29,31 +30,32 @@ pub struct NewTestnetArgs {
 
 #[derive(Args)]
 pub struct TestnetArgs {
-    /// How many faulty nodes the cluster tolerates
+    /// How many faulty nodes the cluster tolerates. A higher value needs more nodes; see --mode
     #[arg(long, value_name = "N", default_value_t = 1)]
     f: usize,
-    /// Where to make the folders node-K and client-K
+    /// Where to create the directories node-K, client-K and admin-K
     #[arg(long, value_name = "DIR")]
     pub dir: PathBuf,
-    /// Which kind of faults the cluster tolerates
+    /// The consensus protocol. It determines which faults the cluster tolerates, and how many nodes
+    /// it needs
     #[arg(long, value_enum, default_value_t = Mode::Lean)]
     mode: Mode,
     #[command(flatten)]
     learners: LearnersFlag,
-    /// How many clients get keys
+    /// Number of clients to create
     #[arg(long, value_name = "N", default_value_t = 1)]
     clients: usize,
-    /// In mode lean: how many of them, the first ones, the nodes trust not to lie. This saves the nodes
-    /// the check of signatures. A trusted client that lies can stop the order, but not split it
+    /// In mode lean: skip the signature checks of the first N clients to save CPU. A malicious
+    /// trusted client can halt the cluster, but cannot make nodes disagree on the order
     #[arg(long, value_name = "N", default_value_t = 0)]
     trusted_clients: usize,
-    /// How many admins get keys. They may add and revoke clients
+    /// Number of admins to create. Admins can change the cluster's nodes, clients and settings
     #[arg(long, value_name = "N", default_value_t = 1)]
     admins: usize,
     /// How many admins must sign a change
     #[arg(long, value_name = "N", default_value_t = 1)]
     admins_needed: usize,
-    /// The host of every node. If nodes run on several machines, edit their addresses in the
+    /// The host name or IP address of all nodes. To use several machines, edit the addresses in the
     /// cluster file
     #[arg(long, value_name = "HOST", default_value = "127.0.0.1")]
     host: String,
@@ -64,23 +66,25 @@ pub struct TestnetArgs {
     /// mode lean, link in mode crash]
     #[arg(long, value_enum)]
     admission: Option<AdmissionFlag>,
-    /// W: how many decrees may be open at once. Use more on a network with a long delay
+    /// Maximum number of decrees after the newest certified checkpoint. Raise it on networks with
+    /// long round trips
     #[arg(long, value_name = "DECREES", default_value_t = Limits::default().window)]
     window: u64,
-    /// K: how many decrees lie between two checkpoints; at most half of the window
+    /// Number of decrees between checkpoints. It must be at most half of --window
     #[arg(long, value_name = "DECREES", default_value_t = Limits::default().checkpoint_every)]
     checkpoint_every: u64,
-    /// S: how many decrees lie between two snapshots of the state; a multiple of K
+    /// Number of decrees between snapshots. It must be a multiple of --checkpoint-every. Lower it
+    /// to replay fewer decrees after a restart
     #[arg(long, value_name = "DECREES", default_value_t = Limits::default().snapshot_every)]
     snapshot_every: u64,
-    /// Make a snapshot sooner once the requests since the last one have this length. Journals grow to
-    /// about three times as much. Use less than --log-bytes for nodes without journals. With `auto`
-    /// it is 512 MiB, and a larger state delays snapshots until the requests are as long as the
-    /// state. A journal quota always gives a number [default: auto; 536870912 with another
-    /// --snapshot-every, or without journals]
+    /// Also take a snapshot after this many bytes of requests. Journals grow to about three times
+    /// this size. `auto` means 512 MiB, but delays each snapshot until the new requests are as
+    /// large as the state. A journal quota replaces `auto` with a fixed size. For nodes without
+    /// journals, set it below --log-bytes
+    /// [default: auto; 536870912 with a non-default --snapshot-every, or without journals]
     #[arg(long, value_name = "BYTES|auto", value_parser = snapshot_bytes)]
     snapshot_every_bytes: Option<u64>,
-    /// Let `--misbehave` make nodes and clients of this cluster lie. Use it only for tests
+    /// Allow `--misbehave` for this cluster's nodes and clients. Use it only for tests
     #[arg(long)]
     allow_misbehaviour: bool,
     #[command(flatten)]
@@ -93,11 +97,11 @@ pub struct TestnetArgs {
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum AdmissionFlag {
-    /// A MAC for every node that accepts or proposes
+    /// One MAC for each acceptor or proposer
     Mac,
-    /// A signature for every bundle
+    /// One signature for each batch of requests
     Signed,
-    /// By their links alone; mode crash only
+    /// Only the connection is authenticated. Requires mode crash
     Link,
 }
 

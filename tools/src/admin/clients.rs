@@ -21,32 +21,34 @@ use crate::connection::Connection;
 pub enum ClientsCommand {
     /// List all clients
     List {
-        /// Print a line of JSON for each
+        /// Print one line of JSON per client
         #[arg(long)]
         json: bool,
     },
-    /// Add a client, or change what it may do
+    /// Add a client, or change its permissions
     Add {
-        /// The public keys that `twostep keygen` printed
+        /// The client's public keys, as printed by `twostep keygen`
         keys: PublicIdentity,
-        /// In mode lean: the nodes need not check its signatures. If it lies, it can stop the order
+        /// In mode lean: skip this client's signature checks to save CPU. A malicious trusted
+        /// client can halt the cluster
         #[arg(long)]
         trusted: bool,
-        /// It may read (`client get --fresh`, `--stale`), and change nothing
+        /// Allow reads, but no writes
         #[arg(long)]
         read_only: bool,
-        /// It may not read the order or fetch snapshots, so it sees no operations of others
+        /// Forbid following the order and fetching snapshots. Use it to hide the operations of
+        /// other clients. The client can still query the state machine
         #[arg(long)]
         no_order: bool,
-        /// The most sessions that it may have open, if that is fewer than the cluster allows
+        /// Maximum number of open sessions for this client. It can only lower the cluster's limit
         #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
         sessions: Option<u32>,
         #[command(flatten)]
         how: How,
     },
-    /// Execute nothing of a client from now on
+    /// Revoke a client. The cluster rejects its requests, including those in flight
     Revoke {
-        /// Its id, as `clients list` shows it
+        /// The client's id, as shown by `twostep cluster clients list`
         client: ClientId,
         #[command(flatten)]
         how: How,

@@ -10,10 +10,11 @@ use super::members::confirm;
 
 #[derive(Args)]
 pub struct How {
-    /// Write the signed change into this file, for other admins to sign
+    /// Write the signed change to this file instead of submitting it. Use it if several admins must
+    /// sign
     #[arg(long, value_name = "FILE")]
     pub out: Option<PathBuf>,
-    /// Do not ask before the change
+    /// Do not ask for confirmation. Use it in scripts
     #[arg(long)]
     pub yes: bool,
 }
@@ -21,7 +22,7 @@ pub struct How {
 /// For the changes that may take a learner away.
 #[derive(Args)]
 pub struct Force {
-    /// Change the nodes even if that loses the last copies of a part of the order
+    /// Change the membership even if that loses the last copies of some decrees
     #[arg(long)]
     pub force: bool,
 }

@@ -57,23 +57,24 @@ pub struct ClusterArgs {
 
 #[derive(Subcommand)]
 enum ClusterCommand {
-    /// Make the file of a new cluster from the public keys of its nodes and admins
+    /// Create the cluster file for a new cluster from the public keys of its nodes and admins
     New(Box<NewArgs>),
-    /// Show the nodes, their roles, and how many faults the cluster bears
+    /// Show the nodes, their roles, and how many faults the cluster tolerates
     Show {
         /// Print one line of JSON
         #[arg(long)]
         json: bool,
     },
-    /// Let the learners certify a snapshot now, for `twostep backup`. Prints its decree
+    /// Take a certified snapshot now, and print its decree for `twostep backup --decree`
     Snapshot {
-        /// Fail unless the learners write it within this time. Without it, the command waits for --timeout, and then only warns. With 0, it only orders the snapshot
+        /// Fail unless the learners write the snapshot within this time. 0 requests the snapshot
+        /// without waiting. By default, the command waits for --timeout and then only warns
         #[arg(long, value_name = "TIME", value_parser = crate::arguments::duration)]
         wait: Option<Duration>,
     },
-    /// Add nodes. They take roles over from nodes that have several
+    /// Add nodes. They take over roles from nodes that have more than one
     Add {
-        /// Where it listens, and the public keys that `twostep keygen --node` printed
+        /// Each new node's address and public keys, as printed by `twostep keygen --node`
         #[arg(required = true, value_name = "ADDRESS,KEYS")]
         nodes: Vec<NewNode>,
         #[command(flatten)]
@@ -81,8 +82,9 @@ enum ClusterCommand {
         #[command(flatten)]
         force: Force,
     },
-    /// Remove nodes. Others take their roles over
+    /// Remove nodes. The remaining nodes take over their roles
     Remove {
+        /// The numbers of the nodes to remove
         #[arg(required = true, value_name = "NODE")]
         nodes: Vec<u16>,
         #[command(flatten)]
@@ -90,9 +92,11 @@ enum ClusterCommand {
         #[command(flatten)]
         force: Force,
     },
-    /// Let a new node take the place of another one, which may be dead
+    /// Replace a node with a new one. The old node may be down
     Replace {
+        /// The number of the node to replace
         node: u16,
+        /// The new node's address and public keys, as printed by `twostep keygen --node`
         #[arg(value_name = "ADDRESS,KEYS")]
         new: NewNode,
         #[command(flatten)]
@@ -100,35 +104,40 @@ enum ClusterCommand {
         #[command(flatten)]
         force: Force,
     },
-    /// Give a node new keys
+    /// Rotate a node's keys
     Rekey {
+        /// The node's number
         node: u16,
-        /// The public keys that `twostep keygen --node` printed
+        /// The new public keys, as printed by `twostep keygen --node`
         keys: PublicIdentity,
         #[command(flatten)]
         how: How,
         #[command(flatten)]
         force: Force,
     },
-    /// Write down another address of a node for good. `node --advertise` needs no admin
+    /// Record a node's new address permanently. To move a node without an admin, use
+    /// `twostep node --advertise`
     Move {
+        /// The node's number
         node: u16,
-        /// Where the node listens from now on
+        /// The node's new address
         #[arg(value_parser = |text: &str| text.parse::<Address>())]
         address: Address,
         #[command(flatten)]
         how: How,
     },
-    /// Change the retention, the number of faults that the cluster bears, the fault model, limits or versions
+    /// Change the retention, fault tolerance, mode, limits or versions
     Set {
-        /// f=2, mode=fab|lean|crash, version=N, release=N, or any limit of the cluster file, such as window=512.
-        /// retention=7d|500GiB|forever says how long operations stay readable, and consumer_hold=SIZE how much more
-        /// the cluster keeps for a named consumer.
-        /// time=now sets an agreed time that ran ahead back to the clock of this machine.
-        /// skip_block=HEIGHT drops the transactions of a block that no ABCI application can take
+        /// The settings to change. `retention=7d|500GiB|forever` sets how long operations stay
+        /// readable. `consumer_hold=SIZE` sets how much more the cluster keeps for a lagging named
+        /// consumer. `f=N` and `mode=fab|lean|crash` set the fault tolerance. `version=N` and
+        /// `release=N` complete an upgrade. `time=now` resets the agreed time to this machine's
+        /// clock if it has run ahead. `skip_block=HEIGHT` drops the transactions of a block that
+        /// the ABCI application cannot execute. You can also set any limit in the cluster file,
+        /// such as `window=512`
         #[arg(required = true, value_name = "KEY=VALUE")]
         settings: Vec<Setting>,
-        /// A node that joins at the same time
+        /// Add this node in the same change. Use it if the new f or mode needs more nodes
         #[arg(long, value_name = "ADDRESS,KEYS")]
         add: Vec<NewNode>,
         #[command(flatten)]
@@ -136,32 +145,38 @@ enum ClusterCommand {
         #[command(flatten)]
         force: Force,
     },
-    /// Take the last change of the nodes back, while it waits for new ones
+    /// Cancel a membership change that is still waiting for its new nodes
     Withdraw {
         #[command(flatten)]
         how: How,
     },
-    /// Change who may change the cluster
+    /// Add or remove admins, or change how many must sign
     Admins {
-        /// The keys of a new admin, that `twostep keygen` printed. You can repeat this flag
+        /// Add the admin with these public keys, as printed by `twostep keygen`. You can repeat
+        /// this flag
         #[arg(long, value_name = "KEYS")]
         add: Vec<PublicIdentity>,
-        /// The id of an admin, as `clients list` shows it. You can repeat this flag
+        /// Remove the admin with this id, as shown by `twostep cluster clients list`. You can
+        /// repeat this flag
         #[arg(long, value_name = "CLIENT")]
         remove: Vec<ClientId>,
-        /// How many admins must sign a change from then on
+        /// How many admins must sign each later change
         #[arg(long, value_name = "N")]
         needed: Option<usize>,
         #[command(flatten)]
         how: How,
     },
-    /// The clients that may send requests
+    /// List, add or revoke clients
     #[command(subcommand)]
     Clients(ClientsCommand),
-    /// Sign a change that another admin has written
-    Sign { change: PathBuf },
-    /// Let the cluster make a change that enough admins have signed
+    /// Sign a change that another admin wrote with --out
+    Sign {
+        /// The change file that --out wrote
+        change: PathBuf,
+    },
+    /// Submit a change that enough admins have signed
     Submit {
+        /// The signed change file
         change: PathBuf,
         #[command(flatten)]
         force: Force,

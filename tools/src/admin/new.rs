@@ -25,24 +25,26 @@ use crate::restore::RestoreFlags;
 
 #[derive(Args)]
 pub struct NewArgs {
-    /// A node: the organisation that runs it, where it listens, and the keys that `twostep keygen --node` printed. Repeat
-    /// this flag
+    /// A node's organisation, address and public keys, as printed by `twostep keygen --node`.
+    /// Repeat this flag for each node
     #[arg(long = "member", required = true, value_name = "NAME=ADDRESS,KEYS")]
     members: Vec<Named>,
-    /// The keys of an admin, that `twostep keygen` printed. You can repeat this flag
+    /// An admin's public keys, as printed by `twostep keygen`. Repeat this flag for each admin
     #[arg(long = "admin", required = true, value_name = "KEYS")]
     admins: Vec<PublicIdentity>,
     /// How many admins must sign a change [default: more than half]
     #[arg(long, value_name = "N")]
     admins_needed: Option<usize>,
-    /// The keys of a client. You can repeat this flag, or add clients later
+    /// A client's public keys. You can repeat this flag, or add clients later
     #[arg(long = "client", value_name = "KEYS")]
     clients: Vec<PublicIdentity>,
-    /// Make a cluster that only orders: it runs no state machine, and keeps each operation for seven days.
-    /// `twostep cluster set retention=…` changes that time
+    /// Create a cluster that only orders operations and runs no state machine. Use it as a
+    /// replicated log. The retention is seven days; change it with
+    /// `twostep cluster set retention=…`
     #[arg(long = "order", conflicts_with = "backup")]
     only_orders: bool,
-    /// Which kind of faults the cluster tolerates
+    /// The consensus protocol. It determines which faults the cluster tolerates, and how many nodes
+    /// it needs
     #[arg(long, value_enum, default_value_t = Mode::Lean)]
     mode: Mode,
     #[command(flatten)]
@@ -51,13 +53,14 @@ pub struct NewArgs {
     carrier: CarrierFlags,
     #[command(flatten)]
     tentative: TentativeFlag,
-    /// Begin with the state of this backup. Each node needs a copy in its folder, named `backup`. Repeat this flag
-    /// for the backups of several survivors
+    /// Restore the new cluster from this backup. After a disaster, repeat this flag for each
+    /// surviving node's backup. The command prints what to copy to `backup` in each node's
+    /// directory
     #[arg(long, value_name = "DIR")]
     backup: Vec<PathBuf>,
     #[command(flatten)]
     restore: RestoreFlags,
-    /// Where to write the file
+    /// Where to write the cluster file
     #[arg(long, value_name = "FILE", default_value = "cluster.toml")]
     out: PathBuf,
 }

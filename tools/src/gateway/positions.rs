@@ -4,10 +4,11 @@ use clap::ValueEnum;
 
 #[derive(Clone, Copy, ValueEnum)]
 pub enum Positions {
-    /// Their data is JSON with the cursor
+    /// Send the cursor as JSON in each event
     Json,
-    /// Their data is empty, as in release 0.3.0
+    /// Send events with empty data, as release 0.3.0 did
     Empty,
-    /// There are none, as in release 0.2.0. A client that reconnects before its first operation may miss some
+    /// Send no such events, as in release 0.2.0. A client that reconnects before receiving its
+    /// first operation may miss operations
     Off,
 }

@@ -35,7 +35,7 @@ const GROUP_LEADER: &str = "trap '' HUP INT TERM TTIN TTOU; read id; read _; kil
 
 #[derive(Args)]
 pub struct KeeperArgs {
-    /// The process that holds the lock
+    /// The id of the process that holds the lock
     holder: i32,
     #[arg(last = true, required = true)]
     command: Vec<OsString>,

@@ -34,7 +34,7 @@ const END_WITHIN: Duration = Duration::from_millis(500);
 
 #[derive(Args)]
 pub struct BaselineNodeArgs {
-    /// The messages to exchange, as `bench --baseline` writes them
+    /// The file that describes the messages to exchange. `bench --baseline` writes it
     #[arg(long, value_name = "FILE")]
     config: PathBuf,
     /// The number of this node

@@ -62,28 +62,29 @@ const CATCHES_UP_WITHIN: Duration = Duration::from_secs(120);
 #[command(mut_arg("op_bytes", |arg| arg.default_value_if("order", "true", "512")
     .default_value_if("producers", ArgPredicate::IsPresent, "512")))]
 pub struct BenchArgs {
-    /// The folder of a client of a running cluster [default: start a cluster on this machine]
+    /// Measure a running cluster through this client directory
+    /// [default: start a cluster on this machine]
     #[arg(long, value_name = "DIR/client-K", conflicts_with_all = ["f", "mode", "learners", "tentative"])]
     cluster: Option<PathBuf>,
-    /// With --cluster: leave the keys of the load in the store, below `bench/`
+    /// With --cluster: keep the benchmark's keys in the store afterwards. They start with `bench/`
     #[arg(long, requires = "cluster")]
     keep_keys: bool,
     #[command(flatten)]
     new_cluster: LocalClusterFlags,
-    /// How long to make calls; with --baseline, how long each measurement takes [default: 10s; 1s
-    /// with --baseline]
+    /// How long to run the load. With --baseline, this is the duration of each measurement
+    /// [default: 10s; 1s with --baseline]
     #[arg(long = "for", value_name = "TIME", value_parser = duration)]
     duration: Option<Duration>,
-    /// Compare the cluster with a baseline: as many processes exchange the same messages over the
-    /// same links, without the protocol. Use it to see what the protocol costs on this machine.
-    /// Measurements of both alternate, with one operation at a time and under load
+    /// Compare the cluster with processes that exchange the same messages but run no protocol. The
+    /// two are measured alternately, with one operation at a time and under load. Use it to see the
+    /// protocol's overhead on this machine
     #[arg(long, alias = "floor", conflicts_with_all = ["cluster", "misbehave", "rate"])]
     baseline: bool,
-    /// With --baseline: how many rounds of measurements. Use more on a busy machine
+    /// With --baseline: how many times to repeat the measurements. Raise it on a busy machine
     #[arg(long, value_name = "N", default_value_t = 5, requires = "baseline")]
     rounds: usize,
-    /// Kill a learner, start it again after it missed operations, and measure how it catches up
-    /// under the same load. --for sets how long to measure before and after [default: 5s]
+    /// Kill a learner, restart it after it has missed operations, and measure how it catches up
+    /// under load. --for sets how long to measure before and after (5s by default)
     #[arg(long, conflicts_with_all = ["cluster", "misbehave", "baseline", "history", "report"])]
     laggard: bool,
     /// With --laggard: how many operations the learner misses
@@ -94,58 +95,62 @@ pub struct BenchArgs {
         requires = "laggard"
     )]
     missed: u64,
-    /// Measure how the cost grows with keys, clients, nodes and the state, on many new clusters. It
-    /// takes some minutes. --for sets how long each load lasts [default: 5s]
+    /// Measure how the cost grows with the state size and the number of keys, clients and nodes.
+    /// This starts many clusters and takes several minutes. --for sets the duration of each load
+    /// (5s by default)
     #[arg(long, conflicts_with_all = ["cluster", "misbehave", "baseline", "laggard", "history", "identities",
         "many_keys", "f", "learners", "clients", "pipeline", "rate", "op_bytes", "unchecked"])]
     growth: bool,
-    /// With --growth: the states have 30 MB, 300 MB, and so on up to this size. Each node needs five
-    /// times as much on the disk [default: 300]
+    /// With --growth: the largest state to measure, in the series 30 MB, 300 MB and so on. Each
+    /// node needs five times that much disk space [default: 300]
     #[arg(long, value_name = "MB", requires = "growth",
         value_parser = value_parser!(u64).range(30..=30_000))]
     largest_state: Option<u64>,
-    /// Measure the peak, then make calls on time at 5 % to 120 % of it, and plot p50 and p99. Use it to
-    /// find the load that your latency allows. --for sets how long each rate lasts [default: 2s, with
-    /// 128 sessions of 64 calls]
+    /// Measure peak throughput, then plot p50 and p99 latency at fixed rates from 5% to 120% of the
+    /// peak. Use it to find the highest rate that meets your latency target. By default, each rate
+    /// runs for 2s (--for) with 128 sessions of 64 calls
     #[arg(long, conflicts_with_all = ["misbehave", "baseline", "laggard", "growth", "history", "rate"])]
     sweep: bool,
-    /// Measure appends, from this many clients with a named producer each up to a follower, which checks their
-    /// order and completeness: no state machine, synced, signed, 512 bytes, and 8,192 in flight in all.
-    /// --pipeline, times --clients if given, sets how many each producer has in flight. With --cluster
-    /// DIR/client-K, the clients are those of the folders client-K and up
+    /// Measure appends end to end, from N named producers to a follower that checks their order and
+    /// completeness. By default, nodes sync to disk and run no state machine, and the producers
+    /// keep a total of 8,192 signed 512-byte appends in flight. To change the number in flight per
+    /// producer, set --pipeline, which is multiplied by --clients. Each producer is a separate
+    /// client: `--cluster DIR/client-K` uses the directories client-K and up
     #[arg(long, value_name = "N", value_parser = value_parser!(u16).range(1..=IDENTITIES_MAX),
         conflicts_with_all = ["misbehave", "baseline", "laggard", "growth", "history", "identities", "many_keys", "order"])]
     producers: Option<u16>,
-    /// Measure plain calls up to a follower: no state machine, synced, signed, and 512 bytes unless --op-bytes
-    /// says otherwise. They have no place, key or name: use --producers to measure appends
+    /// Measure plain calls end to end, from a client to a follower. By default, nodes sync to disk
+    /// and run no state machine, and calls are signed and have 512 bytes. Plain calls have no
+    /// idempotency key or producer; use --producers to measure appends
     #[arg(long, conflicts_with_all = ["misbehave", "baseline", "laggard", "growth", "sweep", "history", "identities",
         "many_keys"])]
     order: bool,
-    /// Let the new cluster make a snapshot after this many decrees, so that a short run has several
+    /// Number of decrees between snapshots in the new cluster. Lower it to include several
+    /// snapshots in a short run
     #[arg(long, value_name = "DECREES", conflicts_with = "cluster")]
     snapshot_every: Option<u64>,
-    /// Print the report as a last line of JSON
+    /// Print the report as JSON on the last line
     #[arg(long)]
     json: bool,
-    /// Write a report of the run as one self-contained page of HTML
+    /// Write the report to this file as a self-contained HTML page
     #[arg(long, value_name = "FILE.html")]
     report: Option<PathBuf>,
     /// Write every call and its outcome to this new file, for `twostep check`
     #[arg(long, value_name = "FILE", conflicts_with = "baseline")]
     history: Option<PathBuf>,
-    /// Make the client lie, to test a cluster. An unknown name lists all strategies. A running
-    /// cluster must be made with `testnet --allow-misbehaviour`. The command then succeeds whatever
-    /// the client reports
+    /// Make the client Byzantine, to test a cluster. Pass an unknown name to list the strategies.
+    /// The command succeeds regardless of what the client reports. With --cluster, the cluster must
+    /// have been created with `testnet --allow-misbehaviour`
     #[arg(long, value_name = "STRATEGY")]
     misbehave: Option<String>,
-    /// Make the calls as this many separate clients that sign, each with its own links. --clients and
-    /// --pipeline then hold for each, and are 1 by default. With --cluster DIR/client-K, the clients
-    /// are those of the folders client-K and up
+    /// Run N separate clients, each with its own signing keys and connections. --clients and
+    /// --pipeline then apply per client, and default to 1. `--cluster DIR/client-K` uses the
+    /// directories client-K and up
     #[arg(long, value_name = "N", value_parser = value_parser!(u16).range(1..=IDENTITIES_MAX),
         conflicts_with_all = ["baseline", "laggard", "history", "misbehave"])]
     identities: Option<u16>,
-    /// With --producers, --identities or --order: the clients sign only if the cluster demands it. In modes
-    /// fab and crash they then use only MACs
+    /// With --producers, --identities or --order: sign requests only if the cluster requires it. In
+    /// modes fab and crash, clients then use only MACs
     #[arg(long, conflicts_with_all = ["signed", "standard", "growth"])]
     macs: bool,
     #[command(flatten)]

@@ -74,18 +74,19 @@ pub struct ChaosArgs {
     /// How long to inject faults, such as 5m [default: 60s, or as long as --rounds takes]
     #[arg(long = "for", value_name = "TIME", value_parser = duration)]
     duration: Option<Duration>,
-    /// Repeat the faults of the run that printed this seed [default: a new seed]
+    /// The random seed. Pass the seed of an earlier run to repeat its faults [default: a new seed]
     #[arg(long, value_name = "N")]
     seed: Option<u64>,
-    /// End after this many rounds of faults
+    /// Stop after this many rounds of faults
     #[arg(long, value_name = "N")]
     rounds: Option<u64>,
     /// Inject only these kinds of faults [default: all]
     #[arg(long, value_enum, value_name = "KIND", value_delimiter = ',')]
     only: Vec<FaultKind>,
-    /// The faults that all disks have all the time. With `lose-unsynced` the end of a process is a
-    /// power cut. Add `ignored-syncs` or `told-early` to test chaos itself: nodes then break their
-    /// promises, and the verdict must not be clean [default: lose-unsynced]
+    /// Disk faults that apply to all nodes for the whole run. `lose-unsynced` discards unsynced
+    /// writes when a process exits, like a power failure. To test the checker itself, add
+    /// `ignored-syncs` or `told-early`: they break durability, so the run should report a violation
+    /// [default: lose-unsynced]
     #[arg(long, value_name = "NAMES")]
     disk_fault: Option<String>,
     #[command(flatten)]
@@ -93,29 +94,30 @@ pub struct ChaosArgs {
     /// Calls per second
     #[arg(long, value_name = "R", default_value_t = 1000)]
     rate: u64,
-    /// How many independent sessions make calls
+    /// Number of concurrent sessions
     #[arg(long, value_name = "N", default_value_t = 12)]
     clients: u32,
-    /// How many keys the sessions share. Fewer keys find more wrong orders
+    /// Number of keys that the sessions share. Lower it for more contention, which exposes more
+    /// ordering bugs
     #[arg(long, value_name = "N", default_value_t = 6)]
     keys: u64,
-    /// Keep the history in this new file, for `twostep check`
+    /// Write the history of calls to this new file, for `twostep check`
     #[arg(long, value_name = "FILE")]
     history: Option<PathBuf>,
-    /// Keep the history of gateways, commands and locks in this new file, as lines of JSON
+    /// Write the history of gateways, commands and locks to this new file, as lines of JSON
     #[arg(long, value_name = "FILE")]
     users_history: Option<PathBuf>,
-    /// Also run and judge the producers and replicas in this directory, such as examples/order. They
-    /// need Python and Go
+    /// Also run and check the producers and replicas in this directory, such as examples/order.
+    /// They need Python and Go
     #[arg(long, value_name = "DIR", value_parser = examples_directory)]
     examples: Option<PathBuf>,
-    /// Let all clients rest after every N rounds; 0 never does [default: 5, or 0 with --only]
+    /// Pause all clients after every N rounds. 0 disables the pauses [default: 5, or 0 with --only]
     #[arg(long, value_name = "N")]
     idle_every: Option<u64>,
-    /// Keep the cluster's folder if the verdict is not clean: logs, journals and the histories
+    /// If the run fails, keep the cluster's directory with its logs, journals and histories
     #[arg(long)]
     keep: bool,
-    /// Print the verdict as a last line of JSON
+    /// Print the verdict as JSON on the last line
     #[arg(long)]
     json: bool,
 }

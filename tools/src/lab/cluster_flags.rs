@@ -12,10 +12,11 @@ use crate::arguments::{CarrierFlags, LearnersFlag, Mode, TentativeFlag};
 
 #[derive(Args)]
 pub struct LocalClusterFlags {
-    /// How many faulty nodes the cluster tolerates
+    /// How many faulty nodes the cluster tolerates. A higher value needs more nodes; see --mode
     #[arg(long, value_name = "N", default_value_t = 1)]
     pub f: usize,
-    /// Which kind of faults the cluster tolerates
+    /// The consensus protocol. It determines which faults the cluster tolerates, and how many nodes
+    /// it needs
     #[arg(long, value_enum, default_value_t = Mode::Lean)]
     mode: Mode,
     #[command(flatten)]

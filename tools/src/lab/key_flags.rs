@@ -20,15 +20,17 @@ const STANDARD_OP_BYTES: usize = 512;
         .conflicts_with_all(["baseline", "laggard", "history", "misbehave"])
 ))]
 pub struct KeyFlags {
-    /// Put values at random into this many keys of 16 bytes, in place of one counter for each
-    /// session. The keys begin with `bench/`, and are filled before the clock starts
+    /// Write randomly to N keys instead of incrementing one counter per session. The keys have 16
+    /// bytes, start with `bench/`, and are filled before the measurement
     #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(1..=KEYS_MAX))]
     keys: Option<u64>,
-    /// With --keys or --standard: the share of calls that are fresh reads [default: 0]
+    /// With --keys or --standard: the percentage of calls that are fresh (linearizable) reads
+    /// [default: 0]
     #[arg(long, value_name = "PERCENT", requires = "many_keys", value_parser = per_cent)]
     reads: Option<u8>,
-    /// The standard load: --durability sync --signed --keys 1000000 --op-bytes 512, on a new
-    /// cluster. Each node needs about 1 GB of memory, and more on the disk
+    /// Run the standard load on a new cluster:
+    /// `--durability sync --signed --keys 1000000 --op-bytes 512`. Each node needs about 1 GB of
+    /// memory, and more than that on disk
     #[arg(long, conflicts_with_all = ["cluster", "op_bytes"])]
     standard: bool,
 }

@@ -8,9 +8,9 @@ use twostep_sim::byzantine::live;
 
 #[derive(Args, Default)]
 pub struct LieFlag {
-    /// Make the node lie, to test a cluster. An unknown name lists all strategies. The cluster must
-    /// be made with `testnet --allow-misbehaviour`; its control sockets can also start and end lies
-    /// while the nodes run
+    /// Make the node Byzantine, to test a cluster. Pass an unknown name to list the strategies. The
+    /// cluster must have been created with `testnet --allow-misbehaviour`. You can also start and
+    /// stop a strategy through a running node's control socket
     #[arg(long, value_name = "STRATEGY")]
     misbehave: Option<String>,
 }

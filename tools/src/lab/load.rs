@@ -15,27 +15,28 @@ use crate::numbers::{grouped, grouped_rate, whole};
 
 #[derive(Args, Clone, Debug)]
 pub struct LoadFlags {
-    /// How many independent sessions make calls [default: 16 in dev, 32 in bench]
+    /// Number of concurrent sessions [default: 16 in dev, 32 in bench]
     #[arg(long, value_name = "N")]
     pub clients: Option<u32>,
-    /// How many calls each session keeps under way. Use 1 to measure latency without load [default:
-    /// 4 in dev, 32 in bench]
+    /// Number of calls in flight per session. Use 1 to measure latency without load
+    /// [default: 4 in dev, 32 in bench]
     #[arg(long, value_name = "N")]
     pub pipeline: Option<usize>,
-    /// Calls per second of all sessions, made on time even if the cluster stalls. `10%` means that
-    /// share of the peak, which is measured for 3 s before; `half` means 50%; with `closed` a call
-    /// begins when another one ends. Use a rate to see the latency at a known load [default:
-    /// closed; half in dev if a fault has a set time]
+    /// Total calls per second, sent on schedule even if the cluster stalls. A percentage such as
+    /// `10%` refers to the peak throughput, which is first measured for 3 s. `half` means 50%.
+    /// `closed` sends a new call whenever one completes. Set a rate to measure latency at a known
+    /// load [default: closed; half in dev if a fault is scheduled]
     #[arg(long, value_name = "R|N%|half|closed", value_parser = rate)]
     pub rate: Option<Rate>,
-    /// The size of an operation. Set it to the size of your own
+    /// The size of each operation. Set it to match your workload
     #[arg(long, value_name = "BYTES", default_value_t = 64, value_parser = twostep_engine::node::units::size::<usize>)]
     pub op_bytes: usize,
-    /// Sign every bundle instead of tagging it, as clients that nodes do not trust do in mode lean
+    /// Authenticate requests with signatures instead of MACs. Use it to measure untrusted clients
+    /// in mode lean, which must sign
     #[arg(long)]
     pub signed: bool,
-    /// Do not check the replies, nor that each operation was executed exactly once. Use it if the
-    /// running cluster has another state machine than the key-value store
+    /// Skip the checks of replies and of exactly-once execution. Use it if the cluster runs a state
+    /// machine other than the key-value store
     #[arg(long)]
     pub unchecked: bool,
 }

@@ -25,26 +25,27 @@ const PROGRESS_EVERY: Duration = Duration::from_millis(200);
 
 #[derive(Args)]
 pub struct SimArgs {
-    /// Tell the story of one decree and one crash, as a lesson. docs/consensus.md explains it
+    /// Show step by step how this algorithm decides one decree despite a crash. See
+    /// engine/docs/consensus.md
     #[arg(long, value_name = "NAME", exclusive = true, value_parser = Vec::from_iter(LESSONS.iter().map(|(name, _)| *name)))]
     algorithm: Option<String>,
-    /// The seeds to run, without the last one
+    /// The range of seeds to run, including A and excluding B
     #[arg(long, value_name = "A..B", value_parser = seeds, default_value = "0..100", conflicts_with = "seed")]
     seeds: Range<u64>,
     /// Run only this seed
     #[arg(long, value_name = "N")]
     seed: Option<u64>,
-    /// Print every event of the seed. Use it to understand a violation
+    /// With --seed: print every event. Use it to debug a violation
     #[arg(long, requires = "seed")]
     trace: bool,
     #[command(flatten)]
     worlds: WorldFlags,
-    /// Let replicas follow a wrong rule, such as `s1-literal`, to test the checkers. The command
-    /// succeeds once a seed violates safety
+    /// Make the nodes follow a deliberately wrong rule, such as `s1-literal`, to test the checkers.
+    /// The command succeeds once a seed violates safety
     #[arg(long, value_name = "NAME", value_parser = rules, default_value = "standard",
         conflicts_with_all = ["mode", "f", "topology", "learners", "leader_stops", "faults", "strategy", "archives", "visits", "epochs", "tentative", "unmixed"])]
     rules: RulesFlag,
-    /// Print the report as a last line of JSON
+    /// Print the report as JSON on the last line
     #[arg(long)]
     json: bool,
 }

@@ -49,17 +49,16 @@ const ORPHAN_ENDS_WITHIN: Duration = Duration::from_secs(3);
 #[derive(Args, Default)]
 #[group(skip)]
 pub struct NodeArgs {
-    /// The node's configuration file. Its folder also has the keys, the cluster file, a lock and
-    /// the control socket
+    /// The node's config.toml. The node keeps its keys and data in the same directory, unless the
+    /// file sets `data_dir`
     #[arg(long, value_name = "FILE")]
     config: PathBuf,
-    /// Start a node that has never run. Use it only with durability memory, and only once: without
-    /// this flag such a node assumes that it lost its disk, and only learns. A node with a journal
-    /// does not need it
+    /// Declare that this node has never run. Use it only with `--durability memory`, and only for
+    /// the first start. Without this flag, such a node assumes that it has lost earlier votes, and
+    /// starts without voting
     #[arg(long)]
     first_start: bool,
-    /// End when standard input ends. Use it to end the node together with the process that started
-    /// it
+    /// Exit when standard input closes. Use it to stop the node together with its parent process
     #[arg(long)]
     exit_with_parent: bool,
     #[command(flatten)]

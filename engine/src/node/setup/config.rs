@@ -368,8 +368,8 @@ pub fn config_text(node: Option<NodeId>, chosen: &NodeOptions) -> String {
     let line = super::format::line();
     let number = node.map_or_else(String::new, |node| format!("node = {node}\n"));
     let mut text = format!(
-        "{line}# Every key is also a variable (TWOSTEP_T0_MS) and a flag (--t0-ms). Flags override variables,\n\
-         # and variables override this file. Commented keys show the defaults.\n\
+        "{line}# Each option is also an environment variable (TWOSTEP_T0_MS) and a flag (--t0-ms). Flags override\n\
+         # variables, and variables override this file. Commented-out options show their defaults.\n\
          {number}cluster = \"{CLUSTER_FILE}\"\nidentity = \"{IDENTITY_FILE}\"\n"
     );
     let defaults = NodeOptions::default();

@@ -70,37 +70,37 @@ macro_rules! tunables {
 }
 
 tunables! {
-    listen: Option<SocketAddr> = None, "ADDR", "Address to listen on for peers and clients. Set it if the node cannot bind its address in the cluster file, for example behind NAT";
-    advertise: Option<Address> = None, "ADDR", "Address at which the others reach this node, in place of the one that the cluster knows. Set it after the node has moved: it listens there, and tells all nodes and clients";
-    ops: Option<SocketAddr> = None, "ADDR", "Address of the operations port, with /metrics, /healthz, /readyz, /status and a live page. It only reads and asks for no password, so use a private address such as 127.0.0.1:27200. In a testnet, node K gets this port plus K";
-    t0_ms: u64 = 0, "MS", "Unit of all time-outs and retransmissions, about ten round trips. 0 measures it, which suits any network. Set it only to make tests repeatable";
-    in_flight: u64 = 16, "DECREES", "Decrees that the leader proposes ahead of the acknowledgements of f+1 learners. Raise it on networks with long round trips";
-    waiting_bundles: usize = 16_384, "BUNDLES", "Bundles that may wait at the leader. Further clients get the answer `busy`. Raise it for more clients at a time";
-    waiting_bytes: usize = 64 << 20, "BYTES", "Bytes of bundles that may wait at the leader. Raise it for large requests";
-    log_decrees: usize = 1 << 20, "DECREES", "Decrees that a learner keeps for peers that lag, beside those above its last two certified snapshots. Lower it to save memory";
-    log_bytes: usize = 64 << 20, "BYTES", "Bytes of request bodies that a learner keeps in memory for peers that lag, and twice as many while a peer catches up. Lower it to save memory";
-    stream_bytes: usize = 32 << 20, "BYTES", "Bytes of the newest decrees that a learner keeps in memory for clients that follow the order. Raise it if the node has no journal and followers fall behind";
-    order_bytes: u64 = 256 << 20, "BYTES", "Bytes of the order that a learner with a journal keeps on disk for followers and mirrors. 0 is no limit. Prefer `cluster set retention=…`: this option can then only keep more";
-    order_age_s: u64 = 0, "SECONDS", "How long a learner keeps the order on disk, within `order_bytes`. 0 is no limit. With both at 0 it keeps the order for ever";
-    snapshot_bytes: usize = 1 << 30, "BYTES", "Bytes of snapshots that a learner without a journal keeps in memory. It signs and serves no larger ones. Raise it above the size of your state";
-    pool_bytes: usize = 512 << 20, "BYTES", "Free buffers that the node keeps for reuse, at least the window times the largest body. Raise it with those limits. A lower `memory_bytes` comes first";
-    state_machine: StateMachineKind = StateMachineKind::KeyValue, "NAME", "Replicated state machine: `key-value`, `abci` for an application in another process, or `null`, which does nothing. Use `null` to measure ordering alone";
-    abci: String = "tcp://127.0.0.1:26658".to_owned(), "URL", "Where the application of `state_machine = abci` listens: tcp://HOST:PORT or unix:///PATH";
-    abci_snapshots: bool = true, "BOOL", "Put snapshots of the ABCI application into those of the node. Switch it off at all nodes if their applications make different bytes";
-    state: StateForm = StateForm::Memory, "FORM", "Where the key-value store keeps its state: `memory`, or `disk`, a database in the node's folder. Use `disk` for states larger than the memory. With a journal, a start goes on from the database";
-    state_cache_bytes: usize = 64 << 20, "BYTES", "Memory for database pages with `state = disk`. Raise it if reads wait for the disk";
-    durability: Durability = Durability::Sync, "MODE", "`sync`: the node syncs its journal before it sends anything that depends on it, so it may crash at any time. `memory` (the default of dev and bench): the node writes nothing to disk, so a restart counts as a lost disk, and a power cut as a Byzantine fault of every node that it hits. Use `memory` for tests and measurements only";
-    journal_segment_bytes: u64 = SEGMENT_BYTES_USUAL, "BYTES", "Size of a journal file. The first files are smaller, and the node makes one file ahead. Lower it on small disks";
-    journal_quota_bytes: u64 = 0, "BYTES", "Most bytes of all journal files. Near the quota the node behaves as with a full disk, and it warns before. Set it if the disk has other users; `testnet` then makes snapshots as often as the quota needs. 0 is no quota";
-    disk_faults: StartFaults = StartFaults::default(), "NAMES", "Faults of the journal's disk from the start, such as `lose-unsynced`, which turns the end of the process into a power cut. Needs `faults`; for tests only";
-    driver: DriverChoice = DriverChoice::Auto, "NAME", "Network driver: `mio`, `uring` (falls back to mio where io_uring is refused, and logs why), or `auto`, the faster one in our measurements. Change it to compare them";
-    spin_us: u64 = 0, "US", "How long a loop looks for work before it sleeps. Raise it only if every node has a core of its own";
-    busy_poll: bool = false, "BOOL", "Never sleep. Use it only if every node has a core of its own";
-    lanes: usize [Lanes] = 1, "N", "Loops that share the node's links and check signatures. With more than one, two further loops order and execute. `auto` follows the cores that the process may use, and is 1 on UDP. Keep 1 if nodes share their cores";
-    pin: Cores = Cores::default(), "CORES", "Cores to pin the loops to, such as `2` or `0,4-7`: first the lanes, then the order loop, then the execution loop. `auto` takes the cores that the process may use. Set it if no other process runs on them";
-    faults: bool = false, "BOOL", "Let the control socket inject faults (`fault` requests). For tests only";
-    clock_offset_ms: i64 = 0, "MS", "How far the node's clock is wrong from the start: ahead, or behind if negative. Needs `faults`; for tests only";
-    log_filter: String = "info".to_owned(), "FILTER", "Filter of the log, in the syntax of the tracing crate. Use for example `info,twostep_net=debug` to look into the network";
+    listen: Option<SocketAddr> = None, "ADDR", "Address to listen on for peers and clients. Set it if the node cannot bind the address listed in the cluster file, for example behind NAT";
+    advertise: Option<Address> = None, "ADDR", "Address to listen on and announce to peers and clients, instead of the address in the cluster file. Set it after moving the node";
+    ops: Option<SocketAddr> = None, "ADDR", "Address of the operations port, which serves /metrics, /healthz, /readyz, /status and a live page. It is read-only but has no authentication, so use a private address such as 127.0.0.1:27200. In a testnet, node K gets this port plus K";
+    t0_ms: u64 = 0, "MS", "Base interval for all timeouts and retransmissions, about ten round trips. 0 derives it from measured round trips. Set it only to make tests repeatable";
+    in_flight: u64 = 16, "DECREES", "How many decrees the leader may propose before f+1 learners acknowledge them. Raise it on networks with long round trips";
+    waiting_bundles: usize = 16_384, "BUNDLES", "Maximum number of bundles (batches of one client's requests) in the leader's queue. When the queue is full, the leader answers `busy`. Raise it to absorb bursts";
+    waiting_bytes: usize = 64 << 20, "BYTES", "Maximum size of the leader's request queue. Raise it for large requests";
+    log_decrees: usize = 1 << 20, "DECREES", "Number of decrees that a learner keeps for lagging peers, in addition to those after its second newest certified snapshot. Lower it to save memory";
+    log_bytes: usize = 64 << 20, "BYTES", "Memory for the requests that a learner keeps for lagging peers. The limit doubles while a peer catches up. Lower it to save memory";
+    stream_bytes: usize = 32 << 20, "BYTES", "Memory for the recent decrees that a learner serves to followers (consumers). Raise it if the node has no journal and followers fall behind";
+    order_bytes: u64 = 256 << 20, "BYTES", "How much of the order this node retains on disk, if it is a learner with a journal. 0 means no limit. Prefer `twostep cluster set retention=…`; this option can only extend that retention";
+    order_age_s: u64 = 0, "SECONDS", "How long this node retains the order on disk, up to the size `order_bytes`. 0 means no limit. If both options are 0, the node retains everything";
+    snapshot_bytes: usize = 1 << 30, "BYTES", "Memory for snapshots on a learner without a journal. The learner neither signs nor serves a larger snapshot. Set it above the size of your state";
+    pool_bytes: usize = 512 << 20, "BYTES", "Size of the buffer pool. It must be at least the cluster's `window` times `body_bytes_max`, so raise it with those limits. A lower `memory_bytes` takes precedence";
+    state_machine: StateMachineKind = StateMachineKind::KeyValue, "NAME", "The replicated state machine: `key-value` for the built-in store, `abci` for an application in another process, or `null` for none. Use `null` if the cluster only orders operations for your own consumers. A cluster created with `--order` always uses `null`";
+    abci: String = "tcp://127.0.0.1:26658".to_owned(), "URL", "Address of the ABCI application, if `state_machine` is `abci`: tcp://HOST:PORT or unix:///PATH";
+    abci_snapshots: bool = true, "BOOL", "Include the ABCI application's snapshots in the node's snapshots. Turn it off on all nodes if the application's snapshots are not byte-identical across nodes";
+    state: StateForm = StateForm::Memory, "FORM", "Where the key-value store keeps its state: `memory`, or `disk` for a database in the node's directory. A node with a journal resumes from that database after a restart. Use `disk` if the state does not fit in memory";
+    state_cache_bytes: usize = 64 << 20, "BYTES", "Size of the database's page cache, if `state` is `disk`. Raise it if reads wait for the disk";
+    durability: Durability = Durability::Sync, "MODE", "With `sync`, the node syncs its journal (write-ahead log) before it sends anything that depends on it, so a crash is always safe. With `memory`, the node has no journal: a restart counts as a lost disk, and a power failure counts as a Byzantine fault of each affected node. Use `memory` only for tests and benchmarks; plain `dev` and `bench` default to it";
+    journal_segment_bytes: u64 = SEGMENT_BYTES_USUAL, "BYTES", "Size of each journal file. The first files are smaller, and the node preallocates the next file. Lower it on small disks";
+    journal_quota_bytes: u64 = 0, "BYTES", "Maximum total size of the journal files. 0 means no limit. As the journal approaches the quota, the node first warns and then behaves as if the disk were full. Set it on a shared disk. `testnet` adjusts the snapshot interval to fit the quota";
+    disk_faults: StartFaults = StartFaults::default(), "NAMES", "Disk faults to inject into the journal from startup. For example, `lose-unsynced` discards unsynced writes when the process exits, like a power failure. Requires `faults`; for tests only";
+    driver: DriverChoice = DriverChoice::Auto, "NAME", "Network driver: `mio`, `uring` or `auto`. `auto` selects io_uring for TCP, and `mio` for UDP. If io_uring is unavailable, the node falls back to `mio`. Change it to compare the drivers";
+    spin_us: u64 = 0, "US", "How long an event loop polls for work before it sleeps. Raise it only if each node has a dedicated CPU";
+    busy_poll: bool = false, "BOOL", "Poll for work continuously instead of sleeping. Use it only if each node has a dedicated CPU";
+    lanes: usize [Lanes] = 1, "N", "Number of threads (lanes) that handle connections and verify signatures. Above 1, ordering and execution each get an additional thread. `auto` derives the number from the available CPUs, and is 1 with UDP. Use `auto` with dedicated CPUs, and keep 1 with shared CPUs";
+    pin: Cores = Cores::default(), "CORES", "CPUs to pin threads to, such as `2` or `0,4-7`. They go first to the lanes, then to the ordering thread, then to the execution thread. `auto` uses the CPUs available to the process. Set it only if no other process runs on them";
+    faults: bool = false, "BOOL", "Allow fault injection through `fault` requests on the control socket. For tests only";
+    clock_offset_ms: i64 = 0, "MS", "Offset to add to the node's clock from startup. A negative value sets the clock back. Requires `faults`; for tests only";
+    log_filter: String = "info".to_owned(), "FILTER", "Log level or filter, in the syntax of the `tracing` crate. For example, use `info,twostep_net=debug` to debug network problems";
 }
 
 /// One tunable: its names, its help text, and how to set it.

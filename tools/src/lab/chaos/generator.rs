@@ -44,51 +44,51 @@ const SECOND_PER_MILLE: u64 = 350;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum FaultKind {
-    /// Kill one node, often the leader, and start it again
+    /// Kill one node, often the leader, and restart it
     KillOne,
     /// Kill several nodes at once
     KillSome,
-    /// Kill all nodes at once, as a power cut does
+    /// Kill all nodes at once, like a power failure
     KillAll,
-    /// End several nodes in order, and start them again
+    /// Stop several nodes gracefully, and restart them
     Restart,
-    /// Kill one of the f faulty nodes and start it again some rounds later, far behind
+    /// Kill one of the f faulty nodes, and restart it some rounds later, when it is far behind
     Away,
-    /// Cut the links between two groups of nodes
+    /// Partition the network between two groups of nodes
     Partition,
-    /// Drop all messages from one node, or to it
+    /// Drop all messages from one node, or all messages to it
     OneWay,
-    /// Delay every message, lose some, and deliver some twice
+    /// Delay all messages, and drop or duplicate some
     Delay,
-    /// Slow disks
+    /// Make disks slow
     DiskSlow,
-    /// Disks that do not answer
+    /// Make disks hang
     DiskHung,
-    /// Full disks
+    /// Make disks report that they are full
     DiskFull,
-    /// Disks that refuse writes
+    /// Make disks reject writes
     DiskReadOnly,
-    /// The disks of at most f nodes lose data and report that its sync failed
+    /// Fail syncs and lose their data on at most f nodes
     DiskFailing,
-    /// Clocks that jump forward and backward: those of at most f nodes in half of all runs
+    /// Make clocks jump forwards and backwards. In half of the runs, this affects at most f nodes
     Clock,
-    /// At most f nodes lie
+    /// Make at most f nodes Byzantine
     Lie,
-    /// A second client lies
+    /// Add a Byzantine client
     LyingClient,
-    /// A second client takes all that it can get
+    /// Add a client that takes as much capacity as it can
     GreedyClient,
-    /// The readers of the logs of several nodes end or pause, or the disks of the logs are full
+    /// Disrupt the log output of several nodes: its reader exits or pauses, or its disk is full
     Log,
-    /// One node, always the same, starts again and cannot resolve the host name of a faulty one; not
-    /// in runs with old copies
+    /// Restart one node, always the same one, so that it cannot resolve a faulty node's host name.
+    /// Never combined with old-copy
     MissingName,
-    /// At most f nodes start again and may open few files
+    /// Restart at most f nodes with a low limit on open files
     FewFiles,
-    /// Replace the data of at most f nodes by older copies; not in runs with missing names
+    /// Replace the data of at most f nodes with older copies. Never combined with missing-name
     OldCopy,
-    /// A new node takes the place of one of the f faulty nodes, or such a node gets new keys; not in runs with missing
-    /// names or old copies
+    /// Replace one of the f faulty nodes, or rotate its keys. Never combined with missing-name or
+    /// old-copy
     Reconfigure,
 }
 

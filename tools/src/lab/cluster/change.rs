@@ -24,15 +24,15 @@ const TIMEOUT: &str = "30s";
 pub enum NodeChange {
     /// Add a node
     Add,
-    /// Remove a node. Add one first: a new cluster has no more than it needs
+    /// Remove a node. Add one first, because a new cluster has no spare nodes
     Remove,
-    /// Let a new node take the place of a dead one, or of any if none is dead
+    /// Replace a node, preferring one that is down
     Replace,
-    /// Give a node new keys
+    /// Rotate a node's keys
     Rekey,
-    /// Bear two faulty nodes
+    /// Raise f to 2, to tolerate two faulty nodes
     F2,
-    /// Bear nodes that lie, from mode crash on
+    /// Switch from mode crash to mode fab, to tolerate Byzantine nodes
     CrashToFab,
 }
 

@@ -13,43 +13,43 @@ use crate::arguments::{LearnersFlag, Mode};
 
 #[derive(Args)]
 pub struct WorldFlags {
-    /// Which kind of faults the clusters tolerate [default: fab; drawn from the seed with `--faults
-    /// all`]
+    /// The consensus protocol [default: fab; chosen by the seed with `--faults all`]
     #[arg(long, value_enum)]
     mode: Option<Mode>,
-    /// How many faulty nodes the clusters tolerate [default: 1; drawn from the seed with `--faults
-    /// all`]
+    /// How many faulty nodes each cluster tolerates
+    /// [default: 1; chosen by the seed with `--faults all`]
     #[arg(long, value_name = "N")]
     f: Option<usize>,
-    /// How nodes share the roles [default: drawn from the seed]
+    /// How roles are assigned to nodes [default: chosen by the seed]
     #[arg(long, value_enum)]
     topology: Option<TopologyFlag>,
     #[command(flatten)]
     learners: LearnersFlag,
-    /// Stop the first leader too, so that another proposer must take over
+    /// Also stop the first leader, to force a leader change
     #[arg(long)]
     leader_stops: bool,
-    /// Let nodes and clients lie. Each seed then also draws what no flag fixes: mode, f, learners,
-    /// tentative execution, epochs, archives and visits
+    /// Whether to simulate Byzantine nodes and clients. With `all`, the seed also chooses each of
+    /// these unless you set it: mode, f, learners, tentative execution, epochs, archives and visits
     #[arg(long, value_enum, default_value_t = FaultsFlag::None)]
     faults: FaultsFlag,
-    /// Keep almost no log in memory, so that learners that lag read from journals
+    /// Keep almost no log in memory, so that lagging learners must catch up from journals
     #[arg(long)]
     archives: bool,
-    /// Let nodes execute requests before they are decided. Not in mode crash
+    /// Execute requests speculatively before they are decided. It does not apply in mode crash
     #[arg(long)]
     tentative: bool,
-    /// Let clients come late, go and come back, with room for few sessions
+    /// Make clients join late, leave and return, with a small session table
     #[arg(long)]
     visits: bool,
-    /// Change members, roles, f and the mode up to three times while the other faults strike
+    /// Change the membership, roles, f and mode up to three times during the other faults
     #[arg(long)]
     epochs: bool,
-    /// Let a node lie by this strategy in every seed, such as `slow-leader`; implies `--faults all`
+    /// Give a node this Byzantine strategy in every seed, such as `slow-leader`. Implies
+    /// `--faults all`
     #[arg(long, value_name = "NAME", value_parser = strategy)]
     strategy: Option<&'static str>,
-    /// With `--faults all`: draw no feature that no flag names. Use it to find out which feature a
-    /// failure needs
+    /// With `--faults all`: enable only the features that you select with flags. Use it to find
+    /// which feature triggers a failure
     #[arg(long)]
     unmixed: bool,
 }
@@ -58,15 +58,15 @@ pub struct WorldFlags {
 enum TopologyFlag {
     /// A node has several roles, as in a real cluster
     Shared,
-    /// Each role has a node of its own
+    /// Each node has only one role
     Separate,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum FaultsFlag {
-    /// No node lies
+    /// No Byzantine nodes
     None,
-    /// Nodes lie by all strategies
+    /// Byzantine nodes, with any strategy
     All,
 }
 
