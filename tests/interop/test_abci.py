@@ -341,7 +341,7 @@ class Makers(unittest.TestCase):
             probes = [(cluster.http_port, "/readyz"), (cluster.http_port, "/health")]
             probes += [(cluster.ops_port + node, "/readyz") for node in range(4)]
             eventually("all probes fail", lambda: all(get(*probe)[0] == 503 and "stands still" in get(*probe)[1] for probe in probes))
-            self.assertRaisesRegex(AssertionError, "chain stands still", cluster.run, "twostep status --dir .")
+            self.assertRaisesRegex(AssertionError, "(?s)needed; but the chain makes no blocks.*chain stands still", cluster.run, "twostep status --dir .")
             self.assertIn("no new block: ProcessProposal rejects", "".join(cluster.log(f"node-{node}") for node in range(4)))
             synced = cluster.rpc("status")["sync_info"]
             self.assertTrue(synced["catching_up"])

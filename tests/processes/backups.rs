@@ -34,6 +34,7 @@ fn a_backup_from_a_later_epoch_is_checked_and_gives_a_new_cluster_its_state() {
         .clone();
     in_old(&format!("backup copy --dir node-1 --decree {decree}")).ok();
     in_old("backup copy --dir node-1").refused("exists already");
+    in_old("backup late --dir node-1 --decree 99999 --wait 3s").refused("waiting up to 3 s");
     let copy = old.dir.path().join("copy");
     assert!(!copy.join("identity").exists());
     let files = copy

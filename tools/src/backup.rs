@@ -134,11 +134,16 @@ fn load(dir: &Path) -> Result<NodeConfig> {
 
 fn wait_for(dir: &Path, decree: Decree, patience: Duration) -> Result<Backup> {
     let until = Instant::now() + patience;
+    let mut notice_at = Some(Instant::now() + Duration::from_secs(2));
     loop {
         match Backup::of_node(load(dir)?) {
             Ok(backup) if backup.snapshot().decree >= decree => return Ok(backup),
             Ok(_) | Err(BackupError::NoSnapshot(_)) => {}
             Err(error) => return Err(error.into()),
+        }
+        if notice_at.take_if(|at| Instant::now() > *at).is_some() {
+            let seconds = patience.as_secs();
+            print_notice!("waiting up to {seconds} s for the node's snapshot of decree {decree}");
         }
         ensure!(
             Instant::now() < until,

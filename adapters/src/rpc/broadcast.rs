@@ -170,7 +170,7 @@ impl Broadcaster {
             .await?;
         decode(&answer.ok_or_else(|| {
             RpcError::internal(
-                "the applications give no answer to CheckTx in time, or no f+1 equal ones. The transaction was not \
+                "too few nodes are reachable, or the applications give no answer to CheckTx in time, or no f+1 equal ones. The transaction was not \
                  sent; check `twostep status --dir NODE-FOLDER`, and send it again",
             )
         })?)

@@ -60,7 +60,7 @@ impl Verdicts {
             Some(Err(error)) => format!("{}, but not all learners confirm that", error.text()),
             None => refusal
                 .unwrap_or(
-                    "the applications give no answer to CheckTx in time, or no f+1 equal ones",
+                    "too few nodes are reachable, or the applications give no answer to CheckTx in time, or no f+1 equal ones",
                 )
                 .to_owned(),
         };

@@ -59,7 +59,8 @@ pub enum ConnectError {
     Net(#[from] NetError),
     #[error(
         "cannot reach f+1 proposers and f+1 learners in time: {}. If other nodes have taken their places, no address in this \
-         folder leads to a member: run `twostep join FOLDER --from ADDRESS` with the address of one",
+         folder leads to a member: run `twostep join FOLDER --from ADDRESS` with the address of one. \
+         After a restore, run `twostep join FOLDER --cluster FILE` with the new cluster file",
         listed(.0)
     )]
     Unreachable(Vec<(NodeId, String)>),

@@ -50,6 +50,10 @@ pub fn propose(connection: &Connection, height: u64, how: &How) -> Result<ExitCo
 }
 
 pub fn sign(path: &Path, mut decision: SkipDecision, folder: &ClientFolder) -> Result<ExitCode> {
+    // The directory may predate this admin, and a halted cluster cannot update it.
+    if let Err(why) = check_is_admin(folder) {
+        print_notice!("warning: {why}");
+    }
     explain(decision.height);
     if io::stdin().is_terminal() {
         confirm()?;

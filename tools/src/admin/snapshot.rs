@@ -80,7 +80,9 @@ async fn wait_for_certificate(
         if ended >= enough && ended_at.get_or_insert_with(Instant::now).elapsed() > timeout {
             return Err("the snapshots of the learners differ, or they cannot write them");
         }
-        if ended_at.is_none() && waited > patience {
+        // A short --wait must not take the silence of old nodes for a failure.
+        let may_be_ignored = may_be_old && reports.len() <= epoch.f();
+        if ended_at.is_none() && waited > patience && !may_be_ignored {
             break;
         }
     }

@@ -56,6 +56,10 @@ pub fn in_one_line(nodes: &[&NodeStatus], asked: usize) -> (bool, String) {
             format!("orders: NO, {counts}; {missing}")
         }
     };
+    let standing = nodes.iter().filter(|node| node.chain_stands()).count();
+    if orders && standing >= asked.min(f.saturating_add(1)) {
+        return (orders, format!("{line}; but the chain makes no blocks"));
+    }
     match !orders && nodes.len() <= f {
         true => (
             false,

@@ -200,13 +200,16 @@ impl NodeStatus {
             .missing
             .iter()
             .find(|missing| missing.node == self.node);
-        let stands = self.counters.get("stalled_seconds.blocks") > Some(&0);
-        let chain = || stands.then(|| CHAIN_STANDS.to_owned());
+        let chain = || self.chain_stands().then(|| CHAIN_STANDS.to_owned());
         let own = own.map(|own| own.why.clone()).or_else(chain);
         cluster
             .into_iter()
             .chain(own)
             .reduce(|cluster, own| format!("{cluster}; {own}"))
+    }
+
+    pub(super) fn chain_stands(&self) -> bool {
+        self.counters.get("stalled_seconds.blocks") > Some(&0)
     }
 }
 
