@@ -50,10 +50,6 @@ NOT_RUN = [
         "python3 -m venv",
         "needs a package registry; `run` installs pyabci",
     ),
-    ("docs/measuring.md", "cargo run", "builds; .ci/long tests the test network"),
-    ("docs/measuring.md", "apt-get install", "needs a package registry, and builds"),
-    ("docs/measuring.md", "go run", "builds; .ci/long runs Porcupine"),
-    ("docs/scale.md", "cargo run", "builds, and simulates for ten minutes"),  # of earlier releases
     ("deploy/README.md", "install target/dist", "needs a machine with systemd"),
     ("deploy/README.md", "install -m 644 deploy/twostep-gateway", "needs a machine with systemd"),
     ("deploy/README.md", "twostep man /usr", "writes into the system's folders"),
@@ -61,6 +57,13 @@ NOT_RUN = [
     ("deploy/README.md", "kubectl create secret generic twostep-client", "needs Kubernetes"),
     ("deploy/README.md", "kubectl create secret generic twostep-token", "needs Kubernetes"),
     ("deploy/README.md", "namespace=", "needs Kubernetes"),
+]
+# The same for blocks that only the manuals of earlier releases have.
+NOT_RUN_IN_RELEASES = [
+    ("docs/measuring.md", "cargo run", "builds; .ci/long tests the test network"),
+    ("docs/measuring.md", "apt-get install", "needs a package registry, and builds"),
+    ("docs/measuring.md", "go run", "builds; .ci/long runs Porcupine"),
+    ("docs/scale.md", "cargo run", "builds, and simulates for ten minutes"),
 ]
 # The blocks of these pages need a fault first. The file named here asks for them by their headings.
 RUN_BY = {
@@ -97,7 +100,7 @@ PORTS = [6379, *range(8000, 8003), *range(26650, 26653), 26657, 26658, *range(26
 def is_excused(block):
     return any(
         block.page == page and block.text.startswith(start)
-        for page, start, _ in NOT_RUN
+        for page, start, _ in NOT_RUN + NOT_RUN_IN_RELEASES
     )
 
 

@@ -1,5 +1,6 @@
 //! The order over HTTP: `POST /order` and `POST /order/batch` append, and `GET /order` streams what was
-//! executed. `docs/ordering.md` has the fields and the statuses. `producers/` has the routes of named producers.
+//! executed. `docs/ordering.md` has the fields, and `docs/answers.md` the statuses.
+//! `producers/` has the routes of named producers.
 //!
 //! ```text
 //! shared_tail ──────────┐

@@ -25,7 +25,7 @@ pub enum Scope {
 }
 
 impl Answer {
-    /// Reads the status of `POST /order` or `/order/batch`. None if docs/ordering.md lacks it.
+    /// Reads the status of `POST /order` or `/order/batch`. None if docs/answers.md lacks it.
     pub fn of_http_status(status: u16) -> Option<Answer> {
         match status {
             200 => Some(Answer::Appended),
