@@ -86,7 +86,7 @@ impl Saving {
         replay.enter(&epochs[saved.head.epoch as usize])?;
         let loaded = replay
             .executor
-            .load((decree, results), &mut saved.frames, S::restore);
+            .load(decree, results, &mut saved.frames, S::restore);
         if let Some(trouble) = replay.executor.trouble() {
             return Err(MirrorError::Replay(trouble.into()));
         }

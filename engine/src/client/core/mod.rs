@@ -141,8 +141,8 @@ pub struct ClientCore {
     /// The number of the next bundle, and of the newest one with a call that has ended.
     next_bundle: u64,
     ended_bundle: u64,
-    /// Whether calls that the leader does not serve wait for the same reason.
-    held: bool,
+    /// Whether overdue calls are unsent because the congestion window is full.
+    is_window_blocked: bool,
     /// The session with which the next sweep begins. Sessions take turns while room is short.
     first_swept: usize,
     /// When the last call was answered. None if the leader has changed since then.
@@ -213,7 +213,7 @@ impl ClientCore {
             room_at: None,
             next_bundle: 1,
             ended_bundle: 0,
-            held: false,
+            is_window_blocked: false,
             tried_at: Time(0),
             first_swept: 0,
             answered_at: None,

@@ -50,7 +50,8 @@ impl ClientCore {
                     call.due = now + self.tuning.retry;
                 } else if call.sent == 0 && !fits && call.hurried_at.is_none() {
                     // The next answer makes room.
-                    (self.held, self.first_swept) = (true, next);
+                    self.is_window_blocked = true;
+                    self.first_swept = next;
                     self.sweep_at = earlier(self.sweep_at, Some(end));
                     continue;
                 } else {
@@ -92,7 +93,7 @@ impl ClientCore {
             self.sweep_at = earlier(self.sweep_at, self.hurries_at(now));
         }
         if fresh > 0 {
-            self.on_bundle_sent(fresh, self.held, now);
+            self.on_bundle_sent(fresh, self.is_window_blocked, now);
         }
         self.counters.retries += self.sender.send_all(true, targets, fx);
     }
@@ -210,7 +211,7 @@ impl ClientCore {
     pub(super) fn make_room(&mut self, freed: bool) {
         if freed {
             self.room_at = Some(Time(0));
-            if std::mem::take(&mut self.held) {
+            if std::mem::take(&mut self.is_window_blocked) {
                 self.sweep_at = Some(Time(0));
             }
         }

@@ -37,7 +37,7 @@ impl ClientCore {
         }
         // First copies that the leader ignores would take the room of the retries. So only one bundle in each
         // time-out tries it.
-        let is_ignored = self.held && self.retry_time.timeouts() >= TIMEOUTS_MAX;
+        let is_ignored = self.is_window_blocked && self.retry_time.timeouts() >= TIMEOUTS_MAX;
         while !self.fresh.is_empty() {
             let tries_at = self.tried_at + self.retry_time.wait();
             if is_ignored && now < tries_at {

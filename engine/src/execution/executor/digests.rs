@@ -63,7 +63,8 @@ impl<S: StateMachine> Executor<S> {
         self.sessions.write_canonical(|bytes| {
             hasher.update(bytes);
         });
-        let (mut open, mut piece) = (self.tables_image(), Vec::new());
+        let mut open = self.tables_image();
+        let mut piece = Vec::new();
         while let Ok(true) = open.next(&mut piece) {
             hasher.update(&piece);
             piece.clear();

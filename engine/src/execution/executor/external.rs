@@ -20,10 +20,21 @@ pub(super) struct Deferred<'a> {
     pub invocations: Vec<Invocation<'a>>,
     /// The place of each among the requests. Empty unless the state machine is external.
     pub indexes: Vec<u32>,
-    /// The operations that came in parts, with their places among the invocations.
-    pub assembled: Vec<(usize, Arc<Vec<u8>>)>,
-    /// The appends, with the places of their first operations among the invocations.
-    appends: Vec<(usize, OrderedAppend<'a>)>,
+    pub assembled: Vec<AssembledOperation>,
+    appends: Vec<DeferredAppend<'a>>,
+}
+
+/// An operation that arrived in parts.
+pub(super) struct AssembledOperation {
+    /// The index of the invocation that gets these bytes.
+    pub invocation: usize,
+    pub bytes: Arc<Vec<u8>>,
+}
+
+struct DeferredAppend<'a> {
+    /// The index of the invocation with the append's first operation.
+    first: usize,
+    append: OrderedAppend<'a>,
 }
 
 impl<'a> Deferred<'a> {
@@ -33,7 +44,7 @@ impl<'a> Deferred<'a> {
             self.add(context, operation);
         }
         self.indexes.extend(append.indexes.clone());
-        self.appends.push((first, append));
+        self.appends.push(DeferredAppend { first, append });
     }
 
     fn add(&mut self, context: &Context, operation: &'a [u8]) {
@@ -87,8 +98,8 @@ impl<S: StateMachine> Executor<S> {
     pub(super) fn execute_deferred(&mut self, deferred: Deferred<'_>) -> Option<Digest> {
         let mut invocations = deferred.invocations;
         self.caller = Some(invocations.first()?.context.client);
-        for (place, operation) in &deferred.assembled {
-            invocations[*place].operation = operation;
+        for assembled in &deferred.assembled {
+            invocations[assembled.invocation].operation = &assembled.bytes;
         }
         let state = self.machine.execute_decree(&mut invocations);
         self.caller = None;
@@ -99,7 +110,7 @@ impl<S: StateMachine> Executor<S> {
             self.recent.substitute(by_index.collect());
         }
         let mut answered = 0;
-        for (first, append) in deferred.appends {
+        for DeferredAppend { first, append } in deferred.appends {
             self.answer_deferred(&invocations[answered..first]);
             let Invocation { context, reply, .. } = &invocations[first];
             self.answer_append(context, &append, reply);

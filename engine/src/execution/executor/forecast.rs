@@ -24,7 +24,7 @@ pub(super) struct Forecast {
     /// The next sequence of each producer. No two names have the same generation.
     next: BTreeMap<Generation, u64>,
     /// The forecast has a part of a decree that it has refused, so it is void until the chain ends.
-    is_void: bool,
+    is_invalid: bool,
 }
 
 impl Forecast {
@@ -45,7 +45,7 @@ impl<S: StateMachine> Executor<S> {
         batch: &Batch,
     ) -> bool {
         let clients = self.registry.clients();
-        let will = !self.forecast.is_void
+        let will = !self.forecast.is_invalid
             && self.duplicates == Duplicates::Suppressed
             && self.sessions.expired(decree).is_none()
             && batch.bundles().any(|bundle| bundle.count > 0)
@@ -56,7 +56,7 @@ impl<S: StateMachine> Executor<S> {
                 let context = self.context(call.client, &call.request, decree, time);
                 self.will_execute(&context, &call)
             });
-        self.forecast.is_void = !will;
+        self.forecast.is_invalid = !will;
         will
     }
 

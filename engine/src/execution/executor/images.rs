@@ -17,8 +17,10 @@ use crate::types::{Decree, Digest, Timestamp};
 impl<S: StateMachine> Executor<S> {
     /// An image of the last decree, with this as its state.
     pub(super) fn image_with(&self, state: Box<dyn SnapshotReader>) -> Image {
-        let (chunk_bytes, clients) = (chunk_bytes(&self.limits), self.registry.to_bytes());
-        let (after, sessions) = ((self.executed, self.time), self.sessions.image());
+        let chunk_bytes = chunk_bytes(&self.limits);
+        let clients = self.registry.to_bytes();
+        let after = (self.executed, self.time);
+        let sessions = self.sessions.image();
         Image::new(after, chunk_bytes, clients, sessions, state)
             .with_transactions(self.tables_image())
     }
@@ -45,13 +47,14 @@ impl<S: StateMachine> Executor<S> {
     /// decree. After an error, clients and sessions are as they were. So is the state, if the state
     /// machine has refused it and [keeps its promise](StateMachine::restore).
     pub fn install(&mut self, snapshot: &Snapshot, chunks: &mut dyn ChunkSource) -> io::Result<()> {
-        self.load((snapshot.decree, snapshot.results), chunks, S::restore)
+        self.load(snapshot.decree, snapshot.results, chunks, S::restore)
     }
 
     /// Loads the image of a decree with these results. `restore` gets the chunks of its state.
     pub(crate) fn load(
         &mut self,
-        (decree, results): (Decree, Digest),
+        decree: Decree,
+        results: Digest,
         chunks: &mut dyn ChunkSource,
         restore: impl FnOnce(&mut S, &mut dyn ChunkSource) -> io::Result<()>,
     ) -> io::Result<()> {
@@ -60,7 +63,8 @@ impl<S: StateMachine> Executor<S> {
         let mut image = ImageReader::new(chunks, session_bytes_max);
         let time = image.time()?;
         let mut sessions = SessionReader::new(&self.limits);
-        let (mut frame, mut registry) = (Vec::new(), Vec::new());
+        let mut frame = Vec::new();
+        let mut registry = Vec::new();
         let broken = |why| io::Error::new(io::ErrorKind::InvalidData, why);
         while image.next_frame(&mut frame)? {
             registry.extend_from_slice(&frame);
@@ -75,7 +79,8 @@ impl<S: StateMachine> Executor<S> {
         let registry = Registry::parse(&registry).ok_or_else(broken_registry)?;
         restore(&mut self.machine, &mut image)?;
         self.may_hold_kept = false;
-        (self.transactions, self.sessions) = (image.finish()?, sessions);
+        self.transactions = image.finish()?;
+        self.sessions = sessions;
         *self.recent.shared().retention() = std::mem::take(&mut self.transactions.loaded_retention);
         self.registry.install(registry);
         self.publish_readings();
@@ -88,7 +93,8 @@ impl<S: StateMachine> Executor<S> {
     }
 
     fn continue_after(&mut self, decree: Decree, results: Digest) {
-        (self.executed, self.results) = (decree, results);
+        self.executed = decree;
+        self.results = results;
         self.recent.resume(decree, self.registry.shared_clients());
         self.stream().lock().results = Some(results);
     }
@@ -96,7 +102,8 @@ impl<S: StateMachine> Executor<S> {
     /// Begins with the state of another cluster's snapshot: before decree 1, or after its decree if this
     /// cluster continues that order.
     pub fn begin_with(&mut self, snapshot: SealedSnapshot) -> io::Result<()> {
-        let (decree, results) = (snapshot.snapshot.decree, snapshot.snapshot.results);
+        let decree = snapshot.snapshot.decree;
+        let results = snapshot.snapshot.results;
         let (time, tables) = snapshot.load_state_and_tables(&mut self.machine)?;
         self.inherit(decree, results, time, tables);
         Ok(())

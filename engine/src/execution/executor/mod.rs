@@ -282,7 +282,8 @@ impl<S: StateMachine> Executor<S> {
             state = self.execute_requests(decree, time, batch);
         }
         let length = self.body_length.of(batch);
-        (self.executed, self.time) = (decree, time);
+        self.executed = decree;
+        self.time = time;
         let mut hasher = self.scope.hasher(DigestContext::Results);
         hasher
             .update(&self.results.0)
@@ -319,8 +320,8 @@ impl<S: StateMachine> Executor<S> {
             let mut image = self.image_with(state);
             self.ordered_since.restart();
             // A database grows while an image holds its pages, and a start does not make that image again.
-            let may_rest = self.schedule.has_time() && self.machine.keeper().is_none();
-            image.ordered_since = may_rest.then(|| self.ordered_since.clone());
+            let may_throttle = self.schedule.may_throttle() && self.machine.keeper().is_none();
+            image.ordered_since = may_throttle.then(|| self.ordered_since.clone());
             self.image = Some(image);
         }
         self.ordered_since.set(self.schedule.bytes);

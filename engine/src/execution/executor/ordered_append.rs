@@ -11,7 +11,7 @@ use crate::execution::producers::wire::{
     Form, NamedAppend, Place, ProducerAnswer, ProducerRequest,
 };
 use crate::execution::state_machine::Context;
-use crate::message::batch::{Batch, Request, RequestKind};
+use crate::message::batch::{Batch, BundleView, Request, RequestKind};
 use crate::message::part::{Append, AppendFate, AppendReply};
 use crate::types::ClientId;
 
@@ -168,12 +168,12 @@ pub(super) struct OrderedCall<'a> {
 pub(super) fn calls_of(batch: &Batch, version: u32) -> impl Iterator<Item = OrderedCall<'_>> {
     let mut start = 0;
     batch.bundles().flat_map(move |bundle| {
-        let mut requests = bundle.marked_requests();
+        let mut requests = marked_requests(&bundle);
         let mut next = requests.next();
         let mut index = start;
         start += u32::try_from(bundle.count).expect("a bundle has few requests");
         std::iter::from_fn(move || {
-            let (request, is_first) = std::mem::replace(&mut next, requests.next())?;
+            let Marked { request, is_first } = std::mem::replace(&mut next, requests.next())?;
             let append = OrderedAppend::read(&request, index, version, || {
                 take_members(&request, &mut next, &mut requests)
             });
@@ -190,8 +190,21 @@ pub(super) fn calls_of(batch: &Batch, version: u32) -> impl Iterator<Item = Orde
     })
 }
 
-/// A request, and whether it is the first operation under its seq.
-pub(super) type Marked<'a> = (Request<'a>, bool);
+#[derive(Clone, Copy)]
+pub(super) struct Marked<'a> {
+    pub request: Request<'a>,
+    /// Whether the request is the first operation under its seq.
+    pub is_first: bool,
+}
+
+#[inline]
+pub(super) fn marked_requests<'a>(
+    bundle: &BundleView<'a>,
+) -> impl Iterator<Item = Marked<'a>> + use<'a> {
+    bundle
+        .marked_requests()
+        .map(|(request, is_first)| Marked { request, is_first })
+}
 
 /// Takes the members of `head` from `next` and `rest`. Leaves the first other request in `next`.
 pub(super) fn take_members<'a>(
@@ -199,16 +212,16 @@ pub(super) fn take_members<'a>(
     next: &mut Option<Marked<'a>>,
     rest: &mut impl Iterator<Item = Marked<'a>>,
 ) -> Vec<&'a [u8]> {
-    let Some((first, _)) = next.take_if(|(next, _)| is_member(head, next)) else {
+    let Some(first) = next.take_if(|next| is_member(head, &next.request)) else {
         return Vec::new();
     };
-    let mut members = vec![first.operation];
-    for (request, is_first) in rest {
-        if !is_member(head, &request) {
-            *next = Some((request, is_first));
+    let mut members = vec![first.request.operation];
+    for marked in rest {
+        if !is_member(head, &marked.request) {
+            *next = Some(marked);
             break;
         }
-        members.push(request.operation);
+        members.push(marked.request.operation);
     }
     members
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::Executor;
-use super::external::Deferred;
+use super::external::{AssembledOperation, Deferred};
 use crate::execution::session::Fingerprint;
 use crate::execution::state_machine::{Context, StateMachine};
 use crate::message::batch::Request;
@@ -57,9 +57,10 @@ impl<S: StateMachine> Executor<S> {
         self.operations += 1;
         self.machine.lend(&operation);
         self.recent.assembled((index, Arc::clone(&operation)));
-        deferred
-            .assembled
-            .push((deferred.invocations.len(), operation));
+        deferred.assembled.push(AssembledOperation {
+            invocation: deferred.invocations.len(),
+            bytes: operation,
+        });
         deferred.invocations.append(&mut own.invocations);
         if is_external {
             deferred.indexes.push(index);

@@ -35,7 +35,8 @@ impl Replay {
             buffered: VecDeque::new(),
             rest: Some(image),
         };
-        let (mut bytes, mut chunk) = (0, Vec::new());
+        let mut bytes = 0;
+        let mut chunk = Vec::new();
         while bytes < BUFFERED_BYTES_MAX && replay.read(&mut chunk)? {
             bytes += chunk.len();
             replay.buffered.push_back(std::mem::take(&mut chunk));

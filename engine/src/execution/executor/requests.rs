@@ -4,7 +4,7 @@ use arrayvec::ArrayVec;
 use twostep_protocol::__private::Rule;
 
 use super::external::Deferred;
-use super::ordered_append::{Marked, OrderedAppend, take_members};
+use super::ordered_append::{Marked, OrderedAppend, marked_requests, take_members};
 use super::reply_budget::shortened;
 use super::{Duplicates, Executor, queries};
 use crate::execution::producers::ORDERED_PAGE_NAMES;
@@ -51,7 +51,8 @@ impl<S: StateMachine> Executor<S> {
         time: Timestamp,
         batch: &Batch,
     ) -> Option<Digest> {
-        let (mut deferred, is_external) = (Deferred::default(), self.machine.is_external());
+        let mut deferred = Deferred::default();
+        let is_external = self.machine.is_external();
         let is_large = self.machine.snapshot_bytes() > LOOKS_AHEAD_BYTES;
         let mut position = Position {
             index: 0,
@@ -62,13 +63,13 @@ impl<S: StateMachine> Executor<S> {
             let may_run = bundle.may_run_at(time);
             let has_runs =
                 may_run && !read_only && !is_external && self.duplicates == Duplicates::Suppressed;
-            let mut requests = bundle.marked_requests();
+            let mut requests = marked_requests(&bundle);
             let mut next = requests.next();
-            while let Some((request, is_first)) = next {
+            while let Some(Marked { request, is_first }) = next {
                 let context = self.context(bundle.client, &request, decree, time);
                 if has_runs
                     && request.kind == RequestKind::Operation
-                    && self.execute_run(context, (&mut next, &mut requests), &mut position)
+                    && self.execute_run(context, &mut next, &mut requests, &mut position)
                 {
                     continue;
                 }
@@ -132,10 +133,8 @@ impl<S: StateMachine> Executor<S> {
     fn execute_run<'a>(
         &mut self,
         mut context: Context,
-        (next, rest): (
-            &mut Option<Marked<'a>>,
-            &mut impl Iterator<Item = Marked<'a>>,
-        ),
+        next: &mut Option<Marked<'a>>,
+        rest: &mut impl Iterator<Item = Marked<'a>>,
         position: &mut Position<impl Iterator<Item = Request<'a>>>,
     ) -> bool {
         let Context {
@@ -146,7 +145,7 @@ impl<S: StateMachine> Executor<S> {
             ..
         } = context;
         self.sessions.run(client, (session, seq), decree, |table| {
-            while let Some((request, is_first)) = *next
+            while let Some(Marked { request, is_first }) = *next
                 && request.session == session
                 && request.kind == RequestKind::Operation
                 && table.takes(request.seq)
@@ -188,7 +187,8 @@ impl<S: StateMachine> Executor<S> {
     }
 
     fn open(&mut self, client: ClientId, request: &Request<'_>, id: SessionId) {
-        let (recent, clients) = (request.session.decree, self.registry.clients());
+        let recent = request.session.decree;
+        let clients = self.registry.clients();
         let result = if !self.registry.may_open(client) {
             Err(Outcome::SessionLapsed)
         } else {
@@ -274,7 +274,8 @@ impl<S: StateMachine> Executor<S> {
             }
             Some(SessionVerdict::Refuse(outcome)) => (decree, outcome),
             execute => {
-                let (machine, reply) = (&mut self.machine, &mut self.reply);
+                let machine = &mut self.machine;
+                let reply = &mut self.reply;
                 self.caller = Some(client);
                 let mut outcome = if request.kind == RequestKind::Admin {
                     reply.clear();

@@ -23,17 +23,23 @@ pub(crate) struct KeptState {
     pub decree: Decree,
     results: Digest,
     /// The last checkpoint up to that decree, and its results.
-    pub checkpoint: (Decree, Digest),
+    pub checkpoint: CheckpointResults,
     /// The decrees of the newest image, and of the newest one out of turn.
     pub imaged: Decree,
     pub extra: Decree,
     bytes_since_image: u64,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct CheckpointResults {
+    pub decree: Decree,
+    pub results: Digest,
+}
+
 impl KeptState {
     fn to_bytes(self) -> Vec<u8> {
-        let (checkpoint, results) = self.checkpoint;
-        let decrees = [self.decree, checkpoint, self.imaged, self.extra];
+        let results = self.checkpoint.results;
+        let decrees = [self.decree, self.checkpoint.decree, self.imaged, self.extra];
         let decrees = decrees.map(|decree| decree.0.to_le_bytes());
         let bytes = self.bytes_since_image.to_le_bytes();
         [&self.results.0, &results.0, decrees.as_flattened(), &bytes].concat()
@@ -49,7 +55,10 @@ impl KeptState {
         Some(KeptState {
             decree: number(decree),
             results: Digest(*results),
-            checkpoint: (number(checkpoint), Digest(*signed)),
+            checkpoint: CheckpointResults {
+                decree: number(checkpoint),
+                results: Digest(*signed),
+            },
             imaged: number(imaged),
             extra: number(extra),
             bytes_since_image: u64::from_le_bytes(bytes),
@@ -63,16 +72,20 @@ pub(super) struct Keeping {
     /// The bytes of the bodies since it last did.
     bytes: u64,
     /// The last checkpoint that was executed, and its results. A start finds it in the journal.
-    checkpoint: Option<(Decree, Digest)>,
+    checkpoint: Option<CheckpointResults>,
 }
 
-struct Note(Option<KeptState>, Image);
+struct Note {
+    /// The first chunk, until it is read.
+    header: Option<KeptState>,
+    image: Image,
+}
 
 impl SnapshotReader for Note {
     fn next(&mut self, chunk: &mut Vec<u8>) -> io::Result<bool> {
-        match self.0.take() {
+        match self.header.take() {
             Some(kept) => chunk.extend(kept.to_bytes()),
-            None => return self.1.next(chunk),
+            None => return self.image.next(chunk),
         }
         Ok(true)
     }
@@ -114,8 +127,9 @@ impl<S: StateMachine> Executor<S> {
         let note = self.machine.keeper().and_then(|keeper| keeper.note());
         let mut note = note.ok_or(io::ErrorKind::NotFound)?;
         note.next(&mut Vec::new())?;
-        self.load((kept.decree, kept.results), &mut *note, |_, _| Ok(()))?;
-        (self.schedule.imaged, self.schedule.bytes) = (kept.imaged, kept.bytes_since_image);
+        self.load(kept.decree, kept.results, &mut *note, |_, _| Ok(()))?;
+        self.schedule.imaged = kept.imaged;
+        self.schedule.bytes = kept.bytes_since_image;
         self.schedule.extra = Some(kept.extra);
         self.keeping = Some(Keeping {
             bytes: 0,
@@ -161,7 +175,10 @@ impl<S: StateMachine> Executor<S> {
             keeping.bytes = KEEP_EVERY_BYTES;
         }
         if self.executed.0.is_multiple_of(self.limits.checkpoint_every) {
-            keeping.checkpoint = Some((self.executed, self.results));
+            keeping.checkpoint = Some(CheckpointResults {
+                decree: self.executed,
+                results: self.results,
+            });
         }
         let is_due = keeping.bytes >= KEEP_EVERY_BYTES && self.chain.is_empty();
         let Some(checkpoint) = keeping.checkpoint.filter(|_| is_due) else {
@@ -179,7 +196,10 @@ impl<S: StateMachine> Executor<S> {
             extra: self.schedule.extra.unwrap_or(Decree::NONE),
             bytes_since_image: self.schedule.bytes,
         };
-        let note = Box::new(Note(Some(kept), self.image_with(Box::new(NoState))));
+        let note = Box::new(Note {
+            header: Some(kept),
+            image: self.image_with(Box::new(NoState)),
+        });
         if let Some(keeper) = self.machine.keeper() {
             keeper.keep(note);
         }

@@ -24,7 +24,8 @@ pub(super) struct Schedule {
 
 impl Schedule {
     pub fn new(configuration: &Configuration) -> Schedule {
-        let (limits, base) = (*configuration.limits(), configuration.base());
+        let limits = *configuration.limits();
+        let base = configuration.base();
         let every = limits.checkpoint_every;
         Schedule {
             limits,
@@ -52,7 +53,7 @@ impl Schedule {
     }
 
     /// Whether nobody waits for the newest image, and the state spaces the next one.
-    pub fn has_time(&self) -> bool {
+    pub fn may_throttle(&self) -> bool {
         self.by_state && self.extra != Some(self.imaged)
     }
 
@@ -70,10 +71,11 @@ impl Schedule {
         let regular = decree.0.is_multiple_of(limits.snapshot_every)
             || decree.0.is_multiple_of(limits.checkpoint_every)
                 && self.bytes >= limits.snapshot_bytes_usual();
-        let pays = || !self.by_state || self.bytes >= rounded(state_bytes());
-        let due = regular && pays() || Some(decree) == self.extra;
+        let is_worthwhile = || !self.by_state || self.bytes >= rounded(state_bytes());
+        let due = regular && is_worthwhile() || Some(decree) == self.extra;
         if due {
-            (self.imaged, self.bytes) = (decree, 0);
+            self.imaged = decree;
+            self.bytes = 0;
         }
         due
     }

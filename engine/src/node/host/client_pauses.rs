@@ -60,11 +60,21 @@ impl ClientPauses {
     }
 }
 
-/// About how much time a message of this length took. `checked`: whether the node checked what the
-/// client authenticated.
-pub(crate) fn cost(bytes: usize, checked: bool) -> Duration {
+/// Whether the node spent time on the authenticator of a client's message.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum AuthCheck {
+    Done,
+    Skipped,
+}
+
+/// Estimates how much of the node's time a message of this length took.
+pub(crate) fn cost(bytes: usize, check: AuthCheck) -> Duration {
     let kib = u32::try_from(bytes >> 10).unwrap_or(u32::MAX);
-    MESSAGE + KIB * kib + if checked { CHECK } else { Duration::ZERO }
+    let checking = match check {
+        AuthCheck::Done => CHECK,
+        AuthCheck::Skipped => Duration::ZERO,
+    };
+    MESSAGE + KIB * kib + checking
 }
 
 #[cfg(test)]
@@ -77,9 +87,16 @@ mod tests {
 
     #[test]
     fn a_client_wastes_one_part_in_25_of_the_time_whatever_it_sends() {
-        for (bytes, checked) in [(200, true), (1 << 20, true), (200, false), (1 << 20, false)] {
-            let (mut pauses, mut now) = (ClientPauses::default(), Time(0));
-            let (cost, mut wasted) = (cost(bytes, checked), Duration::ZERO);
+        for (bytes, checked) in [
+            (200, AuthCheck::Done),
+            (1 << 20, AuthCheck::Done),
+            (200, AuthCheck::Skipped),
+            (1 << 20, AuthCheck::Skipped),
+        ] {
+            let mut pauses = ClientPauses::default();
+            let mut now = Time(0);
+            let cost = cost(bytes, checked);
+            let mut wasted = Duration::ZERO;
             while now.since(Time(0)) < MINUTE {
                 wasted += cost;
                 now = now + cost;
@@ -94,7 +111,8 @@ mod tests {
 
     #[test]
     fn pauses_last_and_add_up() {
-        let (mut pauses, pause) = (ClientPauses::default(), WASTE_MAX * PAUSE_FACTOR);
+        let mut pauses = ClientPauses::default();
+        let pause = WASTE_MAX * PAUSE_FACTOR;
         assert_eq!(pauses.charge(ALICE, WASTE_MAX, Time(0)), Some(pause));
         assert_eq!(pauses.charge(ALICE, WASTE_MAX, Time(0)), Some(pause * 2));
         let left = pauses.left(ALICE, Time(1));
@@ -105,7 +123,8 @@ mod tests {
 
     #[test]
     fn a_few_retries_pause_nobody_and_no_client_pays_for_another() {
-        let (mut pauses, retry) = (ClientPauses::default(), cost(1000, true));
+        let mut pauses = ClientPauses::default();
+        let retry = cost(1000, AuthCheck::Done);
         let mut paused = |client, now| {
             let pause = (0..35).filter_map(|_| pauses.charge(client, retry, now));
             pause.count() > 0

@@ -32,14 +32,14 @@ impl Host {
         {
             self.answer(links, self.time(now), pending);
         }
-        if now >= self.readiness.1 {
-            self.readiness.1 = now + READINESS_EVERY;
+        if now >= self.readiness_check_at {
+            self.readiness_check_at = now + READINESS_EVERY;
             if let Some(replica) = self.machine.replica() {
                 let readiness = replica.readiness(self.time(now));
                 self.watch_progress(&readiness);
                 self.watch_peers(&readiness, self.time(now));
             }
-            if self.readiness.0 != Some(self.is_ready(self.time(now))) {
+            if self.logged_ready != Some(self.is_ready(self.time(now))) {
                 self.collector.ask_readiness();
             }
         }
@@ -141,7 +141,8 @@ impl Host {
         successor: NodeId,
     ) -> Result<(), String> {
         let replica = self.replica()?;
-        let (leader, readiness) = (replica.report().leader, replica.readiness(now));
+        let leader = replica.report().leader;
+        let readiness = replica.readiness(now);
         let me = self.identification.node;
         let configuration = &self.identification.cluster.configuration;
         let proposers = configuration.proposers();
@@ -230,7 +231,7 @@ impl Host {
     /// Logs whether the node is ready, and otherwise which nodes do not take part and why.
     fn log_readiness(&mut self, now: Time, links: &[PeerState]) {
         let is_ready = self.is_ready(now);
-        self.readiness.0 = Some(is_ready);
+        self.logged_ready = Some(is_ready);
         if is_ready {
             info!("READY: the cluster orders, and this node keeps up");
         } else if let Some(replica) = self.machine.replica() {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tracing::{debug, error, info, warn};
 
-use super::client_pauses::cost;
+use super::client_pauses::{AuthCheck, cost};
 use super::ports::Links;
 use crate::journal::Recorder;
 use crate::machine::{
@@ -43,7 +43,7 @@ pub(crate) struct Outbox {
     pub refused: u64,
     /// Whether the message that is handled was refused to a client, and after a look at its
     /// authenticator.
-    pub refused_client: Option<bool>,
+    pub refused_client: Option<AuthCheck>,
     /// What clients wasted of this node's time, until it is judged.
     pub wasted: Vec<(ClientId, Duration)>,
     pub counts: EventCounts,
@@ -77,7 +77,8 @@ impl Outbox {
 
     /// Forgets what the machine of the old epoch still wanted.
     pub fn begin_epoch(&mut self) {
-        (self.stored, self.recorded) = (None, RecordSeq(0));
+        self.stored = None;
+        self.recorded = RecordSeq(0);
         self.delivered.clear();
         self.questions.clear();
     }
@@ -97,7 +98,7 @@ pub(crate) struct EventCounts {
     bundles_proposed: u64,
     records: u64,
     regencies: u64,
-    doubts: u64,
+    unverified_proposals: u64,
     snapshots: u64,
     installed: u64,
     archived: u64,
@@ -129,7 +130,7 @@ impl<L: Links> Sink<'_, L> {
 impl<L: Links> Effects for Sink<'_, L> {
     fn send(&mut self, to: To, message: &Message<'_>) {
         if let (To::Client(client), Message::Found { entries, .. }) = (to, message) {
-            let answered = cost(entries.bytes().len(), false);
+            let answered = cost(entries.bytes().len(), AuthCheck::Skipped);
             self.outbox.wasted.push((client, answered));
         }
         self.links.send(to, message);
@@ -234,13 +235,16 @@ impl<L: Links> Effects for Sink<'_, L> {
                 self.outbox.refuse(why.name());
                 if let Party::Client(_) = from {
                     // A full queue refuses only what was checked.
-                    let checked = [Refusal::Unauthentic, Refusal::BadSignature, Refusal::Full];
-                    let checked = checked.contains(&why);
-                    self.outbox.refused_client = Some(checked);
+                    self.outbox.refused_client = Some(match why {
+                        Refusal::Unauthentic | Refusal::BadSignature | Refusal::Full => {
+                            AuthCheck::Done
+                        }
+                        _ => AuthCheck::Skipped,
+                    });
                 }
             }
             Event::Lied { node, lie } => self.outbox.timeline.on_lie(node, lie),
-            Event::Unverified { .. } => counts.doubts += 1,
+            Event::Unverified { .. } => counts.unverified_proposals += 1,
             Event::OnSignatures { client, for_good } => warn!(
                 "f+1 acceptors cannot verify the tags of client {client}: it must sign {}",
                 if for_good {
@@ -249,7 +253,7 @@ impl<L: Links> Effects for Sink<'_, L> {
                     "until the next regency"
                 }
             ),
-            Event::Retransmitted(again) => counts.retransmitted[place(again)] += 1,
+            Event::Retransmitted(kind) => counts.retransmitted[place(kind)] += 1,
             Event::Diverged { decree } => error!(
                 "DIVERGED at decree {decree}: the results differ from those of other learners. This node stops \
                  executing and answering until it has installed a certified snapshot. Its state machine is not \
@@ -292,19 +296,19 @@ const RETRANSMITTED: [(&str, Retransmission); 10] = [
     ("retransmitted.recall", Retransmission::PromiseRecovery),
 ];
 
-fn place(again: Retransmission) -> usize {
+fn place(kind: Retransmission) -> usize {
     RETRANSMITTED
         .iter()
-        .position(|(_, one)| *one == again)
+        .position(|(_, one)| *one == kind)
         .expect("the table names every case")
 }
 
 impl EventCounts {
     /// The counts by name, for status.
     pub fn named(&self) -> impl Iterator<Item = (&'static str, u64)> {
-        let again = RETRANSMITTED
+        let retransmitted = RETRANSMITTED
             .iter()
-            .map(|(name, again)| (*name, self.retransmitted[place(*again)]));
+            .map(|(name, kind)| (*name, self.retransmitted[place(*kind)]));
         [
             ("decrees.by_votes", self.decrees_by_votes),
             ("decrees.by_pull", self.decrees_by_pull),
@@ -313,7 +317,7 @@ impl EventCounts {
             ("proposals.bundles", self.bundles_proposed),
             ("records", self.records),
             ("regencies", self.regencies),
-            ("proposals.doubted", self.doubts),
+            ("proposals.doubted", self.unverified_proposals),
             ("snapshots.certified", self.snapshots),
             ("snapshots.installed", self.installed),
             ("archive.questions", self.archived),
@@ -321,6 +325,6 @@ impl EventCounts {
             ("disk.old_journal", self.went_back),
         ]
         .into_iter()
-        .chain(again)
+        .chain(retransmitted)
     }
 }

@@ -48,12 +48,20 @@ pub struct ExecutionReport {
     /// The digest of all replies up to `executed`.
     pub results: Option<Digest>,
     /// [`Executor::digests`], if the request asked for them and the state can be read.
-    pub state: Option<(Digest, Digest)>,
+    pub state: Option<StateDigests>,
     pub operations: u64,
     pub time: Timestamp,
     /// The CPU time of the thread that executes. Microseconds.
     pub cpu_us: u64,
     pub questions_dropped: u64,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct StateDigests {
+    /// The digest of the executor's tables together with the state machine.
+    pub whole: Digest,
+    /// The digest of the state machine alone.
+    pub machine: Digest,
 }
 
 /// The loop's end of the execution.
@@ -62,7 +70,7 @@ pub(crate) struct Execution {
     worker: Option<Worker>,
     shared: Arc<Shared>,
     /// Whether the thread does all the work.
-    is_apart: bool,
+    is_dedicated: bool,
     /// Tasks whose outcomes the loop has not taken, and how many of them are of earlier epochs.
     open: usize,
     stale: usize,
@@ -75,8 +83,7 @@ pub(crate) struct Execution {
 pub(crate) struct State {
     pub executor: NodeExecutor,
     images: queue::Sender<SnapshotWork>,
-    /// Whether the digest of the state machine is that of its image.
-    digests_image: bool,
+    digest_source: DigestSource,
     digester: Option<Worker>,
 }
 
@@ -96,7 +103,7 @@ struct Queues {
     /// One for each task.
     outcomes: VecDeque<ExecutionOutcome>,
     /// Replies that were sent, for reuse.
-    spent: Vec<Replies>,
+    spare_replies: Vec<Replies>,
     /// How the thread has ended, unless the state machine names the cause.
     failure: Option<Result<NodeError, Box<dyn Any + Send>>>,
 }
@@ -115,14 +122,29 @@ enum Task {
     ),
 }
 
-/// How the thread waits, and its core, if it does all the work.
-pub(super) type Apart = Option<(Idle, Option<usize>)>;
+/// The settings of an execution thread that does all the work.
+#[derive(Clone, Copy, Default)]
+pub(super) struct DedicatedThread {
+    pub idle: Idle,
+    /// The core to which the thread is pinned.
+    pub core: Option<usize>,
+}
+
+/// Where a status report gets the digest of the state machine.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum DigestSource {
+    /// Another thread hashes an image of the state, so execution continues meanwhile.
+    Image,
+    /// The state machine computes the digest, and execution waits.
+    Machine,
+}
 
 impl Execution {
     pub(super) fn start(
         executor: NodeExecutor,
         images: queue::Sender<SnapshotWork>,
-        (apart, digests_image): (Apart, bool),
+        dedicated: Option<DedicatedThread>,
+        digest_source: DigestSource,
         loop_waker: WakeUp,
     ) -> Result<Execution, NodeError> {
         let shared = Arc::new(Shared {
@@ -130,7 +152,7 @@ impl Execution {
             state: Mutex::new(State {
                 executor,
                 images,
-                digests_image,
+                digest_source,
                 digester: None,
             }),
             queues: Mutex::default(),
@@ -138,7 +160,8 @@ impl Execution {
             has_failed: AtomicBool::new(false),
             loop_waker,
         });
-        let ((idle, mut core), own) = (apart.unwrap_or_default(), Arc::clone(&shared));
+        let DedicatedThread { idle, mut core } = dedicated.unwrap_or_default();
+        let own = Arc::clone(&shared);
         let work = move |_: Instant, is_stopping: bool| {
             if let Some(Err(error)) = core.take().map(pin) {
                 return own.fail(Some(Ok(error.into())));
@@ -153,7 +176,7 @@ impl Execution {
         Ok(Execution {
             worker: Some(worker.map_err(NodeError::Thread)?),
             shared,
-            is_apart: apart.is_some(),
+            is_dedicated: dedicated.is_some(),
             open: 0,
             stale: 0,
             questions: 0,
@@ -165,7 +188,7 @@ impl Execution {
     /// The state, if the loop executes by itself now.
     #[inline]
     pub(super) fn in_place(&self) -> Option<MutexGuard<'_, State>> {
-        (!self.is_apart && self.open == 0).then(|| self.lock())
+        (!self.is_dedicated && self.open == 0).then(|| self.lock())
     }
 
     /// It waits for the task in progress.
@@ -199,7 +222,8 @@ impl Execution {
         verifier: Arc<RequestVerifier>,
         images: queue::Sender<SnapshotWork>,
     ) {
-        (self.stale, self.questions) = (self.open, 0);
+        self.stale = self.open;
+        self.questions = 0;
         self.perform(Task::Enter(Arc::clone(configuration), verifier, images));
     }
 
@@ -227,7 +251,8 @@ impl Execution {
 
     pub(super) fn take_report(&mut self) -> Option<ExecutionReport> {
         let mut report = lock(&self.shared.report).take()?;
-        (report.questions_dropped, self.is_reporting) = (self.questions_dropped, false);
+        report.questions_dropped = self.questions_dropped;
+        self.is_reporting = false;
         Some(report)
     }
 
@@ -248,8 +273,8 @@ impl Execution {
     }
 
     /// Gives the memory of replies back, after they were sent.
-    pub(super) fn give_back(&mut self, replies: Replies) {
-        lock(&self.shared.queues).spent.push(replies);
+    pub(super) fn recycle_replies(&mut self, replies: Replies) {
+        lock(&self.shared.queues).spare_replies.push(replies);
     }
 
     /// When the state machine wants a decree.
@@ -342,9 +367,10 @@ impl Shared {
             Task::Execute(decree, batch) => {
                 let begun = platform::now();
                 if let Ok(executed) = executor.try_execute(decree, &batch) {
-                    let (results, imaged, epoch) =
-                        (executed.results, executed.imaged, executed.epoch);
-                    let spare = lock(&self.queues).spent.pop().unwrap_or_default();
+                    let results = executed.results;
+                    let imaged = executed.imaged;
+                    let epoch = executed.epoch;
+                    let spare = lock(&self.queues).spare_replies.pop().unwrap_or_default();
                     let replies = executor.take_replies(spare);
                     state.hand_over_image();
                     return ExecutionOutcome::Executed {
@@ -376,9 +402,11 @@ impl Shared {
 
     fn report(&self, state: &mut State, digests: bool) {
         let executor = &mut state.executor;
-        let mut pending = (digests && state.digests_image).then(|| executor.digests_later());
+        let uses_image = state.digest_source == DigestSource::Image;
+        let mut pending = (digests && uses_image).then(|| executor.digests_later());
+        let computed = (digests && !uses_image).then(|| executor.digests());
         let report = ExecutionReport {
-            state: (digests && !state.digests_image).then(|| executor.digests()),
+            state: computed.map(|(whole, machine)| StateDigests { whole, machine }),
             executed: executor.executed(),
             results: Some(executor.results()),
             operations: executor.operations(),
@@ -387,9 +415,11 @@ impl Shared {
             ..ExecutionReport::default()
         };
         if pending.is_some() {
-            let (place, loop_waker) = (Arc::clone(&self.report), self.loop_waker.clone());
+            let place = Arc::clone(&self.report);
+            let loop_waker = self.loop_waker.clone();
             let work = move |_: Instant, _: bool| {
-                let state = pending.take().and_then(|pending| pending.finish().ok());
+                let computed = pending.take().and_then(|pending| pending.finish().ok());
+                let state = computed.map(|(whole, machine)| StateDigests { whole, machine });
                 *lock(&place) = Some(ExecutionReport { state, ..report });
                 loop_waker.wake();
                 Next::Never

@@ -68,7 +68,8 @@ impl Host {
                 .minus(NodeSet::one(me.node))
                 .iter()
             {
-                let (head, rest) = (head.clone(), Body::from_vec(Vec::new()));
+                let head = head.clone();
+                let rest = Body::from_vec(Vec::new());
                 links.send_about_order(PeerMessage { to, head, rest });
             }
         }

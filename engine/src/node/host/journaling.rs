@@ -21,7 +21,8 @@ impl Host {
             recorder.collect(net);
         }
         recorder.counts_as_full = self.outbox.order.is_overflowing.load(Ordering::Relaxed);
-        let (stored, changed) = (recorder.stored(), recorder.changed());
+        let stored = recorder.stored();
+        let changed = recorder.changed();
         if let Some(state) = changed {
             match state {
                 JournalState::Ok => info!("the journal keeps up again"),
@@ -46,14 +47,15 @@ impl Host {
     pub(super) fn flush_journal(&mut self, links: &mut impl Links) {
         if let Some(recorder) = &mut self.outbox.recorder {
             let replica = self.machine.replica();
-            let (order, me) = (&self.outbox.order, &self.identification);
+            let order = &self.outbox.order;
+            let me = &self.identification;
             let mut prunable = replica.map_or(Decree::NONE, Replica::prunable);
             if me.cluster.configuration.learners().contains(me.node) {
                 prunable = prunable.min(order.saved());
             }
             recorder.prune(prunable);
             order.on_low(replica.map_or(Decree::NONE, |replica| replica.horizon().low));
-            if order.take_wish_for_segment() {
+            if order.take_segment_request() {
                 recorder.wake();
             }
             recorder.hand_over();

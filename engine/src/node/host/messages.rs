@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use tracing::debug;
 use twostep_net::pool::Body;
 
-use super::client_pauses::cost;
+use super::client_pauses::{AuthCheck, cost};
 use super::effects::Sink;
 use super::gating::NOTICE;
 use super::ports::Links;
@@ -21,7 +21,7 @@ use crate::types::{ClientId, NodeSet, Party, Time};
 /// How often a party gets the births that it missed, at most.
 const BIRTHS_EVERY: Duration = Duration::from_millis(100);
 /// The node remembers this many parties that got births.
-const TOLD_MAX: usize = 1024;
+const BIRTH_RECIPIENTS_MAX: usize = 1024;
 
 /// What the host measures while it handles one message.
 struct Measured {
@@ -45,7 +45,8 @@ impl Host {
         &mut self,
         links: &mut impl Links,
         now: Time,
-        (from, asker): (Party, Asker),
+        from: Party,
+        asker: Asker,
         bytes: &[u8],
     ) {
         if let Some(node) = from.node().filter(|_| is_about_order(bytes)) {
@@ -84,13 +85,13 @@ impl Host {
                 Err(why) => {
                     debug!("{from} sent a malformed message: {why}");
                     self.outbox.refuse("wire");
-                    self.outbox.refused_client = Some(false);
+                    self.outbox.refused_client = Some(AuthCheck::Skipped);
                 }
             }
         }
         self.end_message(&measured, || wire::carries_requests(bytes));
         if let Party::Client(client) = from {
-            self.judge(client, bytes.len(), wire::is_retry(bytes));
+            self.record_waste(client, bytes.len(), wire::is_retry(bytes));
         }
         self.pause_clients(links, now);
     }
@@ -100,14 +101,15 @@ impl Host {
         &mut self,
         links: &mut impl Links,
         now: Time,
-        (from, asker): (Party, Asker),
+        from: Party,
+        asker: Asker,
         message: &Body,
     ) {
         self.outbox.asker = asker;
         let configuration = &self.identification.cluster.configuration;
         match Prechecked::share(configuration, &self.bounds, from, message) {
             Some(shared) => self.on_prechecked(links, now, shared),
-            None => self.on_message(links, now, (from, asker), message),
+            None => self.on_message(links, now, from, asker, message),
         }
     }
 
@@ -121,7 +123,7 @@ impl Host {
         self.settle(links, now);
         self.end_message(&measured, || true);
         if let Some((client, bytes, retry)) = submitted {
-            self.judge(client, bytes, retry);
+            self.record_waste(client, bytes, retry);
         }
         self.pause_clients(links, now);
     }
@@ -136,13 +138,13 @@ impl Host {
     ) {
         let behind = wire::short(self.epoch()).wrapping_sub(epoch) % (1 << 15);
         let recent = |at: &Time| now.since(*at) < BIRTHS_EVERY;
-        if behind >= 1 << 14 || self.told.get(&from).is_some_and(recent) {
+        if behind >= 1 << 14 || self.births_sent_at.get(&from).is_some_and(recent) {
             return;
         }
-        if self.told.len() >= TOLD_MAX {
-            self.told.clear();
+        if self.births_sent_at.len() >= BIRTH_RECIPIENTS_MAX {
+            self.births_sent_at.clear();
         }
-        self.told.insert(from, now);
+        self.births_sent_at.insert(from, now);
         let to = match from {
             Party::Node(node) => To::Nodes(NodeSet::one(node)),
             Party::Client(client) => To::Client(client),
@@ -154,11 +156,14 @@ impl Host {
     }
 
     /// Counts what a client's message wasted, which was handled last.
-    fn judge(&mut self, client: ClientId, bytes: usize, retry: bool) {
-        let refused = self.outbox.refused_client;
-        if retry || refused.is_some() {
-            let cost = cost(bytes, retry || refused == Some(true));
-            self.outbox.wasted.push((client, cost));
+    fn record_waste(&mut self, client: ClientId, bytes: usize, retry: bool) {
+        let check = if retry {
+            Some(AuthCheck::Done)
+        } else {
+            self.outbox.refused_client
+        };
+        if let Some(check) = check {
+            self.outbox.wasted.push((client, cost(bytes, check)));
         }
     }
 

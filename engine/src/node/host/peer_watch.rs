@@ -28,7 +28,8 @@ impl Host {
     pub(super) fn peer_reports(
         &self,
         links: &[PeerState],
-        (report, readiness): (&ReplicaReport, &Readiness),
+        report: &ReplicaReport,
+        readiness: &Readiness,
         now: Instant,
     ) -> PeerReports {
         let steady = linked_for(NEW_LINK, links, now);

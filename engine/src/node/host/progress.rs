@@ -14,7 +14,9 @@ const SNAPSHOT_BYTES_PER_S: u64 = 5_000_000;
 
 impl Host {
     pub(super) fn watch_progress(&self, readiness: &Readiness) {
-        let (order, own, now) = (&self.outbox.order, &readiness.own, platform::now());
+        let order = &self.outbox.order;
+        let own = &readiness.own;
+        let now = platform::now();
         let configuration = &self.identification.cluster.configuration;
         let executed = order.executed();
         // Each of these obstacles is a finding of its own.
@@ -63,11 +65,9 @@ impl Host {
 
     /// An image waits until the journal has its decrees.
     fn watch_snapshots(&self, is_journal_stuck: bool) {
-        let (order, progress, now) = (
-            &self.outbox.order,
-            self.snapshots.progress(),
-            platform::now(),
-        );
+        let order = &self.outbox.order;
+        let progress = self.snapshots.progress();
+        let now = platform::now();
         let is_due = progress.is_writing && !is_journal_stuck || progress.failed.is_some();
         order
             .watchdog

@@ -58,7 +58,9 @@ impl Identification {
         driver: &str,
         options: &NodeOptions,
     ) {
-        let (lanes, durability, state) = (options.lanes, options.durability, options.state);
+        let lanes = options.lanes;
+        let durability = options.durability;
+        let state = options.state;
         let configuration = &self.cluster.configuration;
         let member = configuration.member(self.node);
         info!(
@@ -104,9 +106,10 @@ pub struct Host {
     /// When the node started: the zero of the replica's time.
     pub(crate) started: Instant,
     /// When each party last got the births that it missed.
-    pub(super) told: BTreeMap<Party, Time>,
-    /// The readiness that was logged last, and when to check again.
-    pub(super) readiness: (Option<bool>, Instant),
+    pub(super) births_sent_at: BTreeMap<Party, Time>,
+    /// Whether the node was ready when it last logged its readiness.
+    pub(super) logged_ready: Option<bool>,
+    pub(super) readiness_check_at: Instant,
     pub(super) settled: SettledDecree,
     pub(super) refused: RefusedTime,
     pub(super) pauses: ClientPauses,
@@ -177,7 +180,8 @@ impl Host {
 
     /// Carries out what a step left to the host, and feeds the outcomes back until nothing is left.
     pub(super) fn settle(&mut self, links: &mut impl Links, now: Time) {
-        let (machine, outbox) = (self.machine.get(), &mut self.outbox);
+        let machine = self.machine.get();
+        let outbox = &mut self.outbox;
         let sink = &mut Sink { now, links, outbox };
         loop {
             if let Some(seq) = sink.outbox.stored.take() {

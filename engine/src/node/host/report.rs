@@ -38,8 +38,10 @@ impl Host {
         let uptime = now.saturating_duration_since(self.started);
         let recorder = self.outbox.recorder.as_ref();
         let figures = recorder.map(|recorder| (recorder, recorder.stats()));
-        let (instant, now) = (now, self.time(now));
-        let (replica, who) = (self.replica()?, &self.identification);
+        let instant = now;
+        let now = self.time(now);
+        let replica = self.replica()?;
+        let who = &self.identification;
         let report = replica.report();
         let readiness = replica.readiness(now);
         let configuration = &who.cluster.configuration;
@@ -47,25 +49,24 @@ impl Host {
             .member(who.node)
             .map(|member| member.roles)
             .unwrap_or_default();
-        let (executed, results) = (
-            execution.executed,
-            execution.results.unwrap_or(Digest::ZERO),
-        );
+        let executed = execution.executed;
+        let results = execution.results.unwrap_or(Digest::ZERO);
         let state = execution.state.filter(|_| roles.learner);
-        let digests = state.map(|(state, application)| Digests {
+        let digests = state.map(|state| Digests {
             decree: executed.0,
             chain: (report.learned == executed).then(|| report.chain.to_string()),
             results: results.to_string(),
-            state: state.to_string(),
-            application: application.to_string(),
+            state: state.whole.to_string(),
+            application: state.machine.to_string(),
         });
-        let peer_reports = self.peer_reports(&links.peers, (&report, &readiness), instant);
+        let peer_reports = self.peer_reports(&links.peers, &report, &readiness, instant);
         let running = linked_for(REDIALLED_WITHIN, &links.peers, instant).minus(readiness.missing);
         let mut peers = self.peers(links.peers.into_iter(), now, &report.peers);
         for (peer, round_trip) in peers.iter_mut().zip(&report.round_trips) {
             peer.round_trip_ms = round_trip.map(in_ms);
         }
-        let (counters, storage) = (links.counters, self.outbox.order.storage());
+        let counters = links.counters;
+        let storage = self.outbox.order.storage();
         let mut refusals: BTreeMap<String, u64> = counters
             .refusals()
             .map(|(name, count)| (format!("link.{name}"), count))

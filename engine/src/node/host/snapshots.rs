@@ -37,7 +37,7 @@ const WORK_MAX: usize = 256;
 /// The thread reads no more of the archive while this many bytes wait for the replica.
 const ARCHIVED_BYTES_MAX: usize = 16 << 20;
 /// An image that rests looks this often whether the order has caught up. Its chunks would come in bursts otherwise.
-const LOOK_EVERY: Duration = Duration::from_millis(10);
+const POLL_EVERY: Duration = Duration::from_millis(10);
 /// The thread gives way to the node's loops, but keeps a quarter of a busy core.
 const NICENESS: i32 = 5;
 
@@ -289,7 +289,7 @@ impl Task for SnapshotsTask {
                 _ if let Some(task) = self.questions.take() => self.read_archive(task),
                 _ => {
                     return rests_until.map_or(Next::WhenWoken, |until| {
-                        Next::At(until.min(now + LOOK_EVERY))
+                        Next::At(until.min(now + POLL_EVERY))
                     });
                 }
             }

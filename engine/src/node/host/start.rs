@@ -9,12 +9,12 @@ use std::time::Instant;
 
 use tracing::info;
 use twostep_net::pool::Pool;
-use twostep_net::{ClockOffset, Idle, Transport, WakeUp, queue};
+use twostep_net::{ClockOffset, Transport, WakeUp, queue};
 
 use super::client_pauses::ClientPauses;
 use super::control::READINESS_EVERY;
 use super::effects::Outbox;
-use super::execution::{Execution, NodeExecutor};
+use super::execution::{DedicatedThread, DigestSource, Execution, NodeExecutor};
 use super::hosted::{Beginning, Hosted, HostedMachine};
 use super::ports::Simulator;
 use super::replica_host::{ControlPort, EpochResources, Host, Identification};
@@ -86,7 +86,13 @@ pub enum Machines<'a> {
 pub struct CheckedMachine {
     pub(crate) profile: Profile,
     reads_back: bool,
-    digests_image: bool,
+    digest_source: DigestSource,
+}
+
+/// The journal and the snapshots of an epoch on disk, before their threads start.
+pub(super) struct DiskStores {
+    pub durable: Durable,
+    pub manager: SnapshotManager,
 }
 
 impl Start {
@@ -122,10 +128,8 @@ impl Start {
         };
         let clock = ClockOffset::default();
         clock.set_ms(options.clock_offset_ms);
-        let (me, pool) = (
-            (config.node, &config.identity),
-            config.memory.pool(&options, cluster.configuration.limits()),
-        );
+        let me = (config.node, &config.identity);
+        let pool = config.memory.pool(&options, cluster.configuration.limits());
         Ok(Start {
             setup: replica_setup::of(cluster, me, &options, &pool)?,
             disk_faults: durable::disk_faults(&options),
@@ -154,7 +158,11 @@ impl Start {
         Ok(CheckedMachine {
             profile: self.options.profile(kind),
             reads_back: reads_back && self.options.durability == Durability::Sync,
-            digests_image: kind == MachineKind::KeyValue && digests_image(machine),
+            digest_source: if kind == MachineKind::KeyValue && digests_image(machine) {
+                DigestSource::Image
+            } else {
+                DigestSource::Machine
+            },
         })
     }
 
@@ -172,7 +180,8 @@ impl Start {
             executor.read_snapshots_back();
         }
         let responder = executor.machine_mut().responder();
-        let (folder, first) = (&self.config.folder, self.config.first_epoch());
+        let folder = &self.config.folder;
+        let first = self.config.first_epoch();
         if has_order_to_adopt(folder, first) {
             adopt_order(
                 folder,
@@ -181,18 +190,22 @@ impl Start {
             )?;
         }
         let is_state_kept = abilities.is_external || executor.machine_mut().keeper().is_some();
-        let (node, stream) = (
-            (&self.config, &self.options),
-            (executor.stream(), responder),
-        );
-        let order = OrderThreads::start(node, stream, is_state_kept, around.waker.clone())?;
+        let order = OrderThreads::start(
+            &self.config,
+            &self.options,
+            executor.stream(),
+            responder,
+            is_state_kept,
+            around.waker.clone(),
+        )?;
         let (durable, needless_epochs) = self.open_state(&mut executor, &order.order)?;
-        let (config, options, configuration) =
-            (&self.config, &self.options, &self.setup.configuration);
+        let config = &self.config;
+        let options = &self.options;
+        let configuration = &self.setup.configuration;
         self.setup.disk_history = match &durable {
             Some(durable) => durable.disk_history,
             // The node writes its first start down last: nothing after this can fail for its options.
-            None => standing_in_memory(
+            None => disk_history_without_journal(
                 &config.epochs,
                 configuration,
                 config.node,
@@ -200,14 +213,16 @@ impl Start {
                 around.first_start,
             )?,
         };
-        let (machine, durable) =
-            self.restore(durable, (&mut executor, &order.order), around.machines)?;
+        let (machine, stores) =
+            self.restore(durable, &mut executor, &order.order, around.machines)?;
         let report = machine.replica().map(Replica::report);
         let executed = executor.executed();
         let is_learner = configuration.learners().contains(config.node);
         // A node also counts as diverged if it lacks a state, or lacked one at its last checkpoint.
         let diverged = report.as_ref().and_then(|report| report.diverged);
-        let had_results = durable.as_ref().is_some_and(|it| it.0.signed_results.get());
+        let had_results = stores
+            .as_ref()
+            .is_some_and(|it| it.durable.signed_results.get());
         let has_diverged = had_results
             && diverged.is_some_and(|decree| configuration.base() < decree && decree <= executed);
         // Equal results prove nothing: two programs may agree on the first decrees. Nor does a state of an
@@ -226,13 +241,10 @@ impl Start {
         self.stall.on_started();
         executor.inform(Arc::clone(&self.setup.verifier));
 
-        let (waker, pool) = (around.waker, self.setup.pool.clone());
-        let (snapshots, recorder) = open_stores(
-            durable,
-            (configuration, options, &order.order),
-            &pool,
-            &waker,
-        )?;
+        let waker = around.waker;
+        let pool = self.setup.pool.clone();
+        let (snapshots, recorder) =
+            open_stores(stores, configuration, options, &order.order, &pool, &waker)?;
         let timeline = Timeline::new(
             configuration,
             report.map_or(Regency(0), |report| report.regency),
@@ -244,18 +256,22 @@ impl Start {
         );
         outbox.recorder = recorder;
         let release = executor.machine().release();
-        let apart = match options.lanes {
+        let dedicated = match options.lanes {
             // Such a state machine may block.
-            1 => is_state_kept.then(|| (Idle::default(), None)),
+            1 => is_state_kept.then(DedicatedThread::default),
             // The lanes and the order loop have the cores before it.
-            lanes => Some((options.idle(), options.pin.of(lanes + 1))),
+            lanes => Some(DedicatedThread {
+                idle: options.idle(),
+                core: options.pin.of(lanes + 1),
+            }),
         };
         let now = platform::now();
         Ok(Host {
             execution: Execution::start(
                 executor,
                 snapshots.images(),
-                (apart, checked.digests_image),
+                dedicated,
+                checked.digest_source,
                 waker.clone(),
             )?,
             outbox,
@@ -267,9 +283,10 @@ impl Start {
             collector: StatusCollector::default(),
             discovery: None,
             started: around.started.unwrap_or(now),
-            told: BTreeMap::new(),
+            births_sent_at: BTreeMap::new(),
             // Peers need a moment to connect.
-            readiness: (None, now + 4 * READINESS_EVERY),
+            readiness_check_at: now + 4 * READINESS_EVERY,
+            logged_ready: None,
             settled: Default::default(),
             refused: RefusedTime::default(),
             pauses: ClientPauses::default(),
@@ -346,7 +363,8 @@ impl Start {
             node,
             ..
         } = &self.config;
-        let (options, me) = (&self.options, (&*self.setup.configuration, *node));
+        let options = &self.options;
+        let me = (&*self.setup.configuration, *node);
         // A start that has adopted the order of a backup has its state already.
         let has_state = executor.executed() > Decree::NONE;
         let begin_with_backup = |executor: &mut NodeExecutor| {
@@ -385,7 +403,8 @@ impl Start {
                     Need::All,
                 )?;
                 begin_with_backup(executor)?;
-                let (identity, configured) = (&self.config.identity, &self.config.options);
+                let identity = &self.config.identity;
+                let configured = &self.config.options;
                 (
                     durable,
                     epochs.replay(
@@ -407,10 +426,12 @@ impl Start {
     fn restore(
         &self,
         durable: Option<Durable>,
-        (executor, order): (&mut NodeExecutor, &Arc<KeptOrder>),
+        executor: &mut NodeExecutor,
+        order: &Arc<KeptOrder>,
         machines: Machines<'_>,
-    ) -> Result<(HostedMachine, Option<(Durable, SnapshotManager)>), NodeError> {
-        let (setup, cluster) = (self.setup.clone(), &self.config.cluster);
+    ) -> Result<(HostedMachine, Option<DiskStores>), NodeError> {
+        let setup = self.setup.clone();
+        let cluster = &self.config.cluster;
         let Some(durable) = durable else {
             let beginning = Beginning {
                 lacks_state: executor.executed() < setup.configuration.base(),
@@ -438,25 +459,27 @@ impl Start {
             (&cluster.path, order),
             make,
         )?;
-        Ok((machine, Some((durable, manager))))
+        Ok((machine, Some(DiskStores { durable, manager })))
     }
 }
 
 /// Starts the snapshots of an epoch, and its journal if it has one.
 pub(super) fn open_stores(
-    durable: Option<(Durable, SnapshotManager)>,
-    (configuration, options, order): (&Arc<Configuration>, &NodeOptions, &Arc<KeptOrder>),
+    stores: Option<DiskStores>,
+    configuration: &Arc<Configuration>,
+    options: &NodeOptions,
+    order: &Arc<KeptOrder>,
     pool: &Pool,
     waker: &WakeUp,
 ) -> Result<(Snapshots, Option<Recorder>), NodeError> {
     let history = EpochHistory {
         history: History::new(order),
-        archive: durable
+        archive: stores
             .as_ref()
-            .map(|it| it.0.journal.archive(pool.clone())),
+            .map(|it| it.durable.journal.archive(pool.clone())),
         epoch: Arc::clone(configuration),
     };
-    let Some((durable, manager)) = durable else {
+    let Some(DiskStores { durable, manager }) = stores else {
         let store = MemoryStore::new(options.snapshot_bytes);
         let manager = SnapshotManager::new(configuration, Box::new(store));
         return Ok((Snapshots::start(manager, history, waker.clone())?, None));
@@ -467,7 +490,7 @@ pub(super) fn open_stores(
 }
 
 /// What a node that keeps nothing on disk knows of its promises.
-fn standing_in_memory(
+fn disk_history_without_journal(
     epochs: &Epochs,
     configuration: &Configuration,
     node: NodeId,

@@ -11,7 +11,7 @@ use twostep_crypto::Identity;
 use super::hosted::{Beginning, HostedMachine};
 use super::ports::{Links, NextEpoch};
 use super::replica_host::Host;
-use super::start::open_stores;
+use super::start::{DiskStores, open_stores};
 use crate::journal::Recorder;
 use crate::machine::{EpochEnd, Input, To};
 use crate::message::wire::Bounds;
@@ -71,10 +71,8 @@ impl Host {
         now: Time,
     ) -> Result<bool, NodeError> {
         let EpochEnd { birth, has_state } = ended;
-        let (before, me) = (
-            self.identification.cluster.clone(),
-            self.identification.node,
-        );
+        let before = self.identification.cluster.clone();
+        let me = self.identification.node;
         let cluster = before.succeed(&birth, self.resources.verifier.directory());
         let cluster = cluster.map_err(|why| FileError::whole(&before.path, why))?;
         self.send_birth(links, &birth);
@@ -92,7 +90,7 @@ impl Host {
         };
         // The folder stays in the old epoch: only a program that speaks the new one writes its files.
         configuration.check_spoken(self.resources.release)?;
-        let beginning = self.next_beginning(&cluster, (node, &identity), has_state)?;
+        let beginning = self.next_beginning(&cluster, node, &identity, has_state)?;
         let setup = beginning.setup.clone();
         let machine = match (links.simulator(), self.machine.real()) {
             (Some(simulator), _) => HostedMachine::Simulated(simulator.begin(beginning)),
@@ -107,13 +105,8 @@ impl Host {
             .iter_mut()
             .for_each(Recorder::abandon_spare);
         self.close_journal(links);
-        self.renew_disk(
-            node,
-            &cluster,
-            birth,
-            setup.disk_history == DiskHistory::Fresh,
-        )?;
-        self.outbox.order.guard_births(&self.epochs);
+        self.renew_disk(node, &cluster, birth, setup.disk_history)?;
+        self.outbox.order.track_births(&self.epochs);
         // Only now is the birth durable. Before, a restart would need the old keys.
         destroy_old_keys(self.resources.identity_path.as_deref(), &identity);
         if let Some(discovery) = &mut self.discovery {
@@ -131,7 +124,9 @@ impl Host {
         self.outbox.begin_epoch();
         self.outbox.timeline.on_epoch(&configuration, now);
         // The new machine knows nothing of the wall clock and the state machine yet.
-        (self.machine, self.wake_at, self.bounds) = (machine, None, Bounds::of(&configuration));
+        self.machine = machine;
+        self.wake_at = None;
+        self.bounds = Bounds::of(&configuration);
         self.wall_clock.begin();
         links.enter(NextEpoch {
             epoch,
@@ -140,8 +135,10 @@ impl Host {
             pool: &self.pool,
             replica: self.machine.replica(),
         });
-        (self.resources.identity, self.resources.verifier) = (identity, setup.verifier);
-        (self.identification.cluster, self.identification.node) = (cluster, node);
+        self.resources.identity = identity;
+        self.resources.verifier = setup.verifier;
+        self.identification.cluster = cluster;
+        self.identification.node = node;
         info!(
             "epoch {epoch} begins after decree {}: mode {}, f = {}, {} nodes; this is node {node}",
             configuration.base(),
@@ -155,10 +152,12 @@ impl Host {
     fn next_beginning(
         &mut self,
         cluster: &ClusterFile,
-        me: (NodeId, &Arc<Identity>),
+        node: NodeId,
+        identity: &Arc<Identity>,
         has_state: bool,
     ) -> Result<Beginning, NodeError> {
-        let (configuration, resources) = (&cluster.configuration, &self.resources);
+        let configuration = &cluster.configuration;
+        let resources = &self.resources;
         let options = resources.options.in_epoch(configuration, resources.memory);
         if configuration.limits() != self.identification.cluster.configuration.limits() {
             resources.options.log_unfit(configuration, resources.memory);
@@ -168,13 +167,13 @@ impl Host {
             can_undo: resources.can_undo,
             is_external: self.stall.is_some(),
         };
-        let mut setup = replica_setup::of(cluster, me, &options, &self.pool)?;
+        let mut setup = replica_setup::of(cluster, (node, identity), &options, &self.pool)?;
         abilities.apply(cluster, &mut setup);
         let replica = self.machine.replica();
         if replica.map_or(resources.disk_history, Replica::disk_history) == DiskHistory::LostDisk {
             setup.disk_history = DiskHistory::LostDisk;
         }
-        if !has_state && configuration.learners().contains(me.0) {
+        if !has_state && configuration.learners().contains(node) {
             let epoch = configuration.epoch();
             warn!("this node enters epoch {epoch} without its state, and installs a snapshot");
         }
@@ -191,23 +190,31 @@ impl Host {
         node: NodeId,
         after: &ClusterFile,
         birth: Birth,
-        born: bool,
+        disk_history: DiskHistory,
     ) -> Result<(), NodeError> {
-        let (configuration, resources) = (&after.configuration, &mut self.resources);
+        let configuration = &after.configuration;
+        let resources = &mut self.resources;
         let options = &resources.options.in_epoch(configuration, resources.memory);
-        let folder = self.epochs.begin(birth, after, node, options, born)?;
-        let mut durable = None;
+        // A fresh node has promised nothing that the new journal lacks.
+        let is_fresh = disk_history == DiskHistory::Fresh;
+        let folder = self.epochs.begin(birth, after, node, options, is_fresh)?;
+        let mut stores = None;
         if options.durability == Durability::Sync {
             let faults = self.control.disk_faults.clone();
             let opened =
                 Durable::open_for(&folder, (configuration, node), options, faults, Need::All)?;
             opened.attach(&self.outbox.order, configuration);
             let manager = opened.snapshot_manager(configuration)?;
-            durable = Some((opened, manager));
+            stores = Some(DiskStores {
+                durable: opened,
+                manager,
+            });
         }
         let (snapshots, recorder) = open_stores(
-            durable,
-            (configuration, options, &self.outbox.order),
+            stores,
+            configuration,
+            options,
+            &self.outbox.order,
             &self.pool,
             &resources.waker,
         )?;
@@ -241,10 +248,8 @@ impl Host {
     /// Shows the birth to everybody with a link, in the old epoch.
     fn send_birth(&self, links: &mut impl Links, birth: &Birth) {
         let message = Message::Birth(Box::new(birth.clone()));
-        let (nodes, me) = (
-            self.identification.cluster.configuration.nodes(),
-            self.identification.node,
-        );
+        let nodes = self.identification.cluster.configuration.nodes();
+        let me = self.identification.node;
         links.send(To::Nodes(nodes.minus(NodeSet::one(me))), &message);
         for client in links.clients() {
             links.send(To::Client(client), &message);

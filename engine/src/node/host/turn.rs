@@ -62,7 +62,7 @@ impl Host {
         for message in self.outbox.order.take_peer_messages() {
             links.send_about_order(message);
         }
-        if self.outbox.order.take_wish_for_window() {
+        if self.outbox.order.take_noop_fill_request() {
             self.machine.replica().into_iter().for_each(fill_window);
             self.tick(links, now);
         }
@@ -123,7 +123,7 @@ impl Host {
                 self.outbox
                     .stages
                     .record(Stage::Reply, platform::since(begun));
-                self.execution.give_back(replies);
+                self.execution.recycle_replies(replies);
             }
             ExecutionOutcome::Snapshot(SnapshotOutcome::Installed(_), _) => {}
             _ => return,

@@ -81,7 +81,7 @@ impl OrderLoop {
                 }
                 Item::Bytes { link, from, bytes } => {
                     let link = link.number();
-                    host.on_message(links, time, (from, Asker { lane, link }), bytes);
+                    host.on_message(links, time, from, Asker { lane, link }, bytes);
                 }
                 Item::Prechecked(message) => host.on_prechecked(links, time, message),
                 Item::Up {

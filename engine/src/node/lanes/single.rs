@@ -139,9 +139,11 @@ impl Links for LoopLinks<'_> {
     }
 }
 
-fn sender(from: Party, link: LinkId) -> (Party, Asker) {
-    let (lane, link) = (0, link.number());
-    (from, Asker { lane, link })
+fn asker(link: LinkId) -> Asker {
+    Asker {
+        lane: 0,
+        link: link.number(),
+    }
 }
 
 impl Service for SingleLoop {
@@ -149,7 +151,7 @@ impl Service for SingleLoop {
         if !self.followers.takes(net, link, from, bytes) {
             let now = self.host.time(net.now());
             self.host
-                .on_message(&mut self.sending.over(net), now, sender(from, link), bytes);
+                .on_message(&mut self.sending.over(net), now, from, asker(link), bytes);
         }
     }
 
@@ -159,7 +161,8 @@ impl Service for SingleLoop {
             self.host.on_large_message(
                 &mut self.sending.over(net),
                 now,
-                sender(from, link),
+                from,
+                asker(link),
                 message,
             );
         }

@@ -300,7 +300,7 @@ fn record(cluster: &Cluster, watched: u16) -> (Vec<Turn>, Digests) {
             let mut sent = Sent::default();
             let time = host.time(now);
             for (from, bytes) in &turn {
-                host.on_message(&mut sent, time, (*from, Asker::default()), bytes);
+                host.on_message(&mut sent, time, *from, Asker::default(), bytes);
             }
             host.turn(&mut sent, now);
             if node == watched {

@@ -185,8 +185,8 @@ impl Durable {
 
     /// Tells the keeper of the order where the files of this epoch are.
     pub fn attach(&self, order: &KeptOrder, epoch: &Arc<Configuration>) {
-        let folders = [self.path.clone(), self.snapshots.path().to_owned()];
-        order.attach(epoch, folders, self.journal.index());
+        let snapshots = self.snapshots.path().to_owned();
+        order.attach(epoch, self.path.clone(), snapshots, self.journal.index());
     }
 
     /// The manager of the snapshots on disk.

@@ -32,7 +32,9 @@ pub(crate) fn resume<S: StateMachine>(
     let Some(kept) = executor.kept()? else {
         return Ok(None);
     };
-    let (decree, (checkpoint, signed)) = (kept.decree, kept.checkpoint);
+    let decree = kept.decree;
+    let checkpoint = kept.checkpoint.decree;
+    let signed = kept.checkpoint.results;
     let span = Need::AfterKept(checkpoint..=decree);
     let durable = Durable::open_for(
         &epochs.newest(),

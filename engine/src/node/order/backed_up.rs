@@ -48,18 +48,20 @@ pub(crate) fn copy(
     last: Decree,
 ) -> io::Result<()> {
     let sources = from.iter().map(|folder| StoredOrder::open(folder));
-    let (sources, end) = (sources.collect::<io::Result<Vec<_>>>()?, last.0 + 1);
+    let sources = sources.collect::<io::Result<Vec<_>>>()?;
+    let end = last.0 + 1;
     let target = Shelf::open(to, BTreeSet::new(), end);
     target.lock().raise_floor(common_floor(&sources).min(end));
     file_system::create_folder_all(to)?;
     if let Some(previous) = previous {
-        share(previous, &target)?;
+        link_parts(previous, &target)?;
     }
     // A running node may rewrite a part under another name, so each round lists the parts again.
     let rounds = from.iter().cycle().take(from.len() * COPY_ROUNDS);
     for folder in rounds.take_while(|_| !target.lock().gaps().is_empty()) {
         let mut source = StoredOrder::open(folder)?;
-        let (lacking, span) = (target.lock().gaps().clone(), source.span());
+        let lacking = target.lock().gaps().clone();
+        let span = source.span();
         let reader = &mut source.reader;
         for Range { mut start, end } in lacking {
             start = reader.shelf.lock().next_held(start);
@@ -83,14 +85,15 @@ pub(crate) fn copy(
     let floor = removed.map_or(0, |gap| gap.end.min(kept_from));
     contents.raise_floor(floor);
     drop(contents);
-    target.mend()
+    target.save_or_repair()
 }
 
 /// Takes the parts of another backup that end within the gap of `target`.
-fn share(previous: &Path, target: &Shelf) -> io::Result<()> {
+fn link_parts(previous: &Path, target: &Shelf) -> io::Result<()> {
     let found = Found::read(previous).map_err(io::Error::other)?;
     let earlier = Shelf::open_exactly(previous, found.last + 1)?;
-    let (earlier, mut contents) = (earlier.lock(), target.lock());
+    let earlier = earlier.lock();
+    let mut contents = target.lock();
     for &first in earlier.parts().keys() {
         let held = earlier
             .gaps()
@@ -141,9 +144,11 @@ pub(crate) fn verify(
     };
     let mut part: Option<Part> = None;
     for run in contents.gaps().gaps(&decrees) {
-        (check.chain, check.results) = ((run.start == 1).then_some(Digest::ZERO), None);
+        check.chain = (run.start == 1).then_some(Digest::ZERO);
+        check.results = None;
         for decree in run {
-            let missing = || wrong(format!("{}: no file has decree {decree}", folder.display()));
+            let missing =
+                || invalid_data(format!("{}: no file has decree {decree}", folder.display()));
             let first = contents.part_of(decree).ok_or_else(missing)?;
             let path = notes_path(folder, first);
             let part = match &mut part {
@@ -161,7 +166,7 @@ pub(crate) fn verify(
             .is_some_and(|(found, certified)| found != certified);
     if is_at_end && differs {
         let folder = folder.display();
-        return Err(wrong(format!(
+        return Err(invalid_data(format!(
             "{folder}: this is not the order that the snapshot's certificate names"
         )));
     }
@@ -184,7 +189,7 @@ impl Check<'_> {
         if part.has_unknown_record && decree >= part.end() {
             return Err(newer::error());
         }
-        let damaged = || wrong(format!("decree {decree} is damaged or missing"));
+        let damaged = || invalid_data(format!("decree {decree} is damaged or missing"));
         let (stored, body) = part
             .whole(decree)
             .map_err(|error| match is_damage(&error) {
@@ -195,7 +200,9 @@ impl Check<'_> {
             .filter(|note| note.decree == decree)
             .ok_or_else(damaged)?;
         if epoch_of(self.epochs, Decree(decree)).is_some_and(|it| it.cluster().0 != note.cluster) {
-            return Err(wrong(format!("decree {decree} is of another cluster")));
+            return Err(invalid_data(format!(
+                "decree {decree} is of another cluster"
+            )));
         }
         let limits = self.epochs[self.epochs.len() - 1].limits();
         batch_of(&note, body.to_vec(), limits).ok_or_else(damaged)?;
@@ -204,7 +211,7 @@ impl Check<'_> {
         let before = stored.link.map(|link| link.before);
         let needs_link = epoch.is_some_and(|it| Rule::LinkedNotes.holds_in(it.version()));
         if needs_link && before.is_none() || self.results.is_some() && self.results != before {
-            return Err(wrong(format!(
+            return Err(invalid_data(format!(
                 "decree {decree} does not follow from the decrees before it: the file was changed, or its node had diverged"
             )));
         }
@@ -226,7 +233,7 @@ impl Check<'_> {
             if let Some(certified) = certified.filter(|it| it.decree.0 == decree)
                 && *self.chain.get_or_insert(certified.chain) != certified.chain
             {
-                return Err(wrong(format!(
+                return Err(invalid_data(format!(
                     "the decrees up to {decree} are not those that were certified"
                 )));
             }
@@ -235,7 +242,7 @@ impl Check<'_> {
     }
 }
 
-fn wrong(what: String) -> io::Error {
+fn invalid_data(what: String) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, what)
 }
 
@@ -253,9 +260,11 @@ mod tests {
     /// Verifies three decrees. In the decree `diverged`, the node had other replies than the cluster.
     fn verify_three(diverged: Option<u64>) -> io::Result<BackedUpOrder> {
         let epoch = cluster(FaultModel::Lean, 1, Admission::Signed, Limits::default());
-        let (folder, batch) = (tempfile::tempdir()?, Batch::noop(&epoch.scope()));
+        let folder = tempfile::tempdir()?;
+        let batch = Batch::noop(&epoch.scope());
         let mut part = PartWriter::incoming(folder.path(), 1)?;
-        let (mut results, mut chained) = (Digest::ZERO, Digest::ZERO);
+        let mut results = Digest::ZERO;
+        let mut chained = Digest::ZERO;
         for decree in 1..=3 {
             let note = Note {
                 decree,
@@ -282,7 +291,7 @@ mod tests {
         }
         let shelf = Shelf::open(folder.path(), BTreeSet::new(), 4);
         shelf.take(part)?;
-        shelf.mend()?;
+        shelf.save_or_repair()?;
         let snapshot = Origin {
             decree: Decree(3),
             chain: chained,

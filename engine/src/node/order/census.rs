@@ -9,7 +9,7 @@ use rangemap::RangeSet;
 use tracing::warn;
 use twostep_protocol::__private::Rule;
 
-use super::peers::Bulletin;
+use super::peers::{Bulletin, HeardBulletin};
 use super::shared::KeptOrder;
 use super::upkeep::Upkeep;
 use crate::disk::lock;
@@ -25,8 +25,17 @@ const EVERY: Duration = Duration::from_secs(1);
 const FRESH_ROUNDS: u32 = 3;
 /// A node that may run an earlier release gets a bulletin once in this many rounds.
 const UNHEARD_ROUNDS: u64 = 32;
-/// The least and the most rounds between two windows of empty decrees for one node.
-const WINDOW_PAUSES: (u64, u64) = (2, 3600);
+/// The bounds of the pause between two NOOP fills for one node, in rounds.
+const FILL_PAUSE_MIN: u64 = 2;
+const FILL_PAUSE_MAX: u64 = 3600;
+
+/// Which nodes get a bulletin.
+#[derive(Clone, Copy)]
+pub(super) enum Recipients {
+    All,
+    /// Skips nodes that may run an older release, which counts bulletins as malformed.
+    Upgraded,
+}
 
 impl Upkeep {
     /// What the other learners have said lately.
@@ -37,20 +46,19 @@ impl Upkeep {
         of_learners.map(|(node, it)| (node, it.holdings)).collect()
     }
 
-    /// Sends a bulletin now. Unless it goes `to_all`, it spares nodes that may not understand it.
-    pub fn tell_peers(&self, to_all: bool) {
-        let (order, now) = (&self.order, self.order.configuration());
+    pub fn send_bulletin(&self, recipients: Recipients) {
+        let order = &self.order;
+        let now = self.order.configuration();
         let bulletin = Bulletin {
             epoch: now.epoch().0,
             holdings: order.holdings(),
             is_repairing: order.storage().is_some_and(|it| it.is_repairing()),
-            wants_window: self.wants_window.load(Ordering::Relaxed),
+            wants_window: self.needs_noop_fill.load(Ordering::Relaxed),
             clock: own_clock(),
         };
-        let unheard = if to_all {
-            NodeSet::EMPTY
-        } else {
-            order.unheard()
+        let unheard = match recipients {
+            Recipients::All => NodeSet::EMPTY,
+            Recipients::Upgraded => order.unheard(),
         };
         for node in now
             .nodes()
@@ -58,7 +66,7 @@ impl Upkeep {
             .minus(NodeSet::one(order.me))
             .iter()
         {
-            order.peers.tell(node, &bulletin);
+            order.peers.send_bulletin(node, &bulletin);
         }
     }
 
@@ -82,9 +90,12 @@ impl KeptOrder {
     pub(super) fn fresh_bulletins(&self) -> Vec<(NodeId, Bulletin)> {
         let epoch = self.configuration().epoch().0;
         let peers = self.peers.lock();
-        let is_fresh = |(age, it): &(u32, Bulletin)| *age <= FRESH_ROUNDS && it.epoch == epoch;
+        let is_fresh =
+            |it: &HeardBulletin| it.age_rounds <= FRESH_ROUNDS && it.bulletin.epoch == epoch;
         let fresh = peers.heard.iter().filter(|(_, heard)| is_fresh(heard));
-        fresh.map(|(node, it)| (*node, it.1.clone())).collect()
+        fresh
+            .map(|(node, it)| (*node, it.bulletin.clone()))
+            .collect()
     }
 
     /// None without a disk.
@@ -124,19 +135,26 @@ impl KeptOrder {
     }
 }
 
-/// By node: the round in which it last got a window of decrees, and the pause until the next one.
+/// Limits how often each node can make the cluster order a window of NOOPs.
 #[derive(Default)]
-struct Windows(BTreeMap<NodeId, (u64, u64)>);
+struct NoopFillLimiter(BTreeMap<NodeId, LastFill>);
 
-impl Windows {
+struct LastFill {
+    round: u64,
+    /// The number of rounds until the node may get its next fill.
+    pause: u64,
+}
+
+impl NoopFillLimiter {
     /// Empty decrees take room, so a node that keeps wanting them gets ever fewer.
     fn grants(&mut self, node: NodeId, round: u64) -> bool {
         let pause = match self.0.get(&node) {
-            Some((last, pause)) if round < last + pause => return false,
-            Some((last, pause)) if round < last + pause + WINDOW_PAUSES.1 => 2 * pause,
-            _ => WINDOW_PAUSES.0,
+            Some(last) if round < last.round + last.pause => return false,
+            Some(last) if round < last.round + last.pause + FILL_PAUSE_MAX => 2 * last.pause,
+            _ => FILL_PAUSE_MIN,
         };
-        self.0.insert(node, (round, pause.min(WINDOW_PAUSES.1)));
+        let pause = pause.min(FILL_PAUSE_MAX);
+        self.0.insert(node, LastFill { round, pause });
         true
     }
 }
@@ -150,16 +168,20 @@ impl RecentFloors {
     /// Takes the bulletins of a round. Returns the least copies of a decree in `span`.
     fn least_copies(
         &mut self,
-        told: &[(NodeId, Holdings)],
+        reported: &[(NodeId, Holdings)],
         span: Range<u64>,
         owed_from: u64,
     ) -> Option<usize> {
         if self.0.len() > FRESH_ROUNDS as usize {
             self.0.pop_front();
         }
-        self.0
-            .push_back(told.iter().map(|(node, it)| (*node, it.floor)).collect());
-        let counted = Vec::from_iter(told.iter().map(|(node, holdings)| {
+        self.0.push_back(
+            reported
+                .iter()
+                .map(|(node, it)| (*node, it.floor))
+                .collect(),
+        );
+        let counted = Vec::from_iter(reported.iter().map(|(node, holdings)| {
             let floor = self.0.iter().filter_map(|round| round.get(node)).min();
             Holdings {
                 floor: floor
@@ -176,32 +198,38 @@ impl RecentFloors {
 
 pub(super) async fn run(upkeep: &Upkeep) {
     // How far the order was in the last rounds. Fresh bulletins are newer than the first of these.
-    let (mut ends, mut epoch) = (VecDeque::new(), None);
-    let mut windows = Windows::default();
+    let mut ends = VecDeque::new();
+    let mut epoch = None;
+    let mut limiter = NoopFillLimiter::default();
     let mut floors = RecentFloors::default();
     for round in 0_u64.. {
-        for (age, _) in upkeep.order.peers.lock().heard.values_mut() {
-            *age = age.saturating_add(1);
+        for heard in upkeep.order.peers.lock().heard.values_mut() {
+            heard.age_rounds = heard.age_rounds.saturating_add(1);
         }
-        upkeep.tell_peers(round.is_power_of_two() || round.is_multiple_of(UNHEARD_ROUNDS));
-        let wishes = upkeep
+        let recipients = if round.is_power_of_two() || round.is_multiple_of(UNHEARD_ROUNDS) {
+            Recipients::All
+        } else {
+            Recipients::Upgraded
+        };
+        upkeep.send_bulletin(recipients);
+        let requesters = upkeep
             .order
             .fresh_bulletins()
             .into_iter()
             .filter(|it| it.1.wants_window)
             .map(|it| it.0);
-        let own_wish = upkeep
-            .wants_window
+        let own_request = upkeep
+            .needs_noop_fill
             .load(Ordering::Relaxed)
             .then_some(upkeep.order.me);
-        for _ in wishes
-            .chain(own_wish)
-            .filter(|node| windows.grants(*node, round))
+        for _ in requesters
+            .chain(own_request)
+            .filter(|node| limiter.grants(*node, round))
         {
             upkeep
                 .order
                 .peers
-                .is_window_wanted
+                .is_noop_fill_requested
                 .store(true, Ordering::Release);
             upkeep.order.peers.wake_loop();
         }
@@ -209,7 +237,8 @@ pub(super) async fn run(upkeep: &Upkeep) {
         if epoch.replace(now.epoch()) != Some(now.epoch()) {
             ends.clear();
         }
-        let (own, peers) = (upkeep.order.holdings(), upkeep.peer_holdings());
+        let own = upkeep.order.holdings();
+        let peers = upkeep.peer_holdings();
         let is_learner = now.learners().contains(upkeep.order.me);
         let mut all = Vec::from_iter(peers.iter().map(|(_, holdings)| holdings));
         all.extend(is_learner.then_some(&own));
@@ -220,8 +249,8 @@ pub(super) async fn run(upkeep: &Upkeep) {
         // A new node has heard nobody in its first round, and its own end says nothing of the order.
         let end = ends.iter().flatten().next().copied().unwrap_or(own.end);
 
-        let mut told = peers.clone();
-        told.extend(is_learner.then(|| (upkeep.order.me, own.clone())));
+        let mut reported = peers.clone();
+        reported.extend(is_learner.then(|| (upkeep.order.me, own.clone())));
         let owed_from = match is_learner {
             true => upkeep.shelf.expiry().owed_from,
             false => u64::MAX,
@@ -232,7 +261,7 @@ pub(super) async fn run(upkeep: &Upkeep) {
             .map(|oldest| oldest.max(owed_from))
             .filter(|oldest| upkeep.order.had_rule(Rule::LinkedNotes, *oldest));
         let start = common_floor(all.iter().copied(), quorum).min(refillable.unwrap_or(u64::MAX));
-        let least = floors.least_copies(&told, start..end, owed_from);
+        let least = floors.least_copies(&reported, start..end, owed_from);
         let is_known = ends.len() > FRESH_ROUNDS as usize
             && ends.pop_front().is_some()
             && now.learners().minus(upkeep.order.unheard()) == now.learners();
@@ -248,7 +277,7 @@ pub(super) async fn run(upkeep: &Upkeep) {
             figures.repairing_peers = repairing_peers;
         }
         if is_learner && all.len() == now.learners().len() {
-            note_lost(upkeep, &own, &all);
+            mark_lost(upkeep, &own, &all);
         }
         let lacking = upkeep.order.storage().filter(|it| it.lacking > 0);
         upkeep
@@ -260,7 +289,7 @@ pub(super) async fn run(upkeep: &Upkeep) {
 }
 
 /// All learners have spoken. Finds the own gaps that none of them can fill.
-fn note_lost(upkeep: &Upkeep, own: &Holdings, all: &[&Holdings]) {
+fn mark_lost(upkeep: &Upkeep, own: &Holdings, all: &[&Holdings]) {
     let epochs = lock(&upkeep.order.configurations).clone();
     let quorum = epochs[epochs.len() - 1].quorums().reply;
     let mut lost = RangeSet::new();
@@ -281,7 +310,8 @@ fn note_lost(upkeep: &Upkeep, own: &Holdings, all: &[&Holdings]) {
     }
     let mut contents = upkeep.shelf.lock();
     for range in lost.iter().filter(|range| !contents.lost().overlaps(range)) {
-        let (first, last) = (range.start, range.end - 1);
+        let first = range.start;
+        let last = range.end - 1;
         warn!("DECREES {first} TO {last} ARE LOST: too few learners have them for a repair");
     }
     contents.set_lost(&lost);
@@ -295,8 +325,8 @@ mod tests {
     fn a_deleted_decree_is_no_copy_unless_the_retention_has_passed_it() {
         let least = |floors: [u64; 4], owed_from| {
             let all = floors.map(|floor| Holdings::new(floor..100, &RangeSet::new()));
-            let told = Vec::from_iter((0..).map(NodeId).zip(all));
-            RecentFloors::default().least_copies(&told, 1..100, owed_from)
+            let reported = Vec::from_iter((0..).map(NodeId).zip(all));
+            RecentFloors::default().least_copies(&reported, 1..100, owed_from)
         };
         assert_eq!(least([1, 1, 1, 50], 0), Some(3));
         assert_eq!(least([1, 50, 50, 50], 0), Some(1));
@@ -306,9 +336,10 @@ mod tests {
 
     #[test]
     fn a_node_that_always_wants_a_window_gets_one_an_hour_and_holds_up_no_other() {
-        let (mut windows, day) = (Windows::default(), 86_400);
-        let granted = (0..day).filter(|round| windows.grants(NodeId(0), *round));
+        let mut limiter = NoopFillLimiter::default();
+        let day = 86_400;
+        let granted = (0..day).filter(|round| limiter.grants(NodeId(0), *round));
         assert!((24..36).contains(&granted.count()));
-        assert!(windows.grants(NodeId(1), day));
+        assert!(limiter.grants(NodeId(1), day));
     }
 }

@@ -16,11 +16,15 @@ const SLOTS_MAX: usize = 3 * 360;
 
 #[derive(Default)]
 pub(super) struct Forecast {
-    /// The number of the present slot, and its least spare bytes.
-    present: Option<(u64, u64)>,
+    present: Option<Slot>,
     /// The least spare bytes of the earlier slots.
     lows: VecDeque<u64>,
     lasts_seconds: Option<u64>,
+}
+
+struct Slot {
+    number: u64,
+    spare_bytes_min: u64,
 }
 
 impl Forecast {
@@ -32,15 +36,18 @@ impl Forecast {
             return Some(0);
         }
         let slot = uptime.as_secs() / SLOT_SECONDS;
-        if let Some((_, low)) = self.present.take_if(|(number, _)| *number != slot) {
+        if let Some(ended) = self.present.take_if(|present| present.number != slot) {
             if self.lows.len() == SLOTS_MAX {
                 self.lows.pop_front();
             }
-            self.lows.push_back(low);
+            self.lows.push_back(ended.spare_bytes_min);
             self.lasts_seconds = extrapolate(self.lows.make_contiguous());
         }
-        let (_, low) = self.present.get_or_insert((slot, spare_bytes));
-        *low = spare_bytes.min(*low);
+        let present = self.present.get_or_insert(Slot {
+            number: slot,
+            spare_bytes_min: spare_bytes,
+        });
+        present.spare_bytes_min = spare_bytes.min(present.spare_bytes_min);
         self.lasts_seconds
     }
 }
@@ -48,7 +55,9 @@ impl Forecast {
 fn extrapolate(slots: &[u64]) -> Option<u64> {
     let span = Some(slots.len() / 3).filter(|slots| *slots > 0)?;
     let mut lows = slots.rchunks(span).filter_map(|it| it.iter().min());
-    let (new, middle, old) = (*lows.next()?, *lows.next()?, *lows.next()?);
+    let new = *lows.next()?;
+    let middle = *lows.next()?;
+    let old = *lows.next()?;
     let fall = old.checked_sub(middle)?.min(middle.checked_sub(new)?);
     slots
         .last()?

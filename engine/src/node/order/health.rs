@@ -19,7 +19,7 @@ pub(super) struct Health {
     damaged: Mutex<BTreeSet<PathBuf>>,
     /// Damage of the order in files that the journal may share. It counts until the scrub has read the
     /// whole journal again.
-    pub journal_doubts: AtomicU64,
+    pub journal_rechecks: AtomicU64,
 }
 
 impl Health {
@@ -41,7 +41,7 @@ impl Health {
     }
 
     /// The damage of this file matters no more.
-    pub fn on_mended(&self, path: &Path, how: &str) {
+    pub fn on_repaired(&self, path: &Path, how: &str) {
         if lock(&self.damaged).remove(path) {
             info!("{}: {how}", path.display());
         }
@@ -57,7 +57,7 @@ impl Health {
     }
 
     pub fn damaged_files(&self) -> u64 {
-        let doubts = self.journal_doubts.load(Ordering::Relaxed);
+        let doubts = self.journal_rechecks.load(Ordering::Relaxed);
         (lock(&self.damaged).len() as u64).max(doubts.min(1))
     }
 }

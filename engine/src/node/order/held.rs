@@ -21,7 +21,7 @@ use crate::types::{ClientId, Time};
 const HELD_MAX: usize = 8192;
 const CLIENT_HELD_MAX: usize = 1024;
 /// A question that is not renewed lasts for one to two of these times.
-const LASTS: Duration = Duration::from_secs(15);
+const EXPIRY: Duration = Duration::from_secs(15);
 /// What one turn sends at most, to one follower and to all. So those that lag delay no other work.
 const TURN_DECREES_MAX: usize = 8;
 const TURN_BYTES_MAX: usize = 1 << 20;
@@ -30,14 +30,23 @@ const MESSAGE_BYTES: usize = 4 << 10;
 /// A decree with more bytes in parts is left to the server, because its digest takes long.
 const ASSEMBLED_BYTES_MAX: usize = 64 << 10;
 
-/// The client, its link, and the id of the question.
-type Asker<L> = (ClientId, L, u64);
+/// Identifies a held question. The order of the fields is the order in which a turn serves them.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct QuestionKey<L> {
+    pub client: ClientId,
+    pub link: L,
+    pub id: u64,
+}
+
+struct HeldQuestion {
+    wanted: Wanted,
+    renewed_at: Time,
+}
 
 pub(super) struct HeldQuestions<L> {
     recent: SharedDecrees,
     waker: WakeUp,
-    /// Each with the time of its last renewal.
-    held: BTreeMap<Asker<L>, (Wanted, Time)>,
+    held: BTreeMap<QuestionKey<L>, HeldQuestion>,
     counts: BTreeMap<ClientId, usize>,
     /// Those of `recent` when it last looked, and of its ranges.
     steps: Option<u64>,
@@ -45,7 +54,7 @@ pub(super) struct HeldQuestions<L> {
     /// Whether decrees wait for room on a link, or for the next turn.
     has_unsent: bool,
     /// The follower that was next when a turn had sent enough.
-    next: Option<Asker<L>>,
+    next: Option<QuestionKey<L>>,
     sweep_at: Option<Time>,
 }
 
@@ -83,23 +92,22 @@ impl<L: Copy + Ord> HeldQuestions<L> {
     pub fn on_question(
         &mut self,
         net: &mut impl ClientLinks<L>,
-        asker: Asker<L>,
+        asker: QuestionKey<L>,
         question: Held,
         now: Time,
     ) {
-        let before = self.held.remove(&asker).map(|(wanted, _)| wanted);
-        let count = self.counts.entry(asker.0).or_default();
+        let before = self.held.remove(&asker).map(|held| held.wanted);
+        let count = self.counts.entry(asker.client).or_default();
         *count -= usize::from(before.is_some());
         let has_room = *count < CLIENT_HELD_MAX && self.held.len() < HELD_MAX;
-        self.sweep_at.get_or_insert(now + LASTS);
+        self.sweep_at.get_or_insert(now + EXPIRY);
         let mut recent = self.recent.lock();
-        let (executed, receipt) = (recent.executed, |next: u64| {
-            Content::Bytes(next.to_le_bytes().into())
-        });
+        let executed = recent.executed;
+        let receipt = |next: u64| Content::Bytes(next.to_le_bytes().into());
         let (content, wanted) = match question {
             Held::End => return,
             _ if !has_room => (Content::Busy, None),
-            Held::Decrees { .. } if recent.clients.is_order_withheld(asker.0) => {
+            Held::Decrees { .. } if recent.clients.is_order_withheld(asker.client) => {
                 (Content::Withheld, None)
             }
             Held::Decrees {
@@ -134,12 +142,16 @@ impl<L: Copy + Ord> HeldQuestions<L> {
             }
         };
         drop(recent);
-        if let (true, Some(wanted)) = (
-            send(net, asker, (executed, content), &Body::empty()),
-            wanted,
-        ) {
+        let is_sent = send(net, asker, Answer { executed, content }, &Body::empty());
+        if is_sent && let Some(wanted) = wanted {
             *count += 1;
-            self.held.insert(asker, (wanted, now));
+            self.held.insert(
+                asker,
+                HeldQuestion {
+                    wanted,
+                    renewed_at: now,
+                },
+            );
         }
     }
 
@@ -161,28 +173,31 @@ impl<L: Copy + Ord> HeldQuestions<L> {
         let executed = recent.executed;
         drop(recent);
         let mut ended = self.send_decrees(net, executed);
-        for (asker, (wanted, _)) in self.held.iter().take_while(|_| has_changes) {
-            if let Wanted::Change { keys, since } = wanted
+        for (asker, held) in self.held.iter().take_while(|_| has_changes) {
+            if let Wanted::Change { keys, since } = &held.wanted
                 && self.recent.lock().ranges.may_have_changed(keys, *since)
             {
-                send(
-                    net,
-                    *asker,
-                    (executed, Content::Bytes(CHANGE.into())),
-                    &Body::empty(),
-                );
+                let content = Content::Bytes(CHANGE.into());
+                send(net, *asker, Answer { executed, content }, &Body::empty());
                 ended.push(*asker);
             }
         }
         for asker in ended {
             self.held.remove(&asker);
-            self.counts.entry(asker.0).and_modify(|count| *count -= 1);
+            self.counts
+                .entry(asker.client)
+                .and_modify(|count| *count -= 1);
         }
     }
 
     /// Returns the questions that have ended.
-    fn send_decrees(&mut self, net: &mut impl ClientLinks<L>, executed: u64) -> Vec<Asker<L>> {
-        let (mut ended, mut room) = (Vec::new(), TURN_BYTES_MAX);
+    fn send_decrees(
+        &mut self,
+        net: &mut impl ClientLinks<L>,
+        executed: u64,
+    ) -> Vec<QuestionKey<L>> {
+        let mut ended = Vec::new();
+        let mut bytes_left = TURN_BYTES_MAX;
         let first = self.next.take();
         let ranges = [
             Some((first.map_or(Unbounded, Included), Unbounded)),
@@ -190,31 +205,37 @@ impl<L: Copy + Ord> HeldQuestions<L> {
         ];
         self.has_unsent = false;
         for range in ranges.into_iter().flatten() {
-            for (asker, (wanted, _)) in self.held.range_mut(range) {
+            for (asker, held) in self.held.range_mut(range) {
                 let Wanted::Decrees {
                     next,
                     below,
                     has_bodies,
-                } = wanted
+                } = &mut held.wanted
                 else {
                     continue;
                 };
                 let end = (executed + 1).min(*below);
                 for _ in 0..TURN_DECREES_MAX {
-                    if *next >= end || room == 0 || net.queued_bytes(asker.1) >= QUEUED_BYTES_MAX {
+                    if *next >= end
+                        || bytes_left == 0
+                        || net.queued_bytes(asker.link) >= QUEUED_BYTES_MAX
+                    {
                         break;
                     }
-                    let sent = send_decree(net, (*asker, &self.recent), *next, *has_bodies);
-                    room = room.saturating_sub(MESSAGE_BYTES + sent.unwrap_or(0));
+                    let sent = send_decree(net, *asker, &self.recent, *next, *has_bodies);
+                    bytes_left = bytes_left.saturating_sub(MESSAGE_BYTES + sent.unwrap_or(0));
                     *next = sent.map_or(end, |_| *next + 1);
                     ended.extend(sent.is_none().then_some(*asker));
                 }
                 self.has_unsent |= *next < end;
-                if *next < end && net.queued_bytes(asker.1) < QUEUED_BYTES_MAX {
+                if *next < end && net.queued_bytes(asker.link) < QUEUED_BYTES_MAX {
                     self.waker.wake();
                 }
-                if room == 0 && self.next.is_none() {
-                    self.next = Some((asker.0, asker.1, asker.2.saturating_add(1)));
+                if bytes_left == 0 && self.next.is_none() {
+                    self.next = Some(QuestionKey {
+                        id: asker.id.saturating_add(1),
+                        ..*asker
+                    });
                 }
             }
         }
@@ -223,28 +244,29 @@ impl<L: Copy + Ord> HeldQuestions<L> {
 
     fn sweep(&mut self, now: Time) {
         self.held
-            .retain(|_, (_, asked_at)| now.since(*asked_at) < LASTS);
+            .retain(|_, held| now.since(held.renewed_at) < EXPIRY);
         self.counts.clear();
-        for (client, ..) in self.held.keys() {
-            *self.counts.entry(*client).or_default() += 1;
+        for asker in self.held.keys() {
+            *self.counts.entry(asker.client).or_default() += 1;
         }
         // A range outlasts the questions of all loops.
-        let has_ranges = self.recent.lock().ranges.keep_asked_within(LASTS * 3, now);
-        self.sweep_at = (has_ranges || !self.held.is_empty()).then_some(now + LASTS);
+        let has_ranges = self.recent.lock().ranges.keep_asked_within(EXPIRY * 3, now);
+        self.sweep_at = (has_ranges || !self.held.is_empty()).then_some(now + EXPIRY);
     }
 }
 
 /// Returns about how many bytes it has hashed. None if the question ends.
 fn send_decree<L: Copy>(
     net: &mut impl ClientLinks<L>,
-    (asker, recent): (Asker<L>, &SharedDecrees),
+    asker: QuestionKey<L>,
+    recent: &SharedDecrees,
     decree: u64,
     has_body: bool,
 ) -> Option<usize> {
     let recent = recent.lock();
     let one = recent.get(decree).map(|(one, _)| one);
     let one = match one.filter(|one| one.note.assembled_bytes() <= ASSEMBLED_BYTES_MAX) {
-        _ if recent.clients.is_order_withheld(asker.0) => Err(Content::Withheld),
+        _ if recent.clients.is_order_withheld(asker.client) => Err(Content::Withheld),
         one => one.cloned().ok_or(Content::Busy),
     };
     let executed = recent.executed;
@@ -253,14 +275,15 @@ fn send_decree<L: Copy>(
         Ok(one) => encode(one, has_body),
         Err(refusal) => (refusal.clone(), Body::empty()),
     };
-    let is_sent = send(net, asker, (executed, content), &body);
+    let is_sent = send(net, asker, Answer { executed, content }, &body);
     let note = one.ok().filter(|_| is_sent)?.note;
     Some(body.len() + note.assembled_bytes() + size_of_val(&note.skipped[..]))
 }
 
 /// Leaves out a body that no answer has room for.
 fn encode(one: &ExecutedDecree, has_body: bool) -> (Content, Body) {
-    let (note, body) = (one.note.to_bytes(), one.batch.body());
+    let note = one.note.to_bytes();
+    let body = one.batch.body();
     let mut head = [&one.note.decree.to_le_bytes()[..], &digest_of_note(&note)].concat();
     if !has_body || head.len() + note.len() + body.len() > PIECE_BYTES_MAX {
         return (Content::Bytes(head), Body::empty());
@@ -272,11 +295,11 @@ fn encode(one: &ExecutedDecree, has_body: bool) -> (Content, Body) {
 /// Returns whether the link has taken it.
 fn send<L>(
     net: &mut impl ClientLinks<L>,
-    (_, link, id): Asker<L>,
-    (executed, content): (u64, Content),
+    asker: QuestionKey<L>,
+    answer: Answer,
     body: &Body,
 ) -> bool {
-    let (mut head, bytes) = Answer { executed, content }.into_parts(id);
+    let (mut head, bytes) = answer.into_parts(asker.id);
     head.extend(bytes);
-    net.send_answer(link, &head, body)
+    net.send_answer(asker.link, &head, body)
 }

@@ -120,7 +120,8 @@ impl EpochHistory {
     }
 
     fn answer_from_order(&mut self, task: ArchiveTask) -> Option<ArchiveAnswer> {
-        let (history, epoch) = (&mut self.history, &self.epoch);
+        let history = &mut self.history;
+        let epoch = &self.epoch;
         let mut note = |decree: Decree| {
             let (note, _) = history.note(decree.0)?;
             (note.cluster == epoch.cluster().0).then_some(note)

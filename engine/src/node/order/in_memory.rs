@@ -40,11 +40,11 @@ pub struct FollowerLink {
 struct Answers(Vec<Vec<u8>>);
 
 impl ClientLinks<()> for Answers {
-    fn queued_bytes(&self, (): ()) -> usize {
+    fn queued_bytes(&self, _link: ()) -> usize {
         self.0.iter().map(Vec::len).sum()
     }
 
-    fn send_answer(&mut self, (): (), head: &[u8], rest: &Body) -> bool {
+    fn send_answer(&mut self, _link: (), head: &[u8], rest: &Body) -> bool {
         self.0.push([head, rest].concat());
         true
     }

@@ -9,7 +9,6 @@
 
 use std::collections::VecDeque;
 use std::io;
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -18,9 +17,9 @@ use rangemap::RangeSet;
 use tracing::{info, warn};
 
 use super::part::{Place, Stored};
-use super::part_writer::{PartWriter, paths};
+use super::part_writer::{Flush, PartWriter, SegmentFile, paths};
 use super::retention::{OwnLimits, PartLimits};
-use super::shared::KeptOrder;
+use super::shared::{KeptOrder, SegmentId};
 use super::shelf::Shelf;
 use crate::disk::aside::is_rot;
 use crate::disk::file_system::{self, Access};
@@ -35,7 +34,7 @@ use crate::types::Decree;
 
 const SAVE_EVERY: Duration = Duration::from_millis(200);
 /// The first pause while a snapshot waits for notes. It grows, because the journal may hang.
-const HURRIED_EVERY: Duration = Duration::from_millis(2);
+const URGENT_PAUSE_MIN: Duration = Duration::from_millis(2);
 const SYNC_EVERY: Duration = Duration::from_secs(1);
 /// It also syncs once it holds this many notes.
 const UNSYNCED_MAX: usize = 8192;
@@ -57,15 +56,26 @@ pub(super) struct Keeper {
     added: usize,
     /// What the last part of an earlier run lacks. The start may execute these decrees again.
     holes: Option<RangeSet<u64>>,
-    part: Option<(PartWriter, Instant)>,
-    /// The epoch and the number of the newest segment that may have a second name.
-    linked: (u32, u64),
-    /// The segment of the last decree, if it has copied a body from there.
-    source: Option<((u32, u64), Box<dyn File>)>,
+    part: Option<ActivePart>,
+    /// The newest segment that may already have a hard link.
+    linked: SegmentId,
+    /// The segment of the last decree, if the keeper has copied a body from it.
+    source: Option<OpenSegment>,
     synced_at: Instant,
-    hurried: Duration,
-    /// The bytes of one note, and of one entry.
-    scratch: [Vec<u8>; 2],
+    urgent_pause: Duration,
+    /// These two buffers are reused, to avoid allocations for each decree.
+    note_buffer: Vec<u8>,
+    entry_buffer: Vec<u8>,
+}
+
+struct ActivePart {
+    writer: PartWriter,
+    begun_at: Instant,
+}
+
+struct OpenSegment {
+    id: SegmentId,
+    file: Box<dyn File>,
 }
 
 /// The newest decree that is in a part or in a gap, and the newest certificate.
@@ -78,12 +88,16 @@ struct Position {
 impl Task for Keeper {
     fn turn(&mut self, now: Instant, is_stopping: bool) -> Next {
         let is_awaited = self.order.recent.lock().is_awaited();
-        let syncs = is_stopping || is_awaited || now >= self.synced_at + SYNC_EVERY;
+        let flush = if is_stopping || is_awaited || now >= self.synced_at + SYNC_EVERY {
+            Flush::Sync
+        } else {
+            Flush::NoSync
+        };
         self.limits = self
             .own_limits
             .of_parts(self.order.recent.retention().setting());
-        let saved = self.save(now, syncs);
-        let is_hurried = saved.is_ok() && self.order.recent.lock().is_awaited();
+        let saved = self.save(now, flush);
+        let is_urgent = saved.is_ok() && self.order.recent.lock().is_awaited();
         let is_overflowing = saved.is_err() && self.order.recent.lock().is_half_full();
         if self
             .order
@@ -93,12 +107,16 @@ impl Task for Keeper {
         {
             self.order.peers.wake_loop();
         }
-        self.note_outcome(saved);
-        let pause = if is_hurried { self.hurried } else { SAVE_EVERY };
-        self.hurried = if is_hurried {
+        self.on_save_result(saved);
+        let pause = if is_urgent {
+            self.urgent_pause
+        } else {
+            SAVE_EVERY
+        };
+        self.urgent_pause = if is_urgent {
             SAVE_EVERY.min(pause + pause / 4)
         } else {
-            HURRIED_EVERY
+            URGENT_PAUSE_MIN
         };
         if is_stopping {
             Next::Never
@@ -141,15 +159,16 @@ impl Keeper {
             added: 0,
             holes: Some(holes),
             part: None,
-            linked: (0, 0),
+            linked: SegmentId::default(),
             source: None,
             synced_at: platform::now(),
-            hurried: HURRIED_EVERY,
-            scratch: Default::default(),
+            urgent_pause: URGENT_PAUSE_MIN,
+            note_buffer: Vec::new(),
+            entry_buffer: Vec::new(),
         }
     }
 
-    fn note_outcome(&mut self, saved: io::Result<()>) {
+    fn on_save_result(&mut self, saved: io::Result<()>) {
         let folder = self.shelf.folder.display();
         let Err(error) = saved else {
             if self.unsynced.is_empty() && self.order.is_failing.swap(false, Ordering::AcqRel) {
@@ -162,16 +181,17 @@ impl Keeper {
                 "{folder}: cannot save the order: {error}; the node retries until it works, and the journal grows meanwhile"
             );
         }
-        let part = self.part.take().map(|(part, _)| part);
+        let part = self.part.take().map(|part| part.writer);
         let emptied = part.and_then(|part| Some(part.decrees.start).filter(|_| !part.abandon()));
-        (self.written, self.added) = (self.synced, 0);
+        self.written = self.synced;
+        self.added = 0;
         let mut contents = self.shelf.lock();
         contents.close_part();
         emptied.map(|first| contents.remove_part(first));
         contents.rewind(self.synced.decree + 1);
     }
 
-    fn save(&mut self, now: Instant, syncs: bool) -> io::Result<()> {
+    fn save(&mut self, now: Instant, flush: Flush) -> io::Result<()> {
         let has_started = self.order.has_started.load(Ordering::Acquire);
         while self.added < self.unsynced.len() || self.take() {
             self.add_next(now)?;
@@ -181,7 +201,8 @@ impl Keeper {
             }
         }
         let recent = self.order.recent.lock();
-        let (has_unsaved, executed) = (recent.has_unsaved(), recent.executed);
+        let has_unsaved = recent.has_unsaved();
+        let executed = recent.executed;
         drop(recent);
         if !has_unsaved && has_started {
             if self.holes.take().is_some() && self.part.is_none() {
@@ -190,15 +211,15 @@ impl Keeper {
             // A snapshot has taken the place of these decrees.
             self.leave_gap(executed)?;
         }
-        let is_old = |(_, begun): &(_, Instant)| now.duration_since(*begun) >= self.limits.age;
+        let is_old = |part: &ActivePart| now.duration_since(part.begun_at) >= self.limits.age;
         let is_wanted = self.shelf.lock().is_close_requested();
         if self.part.as_ref().is_some_and(|it| is_wanted || is_old(it)) {
             self.close_part()?;
         }
-        if syncs || self.order.is_failing.load(Ordering::Acquire) {
+        if flush == Flush::Sync || self.order.is_failing.load(Ordering::Acquire) {
             self.sync()
         } else {
-            self.write(false)
+            self.write(Flush::NoSync)
         }
     }
 
@@ -212,7 +233,8 @@ impl Keeper {
                 .is_some_and(|it| it.contains(&note.decree))
         };
         loop {
-            let (last, mut recent) = (self.written.decree, self.order.recent.lock());
+            let last = self.written.decree;
+            let mut recent = self.order.recent.lock();
             let may_save = has_started || self.is_state_kept || recent.is_half_full();
             let is_due = |note: &Note| match note.decree <= last {
                 true => may_save || !is_hole(note),
@@ -243,11 +265,14 @@ impl Keeper {
         let files = epochs.get(&note.epoch);
         let place = files.and_then(|it| it.index.find(Decree(note.decree), note.value()));
         let segment = || Some(files?.journal.join(file_name(place?.segment)));
-        let number = (note.epoch, place.map_or(0, |place| place.segment));
-        self.source.take_if(|(open, _)| *open != number);
+        let id = SegmentId {
+            epoch: note.epoch,
+            number: place.map_or(0, |place| place.segment),
+        };
+        self.source.take_if(|open| open.id != id);
         let mut to_link = None;
-        if note.length >= LINKED_BYTES_MIN && number > self.linked {
-            self.linked = number;
+        if note.length >= LINKED_BYTES_MIN && id > self.linked {
+            self.linked = id;
             // The file would keep all that stands before this body, too.
             let unused = place.map_or(0, |place| place.offset as u64);
             to_link = segment().filter(|path| {
@@ -256,15 +281,18 @@ impl Keeper {
         }
         let salt = place.map(|place| place.salt);
         let bytes_max = self.limits.bytes.min(self.order.file_bytes_max());
-        let fits = |(part, _): &(PartWriter, _)| {
-            !part.is_full(bytes_max) && part.segment().is_none_or(|own| Some(own) == salt)
+        let fits = |part: &ActivePart| {
+            !part.writer.is_full(bytes_max)
+                && part.writer.segment().is_none_or(|own| Some(own) == salt)
         };
         if to_link.is_some() || !self.part.as_ref().is_some_and(fits) {
             self.close_part()?;
-            self.begin_part(to_link.as_deref().zip(salt), now)?;
+            let file = to_link.as_deref().zip(salt);
+            self.begin_part(file.map(|(path, salt)| SegmentFile { path, salt }), now)?;
         }
-        let (part, _) = self.part.as_mut().expect("it was just begun");
-        let [encoded, entry] = &mut self.scratch;
+        let part = &mut self.part.as_mut().expect("it was just begun").writer;
+        let encoded = &mut self.note_buffer;
+        let entry = &mut self.entry_buffer;
         let recent = part.segment().is_none().then(|| self.order.batch(&note));
         let body = match (&recent, place) {
             (None, Some(place)) => Some(Place::Entry {
@@ -277,13 +305,12 @@ impl Keeper {
             (_, Some(place)) => {
                 if self.source.is_none() {
                     let path = segment().expect("the index of its epoch has the place");
-                    let file = unless_rotten(file_system::open(&path, Access::Read))?;
-                    self.source = file.map(|file| (number, file));
+                    let file = unless_corrupt(file_system::open(&path, Access::Read))?;
+                    self.source = file.map(|file| OpenSegment { id, file });
                 }
                 entry.resize(place.bytes, 0);
-                let read =
-                    |(_, file): &(_, Box<dyn File>)| file.read_at(entry, place.offset as u64);
-                let read = unless_rotten(self.source.as_ref().map(read).transpose())?;
+                let read = |source: &OpenSegment| source.file.read_at(entry, place.offset as u64);
+                let read = unless_corrupt(self.source.as_ref().map(read).transpose())?;
                 read.flatten()
                     .and_then(|()| body_in(entry, place))
                     .map(|(_, body)| Place::Here(body))
@@ -314,11 +341,15 @@ impl Keeper {
         Ok(())
     }
 
-    fn begin_part(&mut self, segment: Option<(&Path, u64)>, now: Instant) -> io::Result<()> {
+    fn begin_part(&mut self, segment: Option<SegmentFile<'_>>, now: Instant) -> io::Result<()> {
         self.shelf.save()?;
-        let (folder, first) = (&self.shelf.folder, self.written.decree + 1);
-        let part = PartWriter::create(paths(folder, first), first, segment)?;
-        self.part = Some((part, now));
+        let folder = &self.shelf.folder;
+        let first = self.written.decree + 1;
+        let writer = PartWriter::create(paths(folder, first), first, segment)?;
+        self.part = Some(ActivePart {
+            writer,
+            begun_at: now,
+        });
         self.shelf.lock().begin_part(first);
         file_system::sync_folder(folder)
     }
@@ -327,7 +358,7 @@ impl Keeper {
         if self.part.is_some() {
             self.sync()?;
         }
-        if let Some((part, _)) = self.part.take() {
+        if let Some(part) = self.part.take().map(|part| part.writer) {
             let first = part.decrees.start;
             let is_empty = part.decrees.is_empty() && !part.abandon();
             let mut contents = self.shelf.lock();
@@ -339,15 +370,16 @@ impl Keeper {
         Ok(())
     }
 
-    fn write(&mut self, syncs: bool) -> io::Result<()> {
-        if let Some((part, _)) = self.part.as_mut().filter(|it| !it.0.decrees.is_empty()) {
+    fn write(&mut self, flush: Flush) -> io::Result<()> {
+        let writer = self.part.as_mut().map(|part| &mut part.writer);
+        if let Some(part) = writer.filter(|it| !it.decrees.is_empty()) {
             for (decree, bytes) in lock(&self.order.certificates).iter() {
                 if (self.written.certified + 1..=self.written.decree).contains(decree) {
                     part.add_certificate(*decree, bytes);
                     self.written.certified = *decree;
                 }
             }
-            part.write(syncs)?;
+            part.write(flush)?;
             let mut contents = self.shelf.lock();
             contents.on_written(part.decrees.clone());
             contents.set_bytes(part.decrees.start, Some(part.bytes));
@@ -356,11 +388,12 @@ impl Keeper {
     }
 
     fn sync(&mut self) -> io::Result<()> {
-        self.write(true)?;
+        self.write(Flush::Sync)?;
         if self.part.is_none() && self.written.decree > self.synced.decree {
             self.shelf.save()?;
         }
-        (self.synced, self.synced_at) = (self.written, platform::now());
+        self.synced = self.written;
+        self.synced_at = platform::now();
         let last = self
             .unsynced
             .drain(..std::mem::take(&mut self.added))
@@ -370,7 +403,9 @@ impl Keeper {
         }
         if self.holes.as_ref().is_none_or(RangeSet::is_empty) {
             assert!(
-                self.part.as_ref().is_none_or(|(part, _)| part.is_synced())
+                self.part
+                    .as_ref()
+                    .is_none_or(|part| part.writer.is_synced())
                     && self
                         .unsynced
                         .front()
@@ -383,7 +418,7 @@ impl Keeper {
     }
 }
 
-fn unless_rotten<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+fn unless_corrupt<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if is_rot(&error) => Ok(None),
         result => result.map(Some),

@@ -94,12 +94,15 @@ pub(crate) struct OrderThreads {
 impl OrderThreads {
     /// Must run before the executor of `recent` executes anything. `waker` wakes the node's loop.
     pub fn start(
-        (config, options): (&NodeConfig, &NodeOptions),
-        (recent, responder): (&SharedDecrees, Option<Arc<dyn Responder>>),
+        config: &NodeConfig,
+        options: &NodeOptions,
+        recent: &SharedDecrees,
+        responder: Option<Arc<dyn Responder>>,
         is_state_kept: bool,
         waker: WakeUp,
     ) -> Result<OrderThreads, NodeError> {
-        let (folder, clusters) = (config.folder.join(ORDER_FOLDER), &config.clusters);
+        let folder = config.folder.join(ORDER_FOLDER);
+        let clusters = &config.clusters;
         let has_disk = options.durability == Durability::Sync;
         let found = has_disk
             .then(|| Found::open(&folder, clusters))
@@ -134,7 +137,7 @@ impl OrderThreads {
             has_started: false.into(),
             is_failing: false.into(),
             is_overflowing: false.into(),
-            is_segment_wanted: false.into(),
+            is_segment_requested: false.into(),
             peers: Arc::new(Peers::new(
                 waker,
                 disk.as_ref().map(|(.., upkeep)| upkeep.waker()),

@@ -29,7 +29,7 @@ pub(super) struct Found {
     /// What that part lacks before it. A power cut may have spared later writes.
     pub holes: RangeSet<u64>,
     /// The parts after it. A power cut or damage left them no sound decree.
-    unsound: Vec<u64>,
+    corrupt: Vec<u64>,
 }
 
 /// Whether the node with this folder has saved a later decree with a request. Also true if that
@@ -78,7 +78,7 @@ impl Found {
                 warn!("{path}: cannot sync it: {why}; a power cut may leave decrees to repair");
             }
         }
-        for first in &found.unsound {
+        for first in &found.corrupt {
             let path = notes_path(folder, *first);
             Shelf::set_aside(folder, *first).map_err(cannot_use(&path))?;
             let path = path.display();
@@ -103,31 +103,32 @@ impl Found {
             if part.has_unknown_record {
                 return Err(FileError::whole(&notes, NEWER_FILE));
             }
-            let sound = sound_decrees(&mut part).map_err(cannot_use(&bodies))?;
-            if let Some(Range { end, .. }) = sound.last() {
+            let intact = intact_decrees(&mut part).map_err(cannot_use(&bodies))?;
+            if let Some(Range { end, .. }) = intact.last() {
                 found.last = end - 1;
                 found.note = part.decree(end - 1).and_then(|one| Note::parse(one.note));
-                found.holes = sound.gaps(&(first..*end)).collect();
+                found.holes = intact.gaps(&(first..*end)).collect();
                 break;
             }
-            found.unsound.extend(found.parts.pop_last());
+            found.corrupt.extend(found.parts.pop_last());
         }
         Ok(found)
     }
 }
 
 /// The bodies in a segment were durable before their notes were written, so it does not read those.
-fn sound_decrees(part: &mut Part) -> io::Result<RangeSet<u64>> {
-    let (mut sound, has_own_bodies) = (RangeSet::new(), part.has_own_bodies());
+fn intact_decrees(part: &mut Part) -> io::Result<RangeSet<u64>> {
+    let mut intact = RangeSet::new();
+    let has_own_bodies = part.has_own_bodies();
     for decree in part.first..part.end() {
-        let is_sound = match has_own_bodies.then(|| part.whole(decree).map(drop)) {
+        let is_intact = match has_own_bodies.then(|| part.whole(decree).map(drop)) {
             Some(Err(error)) if !is_damage(&error) => return Err(error),
             Some(read) => read.is_ok(),
             None => part.decree(decree).is_some(),
         };
-        sound.extend(is_sound.then_some(decree..decree + 1));
+        intact.extend(is_intact.then_some(decree..decree + 1));
     }
-    Ok(sound)
+    Ok(intact)
 }
 
 fn cannot_use(path: &Path) -> impl FnOnce(io::Error) -> FileError {

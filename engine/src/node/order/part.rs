@@ -127,8 +127,14 @@ struct Bodies {
     /// What it has read since the scrub asked.
     read_bytes: usize,
     file: Option<Box<dyn File>>,
-    /// The bytes that were read last, and their offset.
-    window: (Vec<u8>, usize),
+    window: ReadWindow,
+}
+
+/// The bytes that were read last. They often hold the next small bodies, too.
+#[derive(Debug, Default)]
+struct ReadWindow {
+    bytes: Vec<u8>,
+    offset: usize,
 }
 
 impl Part {
@@ -150,7 +156,7 @@ impl Part {
                 source,
                 read_bytes: 0,
                 file: None,
-                window: Default::default(),
+                window: ReadWindow::default(),
             },
         };
         part.refresh()?;
@@ -195,7 +201,8 @@ impl Part {
     /// The next record of a decree. Notes hold the bytes of clients, who could forge a frame, but they
     /// do not know the salt.
     fn find_after_damage(&mut self, damaged: usize) -> Option<Range<usize>> {
-        let (own_salt, end) = (self.salt()?, self.end());
+        let own_salt = self.salt()?;
+        let end = self.end();
         let (decree, place) = (damaged + 1..self.bytes.len()).find_map(|at| {
             match postcard::from_bytes(self.bytes.get(at + HEADER_BYTES..)?).ok()? {
                 Record::Decree {
@@ -207,8 +214,8 @@ impl Part {
             }
         })?;
         self.damaged_from.get_or_insert(end);
-        let sound = self.length_before(end);
-        self.decrees.extend((end..decree).map(|_| sound..sound));
+        let intact = self.length_before(end);
+        self.decrees.extend((end..decree).map(|_| intact..intact));
         Some(place)
     }
 
@@ -292,7 +299,8 @@ impl Part {
 
     /// Closes the file of the bodies, so that its space can return.
     pub fn release(&mut self) {
-        (self.bodies.file, self.bodies.window) = Default::default();
+        self.bodies.file = None;
+        self.bodies.window = ReadWindow::default();
     }
 
     /// How many bytes of bodies it has read since the last call.
@@ -345,19 +353,20 @@ impl Bodies {
                 self.body(place).ok_or(io::ErrorKind::InvalidData)?
             }
         };
-        Ok(&self.window.0[body])
+        Ok(&self.window.bytes[body])
     }
 
     /// Where the window has the body of this entry.
     fn body(&self, place: EntryLocation) -> Option<Range<usize>> {
-        let (window, offset) = &self.window;
-        let (_, body) = body_in(window.get(place.offset.checked_sub(*offset)?..)?, place)?;
+        let window = &self.window.bytes;
+        let entry_at = place.offset.checked_sub(self.window.offset)?;
+        let (_, body) = body_in(window.get(entry_at..)?, place)?;
         let start = body.as_ptr().addr() - window.as_ptr().addr();
         Some(start..start + body.len())
     }
 
     fn fill(&mut self, offset: usize, bytes_max: usize) -> io::Result<()> {
-        let mut window = std::mem::take(&mut self.window.0);
+        let mut window = std::mem::take(&mut self.window.bytes);
         let source = self.source;
         let file = self.file()?;
         let left = file.size()?.saturating_sub(offset as u64);
@@ -367,7 +376,10 @@ impl Bodies {
         );
         source.read_at(file, &mut window, offset as u64)?;
         self.read_bytes += window.len();
-        self.window = (window, offset);
+        self.window = ReadWindow {
+            bytes: window,
+            offset,
+        };
         Ok(())
     }
 }

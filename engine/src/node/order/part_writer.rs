@@ -20,6 +20,20 @@ const WRITE_BYTES: usize = 1 << 20;
 /// Room for the records between two writes, at 3,000 decrees a second. Bytes.
 const UNWRITTEN_BYTES: usize = 256 << 10;
 
+/// Whether a write waits until its bytes are durable.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Flush {
+    Sync,
+    NoSync,
+}
+
+/// A segment of the journal that a part can link to, so that it need not copy the bodies.
+#[derive(Clone, Copy)]
+pub(super) struct SegmentFile<'a> {
+    pub path: &'a Path,
+    pub salt: u64,
+}
+
 pub(super) struct PartWriter {
     pub decrees: Range<u64>,
     /// The sum of their [`stored_bytes`].
@@ -65,13 +79,13 @@ impl Appending {
         self.written + self.unwritten.len()
     }
 
-    fn write(&mut self, syncs: bool) -> io::Result<()> {
+    fn write(&mut self, flush: Flush) -> io::Result<()> {
         if !self.unwritten.is_empty() {
             self.file.write_at(&self.unwritten, self.written as u64)?;
             self.written = self.len();
             self.unwritten.clear();
         }
-        if syncs && self.synced < self.written {
+        if flush == Flush::Sync && self.synced < self.written {
             self.file.sync()?;
             self.synced = self.written;
         }
@@ -97,18 +111,19 @@ impl PartWriter {
     pub fn create(
         paths: [PathBuf; 2],
         first: u64,
-        segment: Option<(&Path, u64)>,
+        segment: Option<SegmentFile<'_>>,
     ) -> io::Result<PartWriter> {
         let [notes, bodies] = &paths;
         file_system::create_folder_all(file_system::parent_of(notes))?;
         for path in &paths {
             file_system::remove_if_present(path)?;
         }
-        let linked = segment.filter(|(segment, _)| file_system::link(segment, bodies).is_ok());
-        let (salt, bodies) = if let Some((_, salt)) = linked {
-            (salt, None)
+        let linked = segment.filter(|segment| file_system::link(segment.path, bodies).is_ok());
+        let (salt, bodies) = if let Some(segment) = linked {
+            (segment.salt, None)
         } else {
-            let (mut salt, mut own) = ([0; 8], Appending::create(bodies)?);
+            let mut salt = [0; 8];
+            let mut own = Appending::create(bodies)?;
             platform::fill_random(&mut salt).map_err(|why| io::Error::other(why.to_string()))?;
             own.unwritten.extend(BODIES_MAGIC);
             own.unwritten.resize(SALT_AT, 0);
@@ -143,10 +158,12 @@ impl PartWriter {
 
     /// Adds the next decree. A body that is [`Place::Here`] goes into the file of the bodies.
     pub fn add(&mut self, stored: Stored<'_>) -> io::Result<()> {
-        let (decree, mut body) = (self.decrees.end, stored.body);
+        let decree = self.decrees.end;
+        let mut body = stored.body;
         if let (Place::Here(bytes), Some(own)) = (body, &mut self.bodies) {
             let value = Note::parse(stored.note).ok_or(io::ErrorKind::InvalidData)?;
-            let (salt, offset) = (self.salt, own.len());
+            let salt = self.salt;
+            let offset = own.len();
             let head = (Decree(decree), value.value());
             write_body(&mut own.unwritten, (salt, offset), head, bytes);
             body = Place::Entry {
@@ -156,7 +173,8 @@ impl PartWriter {
             };
             if own.unwritten.len() >= WRITE_BYTES {
                 // A long sync would hold up the journal.
-                own.write(self.syncs_each_write || own.len() - own.synced >= 8 * WRITE_BYTES)?;
+                let syncs = self.syncs_each_write || own.len() - own.synced >= 8 * WRITE_BYTES;
+                own.write(if syncs { Flush::Sync } else { Flush::NoSync })?;
             }
         }
         let Stored { note, length, .. } = stored;
@@ -177,9 +195,9 @@ impl PartWriter {
     }
 
     /// After an error, only [`abandon`](Self::abandon) may follow.
-    pub fn write(&mut self, syncs: bool) -> io::Result<()> {
+    pub fn write(&mut self, flush: Flush) -> io::Result<()> {
         let mut files = self.bodies.iter_mut().chain([&mut self.notes]);
-        files.try_for_each(|file| file.write(syncs))
+        files.try_for_each(|file| file.write(flush))
     }
 
     /// Takes back what is not synced, as far as the disk permits. Returns whether anything is left.

@@ -59,7 +59,7 @@ pub(super) struct Peers {
     state: Mutex<State>,
     has_outgoing: AtomicBool,
     /// Whether a node wants a window of decrees.
-    pub is_window_wanted: AtomicBool,
+    pub is_noop_fill_requested: AtomicBool,
     loop_waker: WakeUp,
     upkeep_waker: Option<WakeUp>,
 }
@@ -68,16 +68,27 @@ pub(super) struct Peers {
 pub(super) struct State {
     outgoing: Vec<PeerMessage>,
     /// The own questions by id.
-    awaited: BTreeMap<u64, (NodeId, Replier)>,
+    awaited: BTreeMap<u64, OpenQuestion>,
     /// Their answers, until the upkeep takes them.
     answered: Vec<(Replier, Answer)>,
     asked: u64,
     served: BTreeMap<NodeId, usize>,
-    /// With the rounds of the census since each came.
-    pub heard: BTreeMap<NodeId, (u32, Bulletin)>,
+    pub heard: BTreeMap<NodeId, HeardBulletin>,
     /// The nodes that do not take part, as this node and as each peer sees it.
     pub missing: NodeSet,
     pub missed_by: BTreeMap<NodeId, NodeSet>,
+}
+
+struct OpenQuestion {
+    /// Only this node may answer.
+    node: NodeId,
+    replier: Replier,
+}
+
+pub(super) struct HeardBulletin {
+    /// The number of census rounds since the bulletin arrived.
+    pub age_rounds: u32,
+    pub bulletin: Bulletin,
 }
 
 impl Peers {
@@ -85,7 +96,7 @@ impl Peers {
         Peers {
             state: Mutex::default(),
             has_outgoing: AtomicBool::new(false),
-            is_window_wanted: AtomicBool::new(false),
+            is_noop_fill_requested: AtomicBool::new(false),
             loop_waker,
             upkeep_waker,
         }
@@ -103,8 +114,9 @@ impl Peers {
         self.loop_waker.wake();
     }
 
-    fn send(&self, to: NodeId, kind: u8, (head, rest): (Vec<u8>, Vec<u8>)) {
-        let (head, rest) = ([&[TAG, kind], &head[..]].concat(), Body::from_vec(rest));
+    fn send(&self, to: NodeId, kind: u8, head: &[u8], rest: Vec<u8>) {
+        let head = [&[TAG, kind], head].concat();
+        let rest = Body::from_vec(rest);
         let mut state = self.lock();
         if kind != ANSWER && state.outgoing.len() >= OUTGOING_MAX {
             return;
@@ -119,10 +131,10 @@ impl Peers {
         let mut state = self.lock();
         state.asked += 1;
         let id = state.asked;
-        state.awaited.retain(|_, (_, replier)| replier.is_wanted());
-        state.awaited.insert(id, (node, replier));
+        state.awaited.retain(|_, open| open.replier.is_wanted());
+        state.awaited.insert(id, OpenQuestion { node, replier });
         drop(state);
-        self.send(node, QUESTION, (asked.to_bytes(id), Vec::new()));
+        self.send(node, QUESTION, &asked.to_bytes(id), Vec::new());
     }
 
     /// Passes the answers that have come to those who asked. Returns whether there were any.
@@ -135,9 +147,9 @@ impl Peers {
         has_any
     }
 
-    pub fn tell(&self, node: NodeId, bulletin: &Bulletin) {
+    pub fn send_bulletin(&self, node: NodeId, bulletin: &Bulletin) {
         let bytes = encode(bulletin, self.lock().missing);
-        self.send(node, BULLETIN, (bytes, Vec::new()));
+        self.send(node, BULLETIN, &bytes, Vec::new());
     }
 
     /// None if the message is malformed. Questions go to `jobs`.
@@ -161,18 +173,22 @@ impl Peers {
                 let mut state = self.lock();
                 let asked = state
                     .awaited
-                    .extract_if(id..=id, |_, it| it.0 == from)
+                    .extract_if(id..=id, |_, open| open.node == from)
                     .next();
                 state
                     .answered
-                    .extend(asked.map(|(_, (_, replier))| (replier, answer)));
+                    .extend(asked.map(|(_, open)| (open.replier, answer)));
                 drop(state);
                 self.wake_upkeep();
             }
             (&BULLETIN, bulletin) => {
                 let (bulletin, missing) = decode(bulletin)?;
                 let mut state = self.lock();
-                state.heard.insert(from, (0, bulletin));
+                let heard = HeardBulletin {
+                    age_rounds: 0,
+                    bulletin,
+                };
+                state.heard.insert(from, heard);
                 state.missed_by.insert(from, missing);
             }
             _ => return None,
@@ -185,7 +201,8 @@ impl Peers {
         let peers = Arc::downgrade(self);
         let reply = move |answer: Answer| {
             if let Some(peers) = peers.upgrade() {
-                peers.send(node, ANSWER, answer.into_parts(id));
+                let (head, rest) = answer.into_parts(id);
+                peers.send(node, ANSWER, &head, rest);
             }
         };
         let job = Job {

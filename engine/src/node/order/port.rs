@@ -7,8 +7,8 @@ use std::sync::Arc;
 use twostep_net::{Body, LinkId, WakeUp, queue};
 
 use super::client_links::{ClientLinks, QUEUED_BYTES_MAX};
-use super::exchanges::Exchanges;
-use super::held::HeldQuestions;
+use super::exchanges::{ExchangeId, Exchanges};
+use super::held::{HeldQuestions, QuestionKey};
 use super::history_share::{LinkCharges, history_bytes};
 use super::job::Job;
 use super::shared::KeptOrder;
@@ -69,9 +69,12 @@ impl<L: Copy + Ord + Send + 'static> OrderPort<L> {
         from: Party,
         message: &[u8],
     ) -> bool {
-        let (true, Party::Client(client)) = (is_about_order(message), from) else {
+        let Party::Client(client) = from else {
             return false;
         };
+        if !is_about_order(message) {
+            return false;
+        }
         let Some((id, request)) = OrderRequest::parse(message) else {
             return false;
         };
@@ -82,7 +85,7 @@ impl<L: Copy + Ord + Send + 'static> OrderPort<L> {
             exchange: None,
             history_bytes: 0,
         };
-        let at_once = match request {
+        let immediate = match request {
             OrderRequest::Question(question) => self.ask(net, asker, Asked::Question(question)),
             OrderRequest::Inquiry(inquiry) => self.ask(net, asker, Asked::Inquiry(inquiry)),
             OrderRequest::Direct(piece) => {
@@ -91,11 +94,11 @@ impl<L: Copy + Ord + Send + 'static> OrderPort<L> {
             }
             OrderRequest::Held(question) => {
                 self.held
-                    .on_question(net, (client, link, id), question, self.now());
+                    .on_question(net, QuestionKey { client, link, id }, question, self.now());
                 return true;
             }
         };
-        match at_once {
+        match immediate {
             Some(content) => send(net, asker, answer(content)),
             None => *self.open.entry(client).or_default() += 1,
         }
@@ -154,13 +157,16 @@ impl<L: Copy + Ord + Send + 'static> OrderPort<L> {
         if !self.order.recent.lock().has_state() {
             return Some(Content::Busy);
         }
-        let name = (asker.link, piece.exchange);
+        let id = ExchangeId {
+            link: asker.link,
+            number: piece.exchange,
+        };
         let question = match piece.step {
             Step::Whole | Step::First => Some(piece.bytes.to_vec()),
-            Step::Middle | Step::Last => self.exchanges.extended(&name, piece.bytes),
+            Step::Middle | Step::Last => self.exchanges.extended(&id, piece.bytes),
             Step::More => {
-                let rest = self.exchanges.take(&name);
-                let piece = rest.map(|(answer, sent)| self.exchanges.piece(name, answer, sent));
+                let rest = self.exchanges.take(&id);
+                let piece = rest.map(|(answer, sent)| self.exchanges.piece(id, answer, sent));
                 return Some(piece.map_or(Content::Busy, Content::Bytes));
             }
         };
@@ -168,7 +174,7 @@ impl<L: Copy + Ord + Send + 'static> OrderPort<L> {
             return Some(Content::Busy);
         };
         if matches!(piece.step, Step::First | Step::Middle) {
-            self.exchanges.keep(name, question, 0);
+            self.exchanges.keep(id, question, 0);
             return Some(Content::Bytes(Vec::new()));
         }
         let clients = Arc::clone(&self.order.recent.lock().clients);
@@ -189,10 +195,14 @@ impl<L: Copy + Ord + Send + 'static> OrderPort<L> {
         while let Some((asker, mut answer)) = self.answers.receive() {
             let open = self.open.remove(&asker.client).filter(|open| *open > 1);
             self.open.extend(open.map(|open| (asker.client, open - 1)));
-            if let (Some(exchange), Content::Bytes(bytes)) = (asker.exchange, &mut answer.content) {
-                *bytes = self
-                    .exchanges
-                    .piece((asker.link, exchange), std::mem::take(bytes), 0);
+            if let Some(number) = asker.exchange
+                && let Content::Bytes(bytes) = &mut answer.content
+            {
+                let id = ExchangeId {
+                    link: asker.link,
+                    number,
+                };
+                *bytes = self.exchanges.piece(id, std::mem::take(bytes), 0);
             }
             self.history.on_answer(asker.link, asker.history_bytes);
             send(net, asker, answer);
@@ -208,9 +218,9 @@ fn answer(content: Content) -> Answer {
     }
 }
 
-fn send<L: Copy>(net: &mut impl ClientLinks<L>, asker: Asker<L>, told: Answer) {
+fn send<L: Copy>(net: &mut impl ClientLinks<L>, asker: Asker<L>, first: Answer) {
     // If the link has no room for the answer, the client need not wait for it.
-    for one in [told, answer(Content::Busy)] {
+    for one in [first, answer(Content::Busy)] {
         let (head, bytes) = one.into_parts(asker.id);
         if net.send_answer(asker.link, &head, &Body::from_vec(bytes)) {
             return;

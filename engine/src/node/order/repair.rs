@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use tracing::{info, warn};
 
+use super::census::Recipients;
 use super::history::History;
 use super::part::{Place, Stored};
 use super::part_writer::{NOTES_BYTES_MAX, PartWriter};
@@ -39,8 +40,9 @@ use crate::order::summaries::Summaries;
 use crate::order::survey::{Survey, bytes_of};
 use crate::types::{Digest, NodeId, NodeSet};
 
-/// It looks for gaps this often. After rounds that bring nothing, the pause doubles up to the second time.
-const PAUSES: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(8));
+/// The pause between two searches for gaps. It doubles after each round that fails to fetch any.
+const PAUSE_MIN: Duration = Duration::from_millis(250);
+const PAUSE_MAX: Duration = Duration::from_secs(8);
 /// What a record has beside its note. Bytes.
 const RECORD_BYTES: u64 = 128;
 /// Once nobody has sent this many decrees of a span, it asks only for those that others claim to have.
@@ -73,10 +75,12 @@ pub(super) async fn run(upkeep: &Upkeep, retention: &Mutex<Retention>) {
         timeout: Timeout::default(),
         pace: RepairPace::default(),
     };
-    let (mut pause, mut is_failing) = (PAUSES.0, false);
+    let mut pause = PAUSE_MIN;
+    let mut is_failing = false;
     let repaired = || upkeep.order.health.figures().repaired;
     loop {
-        let (wanted, before) = (repair.wanted(), repaired());
+        let wanted = repair.wanted();
+        let before = repaired();
         for range in &wanted {
             let filled = repair.fill(range.clone()).await;
             if let Err(error) = &filled
@@ -92,11 +96,11 @@ pub(super) async fn run(upkeep: &Upkeep, retention: &Mutex<Retention>) {
         let fetched = repaired() - before;
         if fetched > 0 {
             info!("repaired the order: fetched {fetched} decrees from other learners");
-            upkeep.tell_peers(false);
+            upkeep.send_bulletin(Recipients::Upgraded);
         }
         pause = match fetched == 0 && !wanted.is_empty() {
-            true => PAUSES.1.min(2 * pause),
-            false => PAUSES.0,
+            true => PAUSE_MAX.min(2 * pause),
+            false => PAUSE_MIN,
         };
         repair.fetcher = new_fetcher(upkeep);
         repair.history.release();
@@ -111,12 +115,14 @@ fn new_fetcher(upkeep: &Upkeep) -> Fetcher<ExecutedDecree> {
 impl Repair<'_> {
     /// The gaps, the newest first. Then what others have below the floor.
     fn wanted(&mut self) -> Vec<Range<u64>> {
-        let (order, peers) = (&self.upkeep.order, self.upkeep.peer_holdings());
+        let order = &self.upkeep.order;
+        let peers = self.upkeep.peer_holdings();
         self.peers = peers.iter().map(|(node, _)| *node).collect();
         if !order.configuration().learners().contains(order.me) {
             return Vec::new();
         }
-        let (saved, contents) = (order.saved().0, self.upkeep.shelf.lock());
+        let saved = order.saved().0;
+        let contents = self.upkeep.shelf.lock();
         let gaps = contents.gaps().iter().filter(|gap| gap.end <= saved + 1);
         let mut wanted = Vec::from_iter(gaps.rev().cloned());
         let oldest = peers.iter().map(|(_, it)| it.floor.max(1)).min();
@@ -145,13 +151,14 @@ impl Repair<'_> {
     }
 
     async fn fill(&mut self, range: Range<u64>) -> io::Result<()> {
-        let is_extra = range.end <= self.upkeep.shelf.lock().floor();
-        let (mut below, mut unproven) = (range.end, Vec::new());
+        let is_below_floor = range.end <= self.upkeep.shelf.lock().floor();
+        let mut below = range.end;
+        let mut unproven = Vec::new();
         loop {
             let has_room = lock(self.retention).apply(self.upkeep);
             let oldest = match has_room {
                 _ if self.upkeep.order.health.figures().is_low_on_space() => return Ok(()),
-                Some(true) if is_extra => range.start,
+                Some(true) if is_below_floor => range.start,
                 Some(_) => range.start.max(self.upkeep.shelf.lock().floor()),
                 None => return Ok(()),
             };
@@ -160,8 +167,9 @@ impl Repair<'_> {
             }
             let span = self.agree(oldest..below).await;
             if !span.decrees.is_empty() {
-                self.fetch(&span, is_extra).await?;
-                (below, unproven) = (span.first, Vec::new());
+                self.fetch(&span, is_below_floor).await?;
+                below = span.first;
+                unproven = Vec::new();
             } else {
                 below = self.skip(oldest..below, &mut unproven);
             }
@@ -199,7 +207,9 @@ impl Repair<'_> {
         let bytes_max = lock(self.retention).part_limits().bytes;
         let mut first = range.end;
         let mut summaries = Summaries::new(range.clone(), self.results(range.end - 1));
-        let (mut decrees, mut bytes, mut notes) = (Vec::new(), 0, 0);
+        let mut decrees = Vec::new();
+        let mut bytes = 0;
+        let mut notes = 0;
         'span: while first > range.start {
             self.add_new_peers();
             let found = summaries
@@ -223,14 +233,15 @@ impl Repair<'_> {
     }
 
     /// Writes one part, or one for each run of decrees that somebody sends.
-    async fn fetch(&mut self, span: &Span, is_extra: bool) -> io::Result<()> {
+    async fn fetch(&mut self, span: &Span, is_below_floor: bool) -> io::Result<()> {
         let folder = &self.upkeep.shelf.folder;
         let agreed = Agreed::new(
             span.first,
             span.decrees.iter().map(|one| one.note).collect(),
         );
         let mut part = PartWriter::incoming(folder, span.first)?;
-        let (mut missed, mut withholding) = (0, NodeSet::EMPTY);
+        let mut missed = 0;
+        let mut withholding = NodeSet::EMPTY;
         self.fetcher.go_to(span.first);
         while self.fetcher.next() < agreed.end() {
             self.add_new_peers();
@@ -243,14 +254,15 @@ impl Repair<'_> {
             })
             .await;
             if decrees.is_empty() {
-                self.keep(part, is_extra).await?;
+                self.keep(part, is_below_floor).await?;
                 let peers = self.upkeep.peer_holdings();
-                (missed, withholding) = (missed + 1, withholding.union(holders_of(&peers, next)));
-                let has_hope = |decree: &u64| {
+                missed += 1;
+                withholding = withholding.union(holders_of(&peers, next));
+                let is_worth_asking = |decree: &u64| {
                     missed < MISSED_MAX
                         || !holders_of(&peers, *decree).minus(withholding).is_empty()
                 };
-                let later = (next + 1..agreed.end()).find(has_hope);
+                let later = (next + 1..agreed.end()).find(is_worth_asking);
                 self.fetcher.go_to(later.unwrap_or(agreed.end()));
                 part = PartWriter::incoming(folder, self.fetcher.next())?;
                 continue;
@@ -261,23 +273,25 @@ impl Repair<'_> {
             self.pace.rest(self.upkeep).await;
             self.fetcher.bounds.piece_bytes = self.pace.piece_bytes(self.fetcher.round_trip());
         }
-        self.keep(part, is_extra).await
+        self.keep(part, is_below_floor).await
     }
 
-    async fn keep(&mut self, mut part: PartWriter, is_extra: bool) -> io::Result<()> {
-        let (decrees, bytes, shelf) = (part.decrees.clone(), part.bytes, &self.upkeep.shelf);
+    async fn keep(&mut self, mut part: PartWriter, is_below_floor: bool) -> io::Result<()> {
+        let decrees = part.decrees.clone();
+        let bytes = part.bytes;
+        let shelf = &self.upkeep.shelf;
         if !decrees.is_empty() {
             for (decree, bytes) in self.certificates(decrees.clone()).await {
                 part.add_certificate(decree, &bytes);
             }
         }
-        if !decrees.is_empty() && !shelf.lock().makes_room_for(&decrees) {
+        if !decrees.is_empty() && !shelf.lock().can_add_part(&decrees) {
             self.upkeep.order.peers.wake_upkeep();
             return Ok(());
         }
         self.pace.work(|| shelf.take(part))?;
         let mut contents = shelf.lock();
-        if is_extra && !decrees.is_empty() {
+        if is_below_floor && !decrees.is_empty() {
             contents.lower_floor(decrees.start);
             contents.fill_gap(decrees.clone());
         }
@@ -291,11 +305,14 @@ impl Repair<'_> {
 
     /// The valid certificates of these decrees that any learner sends. Proofs need them.
     async fn certificates(&mut self, decrees: Range<u64>) -> BTreeMap<u64, Vec<u8>> {
-        let (from, below) = (decrees.start, decrees.end);
-        let (links, epoch) = (&mut &*self.upkeep, self.upkeep.order.configuration());
+        let from = decrees.start;
+        let below = decrees.end;
+        let links = &mut &*self.upkeep;
+        let epoch = self.upkeep.order.configuration();
         let asked = Asked::Inquiry(Inquiry::Certificates { from, below });
         let mut survey = Survey::new(links, self.peers, asked);
-        let (every, quorum) = (epoch.limits().checkpoint_every, epoch.quorums().reply);
+        let every = epoch.limits().checkpoint_every;
+        let quorum = epoch.quorums().reply;
         let due = (from.div_ceil(every)..below.div_ceil(every)).map(|number| number * every);
         let epochs = lock(&self.upkeep.order.configurations).clone();
         let mut valid = BTreeMap::new();

@@ -18,16 +18,22 @@ const REST_MAX: Duration = Duration::from_millis(250);
 /// Its pieces are small, because the loops of both nodes carry each one between their other messages.
 const BUSY_PIECE_BYTES: usize = 256 << 10;
 /// Few pieces are in flight, so longer round trips need full ones.
-const NEAR: Duration = Duration::from_millis(20);
+const SHORT_ROUND_TRIP: Duration = Duration::from_millis(20);
 
 #[derive(Default)]
 pub(super) struct RepairPace {
-    /// When the period began, and the newest decree then.
-    period: Option<(Instant, u64)>,
+    period: Option<PeriodStart>,
     busy_until: Option<Instant>,
     pub is_busy: bool,
     /// Since the last rest.
     worked: Duration,
+}
+
+#[derive(Clone, Copy)]
+struct PeriodStart {
+    at: Instant,
+    /// The newest executed decree at that time.
+    executed: u64,
 }
 
 impl RepairPace {
@@ -51,19 +57,19 @@ impl RepairPace {
         match self.period {
             // Until the first period shows otherwise.
             None => self.busy_until = Some(now + PERIOD),
-            Some((_, before)) if executed >= before + BUSY_DECREES => {
+            Some(start) if executed >= start.executed + BUSY_DECREES => {
                 self.busy_until = Some(now + BUSY_FOR);
             }
             Some(_) => {}
         }
-        if self.period.is_none_or(|(began, _)| now - began >= PERIOD) {
-            self.period = Some((now, executed));
+        if self.period.is_none_or(|start| now - start.at >= PERIOD) {
+            self.period = Some(PeriodStart { at: now, executed });
         }
         self.is_busy = Some(now) < self.busy_until;
     }
 
     pub fn piece_bytes(&self, round_trip: Option<Duration>) -> usize {
-        match self.is_busy && round_trip < Some(NEAR) {
+        match self.is_busy && round_trip < Some(SHORT_ROUND_TRIP) {
             true => BUSY_PIECE_BYTES,
             false => PIECE_BYTES_MAX,
         }
@@ -76,7 +82,8 @@ mod tests {
 
     #[test]
     fn a_burst_of_calls_slows_a_repair_at_once_and_for_a_second() {
-        let (mut pace, start) = (RepairPace::default(), platform::now());
+        let mut pace = RepairPace::default();
+        let start = platform::now();
         for (ms, executed, is_busy) in [
             (0, 100, true),
             (200, 109, false),

@@ -9,7 +9,7 @@ use rangemap::RangeSet;
 
 use super::opening::Found;
 use super::part::{Place, Stored};
-use super::part_writer::{PartWriter, paths};
+use super::part_writer::{Flush, PartWriter, paths};
 use super::retention::PART_BYTES_MAX;
 use super::shelf::Shelf;
 use super::shelf_reader::ShelfReader;
@@ -99,7 +99,7 @@ impl OrderExtension {
             part.bytes >= PART_BYTES_MAX || part.decrees.end - part.decrees.start >= DECREES_MAX
         };
         if let Some(mut full) = self.part.take_if(is_full) {
-            full.write(true)?;
+            full.write(Flush::Sync)?;
         }
         let part = match &mut self.part {
             Some(part) => part,
@@ -119,7 +119,8 @@ impl OrderExtension {
     }
 
     pub fn finish(self) -> io::Result<()> {
-        self.part.map_or(Ok(()), |mut part| part.write(true))?;
+        self.part
+            .map_or(Ok(()), |mut part| part.write(Flush::Sync))?;
         file_system::sync_folder(&self.folder)
     }
 }

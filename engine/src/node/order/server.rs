@@ -87,7 +87,8 @@ impl Server {
     }
 
     fn summaries(&mut self, below: u64) -> Content {
-        let (mut bytes, mut hashed) = (Vec::new(), 0);
+        let mut bytes = Vec::new();
+        let mut hashed = 0;
         for decree in (below.saturating_sub(DECREES_MAX).max(1)..below).rev() {
             let summary = self.history.summary(decree);
             let Some(summary) = summary.filter(|_| hashed <= PIECE_BYTES_MAX as u64) else {
@@ -126,7 +127,8 @@ impl Saved for History {
     }
 
     fn other(&mut self, question: Question) -> Option<Vec<u8>> {
-        let (decree, range) = (question.decree, (question.offset, question.bytes_max));
+        let decree = question.decree;
+        let range = (question.offset, question.bytes_max);
         let kind = match question.topic {
             Topic::Manifest => FileKind::Manifest,
             Topic::Chunks => FileKind::Chunks,

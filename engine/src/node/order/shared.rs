@@ -61,7 +61,7 @@ pub(crate) struct KeptOrder {
     /// Whether it has so many notes meanwhile that the node must learn no more.
     pub is_overflowing: AtomicBool,
     /// Whether the scrub has asked the journal for another segment.
-    pub(super) is_segment_wanted: AtomicBool,
+    pub(super) is_segment_requested: AtomicBool,
     pub(super) peers: Arc<Peers>,
     pub(super) health: Health,
     pub(super) snapshots: Mutex<SnapshotReport>,
@@ -75,6 +75,13 @@ pub(super) struct EpochFiles {
     pub journal: PathBuf,
     pub snapshots: PathBuf,
     pub index: Arc<Index>,
+}
+
+/// Identifies a segment of the journal. Each epoch has its own journal, so the epoch sorts first.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct SegmentId {
+    pub epoch: u32,
+    pub number: u64,
 }
 
 impl fmt::Debug for KeptOrder {
@@ -138,7 +145,8 @@ impl KeptOrder {
     pub fn attach(
         &self,
         configuration: &Arc<Configuration>,
-        [journal, snapshots]: [PathBuf; 2],
+        journal: PathBuf,
+        snapshots: PathBuf,
         index: Arc<Index>,
     ) {
         let epoch = configuration.epoch().0;
@@ -156,7 +164,7 @@ impl KeptOrder {
     }
 
     /// The scrub compares the files of these epochs from now on.
-    pub fn guard_births(&self, epochs: &Epochs) {
+    pub fn track_births(&self, epochs: &Epochs) {
         *lock(&self.births) = epochs.files();
     }
 
@@ -195,7 +203,8 @@ impl KeptOrder {
     }
 
     pub fn on_certificate(&self, certificate: &Certificate) {
-        let (mut all, decree) = (lock(&self.certificates), certificate.decree.0);
+        let mut all = lock(&self.certificates);
+        let decree = certificate.decree.0;
         if all.back().is_none_or(|(newest, _)| *newest < decree)
             && !certificate.signatures.is_empty()
         {
@@ -210,8 +219,8 @@ impl KeptOrder {
         self.low.store(low.0, Ordering::Relaxed);
     }
 
-    pub fn take_wish_for_segment(&self) -> bool {
-        take(&self.is_segment_wanted)
+    pub fn take_segment_request(&self) -> bool {
+        take(&self.is_segment_requested)
     }
 
     /// Takes a message about the order from another node. None if it is malformed.
@@ -225,8 +234,8 @@ impl KeptOrder {
     }
 
     /// Whether a node has wanted a window of decrees since the last call.
-    pub fn take_wish_for_window(&self) -> bool {
-        take(&self.peers.is_window_wanted)
+    pub fn take_noop_fill_request(&self) -> bool {
+        take(&self.peers.is_noop_fill_requested)
     }
 
     /// The order needs nothing more of the decrees up to this one.
@@ -248,7 +257,9 @@ impl KeptOrder {
 
     pub fn holdings(&self) -> Holdings {
         let recent = self.recent.lock();
-        let (resumed, end, oldest) = (recent.resumed, recent.executed + 1, recent.oldest());
+        let resumed = recent.resumed;
+        let end = recent.executed + 1;
+        let oldest = recent.oldest();
         drop(recent);
         let Some(shelf) = &self.shelf else {
             return Holdings::new(oldest.unwrap_or(end)..end, &Default::default());

@@ -14,7 +14,7 @@ use std::sync::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 
 use super::contents::Contents;
-use super::part_writer::{PartWriter, paths};
+use super::part_writer::{Flush, PartWriter, paths};
 use crate::disk::folder::DiskFolder;
 use crate::disk::frame::FrameCodec;
 use crate::disk::gradual_removal::remove_later;
@@ -56,6 +56,20 @@ pub(super) struct Expiry {
     pub owed_from: u64,
     /// True if retention has space for decrees below the floor that learners had to save.
     pub has_room: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Sweep {
+    /// No job writes an incoming part yet, so any such file is left over from an earlier run.
+    AtStart,
+    WhileRunning,
+}
+
+/// When the shelf writes the file `holdings`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Rewrite {
+    IfChanged,
+    Always,
 }
 
 /// The content of the file `holdings`. The error is damage if there is none, or no sound one.
@@ -139,15 +153,18 @@ impl Shelf {
 
     /// Makes the floor and the gaps durable, if they have changed.
     pub fn save(&self) -> io::Result<()> {
-        self.write(false)
+        self.write(Rewrite::IfChanged)
     }
 
     /// The same, also if the file is missing or damaged.
-    pub fn mend(&self) -> io::Result<()> {
-        self.write(read_saved(&self.folder).is_err())
+    pub fn save_or_repair(&self) -> io::Result<()> {
+        self.write(match read_saved(&self.folder) {
+            Ok(_) => Rewrite::IfChanged,
+            Err(_) => Rewrite::Always,
+        })
     }
 
-    fn write(&self, is_forced: bool) -> io::Result<()> {
+    fn write(&self, rewrite: Rewrite) -> io::Result<()> {
         let mut saved = lock(&self.saved);
         let contents = self.lock();
         let now = HoldingsFile {
@@ -157,7 +174,7 @@ impl Shelf {
             scrubbed: self.scrubbed.load(Ordering::Relaxed),
         };
         drop(contents);
-        if is_forced || now != *saved {
+        if rewrite == Rewrite::Always || now != *saved {
             let bytes = postcard::to_stdvec(&now).map_err(io::Error::other)?;
             let frame = [&*FRAME.header(0, &bytes)?, &bytes].concat();
             file_system::replace(&*DiskFolder::create(&self.folder)?, HOLDINGS_FILE, &frame)?;
@@ -169,11 +186,12 @@ impl Shelf {
     /// Makes an [incoming](PartWriter::incoming) part durable, and a part of the order. The decrees from
     /// its end up to the next part must be a gap, or get parts of their own first.
     pub fn take(&self, mut part: PartWriter) -> io::Result<()> {
-        let (decrees, bytes) = (part.decrees.clone(), part.bytes);
+        let decrees = part.decrees.clone();
+        let bytes = part.bytes;
         if decrees.is_empty() {
             return Ok(());
         }
-        part.write(true)?;
+        part.write(Flush::Sync)?;
         let covered = Vec::from_iter(self.lock().parts().range(decrees.clone()).map(|it| *it.0));
         covered.into_iter().for_each(|first| self.remove(first));
         // The notes come last, because they make the part.
@@ -215,7 +233,7 @@ impl Shelf {
     }
 
     /// Removes what was set aside below the floor, and `at_start` all that an earlier run did not finish.
-    pub fn sweep(&self, at_start: bool) {
+    pub fn sweep(&self, when: Sweep) {
         for name in file_system::list(&self.folder).unwrap_or_default() {
             let Some((Ok(first), ending)) = name.split_once('.').map(|it| (it.0.parse(), it.1))
             else {
@@ -224,7 +242,7 @@ impl Shelf {
             let contents = self.lock();
             let is_useless = match ending {
                 "notes.damaged" | "bodies.damaged" => first < contents.floor(),
-                "notes.new" | "bodies.new" => at_start,
+                "notes.new" | "bodies.new" => when == Sweep::AtStart,
                 "bodies" => first < contents.end() && !contents.parts().contains_key(&first),
                 _ => false,
             };

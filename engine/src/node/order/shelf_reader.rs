@@ -36,7 +36,8 @@ impl ShelfReader {
 
     /// The part that begins at `first`, with the notes up to `needed` if it has them.
     fn part(&mut self, first: u64, needed: u64) -> io::Result<&mut Part> {
-        let (generation, parts) = (self.shelf.lock().generation(), &mut self.parts);
+        let generation = self.shelf.lock().generation();
+        let parts = &mut self.parts;
         if std::mem::replace(&mut self.generation, generation) != generation {
             parts.clear();
         }
@@ -68,10 +69,8 @@ impl ShelfReader {
         look: impl FnOnce(&'a mut Part) -> io::Result<T>,
     ) -> io::Result<T> {
         let first = self.shelf.lock().part_of(decree);
-        let (first, shelf) = (
-            first.ok_or(io::ErrorKind::NotFound)?,
-            Arc::clone(&self.shelf),
-        );
+        let first = first.ok_or(io::ErrorKind::NotFound)?;
+        let shelf = Arc::clone(&self.shelf);
         let found = self.part(first, decree).and_then(look);
         if found.is_err() {
             shelf.lock().suspect(first);
@@ -99,7 +98,9 @@ impl ShelfReader {
             .range(first.map_or(0, |(first, _)| *first)..);
         let searched: Vec<u64> = later.map(|(first, _)| *first).take(SEARCHED_MAX).collect();
         drop(contents);
-        let (mut found, mut bytes, mut beyond) = (Vec::<(u64, Vec<u8>)>::new(), 0, 0);
+        let mut found = Vec::<(u64, Vec<u8>)>::new();
+        let mut bytes = 0;
+        let mut beyond = 0;
         for first in searched {
             beyond += usize::from(first >= decrees.end);
             if beyond > LATER_PARTS_SEARCHED || bytes >= bytes_max {

@@ -66,7 +66,7 @@ impl KeptOrder {
     pub fn replace_gate_report(&self, report: GateReport) -> GateReport {
         let mut known = lock(&self.space().gate);
         if *known != report {
-            self.space().has_news.store(true, Ordering::Release);
+            self.space().has_gate_changed.store(true, Ordering::Release);
             self.peers.wake_upkeep();
         }
         std::mem::replace(&mut known, report)
@@ -95,7 +95,8 @@ pub(super) async fn watch(upkeep: &Upkeep, segment_bytes_max: u64) {
         is_tight: false,
         is_reserve_failing: false,
     };
-    let (order, signals) = (&upkeep.order, upkeep.order.space());
+    let order = &upkeep.order;
+    let signals = upkeep.order.space();
     loop {
         let measured = order.files().and_then(|files| watch.measure(&files));
         let measured = measured.unwrap_or_default();
@@ -105,7 +106,7 @@ pub(super) async fn watch(upkeep: &Upkeep, segment_bytes_max: u64) {
             order.peers.wake_loop();
         }
         let pause = upkeep.sleep(if watch.is_tight { TIGHT_EVERY } else { EVERY });
-        let news = upkeep.until(|| signals.has_news.swap(false, Ordering::AcqRel));
+        let news = upkeep.until(|| signals.has_gate_changed.swap(false, Ordering::AcqRel));
         select(pin!(pause), pin!(news)).await;
     }
 }
@@ -176,7 +177,7 @@ impl Watch<'_> {
         self.is_tight = spare_bytes < TIGHT_BYTES;
         if self.is_tight {
             files.index.ask_for_purge();
-            order.is_segment_wanted.store(true, Ordering::Release);
+            order.is_segment_requested.store(true, Ordering::Release);
         }
         let is_needed = self.level > Space::Ample && lock(&order.space().gate).may_use_reserve;
         let wanted = if is_needed {

@@ -15,7 +15,7 @@ pub(crate) struct SpaceSignals {
     pub metered: Arc<Metered>,
     pub(super) gate: Mutex<GateReport>,
     /// The gate's report has changed, so the watch must not finish its pause.
-    pub(super) has_news: AtomicBool,
+    pub(super) has_gate_changed: AtomicBool,
     /// None until the watch has run.
     pub(super) measured: Mutex<Option<MeasuredSpace>>,
 }

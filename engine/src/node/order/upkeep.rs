@@ -20,7 +20,7 @@ pub(super) struct Upkeep {
     pub shelf: Arc<Shelf>,
     pub scrub: ScrubState,
     /// Whether the scrub of the journal needs a window of decrees.
-    pub wants_window: AtomicBool,
+    pub needs_noop_fill: AtomicBool,
     /// The earliest time for which a job waits.
     due: Mutex<Option<Instant>>,
     /// The beginning of the time of its links.
@@ -33,7 +33,7 @@ impl Upkeep {
             order,
             shelf,
             scrub,
-            wants_window: AtomicBool::new(false),
+            needs_noop_fill: AtomicBool::new(false),
             due: Mutex::default(),
             started: OnceLock::new(),
         }
@@ -55,7 +55,8 @@ impl Upkeep {
 
     /// Waits for this long, and at least until the other jobs have had a turn.
     pub async fn sleep(&self, time: Duration) {
-        let (until, mut has_waited) = (platform::now() + time, false);
+        let until = platform::now() + time;
+        let mut has_waited = false;
         poll_fn(|_| {
             if std::mem::replace(&mut has_waited, true) && platform::now() >= until {
                 return Poll::Ready(());
@@ -66,10 +67,10 @@ impl Upkeep {
         .await;
     }
 
-    /// Whoever makes `holds` true must wake the thread.
-    pub async fn until(&self, holds: impl Fn() -> bool) {
+    /// Whoever makes `condition` true must wake the thread.
+    pub async fn until(&self, condition: impl Fn() -> bool) {
         poll_fn(|_| {
-            if holds() {
+            if condition() {
                 Poll::Ready(())
             } else {
                 Poll::Pending

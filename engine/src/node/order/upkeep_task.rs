@@ -19,6 +19,7 @@ use std::time::Instant;
 use futures_util::future::{join3, join5};
 
 use super::retention::{self, Retention};
+use super::shelf::Sweep;
 use super::upkeep::Upkeep;
 use super::{census, repair, scrub, space};
 use crate::node::setup::tunables::NodeOptions;
@@ -33,16 +34,19 @@ impl UpkeepTask {
     pub fn new(upkeep: Upkeep, options: &NodeOptions) -> UpkeepTask {
         let kept = Mutex::new(Retention::new(&upkeep.order, options));
         let upkeep = Arc::new(upkeep);
-        let (own, segment_bytes) = (Arc::clone(&upkeep), space::segment_bytes(options));
+        let own = Arc::clone(&upkeep);
+        let segment_bytes = space::segment_bytes(options);
         let jobs = Box::pin(async move {
             let own = &*own;
             own.until(|| own.order.has_started.load(Ordering::Acquire))
                 .await;
-            own.shelf.sweep(true);
+            own.shelf.sweep(Sweep::AtStart);
             scrub::survey(own).await;
             let scrub = join3(scrub::order(own), scrub::suspects(own), scrub::state(own));
-            let (space, census) = (space::watch(own, segment_bytes), census::run(own));
-            let (retention, repair) = (retention::run(own, &kept), repair::run(own, &kept));
+            let space = space::watch(own, segment_bytes);
+            let census = census::run(own);
+            let retention = retention::run(own, &kept);
+            let repair = repair::run(own, &kept);
             join5(space, retention, census, repair, scrub).await;
         });
         UpkeepTask { upkeep, jobs }

@@ -88,9 +88,16 @@ impl World<'_> {
         let bytes = &self
             .drip_question(from, node, bytes)
             .unwrap_or_else(|| bytes.to_vec());
-        let (now, sender) = (self.now, (Party::Node(from), self.asker));
+        let now = self.now;
+        let asker = self.asker;
         self.call_before_turn(node, |host, links| {
-            host.on_message(links, host.time(instant(now)), sender, bytes);
+            host.on_message(
+                links,
+                host.time(instant(now)),
+                Party::Node(from),
+                asker,
+                bytes,
+            );
         })
     }
 

@@ -112,16 +112,14 @@ impl<'f> World<'f> {
         from: Party,
         (epoch, bytes): (usize, &[u8]),
     ) -> Result<(), Finding> {
-        let (mut message, sender, now) = (
-            std::mem::take(&mut self.received),
-            (from, self.asker),
-            self.now,
-        );
+        let mut message = std::mem::take(&mut self.received);
+        let asker = self.asker;
+        let now = self.now;
         message.clear();
         wire::write_epoch(self.epochs.clusters[epoch].epoch(), &mut message);
         message.extend_from_slice(bytes);
         self.call_before_turn(node, |host, links| {
-            host.on_message(links, host.time(instant(now)), sender, &message);
+            host.on_message(links, host.time(instant(now)), from, asker, &message);
         })?;
         self.received = message;
         Ok(())

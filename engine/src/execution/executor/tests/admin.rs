@@ -170,8 +170,10 @@ fn after_a_change_only_listed_clients_get_a_session() {
 #[test]
 fn an_operation_that_a_reader_sent_is_never_executed() {
     let mut cluster = Cluster::new();
-    let (state, mut put) = (cluster.executor.machine().digest(), Vec::new());
-    let (key, value) = (b"k", b"v");
+    let state = cluster.executor.machine().digest();
+    let mut put = Vec::new();
+    let key = b"k";
+    let value = b"v";
     Operation::Put { key, value }.encode(&mut put);
     for (number, read_only) in [(1, true), (2, false)] {
         let entry = ClientEntry {
@@ -213,12 +215,11 @@ fn a_client_that_is_no_admin_changes_nothing() {
 fn a_snapshot_has_the_clients() {
     let mut cluster = Cluster::new();
     cluster.change(1, &Change::RevokeClient(client_id(CLIENT)), &[50, 51]);
-    let (decree, results) = (cluster.executor.executed(), cluster.executor.results());
+    let decree = cluster.executor.executed();
+    let results = cluster.executor.results();
     let clients = cluster.executor.clients().clone();
-    let (sessions, state) = (
-        cluster.executor.sessions().image(),
-        cluster.executor.machine().snapshot(),
-    );
+    let sessions = cluster.executor.sessions().image();
+    let state = cluster.executor.machine().snapshot();
     let registry = cluster.executor.registry.to_bytes();
     let at = (decree, Timestamp::NONE);
     let image = Image::new(at, 100, registry, sessions, state);
@@ -361,7 +362,8 @@ fn only_in_version_1_a_change_replaces_one_that_waits() {
     let done = |changes| AdminReply::Done { changes };
     for (version, reply, waits) in [(1, done(2), 71), (2, refused(ChangeRefused::Over), 70)] {
         let mut cluster = Cluster::of_version(version);
-        let (first, second) = (successor(&cluster, 70), successor(&cluster, 71));
+        let first = successor(&cluster, 70);
+        let second = successor(&cluster, 71);
         assert_eq!(cluster.change(1, &first, &[50, 51]), done(1));
         assert_eq!(cluster.change(2, &second, &[50, 51]), reply);
         let decided = decision(&mut cluster, waits, &AdminRequest::Ready);
@@ -380,10 +382,8 @@ fn only_in_version_1_a_change_replaces_one_that_waits() {
 
 #[test]
 fn from_version_2_on_a_revocation_may_be_repeated() {
-    let (done, unknown) = (
-        AdminReply::Done { changes: 1 },
-        refused(ChangeRefused::UnknownClient),
-    );
+    let done = AdminReply::Done { changes: 1 };
+    let unknown = refused(ChangeRefused::UnknownClient);
     for (version, again) in [(1, &unknown), (2, &done)] {
         let mut cluster = Cluster::of_version(version);
         let revoke = |seed| Change::RevokeClient(client_id(seed));

@@ -19,8 +19,22 @@ impl ChunkSource for Chunks {
     }
 }
 
+struct Learner {
+    configuration: Configuration,
+    executor: Executor<Count>,
+}
+
+impl Learner {
+    fn new(configuration: Configuration) -> Learner {
+        Learner {
+            executor: Executor::new(&configuration, Count::default()),
+            configuration,
+        }
+    }
+}
+
 fn append(
-    learner: &mut (Configuration, Executor<Count>),
+    learner: &mut Learner,
     client: ClientId,
     appends: &[Append<'_>],
 ) -> (Vec<Place>, Vec<u32>) {
@@ -32,12 +46,10 @@ fn append(
 }
 
 /// Each call has a session of its own, as if another process sent it, and comes twice. Returns the replies and the stream.
-fn send(
-    (configuration, executor): &mut (Configuration, Executor<Count>),
-    client: ClientId,
-    calls: &[Vec<u8>],
-) -> (Vec<Place>, Vec<u32>) {
-    let (decree, mut requests) = (executor.executed().next(), Vec::new());
+fn send(learner: &mut Learner, client: ClientId, calls: &[Vec<u8>]) -> (Vec<Place>, Vec<u32>) {
+    let executor = &mut learner.executor;
+    let decree = executor.executed().next();
+    let mut requests = Vec::new();
     for bytes in calls {
         let index = u32::try_from(requests.len()).unwrap();
         let part = Request {
@@ -47,7 +59,7 @@ fn send(
         requests.push(open(100 * decree.0 + u64::from(index)));
         requests.extend(requests_of(&part).unwrap_or(vec![part]).repeat(2));
     }
-    let batch = batch(configuration, &[(client, &requests)]);
+    let batch = batch(&learner.configuration, &[(client, &requests)]);
     executor.keep_stream(1 << 20);
     let replies = executor
         .execute(decree, &batch)
@@ -62,7 +74,8 @@ fn send(
     let replies = replies
         .map(|one| (one.fate, one.decree.0, one.index, words(one.reply)))
         .collect();
-    let (recent, mut indexes) = (executor.stream().lock(), Vec::new());
+    let recent = executor.stream().lock();
+    let mut indexes = Vec::new();
     let executed = recent.since(decree.0).unwrap().next().unwrap();
     executed.operations(|index, _, _| indexes.push(index));
     (replies, indexes)
@@ -70,28 +83,25 @@ fn send(
 
 #[test]
 fn a_key_is_executed_once_also_after_a_snapshot() {
-    let start = || counting(configuration(Limits::default()).with_version(2));
-    let (mut learner, mut restored) = (start(), start());
-    let (one, other) = (
-        Append {
-            key: KEY,
-            operation: b"",
-        },
-        Append {
-            key: KEY,
-            operation: b"\x01",
-        },
-    );
+    let start = || Learner::new(configuration(Limits::default()).with_version(2));
+    let mut learner = start();
+    let mut restored = start();
+    let one = Append {
+        key: KEY,
+        operation: b"",
+    };
+    let other = Append {
+        key: KEY,
+        operation: b"\x01",
+    };
     let (replies, stream) = append(
         &mut learner,
         ALICE,
         &[one, one, other, Append { key: None, ..one }],
     );
     let first = |fate, reply: &str| (fate, 1, 1, reply.to_owned());
-    let (repeated, plain) = (
-        first(AppendFate::Repeated, "1"),
-        (AppendFate::Appended, 1, 10, "2".to_owned()),
-    );
+    let repeated = first(AppendFate::Repeated, "1");
+    let plain = (AppendFate::Appended, 1, 10, "2".to_owned());
     assert_eq!(
         replies,
         [
@@ -103,11 +113,12 @@ fn a_key_is_executed_once_also_after_a_snapshot() {
     );
     assert_eq!(stream, [1, 10]);
 
-    let (mut image, at) = (
-        Chunks(learner.1.image_now()),
-        (Decree(1), learner.1.results()),
-    );
-    restored.1.load(at, &mut image, Count::restore).unwrap();
+    let mut image = Chunks(learner.executor.image_now());
+    let results = learner.executor.results();
+    restored
+        .executor
+        .load(Decree(1), results, &mut image, Count::restore)
+        .unwrap();
     assert_eq!(
         append(&mut restored, ALICE, &[one]),
         (vec![repeated], vec![])
@@ -121,7 +132,7 @@ fn a_key_is_executed_once_also_after_a_snapshot() {
 
 #[test]
 fn version_1_executes_no_append() {
-    let mut learner = counting(configuration(Limits::default()).with_version(1));
+    let mut learner = Learner::new(configuration(Limits::default()).with_version(1));
     let appended = append(
         &mut learner,
         ALICE,
@@ -130,13 +141,17 @@ fn version_1_executes_no_append() {
             operation: b"",
         }],
     );
-    assert_eq!((appended, learner.1.machine().0), ((vec![], vec![]), 0));
+    assert_eq!(
+        (appended, learner.executor.machine().0),
+        ((vec![], vec![]), 0)
+    );
 }
 
 #[test]
 fn a_batch_gets_consecutive_places_once() {
-    let mut learner = counting(configuration(Limits::default()));
-    let (three, other) = (encode_call(KEY, &[b""; 3]), encode_call(KEY, &[b""; 2]));
+    let mut learner = Learner::new(configuration(Limits::default()));
+    let three = encode_call(KEY, &[b""; 3]);
+    let other = encode_call(KEY, &[b""; 2]);
     let (replies, stream) = send(&mut learner, ALICE, &[three.clone(), three, other]);
     let fates = [
         AppendFate::Appended,
@@ -144,58 +159,58 @@ fn a_batch_gets_consecutive_places_once() {
         AppendFate::KeyReused,
     ];
     assert_eq!(replies, fates.map(|fate| (fate, 1, 2, "-".to_owned())));
-    assert_eq!((stream, learner.1.machine().0), (vec![2, 3, 4], 3));
+    assert_eq!((stream, learner.executor.machine().0), (vec![2, 3, 4], 3));
 }
 
 #[test]
 fn version_2_executes_nothing_of_a_batch() {
-    let mut learner = counting(configuration(Limits::default()).with_version(2));
+    let mut learner = Learner::new(configuration(Limits::default()).with_version(2));
     let appended = send(&mut learner, ALICE, &[encode_call(None, &[b""; 2])]);
-    assert_eq!((appended, learner.1.machine().0), ((vec![], vec![]), 0));
+    assert_eq!(
+        (appended, learner.executor.machine().0),
+        ((vec![], vec![]), 0)
+    );
 }
 
 #[test]
 fn the_retry_of_a_batch_has_one_answer() {
-    let (mut learner, bytes) = (
-        counting(configuration(Limits::default())),
-        encode_call(None, &[b""; 2]),
-    );
+    let mut learner = Learner::new(configuration(Limits::default()));
+    let bytes = encode_call(None, &[b""; 2]);
     send(&mut learner, ALICE, std::slice::from_ref(&bytes));
     let part = Request {
         kind: RequestKind::Part,
         ..call(id(1, 0), 1, &bytes)
     };
-    let retry = bundle(&learner.0, ALICE, &requests_of(&part).unwrap());
-    let [(.., outcome)] = &lines(learner.1.lookup(&retry).unwrap())[..] else {
+    let retry = bundle(&learner.configuration, ALICE, &requests_of(&part).unwrap());
+    let [(.., outcome)] = &lines(learner.executor.lookup(&retry).unwrap())[..] else {
         panic!("expected one reply");
     };
     assert!(outcome.starts_with("= "), "{outcome}");
 }
 
 /// Executes one call of Alice in the session that decree 1 has opened. Returns its outcome in words.
-fn in_first_session(
-    learner: &mut (Configuration, Executor<Count>),
-    seq: u64,
-    bytes: &[u8],
-) -> String {
+fn in_first_session(learner: &mut Learner, seq: u64, bytes: &[u8]) -> String {
     let part = Request {
         kind: RequestKind::Part,
         ..call(id(1, 0), seq, bytes)
     };
     let batch = batch(
-        &learner.0,
+        &learner.configuration,
         &[(ALICE, &requests_of(&part).unwrap_or(vec![part]))],
     );
-    let decree = learner.1.executed().next();
-    lines(learner.1.execute(decree, &batch).replies).remove(0).4
+    let decree = learner.executor.executed().next();
+    lines(learner.executor.execute(decree, &batch).replies)
+        .remove(0)
+        .4
 }
 
-fn with_small_table(version: u32) -> (Configuration, Executor<Count>) {
-    let mut learner = counting(configuration(Limits::default()).with_version(version));
-    learner.1.key_limits = KeyLimits::small(4);
-    learner
-        .1
-        .execute(Decree(1), &batch(&learner.0, &[(ALICE, &[open(1)])]));
+fn with_small_table(version: u32) -> Learner {
+    let mut learner = Learner::new(configuration(Limits::default()).with_version(version));
+    learner.executor.key_limits = KeyLimits::small(4);
+    learner.executor.execute(
+        Decree(1),
+        &batch(&learner.configuration, &[(ALICE, &[open(1)])]),
+    );
     learner
 }
 
@@ -211,21 +226,23 @@ fn keyed(number: u8) -> Vec<u8> {
 fn from_version_4_on_a_copy_that_outlives_its_key_is_refused() {
     for (version, runs_twice) in [(3, true), (4, false)] {
         for payment in [keyed(7), encode_call(KEY, &[b""; 2])] {
-            let (mut learner, mut restored) =
-                (with_small_table(version), with_small_table(version));
+            let mut learner = with_small_table(version);
+            let mut restored = with_small_table(version);
             send(&mut learner, ALICE, std::slice::from_ref(&payment));
             for number in 10..20 {
                 send(&mut learner, ALICE, &[keyed(number)]);
             }
-            let at = (learner.1.executed(), learner.1.results());
+            let decree = learner.executor.executed();
+            let results = learner.executor.results();
+            let mut image = Chunks(learner.executor.image_now());
             restored
-                .1
-                .load(at, &mut Chunks(learner.1.image_now()), Count::restore)
+                .executor
+                .load(decree, results, &mut image, Count::restore)
                 .unwrap();
             for mut learner in [learner, restored] {
-                let before = learner.1.machine().0;
+                let before = learner.executor.machine().0;
                 let outcome = in_first_session(&mut learner, 1, &payment);
-                assert_eq!(learner.1.machine().0 > before, runs_twice);
+                assert_eq!(learner.executor.machine().0 > before, runs_twice);
                 assert_eq!(outcome == "SessionLapsed", !runs_twice);
             }
         }
@@ -238,5 +255,5 @@ fn a_busy_session_outlives_many_tables_of_keys() {
     for number in 1..=100 {
         in_first_session(&mut learner, number.into(), &keyed(number));
     }
-    assert_eq!(learner.1.machine().0, 100);
+    assert_eq!(learner.executor.machine().0, 100);
 }

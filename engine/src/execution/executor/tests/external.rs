@@ -116,7 +116,8 @@ impl StateMachine for Chain {
 
 #[test]
 fn followers_get_substitutes_at_the_places_of_their_requests() {
-    let (configuration, session) = (configuration(Limits::default()), id(1, 0));
+    let configuration = configuration(Limits::default());
+    let session = id(1, 0);
     let learner = configuration.members()[0].public.client_id();
     let mut executor = Executor::new(&configuration, Chain::default());
     executor.keep_stream(1 << 20);
@@ -137,7 +138,8 @@ fn followers_get_substitutes_at_the_places_of_their_requests() {
         let batch = batch(&configuration, &[(learner, &requests)]);
         executor.execute(executor.executed().next(), &batch);
     }
-    let (recent, mut seen) = (executor.stream().lock(), Vec::new());
+    let recent = executor.stream().lock();
+    let mut seen = Vec::new();
     for decree in recent.since(2).unwrap() {
         decree.operations(|index, _, operation| seen.push((index, operation[0])));
     }

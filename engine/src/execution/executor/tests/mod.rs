@@ -86,7 +86,8 @@ fn batch(configuration: &Configuration, bundles: &[(ClientId, &[Request<'_>])]) 
     if waiting.is_empty() {
         return Batch::noop(&configuration.scope());
     }
-    let (pool, scope) = (Pool::default(), configuration.scope());
+    let pool = Pool::default();
+    let scope = configuration.scope();
     let batch = Batch::assemble(Timestamp::NONE, &pool, &scope, &mut waiting, 1 << 20);
     assert!(waiting.is_empty());
     batch
@@ -255,7 +256,8 @@ fn a_retry_is_answered_from_the_session_table_and_changes_nothing() {
     let session = id(1, 0);
     let calls = [open(7), call(session, 1, b"")];
     executor.execute(Decree(1), &batch(&configuration, &[(ALICE, &calls)]));
-    let (state, results) = (executor.state_digest(), executor.results());
+    let state = executor.state_digest();
+    let results = executor.results();
 
     let fresh = [open(8), call(session, 2, b""), call(id(2, 0), 1, b"")];
     let fresh = bundle(&configuration, ALICE, &fresh);
@@ -421,10 +423,8 @@ fn the_results_digest_covers_all_earlier_replies() {
                 (executed.replies.groups()).flat_map(|(_, entries)| entries.digest(&scope).0);
             let mut bytes = [&chain.0, decree.to_le_bytes().as_slice()].concat();
             bytes.extend(digests);
-            let (results, outcome) = (
-                executed.results,
-                scope.digest(DigestContext::Results, &bytes),
-            );
+            let results = executed.results;
+            let outcome = scope.digest(DigestContext::Results, &bytes);
             let link = Some(Link {
                 before: chain,
                 outcome,
@@ -467,14 +467,16 @@ fn the_state_digest_covers_sessions_and_machine() {
     let calling = |operation| batch(&configuration, &[(ALICE, &[call(id(1, 0), 1, operation)])]);
     let idle = after(&[opening.clone(), noop()]);
     assert_ne!(idle, after(&[noop(), noop()]), "one more session");
-    let (one, two) = ([opening.clone(), calling(&[1])], [opening, calling(&[2])]);
+    let one = [opening.clone(), calling(&[1])];
+    let two = [opening, calling(&[2])];
     assert_ne!(after(&one), after(&two), "another operation");
     assert_eq!(after(&one), after(&one));
 }
 
 /// Requests to a key-value store in one decree: (alice, open, session, seq, key).
 fn requests() -> impl Strategy<Value = Vec<(bool, bool, u64, u64, u8)>> {
-    let (alice, open) = (any::<bool>(), prop::bool::weighted(0.1));
+    let alice = any::<bool>();
+    let open = prop::bool::weighted(0.1);
     prop::collection::vec((alice, open, 0u64..6, 0u64..80, 0u8..4), 0..12)
 }
 
@@ -501,7 +503,8 @@ proptest! {
                 bundles.iter().map(|(client, requests)| (*client, requests.as_slice())).collect();
             let batch = batch(&configuration, &views);
             let executed = one.execute(Decree(decree), &batch);
-            let (replies, results) = (executed.replies.clone(), executed.results);
+            let replies = executed.replies.clone();
+            let results = executed.results;
             let executed = other.execute(Decree(decree), &batch);
             prop_assert_eq!((&replies, results), (executed.replies, executed.results));
             prop_assert_eq!(one.state_digest(), other.state_digest());

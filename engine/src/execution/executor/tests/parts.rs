@@ -50,7 +50,8 @@ fn begun() -> Executor<KeyValue> {
 
 #[test]
 fn the_last_part_commits_once_also_after_a_snapshot() {
-    let (mut first, mut second) = (begun(), Executor::new(&imaging(), KeyValue::new()));
+    let mut first = begun();
+    let mut second = Executor::new(&imaging(), KeyValue::new());
     let snapshot = Snapshot {
         decree: Decree(2),
         chain: Digest::ZERO,
@@ -58,7 +59,8 @@ fn the_last_part_commits_once_also_after_a_snapshot() {
         root: Digest::ZERO,
     };
     // The transaction grows before the image is read.
-    let (image, digest) = (first.take_image().unwrap(), first.state_digest());
+    let image = first.take_image().unwrap();
+    let digest = first.state_digest();
     send(&mut first, &[0, 1]);
     second.install(&snapshot, &mut Chunks(image)).unwrap();
     assert_eq!(second.state_digest(), digest);
@@ -103,7 +105,8 @@ fn a_gap_or_a_long_pause_drops_the_transaction_for_good() {
 
 #[test]
 fn one_client_gets_half_of_the_room() {
-    let (executor, mut open) = (begun(), OpenTransactions::default());
+    let executor = begun();
+    let mut open = OpenTransactions::default();
     let part = Part {
         is_last: false,
         offset: 0,

@@ -118,11 +118,11 @@ impl Learner {
             seqs: self.seqs,
             ..Learner::new(4)
         };
-        let at = (self.executor.executed(), self.executor.results());
         other
             .executor
             .load(
-                at,
+                self.executor.executed(),
+                self.executor.results(),
                 &mut Chunks(self.executor.image_now()),
                 KeyValue::restore,
             )

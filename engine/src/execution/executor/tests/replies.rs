@@ -115,7 +115,8 @@ fn long_and_gone(replies: &Replies, of: ClientId) -> (usize, usize) {
 #[test]
 fn duplicates_cost_a_decree_no_more_than_its_budget() {
     let (configuration, mut executor) = counting(tight());
-    let (alice, bob) = (id(1, 0), id(1, 2));
+    let alice = id(1, 0);
+    let bob = id(1, 2);
     let first = [open(7), call(alice, 1, &[199])];
     let opened = batch(&configuration, &[(ALICE, &first), (BOB, &[open(7)])]);
     executor.execute(Decree(1), &opened);
@@ -137,7 +138,8 @@ fn duplicates_cost_a_decree_no_more_than_its_budget() {
 #[test]
 fn new_operations_cost_a_decree_no_more_than_its_budget() {
     let (configuration, mut executor) = counting(tight());
-    let (alice, bob) = (id(1, 0), id(1, 1001));
+    let alice = id(1, 0);
+    let bob = id(1, 1001);
     let calls = (1..=1000).map(|seq| call(alice, seq, &[190]));
     let greedy: Vec<_> = std::iter::once(open(7)).chain(calls).collect();
     let others = [open(7), call(bob, 1, &[190]), call(bob, 2, &[1])];

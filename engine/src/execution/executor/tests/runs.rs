@@ -16,7 +16,8 @@ fn opened() -> (Configuration, Executor<Count>) {
 
 /// One dated bundle. The flag of a request says whether it is a first operation.
 fn marked(configuration: &Configuration, requests: &[(Request<'_>, bool)]) -> Batch {
-    let (scope, mut writer) = (configuration.scope(), BundleWriter::new(ALICE));
+    let scope = configuration.scope();
+    let mut writer = BundleWriter::new(ALICE);
     writer.begin_dated(Timestamp::NONE);
     for (request, is_first) in requests {
         assert!(writer.push_marked(request, *is_first));
@@ -49,10 +50,8 @@ fn a_run_has_one_header() {
 
 #[test]
 fn another_operation_under_the_seq_of_a_first_one_is_refused_in_either_order() {
-    let (first, other) = (
-        (call(SESSION, 1, b""), true),
-        (call(SESSION, 1, b"\x01"), false),
-    );
+    let first = (call(SESSION, 1, b""), true);
+    let other = (call(SESSION, 1, b"\x01"), false);
     for (one, two, reply) in [(first, other, "= 1"), (other, first, "= 1.")] {
         let (configuration, mut executor) = opened();
         let executed = executor.execute(Decree(2), &marked(&configuration, &[one, two, one]));
@@ -73,7 +72,8 @@ proptest! {
     fn a_run_is_answered_as_its_requests_one_by_one(
         decrees in prop::collection::vec(prop::collection::vec(prop_oneof![6 => Just(1), 1 => -70_i64..70], 1..40), 1..6),
     ) {
-        let ((configuration, mut runs), (_, mut single)) = (opened(), opened());
+        let (configuration, mut runs) = opened();
+        let (_, mut single) = opened();
         let operations: Vec<[u8; 20]> = (0..20).map(|dots| [dots; 20]).collect();
         let mut seq = 0_u64;
         for (steps, decree) in decrees.iter().zip(2..) {

@@ -12,7 +12,8 @@ fn the_stream_has_each_executed_operation_once_and_forgets_old_decrees() {
     let mut executor = Executor::new(&configuration, Count::default());
     executor.keep_stream(3000);
     let long = [b'0'; 250];
-    let (first, second) = (call(id(1, 0), 1, &long), call(id(1, 0), 2, b"1"));
+    let first = call(id(1, 0), 1, &long);
+    let second = call(id(1, 0), 2, b"1");
     let refused = call(id(9, 9), 1, b"");
     for requests in [&[open(1)][..], &[first], &[first, refused, open(2), second]] {
         executor.execute(
@@ -20,7 +21,8 @@ fn the_stream_has_each_executed_operation_once_and_forgets_old_decrees() {
             &batch(&configuration, &[(ALICE, requests)]),
         );
     }
-    let (mut from, mut bytes) = (Position::at(2), Vec::new());
+    let mut from = Position::at(2);
+    let mut bytes = Vec::new();
     let mut ask = |from| {
         executor.answer_query(BOB, 0, &PageQuestion { from, until: 3 }.to_bytes());
         assert!(executor.reply.len() <= 100);

@@ -23,7 +23,8 @@ fn requests() -> impl Strategy<Value = Vec<(bool, u64, u8)>> {
 }
 
 pub(super) fn increment(key: u8) -> Vec<u8> {
-    let (key, mut bytes) = (&[key], Vec::new());
+    let key = &[key];
+    let mut bytes = Vec::new();
     let increment = Operation::Increment {
         key,
         by: 1,
@@ -77,7 +78,8 @@ proptest! {
     ) {
         let limits = Limits { checkpoint_every: 4, snapshot_every: 8, window: 8, ..*small().limits() };
         let configuration = configuration(limits);
-        let (mut patient, mut guessing) = (opened(&configuration), opened(&configuration));
+        let mut patient = opened(&configuration);
+        let mut guessing = opened(&configuration);
         let mut seqs = [0, 0];
         // The decided batch of each decree, and another one.
         let batches: Vec<[Batch; 2]> = decrees.iter().map(|(requests, ..)| {
@@ -94,11 +96,13 @@ proptest! {
             [&views[..], &views[..views.len() / 2]].map(|views| batch(&configuration, views))
         }).collect();
         // The early replies, unless they rest on a wrong guess.
-        let (mut early, mut wrong) = (Vec::new(), None);
+        let mut early = Vec::new();
+        let mut wrong = None;
         for (place, (_, _, ahead, looks)) in decrees.iter().enumerate() {
             wrong.take_if(|wrong| *wrong < place);
             for next in early.len()..decrees.len().min(place + ahead + 1) {
-                let (decree, [right, other]) = (next as u64 + 2, &batches[next]);
+                let decree = next as u64 + 2;
+                let [right, other] = &batches[next];
                 early.push(match decrees[next].1 {
                     Guess::None => None,
                     Guess::Right => ask(&mut guessing, decree, right).filter(|_| wrong.is_none()),
@@ -111,9 +115,11 @@ proptest! {
             if *looks {
                 prop_assert_eq!(guessing.state_digest(), patient.state_digest(), "nobody sees it");
             }
-            let (decree, decided) = (Decree(place as u64 + 2), &batches[place][0]);
+            let decree = Decree(place as u64 + 2);
+            let decided = &batches[place][0];
             let executed = patient.execute(decree, decided);
-            let (replies, results) = (executed.replies.clone(), executed.results);
+            let replies = executed.replies.clone();
+            let results = executed.results;
             let executed = guessing.execute(decree, decided);
             prop_assert_eq!((&replies, results), (executed.replies, executed.results));
             prop_assert!(early[place].take().is_none_or(|early| early == lines(&replies)));
@@ -128,7 +134,8 @@ proptest! {
 #[test]
 fn a_chain_grows_while_its_first_decrees_are_decided_and_a_read_sees_only_those() {
     let configuration = configuration(Limits::default());
-    let (mut executor, mut patient) = (opened(&configuration), opened(&configuration));
+    let mut executor = opened(&configuration);
+    let mut patient = opened(&configuration);
     let operation = increment(1);
     let of = |decree| {
         batch(
@@ -156,7 +163,8 @@ fn a_chain_grows_while_its_first_decrees_are_decided_and_a_read_sees_only_those(
 fn only_requests_that_will_surely_be_executed_are_executed_early() {
     let configuration = small();
     let mut executor = opened(&configuration);
-    let (alice, operation) = (id(1, 0), increment(1));
+    let alice = id(1, 0);
+    let operation = increment(1);
     let mut early = |decree, calls: &[Request<'_>]| {
         let batch = batch(&configuration, &[(ALICE, calls)]);
         ask(&mut executor, decree, &batch).map(|replies| replies.len())

@@ -209,7 +209,7 @@ impl Contents {
 
     /// Whether a new part with these decrees would hide no others. If it would, the gap was out of date, and
     /// the scrub must look at it.
-    pub fn makes_room_for(&mut self, decrees: &Range<u64>) -> bool {
+    pub fn can_add_part(&mut self, decrees: &Range<u64>) -> bool {
         let first = decrees.start.max(self.floor);
         let end = match self.gaps.get(&first) {
             _ if decrees.end <= self.floor => return true,

@@ -78,7 +78,7 @@ impl Plain {
                 self.lost = any.clone().collect();
                 contents.set_lost(&RangeSet::from_iter([any]));
             }
-            _ if !any.is_empty() && any.start >= self.floor && contents.makes_room_for(&any) => {
+            _ if !any.is_empty() && any.start >= self.floor && contents.can_add_part(&any) => {
                 for covered in any.clone() {
                     contents.remove_part(covered);
                 }
@@ -147,16 +147,16 @@ fn two_parts() -> Contents {
 #[test]
 fn a_repair_may_hide_no_decree_and_replace_no_open_part() {
     let mut contents = two_parts();
-    assert!(contents.makes_room_for(&(7..10)) && contents.makes_room_for(&(1..3)));
-    assert!(!contents.makes_room_for(&(7..11)) && !contents.makes_room_for(&(6..8)));
+    assert!(contents.can_add_part(&(7..10)) && contents.can_add_part(&(1..3)));
+    assert!(!contents.can_add_part(&(7..11)) && !contents.can_add_part(&(6..8)));
     assert!(!contents.has_suspects());
     contents.add_gap(12..14);
-    assert!(!contents.makes_room_for(&(12..14)) && contents.has_suspects());
+    assert!(!contents.can_add_part(&(12..14)) && contents.has_suspects());
     assert_eq!(contents.take_suspect(), Some(10));
     contents.add_gap(10..20);
-    assert!(contents.makes_room_for(&(9..14)));
+    assert!(contents.can_add_part(&(9..14)));
     assert_eq!(contents.reopen_last_part(), Some(10));
-    assert!(!contents.makes_room_for(&(9..14)) && !contents.remove_part(10));
+    assert!(!contents.can_add_part(&(9..14)) && !contents.remove_part(10));
     assert!(contents.remove_part(3));
 }
 

@@ -18,7 +18,7 @@ const SEARCHED_MAX: u64 = 4096;
 pub(super) struct AgeLimit {
     history: History,
     /// The first decree that may be young enough.
-    young: u64,
+    first_unexpired: u64,
     /// The time of the decree before it.
     aged_time: Duration,
     /// The last decree with an expired operation, or 0.
@@ -29,7 +29,7 @@ impl AgeLimit {
     pub fn new(order: &Arc<KeptOrder>) -> AgeLimit {
         AgeLimit {
             history: History::new(order),
-            young: 1,
+            first_unexpired: 1,
             aged_time: Duration::ZERO,
             expired: 0,
         }
@@ -41,27 +41,31 @@ impl AgeLimit {
             // The clocks were ahead. What is still on disk is served again.
             *self = AgeLimit::new(&self.history.order);
         }
-        let before = self.young.max(shelf.lock().floor());
-        self.young = before;
+        let before = self.first_unexpired.max(shelf.lock().floor());
+        self.first_unexpired = before;
         // The agreed time can fall where an epoch begins. A decree before an old one is old, too.
         let epochs = lock(&self.history.order.configurations).clone();
         for epoch in epochs {
             let may_fall = epoch.time_set_back().is_some() || epoch.epoch().0 == 0;
-            if may_fall && epoch.base().0 >= self.young {
+            if may_fall && epoch.base().0 >= self.first_unexpired {
                 self.pass_if_old(epoch.base().0 + 1, oldest);
             }
         }
         let mut step = 1;
         while step > 0 {
-            let decree = shelf.lock().next_held(self.young + step - 1);
+            let decree = shelf.lock().next_held(self.first_unexpired + step - 1);
             step = if self.pass_if_old(decree, oldest) {
                 2 * step
             } else {
                 step / 2
             };
         }
-        let searched = self.young.saturating_sub(SEARCHED_MAX).max(before);
-        let last = (searched..self.young).rfind(|decree| self.may_have_operations(*decree));
+        let searched = self
+            .first_unexpired
+            .saturating_sub(SEARCHED_MAX)
+            .max(before);
+        let last =
+            (searched..self.first_unexpired).rfind(|decree| self.may_have_operations(*decree));
         let unsearched = (searched > before).then(|| searched - 1);
         self.expired = self.expired.max(last.or(unsearched).unwrap_or(0));
         let order = &self.history.order;
@@ -77,7 +81,7 @@ impl AgeLimit {
         let Some(time) = self.time_of(decree).filter(|time| *time < oldest) else {
             return false;
         };
-        self.young = decree + 1;
+        self.first_unexpired = decree + 1;
         self.aged_time = time;
         true
     }

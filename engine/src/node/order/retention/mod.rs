@@ -23,7 +23,7 @@ use self::compaction::Compaction;
 pub(super) use self::limits::{OwnLimits, PART_BYTES_MAX, PartLimits};
 use super::part::Part;
 use super::shared::KeptOrder;
-use super::shelf::{Expiry, Shelf};
+use super::shelf::{Expiry, Shelf, Sweep};
 use super::upkeep::Upkeep;
 use crate::disk::folder::DiskFolder;
 use crate::disk::lock;
@@ -119,7 +119,7 @@ impl Retention {
             shelf.lock().raise_floor(floor);
             self.reason = wanted.reason;
         } else if has_room {
-            take_back(shelf, wanted.floor);
+            lower_floor_within_part(shelf, wanted.floor);
         }
         self.follow_peers(upkeep, has_room.then_some(wanted.floor));
         shelf.set_expiry(Expiry {
@@ -202,7 +202,8 @@ impl Retention {
         let mut contents = upkeep.shelf.lock();
         let floor = common.min(contents.next_held(1));
         if floor > contents.floor() {
-            let (first, last) = (contents.floor(), floor - 1);
+            let first = contents.floor();
+            let last = floor - 1;
             info!("gave up fetching decrees {first} to {last}: other learners have deleted them");
             contents.raise_floor(floor);
         }
@@ -223,7 +224,8 @@ impl Retention {
             }
             self.undeleted.pop_front();
         }
-        let (watchdog, now) = (&self.order.watchdog, platform::now());
+        let watchdog = &self.order.watchdog;
+        let now = platform::now();
         let is_stalled = |work| watchdog.stalled_for(work, now).is_some();
         let snapshots_stall =
             is_stalled(Work::SnapshotWrites) || is_stalled(Work::SnapshotCertificates);
@@ -255,7 +257,7 @@ impl Retention {
                 self.undeleted.truncate(UNDELETED_MAX);
             }
         }
-        shelf.sweep(false);
+        shelf.sweep(Sweep::WhileRunning);
     }
 
     /// The first decree that must stay.
@@ -274,7 +276,7 @@ impl Retention {
 }
 
 /// Lowers a floor that lies within a part, as far as that part reaches. A repair adds only whole parts.
-fn take_back(shelf: &Shelf, wanted: u64) {
+fn lower_floor_within_part(shelf: &Shelf, wanted: u64) {
     let contents = shelf.lock();
     let floor = contents.floor();
     let Some((&first, _)) = contents.parts().range(..floor).next_back() else {

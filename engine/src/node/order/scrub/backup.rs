@@ -25,14 +25,15 @@ pub(super) async fn run(upkeep: &Upkeep) {
     let Some(root) = upkeep.scrub.first_epoch.backup else {
         return;
     };
-    let (health, mut pace) = (&upkeep.order.health, Pace::new(upkeep));
+    let health = &upkeep.order.health;
+    let mut pace = Pace::new(upkeep);
     let folder = upkeep.scrub.folder.join(BACKUP_FOLDER);
     let mut has_failed = false;
     loop {
         let failure = check(&folder, root, &mut pace).await.err();
         let failure = failure.filter(|_| file_system::exists(&folder));
         match &failure {
-            None => health.on_mended(&folder, "it is sound again"),
+            None => health.on_repaired(&folder, "it is sound again"),
             // The first failure may have met an operator who copies the files.
             Some(error) if has_failed => health.advise(&folder, error, ADVICE),
             Some(_) => {}

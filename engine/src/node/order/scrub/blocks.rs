@@ -17,7 +17,8 @@ const ADVICE: [(&str, &str); 2] = [
 ];
 
 pub(super) async fn run(upkeep: &Upkeep) {
-    let (health, mut pace) = (&upkeep.order.health, Pace::new(upkeep));
+    let health = &upkeep.order.health;
+    let mut pace = Pace::new(upkeep);
     let mut has_failed = [false; ADVICE.len()];
     loop {
         for (place, (name, advice)) in ADVICE.into_iter().enumerate() {
@@ -27,7 +28,7 @@ pub(super) async fn run(upkeep: &Upkeep) {
             // The advice deletes data, so the error must last for two passes.
             let failed_before = std::mem::replace(&mut has_failed[place], fails);
             match read {
-                Ok(()) => health.on_mended(&path, "it is readable again"),
+                Ok(()) => health.on_repaired(&path, "it is readable again"),
                 Err(error) if fails && failed_before => health.advise(&path, error, advice),
                 // Other nodes have no such file, and the database may have shortened it.
                 Err(_) => {}

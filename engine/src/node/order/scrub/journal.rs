@@ -15,29 +15,30 @@ use crate::journal::checking::{SegmentCheck, is_manifest_sound, restore_header};
 use crate::journal::format::Owner;
 use crate::journal::segment::{MANIFEST, UsedSegment, file_name};
 use crate::node::order::part::bodies_path;
-use crate::node::order::shared::EpochFiles;
+use crate::node::order::shared::{EpochFiles, SegmentId};
 use crate::node::order::upkeep::Upkeep;
 
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const POLL_EVERY: Duration = Duration::from_millis(250);
 
 /// Scrubs the journal of the present epoch.
 pub(super) async fn run(upkeep: &Upkeep) {
-    let (mut pace, mut scrub) = (Pace::new(upkeep), JournalScrub::default());
-    let doubts = &upkeep.order.health.journal_doubts;
+    let mut pace = Pace::new(upkeep);
+    let mut scrub = JournalScrub::default();
+    let rechecks = &upkeep.order.health.journal_rechecks;
     loop {
         if let Some(files) = upkeep.order.files() {
-            let before = doubts.load(Ordering::Relaxed);
+            let before = rechecks.load(Ordering::Relaxed);
             scrub.check(&files, &mut pace).await;
-            doubts.fetch_sub(before, Ordering::Relaxed);
+            rechecks.fetch_sub(before, Ordering::Relaxed);
         }
-        pace.rest(|| doubts.load(Ordering::Relaxed) > 0).await;
+        pace.rest(|| rechecks.load(Ordering::Relaxed) > 0).await;
     }
 }
 
 #[derive(Default)]
 struct JournalScrub {
     /// The epochs and numbers of damaged segments that no start needs any more.
-    obsolete: BTreeSet<(u32, u64)>,
+    obsolete: BTreeSet<SegmentId>,
 }
 
 impl JournalScrub {
@@ -46,15 +47,21 @@ impl JournalScrub {
             Ok(folder) => folder,
             Err(error) => return pace.on_unchecked(&files.journal, &error),
         };
-        let (upkeep, (segments, durable)) = (pace.upkeep, files.index.segments());
-        let (health, epoch) = (&upkeep.order.health, files.configuration.epoch());
+        let upkeep = pace.upkeep;
+        let (segments, durable) = files.index.segments();
+        let health = &upkeep.order.health;
+        let epoch = files.configuration.epoch();
         let owner = Owner {
             cluster: files.configuration.cluster(),
             epoch,
             node: upkeep.order.me,
         };
         let oldest = segments.first().map_or(0, |oldest| oldest.number);
-        self.obsolete.retain(|one| *one >= (epoch.0, oldest));
+        let id_of = |number| SegmentId {
+            epoch: epoch.0,
+            number,
+        };
+        self.obsolete.retain(|one| *one >= id_of(oldest));
         if let Some(active) = segments.last()
             && !is_manifest_sound(&*folder, owner)
             && is_kept(upkeep, files, active.number)
@@ -70,7 +77,7 @@ impl JournalScrub {
             {
                 begin_segment(upkeep, files, active).await;
             }
-            health.on_mended(&path, "the node has written it again");
+            health.on_repaired(&path, "the node has written it again");
         }
         let ends = segments
             .iter()
@@ -85,11 +92,11 @@ impl JournalScrub {
                     restore_header(&*folder, owner, segment, is_needed).unwrap_or(false);
                 if is_repaired {
                     health.on_damage(&path, "its header does not match its check");
-                    health.on_mended(&path, "the node has written its header again");
+                    health.on_repaired(&path, "the node has written its header again");
                 }
                 is_repaired
             };
-            if self.obsolete.contains(&(epoch.0, segment.number)) {
+            if self.obsolete.contains(&id_of(segment.number)) {
                 // A start still reads the header.
                 repair_header();
                 continue;
@@ -113,10 +120,10 @@ impl JournalScrub {
                         .and_then(|_| folder.sync());
                 }
                 health.on_damage(&path, error);
-                suspect_second_name(upkeep, &path);
+                suspect_linked_part(upkeep, &path);
                 make_obsolete(upkeep, files, segment.number).await;
-                health.on_mended(&path, "no start needs its damaged records any more");
-                self.obsolete.insert((epoch.0, segment.number));
+                health.on_repaired(&path, "no start needs its damaged records any more");
+                self.obsolete.insert(id_of(segment.number));
             }
         }
     }
@@ -136,7 +143,7 @@ async fn read(
 }
 
 /// A part of the order may have its bodies in this segment, and a pass over the order may take days.
-fn suspect_second_name(upkeep: &Upkeep, segment: &Path) {
+fn suspect_linked_part(upkeep: &Upkeep, segment: &Path) {
     let Some(segment) = metadata(segment).ok().filter(|it| it.links > 1) else {
         return;
     };
@@ -176,10 +183,10 @@ async fn begin_segment(upkeep: &Upkeep, files: &EpochFiles, after: u64) {
         files.index.ask_for_segment(after);
         upkeep
             .order
-            .is_segment_wanted
+            .is_segment_requested
             .store(true, Ordering::Release);
         upkeep.order.peers.wake_loop();
-        upkeep.sleep(LOOK_EVERY).await;
+        upkeep.sleep(POLL_EVERY).await;
     }
 }
 
@@ -188,11 +195,11 @@ async fn make_obsolete(upkeep: &Upkeep, files: &EpochFiles, number: u64) {
     // No vote is more than a window above the newest certified checkpoint.
     let low = || upkeep.order.low.load(Ordering::Relaxed);
     let needed = low() + files.configuration.limits().window;
-    upkeep.wants_window.store(true, Ordering::Relaxed);
+    upkeep.needs_noop_fill.store(true, Ordering::Relaxed);
     while low() < needed && is_kept(upkeep, files, number) {
-        upkeep.sleep(LOOK_EVERY).await;
+        upkeep.sleep(POLL_EVERY).await;
     }
-    upkeep.wants_window.store(false, Ordering::Relaxed);
+    upkeep.needs_noop_fill.store(false, Ordering::Relaxed);
     // The certificate is on its way to the disk.
-    upkeep.sleep(LOOK_EVERY).await;
+    upkeep.sleep(POLL_EVERY).await;
 }

@@ -27,7 +27,7 @@ use crate::order::links::Timeout;
 use crate::order::summaries::Summaries;
 use crate::types::Digest;
 
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_EVERY: Duration = Duration::from_secs(1);
 
 enum Seam {
     /// Nothing before it is known to be wrong.
@@ -35,11 +35,15 @@ enum Seam {
     /// The node lacks one side, or too few learners agree.
     Open,
     /// These saved decrees are wrong. They are in the part with this first decree.
-    Refutes(u64, BTreeMap<u64, Summary>),
+    Refutes {
+        part: u64,
+        wrong: BTreeMap<u64, Summary>,
+    },
 }
 
 pub(super) async fn run(upkeep: &Upkeep) {
-    let (state, mut seen) = (&upkeep.scrub, None);
+    let state = &upkeep.scrub;
+    let mut seen = None;
     loop {
         let (resumed, replaced) = {
             let recent = upkeep.order.recent.lock();
@@ -49,17 +53,17 @@ pub(super) async fn run(upkeep: &Upkeep) {
             state.add_seam(state.first_of_run);
             state.add_seam(replaced + 1);
         }
-        let mut pause = LOOK_EVERY;
+        let mut pause = POLL_EVERY;
         let seams = lock(&state.seams).clone();
         for (seam, oldest_refuted) in seams.into_iter().rev() {
-            match judge(upkeep, seam).await {
+            match check_seam(upkeep, seam).await {
                 Seam::Settled => {
                     lock(&state.seams).remove(&seam);
                     oldest_refuted.into_iter().for_each(|it| state.add_seam(it));
                 }
                 Seam::Open if oldest_refuted.is_none() => pause = SHORT_PERIOD,
                 Seam::Open => {}
-                Seam::Refutes(part, wrong) => {
+                Seam::Refutes { part, wrong } => {
                     lock(&state.seams).insert(seam, wrong.keys().next().copied());
                     *lock(&state.refuted) = wrong;
                     upkeep.shelf.lock().suspect(part);
@@ -80,7 +84,7 @@ pub(super) fn summary_of(stored: &Stored<'_>) -> Option<Summary> {
     ))
 }
 
-async fn judge(upkeep: &Upkeep, seam: u64) -> Seam {
+async fn check_seam(upkeep: &Upkeep, seam: u64) -> Seam {
     let order = &upkeep.order;
     let floor = upkeep.shelf.lock().floor().max(1);
     if seam <= floor || !order.configuration().learners().contains(order.me) {
@@ -124,7 +128,7 @@ async fn judge(upkeep: &Upkeep, seam: u64) -> Seam {
     if wrong.is_empty() {
         Seam::Open
     } else {
-        Seam::Refutes(part, wrong)
+        Seam::Refutes { part, wrong }
     }
 }
 

@@ -57,7 +57,8 @@ pub(super) async fn state(upkeep: &Upkeep) {
 
 /// Keeps the figures of the status current between two passes.
 async fn count(upkeep: &Upkeep) {
-    let (health, budget) = (&upkeep.order.health, &upkeep.scrub.budget);
+    let health = &upkeep.order.health;
+    let budget = &upkeep.scrub.budget;
     loop {
         if let Some(files) = upkeep.order.files() {
             health.retain_damaged(|path| still_matters(path, &files));

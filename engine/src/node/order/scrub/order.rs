@@ -24,12 +24,14 @@ use crate::platform;
 use crate::types::Digest;
 
 /// A pass that takes long continues after a restart where it was this long before.
-const NOTED_EVERY: Duration = Duration::from_secs(60);
+const SAVE_PROGRESS_EVERY: Duration = Duration::from_secs(60);
 const SUSPECTS_EVERY: Duration = Duration::from_millis(250);
 
 pub(in crate::node::order) async fn order(upkeep: &Upkeep) {
-    let (shelf, mut pace) = (&upkeep.shelf, Pace::new(upkeep));
-    let (mut next, mut noted_at) = (shelf.scrubbed.load(Ordering::Relaxed), platform::now());
+    let shelf = &upkeep.shelf;
+    let mut pace = Pace::new(upkeep);
+    let mut next = shelf.scrubbed.load(Ordering::Relaxed);
+    let mut saved_at = platform::now();
     let mut chain = Chain::default();
     loop {
         let first = shelf.lock().parts().range(next..).next().map(|it| *it.0);
@@ -43,18 +45,19 @@ pub(in crate::node::order) async fn order(upkeep: &Upkeep) {
                 }
                 pace.rest(|| upkeep.order.health.has_damage_in(&shelf.folder))
                     .await;
-                noted_at = platform::now();
+                saved_at = platform::now();
             }
         }
-        if platform::since(noted_at) >= NOTED_EVERY {
+        if platform::since(saved_at) >= SAVE_PROGRESS_EVERY {
             shelf.scrubbed.store(next, Ordering::Relaxed);
-            noted_at = platform::now();
+            saved_at = platform::now();
         }
     }
 }
 
 fn check_holdings(upkeep: &Upkeep) {
-    let (shelf, health) = (&upkeep.shelf, &upkeep.order.health);
+    let shelf = &upkeep.shelf;
+    let health = &upkeep.order.health;
     let path = shelf.folder.join(HOLDINGS_FILE);
     if let Ok(file) = file_system::open(&path, Access::Read) {
         // The file is synced, so the next read comes from the device.
@@ -65,8 +68,8 @@ fn check_holdings(upkeep: &Upkeep) {
         }
     }
     // After an error the next pass tries again.
-    if shelf.mend().is_ok() {
-        health.on_mended(&path, "the node has written it again");
+    if shelf.save_or_repair().is_ok() {
+        health.on_repaired(&path, "the node has written it again");
     }
 }
 
@@ -88,7 +91,7 @@ pub(in crate::node::order) async fn survey(upkeep: &Upkeep) {
 
 /// Checks at once the parts in which a reader has missed a decree.
 pub(in crate::node::order) async fn suspects(upkeep: &Upkeep) {
-    let mut pace = Pace::hurried(upkeep);
+    let mut pace = Pace::unthrottled(upkeep);
     loop {
         upkeep.until(|| upkeep.shelf.lock().has_suspects()).await;
         let first = upkeep.shelf.lock().take_suspect();
@@ -109,17 +112,25 @@ struct Chain {
 /// What a part has of its extent.
 #[derive(Default)]
 struct Checked {
-    sound: RangeSet<u64>,
-    /// The first decree that is damaged, or stands behind damage, and the length of the notes before it.
-    damaged_from: Option<(u64, usize)>,
+    intact: RangeSet<u64>,
+    damaged_from: Option<DamageStart>,
     /// Whether the disk has refused to read something. That may pass.
     has_read_error: bool,
     /// Whether it has decrees that other learners contradict.
     has_wrong_links: bool,
 }
 
+#[derive(Clone, Copy)]
+struct DamageStart {
+    /// The first decree that is corrupt, or that follows corrupt bytes.
+    decree: u64,
+    /// The length of the notes before that decree. The scrub truncates the file there.
+    notes_bytes: usize,
+}
+
 async fn check(first: u64, chain: &mut Chain, pace: &mut Pace<'_>) {
-    let (upkeep, shelf) = (pace.upkeep, &pace.upkeep.shelf);
+    let upkeep = pace.upkeep;
+    let shelf = &pace.upkeep.shelf;
     let path = notes_path(&shelf.folder, first);
     let (extent, generation) = {
         let contents = shelf.lock();
@@ -139,8 +150,8 @@ async fn check(first: u64, chain: &mut Chain, pace: &mut Pace<'_>) {
         return;
     }
     let extent = extent.start.max(contents.floor())..extent.end;
-    let unsound = checked.sound.gaps(&extent);
-    let missed = unsound
+    let corrupt = checked.intact.gaps(&extent);
+    let missed = corrupt
         .flat_map(|range| Vec::from_iter(contents.gaps().gaps(&range)))
         .next();
     let is_damaged = missed.is_some() || checked.damaged_from.is_some();
@@ -156,11 +167,11 @@ async fn check(first: u64, chain: &mut Chain, pace: &mut Pace<'_>) {
     }
     if !is_damaged {
         checked
-            .sound
+            .intact
             .into_iter()
             .for_each(|run| contents.fill_gap(run));
         drop(contents);
-        return upkeep.order.health.on_mended(&path, "it is sound again");
+        return upkeep.order.health.on_repaired(&path, "it is sound again");
     }
     drop(contents);
     let what = match missed {
@@ -175,14 +186,14 @@ async fn check(first: u64, chain: &mut Chain, pace: &mut Pace<'_>) {
     };
     upkeep.order.health.on_damage(&path, what);
     if file_system::metadata(&bodies_path(&shelf.folder, first)).is_ok_and(|it| it.links > 1) {
-        let doubts = &upkeep.order.health.journal_doubts;
-        doubts.fetch_add(1, Ordering::Relaxed);
+        let rechecks = &upkeep.order.health.journal_rechecks;
+        rechecks.fetch_add(1, Ordering::Relaxed);
     }
     match split(shelf, first, extent, &checked) {
         Ok(()) => upkeep
             .order
             .health
-            .on_mended(&path, "the node has kept its sound decrees"),
+            .on_repaired(&path, "the node has kept its sound decrees"),
         Err(error) => warn!("{}: cannot mend it: {error}", path.display()),
     }
 }
@@ -197,7 +208,11 @@ async fn read(
     let state = &pace.upkeep.scrub;
     let mut part = match Part::open_from(Source::Device, &pace.upkeep.shelf.folder, first) {
         Err(error) if is_rot(&error) => {
-            (checked.damaged_from, checked.has_read_error) = (Some((first, 0)), !is_damage(&error));
+            checked.damaged_from = Some(DamageStart {
+                decree: first,
+                notes_bytes: 0,
+            });
+            checked.has_read_error = !is_damage(&error);
             return Ok(checked);
         }
         part => part?,
@@ -217,7 +232,7 @@ async fn read(
                 damaged_from = Some(damaged_from.map_or(decree, |from| from.min(decree)));
             }
             Ok(summary) => {
-                checked.sound.insert(decree..decree + 1);
+                checked.intact.insert(decree..decree + 1);
                 let before = summary.and_then(|it| Some(it.link?.before));
                 if chain.next == decree && chain.results != before {
                     state.add_seam(decree);
@@ -232,17 +247,21 @@ async fn read(
             Err(error) => return Err(error),
         }
     }
-    checked.damaged_from = damaged_from.map(|from| (from, part.length_before(from)));
+    checked.damaged_from = damaged_from.map(|decree| DamageStart {
+        decree,
+        notes_bytes: part.length_before(decree),
+    });
     Ok(checked)
 }
 
 /// Ends the part before its damage. Each later run of sound decrees gets a part of its own first.
 fn split(shelf: &Arc<Shelf>, first: u64, extent: Range<u64>, checked: &Checked) -> io::Result<()> {
-    let mut unsound = Vec::from_iter(checked.sound.gaps(&extent));
-    if let Some((from, length)) = checked.damaged_from {
+    let mut corrupt = Vec::from_iter(checked.intact.gaps(&extent));
+    if let Some(damage) = checked.damaged_from {
+        let from = damage.decree;
         let mut reader = ShelfReader::new(Arc::clone(shelf));
         // A new part hides the rest of this one, so the last run goes first.
-        for run in checked.sound.iter().rev().filter(|run| run.end > from) {
+        for run in checked.intact.iter().rev().filter(|run| run.end > from) {
             let mut copies = Vec::new();
             let mut rest = run.start.max(from)..run.end;
             while !rest.is_empty() {
@@ -258,23 +277,25 @@ fn split(shelf: &Arc<Shelf>, first: u64, extent: Range<u64>, checked: &Checked) 
                 .rev()
                 .try_for_each(|copy| shelf.take(copy))?;
             let mut contents = shelf.lock();
-            unsound
+            corrupt
                 .extract_if(.., |gap| gap.start >= run.end)
                 .for_each(|gap| contents.add_gap(gap));
         }
-        if from == first && !checked.sound.contains(&first) {
+        if from == first && !checked.intact.contains(&first) {
             if checked.has_read_error {
                 Shelf::set_aside(&shelf.folder, first)?;
             }
             shelf.remove(first);
         } else if from > first {
             let notes = file_system::open(&notes_path(&shelf.folder, first), Access::Write)?;
-            notes.set_len(length as u64).and_then(|()| notes.sync())?;
+            notes
+                .set_len(damage.notes_bytes as u64)
+                .and_then(|()| notes.sync())?;
             shelf.lock().set_bytes(first, None);
         }
     }
     let mut contents = shelf.lock();
-    unsound.into_iter().for_each(|gap| contents.add_gap(gap));
+    corrupt.into_iter().for_each(|gap| contents.add_gap(gap));
     contents.invalidate_readers();
     drop(contents);
     shelf.save()

@@ -20,12 +20,12 @@ const RETRY_MAX: Duration = Duration::from_secs(600);
 pub(super) struct Pace<'a> {
     pub upkeep: &'a Upkeep,
     /// What was read since the last pause, and in this pass. Bytes.
-    unpaid: usize,
-    in_pass: u64,
+    bytes_since_pause: usize,
+    bytes_in_pass: u64,
     pass_began: Instant,
     /// The rest after the next pass that leaves something to repair.
     retry: Duration,
-    is_hurried: bool,
+    is_unthrottled: bool,
     /// Whether this pass has left a file unchecked.
     has_skipped: bool,
     /// Whether the job counts among the failing ones.
@@ -36,20 +36,20 @@ impl Pace<'_> {
     pub fn new(upkeep: &Upkeep) -> Pace<'_> {
         Pace {
             upkeep,
-            unpaid: 0,
-            in_pass: 0,
+            bytes_since_pause: 0,
+            bytes_in_pass: 0,
             pass_began: platform::now(),
             retry: SHORT_PERIOD,
-            is_hurried: false,
+            is_unthrottled: false,
             has_skipped: false,
             is_failing: false,
         }
     }
 
     /// Ignores the rate, because a reader waits for the repair.
-    pub fn hurried(upkeep: &Upkeep) -> Pace<'_> {
+    pub fn unthrottled(upkeep: &Upkeep) -> Pace<'_> {
         Pace {
-            is_hurried: true,
+            is_unthrottled: true,
             ..Pace::new(upkeep)
         }
     }
@@ -58,7 +58,7 @@ impl Pace<'_> {
     pub fn on_unchecked(&mut self, path: &Path, error: &io::Error) {
         warn!("{}: cannot check it: {error}", path.display());
         // A hurried job makes no passes, so it would fail for good.
-        self.has_skipped = !self.is_hurried;
+        self.has_skipped = !self.is_unthrottled;
         if self.has_skipped && !std::mem::replace(&mut self.is_failing, true) {
             self.upkeep
                 .scrub
@@ -68,9 +68,9 @@ impl Pace<'_> {
     }
 
     pub async fn on_read(&mut self, bytes: usize) {
-        self.unpaid += bytes;
-        self.in_pass += bytes as u64;
-        if self.unpaid >= STEP_BYTES {
+        self.bytes_since_pause += bytes;
+        self.bytes_in_pass += bytes as u64;
+        if self.bytes_since_pause >= STEP_BYTES {
             self.pause(Duration::ZERO).await;
         }
     }
@@ -78,14 +78,14 @@ impl Pace<'_> {
     /// Waits until the rate permits the next read, and at least for `least`.
     pub async fn pause(&mut self, least: Duration) {
         let budget = &self.upkeep.scrub.budget;
-        let bytes = std::mem::take(&mut self.unpaid) as u64;
-        let owed = if self.is_hurried {
+        let bytes = std::mem::take(&mut self.bytes_since_pause) as u64;
+        let delay = if self.is_unthrottled {
             budget.read_bytes.fetch_add(bytes, Ordering::Relaxed);
             Duration::ZERO
         } else {
             budget.spend(bytes, platform::now())
         };
-        self.upkeep.sleep(owed.max(least)).await;
+        self.upkeep.sleep(delay.max(least)).await;
     }
 
     /// Ends a pass. The next one begins after the period, or sooner if it `is_urgent` or this one
@@ -99,7 +99,7 @@ impl Pace<'_> {
                 .fetch_sub(1, Ordering::Relaxed);
         }
         let is_urgent = || has_skipped || is_urgent();
-        let bytes = std::mem::take(&mut self.in_pass);
+        let bytes = std::mem::take(&mut self.bytes_in_pass);
         let due = self.pass_began + self.upkeep.scrub.budget.period(bytes);
         let least = if is_urgent() {
             self.retry

@@ -23,7 +23,7 @@ use crate::node::setup::epochs::present_keys;
 use crate::node::setup::machine_record::MachineRecord;
 
 /// Two writes within this time may get one stamp, on file systems that count in seconds.
-const STAMP_GRAIN: Duration = Duration::from_millis(1100);
+const STAMP_RESOLUTION: Duration = Duration::from_millis(1100);
 
 #[derive(Clone, Copy)]
 enum Kind {
@@ -41,7 +41,7 @@ struct Stamp {
     changed_ns: i64,
 }
 
-struct Guarded {
+struct WatchedFile {
     kind: Kind,
     path: PathBuf,
     stamp: Option<Stamp>,
@@ -54,7 +54,8 @@ pub(super) async fn run(upkeep: &Upkeep) {
     if file_system::is_mounted() {
         return;
     }
-    let (state, health) = (&upkeep.scrub, &upkeep.order.health);
+    let state = &upkeep.scrub;
+    let health = &upkeep.order.health;
     let paths = [
         (Kind::Identity, state.identity_path.clone()),
         (Kind::Config, state.config_path.clone()),
@@ -62,7 +63,7 @@ pub(super) async fn run(upkeep: &Upkeep) {
         (Kind::Machine, Some(MachineRecord::path(&state.folder))),
     ];
     let guard = |(kind, path): (Kind, Option<PathBuf>)| {
-        Some(Guarded {
+        Some(WatchedFile {
             kind,
             path: path?,
             stamp: None,
@@ -78,7 +79,7 @@ pub(super) async fn run(upkeep: &Upkeep) {
             .zip(&stamps)
             .any(|(file, now)| file.stamp != *now)
         {
-            upkeep.sleep(STAMP_GRAIN).await;
+            upkeep.sleep(STAMP_RESOLUTION).await;
         }
         for (file, stamp) in files.iter_mut().zip(stamps) {
             if file.stamp != stamp || file.verified.is_none() {
@@ -88,12 +89,12 @@ pub(super) async fn run(upkeep: &Upkeep) {
             pace.on_read(file.verified.as_ref().map_or(0, Vec::len))
                 .await;
         }
-        let is_urgent = |file: &Guarded| file.has_changed() || health.has_damage_in(&file.path);
+        let is_urgent = |file: &WatchedFile| file.has_changed() || health.has_damage_in(&file.path);
         pace.rest(|| files.iter().any(is_urgent)).await;
     }
 }
 
-impl Guarded {
+impl WatchedFile {
     fn has_changed(&self) -> bool {
         stamp_of(&self.path) != self.stamp
     }
@@ -132,12 +133,13 @@ impl Guarded {
     }
 
     fn check(&self, upkeep: &Upkeep) {
-        let (health, path) = (&upkeep.order.health, &self.path);
+        let health = &upkeep.order.health;
+        let path = &self.path;
         let Some(bytes) = self.verified.as_ref().filter(|_| !self.has_changed()) else {
             return;
         };
         if !file_system::differs_on_device(file_system::open(path, Access::Read), bytes) {
-            return health.on_mended(path, "it is sound again");
+            return health.on_repaired(path, "it is sound again");
         }
         // It opens the file before it compares the stamp, so old keys never reach a newer file.
         let file = file_system::open(path, Access::Write);
@@ -149,7 +151,7 @@ impl Guarded {
         match file.and_then(|file| file.write_at(bytes, 0).and_then(|()| file.sync())) {
             Ok(()) => {
                 health.on_damage(path, what);
-                health.on_mended(path, "the node has written it again");
+                health.on_repaired(path, "the node has written it again");
             }
             Err(why) => {
                 let what = format!("{what}, and the node cannot write it: {why}");

@@ -93,8 +93,10 @@ pub(super) async fn check(
 
 impl SnapshotScrub<'_, '_> {
     async fn check(&mut self) -> io::Result<()> {
-        let (epoch, decree) = (self.epoch, self.decree);
-        let (scope, chunk_bytes) = (&epoch.scope(), chunk_bytes(epoch.limits()));
+        let epoch = self.epoch;
+        let decree = self.decree;
+        let scope = &epoch.scope();
+        let chunk_bytes = chunk_bytes(epoch.limits());
         let root_in = |bytes: &[u8]| {
             Some(
                 certified(epoch, bytes)
@@ -103,15 +105,15 @@ impl SnapshotScrub<'_, '_> {
             )
         };
         let root = self
-            .sound(FileKind::Certificate, 0, PIECE_BYTES_MAX, root_in)
+            .read_verified(FileKind::Certificate, 0, PIECE_BYTES_MAX, root_in)
             .await?;
         let parse = |bytes: &[u8]| Manifest::parse(scope, root, bytes);
         let manifest = self
-            .sound(FileKind::Manifest, 0, MANIFEST_BYTES_MAX, parse)
+            .read_verified(FileKind::Manifest, 0, MANIFEST_BYTES_MAX, parse)
             .await?;
         for place in 0..manifest.len() {
             let proves = |chunk: &[u8]| manifest.proves(scope, place, chunk).then_some(());
-            self.sound(FileKind::Chunks, place * chunk_bytes, chunk_bytes, proves)
+            self.read_verified(FileKind::Chunks, place * chunk_bytes, chunk_bytes, proves)
                 .await?;
         }
         for kind in [FileKind::Certificate, FileKind::Manifest, FileKind::Chunks] {
@@ -120,20 +122,22 @@ impl SnapshotScrub<'_, '_> {
                 .upkeep
                 .order
                 .health
-                .on_mended(&path, "it is sound again");
+                .on_repaired(&path, "it is sound again");
         }
         Ok(())
     }
 
     /// What `check` makes of a piece of a file: as it is, or after its repair.
-    async fn sound<T>(
+    async fn read_verified<T>(
         &mut self,
         kind: FileKind,
         offset: usize,
         bytes_max: usize,
         check: impl Fn(&[u8]) -> Option<T>,
     ) -> io::Result<T> {
-        let (upkeep, decree, range) = (self.pace.upkeep, self.decree, (offset as u64, bytes_max));
+        let upkeep = self.pace.upkeep;
+        let decree = self.decree;
+        let range = (offset as u64, bytes_max);
         let store = self.store;
         let read = |source| store.read_piece(source, decree, kind, offset as u64, bytes_max);
         let own = match read(Source::Device) {
@@ -141,25 +145,26 @@ impl SnapshotScrub<'_, '_> {
             own => own?,
         };
         self.pace.on_read(own.len()).await;
-        if let Some(sound) = check(&own) {
-            return Ok(sound);
+        if let Some(intact) = check(&own) {
+            return Ok(intact);
         }
         let is_sealed = || match self.store.sealed()?.contains(&decree) {
             true => io::Result::Ok(()),
             false => Err(io::ErrorKind::NotFound.into()),
         };
         is_sealed()?;
-        let (health, path) = (&upkeep.order.health, self.folder.join(kind.name(decree)));
+        let health = &upkeep.order.health;
+        let path = self.folder.join(kind.name(decree));
         let what = format!("the piece at byte {offset} has the wrong digest");
         if self.repair == Repair::Never {
             return Err(naming(&path)(io::Error::other(what)));
         }
         health.on_damage(&path, what);
         let with_bytes = |bytes: Vec<u8>| Some((check(&bytes)?, bytes));
-        if let Some((sound, bytes)) = read(Source::Cache).ok().and_then(with_bytes) {
+        if let Some((intact, bytes)) = read(Source::Cache).ok().and_then(with_bytes) {
             store.mend(decree, kind, range, &bytes)?;
-            health.on_mended(&path, "the node has written it again");
-            return Ok(sound);
+            health.on_repaired(&path, "the node has written it again");
+            return Ok(intact);
         }
         let topic = match kind {
             FileKind::Certificate => Topic::Snapshot,
@@ -176,13 +181,13 @@ impl SnapshotScrub<'_, '_> {
         };
         let nodes = upkeep.peer_holdings().iter().map(|it| it.0).collect();
         let fetcher = &mut Fetcher::new(place as u64, 0, Bounds::NODE);
-        let (sound, bytes) = file.fetch(fetcher, &mut &*upkeep, nodes).await?.remove(0);
+        let (intact, bytes) = file.fetch(fetcher, &mut &*upkeep, nodes).await?.remove(0);
         is_sealed()?;
         self.store.mend(decree, kind, range, &bytes)?;
-        health.on_mended(
+        health.on_repaired(
             &path,
             "the node has written the sound piece of another learner",
         );
-        Ok(sound)
+        Ok(intact)
     }
 }
