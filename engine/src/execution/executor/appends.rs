@@ -72,7 +72,8 @@ impl<S: StateMachine> Executor<S> {
         objection.is_none()
     }
 
-    /// Leaves only the last reply in `self.reply`, because all together could take gigabytes.
+    /// Runs the operations of an append. Keeps only the last reply in `self.reply`, because all
+    /// replies together could take gigabytes.
     pub(super) fn run_append(&mut self, context: &Context, append: &OrderedAppend<'_>) {
         self.caller = Some(context.client);
         for operation in append.operations() {
@@ -106,7 +107,7 @@ impl<S: StateMachine> Executor<S> {
         self.answer_admitted(context, &answer);
     }
 
-    /// Whether this append may repeat one whose key was alive when it was sent, and is forgotten now.
+    /// Whether this append may be a duplicate whose key has expired since the client sent it.
     pub(super) fn may_be_late_copy(&self, context: &Context, key: &Key) -> bool {
         let Context {
             client,
@@ -125,7 +126,8 @@ impl<S: StateMachine> Executor<S> {
             && keys.get(client, key).is_none()
     }
 
-    /// Returns the answer if the key was used before. Otherwise the key names this place from now on.
+    /// Returns the answer for a key that was used before. Otherwise, records the key with this
+    /// position.
     fn use_key(
         &mut self,
         context: &Context,
@@ -160,7 +162,8 @@ impl<S: StateMachine> Executor<S> {
         Some(reply.to_bytes(self.reply_bytes_max))
     }
 
-    /// Returns the answer unless the append is the next one of its producer.
+    /// Records the append if it is its producer's next one. Otherwise, returns the answer for a
+    /// duplicate or a refusal.
     fn use_sequence(
         &mut self,
         context: &Context,

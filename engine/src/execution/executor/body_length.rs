@@ -1,7 +1,8 @@
 //! The length of a body, as all learners count it.
 //!
-//! The value of a batch does not cover authenticators, so correct learners may hold bodies of one value with
-//! different lengths. From protocol version 2 on, each authenticator counts with the usual length.
+//! The value of a batch does not cover authenticators, so correct learners may hold bodies of one
+//! value with different lengths. From protocol version 2 on, each authenticator counts with the
+//! usual length.
 
 use twostep_protocol::__private::Rule;
 
@@ -14,7 +15,7 @@ const IDENTITY_BYTES: usize = 64;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct BodyLength {
-    /// What each authenticator counts. None in version 1, where it counts with its own length.
+    /// The length charged for each authenticator. None in version 1, which uses the actual length.
     authenticator_bytes: Option<usize>,
 }
 

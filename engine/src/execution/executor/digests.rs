@@ -10,7 +10,7 @@ use crate::types::Digest;
 
 /// [`Executor::digests`] of one moment. Any thread can finish them while execution continues.
 pub(crate) struct PendingDigests {
-    /// It has all but the state machine's digest.
+    /// The hash of everything except the state machine's digest.
     hasher: Hasher,
     image: Box<dyn SnapshotReader>,
 }
@@ -22,7 +22,7 @@ impl PendingDigests {
     }
 }
 
-/// The digest of all chunks. The key-value store has that of its image.
+/// Hashes all chunks of an image. The key-value store uses this as the digest of its state.
 pub(crate) fn image_digest(image: &mut dyn SnapshotReader) -> io::Result<Digest> {
     // The executor binds this digest to the cluster.
     let mut hasher = Scope::new(ClusterId([0; 32]), Epoch(0)).hasher(DigestContext::State);
@@ -41,14 +41,15 @@ impl<S: StateMachine> Executor<S> {
         self.digests().0
     }
 
-    /// That digest, and the one of the state machine alone.
+    /// Returns the [`state_digest`](Self::state_digest), and the digest of the state machine alone.
     pub fn digests(&mut self) -> (Digest, Digest) {
         let mut hasher = self.hash_tables();
         let machine = self.machine.digest();
         (hasher.update(&machine.0).finish(), machine)
     }
 
-    /// The same from a copy, for a state machine whose digest is the [`image_digest`].
+    /// Like [`digests`](Self::digests), but from an image, so that another thread can do the
+    /// hashing. The state machine's digest must be the [`image_digest`].
     pub(crate) fn digests_later(&mut self) -> PendingDigests {
         PendingDigests {
             hasher: self.hash_tables(),

@@ -18,7 +18,8 @@ use crate::types::Digest;
 #[derive(Default)]
 pub(super) struct Deferred<'a> {
     pub invocations: Vec<Invocation<'a>>,
-    /// The place of each among the requests. Empty unless the state machine is external.
+    /// The index of each invocation among the decree's requests. Empty unless the state machine is
+    /// external.
     pub indexes: Vec<u32>,
     pub assembled: Vec<AssembledOperation>,
     appends: Vec<DeferredAppend<'a>>,
@@ -57,7 +58,7 @@ impl<'a> Deferred<'a> {
 }
 
 impl<S: StateMachine> Executor<S> {
-    /// Adds a new operation to `deferred`, and answers any other one. Returns whether it is new.
+    /// Adds a new operation to `deferred`. Returns false for a duplicate or refused one.
     pub(super) fn defer<'a>(
         &mut self,
         context: &Context,
@@ -72,7 +73,8 @@ impl<S: StateMachine> Executor<S> {
         is_new
     }
 
-    /// Records a new request without a reply, and answers any other one. Returns whether it is new.
+    /// Records a new request without a reply. Returns false for a duplicate or refused request,
+    /// after answering it if necessary.
     pub(super) fn admit(
         &mut self,
         context: &Context,
@@ -89,7 +91,7 @@ impl<S: StateMachine> Executor<S> {
                     .record(ticket, context.decree, fingerprint, None);
                 true
             }
-            // The first copy gets the reply.
+            // The first copy is in this decree, and its reply answers both.
             SessionVerdict::Repeat { decree, .. } if decree == context.decree => false,
             _ => self.apply(context, request, fingerprint),
         }

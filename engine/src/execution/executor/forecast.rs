@@ -1,7 +1,8 @@
-//! Tells in advance whether the tables will admit each call of a decree.
+//! Predicts whether the tables will admit each call of a decree.
 //!
-//! The tables of sessions, keys and producers follow decided decrees only. The forecast has what the
-//! tentative decrees will add to them. If in doubt it says no, and the decree waits for its decision.
+//! The tables of sessions, keys and producers follow decided decrees only. The forecast tracks what
+//! the tentative decrees will add to them. If in doubt, it rejects the decree, which then waits for
+//! its decision.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,12 +24,13 @@ pub(super) struct Forecast {
     keys_since: Option<Timestamp>,
     /// The next sequence of each producer. No two names have the same generation.
     next: BTreeMap<Generation, u64>,
-    /// The forecast has a part of a decree that it has refused, so it is void until the chain ends.
+    /// Whether a rejected decree has left some of its calls in the forecast. The forecast is then
+    /// unusable until the chain ends.
     is_invalid: bool,
 }
 
 impl Forecast {
-    /// The tables have this append now.
+    /// Forgets the key of an append that the tables now hold.
     pub fn on_decided(&mut self, client: ClientId, append: &OrderedAppend<'_>) {
         if let Guard::Key(key) = append.guard {
             self.keys.remove(&(client, key));
@@ -37,7 +39,8 @@ impl Forecast {
 }
 
 impl<S: StateMachine> Executor<S> {
-    /// Whether each call of the decree after the chain will be executed. If so, the forecast includes them.
+    /// Whether each call of the decree after the chain will be executed. If so, the forecast
+    /// includes them.
     pub(super) fn will_execute_all(
         &mut self,
         decree: Decree,
@@ -91,7 +94,7 @@ impl<S: StateMachine> Executor<S> {
             since: *self.forecast.keys_since.get_or_insert(context.time),
             until: context.time,
         };
-        // A horizon that moved could refuse a later append of the chain.
+        // If the key horizon moved, the table could refuse a later append of the chain.
         is_new
             && !self.may_be_late_copy(context, key)
             && !keys.may_move_horizon(context.client, new, self.key_limits, self.version)

@@ -15,7 +15,7 @@ use crate::message::Snapshot;
 use crate::types::{Decree, Digest, Timestamp};
 
 impl<S: StateMachine> Executor<S> {
-    /// An image of the last decree, with this as its state.
+    /// Builds the image after the last decree, with `state` as the state machine's content.
     pub(super) fn image_with(&self, state: Box<dyn SnapshotReader>) -> Image {
         let chunk_bytes = chunk_bytes(&self.limits);
         let clients = self.registry.to_bytes();
@@ -25,14 +25,14 @@ impl<S: StateMachine> Executor<S> {
             .with_transactions(self.tables_image())
     }
 
-    /// All that follows the state in an image.
+    /// The tables that follow the state in an image.
     pub(super) fn tables_image(&self) -> TransactionImage {
         let mut image = self.transactions.image();
         image.retention = self.stream().retention().image();
         image
     }
 
-    /// An image of the last decree, out of turn.
+    /// Builds the image after the last decree, regardless of the schedule.
     pub(crate) fn image_now(&mut self) -> Image {
         self.undo_tentative();
         self.image_with(self.machine.snapshot())
@@ -43,9 +43,9 @@ impl<S: StateMachine> Executor<S> {
         self.image.take()
     }
 
-    /// Loads the state and the sessions of a certified snapshot. Execution goes on after its
-    /// decree. After an error, clients and sessions are as they were. So is the state, if the state
-    /// machine has refused it and [keeps its promise](StateMachine::restore).
+    /// Loads the state and the sessions of a certified snapshot. Execution continues after its
+    /// decree. An error leaves clients and sessions unchanged. The state is unchanged, too, if the
+    /// state machine has rejected the snapshot as [`StateMachine::restore`] requires.
     pub fn install(&mut self, snapshot: &Snapshot, chunks: &mut dyn ChunkSource) -> io::Result<()> {
         self.load(snapshot.decree, snapshot.results, chunks, S::restore)
     }
@@ -99,8 +99,8 @@ impl<S: StateMachine> Executor<S> {
         self.stream().lock().results = Some(results);
     }
 
-    /// Begins with the state of another cluster's snapshot: before decree 1, or after its decree if this
-    /// cluster continues that order.
+    /// Begins with the state of another cluster's snapshot: before decree 1, or after its decree if
+    /// this cluster continues that order.
     pub fn begin_with(&mut self, snapshot: SealedSnapshot) -> io::Result<()> {
         let decree = snapshot.snapshot.decree;
         let results = snapshot.snapshot.results;
@@ -109,7 +109,8 @@ impl<S: StateMachine> Executor<S> {
         Ok(())
     }
 
-    /// The same with the state machine of an executor of that cluster.
+    /// Like [`begin_with`](Self::begin_with), but takes the state from an executor of the other
+    /// cluster.
     pub(crate) fn succeed(&mut self, mut old: Executor<S>) {
         let retention = std::mem::take(&mut *old.stream().retention());
         old.transactions.loaded_retention = retention;
@@ -119,7 +120,8 @@ impl<S: StateMachine> Executor<S> {
         self.inherit(old.executed, old.results, old.time, old.transactions);
     }
 
-    /// Admits the clients of that cluster, before the first decree. Returns false if they do not fit.
+    /// Admits the clients of the `old` cluster, before the first decree. Returns false if they do
+    /// not fit.
     pub(crate) fn inherit_clients(&mut self, old: &Executor<S>) -> bool {
         let fits = self.registry.inherit(&old.registry).is_ok();
         self.recent

@@ -84,7 +84,7 @@ impl<S: StateMachine> Executor<S> {
         RequestNames::new(names.client, &self.names)
     }
 
-    /// What becomes of an Open, unless it may open a session now.
+    /// The final outcome of an Open. None if the Open could still create a session.
     fn settled_open(
         &self,
         client: ClientId,
@@ -99,7 +99,7 @@ impl<S: StateMachine> Executor<S> {
     }
 }
 
-/// Whether members may follow this request.
+/// Whether this request begins a batch of appends, whose members get no replies of their own.
 fn is_head(request: &Request<'_>) -> bool {
     BatchHead::of(request).is_some()
         || request.kind == RequestKind::Admin

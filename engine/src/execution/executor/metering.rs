@@ -16,7 +16,7 @@ impl<S: StateMachine> Executor<S> {
         self.publish_readings();
     }
 
-    /// All requests of this decree are executed, and the retention table has seen it.
+    /// Meters a decree. Its requests must be executed, and the retention table must have seen it.
     pub(super) fn meter_decree(&mut self, decree: Decree, batch: &Batch) {
         if batch.is_empty()
             && decree.0.is_multiple_of(self.limits.checkpoint_every)
@@ -25,7 +25,8 @@ impl<S: StateMachine> Executor<S> {
             self.schedule.request(decree);
         }
         self.publish_readings();
-        // The notes of a chain call the requests skipped that it hides from followers.
+        // A blockchain marks requests as skipped to hide them from followers, so its notes do not
+        // show waste.
         let note = (!self.machine.makes_blocks()).then(|| self.recent.next_note());
         self.meter.count(decree, batch, note);
     }

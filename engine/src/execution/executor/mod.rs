@@ -8,18 +8,22 @@
 //! The ordered batches alone determine all results, so all learners compute the same replies and
 //! digests: `results_d = H(results_{d−1} ‖ d ‖ digests of the replies of d)`, starting from 32
 //! zeros (protocol.md section 5.4). Each message to a client has one digest, which a learner may
-//! send instead of the message. The digests cost one pass over the replies of a decree. From protocol
-//! version 3 on, that digest is the *outcome*, and the results also cover the note (`execution/link.rs`).
+//! send instead of the message. The digests cost one pass over the replies of a decree. From
+//! protocol version 3 on, that digest is the *outcome*, and the results also cover the note
+//! (`execution/link.rs`).
 //!
-//! After some decrees (`schedule.rs`), the executor takes an image of the state and the sessions for
-//! [`crate::execution::snapshot`]. [`Executor::install`] loads one. A state machine on disk also keeps
-//! its state for the next start (`resumption.rs`). `read_back.rs` proves that a state machine can read its images.
+//! After some decrees (`schedule.rs`), the executor takes an image of the state and the sessions
+//! for [`crate::execution::snapshot`]. [`Executor::install`] loads one. A state machine on disk
+//! also keeps its state for the next start (`resumption.rs`). `read_back.rs` proves that a state
+//! machine can read its images.
 //!
-//! Admins send requests about the cluster itself. The `registry` executes these in place of the state machine.
+//! Admins send requests about the cluster itself. The `registry` executes these in place of the
+//! state machine.
 //!
-//! `requests.rs` executes the requests of one decree, and `parts.rs` joins those of a large operation.
-//! A decree may be executed before it is decided: see `tentative.rs`. `queries.rs` answers questions
-//! that are not ordered, and `lookups.rs` retries. `external.rs` passes whole decrees to state machines in other processes.
+//! `requests.rs` executes the requests of one decree, and `parts.rs` joins those of a large
+//! operation. A decree may be executed before it is decided: see `tentative.rs`. `queries.rs`
+//! answers questions that are not ordered, and `lookups.rs` retries. `external.rs` passes whole
+//! decrees to state machines in other processes.
 //!
 //! *Bounds.*
 //! - If a reply is longer than `reply_bytes_max`, the client gets `ExecutedReplyGone` instead, now
@@ -27,8 +31,8 @@
 //! - If a reply would take its decree above `decree_reply_bytes_max`, the executor replaces it by
 //!   its digest, unless the reply is no longer than a digest. The session table still keeps the
 //!   reply, and a retry fetches it.
-//! - A decree whose long replies exceed its budget (`reply_budget`) keeps no more of them: the client
-//!   gets `ExecutedReplyGone`. It answers no duplicate that would need more.
+//! - A decree whose long replies exceed its budget (`reply_budget`) keeps no more of them: the
+//!   client gets `ExecutedReplyGone`. It answers no duplicate that would need more.
 //! - An answer to a retry has the same bound. The client retries again to get the rest.
 
 mod appends;
@@ -99,7 +103,7 @@ pub struct Executed<'a> {
 }
 
 impl<'a> Executed<'a> {
-    /// Gives `step` what a host passes to its machine.
+    /// Passes this result to `step`, as the inputs that a machine expects from its host.
     #[inline]
     pub fn feed(self, decree: Decree, mut step: impl FnMut(Input<'a>)) {
         if let Some(decision) = self.epoch {
@@ -120,7 +124,8 @@ pub struct Executor<S: StateMachine> {
     machine: S,
     /// The client whose operation the state machine executes.
     caller: Option<ClientId>,
-    /// A panic of the state machine, or a snapshot that it cannot read. Nothing else is used after that.
+    /// Set if the state machine has panicked or cannot read a snapshot. The executor then stops
+    /// working.
     failed: Option<StateTrouble>,
     sessions: SessionTable,
     registry: Registry,
@@ -137,7 +142,7 @@ pub struct Executor<S: StateMachine> {
     replies_bytes_max: usize,
     duplicates: Duplicates,
     executed: Decree,
-    /// The agreed time of that decree.
+    /// The agreed time of decree `executed`.
     time: Timestamp,
     results: Digest,
     schedule: Schedule,
@@ -247,7 +252,7 @@ impl<S: StateMachine> Executor<S> {
         }
     }
 
-    /// Notes a panic of the state machine as its trouble.
+    /// Runs `work`, and records a panic of the state machine as a failure. Other panics propagate.
     fn guard(&mut self, decree: Decree, work: impl FnOnce(&mut Executor<S>)) {
         if let Err(panic) = catch_unwind(AssertUnwindSafe(|| work(self))) {
             let Some(client) = self.caller else {
@@ -307,7 +312,8 @@ impl<S: StateMachine> Executor<S> {
             self.registry.shared_clients(),
             (is_linked.then_some(self.results), hasher.finish()),
         );
-        // The keys of tentative decrees count again when these are decided.
+        // Keep the changed keys of tentative decrees, because they are needed when these are
+        // decided.
         if self.chain.is_empty() {
             self.recent.changed.clear();
         }
@@ -319,7 +325,8 @@ impl<S: StateMachine> Executor<S> {
             let state = self.checked_snapshot();
             let mut image = self.image_with(state);
             self.ordered_since.restart();
-            // A database grows while an image holds its pages, and a start does not make that image again.
+            // Never throttle the image of a database. The file grows while an image pins its pages,
+            // and a restart does not recreate that image.
             let may_throttle = self.schedule.may_throttle() && self.machine.keeper().is_none();
             image.ordered_since = may_throttle.then(|| self.ordered_since.clone());
             self.image = Some(image);
@@ -441,10 +448,10 @@ impl<S: StateMachine> Executor<S> {
         self.registry.decision()
     }
 
-    /// Goes on in the next epoch, after the last decree of the present one.
+    /// Enters the next epoch, after the last decree of the present one.
     pub fn enter(&mut self, configuration: &Configuration, verifier: Option<Arc<RequestVerifier>>) {
         self.undo_tentative();
-        // No learner of this epoch would sign an image of the one before.
+        // No learner of the new epoch would sign an image of the old epoch.
         self.image = None;
         self.version = configuration.version();
         self.machine.enter_version(self.version);
@@ -479,7 +486,7 @@ impl<S: StateMachine> Executor<S> {
         self.executed
     }
 
-    /// How many operations this executor has executed itself. Not a part of the state.
+    /// How many operations this executor has run itself. The count is not replicated.
     pub fn operations(&self) -> u64 {
         self.operations
     }
@@ -489,7 +496,7 @@ impl<S: StateMachine> Executor<S> {
         self.time
     }
 
-    /// When the state machine wants a decree. No time that has passed: such a decree is already there.
+    /// When the state machine wants its next decree. This is always after the last decree's time.
     pub fn wake_at(&self) -> Option<Timestamp> {
         let next = Timestamp(self.time.0.saturating_add(1));
         let wanted = [

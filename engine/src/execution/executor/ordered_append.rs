@@ -15,7 +15,7 @@ use crate::message::batch::{Batch, BundleView, Request, RequestKind};
 use crate::message::part::{Append, AppendFate, AppendReply};
 use crate::types::ClientId;
 
-/// What keeps an append from running twice, beside its session.
+/// What deduplicates an append, in addition to its session.
 #[derive(Clone, Copy)]
 pub(super) enum Guard<'a> {
     None,
@@ -25,7 +25,7 @@ pub(super) enum Guard<'a> {
 
 pub(super) struct OrderedAppend<'a> {
     pub guard: Guard<'a>,
-    /// The places of its operations among the requests.
+    /// The indexes of the append's operations among the decree's requests.
     pub indexes: Range<u32>,
     content: Content<'a>,
 }
@@ -91,7 +91,7 @@ impl<'a> OrderedAppend<'a> {
         self.indexes.end - self.indexes.start
     }
 
-    /// How many requests it takes, with its head.
+    /// The number of requests in the append, including its head.
     pub fn requests(&self) -> usize {
         match &self.content {
             Content::Inline(_) => 1,
@@ -113,7 +113,7 @@ impl<'a> OrderedAppend<'a> {
         }
     }
 
-    /// Whether its answer has the reply of the state machine. The replies to a batch are dropped.
+    /// Whether the answer includes the state machine's reply. The replies to a batch are dropped.
     pub fn has_reply(&self) -> bool {
         match self.guard {
             Guard::Name(head) => head.form == Form::Single && self.count() == 1,
@@ -121,7 +121,7 @@ impl<'a> OrderedAppend<'a> {
         }
     }
 
-    /// Replaces `answer` by the one that says that this was executed with `reply`.
+    /// Overwrites `answer` with the confirmation that this append was executed with `reply`.
     pub fn write_answer(&self, context: &Context, reply: &[u8], answer: &mut Vec<u8>) {
         let reply = self.has_reply().then_some(reply);
         if let Guard::Name(head) = self.guard {
@@ -144,7 +144,7 @@ impl<'a> OrderedAppend<'a> {
         }
     }
 
-    /// The reply of the state machine in such an answer, unless it was left out.
+    /// Extracts the state machine's reply from an answer. None if the answer omits it.
     pub fn reply_in<'b>(&self, answer: &'b [u8]) -> Option<&'b [u8]> {
         if !matches!(self.guard, Guard::Name(_)) {
             return AppendReply::parse(answer)?.reply;
@@ -160,7 +160,7 @@ impl<'a> OrderedAppend<'a> {
 pub(super) struct OrderedCall<'a> {
     pub client: ClientId,
     pub request: Request<'a>,
-    /// Whether it is the first operation under its seq.
+    /// Whether the request is the first operation under its seq.
     pub is_first: bool,
     pub append: Option<OrderedAppend<'a>>,
 }

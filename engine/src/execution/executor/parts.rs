@@ -22,7 +22,8 @@ impl<S: StateMachine> Executor<S> {
         index: u32,
         deferred: &mut Deferred<'a>,
     ) {
-        // Followers would take it for an append, which this protocol version does not have.
+        // Hide the request: followers would read it as an append, which this protocol version
+        // lacks.
         if Append::parse(request.operation).is_some() {
             self.recent.skip(index);
         }

@@ -21,7 +21,7 @@ impl<S: StateMachine> Executor<S> {
         (answers && self.trouble().is_none()).then_some(reply)
     }
 
-    /// Answers a query of a client that is not ordered. None if the state machine has failed.
+    /// Answers a client's unordered query. None if the state machine has failed.
     pub(super) fn answer_query(
         &mut self,
         client: ClientId,
@@ -68,8 +68,8 @@ impl<S: StateMachine> Executor<S> {
     }
 }
 
-/// Asks the state machine, and returns whether it answers. If it panics it does not. That cannot have
-/// changed the state, and must not stop the learners: nobody ordered the question.
+/// Runs a query, and returns whether the state machine has answered. A panic counts as no answer: a
+/// query cannot change the state, and an unordered request must not stop the learners.
 pub(super) fn answers(query: impl FnOnce() -> Result<(), Unsupported>) -> bool {
     matches!(catch_unwind(AssertUnwindSafe(query)), Ok(Ok(())))
 }

@@ -1,7 +1,9 @@
-//! Proves that a state machine on bytes can read its own snapshots, before one replaces the journal.
+//! Checks that an untyped state machine can read its own snapshots, before a snapshot replaces the
+//! journal.
 //!
-//! A node has only one instance of it. So the executor lets that one restore an image of its present
-//! state, and compares the digests. It does that for the first snapshot of each start and each release.
+//! A node has only one instance of the state machine. So that instance restores an image of its
+//! present state, and the executor compares the digests. The check runs for the first snapshot
+//! after each start and each change of release.
 
 use std::collections::VecDeque;
 use std::io;
@@ -16,14 +18,15 @@ use crate::execution::state_machine::{
 pub(super) enum ReadBack {
     Never,
     Due,
-    /// It has worked in this release.
+    /// The check has passed in this release.
     Proved(u32),
 }
 
-/// An image up to this length is read before `restore` begins, so the two share no lock. Bytes.
+/// An image up to this size is buffered before `restore` begins, so that reading and restoring do
+/// not compete for a lock.
 const BUFFERED_BYTES_MAX: usize = 256 << 20;
 
-/// Gives the chunks of an image as a stored snapshot does: without empty ones.
+/// Yields the chunks of an image, and skips empty ones as a stored snapshot does.
 struct Replay {
     buffered: VecDeque<Vec<u8>>,
     rest: Option<Box<dyn SnapshotReader>>,

@@ -25,7 +25,7 @@ const SHORT_BYTES_MAX: usize = 128;
 pub(super) struct ReplyBudget {
     share: usize,
     left: usize,
-    /// By client: what is left of its share, once the budget is used up.
+    /// The rest of each client's share. Shares apply once the common budget is used up.
     shares: BTreeMap<ClientId, usize>,
 }
 
@@ -44,7 +44,7 @@ impl ReplyBudget {
         self.shares.clear();
     }
 
-    /// Takes the bytes of a reply off the budget. Returns false if it has no room for them.
+    /// Charges a reply to the budget. Returns false if the reply does not fit.
     pub fn take(&mut self, client: ClientId, bytes: usize) -> bool {
         if bytes <= SHORT_BYTES_MAX {
             return true;
@@ -60,7 +60,7 @@ impl ReplyBudget {
     }
 }
 
-/// The reply, or its digest if the decree has no `room` for it. Bytes.
+/// Replaces a reply by its digest if it exceeds the `room` bytes that the decree has left.
 #[inline]
 pub(super) fn shortened<'a>(mut reply: Reply<'a>, room: usize, scope: &Scope) -> Reply<'a> {
     if let Outcome::Executed(bytes) = reply.outcome

@@ -1,4 +1,4 @@
-//! Executes the requests of one decree, each behind the session table.
+//! Executes the requests of one decree. The session table filters out duplicates.
 
 use arrayvec::ArrayVec;
 use twostep_protocol::__private::Rule;
@@ -16,7 +16,7 @@ use crate::message::batch::{Batch, Request, RequestKind};
 use crate::message::{Outcome, Reply};
 use crate::types::{ClientId, Decree, Digest, SessionId, Timestamp};
 
-/// A smaller state stays in the processor's caches. Bytes.
+/// A smaller state stays in the CPU caches, so looking ahead gains nothing.
 const LOOKS_AHEAD_BYTES: u64 = 256 << 10;
 /// The state machine looks at this many operations at once.
 const AHEAD: usize = 16;
@@ -44,7 +44,7 @@ impl<'a, I: Iterator<Item = Request<'a>>> Position<I> {
 }
 
 impl<S: StateMachine> Executor<S> {
-    /// Returns the digest of the state, if the state machine tells it.
+    /// Returns the digest of the state, if the state machine reports one.
     pub(super) fn execute_requests(
         &mut self,
         decree: Decree,
@@ -82,7 +82,8 @@ impl<S: StateMachine> Executor<S> {
                     }
                     members
                 };
-                // A named append of a read-only client gets an answer that says so.
+                // A read-only client's named append passes here, so that it gets an explicit
+                // refusal.
                 if may_run
                     && (!read_only || request.kind == RequestKind::Admin)
                     && let Some(append) =
@@ -93,9 +94,11 @@ impl<S: StateMachine> Executor<S> {
                 }
                 self.meter.has_other_requests = true;
                 match request.kind {
-                    // The leader chose an old time. The request counts as lost, and its client repeats it.
+                    // The leader chose an old time. The request counts as lost, and its client
+                    // repeats it.
                     _ if !may_run => self.recent.skip(index),
-                    // This ends its session, so the refusal also holds if the client may write later.
+                    // Close the session, so that the refusal stays final even if the client may
+                    // write later.
                     RequestKind::Operation | RequestKind::Part if read_only => {
                         self.recent.skip(index);
                         self.close(bundle.client, &request, decree);
@@ -128,8 +131,9 @@ impl<S: StateMachine> Executor<S> {
         self.execute_deferred(deferred)
     }
 
-    /// Executes the `next` request and those behind it, while they are new operations of the session
-    /// of `context`. Returns false if the session table must judge the first one.
+    /// The fast path: executes requests from `next` on, while they are new operations in the
+    /// session of `context`. Returns false if the first request needs the session table's full
+    /// check.
     fn execute_run<'a>(
         &mut self,
         mut context: Context,
@@ -205,7 +209,7 @@ impl<S: StateMachine> Executor<S> {
         self.replies.push(client, &reply);
     }
 
-    /// Closes a session. The reply says that it is closed, for the first copy and all others.
+    /// Closes a session. The first request and all its duplicates get the same reply.
     pub(super) fn close(&mut self, client: ClientId, request: &Request<'_>, decree: Decree) {
         let Request { session, seq, .. } = *request;
         self.sessions.close(client, session);
@@ -267,7 +271,7 @@ impl<S: StateMachine> Executor<S> {
                 if let Outcome::Executed(reply) = outcome
                     && !self.budget.take(client, reply.len())
                 {
-                    // The client was answered before. If that was lost, its retry fetches this.
+                    // The client already got this reply. If the reply was lost, a retry fetches it.
                     return false;
                 }
                 (decree, outcome)

@@ -1,9 +1,9 @@
 //! Lets a state machine on disk keep its state across restarts.
 //!
-//! The state and the session table must belong to the same decree, or requests would not be executed
-//! exactly once. So after some decrees the executor hands the state machine a *note*, which it stores
-//! in one transaction with its state. The first chunk of a note is a [`KeptState`]. An image without a
-//! state follows.
+//! The state and the session table must belong to the same decree, or requests would not be
+//! executed exactly once. So after some decrees the executor hands the state machine a *note*,
+//! which it stores in one transaction with its state. The first chunk of a note is a [`KeptState`].
+//! An image without a state follows.
 
 use std::io;
 
@@ -14,17 +14,18 @@ use crate::execution::state_machine::{
 };
 use crate::types::{Decree, Digest};
 
-/// A start executes about this many bytes of bodies again.
+/// The state is kept after this many bytes of bodies, which bounds the replay at startup.
 pub(super) const KEEP_EVERY_BYTES: u64 = 16 << 20;
 
-/// After which decree a state machine has kept its state, and how the snapshots stood then.
+/// The decree after which a state machine has kept its state, and the snapshot schedule at that
+/// time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct KeptState {
     pub decree: Decree,
     results: Digest,
-    /// The last checkpoint up to that decree, and its results.
+    /// The last checkpoint at or before `decree`.
     pub checkpoint: CheckpointResults,
-    /// The decrees of the newest image, and of the newest one out of turn.
+    /// The decrees of the newest image, and of the newest unscheduled image.
     pub imaged: Decree,
     pub extra: Decree,
     bytes_since_image: u64,
@@ -66,10 +67,10 @@ impl KeptState {
     }
 }
 
-/// What an executor notes while its state machine keeps its state.
+/// Tracks when the state machine must next keep its state.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Keeping {
-    /// The bytes of the bodies since it last did.
+    /// The bytes of bodies executed since the state was last kept.
     bytes: u64,
     /// The last checkpoint that was executed, and its results. A start finds it in the journal.
     checkpoint: Option<CheckpointResults>,
@@ -100,8 +101,8 @@ impl SnapshotReader for NoState {
 }
 
 impl<S: StateMachine> Executor<S> {
-    /// What the state machine has kept from an earlier run. Before it executes anything, the host must
-    /// [`resume`](Self::resume), install a snapshot, or [`discard_kept`](Self::discard_kept).
+    /// What the state machine has kept from an earlier run. Before it executes anything, the host
+    /// must [`resume`](Self::resume), install a snapshot, or [`discard_kept`](Self::discard_kept).
     pub(crate) fn kept(&mut self) -> Result<Option<KeptState>, StateTrouble> {
         let Some(mut note) = self.machine.keeper().and_then(|keeper| keeper.note()) else {
             return Ok(None);
@@ -122,7 +123,8 @@ impl<S: StateMachine> Executor<S> {
         kept.ok_or_else(|| unreadable("a newer release has written it".to_owned()))
     }
 
-    /// Goes on after the decree of the kept state. The executor must be in the epoch of that decree.
+    /// Continues after the decree of the kept state. The executor must be in the epoch of that
+    /// decree.
     pub(crate) fn resume(&mut self, kept: KeptState) -> io::Result<()> {
         let note = self.machine.keeper().and_then(|keeper| keeper.note());
         let mut note = note.ok_or(io::ErrorKind::NotFound)?;
@@ -138,7 +140,7 @@ impl<S: StateMachine> Executor<S> {
         Ok(())
     }
 
-    /// Empties a state machine that may have kept something, unless that was replaced already.
+    /// Clears the state of an earlier run, unless the executor has already replaced it.
     pub(crate) fn discard_kept(&mut self) {
         if std::mem::take(&mut self.may_hold_kept)
             && let Some(keeper) = self.machine.keeper()
@@ -155,8 +157,8 @@ impl<S: StateMachine> Executor<S> {
             .map(|_| self.keeping.unwrap_or_default());
     }
 
-    /// The state was replaced, or an epoch begins. What was kept is useless, so the state machine
-    /// keeps its state at the next checkpoint.
+    /// Makes the state machine keep its state at the next checkpoint. The old kept state is useless
+    /// after an installation or a change of epoch.
     pub(super) fn keep_soon(&mut self) {
         self.keeping = self.keeping.and(Some(Keeping {
             bytes: KEEP_EVERY_BYTES,
@@ -164,14 +166,15 @@ impl<S: StateMachine> Executor<S> {
         }));
     }
 
-    /// A decree with a body of this length was executed.
+    /// Counts an executed decree with a body of this length, and keeps the state if that is due.
     pub(super) fn keep_if_due(&mut self, length: u64) {
         let Some(keeping) = &mut self.keeping else {
             return;
         };
         keeping.bytes += schedule::cost(length);
         if self.schedule.imaged == self.executed {
-            // The snapshot replaces the journal that would bear out an older kept state.
+            // The snapshot replaces the journal records that startup needs to verify an older kept
+            // state.
             keeping.bytes = KEEP_EVERY_BYTES;
         }
         if self.executed.0.is_multiple_of(self.limits.checkpoint_every) {

@@ -1,4 +1,5 @@
-//! After which decrees learners make snapshots (protocol.md section 5.4). The order alone decides.
+//! Decides after which decrees learners take snapshots (protocol.md section 5.4). The schedule
+//! depends only on the order, so all learners agree.
 
 use twostep_protocol::__private::Rule;
 
@@ -11,14 +12,14 @@ const DECREE_BYTES_MIN: u64 = 4096;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Schedule {
     limits: Limits,
-    /// Whether the state spaces the snapshots.
+    /// Whether the interval between snapshots grows with the size of the state.
     by_state: bool,
-    /// A checkpoint with an image out of turn. An admin asked for it, or it is the first one of an
-    /// epoch, which some learners may have entered without a state.
+    /// A checkpoint with an unscheduled image. Either an admin has asked for it, or it is the first
+    /// checkpoint of an epoch, which some learners may have entered without a state.
     pub extra: Option<Decree>,
     /// The decree of the newest image.
     pub imaged: Decree,
-    /// The length of the bodies since then. Bytes.
+    /// The bytes of bodies since the newest image.
     pub bytes: u64,
 }
 
@@ -37,7 +38,7 @@ impl Schedule {
         }
     }
 
-    /// Goes on in the next epoch.
+    /// Enters the next epoch, and keeps the progress since the newest image.
     pub fn enter(&mut self, configuration: &Configuration) {
         *self = Schedule {
             imaged: self.imaged,
@@ -46,18 +47,19 @@ impl Schedule {
         };
     }
 
-    /// An admin asks for a snapshot in this decree.
+    /// Schedules an extra snapshot for the first checkpoint at or after this decree.
     pub fn request(&mut self, decree: Decree) {
         let every = self.limits.checkpoint_every;
         self.extra = Some(Decree(decree.0.next_multiple_of(every)));
     }
 
-    /// Whether nobody waits for the newest image, and the state spaces the next one.
+    /// Whether the newest image may be written slowly: nobody waits for it, and the interval until
+    /// the next image grows with the state.
     pub fn may_throttle(&self) -> bool {
         self.by_state && self.extra != Some(self.imaged)
     }
 
-    /// Whether an image may follow this decree, whatever the decrees up to it hold.
+    /// Whether a regular image can follow this decree, depending on the sizes of the bodies.
     pub fn may_be_due(&self, decree: Decree) -> bool {
         let limits = &self.limits;
         let every = [limits.checkpoint_every, limits.snapshot_every];
@@ -81,13 +83,13 @@ impl Schedule {
     }
 }
 
-/// What a body of this length costs a journal. Bytes.
+/// The bytes that a body of this length uses in a journal.
 pub(super) fn cost(length: u64) -> u64 {
     length.max(DECREE_BYTES_MIN)
 }
 
-/// Rounds up by less than a quarter. So a learner whose state is slightly wrong still makes the
-/// snapshots of the others, and finds that they differ.
+/// Rounds up by less than a quarter. So a learner with a slightly wrong state still takes snapshots
+/// at the same decrees as the others, and detects the difference.
 fn rounded(bytes: u64) -> u64 {
     let step = 1 << bytes.checked_ilog2().unwrap_or(0).saturating_sub(2);
     bytes.checked_next_multiple_of(step).unwrap_or(u64::MAX)

@@ -11,9 +11,9 @@
 //! | the oldest tentative value is decided | enters its replies into the session table. If it was the last one, releases the savepoint |
 //! | another value is decided, a snapshot is installed, or somebody reads the state | rolls back, and executes the decided decrees of the chain again |
 //!
-//! So a state machine needs only one savepoint, and executes no decree more than twice. A chain ends
-//! where a snapshot may be due, and at [`DECREES_MAX`] or [`BYTES_MAX`]. The next one begins once all of
-//! it is decided.
+//! So a state machine needs only one savepoint, and executes no decree more than twice. A chain
+//! ends where a snapshot may be due, and at [`DECREES_MAX`] or [`BYTES_MAX`]. The next chain begins
+//! once the whole previous chain is decided.
 //!
 //! The tables of sessions, keys and producers follow decided decrees only, so the answer to a retry
 //! has no tentative reply. In return, the executor must know in advance that they admit each call
@@ -32,15 +32,15 @@ use crate::message::wire::reply_bytes_max;
 use crate::message::{Outcome, Reply, TENTATIVE_BYTES_MAX};
 use crate::types::{ClientId, Decree, Timestamp};
 
-/// A chain with this many decrees, or bytes of bodies, grows no more.
+/// The bounds of a chain, which limit the work of a rollback.
 const DECREES_MAX: usize = 128;
 const BYTES_MAX: usize = 4 << 20;
 
-/// What the state machine has executed since its savepoint. Empty if it has none.
+/// The decrees that the state machine has executed since its savepoint. Empty without a savepoint.
 #[derive(Debug, Default)]
 pub(super) struct Chain {
     links: Vec<Link>,
-    /// How many of them are decided. The last one is not.
+    /// The number of decided links. The last link is always undecided.
     decided: usize,
     bytes: usize,
 }
@@ -54,7 +54,7 @@ struct Link {
 }
 
 impl Chain {
-    /// Whether the state is that after the last decided decree.
+    /// Whether the state reflects only decided decrees.
     pub fn is_empty(&self) -> bool {
         self.links.is_empty()
     }
@@ -156,8 +156,8 @@ impl<S: StateMachine> Executor<S> {
         Some(Input::Tentative { decree, replies })
     }
 
-    /// The next decree is decided. Returns whether it was executed already. If so, its replies count
-    /// from now on; otherwise the state is that after the last decided decree.
+    /// Handles the decision of the next decree. If this batch was executed tentatively, makes its
+    /// replies final and returns true. Otherwise, rolls back to the last decided decree.
     pub(super) fn keep_tentative(&mut self, batch: &Batch) -> bool {
         let oldest = self.chain.links.get_mut(self.chain.decided);
         let Some(oldest) = oldest.filter(|link| link.batch.value() == batch.value()) else {
@@ -185,7 +185,7 @@ impl<S: StateMachine> Executor<S> {
         true
     }
 
-    /// Enters a call of a decided decree into the tables, with the reply that it has got in advance.
+    /// Enters a call of a decided decree into the tables, with its tentative reply.
     fn record_tentative(&mut self, context: &Context, call: &OrderedCall<'_>, reply: &[u8]) {
         if let Some(append) = &call.append {
             let is_admitted = self.admit_append(context, &call.request, append);

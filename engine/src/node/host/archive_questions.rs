@@ -1,15 +1,15 @@
-//! The questions that wait for the journal's archive. Learners repeat theirs every T0/4, so a slow disk
-//! would soon read only repetitions, and answer all of them too late.
+//! Queues the questions for the journal's archive. Learners retransmit every T0/4. Without
+//! deduplication, a slow disk would soon read only duplicates, and answer all of them too late.
 
 use std::collections::VecDeque;
 
 use crate::machine::ArchiveTask;
 use crate::types::NodeId;
 
-/// The most questions of one learner. It asks again for those that find no room.
+/// The maximum number of queued questions per learner. The learner retransmits dropped ones.
 const QUESTIONS_MAX: usize = 256;
 
-/// Each question waits once, and the learners take turns.
+/// One queue per learner, without duplicates. The queues are served round-robin.
 #[derive(Debug, Default)]
 pub(super) struct ArchiveQuestions(VecDeque<(NodeId, VecDeque<ArchiveTask>)>);
 

@@ -3,7 +3,7 @@
 //! | message of a client | counts |
 //! |---|---|
 //! | a new bundle that is taken | nothing: clients take turns at the leader |
-//! | a retry, a bundle that its client did not make, a bundle for which there is no room | as a signature check |
+//! | a retry, a bundle that its client did not make, a bundle for which the queue is full | as a signature check |
 //! | any other refused message | by its bytes |
 //! | a retry that a learner answers | by the bytes of the replies, too |
 //!
@@ -17,27 +17,28 @@ use crate::types::{ClientId, Time};
 
 /// A client that wastes this much is paused.
 const WASTE_MAX: Duration = Duration::from_millis(4);
-/// A pause lasts this many times as long as what was wasted.
+/// A pause lasts this multiple of the wasted time.
 const PAUSE_FACTOR: u32 = 25;
 
-/// About what the node needs for a signature check, for any message, and for each KiB of it.
+/// The estimated time for a signature check, for any message, and for each KiB of a message.
 const CHECK: Duration = Duration::from_micros(100);
 const MESSAGE: Duration = Duration::from_micros(2);
 const KIB: Duration = Duration::from_micros(2);
 
-/// What each client has wasted. Only listed clients have links.
+/// The time that each client has wasted. The map is bounded, because only listed clients have
+/// links.
 #[derive(Debug, Default)]
 pub(crate) struct ClientPauses(BTreeMap<ClientId, Wasted>);
 
 #[derive(Debug)]
 struct Wasted {
     time: Duration,
-    /// When `time` was last reduced. Lies ahead while the client is paused.
+    /// When `time` was last reduced. This is in the future while the client is paused.
     since: Time,
 }
 
 impl ClientPauses {
-    /// A client wasted `cost`. Returns how long to read nothing from it, if that is too much.
+    /// Charges a client for wasted time. Returns the length of its pause, if it is over the limit.
     pub fn charge(&mut self, client: ClientId, cost: Duration, now: Time) -> Option<Duration> {
         let wasted = self.0.entry(client).or_insert(Wasted {
             time: Duration::ZERO,
@@ -53,7 +54,8 @@ impl ClientPauses {
         self.left(client, now)
     }
 
-    /// How much longer to read nothing from a client, on new links too.
+    /// The remaining pause of a client. It also applies to new links, so reconnecting does not
+    /// help.
     pub fn left(&self, client: ClientId, now: Time) -> Option<Duration> {
         let since = self.0.get(&client)?.since;
         (since > now).then(|| since - now)

@@ -133,7 +133,7 @@ impl Host {
         self.machine.replica().ok_or_else(hidden)
     }
 
-    /// Lets another proposer lead, or votes for that.
+    /// Hands leadership to `successor` if this node leads, and otherwise votes for that change.
     fn hand_over(
         &mut self,
         links: &mut impl Links,
@@ -170,7 +170,8 @@ impl Host {
         Ok(())
     }
 
-    /// Changes the replica's limits, and the options from which later epochs take theirs.
+    /// Changes the replica's limits. Also updates the options, so that later epochs keep the
+    /// change.
     fn set_limits(
         &mut self,
         links: &mut impl Links,

@@ -22,7 +22,7 @@ use crate::types::{ClientId, Decree, Party, RecordSeq, Regency, Time};
 
 /// The effects of a step that the host has to carry out.
 pub(crate) struct Outbox {
-    /// The link of the message that is handled.
+    /// The link on which the current message arrived.
     pub asker: Asker,
     /// Without a journal: the last record, which counts as stored at once.
     pub stored: Option<RecordSeq>,
@@ -41,10 +41,9 @@ pub(crate) struct Outbox {
     pub refusals: BTreeMap<&'static str, u64>,
     /// All refused messages.
     pub refused: u64,
-    /// Whether the message that is handled was refused to a client, and after a look at its
-    /// authenticator.
+    /// Set if the replica has refused the current message of a client.
     pub refused_client: Option<AuthCheck>,
-    /// What clients wasted of this node's time, until it is judged.
+    /// The time that clients have wasted, until the host charges them for it.
     pub wasted: Vec<(ClientId, Duration)>,
     pub counts: EventCounts,
     pub stages: Stages,
@@ -75,7 +74,7 @@ impl Outbox {
         }
     }
 
-    /// Forgets what the machine of the old epoch still wanted.
+    /// Drops the pending effects of the old epoch's machine.
     pub fn begin_epoch(&mut self) {
         self.stored = None;
         self.recorded = RecordSeq(0);
@@ -105,7 +104,7 @@ pub(crate) struct EventCounts {
     rejoined: u64,
     went_back: u64,
     retransmitted: [u64; RETRANSMITTED.len()],
-    /// The last regency that the node wanted in place of its leader's.
+    /// The last regency for which this node voted because it suspected the leader.
     suspected: Regency,
 }
 
@@ -225,7 +224,7 @@ impl<L: Links> Effects for Sink<'_, L> {
                 info!("this node takes part again after a lost disk, from regency {regency} on");
             }
             Event::Suspected { regency } => {
-                // A node that is cut off suspects its leader again and again.
+                // Log once per regency, because an isolated node suspects its leader repeatedly.
                 if std::mem::replace(&mut counts.suspected, regency) != regency {
                     warn!("this node suspects the leader and votes for regency {regency}");
                 }
@@ -234,7 +233,7 @@ impl<L: Links> Effects for Sink<'_, L> {
                 debug!("refused a message of {from}: {why}");
                 self.outbox.refuse(why.name());
                 if let Party::Client(_) = from {
-                    // A full queue refuses only what was checked.
+                    // The replica checks the authenticator before it finds the queue full.
                     self.outbox.refused_client = Some(match why {
                         Refusal::Unauthentic | Refusal::BadSignature | Refusal::Full => {
                             AuthCheck::Done

@@ -6,11 +6,12 @@
 //! | an installation | on the thread. Decrees and questions follow it there, until the thread has caught up |
 //! | digests for the status | on the thread; those of the key-value store from a copy, on a thread of their own |
 //!
-//! One queue carries all tasks, so an answer covers every decree that was delivered before the question.
+//! One queue carries all tasks, so an answer covers every decree that was delivered before the
+//! question.
 //!
-//! *Bounds.* The replica delivers at most a window of decrees ahead of execution, installs one snapshot
-//! at a time, and asks a bounded number of queries. The host keeps at most [`QUESTIONS_MAX`] other
-//! questions open, and one report.
+//! *Bounds.* The replica delivers at most a window of decrees ahead of execution, installs one
+//! snapshot at a time, and asks a bounded number of queries. The host keeps at most
+//! [`QUESTIONS_MAX`] other questions open, and one report.
 
 use std::any::Any;
 use std::collections::VecDeque;
@@ -35,7 +36,7 @@ use crate::platform::{self, Background, Next, Worker};
 use crate::protocol::client_auth::verifier::RequestVerifier;
 use crate::types::{Decree, Digest, Timestamp};
 
-/// Questions that may be open. The host drops further ones, and their askers ask again.
+/// The maximum number of open questions. The host drops further ones, and their senders retry.
 const QUESTIONS_MAX: usize = 1024;
 const DIGEST_NICENESS: i32 = 5;
 
@@ -64,14 +65,15 @@ pub struct StateDigests {
     pub machine: Digest,
 }
 
-/// The loop's end of the execution.
+/// The loop's handle to the executor and its thread.
 pub(crate) struct Execution {
-    /// None after the end.
+    /// None once the thread has been stopped.
     worker: Option<Worker>,
     shared: Arc<Shared>,
     /// Whether the thread does all the work.
     is_dedicated: bool,
-    /// Tasks whose outcomes the loop has not taken, and how many of them are of earlier epochs.
+    /// The number of tasks whose outcomes the loop has not taken. The first `stale` of them belong
+    /// to earlier epochs.
     open: usize,
     stale: usize,
     questions: usize,
@@ -79,7 +81,8 @@ pub(crate) struct Execution {
     is_reporting: bool,
 }
 
-/// Whoever executes holds this. The loop takes it only while the thread has no task, so it never waits.
+/// The state that the executing thread locks. The loop locks it only while the execution thread has
+/// no task, so the loop never blocks.
 pub(crate) struct State {
     pub executor: NodeExecutor,
     images: queue::Sender<SnapshotWork>,
@@ -100,11 +103,12 @@ struct Shared {
 #[derive(Default)]
 struct Queues {
     tasks: VecDeque<Task>,
-    /// One for each task.
+    /// Each task produces exactly one outcome.
     outcomes: VecDeque<ExecutionOutcome>,
     /// Replies that were sent, for reuse.
     spare_replies: Vec<Replies>,
-    /// How the thread has ended, unless the state machine names the cause.
+    /// The error or panic that ended the thread. None if the state machine itself reports the
+    /// cause.
     failure: Option<Result<NodeError, Box<dyn Any + Send>>>,
 }
 
@@ -185,13 +189,13 @@ impl Execution {
         })
     }
 
-    /// The state, if the loop executes by itself now.
+    /// Locks the state if the loop may execute on its own thread now.
     #[inline]
     pub(super) fn in_place(&self) -> Option<MutexGuard<'_, State>> {
         (!self.is_dedicated && self.open == 0).then(|| self.lock())
     }
 
-    /// It waits for the task in progress.
+    /// Locks the state, which blocks until the task in progress ends.
     pub fn lock(&self) -> MutexGuard<'_, State> {
         lock(&self.shared.state)
     }
@@ -234,7 +238,7 @@ impl Execution {
         )
     }
 
-    /// Whether a report is in progress: there is no room for a second one.
+    /// Whether a report is in progress. Only one may be at a time.
     pub(super) fn is_reporting(&self) -> bool {
         self.is_reporting
     }
@@ -272,7 +276,7 @@ impl Execution {
         None
     }
 
-    /// Gives the memory of replies back, after they were sent.
+    /// Returns the buffer of sent replies, so that the executor can reuse it.
     pub(super) fn recycle_replies(&mut self, replies: Replies) {
         lock(&self.shared.queues).spare_replies.push(replies);
     }
@@ -310,7 +314,8 @@ impl Execution {
         trouble.map_or(Ok(()), |trouble| Err(trouble.into()))
     }
 
-    /// Does a short task that has nothing for the replica, in its place among the others.
+    /// Runs a short task that has no outcome for the replica. Queues it if earlier tasks are
+    /// pending.
     fn perform(&mut self, task: Task) {
         let Some(mut state) = self.in_place() else {
             return self.put(task);
@@ -328,7 +333,7 @@ impl Execution {
 impl State {
     pub(super) fn hand_over_image(&mut self) {
         if let Some(image) = self.executor.take_image() {
-            // If there is no room, this learner signs no snapshot of this state.
+            // If the queue is full, this learner signs no snapshot of this state.
             let _ = self.images.send(SnapshotWork::Image(Box::new(image)));
         }
     }
@@ -343,7 +348,7 @@ impl Shared {
         let mut state = lock(&self.state);
         let outcome = self.perform(&mut state, task);
         if state.executor.trouble().is_some() {
-            // Its last results are not reported.
+            // The results of a failed state machine must not reach the replica.
             return self.fail(None);
         }
         let wake_at = state.executor.wake_at().unwrap_or_default();

@@ -1,4 +1,5 @@
-//! Connects the replica's gate (`engine/docs/gate.md`) with the executor, the disk and the other nodes.
+//! Connects the replica's gate (`engine/docs/gate.md`) with the executor, the disk and the other
+//! nodes.
 //!
 //! ```text
 //! TAG | 3 | a notice, in postcard's format        beside the messages of `order/peers.rs`
@@ -46,7 +47,8 @@ impl Host {
             allowance_bytes: measured.unwrap_or_default().allowance_bytes(),
         };
         if is_agreed {
-            // A lying strategy may keep ticks from its replica, which then leaves these behind.
+            // A Byzantine strategy may withhold ticks from its replica, so old usages could pile
+            // up.
             port.usages.clear();
             port.usages.append(&mut lock(&disk.metered.usages));
         }

@@ -20,7 +20,7 @@ pub trait Hosted: Machine + Send {
     }
 
     /// Lies from now on as `strategy` says. `None` makes the node truthful again. A plain replica
-    /// never lies, and says what to do.
+    /// never lies: it returns an error with advice.
     fn misbehave(&mut self, _strategy: Option<&str>) -> Result<(), String> {
         Err(
             "this node does not lie; nodes of a cluster made with `twostep testnet --allow-misbehaviour` can be told to"

@@ -12,7 +12,7 @@ use crate::protocol::Replica;
 use crate::types::{Decree, Time};
 
 impl Host {
-    /// Tells the replica which records are durable and how the journal is.
+    /// Tells the replica which records are durable, and whether the journal's state has changed.
     pub(super) fn poll_journal(&mut self, links: &mut impl Links, now: Time) {
         let Some(recorder) = &mut self.outbox.recorder else {
             return;

@@ -18,7 +18,7 @@ use crate::platform;
 use crate::protocol::client_auth::prechecked::Prechecked;
 use crate::types::{ClientId, NodeSet, Party, Time};
 
-/// How often a party gets the births that it missed, at most.
+/// The minimum interval between two transmissions of missed births to one party.
 const BIRTHS_EVERY: Duration = Duration::from_millis(100);
 /// The node remembers this many parties that got births.
 const BIRTH_RECIPIENTS_MAX: usize = 1024;
@@ -40,7 +40,7 @@ impl Host {
         }
     }
 
-    /// Handles a message as it came over the link `asker`.
+    /// Handles a raw message that arrived on the link `asker`.
     pub fn on_message(
         &mut self,
         links: &mut impl Links,
@@ -96,7 +96,8 @@ impl Host {
         self.pause_clients(links, now);
     }
 
-    /// The same for a message with a buffer of its own. Its bundle or body stays there.
+    /// Like [`on_message`](Self::on_message), but shares the message's buffer instead of copying
+    /// its bundle or body.
     pub(crate) fn on_large_message(
         &mut self,
         links: &mut impl Links,
@@ -128,7 +129,7 @@ impl Host {
         self.pause_clients(links, now);
     }
 
-    /// A message of another epoch came. If its sender is behind, it gets the births that it missed.
+    /// Handles a message of another epoch. A sender that is behind gets the births that it missed.
     pub(crate) fn on_other_epoch(
         &mut self,
         links: &mut impl Links,
@@ -155,7 +156,8 @@ impl Host {
         }
     }
 
-    /// Counts what a client's message wasted, which was handled last.
+    /// Records the time that the current message of a client has wasted, if it was refused or a
+    /// retry.
     fn record_waste(&mut self, client: ClientId, bytes: usize, retry: bool) {
         let check = if retry {
             Some(AuthCheck::Done)

@@ -1,4 +1,4 @@
-//! The one host of a replica: its start, its turn, its control requests, its way from epoch to epoch.
+//! Hosts a replica: its startup, its turns, its control requests and its changes of epoch.
 //!
 //! ```text
 //!  bytes ──► decode ──► step ──► effects ─┬─ send ────► Links
@@ -7,9 +7,9 @@
 //!                        └── fed back ◄───┴─ ask ─────► Execution ──► Found, at once or later
 //! ```
 //!
-//! A loop passes the host what its [`Links`](ports::Links) receive, and then ends the turn. The host gets
-//! clocks and background work from [`crate::platform`], and files from [`crate::disk`]. So a node with
-//! one lane, one with several and one in the simulator run the same code.
+//! A loop passes the host what its [`Links`](ports::Links) receive, and then ends the turn. The
+//! host gets clocks and background work from [`crate::platform`], and files from [`crate::disk`].
+//! So a node with one lane, one with several and one in the simulator run the same code.
 
 mod archive_questions;
 mod client_pauses;

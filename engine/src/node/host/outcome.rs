@@ -46,7 +46,7 @@ pub(super) enum ExecutionOutcome {
 }
 
 impl ExecutionOutcome {
-    /// The answer to a question, with copies of what the executor lends.
+    /// Copies the executor's borrowed answer, so that it can move to the loop's thread.
     pub fn of(answer: Option<&Input<'_>>) -> ExecutionOutcome {
         match answer {
             Some(&Input::Found(replies)) => ExecutionOutcome::Found(replies.clone()),
@@ -74,7 +74,7 @@ impl ExecutionOutcome {
         }
     }
 
-    /// Whether its task counted among the open questions.
+    /// Whether the task of this outcome counted towards the limit of open questions.
     pub fn answers_question(&self) -> bool {
         use ExecutionOutcome::{Found, Settled, Tentative, Unanswered};
         matches!(
@@ -83,7 +83,8 @@ impl ExecutionOutcome {
         )
     }
 
-    /// Whether the epoch ends, if this decided it. The replica gets it first.
+    /// Takes the decision about the end of the epoch, if any. The replica must get it before the
+    /// input.
     pub fn epoch(&mut self) -> Option<EpochDecision> {
         match self {
             ExecutionOutcome::Executed { epoch, .. } | ExecutionOutcome::Snapshot(_, epoch) => {

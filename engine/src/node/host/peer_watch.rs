@@ -1,4 +1,4 @@
-//! Tells the peers whom this node misses, and judges whether they keep up.
+//! Tells the peers which nodes this node misses, and checks whether the peers keep up.
 
 use std::time::{Duration, Instant};
 
@@ -19,7 +19,7 @@ impl Host {
             missing.insert(self.identification.node);
         }
         self.outbox.order.set_missing(missing);
-        // A status counts for two intervals.
+        // A peer's status stays valid for two intervals.
         let interval = Duration::from_millis(self.resources.options.t0_ms.max(500));
         let reached = readiness.own.learned.max(readiness.own.low);
         self.settled.sample(reached, 2 * interval, now);

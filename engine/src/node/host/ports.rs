@@ -1,4 +1,4 @@
-//! What a host needs of the loop that runs it.
+//! The interfaces that a host needs from the loop that runs it.
 
 use std::time::Duration;
 
@@ -19,23 +19,23 @@ use crate::node::order::PeerMessage;
 use crate::protocol::{Replica, RestoreError};
 use crate::types::{ClientId, Decree, Epoch, NodeId, RecordSeq};
 
-/// The links of this loop, those of the lanes, or simulated ones. The provided methods suit links in
-/// memory.
+/// The links of a single loop, of several lanes, or of the simulator. The default methods suit
+/// in-memory links.
 pub trait Links {
-    /// Sends a message. Without a link or room it is lost and counted: the protocol retransmits
-    /// what matters.
+    /// Sends a message. If the link is down or full, the message is dropped and counted: the
+    /// protocol retransmits what matters.
     fn send(&mut self, to: To, message: &Message<'_>);
 
-    /// Sends a message to one link of a client, in the same way.
+    /// Like [`send`](Self::send), but to one specific link of a client.
     fn send_to_asker(&mut self, client: ClientId, asker: Asker, message: &Message<'_>);
 
-    /// Sends a message about the order to a node, in the same way.
+    /// Like [`send`](Self::send), but for a message about the order.
     fn send_about_order(&mut self, _message: PeerMessage) {}
 
     /// The clients that have a link.
     fn clients(&self) -> Vec<ClientId>;
 
-    /// Gives the messages so far to the threads that write them.
+    /// Passes the queued messages to the threads that write them.
     fn flush(&mut self) {}
 
     /// Reads nothing from a client for a time.
@@ -74,7 +74,7 @@ pub trait Links {
 
 pub enum Reports {
     Here(Box<LinksReport>),
-    /// Each of this many lanes reports later.
+    /// This many lanes will report later.
     FromLanes(usize),
 }
 
@@ -87,7 +87,8 @@ pub struct NextEpoch<'a> {
     pub replica: Option<&'a Replica>,
 }
 
-/// Makes the machines of a host, and sees all that goes into them and comes out. It changes nothing else.
+/// Creates the machines of a host, and observes all their inputs and effects. The host otherwise
+/// runs as in production.
 pub trait Simulator {
     fn begin(&mut self, beginning: Beginning) -> Box<dyn Machine>;
 
@@ -95,7 +96,7 @@ pub trait Simulator {
 
     fn on_input(&mut self, input: &Input<'_>);
 
-    /// The machine has just heard of an execution or an installation.
+    /// Called after the machine has learned of an execution or an installation.
     fn on_state(&mut self, executor: &mut NodeExecutor);
 
     fn on_store(&mut self, seq: RecordSeq, record: &Record);

@@ -1,4 +1,4 @@
-//! Tells the watchdog how far the decrees, the checkpoints, the blocks and the snapshots are.
+//! Reports the progress of decrees, checkpoints, blocks and snapshots to the watchdog.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use crate::node::observe::watchdog::Work;
 use crate::platform;
 use crate::protocol::Readiness;
 
-/// Another learner may write its snapshot this slowly: half as fast as one that rests.
+/// The slowest expected snapshot rate of another learner: half the rate of a throttled snapshot.
 const SNAPSHOT_BYTES_PER_S: u64 = 5_000_000;
 
 impl Host {
@@ -19,7 +19,7 @@ impl Host {
         let now = platform::now();
         let configuration = &self.identification.cluster.configuration;
         let executed = order.executed();
-        // Each of these obstacles is a finding of its own.
+        // The status reports each of these obstacles separately, so the watchdog need not.
         let is_able = readiness
             .quorums
             .iter()
@@ -43,7 +43,7 @@ impl Host {
             .note(Work::Checkpoints, is_due.then_some(own.low.0), now);
 
         if let Some((chain, stands_for)) = self.chain() {
-            // Otherwise the chain may well advance without this node.
+            // A lagging node cannot tell a stalled chain from one that advances without it.
             let keeps_up = readiness.behind.is_none() && self.stall_reason().is_none();
             let since = stands_for
                 .filter(|_| keeps_up)
@@ -63,7 +63,8 @@ impl Host {
         *lock(&self.stall.as_ref()?.chain)
     }
 
-    /// An image waits until the journal has its decrees.
+    /// An image waits until the journal has its decrees, so a stuck journal excuses a late
+    /// snapshot.
     fn watch_snapshots(&self, is_journal_stuck: bool) {
         let order = &self.outbox.order;
         let progress = self.snapshots.progress();

@@ -86,8 +86,8 @@ impl Identification {
     }
 }
 
-/// A replica with its state machine, its files and its clocks. When it is dropped, its background work
-/// ends in the order of the fields: the keeper of the order needs the last records and notes.
+/// A replica with its state machine, its files and its clocks. When it is dropped, its background
+/// work ends in the order of the fields: the keeper of the order needs the last records and notes.
 pub struct Host {
     pub(crate) execution: Execution,
     pub(crate) outbox: Outbox,
@@ -117,9 +117,9 @@ pub struct Host {
     /// The last [`Input::Wake`].
     pub(super) wake_at: Option<Timestamp>,
     pub(super) sleep: SleepWatch,
-    /// Only if the state machine is in another process.
+    /// None unless the state machine runs in another process.
     pub(super) stall: Option<Stall>,
-    /// Why the node ends, if it does.
+    /// Set when the node must exit, with the reason.
     pub(super) ended: Option<Result<(), NodeError>>,
 }
 
@@ -127,22 +127,24 @@ pub struct Host {
 pub(super) struct EpochResources {
     pub identity: Arc<Identity>,
     pub identity_path: Option<PathBuf>,
-    /// It has the newest list of clients, even if the node executes nothing.
+    /// The verifier has the newest list of clients, even if the node executes nothing.
     pub verifier: Arc<RequestVerifier>,
-    /// As the operator set them. Each epoch fits them to its limits.
+    /// The options as the operator set them. Each epoch fits them to its limits.
     pub options: NodeOptions,
     pub memory: MemoryBudget,
     pub waker: WakeUp,
-    /// As the start found it.
+    /// The history of the disk, as found at startup.
     pub disk_history: DiskHistory,
     /// Whether the state machine can execute decrees before they are decided.
     pub can_undo: bool,
     /// The newest release that the state machine has.
     pub release: u32,
-    /// Those of the epoch before. They end by themselves, so the loop need not wait while they free an image.
+    /// The previous epoch's snapshot thread. Keeping it here lets it exit by itself, so the loop
+    /// need not wait while it frees an image.
     pub old_snapshots: Option<Snapshots>,
     pub removal: EpochRemoval,
-    /// Whether the node has got a certified snapshot since the last removal, or an epoch that needs none.
+    /// Whether the node has obtained a certified snapshot since the last removal, or needs none in
+    /// this epoch.
     pub may_remove_epochs: bool,
 }
 
@@ -156,7 +158,8 @@ pub(crate) struct ControlPort {
 
 impl Drop for Host {
     fn drop(&mut self) {
-        // Also after a panic: the execution may wait for another process, and its thread is joined next.
+        // The execution thread is joined next, and may be waiting for another process. So stop that
+        // wait, even after a panic.
         self.control.stopping.store(true, Ordering::Release);
     }
 }
@@ -195,7 +198,7 @@ impl Host {
                     continue;
                 };
                 let begun = platform::now();
-                // If the state machine is in trouble, nothing is reported: the node ends with this turn.
+                // A failed state machine reports nothing: the node exits after this turn.
                 let Ok(executed) = state.executor.try_execute(decree, &batch) else {
                     continue;
                 };

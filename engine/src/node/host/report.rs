@@ -22,7 +22,8 @@ use crate::node::roles_in_words;
 use crate::platform;
 use crate::types::{Digest, NodeId, Party, Time};
 
-/// By this time after the start of a peer, gateways have dialled it, and their reports have expired.
+/// By this time after the start of a peer, gateways have dialled it, and their reports have
+/// expired.
 const REDIALLED_WITHIN: Duration = Duration::from_secs(10);
 
 /// A node, and its last `Status` with the time of arrival.
@@ -82,7 +83,8 @@ impl Host {
             .map(|&why| (why.name().to_owned(), counters.refused_us(why)));
         let refused_us_estimate =
             u64::try_from(self.refused.estimate().as_micros()).unwrap_or(u64::MAX);
-        // A node that entered this epoch without the state waits for a snapshot, as one whose state diverged.
+        // A node that entered this epoch without a state counts as diverged until it gets a
+        // snapshot.
         let diverged = report.diverged;
         let lacks_state = diverged == Some(configuration.base());
         let consumers =

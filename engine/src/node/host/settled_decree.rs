@@ -1,4 +1,5 @@
-//! How far this node was a moment ago. A peer that keeps up has reported as much by now.
+//! Remembers the decree that this node had reached a moment ago. A peer that keeps up has reported
+//! that decree by now.
 
 use std::time::Duration;
 
@@ -6,7 +7,7 @@ use crate::types::{Decree, Time};
 
 #[derive(Default)]
 pub(super) struct SettledDecree {
-    /// At least one period old.
+    /// A sample that is at least one period old.
     pub older: Decree,
     newer: Decree,
     next_at: Time,

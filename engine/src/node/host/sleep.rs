@@ -1,16 +1,16 @@
-//! Notices that the machine slept: the clock of the node's loop stands still meanwhile, and another one
+//! Detects that the computer was suspended: the monotonic clock stops meanwhile, but the boot clock
 //! does not. Only a leader with a lease needs to know (protocol.md section 12).
 
 use std::time::Duration;
 
 use rustix::time::{ClockId, clock_gettime};
 
-/// The two clocks are read one after the other, and that may take a moment.
+/// A smaller difference is noise, because the two clocks are not read at the same instant.
 const SLEEP_MIN: Duration = Duration::from_millis(1);
 
 #[derive(Debug)]
 pub(crate) struct SleepWatch {
-    /// How long the machine had slept since it started. None: nobody needs to know.
+    /// The total time suspended since boot. None if the watch is off.
     slept: Option<Duration>,
 }
 
@@ -38,7 +38,7 @@ fn slept() -> Duration {
         let time = clock_gettime(clock);
         Duration::try_from(time).expect("clocks of the machine start at zero")
     };
-    // In this order, a pause between the two looks like sleep, and not the other way round.
+    // In this order, a delay between the two reads looks like sleep, which is the safe error.
     let awake = read(ClockId::Monotonic);
     read(ClockId::Boottime).saturating_sub(awake)
 }

@@ -7,9 +7,9 @@
 //! ```
 //!
 //! *Bounds.* At most [`WORK_MAX`] tasks and as many outcomes wait, with about
-//! [`ARCHIVED_BYTES_MAX`] of bodies from the archive. [`ArchiveQuestions`] has its own bound. If there
-//! is no room, the node drops the questions of other learners, which ask again. It keeps the tasks of
-//! its own replica until there is room: a few tasks, and the chunks that the replica has requested.
+//! [`ARCHIVED_BYTES_MAX`] of bodies from the archive. [`ArchiveQuestions`] has its own bound. If
+//! the queue is full, the node drops the questions of other learners, which retry. It never drops
+//! its own replica's tasks, because these are bounded: a few tasks, plus the requested chunks.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -32,13 +32,14 @@ use crate::node::NodeError;
 use crate::node::order::EpochHistory;
 use crate::platform::{Background, Next, Task, Worker};
 
-/// Tasks that may wait, and outcomes that may wait.
+/// The capacity of the task queue and of the outcome queue.
 const WORK_MAX: usize = 256;
 /// The thread reads no more of the archive while this many bytes wait for the replica.
 const ARCHIVED_BYTES_MAX: usize = 16 << 20;
-/// An image that rests looks this often whether the order has caught up. Its chunks would come in bursts otherwise.
+/// How often a throttled image checks whether the order has caught up. Without this check, its
+/// chunks would come in bursts.
 const POLL_EVERY: Duration = Duration::from_millis(10);
-/// The thread gives way to the node's loops, but keeps a quarter of a busy core.
+/// The thread has a lower priority than the node's loops, but still gets a quarter of a busy core.
 const NICENESS: i32 = 5;
 
 #[derive(Debug)]
@@ -69,7 +70,7 @@ pub(crate) enum FromSnapshots {
 pub(crate) struct Snapshots {
     work: queue::Sender<SnapshotWork>,
     outcomes: queue::Receiver<WorkOutcome>,
-    /// Tasks of the own replica that found no room.
+    /// The local replica's tasks that did not fit in the queue.
     waiting: VecDeque<SnapshotWork>,
     /// Bytes of archived bodies that wait for the replica.
     archived: Arc<AtomicUsize>,
@@ -128,7 +129,7 @@ impl Snapshots {
     }
 
     pub fn read_archive(&mut self, task: ArchiveTask) {
-        // If there is no room the task is dropped: the learner that asked asks again.
+        // A full queue drops the task, and the learner retries.
         let _ = self.work.send(SnapshotWork::Archive(task));
     }
 
@@ -144,9 +145,9 @@ impl Snapshots {
         }
     }
 
-    /// The oldest outcome. First hands over the tasks that found no room before.
+    /// Returns the oldest outcome. First queues the tasks that did not fit earlier.
     pub fn receive(&mut self) -> Option<FromSnapshots> {
-        // Most turns end here, and move no large value.
+        // Most turns take this fast path, which avoids moving large values.
         if self.waiting.is_empty() && self.outcomes.is_empty() {
             return None;
         }
@@ -175,7 +176,7 @@ impl Snapshots {
     }
 }
 
-/// Tells an error of the chunks from one of their reader.
+/// Distinguishes a failure to read the chunks from a failure to parse them.
 struct Watched<'a> {
     chunks: &'a mut dyn ChunkSource,
     has_failed: bool,
@@ -189,8 +190,8 @@ impl ChunkSource for Watched<'_> {
 }
 
 impl Install {
-    /// Lets `executor` install the snapshot, and returns the outcome for the replica. `None` if the
-    /// state machine cannot go on: that says nothing about the snapshot.
+    /// Lets `executor` install the snapshot, and returns the outcome for the replica. Returns
+    /// `None` if the state machine has failed, because the snapshot may still be intact.
     pub fn install<S: StateMachine>(
         mut self,
         executor: &mut Executor<S>,
@@ -252,10 +253,11 @@ struct SnapshotsTask {
     progress: Arc<Mutex<SnapshotProgress>>,
     tasks: queue::Receiver<SnapshotWork>,
     outcomes: queue::Sender<WorkOutcome>,
-    /// The outcome that found no room.
+    /// The outcome that did not fit in the queue.
     unsent: Option<WorkOutcome>,
     questions: ArchiveQuestions,
-    /// Whether the last turn read the archive. Then any other work comes next.
+    /// Whether the last turn read the archive. If so, other work goes first, so that it cannot
+    /// starve.
     has_read: bool,
     /// When the last chunk of an image was begun.
     chunk_at: Option<Instant>,
@@ -266,7 +268,7 @@ impl Task for SnapshotsTask {
         if is_stopping {
             return Next::Never;
         }
-        // The thread starts nothing new while an outcome waits for room.
+        // Backpressure: the thread starts nothing new while the outcome queue is full.
         if !self.send_outcomes() {
             return Next::WhenWoken;
         }
@@ -301,14 +303,14 @@ impl Task for SnapshotsTask {
 }
 
 impl SnapshotsTask {
-    /// Whether an image can be read. A start from it could not make the notes before it again, so it
-    /// waits until the order has saved them.
+    /// Whether an image may be read. A node that starts from the snapshot cannot recreate earlier
+    /// notes, so the image waits until the keeper has saved them.
     fn may_image(&mut self) -> bool {
         let decree = self.manager.begin_image();
         decree.is_some_and(|decree| self.history.has_saved(decree, &self.own_waker))
     }
 
-    /// Sorts out the questions for the archive, and returns the first other work.
+    /// Moves archive questions to their own queue, and returns the first other work.
     fn next_work(&mut self) -> Option<SnapshotWork> {
         for _ in 0..WORK_MAX {
             match self.tasks.receive()? {
@@ -331,7 +333,7 @@ impl SnapshotsTask {
         }
     }
 
-    /// Sends all outcomes. Returns false if there is no room.
+    /// Sends all outcomes. Returns false if the queue is full or closed.
     fn send_outcomes(&mut self) -> bool {
         loop {
             let next = || self.manager.outcome().map(WorkOutcome::SnapshotManager);
@@ -344,7 +346,7 @@ impl SnapshotsTask {
                     self.unsent = Some(outcome);
                     return false;
                 }
-                // The node is ending.
+                // The node is shutting down.
                 Err(queue::SendError::Closed(_)) => return false,
             }
         }

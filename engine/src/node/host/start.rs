@@ -1,5 +1,5 @@
-//! Makes a host from a node's folder: it checks the state machine, restores state and replica, and
-//! starts the background work.
+//! Makes a host from a node's directory: it checks the state machine, restores state and replica,
+//! and starts the background work.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -50,25 +50,26 @@ use crate::protocol::{DiskHistory, Replica, Setup};
 use crate::types::{Decree, NodeId, Regency};
 use crate::wall_clock::WallClock;
 
-/// A node that has checked its folder. Its owner may listen now, and then makes the host.
+/// A node that has checked its directory. The caller may now open its ports, and then build the
+/// host.
 pub struct Start {
     pub(crate) config: NodeConfig,
-    /// Fitted to the present epoch.
+    /// The options, fitted to the present epoch.
     pub(crate) options: NodeOptions,
     pub(crate) setup: Setup,
     pub(crate) clock: ClockOffset,
     pub(crate) stall: Stall,
-    /// Those of the control socket, if the node has one.
+    /// The requests from the control socket, if the node has one.
     pub(crate) requests: Option<queue::Receiver<PendingRequest>>,
     expected: Expected,
     disk_faults: Option<DiskFaultHandle>,
 }
 
-/// What the loop of a host gives it.
+/// What a loop provides to its host.
 pub struct Surroundings<'a> {
     pub waker: WakeUp,
     pub listen: SocketAddr,
-    /// The zero of the replica's time. By default that is the end of the start.
+    /// The zero of the replica's time. The default is the moment when startup completes.
     pub started: Option<Instant>,
     /// See [`NodeBuilder::first_start`](crate::NodeBuilder::first_start).
     pub first_start: bool,
@@ -77,7 +78,7 @@ pub struct Surroundings<'a> {
 
 /// Who makes the machine of a host.
 pub enum Machines<'a> {
-    /// The host makes a replica, and this wraps it.
+    /// The host creates a replica, and this function wraps it.
     Real(Box<dyn FnOnce(Replica) -> Box<dyn Hosted>>),
     Simulated(&'a mut dyn Simulator),
 }
@@ -96,8 +97,9 @@ pub(super) struct DiskStores {
 }
 
 impl Start {
-    /// `kind`: that of the state machine, if it is known before that is made. `ask_cluster` says what f+1
-    /// learners run. The caller holds the lock of the folder.
+    /// Checks the node's directory, whose lock the caller must hold. `kind` is the kind of the
+    /// state machine, if known before it is created. `ask_cluster` returns the kind that f+1
+    /// learners run.
     pub fn new(
         config: NodeConfig,
         kind: Option<MachineKind>,
@@ -122,7 +124,7 @@ impl Start {
             .options
             .in_epoch(&cluster.configuration, config.memory);
         options.lanes = match (options.lanes, cluster.carrier.transport) {
-            // Loops cannot share a port of UDP.
+            // Loops cannot share a UDP port.
             (NodeOptions::LANES_AUTO, Transport::Udp) => 1,
             _ => options.lane_count(),
         };
@@ -146,7 +148,7 @@ impl Start {
         StatePlace::new(&self.config, self.disk_faults.as_ref(), self.stall.clone())
     }
 
-    /// Refuses a state machine that does not fit the folder or the cluster.
+    /// Refuses a state machine that does not fit the directory or the cluster.
     pub fn check(&self, machine: &mut dyn StateMachine) -> Result<CheckedMachine, NodeError> {
         let kind = MachineKind::of(machine);
         self.expected.check(kind)?;
@@ -166,7 +168,8 @@ impl Start {
         })
     }
 
-    /// `executor` is new, in the first epoch, and has the `checked` state machine.
+    /// Builds the host. `executor` must be new, in the first epoch, and hold the `checked` state
+    /// machine.
     pub fn host(
         mut self,
         mut executor: NodeExecutor,
@@ -204,7 +207,8 @@ impl Start {
         let configuration = &self.setup.configuration;
         self.setup.disk_history = match &durable {
             Some(durable) => durable.disk_history,
-            // The node writes its first start down last: nothing after this can fail for its options.
+            // The node records its first start this late because wrong options can no longer fail
+            // the start.
             None => disk_history_without_journal(
                 &config.epochs,
                 configuration,
@@ -225,15 +229,17 @@ impl Start {
             .is_some_and(|it| it.durable.signed_results.get());
         let has_diverged = had_results
             && diverged.is_some_and(|decree| configuration.base() < decree && decree <= executed);
-        // Equal results prove nothing: two programs may agree on the first decrees. Nor does a state of an
-        // ended epoch, whose replica is gone with what it has found.
+        // Only reading a state of this epoch proves that the state machine is the right one. Two
+        // different ones may agree on the first results, and an ended epoch's replica can no longer
+        // report a divergence.
         let resumed = executor.stream().lock().resumed;
         let has_read_state = diverged.is_none() && resumed > configuration.base().0;
         self.expected
             .on_restored(checked.profile, executed, (has_read_state, has_diverged))?;
         remove_epochs(needless_epochs);
         if let Some(replica) = machine.replica() {
-            // The scrub bounds the votes of a damaged segment by it, and may run before the first turn.
+            // The scrub uses `low` to bound the votes in a corrupt segment, and may run before the
+            // first turn.
             order.order.on_low(replica.horizon().low);
         }
         executor.meter_into(Arc::clone(&order.order.space().metered));
@@ -257,9 +263,9 @@ impl Start {
         outbox.recorder = recorder;
         let release = executor.machine().release();
         let dedicated = match options.lanes {
-            // Such a state machine may block.
+            // A state machine on disk or in another process may block, so it gets its own thread.
             1 => is_state_kept.then(DedicatedThread::default),
-            // The lanes and the order loop have the cores before it.
+            // The lanes and the order loop take the earlier cores in the list.
             lanes => Some(DedicatedThread {
                 idle: options.idle(),
                 core: options.pin.of(lanes + 1),
@@ -350,8 +356,8 @@ impl Start {
             && epochs.executes_from_start(clusters, *node, self.options.durability)?)
     }
 
-    /// Opens the journal of the present epoch, and brings the executor to where that begins, or to its
-    /// kept state. Also returns the folders of the epochs that it has not needed.
+    /// Opens the journal of the present epoch. Advances the executor to the start of that journal,
+    /// or to its kept state. Also returns the directories of the epochs that were not needed.
     fn open_state(
         &self,
         executor: &mut NodeExecutor,
@@ -489,7 +495,7 @@ pub(super) fn open_stores(
     Ok((snapshots, Some(recorder.with_faults(durable.faults))))
 }
 
-/// What a node that keeps nothing on disk knows of its promises.
+/// Determines whether a node without a journal may have made promises in an earlier run.
 fn disk_history_without_journal(
     epochs: &Epochs,
     configuration: &Configuration,

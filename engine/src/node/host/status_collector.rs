@@ -63,7 +63,7 @@ impl StatusCollector {
         self.waiting.push(Purpose::Status { pending, digests });
     }
 
-    /// Collects for the readiness log, unless it waits for reports already.
+    /// Requests a round for the readiness log, unless one is already pending.
     pub fn ask_readiness(&mut self) {
         let mut asked = self.purposes.iter().chain(&self.waiting);
         if !asked.any(|one| matches!(one, Purpose::Readiness)) {
@@ -71,7 +71,7 @@ impl StatusCollector {
         }
     }
 
-    /// Whether a round can begin: something waits and no round is under way.
+    /// Whether a round can begin: a request waits, and no round is in progress.
     pub fn may_begin(&self) -> bool {
         self.purposes.is_empty() && !self.waiting.is_empty()
     }
@@ -118,7 +118,8 @@ impl StatusCollector {
         }
     }
 
-    /// Needs no round: the execution loop is asked again only after it has reported.
+    /// Stores the execution's report. It needs no round number, because the execution loop is asked
+    /// again only after it has reported.
     pub fn on_execution(&mut self, report: ExecutionReport) {
         self.execution = Some(report);
         self.last_execution = ExecutionReport {
@@ -132,7 +133,7 @@ impl StatusCollector {
         self.execution.get_or_insert(self.last_execution);
     }
 
-    /// Whether a round is under way, or waits.
+    /// Whether a round is in progress or pending.
     pub fn is_wanted(&self) -> bool {
         !self.purposes.is_empty() || !self.waiting.is_empty()
     }

@@ -1,7 +1,8 @@
 //! How a running node goes from one epoch to the next (protocol.md section 9).
 //!
-//! The loops, the links and the state machine stay. The replica, its journal and its snapshots
-//! begin anew, at the last decree of the old epoch. So clients see a pause of some message delays.
+//! The loops, the links and the state machine stay. The node creates a new replica, journal and
+//! snapshot store at the last decree of the old epoch. So clients see a pause of only a few message
+//! delays.
 
 use std::sync::Arc;
 
@@ -27,7 +28,7 @@ use crate::protocol::{DiskHistory, Replica};
 use crate::types::{NodeId, NodeSet, Party, Time};
 
 impl Host {
-    /// Acts on what the nodes without a link say.
+    /// Applies the addresses and births that discovery has learned from nodes without a link.
     pub(super) fn discover(&mut self, links: &mut impl Links, now: Time) {
         let misses = |replica: &Replica| !replica.readiness(now).missing.is_empty();
         let is_missing = || self.machine.replica().is_some_and(misses);
@@ -48,7 +49,8 @@ impl Host {
             }
         }
         for (node, birth) in found.ahead {
-            // A birth proves itself. The node that showed it may have no number in this epoch.
+            // A birth authenticates itself, so this node acts as its sender. The real sender may
+            // have no id in this epoch.
             let from = Party::Node(self.identification.node);
             let message = Message::Birth(Box::new(birth));
             self.step(links, now, Input::Ahead(node));
@@ -79,7 +81,7 @@ impl Host {
         let configuration = Arc::clone(&cluster.configuration);
         let epoch = configuration.epoch();
         let Ok((node, identity)) = cluster.find_renewed(&self.resources.identity) else {
-            // The keys go first: with the birth in its folder, the node never starts again.
+            // Destroy the keys first: once the birth is on disk, the node never starts again.
             destroy_old_keys(
                 self.resources.identity_path.as_deref(),
                 &Identity::generate()?,
@@ -88,7 +90,8 @@ impl Host {
             info!("epoch {epoch} begins without node {me}: it is no member any more, and ends");
             return Ok(false);
         };
-        // The folder stays in the old epoch: only a program that speaks the new one writes its files.
+        // On failure the directory stays in the old epoch, because only a binary that supports the
+        // new epoch may write its files.
         configuration.check_spoken(self.resources.release)?;
         let beginning = self.next_beginning(&cluster, node, &identity, has_state)?;
         let setup = beginning.setup.clone();
@@ -107,7 +110,7 @@ impl Host {
         self.close_journal(links);
         self.renew_disk(node, &cluster, birth, setup.disk_history)?;
         self.outbox.order.track_births(&self.epochs);
-        // Only now is the birth durable. Before, a restart would need the old keys.
+        // The birth is durable now. Until here, a restart would have needed the old keys.
         destroy_old_keys(self.resources.identity_path.as_deref(), &identity);
         if let Some(discovery) = &mut self.discovery {
             let births = self.epochs.since(before.configuration.epoch().0);
@@ -184,7 +187,7 @@ impl Host {
         })
     }
 
-    /// Begins another journal and other snapshots. `born`: the node has promised nothing that they lack.
+    /// Creates the journal and the snapshot store of the next epoch.
     fn renew_disk(
         &mut self,
         node: NodeId,
@@ -225,8 +228,8 @@ impl Host {
         Ok(())
     }
 
-    /// Removes the files of the ended epochs, once this one has a snapshot and the order needs them no more.
-    /// A node that is no learner waits only for a checkpoint.
+    /// Deletes the files of ended epochs, once the present epoch has a snapshot and the keeper no
+    /// longer needs them. A node that is not a learner waits only for a checkpoint.
     pub(super) fn remove_ended_epochs(&mut self) {
         if !self.resources.may_remove_epochs {
             return;
@@ -245,7 +248,7 @@ impl Host {
         }
     }
 
-    /// Shows the birth to everybody with a link, in the old epoch.
+    /// Sends the birth to all connected nodes and clients, as a message of the old epoch.
     fn send_birth(&self, links: &mut impl Links, birth: &Birth) {
         let message = Message::Birth(Box::new(birth.clone()));
         let nodes = self.identification.cluster.configuration.nodes();

@@ -19,14 +19,15 @@ use crate::platform;
 use crate::types::{Party, Time};
 
 impl Host {
-    /// Tells the machine what the restored state says about the end of the epoch. A loop calls this first.
+    /// Tells the machine what the restored state says about the end of the epoch. A loop calls this
+    /// first.
     pub fn begin(&mut self, links: &mut impl Links, now: Instant) {
         let decision = self.execution.lock().executor.epoch_decision();
         self.step(links, self.time(now), Input::Epoch(decision));
     }
 
-    /// Ends the turn that began at `now`. A loop calls this after each batch of messages, when it is woken,
-    /// and at the [`deadline`](Self::deadline).
+    /// Ends the turn that began at `now`. A loop calls this after each batch of messages, when it
+    /// is woken, and at the [`deadline`](Self::deadline).
     pub fn turn(&mut self, links: &mut impl Links, now: Instant) {
         let time = self.time(now);
         self.outbox.stages.turn(|| platform::since(now));
@@ -37,14 +38,15 @@ impl Host {
         self.take_outcomes(links, time);
         self.tick(links, time);
         if std::mem::take(&mut self.outbox.leader_changed) {
-            // Otherwise clients would wait for their time-outs.
+            // Tell the clients about the new leader, so that they need not wait for a timeout.
             for client in links.clients() {
                 self.step(links, time, Input::Link(Party::Client(client)));
             }
         }
         self.discover(links, time);
         if let Some(ended) = self.outbox.ended.take() {
-            // The others wait for the last messages of an epoch, and a new journal takes several syncs.
+            // Flush first: peers wait for the epoch's last messages, and a new journal takes
+            // several syncs.
             links.flush();
             match self.succeed(links, *ended, time) {
                 Ok(true) => self.tick(links, time),
@@ -57,7 +59,8 @@ impl Host {
         links.flush();
     }
 
-    /// Sends what the threads of the order have for other nodes, and helps one whose journal is damaged.
+    /// Sends the messages of the order's threads, and orders NOOPs for a node with a corrupt
+    /// journal.
     fn serve_peers(&mut self, links: &mut impl Links, now: Time) {
         for message in self.outbox.order.take_peer_messages() {
             links.send_about_order(message);
@@ -68,7 +71,8 @@ impl Host {
         }
     }
 
-    /// Ends the machine's turn. Before that, tells it what is new of the wall clock and the state machine.
+    /// Ends the machine's turn. First tells it about changes of the wall clock and of the wake-up
+    /// time.
     pub(super) fn tick(&mut self, links: &mut impl Links, now: Time) {
         if let Some(clock) = self.wall_clock.read(now) {
             self.step(links, now, Input::Clock(clock));
@@ -83,8 +87,8 @@ impl Host {
         self.flush_journal(links);
     }
 
-    /// Hands the outcomes of the execution and of the snapshots to the replica. Returns whether there
-    /// were any.
+    /// Hands the outcomes of the execution and of the snapshots to the replica. Returns whether
+    /// there were any.
     pub fn take_outcomes(&mut self, links: &mut impl Links, now: Time) -> bool {
         let mut worked = false;
         while let Some(outcome) = self.execution.outcome() {
@@ -166,12 +170,13 @@ impl Host {
         look(&mut self.execution.lock().executor)
     }
 
-    /// Whether the next turn of the execution's thread executes a decree. The simulator lets that take time.
+    /// Whether the execution thread's next task is a decree. The simulator adds a delay to such
+    /// tasks.
     pub fn is_decree_next(&self) -> bool {
         self.execution.is_decree_next()
     }
 
-    /// Tells which decrees the node has, also after its end.
+    /// A view of the node's decrees, which stays valid after the node has exited.
     pub fn order(&self) -> OrderView {
         OrderView::of(&self.outbox.order)
     }
@@ -186,7 +191,8 @@ impl Host {
         self.started -= by;
     }
 
-    /// For how long at most the others refuse the time of a vote of this node.
+    /// The longest time for which other nodes may still reject the timestamp of a vote of this
+    /// node.
     pub fn vote_ahead(&self, now: Time) -> Option<Duration> {
         twostep_protocol::__private::vote_ahead(self.machine.replica()?, now)
     }

@@ -1,4 +1,5 @@
-//! The order in a backup: the same parts as those of a node, up to the decree of its snapshot.
+//! Copies and verifies the order in a backup. A backup stores parts as a node does, up to the
+//! decree of its snapshot.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -24,23 +25,24 @@ use crate::order::{epoch_of, read_certificate};
 use crate::protocol::ordering::learner::chain;
 use crate::types::{Decree, Digest};
 
-/// How often a copy looks for a decree in each source.
+/// How many times a copy searches each source for a missing decree.
 const COPY_ROUNDS: usize = 3;
 
-/// What a backup has of the order.
+/// The range of the order that a backup holds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct BackedUpOrder {
     pub decrees: Range<u64>,
-    /// The decrees among them that the node lacked.
+    /// The ranges within `decrees` that the node lacked.
     pub gaps: Vec<Range<u64>>,
     pub bytes: u64,
-    /// From this decree on, certificates cover the operations and which of them were executed. Before
-    /// it they cover the operations as far as they reach, and checksums cover the rest.
+    /// From this decree on, certificates cover the operations and record which ones were executed.
+    /// For earlier decrees, certificates cover at most the operations, and checksums cover the
+    /// rest.
     pub linked_from: u64,
 }
 
-/// Copies the order of a node, which may be running, or merges those of backups. The parts of a `previous`
-/// backup get second names in place of copies.
+/// Copies the order of a node, which may be running, or merges the orders of several backups. The
+/// parts of a `previous` backup are hard-linked to save space.
 pub(crate) fn copy(
     from: &[PathBuf],
     previous: Option<&Path>,
@@ -75,7 +77,7 @@ pub(crate) fn copy(
             }
         }
     }
-    // The node's retention may have overtaken the copy.
+    // The node's retention may have deleted decrees before the copy reached them.
     let now = from
         .iter()
         .map(|it| Shelf::open(it, super::part::list(it).unwrap_or_default(), end));
@@ -88,7 +90,7 @@ pub(crate) fn copy(
     target.save_or_repair()
 }
 
-/// Takes the parts of another backup that end within the gap of `target`.
+/// Hard-links the parts of the `previous` backup that end within the gap of `target`.
 fn link_parts(previous: &Path, target: &Shelf) -> io::Result<()> {
     let found = Found::read(previous).map_err(io::Error::other)?;
     let earlier = Shelf::open_exactly(previous, found.last + 1)?;
@@ -100,7 +102,7 @@ fn link_parts(previous: &Path, target: &Shelf) -> io::Result<()> {
             .gaps(&earlier.extent(first))
             .next()
             .unwrap_or_default();
-        // Older decrees from the node would hide such a part.
+        // Skip a part that retention has cut: older decrees copied from the node would hide it.
         let is_cut = first < earlier.floor() && contents.floor() < earlier.floor();
         if is_cut || held.end <= contents.floor() || held.end > contents.end() {
             continue;
@@ -108,7 +110,7 @@ fn link_parts(previous: &Path, target: &Shelf) -> io::Result<()> {
         let mut names = paths(previous, first)
             .into_iter()
             .zip(paths(&target.folder, first));
-        // Without links, as on another file system, the decrees come from the node.
+        // If linking fails, for example across file systems, the decrees are copied from the node.
         if names
             .try_for_each(|(old, new)| file_system::link(&old, &new))
             .is_ok()
@@ -120,8 +122,8 @@ fn link_parts(previous: &Path, target: &Shelf) -> io::Result<()> {
     file_system::sync_folder(&target.folder)
 }
 
-/// Reads all of the order in a backup, and compares it with its certificates and with the chain and the
-/// `results` of its snapshot.
+/// Reads the whole order in a backup. Verifies the decrees against the stored certificates, and
+/// against the chain and the `results` of the snapshot.
 pub(crate) fn verify(
     folder: &Path,
     epochs: &[Arc<Configuration>],
@@ -178,7 +180,7 @@ pub(crate) fn verify(
 
 struct Check<'a> {
     epochs: &'a [Arc<Configuration>],
-    /// Those of the last decree, as far as they are known.
+    /// The chain and results digests after the last checked decree, if known.
     chain: Option<Digest>,
     results: Option<Digest>,
     order: BackedUpOrder,
@@ -222,7 +224,8 @@ impl Check<'_> {
         self.chain = self
             .chain
             .map(|before| chain(&note.scope(), before, Decree(decree), note.value()));
-        // The snapshot covers all later decrees. Only before a gap does it take a certificate of its own.
+        // The snapshot authenticates all decrees after the last gap. Only decrees before a gap need
+        // a checkpoint's certificate.
         let is_checkpoint =
             epoch.is_some_and(|epoch| decree.is_multiple_of(epoch.limits().checkpoint_every));
         if is_checkpoint
@@ -257,7 +260,7 @@ mod tests {
     use crate::node::order::part_writer::PartWriter;
     use crate::quorum::FaultModel;
 
-    /// Verifies three decrees. In the decree `diverged`, the node had other replies than the cluster.
+    /// Verifies three decrees. In decree `diverged`, the node's replies differ from the cluster's.
     fn verify_three(diverged: Option<u64>) -> io::Result<BackedUpOrder> {
         let epoch = cluster(FaultModel::Lean, 1, Admission::Signed, Limits::default());
         let folder = tempfile::tempdir()?;

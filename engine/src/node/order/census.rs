@@ -1,4 +1,4 @@
-//! Tells the other nodes what this one has, and counts the copies of the order.
+//! Tells the other nodes which decrees this node holds, and counts the copies of the order.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -21,7 +21,7 @@ use crate::platform::{self, wall_clock};
 use crate::types::{Decree, NodeId, NodeSet};
 
 const EVERY: Duration = Duration::from_secs(1);
-/// A node counts for this many rounds after its last bulletin.
+/// A bulletin stays valid for this many rounds.
 const FRESH_ROUNDS: u32 = 3;
 /// A node that may run an earlier release gets a bulletin once in this many rounds.
 const UNHEARD_ROUNDS: u64 = 32;
@@ -38,7 +38,7 @@ pub(super) enum Recipients {
 }
 
 impl Upkeep {
-    /// What the other learners have said lately.
+    /// The holdings that the other learners have reported in fresh bulletins.
     pub fn peer_holdings(&self) -> Vec<(NodeId, Holdings)> {
         let bulletins = self.order.fresh_bulletins().into_iter();
         let learners = self.order.configuration().learners();
@@ -70,7 +70,8 @@ impl Upkeep {
         }
     }
 
-    /// A time that this node's clock and f others have passed. One wrong clock must expire nothing.
+    /// A time that f+1 clocks have passed, including this node's. A single wrong clock must not
+    /// expire any decree.
     pub fn shared_clock(&self) -> Option<Duration> {
         let mut clocks = Vec::from_iter(self.order.fresh_bulletins().iter().map(|it| it.1.clock));
         let own = own_clock();
@@ -98,7 +99,7 @@ impl KeptOrder {
             .collect()
     }
 
-    /// None without a disk.
+    /// The storage status, or None if the node has no disk.
     pub fn storage(&self) -> Option<StorageStatus> {
         let gaps = self.holdings().gaps;
         let count = |ranges: &mut dyn Iterator<Item = &Range<u64>>| -> u64 {
@@ -146,7 +147,7 @@ struct LastFill {
 }
 
 impl NoopFillLimiter {
-    /// Empty decrees take room, so a node that keeps wanting them gets ever fewer.
+    /// Whether the node gets a fill now. NOOPs use disk space, so each fill doubles the pause.
     fn grants(&mut self, node: NodeId, round: u64) -> bool {
         let pause = match self.0.get(&node) {
             Some(last) if round < last.round + last.pause => return false,
@@ -159,13 +160,15 @@ impl NoopFillLimiter {
     }
 }
 
-/// The floors of the learners in the last rounds. Retention reaches one learner before another, so
-/// a deletion costs a copy only if this node's retention has not followed within these rounds.
+/// The floors of the learners in the last rounds. Learners apply retention at slightly different
+/// times. So a peer's deletion counts as a lost copy only if this node's retention has not caught
+/// up within these rounds.
 #[derive(Default)]
 struct RecentFloors(VecDeque<BTreeMap<NodeId, u64>>);
 
 impl RecentFloors {
-    /// Takes the bulletins of a round. Returns the least copies of a decree in `span`.
+    /// Records the holdings of a round. Returns the lowest number of copies of any decree in
+    /// `span`.
     fn least_copies(
         &mut self,
         reported: &[(NodeId, Holdings)],
@@ -197,7 +200,8 @@ impl RecentFloors {
 }
 
 pub(super) async fn run(upkeep: &Upkeep) {
-    // How far the order was in the last rounds. Fresh bulletins are newer than the first of these.
+    // The end of the order in each recent round. Copies are counted up to the oldest end, because
+    // every fresh bulletin was sent after that round.
     let mut ends = VecDeque::new();
     let mut epoch = None;
     let mut limiter = NoopFillLimiter::default();
@@ -246,7 +250,7 @@ pub(super) async fn run(upkeep: &Upkeep) {
         reached.sort_unstable();
         let quorum = now.quorums().reply;
         ends.push_back(reached.iter().rev().nth(quorum - 1).copied());
-        // A new node has heard nobody in its first round, and its own end says nothing of the order.
+        // In its first round, a new node has no bulletins, and its own end may be far behind.
         let end = ends.iter().flatten().next().copied().unwrap_or(own.end);
 
         let mut reported = peers.clone();
@@ -255,7 +259,7 @@ pub(super) async fn run(upkeep: &Upkeep) {
             true => upkeep.shelf.expiry().owed_from,
             false => u64::MAX,
         };
-        // What the others have deleted too early counts, if this node's copy can refill them.
+        // Also count decrees that peers deleted too early, if this node's copy can restore them.
         let refillable = own
             .oldest()
             .map(|oldest| oldest.max(owed_from))
@@ -288,7 +292,7 @@ pub(super) async fn run(upkeep: &Upkeep) {
     }
 }
 
-/// All learners have spoken. Finds the own gaps that none of them can fill.
+/// Marks this node's gaps that no learner can fill. `all` must include every learner.
 fn mark_lost(upkeep: &Upkeep, own: &Holdings, all: &[&Holdings]) {
     let epochs = lock(&upkeep.order.configurations).clone();
     let quorum = epochs[epochs.len() - 1].quorums().reply;
@@ -298,10 +302,10 @@ fn mark_lost(upkeep: &Upkeep, own: &Holdings, all: &[&Holdings]) {
         .rev()
     {
         let epoch = epoch_of(&epochs, Decree(range.start));
-        // One copy proves itself by the links of the decrees after it.
+        // One copy is enough if the link of the next decree authenticates it.
         let is_linked = epoch.is_none_or(|epoch| Rule::LinkedNotes.holds_in(epoch.version()))
             && !lost.contains(&range.end);
-        // A learner that is behind may still execute it from its journal.
+        // A lagging learner may still execute the decree from its journal.
         let may_have = |one: &&&Holdings| one.has(range.start) || one.end <= range.start;
         let holders = all.iter().filter(may_have).count();
         if own.lacks(range.start) && holders < if is_linked { 1 } else { quorum } {

@@ -1,10 +1,10 @@
-//! The links of a loop to its clients, as far as answers about the order need them.
+//! The interface through which a loop sends answers about the order to its clients.
 
 use twostep_net::{Body, LinkId, Net, SendOutcome};
 
 use crate::order::messages::PIECE_BYTES_MAX;
 
-/// A link that has more to send gets no piece.
+/// Backpressure: a link with this many unsent bytes gets no further piece.
 pub(super) const QUEUED_BYTES_MAX: usize = 4 * PIECE_BYTES_MAX;
 
 pub(crate) trait ClientLinks<L> {

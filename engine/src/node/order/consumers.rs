@@ -14,7 +14,8 @@ impl KeptOrder {
         let setting = table.setting();
         let mut all = Vec::from_iter(table.consumers_after(&ConsumerId::default()));
         drop(table);
-        // The table does not know what this node's own options have removed, perhaps before the setting.
+        // This node's own options may have deleted more than the agreed table knows, perhaps before
+        // the cluster had a retention setting.
         let expired = self
             .shelf
             .as_ref()

@@ -1,11 +1,11 @@
-//! Joins the pieces of long direct questions, and cuts long answers up.
+//! Reassembles long direct questions from their pieces, and splits long answers into pieces.
 
 use std::collections::VecDeque;
 
 use crate::execution::responder::DIRECT_BYTES_MAX;
 use crate::order::direct::DIRECT_PIECE_BYTES;
 
-/// Beyond these bounds the exchange goes that has rested longest. Its client asks again.
+/// Above these bounds, the least recently used exchange is dropped. Its client retries.
 const EXCHANGES_MAX: usize = 128;
 const BYTES_MAX: usize = 4 * DIRECT_BYTES_MAX;
 
@@ -58,14 +58,15 @@ impl<L: PartialEq> Exchanges<L> {
             .map(|exchange| (exchange.bytes, exchange.sent))
     }
 
-    /// The question with one more piece. None if its beginning is gone, or it is too long.
+    /// Appends a piece to a question. Returns None if the exchange was dropped, or if the question
+    /// is too long.
     pub fn extended(&mut self, id: &ExchangeId<L>, piece: &[u8]) -> Option<Vec<u8>> {
         let (mut question, _) = self.take(id)?;
         question.extend_from_slice(piece);
         (question.len() <= DIRECT_BYTES_MAX).then_some(question)
     }
 
-    /// The piece of an answer after `sent` bytes. It keeps the rest.
+    /// Returns the piece of an answer after `sent` bytes, and keeps the rest for the next request.
     pub fn piece(&mut self, id: ExchangeId<L>, mut answer: Vec<u8>, sent: usize) -> Vec<u8> {
         let end = sent + DIRECT_PIECE_BYTES;
         if end < answer.len() {

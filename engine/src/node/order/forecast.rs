@@ -1,12 +1,12 @@
-//! How long the disk lasts at the present rate.
+//! Predicts when the disk will be full.
 //!
-//! Under a steady retention the free space is a sawtooth: files grow, and go in steps. Its slope says
-//! nothing, but its lowest points do. So the forecast cuts the last three hours into three spans, and
-//! takes the least free space of each. The disk is filling if that falls twice, and the rate is the
-//! smaller fall. One large file therefore predicts nothing either.
+//! Under steady retention, the free space is a sawtooth: files grow slowly and are deleted whole.
+//! Only the minima show the trend. So the forecast splits the last three hours into three spans,
+//! and takes the minimum of each. The disk is filling if the minimum falls twice. The rate is the
+//! smaller fall, so one large file raises no alarm.
 //!
-//! A tooth that lasts longer than a span looks like growth. It is slow, so it predicts less than
-//! six hours only if the disk has no space for six such teeth.
+//! A tooth that lasts longer than a span looks like growth. But such a tooth is slow: the forecast
+//! drops below six hours only if the disk has no space for six of them.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -17,7 +17,7 @@ const SLOTS_MAX: usize = 3 * 360;
 #[derive(Default)]
 pub(super) struct Forecast {
     present: Option<Slot>,
-    /// The least spare bytes of the earlier slots.
+    /// The minimum spare bytes of each earlier slot.
     lows: VecDeque<u64>,
     lasts_seconds: Option<u64>,
 }
@@ -31,7 +31,7 @@ impl Forecast {
     /// Takes a sample. Returns the seconds until no spare byte is left, if the disk is filling.
     pub fn add(&mut self, uptime: Duration, spare_bytes: u64) -> Option<u64> {
         if spare_bytes == 0 {
-            // The samples so far say nothing about the time after the operator's remedy.
+            // The operator must free space now, which makes the old samples meaningless.
             *self = Forecast::default();
             return Some(0);
         }

@@ -1,4 +1,4 @@
-//! How sound the files of a node are. Its status has these figures among the counters.
+//! Tracks the corrupt files of a node, for the log and the status counters.
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
@@ -17,13 +17,13 @@ pub(super) struct Health {
     pub space: SpaceSignals,
     figures: Mutex<StorageStatus>,
     damaged: Mutex<BTreeSet<PathBuf>>,
-    /// Damage of the order in files that the journal may share. It counts until the scrub has read the
-    /// whole journal again.
+    /// Counts corruption found in files that the order may share with the journal. The status
+    /// reports damage until the scrub has read the whole journal again.
     pub journal_rechecks: AtomicU64,
 }
 
 impl Health {
-    /// Those that the jobs of the upkeep count.
+    /// The counters that the upkeep jobs maintain.
     pub fn figures(&self) -> MutexGuard<'_, StorageStatus> {
         lock(&self.figures)
     }
@@ -32,7 +32,7 @@ impl Health {
         self.advise(path, what, "the node repairs that");
     }
 
-    /// The same with the step that ends the damage.
+    /// Records a corrupt file, and logs it once with the `step` that repairs it.
     pub fn advise(&self, path: &Path, what: impl Display, step: &str) {
         if lock(&self.damaged).insert(path.to_owned()) {
             self.figures().damage_found += 1;
@@ -40,14 +40,14 @@ impl Health {
         }
     }
 
-    /// The damage of this file matters no more.
+    /// Records that a corrupt file was repaired, or is no longer needed.
     pub fn on_repaired(&self, path: &Path, how: &str) {
         if lock(&self.damaged).remove(path) {
             info!("{}: {how}", path.display());
         }
     }
 
-    /// Whether this file, or one in this folder, waits for its repair.
+    /// Whether this file, or any file in this directory, awaits repair.
     pub fn has_damage_in(&self, path: &Path) -> bool {
         lock(&self.damaged).iter().any(|it| it.starts_with(path))
     }

@@ -1,6 +1,6 @@
 //! Holds the questions of one loop's links, and answers them from memory as decrees are executed.
 //!
-//! *Cost.* Nothing without such questions. For each decree, one message to each follower.
+//! *Cost.* Nothing while no question is held. Otherwise, one message per decree and follower.
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Included, Unbounded};
@@ -17,17 +17,18 @@ use crate::order::held::{CHANGE, Held};
 use crate::order::messages::{Answer, Content, DECREES_MAX, PIECE_BYTES_MAX};
 use crate::types::{ClientId, Time};
 
-/// Of all clients, and of one.
+/// The maximum number of held questions, in total and per client.
 const HELD_MAX: usize = 8192;
 const CLIENT_HELD_MAX: usize = 1024;
-/// A question that is not renewed lasts for one to two of these times.
+/// A question that is not renewed expires after one to two of these periods.
 const EXPIRY: Duration = Duration::from_secs(15);
-/// What one turn sends at most, to one follower and to all. So those that lag delay no other work.
+/// One turn sends at most this many decrees per follower, and this many bytes in total. So lagging
+/// followers do not delay the loop's other work.
 const TURN_DECREES_MAX: usize = 8;
 const TURN_BYTES_MAX: usize = 1 << 20;
-/// What a message costs beside its bytes.
+/// The fixed cost of a message, charged against the turn's bytes.
 const MESSAGE_BYTES: usize = 4 << 10;
-/// A decree with more bytes in parts is left to the server, because its digest takes long.
+/// The server handles decrees with more assembled bytes, because hashing them would stall the loop.
 const ASSEMBLED_BYTES_MAX: usize = 64 << 10;
 
 /// Identifies a held question. The order of the fields is the order in which a turn serves them.
@@ -48,12 +49,12 @@ pub(super) struct HeldQuestions<L> {
     waker: WakeUp,
     held: BTreeMap<QuestionKey<L>, HeldQuestion>,
     counts: BTreeMap<ClientId, usize>,
-    /// Those of `recent` when it last looked, and of its ranges.
+    /// The change counters of `recent` and of its key ranges, as the last turn saw them.
     steps: Option<u64>,
     changes: u64,
-    /// Whether decrees wait for room on a link, or for the next turn.
+    /// Whether decrees wait for capacity on a link, or for the next turn.
     has_unsent: bool,
-    /// The follower that was next when a turn had sent enough.
+    /// Where the next turn resumes if the last one used up its bytes, so that no follower starves.
     next: Option<QuestionKey<L>>,
     sweep_at: Option<Time>,
 }
@@ -155,7 +156,7 @@ impl<L: Copy + Ord> HeldQuestions<L> {
         }
     }
 
-    /// Sends what is new.
+    /// Sends the decrees and change notices that are new since the last turn.
     pub fn turn(&mut self, net: &mut impl ClientLinks<L>, now: Time) {
         if self.sweep_at.take_if(|at| *at <= now).is_some() {
             self.sweep(now);
@@ -249,13 +250,13 @@ impl<L: Copy + Ord> HeldQuestions<L> {
         for asker in self.held.keys() {
             *self.counts.entry(asker.client).or_default() += 1;
         }
-        // A range outlasts the questions of all loops.
+        // All loops share the key ranges, so a range must outlive any loop's question about it.
         let has_ranges = self.recent.lock().ranges.keep_asked_within(EXPIRY * 3, now);
         self.sweep_at = (has_ranges || !self.held.is_empty()).then_some(now + EXPIRY);
     }
 }
 
-/// Returns about how many bytes it has hashed. None if the question ends.
+/// Sends one decree. Returns roughly how many bytes were hashed, or None if the question has ended.
 fn send_decree<L: Copy>(
     net: &mut impl ClientLinks<L>,
     asker: QuestionKey<L>,
@@ -280,7 +281,7 @@ fn send_decree<L: Copy>(
     Some(body.len() + note.assembled_bytes() + size_of_val(&note.skipped[..]))
 }
 
-/// Leaves out a body that no answer has room for.
+/// Encodes a decree. Omits a body that does not fit in one answer.
 fn encode(one: &ExecutedDecree, has_body: bool) -> (Content, Body) {
     let note = one.note.to_bytes();
     let body = one.batch.body();
@@ -292,7 +293,7 @@ fn encode(one: &ExecutedDecree, has_body: bool) -> (Content, Body) {
     (Content::Bytes(head), body.clone())
 }
 
-/// Returns whether the link has taken it.
+/// Returns whether the link has accepted the answer.
 fn send<L>(
     net: &mut impl ClientLinks<L>,
     asker: QuestionKey<L>,

@@ -1,6 +1,6 @@
-//! The one way from a decree to its value, note and body: the memory, then the shelf. Followers, members
-//! that catch up, repairs and starts all read here. Members first try the journal, which also has decrees
-//! that are not executed yet.
+//! Looks up a decree's value, note and body: first in memory, then on the shelf. Followers, lagging
+//! members, repairs and startup all read through this module. Members first try the journal, which
+//! also holds decrees that are not executed yet.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use crate::types::Decree;
 
 pub(crate) struct History {
     pub(super) order: Arc<KeptOrder>,
-    /// None without a disk.
+    /// None if the node has no disk.
     pub(super) shelf: Option<ShelfReader>,
 }
 
@@ -49,7 +49,7 @@ impl History {
         Some(Summary::of(&note, &note.to_bytes(), link))
     }
 
-    /// A decree of the epoch with these limits, or of an earlier one.
+    /// Reads a decree. `limits` must belong to the decree's epoch, or to a later one.
     pub fn decree(&mut self, decree: u64, limits: &Limits) -> Option<ExecutedDecree> {
         let in_memory = self
             .order
@@ -65,7 +65,7 @@ impl History {
         })
     }
 
-    /// The certificates of these decrees, ascending, until they have about `bytes_max` bytes.
+    /// The certificates of these decrees in ascending order, up to about `bytes_max` bytes.
     pub(super) fn certificates(
         &mut self,
         decrees: Range<u64>,
@@ -89,7 +89,7 @@ impl History {
         all.take_while(fits).collect()
     }
 
-    /// Closes files, so that their space can return, and lets the scrub look at what was missing.
+    /// Closes files, so that deleting them frees space. Wakes the scrub if a read has failed.
     pub fn release(&mut self) {
         if let Some(reader) = &mut self.shelf {
             reader.release();
@@ -100,7 +100,7 @@ impl History {
     }
 }
 
-/// What the members of one epoch get when they pull or fetch old decrees.
+/// Answers the members of one epoch when they pull or fetch old decrees.
 pub(crate) struct EpochHistory {
     pub history: History,
     pub archive: Option<Archive>,
@@ -160,8 +160,8 @@ impl EpochHistory {
         })
     }
 
-    /// Whether the order has all decrees up to this one, so that a snapshot may pass them. If not, it hurries
-    /// them, and wakes `waker` afterwards.
+    /// Whether all decrees up to `decree` are saved, so that a snapshot may cover them. Otherwise,
+    /// asks the keeper to save them now and to wake `waker` afterwards.
     pub fn has_saved(&self, decree: Decree, waker: &WakeUp) -> bool {
         self.history.order.recent.hurry(decree.0, Some(waker))
     }

@@ -1,4 +1,4 @@
-//! Keeps the history that is on its way to clients within its share of the memory budget.
+//! Keeps the history in flight to clients within its share of the memory budget.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,7 +7,8 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use crate::order::links::Asked;
 use crate::order::messages::{PIECE_BYTES_MAX, Topic};
 
-/// Only bulk counts. So a full share holds up no question by which a client checks what others have sent.
+/// The bytes that a question is charged. Only bulk transfers count, so a full share never delays
+/// the questions with which a client verifies other nodes' answers.
 pub(super) fn history_bytes(asked: Asked) -> usize {
     match asked {
         Asked::Question(one) if matches!(one.topic, Topic::Decrees | Topic::Chunks) => {
@@ -17,16 +18,17 @@ pub(super) fn history_bytes(asked: Asked) -> usize {
     }
 }
 
-/// All loops of a node share it.
+/// The memory budget for history, which all loops of a node share.
 pub(super) struct HistoryShare {
     pub bytes: AtomicUsize,
     pub bytes_max: usize,
 }
 
-/// What the links of one loop take: what their open questions ask for, and all that they have not sent.
+/// One loop's use of the share: the bytes that open questions ask for, plus the unsent bytes of
+/// their links.
 pub(super) struct LinkCharges<L> {
     share: Arc<HistoryShare>,
-    /// The bytes that each link has asked for, if it takes anything.
+    /// The bytes that each charged link has asked for.
     open: BTreeMap<L, usize>,
     charged: usize,
 }
@@ -40,8 +42,8 @@ impl<L: Copy + Ord> LinkCharges<L> {
         }
     }
 
-    /// A link always gets one piece at a time, also behind a few replies. So clients that do not read cannot
-    /// starve the others.
+    /// Whether the link may ask for another piece. Each link may always have one piece in flight,
+    /// even behind a few replies. So clients that do not read cannot starve the others.
     pub fn admits(&self, link: L, queued_bytes: usize) -> bool {
         self.share.bytes.load(Relaxed) < self.share.bytes_max
             || queued_bytes < PIECE_BYTES_MAX && self.open.get(&link).is_none_or(|open| *open == 0)

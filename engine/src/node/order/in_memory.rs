@@ -1,4 +1,4 @@
-//! What a host without sockets shows of its order.
+//! Gives the simulator access to the order of a host without sockets.
 
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ impl OrderView {
         self.0.holdings()
     }
 
-    /// The newest decree on its disk.
+    /// The newest decree on the node's disk.
     pub fn saved(&self) -> u64 {
         self.0.saved().0
     }

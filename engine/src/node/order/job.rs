@@ -1,4 +1,4 @@
-//! What the server of the order is asked.
+//! The unit of work for the order's server.
 
 use crate::order::links::Asked;
 use crate::order::messages::Answer;

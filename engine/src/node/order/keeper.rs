@@ -1,11 +1,12 @@
 //! Saves executed decrees, once their records are durable in the journal.
 //!
-//! A start may yet refuse its program, whose results the links would keep. So new notes wait for its
-//! end, unless they fill half of their queue, or the state is kept on disk and must not pass them.
+//! Startup may still reject the state machine, and saved links would preserve its wrong results. So
+//! new notes wait until startup has succeeded. They do not wait if their queue is half full, or if
+//! the state is kept on disk and must not get ahead of them.
 //!
-//! It holds each note until that is synced. After an error it begins another part with the first of
-//! them, again and again. Meanwhile the journal keeps their bodies, and no snapshot passes them.
-//! If too many notes wait, the journal counts as full.
+//! The keeper holds each note until the note is synced. After an error, it retries in a new part,
+//! from the first unsynced note on. Meanwhile the journal keeps the bodies, and no snapshot covers
+//! these decrees. If too many notes wait, the journal counts as full.
 
 use std::collections::VecDeque;
 use std::io;
@@ -36,9 +37,10 @@ const SAVE_EVERY: Duration = Duration::from_millis(200);
 /// The first pause while a snapshot waits for notes. It grows, because the journal may hang.
 const URGENT_PAUSE_MIN: Duration = Duration::from_millis(2);
 const SYNC_EVERY: Duration = Duration::from_secs(1);
-/// It also syncs once it holds this many notes.
+/// The keeper syncs early once it holds this many notes, to bound its memory.
 const UNSYNCED_MAX: usize = 8192;
-/// A segment that has such a body gets a second name. Smaller ones cost less as copies. Bytes.
+/// The keeper hard-links a segment with a body of at least this size. Smaller bodies are cheaper to
+/// copy.
 const LINKED_BYTES_MIN: usize = 4 << 10;
 
 pub(super) struct Keeper {
@@ -48,13 +50,13 @@ pub(super) struct Keeper {
     limits: PartLimits,
     /// Whether the state outlives the process.
     is_state_kept: bool,
-    /// How far it has come, and how far that is durable.
+    /// How far the keeper has written, and how far it has synced.
     written: Position,
     synced: Position,
-    /// The notes since then, and how many of them are written.
+    /// The notes after `synced`. The first `added` of them are written.
     unsynced: VecDeque<(Note, Option<Link>)>,
     added: usize,
-    /// What the last part of an earlier run lacks. The start may execute these decrees again.
+    /// The decrees missing from the last part of an earlier run. Startup may execute them again.
     holes: Option<RangeSet<u64>>,
     part: Option<ActivePart>,
     /// The newest segment that may already have a hard link.
@@ -140,7 +142,7 @@ impl Keeper {
             decree: contents.end() - 1,
             certified: 0,
         };
-        // The scrub leaves that part alone until the holes are settled.
+        // The part counts as open, so the scrub does not split it until the holes are settled.
         if let Some(last) = contents.reopen_last_part().filter(|_| !holes.is_empty()) {
             contents.suspect(last);
         }
@@ -208,7 +210,7 @@ impl Keeper {
             if self.holes.take().is_some() && self.part.is_none() {
                 self.shelf.lock().close_part();
             }
-            // A snapshot has taken the place of these decrees.
+            // The node has installed a snapshot instead of executing these decrees.
             self.leave_gap(executed)?;
         }
         let is_old = |part: &ActivePart| now.duration_since(part.begun_at) >= self.limits.age;
@@ -245,7 +247,7 @@ impl Keeper {
             };
             drop(recent);
             if is_hole(&note) {
-                // The next part takes the place of the rest of this one.
+                // Rewind, so that a new part replaces the old one from this hole on.
                 self.synced.decree = note.decree - 1;
                 self.written = self.synced;
             }
@@ -273,7 +275,7 @@ impl Keeper {
         let mut to_link = None;
         if note.length >= LINKED_BYTES_MIN && id > self.linked {
             self.linked = id;
-            // The file would keep all that stands before this body, too.
+            // A hard link also keeps the bytes before this body on disk, so they must be few.
             let unused = place.map_or(0, |place| place.offset as u64);
             to_link = segment().filter(|path| {
                 file_system::metadata(path).is_ok_and(|it| it.links == 1 && unused <= it.bytes / 8)
@@ -331,7 +333,7 @@ impl Keeper {
         Ok(())
     }
 
-    /// Leaves the decrees up to this one to the repair, unless they are written.
+    /// Turns the unwritten decrees through `up_to` into a gap, which the repair fills.
     fn leave_gap(&mut self, up_to: u64) -> io::Result<()> {
         if up_to > self.written.decree {
             self.close_part()?;

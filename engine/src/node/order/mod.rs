@@ -1,4 +1,4 @@
-//! Keeps the order on disk, serves it, and keeps it whole, beside the node's loops.
+//! Stores, serves and repairs the order, on threads beside the node's loops.
 //!
 //! ```text
 //! executor ── notes ──► keeper ──► shelf ◄── history ◄── server ◄── followers, other nodes
@@ -7,8 +7,9 @@
 //!                                 upkeep: retention, repair, scrub, census, space
 //! ```
 //!
-//! *Cost.* About 280 bytes on disk for each decree, a copy of each small body, and two syncs a second.
-//! The loops pass messages on, and hold questions (`held`). [`crate::order`] has the questions and the side of the clients.
+//! *Cost.* About 280 bytes on disk for each decree, a copy of each small body, and two syncs a
+//! second. The loops pass messages on, and hold questions (`held`). [`crate::order`] has the
+//! questions and the side of the clients.
 
 #![expect(
     clippy::disallowed_types,
@@ -81,10 +82,10 @@ use crate::platform::{Background, Worker};
 
 /// Questions that may wait for the server.
 const QUESTIONS_MAX: usize = 256;
-/// The server and the upkeep give way to the node's loops.
+/// The server and the upkeep run at a lower priority than the node's loops.
 const NICENESS: i32 = 5;
 
-/// Dropping it saves the last notes.
+/// The threads of the order. Dropping this value saves the last notes.
 #[derive(Debug)]
 pub(crate) struct OrderThreads {
     pub order: Arc<KeptOrder>,

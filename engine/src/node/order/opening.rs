@@ -21,19 +21,20 @@ use crate::node::setup::file::FileError;
 
 #[derive(Default)]
 pub(super) struct Found {
-    /// The first decrees of the parts, up to the last one with a sound decree.
+    /// The first decrees of the parts, up to the last part with an intact decree.
     pub parts: BTreeSet<u64>,
-    /// That decree, and its note.
+    /// The last intact decree, and its note.
     pub last: u64,
     note: Option<Note>,
-    /// What that part lacks before it. A power cut may have spared later writes.
+    /// The decrees before `last` that its part lacks. A power cut can lose a write and keep later
+    /// ones.
     pub holes: RangeSet<u64>,
-    /// The parts after it. A power cut or damage left them no sound decree.
+    /// The parts after `last`. A power cut or corruption has left them no intact decree.
     corrupt: Vec<u64>,
 }
 
-/// Whether the node with this folder has saved a later decree with a request. Also true if that
-/// cannot be read. A new leader orders empty decrees by itself.
+/// Whether the node in this directory has saved a request after decree `after`. Returns true if the
+/// order is unreadable. Empty decrees do not count, because a new leader orders them by itself.
 pub(crate) fn has_requests_after(node: &Path, after: u64) -> bool {
     let folder = node.join(ORDER_FOLDER);
     let search = || {
@@ -51,12 +52,12 @@ pub(crate) fn has_requests_after(node: &Path, after: u64) -> bool {
 }
 
 impl Found {
-    /// Sets unsound parts aside, because the node saves their decrees again. After an error of
-    /// reading, nothing has changed.
+    /// Reads the order and sets corrupt trailing parts aside, because the node saves their decrees
+    /// again. A read error leaves the directory unchanged.
     pub fn open(folder: &Path, clusters: &[ClusterFile]) -> Result<Found, FileError> {
         let found = Found::read(folder)?;
         let is_foreign = |note: &Note| {
-            // The order of a backup is that of an earlier cluster.
+            // Decrees restored from a backup rightly name the earlier cluster.
             let is_own = note.decree > clusters[0].configuration.base().0;
             let epoch = clusters.get(note.epoch as usize).filter(|_| is_own);
             epoch.is_some_and(|epoch| epoch.configuration.cluster().0 != note.cluster)
@@ -71,7 +72,8 @@ impl Found {
             .into_iter()
             .flat_map(|last| paths(folder, *last))
         {
-            // A process that was killed leaves bytes that only the page cache has. They count as saved now.
+            // A killed process may leave bytes only in the page cache. Sync them, because they
+            // count as saved from now on.
             let synced = file_system::open(&path, Access::Read).and_then(|file| file.sync());
             if let Err(why) = synced {
                 let path = path.display();
@@ -116,7 +118,8 @@ impl Found {
     }
 }
 
-/// The bodies in a segment were durable before their notes were written, so it does not read those.
+/// Finds the intact decrees of a part. Skips reading bodies in a linked segment, because they were
+/// durable before their notes were written.
 fn intact_decrees(part: &mut Part) -> io::Result<RangeSet<u64>> {
     let mut intact = RangeSet::new();
     let has_own_bodies = part.has_own_bodies();

@@ -3,12 +3,12 @@
 //! | file | content |
 //! |---|---|
 //! | `D.notes` | records, from decree D on: `length u32 \| xxh3 u64 \| record \| link`, in postcard's format |
-//! | `D.bodies` | entries of a journal: a second name of one of its segments, or a file of its own |
+//! | `D.bodies` | entries of a journal: a hard link to one of its segments, or a file of its own |
 //! | `D.*.new` | a part that is being repaired or copied |
 //! | `D.*.damaged` | a part that cannot be read, until the retention has passed it |
 //!
-//! Large bodies stay where the journal wrote them. A segment gets one second name at most, so a copy of
-//! the folder without links is at most twice as large. A part ends where the next one begins.
+//! Large bodies stay where the journal wrote them. A segment gets at most one hard link, so a copy
+//! of the directory without links is at most twice as large. A part ends where the next one begins.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -26,18 +26,18 @@ use crate::journal::format::SALT_AT;
 
 const FRAMES: FrameCodec = FrameCodec::plain(usize::MAX).with_checksum(0);
 const HEADER_BYTES: usize = FRAMES.header_bytes();
-/// A file of bodies that is no segment begins with this. Its salt stands where that of a segment does.
+/// Begins a bodies file that is not a journal segment. The salt is at the same offset in both.
 pub(super) const BODIES_MAGIC: &[u8; 16] = b"twostep bodies 1";
-/// Small bodies are read together. Bytes.
+/// The minimum size of a read, so that one read fetches many small bodies.
 const READ_AHEAD_BYTES: usize = 64 << 10;
-/// What a decree costs on disk beside its body and its note. Bytes.
+/// The overhead of a decree on disk, in addition to its body and its note.
 const DECREE_BYTES: u64 = 192;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Record<'a> {
     Decree {
         decree: u64,
-        /// Of the body, as all learners count it.
+        /// The length of the body, as all learners count it.
         length: usize,
         note: &'a [u8],
         #[serde(borrow)]
@@ -57,7 +57,7 @@ pub(super) enum Place<'a> {
         offset: usize,
         bytes: usize,
     },
-    /// Only release 0.2.0 writes this.
+    /// The body itself. Only release 0.2.0 stores this variant on disk.
     Here(&'a [u8]),
 }
 
@@ -82,7 +82,7 @@ pub(super) struct Stored<'a> {
     pub link: Option<Link>,
 }
 
-/// About what a decree takes on disk. All learners find the same.
+/// Estimates a decree's size on disk. All learners compute the same value.
 pub(super) fn stored_bytes(note: &[u8], length: usize) -> u64 {
     (note.len() + length) as u64 + DECREE_BYTES
 }
@@ -107,12 +107,13 @@ pub(super) fn list(folder: &Path) -> io::Result<BTreeSet<u64>> {
 pub(super) struct Part {
     pub first: u64,
     notes: Box<dyn File>,
-    /// Up to the end of the last sound record.
+    /// The notes file, up to the end of the last intact record.
     bytes: Vec<u8>,
-    /// Where the records of the decrees are, and those of the certificates. A damaged one has no bytes.
+    /// The ranges in `bytes` of the decree and certificate records. A corrupt decree's range is
+    /// empty.
     decrees: Vec<Range<usize>>,
     certificates: Vec<Range<usize>>,
-    /// The first decree behind damaged bytes that sound records follow.
+    /// The first decree at or after corrupt bytes, if intact records follow them.
     pub damaged_from: Option<u64>,
     /// Whether the next record has the right checksum, but no form that this release knows.
     pub has_unknown_record: bool,
@@ -122,9 +123,9 @@ pub(super) struct Part {
 #[derive(Debug)]
 struct Bodies {
     path: PathBuf,
-    /// Also that of the notes.
+    /// Whether reads use the page cache or the device. This applies to the notes, too.
     source: Source,
-    /// What it has read since the scrub asked.
+    /// The bytes read since the scrub last took the count.
     read_bytes: usize,
     file: Option<Box<dyn File>>,
     window: ReadWindow,
@@ -163,7 +164,7 @@ impl Part {
         Ok(part)
     }
 
-    /// Reads the records that were added meanwhile.
+    /// Reads the records that were appended since the last read.
     pub fn refresh(&mut self) -> io::Result<()> {
         let mut at = self.bytes.len();
         self.bodies
@@ -190,7 +191,7 @@ impl Part {
         Ok(())
     }
 
-    /// The bytes of the sound frame at this offset.
+    /// The payload range of the frame at this offset, if the frame is intact.
     fn frame(&self, at: usize) -> Option<Range<usize>> {
         let length = u32::from_le_bytes(*self.bytes[at..].first_chunk()?) as usize;
         let place = at + HEADER_BYTES..at + HEADER_BYTES + length;
@@ -198,8 +199,8 @@ impl Part {
         (*header == self.bytes[at..place.start]).then_some(place)
     }
 
-    /// The next record of a decree. Notes hold the bytes of clients, who could forge a frame, but they
-    /// do not know the salt.
+    /// Finds the next decree record after corrupt bytes. The record must have the part's salt:
+    /// clients could forge a frame inside a note, but they do not know the salt.
     fn find_after_damage(&mut self, damaged: usize) -> Option<Range<usize>> {
         let own_salt = self.salt()?;
         let end = self.end();
@@ -219,8 +220,8 @@ impl Part {
         Some(place)
     }
 
-    /// No checksum covers the salt in the file of the bodies, so that of a sound record comes first.
-    /// Clients can guess what a wiped sector holds.
+    /// The part's salt. Prefers an intact record, because no checksum covers the salt in the bodies
+    /// file. Rejects the values of a wiped sector, which clients can guess.
     fn salt(&mut self) -> Option<u64> {
         let verified =
             (self.first..self.end()).find_map(|decree| match self.decree(decree)?.body {
@@ -235,12 +236,12 @@ impl Part {
         })
     }
 
-    /// The decree after its last one.
+    /// The decree after the part's last decree.
     pub fn end(&self) -> u64 {
         self.first + self.decrees.len() as u64
     }
 
-    /// The length of its notes up to the last sound one before this decree.
+    /// The length of the notes file up to the last intact record before `decree`.
     pub fn length_before(&self, decree: u64) -> usize {
         let before = decree.checked_sub(1).and_then(|last| self.place(last));
         before.map_or(0, |place| place.end)
@@ -259,7 +260,7 @@ impl Part {
         stored(&self.bytes[self.place(decree)?])
     }
 
-    /// The decree with its body. The error is damage if the part lacks either.
+    /// Reads a decree with its body. If either is missing, the error counts as corruption.
     pub fn whole(&mut self, decree: u64) -> io::Result<(Stored<'_>, &[u8])> {
         let place = self.place(decree).ok_or(io::ErrorKind::NotFound)?;
         let stored = stored(&self.bytes[place]).ok_or(io::ErrorKind::InvalidData)?;
@@ -279,7 +280,7 @@ impl Part {
         Ok((stored, body))
     }
 
-    /// Its certificates with their decrees, ascending.
+    /// The part's certificates with their decrees, in ascending order.
     pub fn certificates(&self) -> impl Iterator<Item = (u64, &[u8])> {
         let records = self.certificates.iter();
         records.filter_map(
@@ -290,20 +291,20 @@ impl Part {
         )
     }
 
-    /// Whether its bodies are no segment of a journal.
+    /// False if the bodies file is a hard link to a journal segment.
     pub fn has_own_bodies(&mut self) -> bool {
         let mut magic = [0; BODIES_MAGIC.len()];
         let read = self.bodies.file().and_then(|it| it.read_at(&mut magic, 0));
         !(read.is_ok() && magic.starts_with(b"2STEP"))
     }
 
-    /// Closes the file of the bodies, so that its space can return.
+    /// Closes the bodies file, so that deleting it frees space.
     pub fn release(&mut self) {
         self.bodies.file = None;
         self.bodies.window = ReadWindow::default();
     }
 
-    /// How many bytes of bodies it has read since the last call.
+    /// Returns how many bytes of bodies were read since the last call.
     pub fn take_read_bytes(&mut self) -> usize {
         std::mem::take(&mut self.bodies.read_bytes)
     }
@@ -348,7 +349,7 @@ impl Bodies {
             Some(body) => body,
             None => {
                 let ahead = self.fill(place.offset, place.bytes.max(READ_AHEAD_BYTES));
-                // A bad sector may lie behind the entry.
+                // The read-ahead may have hit a bad sector after the entry.
                 ahead.or_else(|_| self.fill(place.offset, place.bytes))?;
                 self.body(place).ok_or(io::ErrorKind::InvalidData)?
             }
@@ -356,7 +357,7 @@ impl Bodies {
         Ok(&self.window.bytes[body])
     }
 
-    /// Where the window has the body of this entry.
+    /// The range of this entry's body in the window.
     fn body(&self, place: EntryLocation) -> Option<Range<usize>> {
         let window = &self.window.bytes;
         let entry_at = place.offset.checked_sub(self.window.offset)?;

@@ -13,11 +13,11 @@ use crate::journal::format::SALT_AT;
 use crate::platform;
 use crate::types::Decree;
 
-/// A part with more notes is full, because a reader takes them all into memory. Bytes.
+/// Bounds the notes of a part, because a reader loads them all into memory.
 pub(super) const NOTES_BYTES_MAX: usize = 4 << 20;
-/// Bodies are written once there are this many, and synced after eight times as many. Bytes.
+/// The writer buffers this many bytes of bodies, and syncs after eight times as many.
 const WRITE_BYTES: usize = 1 << 20;
-/// Room for the records between two writes, at 3,000 decrees a second. Bytes.
+/// The initial buffer size. It holds the records between two writes at 3,000 decrees a second.
 const UNWRITTEN_BYTES: usize = 256 << 10;
 
 /// Whether a write waits until its bytes are durable.
@@ -36,11 +36,11 @@ pub(super) struct SegmentFile<'a> {
 
 pub(super) struct PartWriter {
     pub decrees: Range<u64>,
-    /// The sum of their [`stored_bytes`].
+    /// The sum of the [`stored_bytes`] of all decrees.
     pub bytes: u64,
-    /// Of its notes and its bodies.
+    /// The paths of the notes file and the bodies file.
     pub paths: [PathBuf; 2],
-    /// This is slower, but the journal waits less for the disk.
+    /// Frequent syncs slow this writer down, but shorten the journal's waits for the disk.
     pub syncs_each_write: bool,
     notes: Appending,
     /// None if the bodies are in a segment.
@@ -52,7 +52,7 @@ pub(super) struct PartWriter {
 impl Drop for PartWriter {
     fn drop(&mut self) {
         for path in self.paths.iter().filter(|_| self.is_incoming) {
-            // The shelf has renamed it, or the next start removes it.
+            // Errors are harmless: the shelf has renamed the file, or the next start removes it.
             let _ = file_system::remove_file(path);
         }
     }
@@ -99,7 +99,7 @@ pub(super) fn paths(folder: &Path, first: u64) -> [PathBuf; 2] {
 }
 
 impl PartWriter {
-    /// Begins a part that is no part of the order until the shelf takes it.
+    /// Begins a part under temporary names. It joins the order only when the shelf takes it.
     pub fn incoming(folder: &Path, first: u64) -> io::Result<PartWriter> {
         let paths = paths(folder, first).map(|path| path.with_added_extension("new"));
         let mut part = PartWriter::create(paths, first, None)?;
@@ -107,7 +107,7 @@ impl PartWriter {
         Ok(part)
     }
 
-    /// Replaces the files at `paths`. If it can, it gives `segment`, with this salt, a second name.
+    /// Replaces the files at `paths`. Hard-links `segment` as the bodies file, if possible.
     pub fn create(
         paths: [PathBuf; 2],
         first: u64,
@@ -142,7 +142,7 @@ impl PartWriter {
         })
     }
 
-    /// The salt of the segment that has its bodies, if one has.
+    /// The salt of the linked segment. None if the part has its own bodies file.
     pub fn segment(&self) -> Option<u64> {
         self.bodies.is_none().then_some(self.salt)
     }
@@ -200,9 +200,10 @@ impl PartWriter {
         files.try_for_each(|file| file.write(flush))
     }
 
-    /// Takes back what is not synced, as far as the disk permits. Returns whether anything is left.
+    /// Discards the unsynced records, as far as the disk permits. Returns whether any record
+    /// remains.
     pub fn abandon(self) -> bool {
-        // What stays lies behind the beginning of the next part, or is replaced by it.
+        // If truncation fails, the next part hides or replaces the leftover records.
         let _ = self.notes.file.set_len(self.notes.synced as u64);
         if self.notes.synced == 0 {
             for path in &self.paths {

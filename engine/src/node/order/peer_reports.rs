@@ -35,8 +35,11 @@ impl KeptOrder {
         reports
     }
 
-    /// Only a gap costs a copy. No wait brings back what a retention has deleted, and each bulletin is
-    /// older than the newest decrees. None if this node has no copy, or a learner is too old to tell.
+    /// The lowest number of copies that other learners have of any decree that this node holds.
+    /// None if this node has no copy, or if a learner's release sends no bulletins.
+    ///
+    /// Only a gap counts as a missing copy. Waiting cannot restore what retention has deleted, and
+    /// every bulletin lags behind the newest decrees.
     fn copies_elsewhere(&self, bulletins: &[(NodeId, Bulletin)]) -> Option<u64> {
         let learners = self.configuration().learners();
         let has_copy = self.shelf.is_some() && learners.contains(self.me);

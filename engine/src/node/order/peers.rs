@@ -1,4 +1,4 @@
-//! The messages about the order between nodes. They pass the replica by, and belong to no epoch.
+//! The messages about the order between nodes. They bypass the replica, and belong to no epoch.
 //!
 //! ```text
 //! TAG | 0 | a question or an inquiry
@@ -30,9 +30,9 @@ use crate::types::{ClientId, NodeId, NodeSet, Time};
 const QUESTION: u8 = 0;
 const ANSWER: u8 = 1;
 const BULLETIN: u8 = 2;
-/// The most questions of one node whose answers have not left.
+/// The maximum number of unanswered questions per peer.
 const SERVED_MAX: usize = 8;
-/// While the loop hangs, further questions and bulletins are lost.
+/// Bounds the queue while the loop is stuck. Further questions and bulletins are dropped.
 const OUTGOING_MAX: usize = 1024;
 
 /// What each node with a disk tells the others once a second.
@@ -40,11 +40,11 @@ const OUTGOING_MAX: usize = 1024;
 pub struct Bulletin {
     pub epoch: u32,
     pub holdings: Holdings,
-    /// Whether it has gaps or damage that it can repair.
+    /// Whether the sender has gaps or corruption that it can repair.
     pub is_repairing: bool,
-    /// Its journal is damaged, so it needs a checkpoint a window above its votes.
+    /// The sender's journal is corrupt, so it needs a checkpoint one window above its votes.
     pub wants_window: bool,
-    /// Its wall clock, since 1970.
+    /// The sender's wall clock, since 1970.
     pub clock: Duration,
 }
 
@@ -58,7 +58,7 @@ pub struct PeerMessage {
 pub(super) struct Peers {
     state: Mutex<State>,
     has_outgoing: AtomicBool,
-    /// Whether a node wants a window of decrees.
+    /// Whether a node with a corrupt journal has asked for a window of NOOPs.
     pub is_noop_fill_requested: AtomicBool,
     loop_waker: WakeUp,
     upkeep_waker: Option<WakeUp>,
@@ -67,9 +67,9 @@ pub(super) struct Peers {
 #[derive(Default)]
 pub(super) struct State {
     outgoing: Vec<PeerMessage>,
-    /// The own questions by id.
+    /// This node's open questions, by id.
     awaited: BTreeMap<u64, OpenQuestion>,
-    /// Their answers, until the upkeep takes them.
+    /// The answers that have arrived, until the upkeep delivers them.
     answered: Vec<(Replier, Answer)>,
     asked: u64,
     served: BTreeMap<NodeId, usize>,
@@ -137,7 +137,7 @@ impl Peers {
         self.send(node, QUESTION, &asked.to_bytes(id), Vec::new());
     }
 
-    /// Passes the answers that have come to those who asked. Returns whether there were any.
+    /// Passes the received answers to the jobs that asked. Returns whether there were any.
     pub fn deliver(&self, now: Time) -> bool {
         let answered = std::mem::take(&mut self.lock().answered);
         let has_any = !answered.is_empty();
@@ -196,7 +196,8 @@ impl Peers {
         Some(())
     }
 
-    /// Without room the question is lost, and the node asks again.
+    /// Passes a peer's question to the server. If a queue is full, drops the question: the peer
+    /// retries.
     fn serve(self: &Arc<Self>, node: NodeId, id: u64, asked: Asked, jobs: &Sender<Job>) {
         let peers = Arc::downgrade(self);
         let reply = move |answer: Answer| {
@@ -206,7 +207,7 @@ impl Peers {
             }
         };
         let job = Job {
-            // Admins withhold the order from no such client.
+            // Peers use the zero id, from which admins never withhold the order.
             client: ClientId([0; 16]),
             asked,
             reply: Box::new(reply),

@@ -1,5 +1,5 @@
-//! Takes the questions of one loop's links. It holds them, or passes them to the server or to the state
-//! machine's responder, and the answers back.
+//! Routes the questions on one loop's links. The port holds a question, or passes it to the server
+//! or to the state machine's responder, and sends the answer back.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use crate::order::request::OrderRequest;
 use crate::platform;
 use crate::types::{ClientId, Party, Time};
 
-/// The most questions under way, of all clients and of one.
+/// The maximum number of questions in flight, in total and per client.
 const OPEN_MAX: usize = 128;
 const CLIENT_OPEN_MAX: usize = 32;
 
@@ -40,9 +40,9 @@ struct Asker<L> {
     client: ClientId,
     link: L,
     id: u64,
-    /// Of a direct question.
+    /// The exchange number, if this is a direct question.
     exchange: Option<u64>,
-    /// What its answer may take of the share for history.
+    /// The bytes that the answer is charged against the history share.
     history_bytes: usize,
 }
 
@@ -60,7 +60,8 @@ impl<L: Copy + Ord + Send + 'static> OrderPort<L> {
         }
     }
 
-    /// Returns whether the message is a client's question about the order, or a direct one.
+    /// Handles a client's direct question, or its question about the order. Returns false for any
+    /// other message.
     #[inline]
     pub fn takes(
         &mut self,
@@ -119,11 +120,12 @@ impl<L: Copy + Ord + Send + 'static> OrderPort<L> {
 
     fn reply_to(&self, asker: Asker<L>) -> impl FnOnce(Answer) + Send + use<L> {
         let answers = self.sender.clone();
-        // The port has room for the answers to all its questions.
+        // The queue cannot be full, because it has a slot for each open question.
         move |answer| drop(answers.send((asker, answer)))
     }
 
-    /// None if the answer comes later.
+    /// Passes a question to the server. Returns an immediate refusal, or None if the answer comes
+    /// later.
     fn ask(&mut self, net: &impl ClientLinks<L>, asker: Asker<L>, asked: Asked) -> Option<Content> {
         let asker = Asker {
             history_bytes: history_bytes(asked),
@@ -144,7 +146,7 @@ impl<L: Copy + Ord + Send + 'static> OrderPort<L> {
         (!is_taken).then_some(Content::Busy)
     }
 
-    /// None if the answer comes later.
+    /// Handles a piece of a direct question. Returns None if the answer comes later.
     fn on_piece(
         &mut self,
         net: &impl ClientLinks<L>,
@@ -219,7 +221,7 @@ fn answer(content: Content) -> Answer {
 }
 
 fn send<L: Copy>(net: &mut impl ClientLinks<L>, asker: Asker<L>, first: Answer) {
-    // If the link has no room for the answer, the client need not wait for it.
+    // If the answer does not fit on the link, a short `Busy` saves the client a timeout.
     for one in [first, answer(Content::Busy)] {
         let (head, bytes) = one.into_parts(asker.id);
         if net.send_answer(asker.link, &head, &Body::from_vec(bytes)) {

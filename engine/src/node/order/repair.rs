@@ -43,12 +43,13 @@ use crate::types::{Digest, NodeId, NodeSet};
 /// The pause between two searches for gaps. It doubles after each round that fails to fetch any.
 const PAUSE_MIN: Duration = Duration::from_millis(250);
 const PAUSE_MAX: Duration = Duration::from_secs(8);
-/// What a record has beside its note. Bytes.
+/// The overhead of a record, in addition to its note.
 const RECORD_BYTES: u64 = 128;
-/// Once nobody has sent this many decrees of a span, it asks only for those that others claim to have.
+/// After this many failed decrees in a span, the repair asks only for decrees that an untried
+/// learner claims to hold.
 const MISSED_MAX: u32 = 4;
 
-/// Consecutive decrees with their true summaries.
+/// Consecutive decrees with their verified summaries.
 struct Span {
     first: u64,
     decrees: Vec<Summary>,
@@ -113,7 +114,8 @@ fn new_fetcher(upkeep: &Upkeep) -> Fetcher<ExecutedDecree> {
 }
 
 impl Repair<'_> {
-    /// The gaps, the newest first. Then what others have below the floor.
+    /// The ranges to fetch: the gaps, newest first, and then what peers hold below this node's
+    /// floor.
     fn wanted(&mut self) -> Vec<Range<u64>> {
         let order = &self.upkeep.order;
         let peers = self.upkeep.peer_holdings();
@@ -143,7 +145,8 @@ impl Repair<'_> {
         wanted
     }
 
-    /// Otherwise a liar whose bulletin came first would stay the only source.
+    /// Adds the learners that have reported since the round began. Otherwise a liar whose bulletin
+    /// came first would stay the only source.
     fn add_new_peers(&mut self) {
         for (node, _) in self.upkeep.peer_holdings() {
             self.peers.insert(node);
@@ -176,8 +179,8 @@ impl Repair<'_> {
         }
     }
 
-    /// Nothing proves the last decree of this range. Returns the end of the next decrees that other learners
-    /// claim to have than those that proved nothing. So a liar costs few questions.
+    /// Skips decrees after the last one of `range` could not be verified. Returns the end of the
+    /// newest range that different learners claim to hold. So a liar costs only a few questions.
     fn skip(&self, range: Range<u64>, unproven: &mut Vec<NodeSet>) -> u64 {
         let peers = self.upkeep.peer_holdings();
         let holders = |decree| holders_of(&peers, decree);
@@ -202,7 +205,7 @@ impl Repair<'_> {
         own.or_else(|| Some(self.history.summary(decree + 1)?.link?.before))
     }
 
-    /// The last decrees of this range, as far as they are proven, and at most those of one part.
+    /// Fetches and verifies summaries backwards from the end of `range`, for at most one part.
     async fn agree(&mut self, range: Range<u64>) -> Span {
         let bytes_max = lock(self.retention).part_limits().bytes;
         let mut first = range.end;
@@ -232,7 +235,8 @@ impl Repair<'_> {
         Span { first, decrees }
     }
 
-    /// Writes one part, or one for each run of decrees that somebody sends.
+    /// Fetches the decrees of a span into one part. Begins a new part after each unavailable
+    /// decree.
     async fn fetch(&mut self, span: &Span, is_below_floor: bool) -> io::Result<()> {
         let folder = &self.upkeep.shelf.folder;
         let agreed = Agreed::new(
@@ -360,7 +364,7 @@ fn add_certificates(
                 continue;
             }
             if read_certificate(epochs, &bytes).is_none_or(|it| it.decree.0 != decree) {
-                // A liar costs one check.
+                // Drop the rest of this list, so that a liar costs only one signature check.
                 break;
             }
             valid.insert(decree, bytes);
@@ -368,7 +372,7 @@ fn add_certificates(
     }
 }
 
-/// Those that claim to have the decree.
+/// The peers that claim to hold the decree.
 fn holders_of(peers: &[(NodeId, Holdings)], decree: u64) -> NodeSet {
     let holders = peers.iter().filter(|(_, holdings)| holdings.has(decree));
     holders.map(|(node, _)| *node).collect()

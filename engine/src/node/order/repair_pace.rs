@@ -1,5 +1,5 @@
-//! How fast a repair runs. While the node executes requests, a repair works only a part of the time. Its
-//! waits for a core or for the disk count as work, so it slows down where these are scarce.
+//! Throttles the repair while the node executes requests. Time spent waiting for a core or for the
+//! disk counts as work, so the repair slows down when these are scarce.
 
 use std::time::{Duration, Instant};
 
@@ -10,14 +10,15 @@ use crate::platform;
 /// The node is busy as soon as it has executed this many decrees in one period.
 const BUSY_DECREES: u64 = 10;
 const PERIOD: Duration = Duration::from_millis(200);
-/// It stays busy for this long, because calls come in bursts.
+/// The node stays busy for this long, because calls come in bursts.
 const BUSY_FOR: Duration = Duration::from_secs(1);
 /// A busy node pauses its repair for this multiple of the time that the last step took.
 const REST_FACTOR: u32 = 15;
 const REST_MAX: Duration = Duration::from_millis(250);
-/// Its pieces are small, because the loops of both nodes carry each one between their other messages.
+/// A busy node asks for small pieces, because each piece delays other messages on both nodes'
+/// loops.
 const BUSY_PIECE_BYTES: usize = 256 << 10;
-/// Few pieces are in flight, so longer round trips need full ones.
+/// Few pieces are in flight, so a longer round trip needs full-size pieces for throughput.
 const SHORT_ROUND_TRIP: Duration = Duration::from_millis(20);
 
 #[derive(Default)]
@@ -25,7 +26,7 @@ pub(super) struct RepairPace {
     period: Option<PeriodStart>,
     busy_until: Option<Instant>,
     pub is_busy: bool,
-    /// Since the last rest.
+    /// The time worked since the last pause.
     worked: Duration,
 }
 
@@ -55,7 +56,7 @@ impl RepairPace {
 
     fn observe(&mut self, executed: u64, now: Instant) {
         match self.period {
-            // Until the first period shows otherwise.
+            // Assume that the node is busy until the first period is measured.
             None => self.busy_until = Some(now + PERIOD),
             Some(start) if executed >= start.executed + BUSY_DECREES => {
                 self.busy_until = Some(now + BUSY_FOR);

@@ -1,5 +1,6 @@
-//! The file `reserve` in a node's directory. It holds the space that shortening the retention needs on
-//! a full disk, so that neither the node nor another program takes it. Its bytes mean nothing.
+//! Manages the file `reserve` in a node's directory. Shortening the retention needs some space,
+//! even on a full disk. The file keeps the node and other programs from using that space. Its
+//! content is irrelevant.
 
 use std::io;
 use std::path::Path;
@@ -11,12 +12,12 @@ use crate::disk::folder::DiskFolder;
 use crate::journal::writer::RESERVED_SEGMENTS;
 
 const RESERVE_FILE: &str = "reserve";
-/// For notes, small files, and the blocks of the file system itself.
+/// Extra space for notes, small files and the file system's metadata.
 const SLACK_BYTES: u64 = 1 << 20;
-/// What a start may write.
+/// The space that the node may need during startup.
 const START_BYTES: u64 = 256 << 10;
 
-/// The sizes from which the reserve follows.
+/// The sizes that determine the reserve.
 #[derive(Clone, Copy)]
 pub(super) struct Needs {
     /// The shortest segment of the journal, and the present one.
@@ -42,7 +43,8 @@ impl Needs {
         self.reserve_bytes_min() + 2 * self.segment_bytes.saturating_sub(self.segment_bytes_min)
     }
 
-    /// Leaving a shortage takes a little more space than avoiding it, so that the level does not flutter.
+    /// The available bytes at which space counts as ample. Leaving a shortage takes a little more,
+    /// so that the level does not flap.
     pub fn ample_bytes(&self, present: Space) -> u64 {
         let margin = if present == Space::Ample {
             0
@@ -52,7 +54,7 @@ impl Needs {
         self.reserve_bytes_min() + self.free_bytes() + margin
     }
 
-    /// `available_bytes` are the free ones and those of the reserve.
+    /// `available_bytes` is the free space plus the reserve.
     pub fn level(&self, available_bytes: u64, before: Space) -> Space {
         if available_bytes + self.segment_bytes_min < self.reserve_bytes_min() {
             Space::Exhausted
@@ -63,8 +65,8 @@ impl Needs {
         }
     }
 
-    /// The length that a reserve of `held_bytes` should have while nobody needs it. It changes
-    /// seldom, since each change syncs the file system.
+    /// The target length of a reserve that is not in use. Prefers the present `held_bytes`, because
+    /// each change syncs the file system.
     pub fn length(&self, held_bytes: u64, available_bytes: u64) -> u64 {
         let least = self.reserve_bytes_min();
         if available_bytes < least + self.segment_bytes_min {
@@ -96,12 +98,12 @@ pub(super) fn resize(node: &Path, bytes: u64) -> io::Result<()> {
         .or_else(|error| file.set_len(before).and(Err(error)))
 }
 
-/// Gives a start a little of the reserve, if the disk has nothing else.
+/// Releases a little of the reserve, so that the node can start on a full disk.
 pub(crate) fn spare_for_start(node: &Path) {
     let held = held_bytes(node);
     let free = || DiskFolder::open_to_read(node)?.free_bytes();
     if held > 0 && free().is_ok_and(|free| free < START_BYTES / 2) {
-        // The start reports what it cannot write.
+        // If this fails, startup reports the write that lacks space.
         let _ = resize(node, held.saturating_sub(START_BYTES));
     }
 }

@@ -21,16 +21,16 @@ use crate::execution::notes::{ExecutedDecree, Note};
 use crate::message::batch::Batch;
 use crate::order::decrees::batch_of;
 
-/// The order in a folder, which it does not change.
+/// Read-only access to the order in a directory.
 pub struct StoredOrder {
     pub(super) reader: ShelfReader,
 }
 
 impl StoredOrder {
-    /// A missing folder has no decrees.
+    /// A missing directory has no decrees.
     ///
     /// # Errors
-    /// If the folder cannot be read, or a newer release wrote it.
+    /// If the directory cannot be read, or a newer release wrote it.
     pub fn open(folder: &Path) -> io::Result<StoredOrder> {
         let found = Found::read(folder).map_err(io::Error::other)?;
         let shelf = Shelf::open(folder, found.parts, found.last + 1);
@@ -39,7 +39,7 @@ impl StoredOrder {
         })
     }
 
-    /// The decrees that it should have.
+    /// The decrees that the directory should hold.
     pub fn span(&self) -> Range<u64> {
         let contents = self.reader.shelf.lock();
         contents.floor()..contents.end()
@@ -48,7 +48,7 @@ impl StoredOrder {
     /// None if the decree is missing or corrupt.
     ///
     /// # Errors
-    /// Those of the disk that say nothing about its bytes.
+    /// If an I/O error occurs that does not indicate corruption.
     pub fn decree(&mut self, decree: u64, limits: &Limits) -> io::Result<Option<ExecutedDecree>> {
         let (stored, body) = match self.reader.whole(decree) {
             Err(error) if is_rot(&error) => return Ok(None),
@@ -79,7 +79,8 @@ pub(crate) fn common_floor(orders: &[StoredOrder]) -> u64 {
         .unwrap_or(u64::MAX)
 }
 
-/// Adds parts behind the last decree of an order. A second attempt replaces those of the first.
+/// Appends parts after the last decree of an order. A second attempt replaces the first one's
+/// parts.
 pub(crate) struct OrderExtension {
     folder: PathBuf,
     part: Option<PartWriter>,
@@ -94,7 +95,8 @@ impl OrderExtension {
     }
 
     pub fn add(&mut self, note: &Note, link: Option<Link>, batch: &Batch) -> io::Result<()> {
-        // The length of notes depends on a random salt, and each attempt must end its parts alike.
+        // Each attempt must end its parts at the same decrees. So this limit ignores the length of
+        // the notes, which depends on a random salt.
         let is_full = |part: &mut PartWriter| {
             part.bytes >= PART_BYTES_MAX || part.decrees.end - part.decrees.start >= DECREES_MAX
         };

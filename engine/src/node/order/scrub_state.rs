@@ -1,4 +1,4 @@
-//! What the jobs of the scrub know besides the shelf and the files of the epoch.
+//! The state that the scrub jobs share, in addition to the shelf and the files of the epoch.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -11,14 +11,14 @@ use crate::execution::link::Summary;
 use crate::node::setup::cluster::ClusterFile;
 use crate::node::setup::config::NodeConfig;
 
-/// A later pass finds the seams that did not fit.
+/// Bounds the pending seams. A later pass finds the dropped ones again.
 const SEAMS_MAX: usize = 64;
 
 pub(super) struct ScrubState {
     pub budget: Arc<ScrubBudget>,
     /// The number of jobs that could not check a file, and have had no complete pass since.
     pub failing_jobs: AtomicUsize,
-    /// The node's folder.
+    /// The node's directory.
     pub folder: PathBuf,
     pub first_epoch: ClusterFile,
     pub config_path: Option<PathBuf>,

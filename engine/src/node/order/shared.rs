@@ -1,4 +1,4 @@
-//! What the loops of a node share with the threads of its order.
+//! The state that a node's loops share with the threads of its order.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -32,11 +32,11 @@ use crate::order::inquiry::SnapshotReport;
 use crate::order::{epoch_of, write_certificate};
 use crate::types::{Decree, NodeId};
 
-/// The newest certificates in memory.
+/// The number of recent certificates that stay in memory.
 const CERTIFICATES_MAX: usize = 256;
 
 pub(crate) struct KeptOrder {
-    /// None without a disk.
+    /// None if the node has no disk.
     pub(super) shelf: Option<Arc<Shelf>>,
     pub(super) recent: SharedDecrees,
     pub(super) responder: Option<Arc<dyn Responder>>,
@@ -44,21 +44,21 @@ pub(crate) struct KeptOrder {
     pub(super) history: Arc<HistoryShare>,
     pub(super) me: NodeId,
     pub(super) started: Instant,
-    /// From the first epoch on.
+    /// The configurations of all epochs, oldest first.
     pub(super) configurations: Mutex<Vec<Arc<Configuration>>>,
-    /// A change replaces the map, so the keeper reads it without the lock.
+    /// The map is copied on write, so the keeper can use it without holding the lock.
     pub(super) epochs: Mutex<Arc<BTreeMap<u32, EpochFiles>>>,
     /// The files that define the epochs, with their bytes.
     pub(super) births: Mutex<Vec<(PathBuf, Vec<u8>)>>,
-    /// Ascending by decree.
+    /// The newest certificates with their decrees, in ascending order.
     pub(super) certificates: Mutex<VecDeque<(u64, Vec<u8>)>>,
     /// The decree of the newest certified checkpoint.
     pub(super) low: AtomicU64,
-    /// Whether the start has succeeded. One that fails must remove nothing, whatever its options are.
+    /// Whether startup has succeeded. A failed start must delete nothing, whatever its options are.
     pub(super) has_started: AtomicBool,
     /// Whether the keeper cannot write.
     pub(super) is_failing: AtomicBool,
-    /// Whether it has so many notes meanwhile that the node must learn no more.
+    /// Backpressure: writes fail, and the queue of unsaved decrees is half full.
     pub is_overflowing: AtomicBool,
     /// Whether the scrub has asked the journal for another segment.
     pub(super) is_segment_requested: AtomicBool,
@@ -96,7 +96,8 @@ impl KeptOrder {
     pub fn on_started(&self) {
         let resumed = self.recent.lock().resumed;
         if let Some(shelf) = self.shelf.as_ref().filter(|_| !self.is_promised(resumed)) {
-            // Release 0.1.0 has saved no order, so what lies before its snapshot is no loss.
+            // Release 0.1.0 saved no order, so the decrees before its snapshot do not count as
+            // lost.
             let mut contents = shelf.lock();
             if shelf.is_unsurveyed.load(Ordering::Relaxed)
                 && contents.parts().range(..=resumed).next().is_none()
@@ -116,7 +117,8 @@ impl KeptOrder {
         self.recent.lock().executed
     }
 
-    /// The progress begins anew with each epoch, and the report does not.
+    /// Updates the snapshot report. It keeps the maxima, because `progress` restarts with each
+    /// epoch.
     pub fn on_snapshots(&self, progress: &SnapshotProgress) {
         let mut report = lock(&self.snapshots);
         report.certified = report.certified.max(progress.held.0);
@@ -141,7 +143,7 @@ impl KeptOrder {
             .is_none_or(|epoch| rule.holds_in(epoch.version()))
     }
 
-    /// The node has opened the journal and the snapshots of an epoch. The journal before is closed.
+    /// Registers the journal and the snapshots of an epoch. The previous journal must be closed.
     pub fn attach(
         &self,
         configuration: &Arc<Configuration>,
@@ -163,7 +165,7 @@ impl KeptOrder {
         Arc::make_mut(&mut lock(&self.epochs)).insert(epoch, files);
     }
 
-    /// The scrub compares the files of these epochs from now on.
+    /// Tells the scrub which birth files to check from now on.
     pub fn track_births(&self, epochs: &Epochs) {
         *lock(&self.births) = epochs.files();
     }
@@ -175,7 +177,7 @@ impl KeptOrder {
         }
     }
 
-    /// Those of the present epoch.
+    /// The files of the present epoch.
     pub(super) fn files(&self) -> Option<EpochFiles> {
         Some(lock(&self.epochs).last_key_value()?.1.clone())
     }
@@ -228,17 +230,17 @@ impl KeptOrder {
         self.peers.on_message(from, message, &self.jobs)
     }
 
-    /// What the host must send now.
+    /// Takes the messages that the host must send to other nodes.
     pub fn take_peer_messages(&self) -> Vec<PeerMessage> {
         self.peers.take_messages()
     }
 
-    /// Whether a node has wanted a window of decrees since the last call.
+    /// Whether a node has asked for a window of NOOPs since the last call.
     pub fn take_noop_fill_request(&self) -> bool {
         take(&self.peers.is_noop_fill_requested)
     }
 
-    /// The order needs nothing more of the decrees up to this one.
+    /// The decree up to which the keeper no longer needs the journal.
     pub fn saved(&self) -> Decree {
         Decree(self.recent.saved())
     }
@@ -266,7 +268,7 @@ impl KeptOrder {
         };
         let contents = shelf.lock();
         let mut gaps = contents.gaps().clone();
-        // The keeper has not seen this snapshot yet.
+        // An installed snapshot leaves a gap, which the keeper may not have recorded yet.
         let unseen = contents.end()..resumed + 1;
         gaps.extend(Some(unseen).filter(|gap| !gap.is_empty()));
         Holdings {

@@ -1,8 +1,8 @@
-//! The parts of the order in one folder, and the decrees that they lack.
+//! The parts of the order in one directory, and the decrees that they lack.
 //!
-//! The file `holdings` spares a start from reading the parts. It is one frame:
-//! `1 | floor | gaps | scrubbed`, in postcard's format. A gap is in that file before a
-//! part stands behind it. The scrub corrects all else.
+//! The file `holdings` lets a node start without reading all parts. It is one frame:
+//! `1 | floor | gaps | scrubbed`, in postcard's format. A gap is saved in that file before any part
+//! follows the gap. The scrub corrects all other differences between the file and the parts.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -20,7 +20,7 @@ use crate::disk::frame::FrameCodec;
 use crate::disk::gradual_removal::remove_later;
 use crate::disk::{aside, file_system, lock, newer};
 
-/// The folder of the order in that of a node or a backup.
+/// The name of the order's directory within a node's directory or a backup.
 pub(crate) const ORDER_FOLDER: &str = "order";
 pub(super) const HOLDINGS_FILE: &str = "holdings";
 const FRAME: FrameCodec = FrameCodec::plain(64 << 20).with_checksum(0);
@@ -39,11 +39,12 @@ pub(super) struct Shelf {
     pub folder: PathBuf,
     /// The scrub continues with the part of this decree.
     pub scrubbed: AtomicU64,
-    /// The folder had no file `holdings`, and the scrub has not looked for gaps between its parts yet.
+    /// The directory had no file `holdings`, and the scrub has not looked for gaps between its
+    /// parts yet.
     pub is_unsurveyed: AtomicBool,
     contents: Mutex<Contents>,
     expiry: Mutex<Expiry>,
-    /// What the file has. A thread holds this lock while it writes the file.
+    /// The content of the file `holdings`. A thread holds this lock while it writes the file.
     saved: Mutex<HoldingsFile>,
 }
 
@@ -72,7 +73,7 @@ enum Rewrite {
     Always,
 }
 
-/// The content of the file `holdings`. The error is damage if there is none, or no sound one.
+/// Reads the file `holdings`. If the file is missing or invalid, the error counts as corruption.
 fn read_saved(folder: &Path) -> io::Result<HoldingsFile> {
     let path = folder.join(HOLDINGS_FILE);
     let read = || {
@@ -88,14 +89,15 @@ fn read_saved(folder: &Path) -> io::Result<HoldingsFile> {
     read().map_err(aside::naming(&path))
 }
 
-/// Whether a newer release wrote the file `holdings`. A node would replace it as a corrupt one.
+/// Whether a newer release wrote the file `holdings`. Without this check, the node would treat the
+/// file as corrupt and replace it.
 pub(super) fn has_newer_holdings(folder: &Path) -> bool {
     read_saved(folder).is_err_and(|error| error.kind() == io::ErrorKind::Unsupported)
 }
 
 impl Shelf {
-    /// `end` follows the last sound decree of the `parts`. Without the file `holdings`, the first part
-    /// is the floor.
+    /// `end` follows the last intact decree of the `parts`. Without the file `holdings`, the first
+    /// part is the floor.
     pub fn open(folder: &Path, parts: BTreeSet<u64>, end: u64) -> Shelf {
         let saved = read_saved(folder);
         let is_unsurveyed = saved.is_err().into();
@@ -111,7 +113,7 @@ impl Shelf {
         }
     }
 
-    /// That of a backup, which must have its file `holdings`, and the first part that this implies.
+    /// Opens the shelf of a backup. Fails if the file `holdings` or the first part is missing.
     pub fn open_exactly(folder: &Path, end: u64) -> io::Result<Shelf> {
         let parts = super::part::list(folder)?;
         let saved = read_saved(folder)?;
@@ -156,7 +158,7 @@ impl Shelf {
         self.write(Rewrite::IfChanged)
     }
 
-    /// The same, also if the file is missing or damaged.
+    /// Like [`save`](Self::save), but also rewrites a missing or corrupt file.
     pub fn save_or_repair(&self) -> io::Result<()> {
         self.write(match read_saved(&self.folder) {
             Ok(_) => Rewrite::IfChanged,
@@ -183,8 +185,9 @@ impl Shelf {
         Ok(())
     }
 
-    /// Makes an [incoming](PartWriter::incoming) part durable, and a part of the order. The decrees from
-    /// its end up to the next part must be a gap, or get parts of their own first.
+    /// Syncs an [incoming](PartWriter::incoming) part and adds it to the order. The part hides all
+    /// decrees from its end up to the next part. So these must be a gap, or get their own parts
+    /// first.
     pub fn take(&self, mut part: PartWriter) -> io::Result<()> {
         let decrees = part.decrees.clone();
         let bytes = part.bytes;
@@ -194,7 +197,7 @@ impl Shelf {
         part.write(Flush::Sync)?;
         let covered = Vec::from_iter(self.lock().parts().range(decrees.clone()).map(|it| *it.0));
         covered.into_iter().for_each(|first| self.remove(first));
-        // The notes come last, because they make the part.
+        // Rename the notes last, because a part exists as soon as its notes file does.
         for (from, to) in part
             .paths
             .iter()
@@ -209,7 +212,7 @@ impl Shelf {
 
     pub fn remove(&self, first: u64) {
         if self.lock().remove_part(first) {
-            // A later start finds a file that stays.
+            // If the deletion fails, a later start finds the files again.
             let _ = self.remove_files(first);
         }
     }
@@ -232,7 +235,7 @@ impl Shelf {
         })
     }
 
-    /// Removes what was set aside below the floor, and `at_start` all that an earlier run did not finish.
+    /// Deletes useless files: corrupt parts below the floor, orphaned bodies and unfinished parts.
     pub fn sweep(&self, when: Sweep) {
         for name in file_system::list(&self.folder).unwrap_or_default() {
             let Some((Ok(first), ending)) = name.split_once('.').map(|it| (it.0.parse(), it.1))
@@ -248,7 +251,7 @@ impl Shelf {
             };
             drop(contents);
             if is_useless {
-                // The next sweep finds a file that stays.
+                // If the deletion fails, the next sweep retries.
                 let _ = remove_later(&self.folder.join(name));
             }
         }

@@ -1,4 +1,4 @@
-//! Reads the decrees of a shelf, and remembers the last parts.
+//! Reads the decrees of a shelf, and caches the recently used parts.
 
 use std::collections::VecDeque;
 use std::io;
@@ -10,17 +10,17 @@ use super::part_writer::PartWriter;
 use super::shelf::Shelf;
 use crate::disk::aside::is_rot;
 
-/// The parts in memory, and their bytes besides those of the newest one.
+/// The bounds of the cache. The most recently used part does not count towards the bytes.
 const PARTS_MAX: usize = 4;
 const PART_BYTES_MAX: usize = 16 << 20;
-/// A certificate stands in the part of its decree, or soon after it.
+/// A certificate is stored in the part of its decree, or in one of the next few parts.
 const LATER_PARTS_SEARCHED: usize = 3;
 /// Bounds the work for one question.
 const SEARCHED_MAX: usize = 64;
 
 pub(super) struct ShelfReader {
     pub shelf: Arc<Shelf>,
-    /// The last one was used last.
+    /// The cached parts, least recently used first.
     parts: VecDeque<Part>,
     generation: u64,
 }
@@ -34,7 +34,7 @@ impl ShelfReader {
         }
     }
 
-    /// The part that begins at `first`, with the notes up to `needed` if it has them.
+    /// The part that begins at `first`. Reads new records if the cached notes end before `needed`.
     fn part(&mut self, first: u64, needed: u64) -> io::Result<&mut Part> {
         let generation = self.shelf.lock().generation();
         let parts = &mut self.parts;
@@ -62,7 +62,8 @@ impl ShelfReader {
         Ok(part)
     }
 
-    /// If the shelf should have the decree, and `look` misses it, the scrub hears of that.
+    /// Calls `look` on the part that should hold the decree. On failure, marks the part for the
+    /// scrub.
     fn look<'a, T>(
         &'a mut self,
         decree: u64,
@@ -89,7 +90,7 @@ impl ShelfReader {
         self.look(decree, |part| part.whole(decree))
     }
 
-    /// The certificates of these decrees, ascending, until they have about `bytes_max` bytes.
+    /// The certificates of these decrees in ascending order, up to about `bytes_max` bytes.
     pub fn certificates(&mut self, decrees: Range<u64>, bytes_max: usize) -> Vec<(u64, Vec<u8>)> {
         let contents = self.shelf.lock();
         let first = contents.parts().range(..=decrees.start).next_back();
@@ -120,8 +121,8 @@ impl ShelfReader {
         found
     }
 
-    /// Copies decrees from the beginning of this range into one incoming part of `to`, with their
-    /// certificates. Returns it when it is full, or before the first decree that cannot be read.
+    /// Copies decrees and their certificates from the start of this range into one incoming part of
+    /// `to`. Stops when the part is full, or at the first unreadable decree.
     pub fn copy(
         &mut self,
         decrees: Range<u64>,
@@ -148,7 +149,7 @@ impl ShelfReader {
         Ok(copy)
     }
 
-    /// Closes the files of bodies, so that their space can return.
+    /// Closes the bodies files, so that deleting them frees space.
     pub fn release(&mut self) {
         self.parts.iter_mut().for_each(Part::release);
     }

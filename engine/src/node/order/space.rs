@@ -1,11 +1,11 @@
-//! The one watch over the disk. Journals, ended epochs, snapshots, order and database share it.
+//! Watches the free space that the journals, ended epochs, snapshots, order and database share.
 //!
-//! Space is low once less is free than they need next: a few segments, and one more snapshot. Then
-//! the alert fires, and the repair waits. Nothing is removed early.
+//! Space is low when a few more segments and one more snapshot would not fit. Then the alert fires,
+//! and the repair waits. The node deletes nothing early.
 //!
-//! With an agreed retention the watch also keeps the [`reserve`], and tells the gate how much space
-//! is left (`engine/docs/gate.md`). New files get shorter as the disk fills, because space returns
-//! only in whole files.
+//! With an agreed retention, the watch also maintains the [`reserve`], and tells the gate how much
+//! space is left (`engine/docs/gate.md`). New files get shorter as the disk fills, because only
+//! deleting a whole file frees space.
 
 use std::path::Path;
 use std::pin::pin;
@@ -36,7 +36,7 @@ const EVERY: Duration = Duration::from_secs(1);
 /// With fewer spare bytes, the watch looks more often, and the journal keeps no retired segments.
 const TIGHT_BYTES: u64 = 1 << 30;
 const TIGHT_EVERY: Duration = Duration::from_millis(50);
-/// The spare space holds at least this many new files.
+/// New files are sized so that at least this many fit in the spare space.
 const SPARE_FILES: u64 = 16;
 
 /// The length to which the segments of the journal grow.
@@ -62,7 +62,7 @@ impl KeptOrder {
         self.measured_space().unwrap_or_default().file_bytes_max
     }
 
-    /// Returns the report before this one.
+    /// Stores the gate's report, and returns the previous one.
     pub fn replace_gate_report(&self, report: GateReport) -> GateReport {
         let mut known = lock(&self.space().gate);
         if *known != report {
@@ -126,9 +126,9 @@ impl Watch<'_> {
         signals.metered.is_agreed.load(Ordering::Relaxed) || lock(&signals.gate).is_active
     }
 
-    /// None if the file system does not tell its free space.
+    /// Returns None if the file system does not report its free space.
     fn measure(&mut self, files: &EpochFiles) -> Option<MeasuredSpace> {
-        // Operators may have moved a folder to another disk.
+        // Operators may have moved a directory to another disk.
         let folders = [&files.journal, &files.snapshots, &self.upkeep.shelf.folder];
         let free = |path: &Path| DiskFolder::open_to_read(path).ok()?.free_bytes().ok();
         let Some(free) = folders.into_iter().filter_map(|path| free(path)).min() else {

@@ -1,4 +1,4 @@
-//! What the watch over the disk shares with the node's loop and its executor.
+//! The state that the disk watch shares with the node's loop and its executor.
 
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
@@ -14,7 +14,7 @@ const ALLOWANCE_BYTES_MAX: u64 = 64 << 20;
 pub(crate) struct SpaceSignals {
     pub metered: Arc<Metered>,
     pub(super) gate: Mutex<GateReport>,
-    /// The gate's report has changed, so the watch must not finish its pause.
+    /// The gate's report has changed, so the watch must end its pause early.
     pub(super) has_gate_changed: AtomicBool,
     /// None until the watch has run.
     pub(super) measured: Mutex<Option<MeasuredSpace>>,
@@ -32,7 +32,7 @@ pub(crate) struct MeasuredSpace {
     pub lasts_seconds: Option<u64>,
 }
 
-/// That of a node without a disk.
+/// A node without a disk has unlimited space.
 impl Default for MeasuredSpace {
     fn default() -> MeasuredSpace {
         MeasuredSpace {

@@ -19,11 +19,11 @@ pub(super) struct Upkeep {
     pub order: Arc<KeptOrder>,
     pub shelf: Arc<Shelf>,
     pub scrub: ScrubState,
-    /// Whether the scrub of the journal needs a window of decrees.
+    /// Whether the journal's scrub needs a window of NOOPs to make corrupt votes obsolete.
     pub needs_noop_fill: AtomicBool,
     /// The earliest time for which a job waits.
     due: Mutex<Option<Instant>>,
-    /// The beginning of the time of its links.
+    /// The zero of the clock that the [`Links`] implementation reports.
     started: OnceLock<Instant>,
 }
 
@@ -39,7 +39,7 @@ impl Upkeep {
         }
     }
 
-    /// Notes when answers have come, also for a job that rests.
+    /// Delivers the received answers, so that their arrival time is right even if their job sleeps.
     pub fn begin_turn(&self) {
         self.order.peers.deliver(self.time());
     }
@@ -91,11 +91,11 @@ impl Links for &Upkeep {
         (self.order.configuration(), self.order.me)
     }
 
-    /// It first delivers the answers so far. So none looks late because the upkeep was busy.
+    /// Delivers the received answers first, so that none seems late because the upkeep was busy.
     fn now(&self) -> Time {
         let now = self.time();
         if self.order.peers.deliver(now) {
-            // They may be for a job that has had its turn.
+            // The answers may be for a job that was already polled in this turn.
             self.order.peers.wake_upkeep();
         }
         now
@@ -105,7 +105,7 @@ impl Links for &Upkeep {
         self.order.peers.ask(node, asked, replier);
     }
 
-    /// Each answer begins another turn.
+    /// Waits for one turn. An answer wakes the thread before `until`.
     async fn wait(&mut self, until: Time) {
         self.wake_at(platform::now() + until.since(self.now()));
         let mut has_waited = false;

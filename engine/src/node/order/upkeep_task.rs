@@ -1,4 +1,4 @@
-//! The thread that looks after a node's files. Its jobs are futures, which take turns.
+//! The thread that maintains a node's files. Its jobs are futures, which take turns.
 //!
 //! | job | what it does |
 //! |---|---|
@@ -6,7 +6,7 @@
 //! | `space` | compares the free space with what all stores need next |
 //! | `retention` | removes old decrees |
 //! | `repair` | fetches the decrees that the shelf lacks |
-//! | `scrub` | reads the order, the journal and the snapshots, and mends what is damaged |
+//! | `scrub` | reads the order, the journal and the snapshots, and repairs corruption |
 //!
 //! Each turn polls all jobs, so nothing here needs a waker.
 

@@ -60,7 +60,7 @@ impl Cluster {
         executed.replies.bytes().to_vec()
     }
 
-    /// What the first admin learns.
+    /// Sends a request as the first admin, and returns the reply.
     fn administer(&mut self, request: &AdminRequest) -> AdminReply {
         self.seq += 1;
         let bytes = request.to_bytes();
@@ -155,7 +155,8 @@ fn nothing_of_a_revoked_client_is_executed() {
     );
 }
 
-/// A leader with an old list may propose a client that is neither listed nor among those revoked last.
+/// A leader with an old list may propose a client that is neither listed nor among those revoked
+/// last.
 #[test]
 fn after_a_change_only_listed_clients_get_a_session() {
     for (version, opens) in [(2, true), (3, false)] {
@@ -310,7 +311,7 @@ fn an_epoch_ends_once_its_new_node_is_ready() {
         cluster.change(1, &change, &[50, 51]),
         AdminReply::Done { changes: 1 }
     );
-    // Another client cannot say it for the node.
+    // Another client cannot report the new node as ready.
     assert_eq!(decision(&mut cluster, CLIENT, &AdminRequest::Ready), None);
     let decided = decision(&mut cluster, 70, &AdminRequest::Ready);
     let Some(EpochDecision::Ends(next)) = decided else {

@@ -45,7 +45,8 @@ fn append(
     )
 }
 
-/// Each call has a session of its own, as if another process sent it, and comes twice. Returns the replies and the stream.
+/// Each call has a session of its own, as if another process sent it, and comes twice. Returns the
+/// replies and the stream.
 fn send(learner: &mut Learner, client: ClientId, calls: &[Vec<u8>]) -> (Vec<Place>, Vec<u32>) {
     let executor = &mut learner.executor;
     let decree = executor.executed().next();
@@ -188,7 +189,8 @@ fn the_retry_of_a_batch_has_one_answer() {
     assert!(outcome.starts_with("= "), "{outcome}");
 }
 
-/// Executes one call of Alice in the session that decree 1 has opened. Returns its outcome in words.
+/// Executes one call of Alice in the session that decree 1 has opened. Returns its outcome in
+/// words.
 fn in_first_session(learner: &mut Learner, seq: u64, bytes: &[u8]) -> String {
     let part = Request {
         kind: RequestKind::Part,

@@ -5,7 +5,7 @@ use crate::execution::append_batch::{encode_call, requests_of};
 use crate::execution::null::Null;
 use crate::execution::state_machine::{Invocation, Unsupported};
 
-/// Replies with the number of operations in the decree, and tells this digest.
+/// Replies with the number of operations in the decree, and reports a fixed digest.
 struct External(Digest);
 
 impl StateMachine for External {

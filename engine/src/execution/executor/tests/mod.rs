@@ -317,7 +317,7 @@ fn requests_that_would_not_be_executed_are_settled() {
     for nonce in 7..=10 {
         assert!(settled(ALICE, OPENING, nonce), "Open {nonce} was ordered");
     }
-    // She has all her sessions. A leader must order her Open nevertheless.
+    // Alice is at her session limit, but a leader must still order her Open.
     assert!(!settled(ALICE, OPENING, 11));
     assert!(!settled(BOB, OPENING, 7), "never ordered");
     let session = id(1, 3);
@@ -521,7 +521,8 @@ proptest! {
     }
 }
 
-/// Else one correct learner and f liars would end the wait for a request whose client has no answer.
+/// Otherwise one correct learner and f liars could end the wait for a request whose client has no
+/// answer.
 #[test]
 fn what_was_executed_after_the_decree_of_the_asker_is_not_settled() {
     let (configuration, mut executor) = counting(small());

@@ -409,7 +409,8 @@ fn a_tentative_answer_names_the_final_place_also_after_a_rollback() {
 
 proptest! {
     #![proptest_config(ProptestConfig { rng_seed: prop::test_runner::RngSeed::Fixed(1), ..ProptestConfig::with_cases(200) })]
-    /// Each decree has its calls, the hours since the one before, and how far the learner guesses ahead.
+    /// Each decree has its calls, the hours since the one before, and how far the learner guesses
+    /// ahead.
     #[test]
     fn appends_have_the_same_results_at_a_learner_that_guesses(
         decrees in prop::collection::vec((prop::collection::vec((0..3_u32, 0..12_u8, 0..60_u8), 1..4),

@@ -1,4 +1,4 @@
-//! Executing before the decision changes nothing but the time.
+//! Tentative execution changes only when replies arrive, never their content.
 
 use super::*;
 use crate::execution::state_machine::Undo;

@@ -1,11 +1,13 @@
-//! Which decrees the files of the order hold. Each transition is a method, and checks these invariants:
+//! Which decrees the files of the order hold. Each transition is a method, and checks these
+//! invariants:
 //!
 //! - 1 ≤ `floor` ≤ `end`, and no part begins after `end`.
 //! - The gaps lie between `floor` and `end`, and the lost decrees lie in gaps.
 //! - Each other decree between the two has a part that begins at or before it.
 //! - The open part is one of the parts.
 //!
-//! The methods cut ranges from files and peers to size, so only a fault of this node fails a check.
+//! The methods clamp ranges that come from files and peers, so only a bug in this node can fail a
+//! check.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -14,7 +16,7 @@ use rangemap::RangeSet;
 
 #[derive(Clone, Debug)]
 pub(super) struct Contents {
-    /// By first decree, with their stored bytes once these are known.
+    /// Maps the first decree of each part to the part's stored bytes, once measured.
     parts: BTreeMap<u64, Option<u64>>,
     /// Retention has removed the decrees below this one.
     floor: u64,
@@ -24,7 +26,7 @@ pub(super) struct Contents {
     /// The gaps that no learner can fill.
     lost: RangeSet<u64>,
     open: Option<OpenPart>,
-    /// Rises whenever a name may stand for other bytes than before.
+    /// Increases whenever the files of a part may have changed, so that readers drop their caches.
     generation: u64,
     /// Parts that the scrub must check at once.
     suspects: BTreeSet<u64>,
@@ -38,7 +40,8 @@ struct OpenPart {
 }
 
 impl Contents {
-    /// What a directory claims. The decrees before its first part are a gap, too.
+    /// Builds the contents from what a directory claims. Decrees before the first part become a
+    /// gap.
     pub fn new(parts: BTreeSet<u64>, span: Range<u64>, gaps: &[Range<u64>]) -> Contents {
         let floor = span.start.max(1);
         let ends = gaps.iter().filter(|gap| !gap.is_empty()).map(|gap| gap.end);
@@ -90,7 +93,7 @@ impl Contents {
         self.parts.keys().next().copied()
     }
 
-    /// The first decree of the part that should have this one.
+    /// The first decree of the part that should hold `decree`.
     pub fn part_of(&self, decree: u64) -> Option<u64> {
         let is_held = (self.floor..self.end).contains(&decree) && !self.gaps.contains(&decree);
         let (first, _) = self.parts.range(..=decree).next_back()?;
@@ -103,7 +106,7 @@ impl Contents {
         first.max(self.floor)..next.map_or(self.end, |(next, _)| *next)
     }
 
-    /// The first decree from this one on that is in no gap.
+    /// The first decree at or after `decree` that is not in a gap.
     pub fn next_held(&self, decree: u64) -> u64 {
         let decree = decree.max(self.floor);
         self.gaps.get(&decree).map_or(decree, |gap| gap.end)
@@ -121,7 +124,7 @@ impl Contents {
         !self.suspects.is_empty()
     }
 
-    /// The parts lack these decrees.
+    /// Records that no part holds these decrees.
     pub fn add_gap(&mut self, gap: Range<u64>) {
         let gap = gap.start.max(self.floor)..gap.end.min(self.end);
         if !gap.is_empty() {
@@ -130,7 +133,7 @@ impl Contents {
         self.check();
     }
 
-    /// A part has these decrees.
+    /// Records that a part holds these decrees.
     pub fn fill_gap(&mut self, held: Range<u64>) {
         if !held.is_empty() {
             self.gaps.remove(held.clone());
@@ -139,7 +142,7 @@ impl Contents {
         self.check();
     }
 
-    /// No learner can give this node these decrees.
+    /// Records which missing decrees no learner can supply.
     pub fn set_lost(&mut self, lost: &RangeSet<u64>) {
         self.lost = lost.intersection(&self.gaps).collect();
         self.check();
@@ -151,21 +154,21 @@ impl Contents {
         self.fill_gap(0..floor);
     }
 
-    /// The node keeps older decrees, and lacks them.
+    /// Extends the kept range downwards. The added decrees become a gap, which the repair fills.
     pub fn lower_floor(&mut self, floor: u64) {
         let before = self.floor;
         self.floor = floor.clamp(1, before);
         self.add_gap(floor..before);
     }
 
-    /// The keeper takes the last part of an earlier run as its own, and returns its first decree.
+    /// Marks the last part of an earlier run as open, and returns its first decree.
     pub fn reopen_last_part(&mut self) -> Option<u64> {
         let last = self.parts.keys().next_back().copied();
         self.open = last.map(OpenPart::new);
         last
     }
 
-    /// The keeper begins a part. It replaces the decrees from there on.
+    /// Opens a new part for the keeper. The part replaces all decrees from `first` on.
     pub fn begin_part(&mut self, first: u64) {
         if self.parts.insert(first, None).is_some() {
             self.invalidate_readers();
@@ -174,7 +177,7 @@ impl Contents {
         self.set_end(first);
     }
 
-    /// The open part has these decrees now.
+    /// Records that the open part now holds these decrees.
     pub fn on_written(&mut self, decrees: Range<u64>) {
         assert!(
             self.is_open(decrees.start),
@@ -207,8 +210,8 @@ impl Contents {
         self.fill_gap(self.end..u64::MAX);
     }
 
-    /// Whether a new part with these decrees would hide no others. If it would, the gap was out of date, and
-    /// the scrub must look at it.
+    /// Whether a new part with these decrees would leave all other decrees visible. If the part
+    /// would hide some, the gap is out of date, and the hidden part is marked for the scrub.
     pub fn can_add_part(&mut self, decrees: &Range<u64>) -> bool {
         let first = decrees.start.max(self.floor);
         let end = match self.gaps.get(&first) {
@@ -232,7 +235,8 @@ impl Contents {
         self.fill_gap(decrees);
     }
 
-    /// The part's decrees become a gap. Returns false, and changes nothing, if the part is open or absent.
+    /// The part's decrees become a gap. Returns false, and changes nothing, if the part is open or
+    /// absent.
     pub fn remove_part(&mut self, first: u64) -> bool {
         let is_removed = !self.is_open(first) && self.parts.remove(&first).is_some();
         if is_removed {
@@ -245,12 +249,12 @@ impl Contents {
         self.parts.entry(first).and_modify(|known| *known = bytes);
     }
 
-    /// The files of a part have changed.
+    /// Makes readers drop their caches, because the files of a part have changed.
     pub fn invalidate_readers(&mut self) {
         self.generation += 1;
     }
 
-    /// Asks the keeper to begin another part, if it writes this one.
+    /// Asks the keeper to close the part at `first`, if that part is open.
     pub fn request_close(&mut self, first: u64) {
         if let Some(open) = self.open.as_mut().filter(|open| open.first_decree == first) {
             open.close_requested = true;

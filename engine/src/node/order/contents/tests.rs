@@ -24,7 +24,7 @@ impl Draw {
     }
 }
 
-/// Each held decree with the part that has it.
+/// The reference model. `held` maps each decree to its part.
 #[derive(Default)]
 struct Plain {
     held: BTreeMap<u64, u64>,

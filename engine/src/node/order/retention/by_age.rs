@@ -17,9 +17,9 @@ const SEARCHED_MAX: u64 = 4096;
 
 pub(super) struct AgeLimit {
     history: History,
-    /// The first decree that may be young enough.
+    /// The first decree that is not known to be too old.
     first_unexpired: u64,
-    /// The time of the decree before it.
+    /// The agreed time of the decree before `first_unexpired`.
     aged_time: Duration,
     /// The last decree with an expired operation, or 0.
     pub expired: u64,
@@ -38,7 +38,7 @@ impl AgeLimit {
     /// Lets the operations from before `oldest` expire.
     pub fn advance(&mut self, shelf: &Shelf, oldest: Duration) {
         if oldest < self.aged_time {
-            // The clocks were ahead. What is still on disk is served again.
+            // The clocks were ahead and have been corrected. Serve again what is still on disk.
             *self = AgeLimit::new(&self.history.order);
         }
         let before = self.first_unexpired.max(shelf.lock().floor());
@@ -70,7 +70,7 @@ impl AgeLimit {
         self.expired = self.expired.max(last.or(unsearched).unwrap_or(0));
         let order = &self.history.order;
         if Rule::AgreedRetention.holds_in(order.configuration().version()) {
-            // Idle consumers rest at this decree, however many empty ones follow.
+            // The cursors of idle consumers stay at this decree, however many empty decrees follow.
             let newest = order.recent.retention().state().newest_operation;
             self.expired = self.expired.min(newest);
         }
@@ -86,8 +86,9 @@ impl AgeLimit {
         true
     }
 
-    /// A restored cluster counts from 0 until its leader knows the clocks. Such a decree takes the time of
-    /// the first one that has any, so it lets nothing of the backup expire.
+    /// The agreed time of a decree. A restored cluster counts time from 0 until its leader knows
+    /// the clocks. Such a decree takes the next real time, so that it does not expire the restored
+    /// decrees.
     fn time_of(&mut self, decree: u64) -> Option<Duration> {
         let reader = self.history.shelf.as_mut()?;
         let mut notes =

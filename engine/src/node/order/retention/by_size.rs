@@ -8,13 +8,14 @@ use crate::node::order::upkeep::Upkeep;
 
 /// The most parts that one turn reads to find their size.
 const MEASURED_MAX: usize = 8;
-/// What is no operation may take this much beyond `order_bytes`. Only a cluster with an agreed retention
-/// bounds it at the source.
+/// Bytes other than operations may exceed `order_bytes` by this much. Only a cluster with an agreed
+/// retention limits such waste at the source.
 const WASTED_BYTES_MAX: u64 = 1 << 30;
 
 #[derive(Default)]
 pub(super) struct SizeLimit {
-    /// The operations from this part on fill the limit. It never falls, although marks thin out and waste grows.
+    /// The operations from this part on fill the limit. This decree never decreases, even though
+    /// the table's marks thin out and waste grows.
     filled_from: u64,
 }
 
@@ -60,14 +61,15 @@ impl SizeLimit {
     }
 }
 
-/// What becomes of the part that the keeper writes.
+/// Whether the keeper's open part counts towards a size.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Open {
     Counted,
     Uncounted,
 }
 
-/// The newest part that stores `bytes_min` together with the later ones, or 0. None while sizes are unknown.
+/// The newest part that holds `bytes_min` together with all later parts, or 0. None while sizes are
+/// unknown.
 fn newest_part_with(shelf: &Shelf, bytes_min: u64, open: Open) -> Option<u64> {
     let contents = shelf.lock();
     let mut parts = contents.parts().clone();
@@ -93,7 +95,8 @@ fn newest_part_with(shelf: &Shelf, bytes_min: u64, open: Open) -> Option<u64> {
     Some(0)
 }
 
-/// A part that cannot be read counts for nothing, so that more of the others stays.
+/// Measures a part. An unreadable part counts as empty, so that retention errs towards keeping
+/// more.
 fn measure(shelf: &Shelf, first: u64) -> u64 {
     let end = shelf.lock().extent(first).end;
     let bytes = Part::open(&shelf.folder, first).map_or(0, |part| {

@@ -1,11 +1,12 @@
-//! Gives back the space in parts that no kept decree needs.
+//! Frees the space in parts that no kept decree needs.
 //!
 //! | unused | why | what the node does |
 //! |---|---|---|
 //! | the end of a segment | an epoch or a run ended early | truncates the file, once the journal has dropped it |
 //! | most of the first part | admins shortened the retention, or appends have paused | copies the rest into a new part |
 //!
-//! All learners do this at about the same time, so no step may leave a decree without a durable file.
+//! All learners do this at about the same time, so no step may leave a decree without a durable
+//! file.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -21,14 +22,14 @@ use crate::node::setup::epochs::epoch_folder;
 
 /// The most parts whose notes one turn reads.
 const READ_MAX: usize = 8;
-/// Less is not worth a write. Bytes.
+/// Freeing fewer bytes is not worth a write.
 const UNUSED_BYTES_MIN: u64 = 16 << 10;
 /// A first part with this many unused bytes for each used one is cheap to copy.
 const UNUSED_FACTOR: u64 = 16;
 
 #[derive(Default)]
 pub(super) struct Compaction {
-    /// The parts that have no unused end.
+    /// The parts whose unused tail was already checked or removed.
     trimmed: BTreeSet<u64>,
     /// The floor at which the first part needs no copy.
     settled_floor: u64,
@@ -64,7 +65,7 @@ impl Compaction {
     }
 }
 
-/// The length of a part's bodies. None while the journal has that file, too.
+/// The length of a part's bodies file. None while the journal shares that file.
 fn own_bytes(upkeep: &Upkeep, first: u64) -> Option<u64> {
     let about = file_system::metadata(&bodies_path(&upkeep.shelf.folder, first)).ok()?;
     (about.links == 1).then_some(about.bytes)
@@ -96,8 +97,8 @@ fn trim(upkeep: &Upkeep, first: u64, file_bytes: u64) -> io::Result<()> {
     Ok(())
 }
 
-/// A power cut must not give the journal of this epoch its name for a shortened file back. That
-/// journal may be gone as a whole.
+/// Makes the journal's removal of a segment durable. Otherwise a power cut could put the truncated
+/// file back into the journal. The epoch's whole journal may already be deleted.
 fn sync_removal(upkeep: &Upkeep, epoch: u32) -> io::Result<()> {
     let present = upkeep.order.files().ok_or(io::ErrorKind::NotFound)?;
     let folder = epoch_folder(file_system::parent_of(&upkeep.shelf.folder), epoch as usize);
@@ -110,7 +111,7 @@ fn sync_removal(upkeep: &Upkeep, epoch: u32) -> io::Result<()> {
         })
 }
 
-/// Gives the decrees from the floor on a part of their own. Retention then deletes the old part.
+/// Copies the decrees from the floor on into a new part. Retention then deletes the old part.
 fn copy_rest(upkeep: &Upkeep, first: u64, file_bytes: u64, limits: PartLimits) -> io::Result<()> {
     let shelf = &upkeep.shelf;
     let part = Part::open(&shelf.folder, first)?;
@@ -124,7 +125,7 @@ fn copy_rest(upkeep: &Upkeep, first: u64, file_bytes: u64, limits: PartLimits) -
     if file_bytes <= used + unused_max.max(UNUSED_BYTES_MIN) {
         return Ok(());
     }
-    // On a short disk the copy is what frees space, but the journal needs most of the rest.
+    // The copy frees space in the end, but it must leave most of a nearly full disk to the journal.
     if upkeep.order.health.figures().free_bytes < 4 * used {
         return Err(io::ErrorKind::StorageFull.into());
     }

@@ -1,11 +1,11 @@
-//! The node's own options of retention, and the size of parts that follows from a retention.
+//! The node's own retention options, and the part sizes that follow from a retention.
 
 use std::time::Duration;
 
 use crate::execution::retention::setting::{Retention, RetentionSetting};
 use crate::node::setup::tunables::NodeOptions;
 
-/// The largest part with bodies of its own. Bytes.
+/// The maximum size of a part with its own bodies file.
 pub(in crate::node::order) const PART_BYTES_MAX: u64 = 64 << 20;
 
 /// `order_bytes` and `order_age_s`. None is no limit.
@@ -16,7 +16,8 @@ pub(in crate::node::order) struct OwnLimits {
     has_default_bytes: bool,
 }
 
-/// When the keeper begins another part. Whole parts are removed, so each is a share of the retention.
+/// The size and age at which the keeper begins a new part. Retention deletes whole parts, so each
+/// part covers only a fraction of the retention.
 #[derive(Clone, Copy)]
 pub(in crate::node::order) struct PartLimits {
     pub bytes: u64,
@@ -32,7 +33,8 @@ impl OwnLimits {
         }
     }
 
-    /// What the options ask for beside this setting. An agreed retention replaces their defaults.
+    /// The limits that apply in addition to the cluster's `setting`. An agreed retention overrides
+    /// default options, but not explicit ones.
     pub fn beside(self, setting: Option<RetentionSetting>) -> Option<OwnLimits> {
         match setting {
             Some(_) if self.has_default_bytes => self.age.map(|_| OwnLimits {

@@ -1,9 +1,9 @@
-//! Deletes the oldest decrees (protocol.md section 16): those that the cluster's retention and the node's
-//! own options both give up. A full disk deletes none.
+//! Deletes the oldest decrees (protocol.md section 16), once both the cluster's retention and the
+//! node's own options permit it. A full disk never causes a deletion.
 //!
-//! The decrees after the newest snapshot stay, so that a mirror can begin there. The journal holds their
-//! bodies anyway. So does the last decree with an expired operation, because the cursor of a consumer
-//! that has missed nothing names it. Followers get no expired operation of either.
+//! The decrees after the newest snapshot stay, so that a mirror can begin there. The journal holds
+//! their bodies anyway. The last decree with an expired operation also stays, because the cursor of
+//! an up-to-date consumer points to it. In both cases, followers get no expired operation.
 
 mod by_age;
 mod by_size;
@@ -43,11 +43,11 @@ pub(super) struct Retention {
     own: OwnLimits,
     by_size: SizeLimit,
     by_age: AgeLimit,
-    /// The newest snapshot so far. An epoch begins without one.
+    /// The decree of the newest snapshot. It is remembered because a new epoch has no snapshot yet.
     snapshot: u64,
     /// What has raised the floor last, for the log.
     reason: String,
-    /// Whether it keeps expired decrees, because no snapshot covers them.
+    /// Whether the node keeps expired decrees because no snapshot covers them yet.
     awaits_snapshot: bool,
     /// The parts whose files the disk has refused to delete.
     undeleted: VecDeque<u64>,
@@ -55,7 +55,7 @@ pub(super) struct Retention {
 
 /// What the node should keep.
 struct Wanted {
-    /// The first decree, or 0.
+    /// The first decree to keep, or 0.
     floor: u64,
     /// As in [`Expiry`].
     expired: u64,
@@ -75,8 +75,8 @@ pub(super) async fn run(upkeep: &Upkeep, retention: &Mutex<Retention>) {
     }
 }
 
-/// The oldest decree that a repair can fetch, even if f learners lie. A repair needs one correct holder
-/// for a decree of version 3 or later, and f+1 correct holders for an older decree.
+/// The oldest decree that a repair can fetch, even if f learners lie. A repair needs one correct
+/// holder for a decree of version 3 or later, and f+1 correct holders for an older decree.
 fn kept_by_others(order: &KeptOrder, peers: &[(NodeId, Holdings)], quorum: usize) -> Option<u64> {
     let mut oldest = Vec::from_iter(peers.iter().filter_map(|(_, it)| it.oldest()));
     oldest.sort_unstable();
@@ -103,7 +103,8 @@ impl Retention {
         self.own.of_parts(self.order.recent.retention().setting())
     }
 
-    /// Returns whether the node would keep decrees below its floor. None until it has measured its parts.
+    /// Applies the retention. Returns whether it has space for decrees below the floor, or None
+    /// until the parts are measured.
     pub fn apply(&mut self, upkeep: &Upkeep) -> Option<bool> {
         let shelf = &*upkeep.shelf;
         if !self.knows_setting(shelf) {
@@ -128,13 +129,15 @@ impl Retention {
             has_room: has_room && self.order.is_promised(before - 1),
         });
         self.delete_parts(shelf);
-        // A full disk may have no space for that file until the parts are gone. The next turn tries again.
+        // A full disk may have no space for `holdings` until the parts are gone. The next turn
+        // retries.
         let _ = shelf.save();
         Some(has_room)
     }
 
-    /// A node that has lost its journal, or is a learner no more, has decrees on disk that it has not executed
-    /// again. One of them may have set the retention.
+    /// Whether the node knows the cluster's retention. A node that has lost its journal, or is no
+    /// longer a learner, stores decrees that it has not executed again. One of them may have set
+    /// the retention.
     fn knows_setting(&self, shelf: &Shelf) -> bool {
         let end = shelf.lock().end();
         let now = self.order.configuration();
@@ -177,7 +180,7 @@ impl Retention {
                     self.by_age.advance(&upkeep.shelf, now.saturating_sub(age));
                     self.by_age.expired
                 }
-                // Without the time, the node takes nothing back.
+                // Without a trusted time, the node does not lower its floor.
                 None => self.by_age.expired.max(upkeep.shelf.lock().floor()),
             };
         }
@@ -192,8 +195,8 @@ impl Retention {
         })
     }
 
-    /// Gives up a gap that f+1 others have deleted. If the node `wants` older decrees, and others keep them,
-    /// they become a gap.
+    /// Abandons a gap whose decrees f+1 peers have deleted. If the node `wants` older decrees that
+    /// peers still hold, turns these into a gap for the repair.
     fn follow_peers(&self, upkeep: &Upkeep, wants: Option<u64>) {
         let peers = upkeep.peer_holdings();
         let quorum = self.order.configuration().quorums().reply;
@@ -214,7 +217,8 @@ impl Retention {
         }
     }
 
-    /// Retries the deletions that have failed, and feeds the watchdog unless the retention is held up.
+    /// Retries the deletions that have failed, and feeds the watchdog unless the retention is held
+    /// up.
     fn end_turn(&mut self, shelf: &Shelf) {
         while let Some(&first) = self.undeleted.front() {
             // A repair may have fetched the part again, after the retention became longer.
@@ -275,7 +279,8 @@ impl Retention {
     }
 }
 
-/// Lowers a floor that lies within a part, as far as that part reaches. A repair adds only whole parts.
+/// Lowers a floor that lies within a part, at most to the start of that part. The repair cannot do
+/// this, because it adds only whole parts.
 fn lower_floor_within_part(shelf: &Shelf, wanted: u64) {
     let contents = shelf.lock();
     let floor = contents.floor();
@@ -283,7 +288,7 @@ fn lower_floor_within_part(shelf: &Shelf, wanted: u64) {
         return;
     };
     drop(contents);
-    // The scrub judges a part that cannot be read.
+    // If the part is unreadable, the scrub finds out which decrees are missing.
     let end = Part::open(&shelf.folder, first).map_or(floor, |part| part.end());
     let held = first.max(wanted)..end.min(floor);
     if !held.is_empty() {

@@ -1,5 +1,5 @@
-//! The scrub of the backup with which the cluster began. A start needs it whenever the node has no
-//! sound snapshot. No node serves it, so the operator must replace a corrupt one.
+//! Scrubs the backup from which the cluster was restored. Startup needs that backup whenever the
+//! node has no intact snapshot. No peer serves it, so the operator must replace a corrupt copy.
 
 use std::io;
 use std::path::Path;
@@ -34,7 +34,7 @@ pub(super) async fn run(upkeep: &Upkeep) {
         let failure = failure.filter(|_| file_system::exists(&folder));
         match &failure {
             None => health.on_repaired(&folder, "it is sound again"),
-            // The first failure may have met an operator who copies the files.
+            // Report only a second failure, because an operator may have been copying the files.
             Some(error) if has_failed => health.advise(&folder, error, ADVICE),
             Some(_) => {}
         }
@@ -56,7 +56,7 @@ async fn check(folder: &Path, root: Digest, pace: &mut Pace<'_>) -> io::Result<(
         let wrong = || naming(&migrated)(io::Error::other("it has the wrong digest"));
         return (hasher.finish() == root).then_some(()).ok_or_else(wrong);
     }
-    // The loaders of the small files read through the page cache.
+    // The loaders of the small files read through the page cache, so evict these files first.
     for name in file_system::list(folder)? {
         let paths = [folder.join(&name), folder.join(&name).join(BIRTH_FILE)];
         for path in paths
@@ -80,7 +80,8 @@ async fn check(folder: &Path, root: Digest, pace: &mut Pace<'_>) -> io::Result<(
 async fn check_listed(folder: &Path, manifest: &Manifest, pace: &mut Pace<'_>) -> io::Result<()> {
     for (name, expected) in manifest.checksums() {
         let path = folder.join(name);
-        // The node has made the order its own, and the operator may remove a wrong record.
+        // The node has adopted the backup's order, and the operator may delete a wrong machine
+        // record.
         let is_removed = name == MACHINE_FILE && !file_system::exists(&path);
         if is_removed || Path::new(name).starts_with(ORDER_FOLDER) {
             continue;

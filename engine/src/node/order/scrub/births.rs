@@ -1,4 +1,5 @@
-//! The scrub of the births. The node has verified their certificates, at its start or when the epoch ended.
+//! Compares the birth files with the copies in memory. The node has verified these copies at
+//! startup, or when the epoch ended.
 
 use super::pace::Pace;
 use crate::disk::{file_system, lock};

@@ -1,5 +1,5 @@
-//! The scrub of an ABCI node's databases. Their checksums cannot be verified while they are open, so it
-//! finds only the corruption that the device or the file system reports.
+//! The scrub of an ABCI node's databases. Their checksums cannot be verified while they are open,
+//! so it finds only the corruption that the device or the file system reports.
 
 use super::pace::Pace;
 use crate::disk::aside::is_read_error;
@@ -30,7 +30,7 @@ pub(super) async fn run(upkeep: &Upkeep) {
             match read {
                 Ok(()) => health.on_repaired(&path, "it is readable again"),
                 Err(error) if fails && failed_before => health.advise(&path, error, advice),
-                // Other nodes have no such file, and the database may have shortened it.
+                // Nodes without ABCI have no such file, and the database may shrink during a read.
                 Err(_) => {}
             }
         }

@@ -1,5 +1,5 @@
-//! The scrub of the journal. A running node has all its promises in memory, so it need not restore the
-//! damaged records. It makes them obsolete, and the next start passes over them.
+//! Scrubs the journal. A running node has all its promises in memory, so it need not restore
+//! corrupt records. It makes them obsolete, and the next start skips them.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -37,7 +37,7 @@ pub(super) async fn run(upkeep: &Upkeep) {
 
 #[derive(Default)]
 struct JournalScrub {
-    /// The epochs and numbers of damaged segments that no start needs any more.
+    /// The corrupt segments that startup no longer needs.
     obsolete: BTreeSet<SegmentId>,
 }
 
@@ -114,7 +114,8 @@ impl JournalScrub {
             }
             if let Some(error) = checked.err().filter(|it| is_rot(it) && is_needed()) {
                 if error.kind() == std::io::ErrorKind::NotFound {
-                    // A start takes a missing file for an old copy, and an empty one for damage.
+                    // Create an empty file. Startup treats that as corruption, but a missing file
+                    // as an old copy of the journal.
                     let _ = folder
                         .create(&file_name(segment.number))
                         .and_then(|_| folder.sync());
@@ -142,7 +143,8 @@ async fn read(
     Ok(())
 }
 
-/// A part of the order may have its bodies in this segment, and a pass over the order may take days.
+/// Marks the part that hard-links this corrupt segment for an immediate check. The regular pass
+/// over the order may take days.
 fn suspect_linked_part(upkeep: &Upkeep, segment: &Path) {
     let Some(segment) = metadata(segment).ok().filter(|it| it.links > 1) else {
         return;
@@ -169,7 +171,7 @@ fn is_kept(upkeep: &Upkeep, files: &EpochFiles, number: u64) -> bool {
             .any(|one| one.number == number)
 }
 
-/// Waits until a later segment repeats all promises besides the votes.
+/// Waits until the journal begins a new segment, which repeats all promises except the votes.
 async fn begin_segment(upkeep: &Upkeep, files: &EpochFiles, after: u64) {
     let is_active = || {
         files
@@ -200,6 +202,6 @@ async fn make_obsolete(upkeep: &Upkeep, files: &EpochFiles, number: u64) {
         upkeep.sleep(POLL_EVERY).await;
     }
     upkeep.needs_noop_fill.store(false, Ordering::Relaxed);
-    // The certificate is on its way to the disk.
+    // Give the certificate time to reach the disk.
     upkeep.sleep(POLL_EVERY).await;
 }

@@ -1,15 +1,15 @@
-//! Replaces the decrees that a node saved while it had diverged. Their checksums are right, but their
-//! links name wrong results.
+//! Replaces the decrees that a node saved while it had diverged. Their checksums are right, but
+//! their links name wrong results.
 //!
 //! ```text
 //!   right ── right ── wrong ── wrong ─╳─ right ── right        ╳  a seam that does not fit
 //! ```
 //!
-//! Seams lie where a start or a snapshot has replaced the state, and the pass over the order finds all
-//! others. A seam does not tell which side is wrong. So a saved decree is refuted only if f+1 other
-//! learners agree on another summary, and that summary leads to this node's later results. The scrub
-//! of the order then drops it, and the repair fetches it. That happens for one part at a time, the
-//! newest first, so the repair always begins with true results.
+//! Seams lie where a start or a snapshot has replaced the state, and the pass over the order finds
+//! all others. A seam does not tell which side is wrong. So a saved decree is refuted only if f+1
+//! other learners agree on another summary, and that summary leads to this node's later results.
+//! The scrub of the order then drops it, and the repair fetches it. That happens for one part at a
+//! time, the newest first, so the repair always begins with true results.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -30,11 +30,11 @@ use crate::types::Digest;
 const POLL_EVERY: Duration = Duration::from_secs(1);
 
 enum Seam {
-    /// Nothing before it is known to be wrong.
+    /// No decree before the seam is known to be wrong.
     Settled,
-    /// The node lacks one side, or too few learners agree.
+    /// The node lacks the decree on one side of the seam, or too few learners agree.
     Open,
-    /// These saved decrees are wrong. They are in the part with this first decree.
+    /// The saved decrees in `wrong` are refuted. `part` is the first decree of their part.
     Refutes {
         part: u64,
         wrong: BTreeMap<u64, Summary>,
@@ -107,7 +107,7 @@ async fn check_seam(upkeep: &Upkeep, seam: u64) -> Seam {
         return Seam::Settled;
     }
     let peers = upkeep.peer_holdings().iter().map(|it| it.0).collect();
-    // With this node's results as the proof, one liar could confirm wrong ones.
+    // Do not use this node's results as the proof: if they are wrong, one liar could confirm them.
     let mut summaries = Summaries::new(part.max(floor)..seam, None);
     let agreed = summaries
         .next_row(&mut &*upkeep, peers, &mut Timeout::default())

@@ -1,16 +1,16 @@
-//! Reads all that a node keeps from the device, once in each period, and repairs what is corrupt.
+//! Reads all of a node's files from the device once per period, and repairs corrupt ones.
 //!
 //! | corrupt | what the node does |
 //! |---|---|
-//! | the order | copies the sound decrees out of the part, and leaves the others to the repair |
+//! | the order | copies the intact decrees out of the part, and leaves the others to the repair |
 //! | the links of a node that had diverged | the same, once f+1 learners contradict them |
 //! | a snapshot | writes the piece in place, from the page cache or from another learner |
 //! | the journal | begins another segment, and lets the cluster order until the old votes are obsolete |
 //! | a birth, the keys, a `.toml` file | writes it again from its memory |
 //! | the backup that the cluster began with, the blocks of ABCI | tells the operator |
 //!
-//! A repair writes only bytes that were verified. Each store has a job of its own, so one that waits
-//! holds up no other. The scrub of the database is in `store/key_value/disk/`.
+//! A repair writes only verified bytes. Each store has its own job, so a waiting job delays no
+//! other. The scrub of the database is in `store/key_value/disk/`.
 
 mod backup;
 mod births;
@@ -38,7 +38,7 @@ use crate::platform;
 
 const COUNT_EVERY: Duration = Duration::from_secs(1);
 
-/// All jobs besides the passes over the order.
+/// Runs all scrub jobs except the passes over the order.
 pub(super) async fn state(upkeep: &Upkeep) {
     let of_epochs = join4(
         journal::run(upkeep),
@@ -72,8 +72,8 @@ async fn count(upkeep: &Upkeep) {
     }
 }
 
-/// Whether the node still needs this corrupt or missing file. The files of an ended epoch go with the
-/// first snapshot of the next one.
+/// Whether the node still needs this corrupt or missing file. The files of an ended epoch are
+/// deleted after the next epoch's first snapshot.
 fn still_matters(path: &Path, present: &EpochFiles) -> bool {
     let folder = file_system::parent_of(path);
     if folder.file_name() == present.journal.file_name() {

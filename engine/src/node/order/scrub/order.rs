@@ -23,7 +23,7 @@ use crate::node::order::upkeep::Upkeep;
 use crate::platform;
 use crate::types::Digest;
 
-/// A pass that takes long continues after a restart where it was this long before.
+/// How often a pass records its position, so that it can resume after a restart.
 const SAVE_PROGRESS_EVERY: Duration = Duration::from_secs(60);
 const SUSPECTS_EVERY: Duration = Duration::from_millis(250);
 
@@ -73,7 +73,7 @@ fn check_holdings(upkeep: &Upkeep) {
     }
 }
 
-/// Finds the gaps between the parts of a folder that did not name them. It reads only notes.
+/// Finds the gaps between the parts if the directory had no `holdings` file. Reads only the notes.
 pub(in crate::node::order) async fn survey(upkeep: &Upkeep) {
     let shelf = &upkeep.shelf;
     if !shelf.is_unsurveyed.swap(false, Ordering::Relaxed) {
@@ -81,7 +81,7 @@ pub(in crate::node::order) async fn survey(upkeep: &Upkeep) {
     }
     let firsts = Vec::from_iter(shelf.lock().parts().keys().copied());
     for pair in firsts.windows(2) {
-        // The scrub judges a part that it cannot read.
+        // The regular pass deals with unreadable parts.
         if let Ok(part) = Part::open(&shelf.folder, pair[0]) {
             shelf.lock().add_gap(part.end()..pair[1]);
         }
@@ -89,7 +89,7 @@ pub(in crate::node::order) async fn survey(upkeep: &Upkeep) {
     }
 }
 
-/// Checks at once the parts in which a reader has missed a decree.
+/// Checks a part as soon as a reader has failed to find a decree in it.
 pub(in crate::node::order) async fn suspects(upkeep: &Upkeep) {
     let mut pace = Pace::unthrottled(upkeep);
     loop {
@@ -102,21 +102,21 @@ pub(in crate::node::order) async fn suspects(upkeep: &Upkeep) {
     }
 }
 
-/// The decree after the one that a pass has read last, and the results that its link must name.
+/// The next decree that a pass expects, and the results that this decree's link must name.
 #[derive(Default)]
 struct Chain {
     next: u64,
     results: Option<Digest>,
 }
 
-/// What a part has of its extent.
+/// The result of checking a part.
 #[derive(Default)]
 struct Checked {
     intact: RangeSet<u64>,
     damaged_from: Option<DamageStart>,
-    /// Whether the disk has refused to read something. That may pass.
+    /// Whether the device has reported a read error, which may be transient.
     has_read_error: bool,
-    /// Whether it has decrees that other learners contradict.
+    /// Whether the part holds decrees that other learners contradict.
     has_wrong_links: bool,
 }
 
@@ -155,7 +155,8 @@ async fn check(first: u64, chain: &mut Chain, pace: &mut Pace<'_>) {
         .flat_map(|range| Vec::from_iter(contents.gaps().gaps(&range)))
         .next();
     let is_damaged = missed.is_some() || checked.damaged_from.is_some();
-    // The keeper may have continued this part meanwhile, or begun one in the place of its end.
+    // During the read, the keeper may have extended this part, or replaced its tail with a new
+    // part.
     let end = contents.extent(first).end;
     let is_outdated = contents.generation() != generation || end < extent.end;
     if is_outdated || is_damaged && (end > extent.end || contents.is_open(first)) {
@@ -221,7 +222,7 @@ async fn read(
         return Err(io::Error::other("a newer release wrote it"));
     }
     pace.on_read(part.memory()).await;
-    // Damage below the floor stays until the part goes.
+    // Corruption below the floor is harmless, and stays until the part is deleted.
     let mut damaged_from = part.damaged_from.filter(|decree| extent.contains(decree));
     for decree in extent.start..extent.end.min(part.end()) {
         let found = part.whole(decree).map(|(stored, _)| summary_of(&stored));
@@ -254,13 +255,14 @@ async fn read(
     Ok(checked)
 }
 
-/// Ends the part before its damage. Each later run of sound decrees gets a part of its own first.
+/// Truncates the part before its corruption. First copies each later run of intact decrees into a
+/// new part.
 fn split(shelf: &Arc<Shelf>, first: u64, extent: Range<u64>, checked: &Checked) -> io::Result<()> {
     let mut corrupt = Vec::from_iter(checked.intact.gaps(&extent));
     if let Some(damage) = checked.damaged_from {
         let from = damage.decree;
         let mut reader = ShelfReader::new(Arc::clone(shelf));
-        // A new part hides the rest of this one, so the last run goes first.
+        // A new part hides the rest of the old part, so copy the last run first.
         for run in checked.intact.iter().rev().filter(|run| run.end > from) {
             let mut copies = Vec::new();
             let mut rest = run.start.max(from)..run.end;

@@ -12,23 +12,22 @@ use crate::disk::scrub_budget::SHORT_PERIOD;
 use crate::node::order::upkeep::Upkeep;
 use crate::platform;
 
-/// A job pauses after it has read this much. Bytes.
+/// A job pauses after it has read this many bytes.
 const STEP_BYTES: usize = 256 << 10;
-/// While a repair keeps failing, the rest between two passes doubles up to this.
+/// While a repair keeps failing, the pause between two passes doubles up to this limit.
 const RETRY_MAX: Duration = Duration::from_secs(600);
 
 pub(super) struct Pace<'a> {
     pub upkeep: &'a Upkeep,
-    /// What was read since the last pause, and in this pass. Bytes.
     bytes_since_pause: usize,
     bytes_in_pass: u64,
     pass_began: Instant,
-    /// The rest after the next pass that leaves something to repair.
+    /// The pause after the next pass that leaves something to repair.
     retry: Duration,
     is_unthrottled: bool,
     /// Whether this pass has left a file unchecked.
     has_skipped: bool,
-    /// Whether the job counts among the failing ones.
+    /// Whether this job is counted in `failing_jobs`.
     is_failing: bool,
 }
 
@@ -54,10 +53,10 @@ impl Pace<'_> {
         }
     }
 
-    /// The job could not check this file or folder, and has no sign of damage either.
+    /// Records that the job could not check this path, for a reason other than corruption.
     pub fn on_unchecked(&mut self, path: &Path, error: &io::Error) {
         warn!("{}: cannot check it: {error}", path.display());
-        // A hurried job makes no passes, so it would fail for good.
+        // An unthrottled job makes no passes, so nothing would ever clear its failure.
         self.has_skipped = !self.is_unthrottled;
         if self.has_skipped && !std::mem::replace(&mut self.is_failing, true) {
             self.upkeep
@@ -88,8 +87,8 @@ impl Pace<'_> {
         self.upkeep.sleep(delay.max(least)).await;
     }
 
-    /// Ends a pass. The next one begins after the period, or sooner if it `is_urgent` or this one
-    /// has left a file unchecked.
+    /// Ends a pass, and waits for the rest of the period. Returns sooner if `is_urgent` is true, or
+    /// if the pass has left a file unchecked.
     pub async fn rest(&mut self, is_urgent: impl Fn() -> bool) {
         let has_skipped = std::mem::take(&mut self.has_skipped);
         if !has_skipped && std::mem::take(&mut self.is_failing) {
@@ -118,7 +117,7 @@ impl Pace<'_> {
         self.pass_began = platform::now();
     }
 
-    /// Gives `take` all bytes of a file, as the device has them.
+    /// Passes all bytes of a file to `take`, bypassing the page cache.
     pub async fn read(&mut self, path: &Path, mut take: impl FnMut(&[u8])) -> io::Result<()> {
         let file = file_system::open(path, Access::Read)?;
         let size = usize::try_from(file.size()?).map_err(io::Error::other)?;

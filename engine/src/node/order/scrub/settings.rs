@@ -1,8 +1,10 @@
-//! The scrub of `identity` and the `.toml` files, which an operator may edit or replace at any time.
+//! The scrub of `identity` and the `.toml` files, which an operator may edit or replace at any
+//! time.
 //!
-//! Each write through the file system changes a file's stamp, and corruption does not. After a change,
-//! the scrub remembers the new bytes if a start would accept them. It restores them only while the
-//! stamp stays the same. An edit can be lost only if it races with the repair of that file.
+//! Each write through the file system changes a file's stamp, and corruption does not. After a
+//! change, the scrub remembers the new bytes if a start would accept them. It restores them only
+//! while the stamp stays the same. An edit can be lost only if it races with the repair of that
+//! file.
 
 use std::error::Error;
 use std::fs;
@@ -22,7 +24,7 @@ use crate::node::setup::config::check_file;
 use crate::node::setup::epochs::present_keys;
 use crate::node::setup::machine_record::MachineRecord;
 
-/// Two writes within this time may get one stamp, on file systems that count in seconds.
+/// Two writes within this time may get the same stamp, on file systems that count in seconds.
 const STAMP_RESOLUTION: Duration = Duration::from_millis(1100);
 
 #[derive(Clone, Copy)]
@@ -33,7 +35,7 @@ enum Kind {
     Machine,
 }
 
-/// Unlike the time of modification, no program can set the time of change.
+/// Identifies a version of a file. It uses ctime, because programs can set mtime.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Stamp {
     inode: u64,
@@ -45,7 +47,7 @@ struct WatchedFile {
     kind: Kind,
     path: PathBuf,
     stamp: Option<Stamp>,
-    /// The bytes that belong to the stamp. None if a start would refuse them.
+    /// The file's content at `stamp`. None if startup would reject that content.
     verified: Option<Vec<u8>>,
 }
 
@@ -141,7 +143,7 @@ impl WatchedFile {
         if !file_system::differs_on_device(file_system::open(path, Access::Read), bytes) {
             return health.on_repaired(path, "it is sound again");
         }
-        // It opens the file before it compares the stamp, so old keys never reach a newer file.
+        // Open the file before comparing the stamp, so that old keys never overwrite a newer file.
         let file = file_system::open(path, Access::Write);
         if self.has_changed() {
             return;

@@ -17,12 +17,13 @@ use crate::order::messages::{PIECE_BYTES_MAX, Topic};
 use crate::order::snapshot_pieces::SnapshotFile;
 use crate::types::Decree;
 
-/// No manifest is longer than a body may be. Bytes.
+/// A manifest is never longer than the largest possible body.
 const MANIFEST_BYTES_MAX: usize = 64 << 20;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Repair {
-    /// From the page cache if that is still sound, and otherwise from other learners.
+    /// Rewrites a corrupt piece from the page cache if that is intact, or else from another
+    /// learner.
     InPlace,
     /// A corrupt piece is an error.
     Never,
@@ -60,7 +61,7 @@ pub(super) async fn run(upkeep: &Upkeep) {
     }
 }
 
-/// Fails if a snapshot in this folder stays corrupt or unchecked.
+/// Fails if a snapshot in this directory stays corrupt or unchecked.
 pub(super) async fn check(
     folder: &Path,
     epoch: &Configuration,
@@ -127,7 +128,8 @@ impl SnapshotScrub<'_, '_> {
         Ok(())
     }
 
-    /// What `check` makes of a piece of a file: as it is, or after its repair.
+    /// Reads a piece of a file and returns the result of `check`. Repairs the piece if `check`
+    /// fails.
     async fn read_verified<T>(
         &mut self,
         kind: FileKind,
